@@ -11,11 +11,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use corral_model::settings::VM_SHUTDOWN_TIMEOUT;
 use corral_model::{
     AttachedDisk, Destination, DiskId, Epoch, Facts, Host, HostId, HostPlan, HostReport, MigrationRole,
-    MirrorPhase, NetworkFacts, NetworkId, Nic, ROOT_DEVICE, Scope, StorageFacts, Transaction, Versioned, Vm,
-    VmAllocation, VmId, VolumeLocation, World, ZoneId, path,
+    MirrorPhase, NetworkFacts, NetworkId, Nic, PoolId, ROOT_DEVICE, Scope, StorageFacts, Switches,
+    Transaction, Versioned, Vm, VmAllocation, VmId, VolumeLocation, World, ZoneId, path,
 };
 use corral_planner::host::{Decision, HostAction, ObservedHost, planned_disks, reconcile, update_access};
 use corral_planner::mirror::{self, MirrorAction};
+use corral_planner::switches::{check_current, guard_host};
 use corral_store::{StateCache, Store};
 use tokio::time::{Instant, sleep_until};
 
@@ -28,7 +29,7 @@ use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
 use crate::storage::ceph::{CephFence, CephPools, ProbeSetup, Probes, ceph_problem};
 use crate::storage::tasks::{Worker, WorkerSetup};
-use crate::storage::{Images, StorageReconciler, StorageTasks};
+use crate::storage::{Images, StorageReconciler, StorageTasks, SwitchLog};
 
 /// How often an idle agent polls the state of its VMs.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -72,6 +73,7 @@ pub struct Agent {
     storage: StorageReconciler,
     network: NetworkReconciler,
     probes: Probes,
+    switches: SwitchLog,
     worker: Arc<Worker>,
     /// The value of [`Host::reconnects`] when this agent started.
     reconnects: u32,
@@ -151,6 +153,7 @@ impl Agent {
         let reported = reported.unwrap_or_else(|| Versioned::new(HostReport::default(), 0));
         storage.resume_from(&reported);
         Ok(Self {
+            switches: SwitchLog::open(setup.directory.join("switches.json"))?,
             setup,
             store,
             cache,
@@ -268,10 +271,33 @@ impl Agent {
 
     /// Returns the host's current plan, after starting and cancelling storage tasks and probes to match it.
     fn plan(&mut self) -> HostPlan {
-        let plan = self.read_plan();
-        self.setup.tasks.apply(&self.worker, &plan.storage.tasks);
+        let mut plan = self.read_plan();
+        self.switches.apply(&plan.storage.switches);
         self.probes.apply(&plan.storage, &self.reported.storage);
+        let (switches, unread) = self.known_switches();
+        guard_host(&mut plan.storage, &switches, &unread);
+        self.setup.tasks.apply(&self.worker, &plan.storage.tasks);
         plan
+    }
+
+    /// Returns the switches of this host and of the probed Ceph pools, and the pools that have not been read yet.
+    fn known_switches(&self) -> (Switches, BTreeSet<PoolId>) {
+        let mut switches = self.switches.current.clone();
+        let unread = self.probes.add_switches(&mut switches);
+        (switches, unread)
+    }
+
+    /// Returns how a VM reaches a disk that it is about to open. Fails if a newer disk has replaced the disk.
+    fn current_disk(
+        &self,
+        plan: &HostPlan,
+        attached: AttachedDisk,
+        records: &World,
+    ) -> Result<GuestDisk, Error> {
+        let (mut switches, _) = self.known_switches();
+        plan.storage.switches.apply(&mut switches);
+        check_current(&switches, attached.disk.id).map_err(Error::Storage)?;
+        self.storage.guest_disk(attached, records)
     }
 
     /// Returns the VM assignments that the controller has written for this host. Marks the cached cluster
@@ -297,6 +323,7 @@ impl Agent {
         decision.report.network = self.network.task.report(&self.reported.network);
         decision.report.storage.outranked.extend(self.compute.outranked());
         self.probes.report(&plan.storage, &mut decision.report.storage);
+        (decision.report.storage.switches, decision.report.storage.unread) = self.known_switches();
         decision.report.storage.tasks = self.setup.tasks.reports();
         decision.report.storage.sent_percent = self.compute.sent_percent();
         let mirror_actions = mirror::decide(plan, observed, &self.compute.mirrors(), &mut decision);
@@ -354,7 +381,7 @@ impl Agent {
             HostAction::Attach(vm, attached) => {
                 let Some(guest) = self.compute.ready_for_disk_change(vm) else { return Ok(false) };
                 let pool = attached.disk.location.pool().map(|pool| path::pool(self.setup.zone, pool));
-                let disk = self.storage.guest_disk(attached, &self.store.read(pool).await?);
+                let disk = self.current_disk(plan, attached, &self.store.read(pool).await?);
                 self.compute.attach(plan, guest, attached.disk.id, disk);
             }
             HostAction::Detach(vm, disk) => {
@@ -465,7 +492,7 @@ impl Agent {
                     self.storage.create_root(vm, spec.template, spec.size.disk_mib).await?;
                 }
             }
-            disks.push(self.storage.guest_disk(attached, records)?);
+            disks.push(self.current_disk(plan, attached, records)?);
         }
         if is_incoming
             && disks.iter().any(|it| it.is_on_ceph() && !purposes.contains_key(&it.attached.disk.id))

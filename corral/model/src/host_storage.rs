@@ -10,6 +10,7 @@ use crate::disk::{AttachedDisk, Disk};
 use crate::fencing::Epoch;
 use crate::id::{DiskId, PoolId, VmId};
 use crate::live_move::{Mirror, MirrorReport};
+use crate::switch::{SwitchPlan, Switches};
 use crate::task::{TaskReports, Tasks};
 
 /// The desired state of a host's storage.
@@ -38,6 +39,9 @@ pub struct HostStoragePlan {
     /// each pool, because two concurrent removals of an image can leave its data without a name.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub cleans: BTreeSet<PoolId>,
+    /// The changes to the switches that the host keeps for itself and in the probed pools.
+    #[serde(default, skip_serializing_if = "SwitchPlan::is_empty")]
+    pub switches: SwitchPlan,
 }
 
 impl HostStoragePlan {
@@ -72,6 +76,12 @@ pub struct HostStorageReport {
     /// The Ceph disks that this host could not claim, each with the highest epoch in its register.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outranked: BTreeMap<DiskId, Epoch>,
+    /// The switches that the host keeps, and those in the probed pools.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub switches: Switches,
+    /// The probed pools whose switches the host has not read yet.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unread: BTreeSet<PoolId>,
 }
 
 impl HostStorageReport {

@@ -58,6 +58,7 @@ pub mod settings;
 mod snapshot;
 mod state;
 mod storage_needs;
+mod switch;
 mod target;
 mod task;
 mod topology;
@@ -141,6 +142,7 @@ pub use snapshot::{
 };
 pub use state::VmState;
 pub use storage_needs::StorageNeeds;
+pub use switch::{Switch, SwitchPlan, Switches};
 pub use target::{JobCommand, Target};
 pub use task::{Instance, Original, Task, TaskReport, TaskReports, TaskResult, Tasks};
 pub use topology::{Area, Cluster, Pod};

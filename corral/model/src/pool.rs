@@ -12,6 +12,7 @@ use crate::id::{DiskId, HostId, PoolId, TemplateId};
 use crate::record::{Versioned, Znode};
 use crate::resource::{Directory, Entry, Resource, decode_session, update, version_of};
 use crate::restoration::{Restoration, Restored};
+use crate::switch::{SwitchPlan, Switches};
 use crate::task::{TaskReports, Tasks};
 
 /// The spec of a storage pool, which its agent writes at startup.
@@ -66,6 +67,9 @@ pub struct PoolPlan {
     /// The tasks to run.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tasks: Tasks,
+    /// The changes to the switches that the storage host keeps.
+    #[serde(default, skip_serializing_if = "SwitchPlan::is_empty")]
+    pub switches: SwitchPlan,
 }
 
 impl PoolPlan {
@@ -111,6 +115,9 @@ pub struct PoolReport {
     /// The results of the disk replacements that the controller requested.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored: BTreeMap<DiskId, Restored>,
+    /// The switches that the storage host keeps.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub switches: Switches,
     /// The ID of the ZooKeeper session in which the agent wrote this report. `None` in reports from earlier
     /// versions of Corral.
     #[serde(default, skip_serializing_if = "Option::is_none")]

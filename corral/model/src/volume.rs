@@ -182,6 +182,8 @@ pub enum VolumeCommand {
     },
     /// Makes a destroyed volume usable again.
     Recover,
+    /// Makes an existing disk the volume's disk, and deletes the volume's other disk.
+    Adopt(Disk),
 }
 
 impl JobCommand for VolumeCommand {

@@ -5,6 +5,7 @@
 //! - [`pool::admit`] does the same for a storage pool, and enforces that a volume has one writer.
 //! - [`register::Procedure`] orders the steps that give a Ceph disk one writer.
 //! - [`mirror::decide`] takes a running VM through the phases of a disk move on its host.
+//! - [`switches`] keeps an agent from opening an outdated disk, or deleting the current one.
 //! - [`fence::Fence`] decides which addresses an agent accepts from which hosts.
 //! - [`power::Scheduler`] decides when a silent host is powered off.
 //! - [`settings::change`] checks a change to the network settings, and [`settings::enable_volumes`] the switch to volumes.
@@ -32,6 +33,7 @@ pub mod register;
 mod reserve;
 mod schedule;
 pub mod settings;
+pub mod switches;
 mod time_zone;
 mod usage;
 

@@ -17,6 +17,7 @@ mod qmp;
 mod reconciler;
 mod reserve;
 mod seed;
+mod switches;
 pub(crate) mod tasks;
 
 pub use ceph::fuzz_ceph_output;
@@ -27,4 +28,5 @@ pub use images::Images;
 pub use import::fuzz_image;
 pub use pool::{PoolAgent, PoolSetup};
 pub(crate) use reconciler::StorageReconciler;
+pub(crate) use switches::SwitchLog;
 pub use tasks::StorageTasks;

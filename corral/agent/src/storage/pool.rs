@@ -12,6 +12,7 @@ use corral_model::{
     Transaction, Versioned, VolumeLocation, World, WriteGrant, ZoneId, path,
 };
 use corral_planner::pool::{ObservedPool, PoolAction, admit};
+use corral_planner::switches::guard_pool;
 use corral_store::{StateCache, Store};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
@@ -25,6 +26,7 @@ use crate::storage::exports::Exports;
 use crate::storage::fetches::Fetches;
 use crate::storage::images::Images;
 use crate::storage::reserve::Reserve;
+use crate::storage::switches::SwitchLog;
 use crate::storage::tasks::{StorageTasks, Worker, WorkerSetup};
 
 /// How often an idle agent checks that its exports still exist.
@@ -81,6 +83,7 @@ pub struct PoolAgent {
     volumes: Disks,
     images: Images,
     fetches: Fetches,
+    switches: SwitchLog,
     worker: Arc<Worker>,
     grants: Saved<StoredGrants>,
     /// The exports that were open at the last observation.
@@ -147,6 +150,7 @@ impl PoolAgent {
             guests: None,
         })?;
         Ok(Self {
+            switches: SwitchLog::open(setup.directory.join("pool-switches.json"))?,
             reserve: Reserve::new(&setup.directory),
             setup,
             store,
@@ -202,6 +206,7 @@ impl PoolAgent {
             let decision = admit(&plan, &observed);
             let session = self.store.session().or(self.reported.session);
             let report = PoolReport { session, tasks, writes_through: true, ..decision.report };
+            let report = PoolReport { switches: self.switches.current.clone(), ..report };
             if report != self.reported.record {
                 self.report(report).await?;
             }
@@ -315,7 +320,11 @@ impl PoolAgent {
         let id = self.setup.id;
         let world = self.cache.world_and_mark_seen();
         let plan = world.pools.get(&id).and_then(|pool| pool.plan.as_ref());
-        plan.map(|plan| plan.record.clone()).unwrap_or_default()
+        let mut plan = plan.map(|plan| plan.record.clone()).unwrap_or_default();
+        drop(world);
+        self.switches.apply(&plan.switches);
+        guard_pool(&mut plan, &self.switches.current);
+        plan
     }
 
     /// Writes the pool's status report to the ensemble. The same transaction updates the per-host subsets of

@@ -136,6 +136,7 @@ pub(crate) const KINDS: &[(&str, &str, &str)] = &[
     ("changeOfferingForVolume", "VOLUME.CHANGE.DISK.OFFERING", "Volume"),
     ("updateVolume", "VOLUME.UPDATE", "Volume"),
     ("migrateVolume", "VOLUME.MIGRATE", "Volume"),
+    ("adoptVolumeDisk", "VOLUME.ADOPT", "Volume"),
     ("extractVolume", "VOLUME.EXTRACT", "Volume"),
     ("destroyVolume", "VOLUME.DESTROY", "Volume"),
     ("recoverVolume", "VOLUME.RECOVER", "Volume"),

@@ -73,6 +73,17 @@ pub(crate) enum Command {
         #[arg(value_name = "POOL-OR-HOST")]
         to: String,
     },
+    /// Chooses a volume's disk after a restore from a backup, and deletes the volume's other disk. Only for
+    /// administrators
+    Adopt {
+        /// The volume's name or ID, or a VM's name for its root volume
+        volume: String,
+        /// The disk's ID, as `corral why` prints it, or as in the name of its file or RBD image
+        disk: String,
+        /// The storage pool or host that has the disk (default: the one that `corral why` names, or else the volume's)
+        #[arg(long, value_name = "POOL-OR-HOST")]
+        on: Option<String>,
+    },
     /// Creates a data volume from a disk image: qcow2 or raw, optionally compressed
     Upload {
         /// The volume's name
@@ -139,6 +150,16 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
                 [("volumeid", field(&volume, "id")), ("storageid", &to), ("livemigrate", "true")];
             let moved = &client.wait("migrateVolume", &parameters)?["volume"];
             say!("{}  on {}", escape_value(field(moved, "name")), escape_value(field(moved, "storage")));
+        }
+        Command::Adopt { volume, disk, on } => {
+            let volume = find_volume(client, &volume)?;
+            let on = on.map(|on| pool::find_location(client, &on)).transpose()?;
+            let mut parameters = vec![("id", field(&volume, "id")), ("diskid", &disk)];
+            parameters.extend(on.as_deref().map(|on| ("storageid", on)));
+            let adopted = &client.wait("adoptVolumeDisk", &parameters)?["volume"];
+            let [name, disk, storage] =
+                ["name", "path", "storage"].map(|it| escape_value(field(adopted, it)));
+            say!("{name}  disk {disk}  on {storage}");
         }
         Command::Upload { name, source, checksum } => {
             check_name_is_free(client, &name)?;

@@ -24,6 +24,7 @@ mod parameters;
 mod power;
 mod released;
 mod replicas;
+mod restored_state;
 mod retries;
 mod secrets;
 mod settings;

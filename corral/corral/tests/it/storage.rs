@@ -460,6 +460,7 @@ fn account_cannot_see_or_use_the_storage_of_another_account() {
         "enableStorageMaintenance",
         "listStoragePools",
         "migrateVolume",
+        "adoptVolumeDisk",
         "createDiskOffering",
         "listCapacity",
     ] {

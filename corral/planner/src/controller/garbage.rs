@@ -86,6 +86,23 @@ pub(super) fn discard_snapshot(
     transaction.create(Garbage::path(round.zone, DiskId::from_bytes(*snapshot.id.as_bytes())), &garbage)
 }
 
+/// Withdraws the order to delete the newer disk of a [conflict](super::Conflict), if there is one.
+pub(super) fn revoke(round: &mut Round<'_>, disk: DiskId) -> Transaction {
+    let path = Garbage::path(round.zone, disk);
+    let Some(stored) = round.world.garbage.get(&disk) else {
+        return Transaction::default().check_absent(path);
+    };
+    let revoked = Transaction::default().delete_unchanged(path, stored);
+    stored
+        .agent
+        .into_iter()
+        .fold(revoked, |all, agent| task::withdraw(round, all, agent, task_id(disk, stored)))
+}
+
+fn task_id(disk: DiskId, order: &Garbage) -> TaskId {
+    derive_id(disk, order.attempts.into())
+}
+
 /// Cancels the tasks of a job that ends, and orders the deletion of the disks that it did not keep.
 pub(super) fn release(round: &mut Round<'_>, mut transaction: Transaction, work: &JobWork) -> Transaction {
     for assigned in work.tasks.values() {
@@ -144,7 +161,8 @@ pub(super) fn plan(round: &mut Round<'_>) {
     for (id, stored) in world.garbage.specs() {
         let is_quiet =
             stored.location.pool().and_then(|pool| world.pools.get(&pool)).is_some_and(|it| it.is_quiet());
-        if !is_quiet && !round.is_excluded(id) {
+        let is_disputed = round.conflicts.values().any(|conflict| conflict.new.id == id);
+        if !is_quiet && !is_disputed && !round.is_excluded(id) {
             Deletion { round, disk: Disk { id, location: stored.location }, stored }.advance(&in_use);
             round.end_decision_about(id);
         }
@@ -152,7 +170,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
 }
 
 /// Returns the disks that a guest on a connected host has open, or that a live move needs.
-fn disks_in_use(world: &World) -> BTreeSet<DiskId> {
+pub(super) fn disks_in_use(world: &World) -> BTreeSet<DiskId> {
     let reports = world.hosts.values().filter(|host| host.alive).filter_map(|host| host.report.as_ref());
     let guests = reports.flat_map(|report| report.storage.disks.values());
     let open = guests.flat_map(|guest| guest.open.keys().chain(&guest.attaching)).copied();
@@ -381,7 +399,7 @@ impl Deletion<'_, '_> {
     }
 
     fn task_id(&self) -> TaskId {
-        derive_id(self.disk.id, self.stored.attempts.into())
+        task_id(self.disk.id, self.stored)
     }
 
     /// Gives a disk and its snapshots the same agent. On Ceph, each of these deletions may remove the disk's image,

@@ -12,6 +12,7 @@
 //! | `work`, `task` | the storage tasks and new disks of a job, and the agents that run the tasks |
 //! | `rebalance` | the next migration of an approved rebalancing plan |
 //! | `garbage` | the deletion of disks |
+//! | `switches` | the records of replaced disks that agents keep, and the volumes that contradict them |
 //! | `ceph` | the hosts that probe each Ceph pool |
 //! | `nic` | the addresses of VMs, and their entries in pages and host plans |
 //! | `network` | gateways, public addresses, network jobs and deletion |
@@ -41,6 +42,7 @@ mod rebalance;
 mod round;
 mod settings;
 mod storage;
+mod switches;
 mod task;
 mod vm;
 mod volume;
@@ -55,6 +57,7 @@ pub use event_log::event_cutoff_ms;
 pub use network::network_obstacle;
 use round::Round;
 pub use storage::{check_needs, check_volume_command, progress, volume_destinations, volume_obstacle};
+pub use switches::{Conflict, conflicts};
 pub use vm::{Proposal, check_resize, propose_rebalance};
 pub use vm::{check_migration_with_volumes, destinations, destinations_with_volumes, obstacle};
 
@@ -69,6 +72,7 @@ const PASSES: &[fn(&mut Round<'_>)] = &[
     copies::plan,
     rebalance::plan,
     garbage::plan,
+    switches::plan,
     ceph::plan,
     host::plan,
     network::plan,
@@ -92,11 +96,14 @@ pub struct Exclusions {
     /// When this controller first saw each host without a session. The cluster state has no such time, because
     /// writing one would delay every failover. A new controller therefore waits for `failover.delay` again.
     pub absent_since_ms: BTreeMap<HostId, i64>,
+    /// The time of this controller's first planning round.
+    pub elected_ms: Option<i64>,
 }
 
 impl Exclusions {
     /// Updates [`absent_since_ms`](Self::absent_since_ms). Call it before each planning round.
     pub fn note_absent_hosts(&mut self, world: &World, now_ms: i64) {
+        self.elected_ms.get_or_insert(now_ms);
         let absent = world.hosts.iter().filter(|(_, entry)| !entry.alive);
         let since_ms = |id| self.absent_since_ms.get(id).copied().unwrap_or(now_ms);
         self.absent_since_ms = absent.map(|(id, _)| (*id, since_ms(id))).collect();
@@ -160,6 +167,7 @@ fn run<'a>(
     round.addresses.blocked.clone_from(&exclusions.addresses);
     round.utc_offset = utc_offset;
     host::await_absent(&mut round, &exclusions.absent_since_ms);
+    round.awaits_switches = switches::are_awaited(&mut round, exclusions.elected_ms);
     round.traced_path = traced_path;
     if !network::create_shared(&mut round) {
         PASSES.iter().for_each(|pass| pass(&mut round));

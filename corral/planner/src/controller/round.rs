@@ -10,11 +10,13 @@ use alloc::vec::Vec;
 use core::mem::take;
 
 use corral_model::{
-    AccountId, Assignment, DesiredState, DiskId, Endpoint, HostId, HostPlan, HostStoragePlan, Lease,
-    NetworkId, NetworkSpec, Page, PoolId, PoolPlan, QuotaId, Resource as _, ResourceId, SnapshotId, Target,
-    Task, TaskId, Transaction, Versioned, VmId, VolumeLocation, VolumePlan, World, Write, ZoneId, path,
+    AccountId, Agent, Assignment, DesiredState, DiskId, Endpoint, HostId, HostPlan, HostStoragePlan, Lease,
+    NetworkId, NetworkSpec, Page, PoolId, PoolPlan, QuotaId, Resource as _, ResourceId, SnapshotId,
+    SwitchPlan, Target, Task, TaskId, Transaction, Versioned, VmId, VolumeId, VolumeLocation, VolumePlan,
+    World, Write, ZoneId, path,
 };
 
+use super::switches::{Conflict, conflicts};
 use crate::address_book::{AddressBook, PageKey};
 use crate::ledger::Ledger;
 use crate::quota::Usage;
@@ -64,6 +66,10 @@ pub(super) struct Round<'a> {
     pub(super) wake_ms: Option<i64>,
     /// The hosts without a session that do not count as lost yet.
     pub(super) awaited: BTreeSet<HostId>,
+    /// The volumes whose recorded disk is outdated.
+    pub(super) conflicts: BTreeMap<VolumeId, Conflict>,
+    /// Whether `conflicts` may be incomplete, so that no VM may start and no volume job may act.
+    pub(super) awaits_switches: bool,
     /// The resources that planners must skip.
     pub(super) excluded: BTreeSet<Target>,
     /// A znode path to trace. Resources whose planned changes write or check it are collected in
@@ -151,6 +157,8 @@ impl<'a> Round<'a> {
             now_ms,
             ledger: Ledger::new(world),
             awaited: BTreeSet::new(),
+            conflicts: conflicts(world),
+            awaits_switches: false,
             excluded: BTreeSet::new(),
             traced_path: None,
             users_of_traced_path: Vec::new(),
@@ -333,6 +341,41 @@ impl<'a> Round<'a> {
             }
         }
         self.check_pool(transaction, pool)
+    }
+
+    /// Returns a conflict of one of a VM's volumes.
+    pub(super) fn conflict_of(&self, vm: VmId) -> Option<Conflict> {
+        self.conflicts.values().find(|conflict| conflict.vm == Some(vm)).copied()
+    }
+
+    /// Returns the switches in an agent's plan, with this round's changes.
+    pub(super) fn switch_plan(&self, agent: Agent) -> Option<&SwitchPlan> {
+        match agent {
+            Agent::Host(host) => self.ledger.host_plan(host).map(|plan| &plan.storage.switches),
+            Agent::Pool(pool) => self.ledger.pools.get(&pool).map(|planned| &planned.plan.switches),
+        }
+    }
+
+    /// Changes the switches in an agent's plan, and adds a check of that record's version to `transaction`.
+    pub(super) fn change_switches(
+        &mut self,
+        transaction: Transaction,
+        agent: Agent,
+        change: impl FnOnce(&mut SwitchPlan),
+    ) -> Transaction {
+        match agent {
+            Agent::Host(host) => {
+                let checked = self.check_host(transaction, host);
+                self.change_host(checked, host, |plan| change(&mut plan.storage.switches))
+            }
+            Agent::Pool(pool) => {
+                if let Some(planned) = self.ledger.pools.get_mut(&pool) {
+                    change(&mut planned.plan.record.switches);
+                    self.batch.add_pool_change(pool, &planned.plan);
+                }
+                self.check_pool(transaction, pool)
+            }
+        }
     }
 
     /// Makes the writes planned for the current resource conditional on `host` still being lost when they are

@@ -35,6 +35,14 @@ pub(super) fn choose_agent(round: &Round<'_>, location: VolumeLocation, seed: u1
     if is_lost(round, agent) { Err(unreachable(world, agent)) } else { Ok(agent) }
 }
 
+/// Returns the agent whose own storage is `location`, or `None` for a Ceph pool.
+pub(super) fn owner(world: &World, location: VolumeLocation) -> Option<Agent> {
+    match location {
+        VolumeLocation::Host(host) => Some(Agent::Host(host)),
+        VolumeLocation::Pool(pool) => (!world.is_ceph(pool)).then_some(Agent::Pool(pool)),
+    }
+}
+
 /// Returns whether an agent cannot be expected to run tasks.
 pub(super) fn is_lost(round: &Round<'_>, agent: Agent) -> bool {
     match agent {

@@ -10,6 +10,7 @@
 //! | `templates` | Imports, clones and removes the base images of templates |
 //! | `pool` | The operations of storage tasks |
 //! | `fence` | Opens and releases the disks of VMs |
+//! | `switches` | Records in a pool which disks its images have replaced |
 //! | `probes` | Reports the health of pools, and cleans up in them |
 //!
 //! `docs/internals/ceph-fencing.md` explains the rules.
@@ -22,6 +23,7 @@ mod output;
 mod pool;
 mod probes;
 mod register;
+mod switches;
 mod templates;
 #[cfg(test)]
 mod tests;

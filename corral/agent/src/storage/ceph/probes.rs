@@ -6,19 +6,20 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use corral_model::{
-    DiskId, Epoch, HostStoragePlan, HostStorageReport, PoolId, PoolProbe, TemplateId, ZoneId, path,
+    DiskId, Epoch, HostStoragePlan, HostStorageReport, PoolId, PoolProbe, SwitchPlan, Switches, TemplateId,
+    ZoneId, path,
 };
 use corral_store::{StateCache, Store};
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::client::unless;
 use super::fence::CephFence;
-use super::output;
 use super::pool::{CephPool, CephPools};
+use super::{output, switches};
 use crate::error::Error;
 
 /// The pause between two probes of a pool.
@@ -56,6 +57,8 @@ struct Findings {
     probe: Option<PoolProbe>,
     capacity_mib: Option<u64>,
     warning: Option<String>,
+    /// `None` until the pool's switches have been read.
+    switches: Option<Switches>,
 }
 
 #[derive(Debug)]
@@ -63,6 +66,7 @@ struct Shared {
     setup: ProbeSetup,
     /// The pools from which this host removes base images.
     cleans: Mutex<BTreeSet<PoolId>>,
+    switch_plan: watch::Sender<SwitchPlan>,
     changed: Notify,
 }
 
@@ -76,7 +80,12 @@ pub(crate) struct Probes {
 
 impl Probes {
     pub(crate) fn new(setup: ProbeSetup) -> Self {
-        let shared = Arc::new(Shared { setup, cleans: Mutex::default(), changed: Notify::new() });
+        let shared = Arc::new(Shared {
+            setup,
+            cleans: Mutex::default(),
+            switch_plan: watch::Sender::default(),
+            changed: Notify::new(),
+        });
         Self { shared, tasks: JoinSet::new(), running: BTreeMap::new() }
     }
 
@@ -85,6 +94,9 @@ impl Probes {
     pub(crate) fn apply(&mut self, plan: &HostStoragePlan, reported: &HostStorageReport) {
         let pools = &plan.probes;
         self.shared.cleans.lock().clone_from(&plan.cleans);
+        if *self.shared.switch_plan.borrow() != plan.switches {
+            self.shared.switch_plan.send_replace(plan.switches.clone());
+        }
         for (_, (task, _)) in self.running.iter().filter(|(pool, _)| !pools.contains(pool)) {
             task.abort();
         }
@@ -98,7 +110,8 @@ impl Probes {
                     _ => None,
                 };
                 let warning = reported.warnings.get(&id).cloned();
-                let findings = Arc::new(Mutex::new(Findings { probe, capacity_mib, warning }));
+                let switches = (!self.shared.setup.is_real).then(Switches::new);
+                let findings = Arc::new(Mutex::new(Findings { probe, capacity_mib, warning, switches }));
                 let probe = Probe { shared: self.shared.clone(), id, findings: findings.clone() };
                 (self.tasks.spawn(probe.run()), findings)
             });
@@ -113,6 +126,18 @@ impl Probes {
             report.pools.extend(probe.map(|probe| (id, probe)));
             report.warnings.extend(warning.map(|warning| (id, warning)));
         }
+    }
+
+    /// Adds the switches of the probed pools to `switches`, and returns the pools that have not been read yet.
+    pub(crate) fn add_switches(&self, switches: &mut Switches) -> BTreeSet<PoolId> {
+        let mut unread = BTreeSet::new();
+        for (&id, (_, findings)) in &self.running {
+            match &findings.lock().switches {
+                Some(found) => found.iter().for_each(|(&old, switch)| switch.add_to(switches, old)),
+                None => _ = unread.insert(id),
+            }
+        }
+        unread
     }
 
     /// Waits until the state of a pool changes. This is cancel safe.
@@ -134,7 +159,31 @@ impl Probe {
             return self.update(|findings| findings.probe = Some(PoolProbe::Up { capacity_mib: None }));
         }
         let (usable, receiver) = watch::channel(None);
-        tokio::join!(self.check_health(usable), self.clean_up(receiver));
+        tokio::join!(self.check_health(usable), self.clean_up(receiver), self.keep_switches());
+    }
+
+    /// Keeps the pool's switches in line with the plan, and reports them.
+    async fn keep_switches(&self) {
+        let ProbeSetup { store, zone, pools, .. } = &self.shared.setup;
+        let mut plans = self.shared.switch_plan.subscribe();
+        loop {
+            let plan = plans.borrow_and_update().clone();
+            let synchronized = async {
+                let records = store.read([path::pool(*zone, self.id)]).await?;
+                let access = records.pools.spec(self.id).and_then(|pool| pool.ceph.as_ref());
+                let pool = pools.get(&store.sealer().opened(access.ok_or_else(Error::records_gone)?)?)?;
+                let found = |found| self.update(|findings| findings.switches = Some(found));
+                switches::synchronize(pool.client(), self.id, &plan, found).await
+            };
+            let pause = match synchronized.await {
+                Ok(()) => SURVEY_INTERVAL,
+                Err(error) => {
+                    tracing::debug!(pool = %self.id, %error, "failed to update the switches in a Ceph pool; retrying");
+                    PROBE_INTERVAL
+                }
+            };
+            let _ = timeout(pause, plans.changed()).await;
+        }
     }
 
     fn update(&self, change: impl FnOnce(&mut Findings)) {

@@ -1,6 +1,9 @@
-//! Commands that move a volume to another pool or copy it for download.
+//! Commands that move a volume to another pool, choose its disk, or copy it for download.
 
-use corral_model::{AccountId, DownloadToken, JobId, Role, Transaction, VmState, VolumeCommand, ZoneId};
+use corral_model::{
+    AccountId, Disk, DiskId, DownloadToken, JobId, Role, Transaction, VmState, VolumeCommand, ZoneId,
+};
+use corral_planner::controller::conflicts;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -24,6 +27,14 @@ pub(crate) const COMMANDS: &[Command] = &[
         ])
         .asynchronous()
         .only_for(Role::Admin),
+    Command::change(
+        "adoptVolumeDisk",
+        "Makes an existing disk the disk of a volume, and deletes the volume's other disk",
+        adopt,
+    )
+    .takes(&[id("id").required(), id("diskid").required(), id("storageid")])
+    .asynchronous()
+    .only_for(Role::Admin),
     Command::change(
         "extractVolume",
         "Copies a volume to a qcow2 file, and returns a URL to download it",
@@ -53,6 +64,20 @@ fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
     // The volume's owner reads the event and may not see hosts or pools, so the event does not name the destination.
     let operation = operation(&view, "migrateVolume", "VOLUME.MIGRATE", "moving");
     queue(request, &view, operation, &VolumeCommand::Move { to, offering: offering.map(|(id, _)| id) })
+}
+
+fn adopt(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (parameters, view) = (request.parameters, request.volume("id")?);
+    let id: DiskId = parameters.required_id("diskid")?;
+    let newer = conflicts(request.world).get(&view.volume.id).map(|it| it.new).filter(|disk| disk.id == id);
+    let location = match parameters.id("storageid")? {
+        Some(storage) => request.location("storageid", storage)?,
+        None => newer.or(view.volume.disk).map(|disk| disk.location).ok_or_else(|| {
+            ApiError::parameter(format_args!("the volume {} has no disk to replace", view.name()))
+        })?,
+    };
+    let operation = operation(&view, "adoptVolumeDisk", "VOLUME.ADOPT", "choosing the disk of");
+    queue(request, &view, operation, &VolumeCommand::Adopt(Disk { id, location }))
 }
 
 fn extract(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -26,6 +26,7 @@ pub(super) const STORAGE_HOST_DOWN: Kind = kind("storage-host-down", 12, Critica
 pub(super) const CEPH_POOL_DOWN: Kind = kind("ceph-pool-down", 12, Critical, 30, 60);
 pub(super) const CEPH_UNREACHABLE: Kind = kind("ceph-unreachable", 12, Warning, 60, 60);
 pub(super) const CEPH_WARNING: Kind = kind("ceph-warning", 12, Warning, 30, 60);
+pub(super) const DISK_CONFLICT: Kind = kind("disk-conflict", 12, Critical, 5, 5);
 pub(super) const POOL_FILLING: Kind = kind("pool-filling", 3, Warning, 0, 0);
 pub(super) const LOCAL_STORAGE_FILLING: Kind = kind("local-storage-filling", 25, Warning, 0, 0);
 pub(super) const VM_CRASHING: Kind = kind("vm-crashing", 8, Warning, 5, 60);
@@ -53,6 +54,7 @@ pub const KINDS: &[&Kind] = &[
     &CEPH_POOL_DOWN,
     &CEPH_UNREACHABLE,
     &CEPH_WARNING,
+    &DISK_CONFLICT,
     &POOL_FILLING,
     &LOCAL_STORAGE_FILLING,
     &VM_CRASHING,

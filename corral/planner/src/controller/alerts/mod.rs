@@ -35,6 +35,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     power::problems,
     storage::storage_hosts,
     storage::ceph,
+    storage::disk_conflicts,
     storage::space,
     vms::stranded,
     vms::failing,

@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use corral_model::{PoolId, PoolProbe, Scope, TargetState, VmId, VolumeLocation, settings};
 
 use super::kinds::{
-    CEPH_POOL_DOWN, CEPH_UNREACHABLE, CEPH_WARNING, LOCAL_STORAGE_FILLING, POOL_FILLING, STORAGE_HOST_DOWN,
+    CEPH_POOL_DOWN, CEPH_UNREACHABLE, CEPH_WARNING, DISK_CONFLICT, LOCAL_STORAGE_FILLING, POOL_FILLING,
+    STORAGE_HOST_DOWN,
 };
 use super::scan::{Scan, clause, counted, listed};
 use crate::health::{self, PoolState};
@@ -101,6 +102,13 @@ fn ceph_details(scan: &mut Scan<'_>, id: PoolId, name: &str) {
             format!("Ceph pool {name} needs attention."),
             format!("{}.", clause(warning)),
         );
+    }
+}
+
+pub(super) fn disk_conflicts(scan: &mut Scan<'_>) {
+    for (volume, conflict) in scan.round.conflicts.clone() {
+        let summary = format!("A volume has two disks, because {}.", conflict.describe(scan.world));
+        scan.found(&DISK_CONFLICT, volume, summary, conflict.advice(scan.world));
     }
 }
 

@@ -1,6 +1,7 @@
 //! The checks of volume commands that need no waiting. The API refuses a command with them, and the controller
 //! repeats them when the job's turn has come.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 
@@ -9,6 +10,7 @@ use corral_model::{
     Volume, VolumeCommand, VolumeId, VolumeLocation, VolumeOrigin, World,
 };
 
+use crate::controller::switches::{Conflict, conflicts};
 use crate::controller::{host, volume};
 use crate::health;
 use crate::mib::Mib;
@@ -37,6 +39,11 @@ pub fn check_volume_command(world: &World, id: VolumeId, command: &VolumeCommand
     let volume = world.volume(id).ok_or_else(|| refusal("the volume no longer exists"))?;
     let record = world.data_volumes.status(id);
     let is_destroyed = record.is_some_and(|record| record.destroyed_ms.is_some());
+    if !matches!(command, VolumeCommand::Adopt(_) | VolumeCommand::Detach | VolumeCommand::Recover)
+        && let Some(conflict) = conflict(&conflicts(world), &volume)
+    {
+        return Err(refusal(conflict.refusal(world)));
+    }
     match command {
         VolumeCommand::Destroy { .. } => {
             require(!volume.is_root(), "a root volume is deleted together with its VM")?;
@@ -67,6 +74,12 @@ pub fn check_volume_command(world: &World, id: VolumeId, command: &VolumeCommand
         VolumeCommand::Resize { size_mib, offering } => check_resize(world, &volume, size_mib, offering),
         _ => Ok(()),
     }
+}
+
+/// Returns a conflict of a volume, or of another volume of its VM.
+pub(super) fn conflict(conflicts: &BTreeMap<VolumeId, Conflict>, volume: &Volume) -> Option<Conflict> {
+    let vm = volume.attached.map(|(vm, _)| vm);
+    conflicts.get(&volume.id).or_else(|| conflicts.values().find(|it| vm.is_some() && it.vm == vm)).copied()
 }
 
 /// Checks that a volume can be attached to a VM, and returns its device number.

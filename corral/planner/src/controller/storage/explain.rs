@@ -8,7 +8,7 @@ use corral_model::{JobId, Task, TaskReport, VolumeCommand, VolumeId, VolumeLocat
 
 use super::checks::{check_location, check_needs};
 use crate::controller::vm::live_move_progress;
-use crate::controller::{job, task, volume};
+use crate::controller::{job, switches, task, volume};
 use crate::health;
 use crate::ledger::Ledger;
 use crate::usage::StorageUsage;
@@ -43,6 +43,9 @@ pub fn volume_obstacle(world: &World, id: VolumeId) -> Option<String> {
     let volume = world.volume(id)?;
     if let Some(reason) = world.data_volumes.status(id).and_then(|record| record.failure.as_ref()) {
         return Some(format!("The volume is unusable: {reason}. Delete it and create it again."));
+    }
+    if let Some(conflict) = switches::conflicts(world).get(&id) {
+        return Some(conflict.explain(world));
     }
     if let Some(outage) = volume.location().and_then(|location| health::outage(world, location)) {
         return Some(format!("The volume's disk is on {outage}."));

@@ -11,7 +11,7 @@ pub(super) fn is_live(op: &Operation<'_, '_>) -> Step<bool> {
     Ok(outcome(op).is_some() || op.instance()?.is_some())
 }
 
-fn outcome(op: &Operation<'_, '_>) -> Option<Step> {
+pub(super) fn outcome(op: &Operation<'_, '_>) -> Option<Step> {
     live_move_outcome(&op.draft.as_ref()?.allocation, op.job.id)
 }
 

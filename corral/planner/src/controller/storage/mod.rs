@@ -1,6 +1,7 @@
 //! The jobs of volumes. [`Operation`] gives a job's handler access to the volume and its VM, and `dispatch`
 //! chooses the handler.
 
+mod adopt;
 mod attach;
 pub(super) mod checks;
 mod explain;
@@ -19,7 +20,7 @@ pub use self::explain::{progress, volume_destinations, volume_obstacle};
 use self::operation::Operation;
 use super::queue::{self, Queue, VolumeJob};
 use super::round::Round;
-use super::work::Step;
+use super::work::{Halt, Step};
 use super::{copies, job, quota};
 
 /// Takes the next step of each volume job whose turn it is.
@@ -50,7 +51,18 @@ fn dispatch(op: &mut Operation<'_, '_>) -> Step {
         op.guard_report();
         check_volume_command(op.round.world, job.target, &job.command)?;
     }
+    // A job from a backup must not replace the volume's disk with a copy of an outdated one. The VM planner ends a live
+    // move.
+    if matches!(
+        job.command,
+        VolumeCommand::Move { .. } | VolumeCommand::Revert(_) | VolumeCommand::RevertVm(_)
+    ) && live::outcome(op).is_none()
+        && let Some(conflict) = checks::conflict(&op.round.conflicts, &op.volume)
+    {
+        return Err(Halt::refused(conflict.refusal(op.round.world)));
+    }
     match &job.command {
+        VolumeCommand::Adopt(disk) => adopt::adopt(op, *disk),
         VolumeCommand::Create { attach_to } => lifecycle::create(op, *attach_to, fill),
         VolumeCommand::Attach { vm, device } => attach::attach(op, *vm, *device, |_| Ok(())),
         VolumeCommand::Detach => attach::detach(op),

@@ -18,7 +18,7 @@ use crate::controller::queue::{self, VolumeJob};
 use crate::controller::round::Round;
 use crate::controller::vm::VmDraft;
 use crate::controller::work::{self, Halt, Step, Work};
-use crate::controller::{garbage, host, nic, volume};
+use crate::controller::{garbage, host, nic, switches, volume};
 use crate::schedule::{self, PoolSearch};
 
 /// The step that creates a root disk which may not exist yet. Handlers use the steps below this one.
@@ -100,7 +100,7 @@ impl<'r, 'w> Operation<'r, 'w> {
         };
         let spec = world.data_volumes.spec(job.target).map(|spec| spec.record.clone());
         let holder = world.data_volumes.status(job.target).and_then(|allocation| allocation.job);
-        if is_quiet || spec.is_some() && holder != expected {
+        if is_quiet || round.awaits_switches || spec.is_some() && holder != expected {
             return None;
         }
         let records = BTreeMap::new();
@@ -380,6 +380,8 @@ impl<'r, 'w> Operation<'r, 'w> {
     ) {
         self.work.keep_disk(disk.id);
         let highest = self.draft.as_ref().map(|draft| draft.allocation.highest_epoch()).unwrap_or_default();
+        let host = |draft: &Option<VmDraft<'_>>| draft.as_ref().and_then(|draft| draft.allocation.host);
+        let old_host = host(&self.draft);
         let attached = self.draft.as_mut().and_then(|draft| draft.switch_disk(id, disk, size_mib, epoch));
         let mut old = attached.map(|attached| (attached.disk, attached.size_mib, highest));
         if let Some(record) = self.record(id) {
@@ -390,7 +392,9 @@ impl<'r, 'w> Operation<'r, 'w> {
             (self.volume.disk, self.volume.size_mib) = (Some(disk), size_mib);
         }
         if let Some((old, size_mib, epoch)) = old.filter(|&(old, ..)| old != disk) {
-            let transaction = garbage::discard(self.round, Transaction::default(), old, size_mib, epoch);
+            let discarded = garbage::discard(self.round, Transaction::default(), old, size_mib, epoch);
+            let transaction =
+                switches::record(self.round, discarded, (id, old, disk), [old_host, host(&self.draft)]);
             self.work.push(transaction);
         }
     }

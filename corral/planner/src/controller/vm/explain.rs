@@ -9,9 +9,10 @@ use corral_model::{
     HostId, MigrationState, PoolProbe, Scope, TargetState, VmId, VmState, VolumeLocation, World,
 };
 
+use super::live_move::missing_witness;
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::round::Round;
-use crate::controller::{host, network, volume};
+use crate::controller::{host, network, switches, volume};
 use crate::health;
 use crate::ledger::Ledger;
 use crate::power::Guards;
@@ -82,6 +83,9 @@ fn volume_obstacle(world: &World, vm: VmId) -> Option<String> {
 }
 
 fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
+    if let Some(conflict) = switches::conflicts(world).values().find(|conflict| conflict.vm == Some(vm)) {
+        return Some(conflict.explain(world));
+    }
     if let Some(trouble) = host_reported_problem(world, vm) {
         return Some(trouble.into());
     }
@@ -108,6 +112,12 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     let mut round = Round::new(world, now_ms)?;
     let planner = VmPlanner::new(&mut round);
     let name = host::name(world, host);
+    if let Some(pool) = missing_witness(planner.round, allocation) {
+        let pool = health::describe(world, VolumeLocation::Pool(pool));
+        return Some(format!(
+            "Host {name} was lost while a volume was moving to {pool}, which is unreachable too. The VM restarts when either returns and shows which disk is current. To start it on the old disk, stop it by force and start it."
+        ));
+    }
     if let Err(reason) = planner.check_volume(deployed) {
         return Some(format!(
             "The VM is stalled: {reason}. Corral cannot start it elsewhere, because only the pool can fence off the VM's old instance from its disk. Restart Corral on the storage host."

@@ -10,16 +10,16 @@ use alloc::vec::Vec;
 
 use corral_model::{
     AttachedDisk, DiskSource, GuestState, HostId, HostReport, JobId, LiveMove, MigrationState, Mirror,
-    MirrorState, MoveStage, ROOT_DEVICE, Resource as _, TargetState, Transaction, Versioned, VmAllocation,
-    VmCommand, VmId, VolumeAllocation, VolumeLocation, VolumePlan, VolumeSpec, VolumeState, World,
-    WriteGrant,
+    MirrorState, MoveStage, PoolId, ROOT_DEVICE, Resource as _, TargetState, Transaction, Versioned,
+    VmAllocation, VmCommand, VmId, VolumeAllocation, VolumeLocation, VolumePlan, VolumeSpec, VolumeState,
+    World, WriteGrant,
 };
 
 use super::disks::VmDraft;
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::round::Round;
 use crate::controller::work::{Halt, Step, Work};
-use crate::controller::{garbage, host, job, volume};
+use crate::controller::{garbage, host, job, switches, volume};
 use crate::health;
 
 /// The slot of a new disk in its job is this number plus the device number. The move of a stopped VM's volume
@@ -128,7 +128,13 @@ pub(super) fn arriving_disks(allocation: &VmAllocation) -> Vec<AttachedDisk> {
 
 /// Returns whether a guest has run on a new disk although the move is recorded as unfinished. The cluster state
 /// then comes from a backup, and the new disk holds the only current data.
-pub(super) fn has_outlived_backup(world: &World, vm: VmId, live_move: &LiveMove) -> bool {
+pub(super) fn has_outlived_backup(round: &Round<'_>, vm: VmId, live_move: &LiveMove) -> bool {
+    let world = round.world;
+    let successor = |mirror: &Mirror| Some(round.conflicts.get(&mirror.to.volume)?.new == mirror.to.disk);
+    if let Some(is_target) = live_move.mirrors.iter().filter_map(successor).min() {
+        // A volume that has moved again since must not get the disk in between.
+        return is_target;
+    }
     live_move.mirrors.iter().any(|mirror| {
         let to = mirror.to;
         let is_used = |(host, report): (HostId, &Versioned<HostReport>)| {
@@ -140,6 +146,16 @@ pub(super) fn has_outlived_backup(world: &World, vm: VmId, live_move: &LiveMove)
             || volume::report(world, to.disk)
                 .is_some_and(|it| it.promise.epoch > to.epoch && it.promise.host.is_some())
     })
+}
+
+/// Returns the unreachable storage host that alone knows whether a move has switched disks, because the VM's host is
+/// lost. If both are one machine, the VM fails over at once.
+pub(super) fn missing_witness(round: &Round<'_>, allocation: &VmAllocation) -> Option<PoolId> {
+    let live_move =
+        allocation.active_move().filter(|it| it.host.is_none() && it.stage != MoveStage::Switched)?;
+    let host = allocation.host.filter(|&host| host::is_lost(round, host))?;
+    let pool = volume::storage_host(round.world, live_move.mirrors.first()?.to.disk.location)?;
+    (!round.world.pools.get(&pool)?.alive && pool.as_bytes() != host.as_bytes()).then_some(pool)
 }
 
 impl VmPlanner<'_, '_> {
@@ -156,9 +172,14 @@ impl VmPlanner<'_, '_> {
                 || targets.any(|pool| self.world.pools.get(&pool).is_some_and(|it| it.is_quiet()));
         match (&live_move.stage, live_move.host, live_move.mirrors.first()) {
             (MoveStage::Switched, ..) => self.await_resumption(vm, live_move),
-            _ if is_quiet => {}
-            _ if has_outlived_backup(self.world, vm.id, live_move) && live_move.host.is_none() => {
+            _ if is_quiet => return true,
+            _ if has_outlived_backup(self.round, vm.id, live_move) && live_move.host.is_none() => {
                 self.switch_mirror(vm, live_move);
+                return true;
+            }
+            _ if missing_witness(self.round, vm.allocation).is_some()
+                && !is_power_off_pending(self.world, vm.id) =>
+            {
                 return true;
             }
             (_, host, mirror) => match (self.reason_to_end(vm, live_move), host, mirror) {
@@ -180,7 +201,9 @@ impl VmPlanner<'_, '_> {
         let is_over = has_ended
             || vm.allocation.wanted != TargetState::Running
             || vm.allocation.epoch != live_move.instance;
-        if is_over {
+        if let Some(conflict) = self.round.conflict_of(vm.id) {
+            Some(conflict.describe(self.world))
+        } else if is_over {
             Some("the VM stopped, or its host was lost".into())
         } else {
             is_power_off_pending(self.world, vm.id).then(|| ABANDONED.into())
@@ -289,6 +312,10 @@ impl VmPlanner<'_, '_> {
                 from.size_mib,
                 vm.allocation.highest_epoch(),
             );
+        }
+        for Mirror { from, to } in &live_move.mirrors {
+            let (switch, hosts) = ((to.volume, from.disk, to.disk), [vm.allocation.host, live_move.host]);
+            transaction = switches::record(self.round, transaction, switch, hosts);
         }
         Some(transaction)
     }

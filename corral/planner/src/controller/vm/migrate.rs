@@ -198,7 +198,7 @@ impl VmPlanner<'_, '_> {
         };
         let has_volume = vm.allocation.all_disks(id, vm.spec).iter().all(has_disk);
         let live_move = vm.allocation.active_move();
-        if live_move.is_some_and(|live_move| has_outlived_backup(self.world, id, live_move)) {
+        if live_move.is_some_and(|live_move| has_outlived_backup(self.round, id, live_move)) {
             return MigrationState::HandedOver;
         }
         let reason = match (departure.map(|departure| &departure.failure), arrival.map(|guest| &guest.state))

@@ -75,8 +75,10 @@ impl VmPlanner<'_, '_> {
         };
         let vm = DeployedVm { id, spec, allocation };
         if self.world.awaits_report(allocation)
+            || self.awaits_switches(vm)
             || self.continue_live_move(vm)
             || self.repair_allocation(vm)
+            || self.stop_if_outdated(vm)
             || self.release_abandoned_lock(vm)
             || self.continue_fencing(vm)
             || self.confirm_root(vm)

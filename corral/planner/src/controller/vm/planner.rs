@@ -209,8 +209,11 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         .run(self.world, &self.round.ledger.hosts)
     }
 
-    /// Fails with an explanation if one of the VM's disks cannot be reached.
+    /// Fails with an explanation if one of the VM's disks is outdated or cannot be reached.
     pub(super) fn check_volume(&self, vm: DeployedVm<'_>) -> Result<(), String> {
+        if let Some(conflict) = self.round.conflict_of(vm.id) {
+            return Err(conflict.refusal(self.world));
+        }
         volume::check_reachable(self.world, vm.allocation)
     }
 

@@ -3,11 +3,11 @@
 
 use corral_model::{
     DesiredState, DiskId, Epoch, EventKind, GuestState, HostId, ROOT_DEVICE, TargetState, Transaction,
-    VmAllocation, path,
+    VmAllocation, VmState, path,
 };
 
-use super::planner::{DeployedVm, Stray, VmPlanner};
-use crate::controller::volume;
+use super::planner::{DeployedVm, Stray, VmPlanner, has_ended};
+use crate::controller::{host, volume};
 
 /// The text of the event that records the repair of outdated records. The alert planner looks for it.
 pub(in crate::controller) const OUTDATED: &str =
@@ -43,6 +43,31 @@ impl VmPlanner<'_, '_> {
             _ => return false,
         }
         true
+    }
+
+    /// Returns whether the VM must wait, because it might be started on a disk that an agent is about to report as outdated.
+    pub(super) fn awaits_switches(&self, vm: DeployedVm<'_>) -> bool {
+        let is_up = || {
+            VmState::of(self.world, vm.id) == VmState::Running
+                && vm.allocation.host.is_some_and(|host| host::is_alive(self.world, host))
+        };
+        self.round.awaits_switches && vm.allocation.host.is_some() && !is_up()
+    }
+
+    /// Keeps a VM with an outdated disk from being restarted. Returns whether anything was planned.
+    pub(super) fn stop_if_outdated(&mut self, vm: DeployedVm<'_>) -> bool {
+        let Some(conflict) = self.round.conflict_of(vm.id) else { return false };
+        let is_up = VmState::of(self.world, vm.id) == VmState::Running
+            && !has_ended(self.world, vm.id)
+            && vm.allocation.host.is_some_and(|host| !host::is_lost(self.round, host));
+        let is_due =
+            vm.allocation.wanted == TargetState::Running && vm.allocation.destination().is_none() && !is_up;
+        // The record of a data volume can reach the cache after that of its VM.
+        let is_listed = vm.allocation.all_disks(vm.id, vm.spec).iter().any(|it| it.disk == conflict.old);
+        if is_due && is_listed {
+            self.give_up(vm, conflict.describe(self.world));
+        }
+        is_due && is_listed
     }
 
     /// Returns the epoch of an instance on the VM's host that is newer than the records, and whose disks the host

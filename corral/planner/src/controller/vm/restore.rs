@@ -14,7 +14,7 @@ use super::disks::VmDraft;
 use super::planner::{DeployedVm, VmJob, VmPlanner};
 use crate::controller::volume::{self, PooledVolume};
 use crate::controller::work::{Halt, Step, Work};
-use crate::controller::{garbage, host};
+use crate::controller::{garbage, host, switches};
 
 /// The step of a restore job that creates the new root disk.
 const CREATE_STEP: u8 = 0;
@@ -118,7 +118,9 @@ impl VmPlanner<'_, '_> {
         draft.switch_disk(VolumeId::root_of(vm.id), new.disk, new.size_mib, None);
         work.keep_disk(new.disk.id);
         let (switch, epoch) = (draft.write(self.round), vm.allocation.highest_epoch());
-        work.push(garbage::discard(self.round, switch, old, vm.spec.size.disk_mib, epoch));
+        let discarded = garbage::discard(self.round, switch, old, vm.spec.size.disk_mib, epoch);
+        let switch = (VolumeId::root_of(vm.id), old, new.disk);
+        work.push(switches::record(self.round, discarded, switch, [vm.allocation.host, None]));
         Ok(())
     }
 

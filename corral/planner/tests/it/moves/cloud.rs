@@ -7,6 +7,7 @@ use corral_model::{
     Transaction, VmAllocation, VmCommand, VmId, VolumeCommand, VolumeId, VolumeLocation, VolumeSpec, World,
     path,
 };
+use corral_planner::switches::guard_pool;
 use corral_planner::{StorageUsage, controller};
 use serde_json::json;
 
@@ -217,11 +218,14 @@ impl Cloud {
         }
         let (entry, tasks) =
             (self.ensemble.world().pools[&id].clone(), self.pool_tasks.entry(id).or_default());
-        let (plan, last) = (entry.plan.unwrap(), entry.report.unwrap());
+        let (mut plan, last) = (entry.plan.unwrap().record, entry.report.unwrap());
+        plan.switches.apply(self.storage.switches(id));
+        guard_pool(&mut plan, self.storage.switches(id));
         self.storage.run(&plan.tasks, tasks);
         let report = PoolReport {
             session: Some(entry.session),
             tasks: tasks.clone(),
+            switches: self.storage.switches(id).clone(),
             ..self.storage.admit(id, &plan)
         };
         if report != last.record {
@@ -299,7 +303,9 @@ impl Cloud {
         let usage = StorageUsage::of(world);
         let allocated_mib: u64 = locations().map(|location| usage.allocated_mib(location)).sum();
         assert_eq!(allocated_mib, recorded.len() as u64 * SIZE_MIB, "{}", state());
+        assert!(self.storage.switches.values().all(BTreeMap::is_empty), "{}", state());
         for (id, host) in &self.hosts {
+            assert!(host.switches.is_empty(), "{}", state());
             assert!(
                 host.guest.as_ref().is_none_or(|it| it.pause.is_none() && it.copy.is_none()),
                 "{}",

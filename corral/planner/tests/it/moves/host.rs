@@ -5,10 +5,12 @@ use std::sync::Arc;
 
 use corral_model::{
     AttachedDisk, Departure, Destination, Disk, DiskId, Epoch, HostId, HostPlan, HostReport, MirrorPhase,
-    PoolProbe, SavedMirror, TaskReports, VolumeId, VolumeLocation, World,
+    PoolProbe, SavedMirror, Switches, TaskReports, VolumeId, VolumeLocation, World,
 };
 use corral_planner::host::{Guest, HostAction, ObservedHost, planned_disks, reconcile, update_access};
 use corral_planner::mirror::{self, DiskInUse, MirrorAction, ObservedMirror, next_phase};
+
+use corral_planner::switches::{check_current, guard_host};
 
 use super::cloud::VM;
 use super::storage::{CEPH, Storage, Writes};
@@ -74,6 +76,7 @@ pub(super) struct ModelHost {
     /// Whether the agent's own connection to the new disk has stayed open since the copy began.
     has_handle: bool,
     tasks: TaskReports,
+    pub(super) switches: Switches,
 }
 
 impl ModelHost {
@@ -87,7 +90,17 @@ impl ModelHost {
         storage: &mut Storage,
     ) -> HostReport {
         let view = Arc::clone(&self.view);
-        let plan = &view.hosts[&id].plan.as_ref().unwrap().record;
+        let mut plan = view.hosts[&id].plan.clone().unwrap().record;
+        plan.storage.switches.apply(&mut self.switches);
+        let mut switches = self.switches.clone();
+        if plan.storage.probes.contains(&CEPH) {
+            let on_ceph = storage.switches(CEPH);
+            plan.storage.switches.apply(on_ceph);
+            on_ceph.retain(|_, switch| switch.disk.location.pool() == Some(CEPH));
+            on_ceph.iter().for_each(|(&old, switch)| switch.add_to(&mut switches, old));
+        }
+        guard_host(&mut plan.storage, &switches, &[].into());
+        let plan = &plan;
         let mut observed = self.observe(id, storage);
         update_access(&view, id, plan, &mut observed);
         let mut decision = reconcile(plan, &observed, last);
@@ -97,6 +110,7 @@ impl ModelHost {
         storage.run(&plan.storage.tasks, &mut self.tasks);
         let report = &mut decision.report;
         (report.session, report.storage.tasks) = (last.session, self.tasks.clone());
+        report.storage.switches = switches;
         report.storage.pools =
             plan.storage.probes.iter().map(|&it| (it, PoolProbe::Up { capacity_mib: None })).collect();
         if is_cut && report != last {
@@ -138,7 +152,8 @@ impl ModelHost {
                 if is_new && disks[0].disk.location.pool().is_none_or(|pool| pool == CEPH) {
                     storage.disks.entry(disks[0].disk).or_default();
                 }
-                if disks.iter().all(|attached| storage.accepts(id, attached)) {
+                let is_current = disks.iter().all(|it| check_current(&self.switches, it.disk.id).is_ok());
+                if is_current && disks.iter().all(|attached| storage.accepts(id, attached)) {
                     disks.iter().for_each(|attached| storage.claim(attached.disk, attached.epoch));
                     self.guest = Some(Qemu { epoch, disks, pause: None, copy: None });
                 }

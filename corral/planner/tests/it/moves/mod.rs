@@ -1,6 +1,7 @@
 //! Live moves: a running VM's volumes change their storage, and the VM migrates with its local disks. At every
 //! step, the disk that the cluster state names must hold every write that the guest has seen complete.
 
+mod backups;
 mod cloud;
 mod host;
 mod storage;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{
     AttachedDisk, Disk, DiskId, DiskSource, Epoch, HostId, Original, PoolId, PoolPlan, PoolReport,
-    SharedExport, Task, TaskReport, TaskReports, TaskResult, Tasks, VolumeLocation, WriteGrant,
+    SharedExport, Switches, Task, TaskReport, TaskReports, TaskResult, Tasks, VolumeLocation, WriteGrant,
 };
 use corral_planner::pool::{ObservedPool, PoolAction, admit};
 
@@ -21,6 +21,7 @@ pub(super) struct Storage {
     /// The highest epoch that has claimed each Ceph disk.
     registers: BTreeMap<DiskId, Epoch>,
     exports: BTreeMap<String, Disk>,
+    pub(super) switches: BTreeMap<PoolId, Switches>,
 }
 
 impl Storage {
@@ -34,6 +35,10 @@ impl Storage {
                 VolumeLocation::Pool(CEPH) => self.registers.get(&disk.id).is_none_or(|&it| it <= epoch),
                 VolumeLocation::Pool(pool) => self.storage_hosts[&pool].open.contains(&(disk.id, grant)),
             }
+    }
+
+    pub(super) fn switches(&mut self, pool: PoolId) -> &mut Switches {
+        self.switches.entry(pool).or_default()
     }
 
     /// Fences the earlier writers of a Ceph disk.
@@ -71,6 +76,7 @@ impl Storage {
                 result.export =
                     Some(SharedExport { address: "127.0.0.1:1".into(), name: disk.id.to_string() });
             }
+            Task::Grow { size_mib, .. } => result.size_mib = *size_mib,
             Task::Close { disk, epoch } => self.claim(*disk, *epoch),
             Task::Find(disk) => result.is_missing = !self.disks.contains_key(disk),
             Task::Delete(disk) | Task::Discard(disk) => drop(self.disks.remove(disk)),

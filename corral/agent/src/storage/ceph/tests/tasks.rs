@@ -3,19 +3,20 @@
 use std::sync::atomic::Ordering;
 
 use corral_model::{
-    CephAccess, CephKey, Disk, DiskSource, Epoch, Instance, Original, SnapshotId, StoredSnapshot, Task,
-    TemplateId, VmId,
+    CephAccess, CephKey, Disk, DiskSource, Epoch, Instance, Original, SnapshotId, StoredSnapshot, Switch,
+    SwitchPlan, Switches, Task, TemplateId, VmId, VolumeId,
 };
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::sync::Notify;
 
-use super::rig::{Rig, TEMPLATE_BYTE, TEMPLATE_MIB, eventually, new_disk, qemu_io, unique};
+use super::rig::{POOL, Rig, TEMPLATE_BYTE, TEMPLATE_MIB, eventually, new_disk, qemu_io, unique};
 use crate::disk_fence::DiskFence as _;
 use crate::error::Error;
 use crate::guest::{Purpose, rbd_image};
 use crate::storage::ceph::ceph_problem;
 use crate::storage::ceph::client::TIMEOUT;
 use crate::storage::ceph::probes::accepts_writes;
+use crate::storage::ceph::switches::synchronize;
 
 async fn info(rig: &Rig, disk: Disk) -> serde_json::Value {
     serde_json::from_str(&rig.admin(&format!("rbd info --format=json corral/{}", rbd_image(disk.id))).await)
@@ -258,4 +259,25 @@ async fn disk_can_be_deleted_from_a_full_pool() {
     };
     tokio::join!(host.run(Task::Delete(disk)), free_space).0.unwrap();
     accepts_writes(&host.pool).await.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs root and Ceph"]
+async fn switch_is_visible_to_other_hosts_until_it_is_forgotten() {
+    let name = "switch_is_visible_to_other_hosts_until_it_is_forgotten";
+    let Some(rig) = Rig::enter(module_path!(), name).await else { return };
+    let (old, disk) = (new_disk().id, new_disk());
+    let record = Switches::from([(old, Switch { volume: VolumeId::from_bytes(unique()), disk, between: 0 })]);
+    let apply = async |host, plan: SwitchPlan| {
+        let found = parking_lot::Mutex::new(None);
+        synchronize(rig.host(host).pool.client(), POOL, &plan, |all| *found.lock() = Some(all))
+            .await
+            .unwrap();
+        found.into_inner().unwrap()
+    };
+    assert_eq!(apply(1, SwitchPlan::default()).await, Switches::new());
+    assert_eq!(apply(1, SwitchPlan { record: record.clone(), ..SwitchPlan::default() }).await, record);
+    assert_eq!(apply(2, SwitchPlan::default()).await, record);
+    assert_eq!(apply(2, SwitchPlan { forget: [old].into(), ..SwitchPlan::default() }).await, Switches::new());
+    assert_eq!(rig.admin("rados -p corral listomapkeys switches.corral").await, "");
 }

@@ -1,0 +1,62 @@
+//! Restores an older cluster state under simulated VMs whose volumes have moved since.
+
+use std::process::Command;
+
+use crate::cloud::Cloud;
+use crate::user::until;
+
+#[test]
+#[ignore = "restarts three hosts twice, which takes about a minute"]
+fn vm_does_not_start_on_a_disk_that_was_replaced_after_the_backup() {
+    let home = tempfile::tempdir().unwrap();
+    let (key, address) =
+        (home.path().join("key"), format!("127.0.0.1:{}", zabra_testkit::free_ports(7).unwrap().start));
+    std::fs::write(&key, "of this test").unwrap();
+    let start = |name: &str, roles: &str| {
+        Cloud::start_with(&home.path().join(name), |up| {
+            match name {
+                "records" => up.args(["--hosts", &address, "--address", &address]),
+                _ => up.args(["--join", &address]),
+            };
+            up.args(["--pretend", "--session-timeout", "10", "--only", roles, "--key"]).arg(&key)
+        })
+    };
+    let start_all = || [start("records", "api,controller"), start("host", "agent"), start("pool", "storage")];
+    let shell = |line: &str| {
+        assert!(Command::new("sh").args(["-c", line]).current_dir(&home).status().unwrap().success())
+    };
+    let volume = |cloud: &Cloud| cloud.api(&["listVolumes"])["volume"][0].clone();
+
+    let [cloud, host, pool] = start_all();
+    cloud.line_ok("run hello --name db");
+    let old = volume(&cloud);
+    assert!(pool.end("TERM") && host.end("TERM") && cloud.end("TERM"));
+    shell("cp -a records backup");
+
+    // The storage host stays down, so the old disk remains.
+    let (cloud, host) = (start("records", "api,controller"), start("host", "agent"));
+    let host_id = std::fs::read_to_string(home.path().join("host/host.id")).unwrap();
+    let [id, old] = ["id", "path"].map(|field| old[field].as_str().unwrap().to_owned());
+    cloud.line_ok(&format!("volume move db {host_id}"));
+    let new = volume(&cloud)["path"].as_str().unwrap().to_owned();
+    cloud.line_ok("stop db");
+    assert!(host.end("TERM") && cloud.end("TERM"));
+    shell("rm -r records && mv backup records");
+
+    let [cloud, _host, _pool] = start_all();
+    let why = until("Corral has decided", || {
+        let why = cloud.line_ok("why db");
+        (why.contains("is stopped") || why.contains("Restarted")).then_some(why)
+    });
+    assert!(why.contains("is stopped") && why.contains(&format!("corral volume adopt {id} {new}")), "{why}");
+    assert!(cloud.line_err("start db").contains("corral volume adopt"));
+    until("an alert names the volume", || cloud.line_ok("alerts").contains("disk-conflict").then_some(()));
+
+    cloud.line_ok(&format!("volume adopt db {new}"));
+    cloud.line_ok("start db");
+    assert_eq!(volume(&cloud)["path"], *new);
+    until("the old disk and its record are gone", || {
+        let switches = std::fs::read_to_string(home.path().join("host/switches.json")).unwrap();
+        (switches == "{}" && !home.path().join(format!("pool/volumes/{old}.qcow2")).exists()).then_some(())
+    });
+}

@@ -1,0 +1,69 @@
+//! The job with which an operator chooses a volume's disk after the cluster state was restored from a backup.
+
+use alloc::format;
+
+use corral_model::{Disk, Epoch, Task, Transaction, World};
+
+use super::operation::Operation;
+use crate::controller::work::{Halt, Step};
+use crate::controller::{garbage, switches, volume};
+use crate::health;
+
+const FIND_STEP: u8 = 1;
+const GROW_STEP: u8 = 2;
+
+/// Makes the existing `disk` the volume's disk, and deletes the volume's other disk.
+pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
+    let (world, id, current) = (op.round.world, op.volume.id, op.disk()?);
+    let conflict = op.round.conflicts.get(&id).copied();
+    if disk != current {
+        check_stopped(op)?;
+        op.check_location(disk.location)?;
+        // The records of a move that failed after the restore may order the deletion of the newer disk.
+        let is_doomed = world.garbage.contains_key(&disk.id) && conflict.is_none_or(|it| it.new != disk);
+        if is_doomed || is_taken(world, disk) {
+            return Err(Halt::refused(format!("the disk {} is in use, or is being deleted", disk.id)));
+        }
+    }
+    if op.work.run_at(op.round, FIND_STEP, disk.location, Task::Find(disk))?.is_missing {
+        return Err(Halt::refused(format!(
+            "{} has no disk {}",
+            health::describe(world, disk.location),
+            disk.id
+        )));
+    }
+    if disk == current {
+        let Some(conflict) = conflict else { return Ok(()) };
+        let dismissed = switches::dismiss(op.round, Transaction::default(), disk.id);
+        let discarded = garbage::discard(op.round, dismissed, conflict.new, op.volume.size_mib, Epoch(0));
+        op.work.push(discarded);
+        return Ok(());
+    }
+    // The result has the disk's real size, which is larger if the volume grew after the backup.
+    let grow = Task::Grow { disk, size_mib: op.volume.size_mib, guest: None };
+    let size_mib = op.work.run_at(op.round, GROW_STEP, disk.location, grow)?.size_mib.max(op.volume.size_mib);
+    let revoked = garbage::revoke(op.round, disk.id);
+    op.work.push(revoked);
+    op.switch_disk(id, disk, size_mib, None);
+    // This also replaces an order to erase the disk in a storage host's plan.
+    op.close(id, disk, volume::fresh_epoch(world, disk, Epoch(0)));
+    Ok(())
+}
+
+fn check_stopped(op: &Operation<'_, '_>) -> Step {
+    match op.instance()? {
+        Some(_) => Err(Halt::refused("the volume's VM is running; stop the VM first")),
+        None => Ok(()),
+    }
+}
+
+/// Returns whether a volume, a job or a running VM has a disk.
+fn is_taken(world: &World, disk: Disk) -> bool {
+    let roots = world.vms.statuses().filter_map(|(vm, allocation)| allocation.root_disk(vm));
+    let data = world.data_volumes.statuses().filter_map(|(_, allocation)| allocation.disk);
+    let reserved = world.jobs.values().flat_map(|job| job.work.disks.values()).map(|reserved| reserved.disk);
+    let mut strays = world.hosts.statuses().flat_map(|(_, report)| report.strays.keys());
+    roots.chain(data).chain(reserved).any(|other| other.id == disk.id)
+        || strays.any(|&vm| vm == disk.id.vm_if_root())
+        || garbage::disks_in_use(world).contains(&disk.id)
+}

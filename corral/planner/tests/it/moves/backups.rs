@@ -1,0 +1,147 @@
+//! Restores of the cluster state from before and during a move whose old disk was not deleted.
+
+use corral_model::{Agent, Disk, MoveStage, VmCommand, VmState, VolumeCommand, VolumeId, VolumeLocation};
+use corral_planner::controller::{self, conflicts};
+
+use super::cloud::{Cloud, DATA, HOSTS, ROOT, STORAGE_HOSTS, VM};
+use super::{EXPORTED, LOCAL, ON_CEPH};
+use crate::ensemble::Ensemble;
+
+const OTHER_POOL: VolumeLocation = VolumeLocation::Pool(STORAGE_HOSTS[1]);
+
+/// A stopped VM whose volume has left a storage host that is cut off, and the backups from each step of the first move.
+struct Moved {
+    cloud: Cloud,
+    backups: Vec<Ensemble>,
+    old: Disk,
+    new: Disk,
+}
+
+impl Moved {
+    fn new(volume: VolumeId, path: &[VolumeLocation]) -> Self {
+        let mut cloud = Cloud::with_volumes_in(ON_CEPH);
+        cloud.begin_move(volume, EXPORTED);
+        cloud.settle();
+        let (old, mut backups) = (cloud.disk(volume).unwrap(), vec![cloud.ensemble.clone()]);
+        for (number, &to) in path.iter().enumerate() {
+            let job = cloud.begin_move(volume, to);
+            while !cloud.has_ended(job) {
+                if cloud.allocation().active_move().is_some() {
+                    cloud.cut(Agent::Pool(STORAGE_HOSTS[0]));
+                }
+                backups.extend((number == 0).then(|| cloud.ensemble.clone()));
+                cloud.step();
+            }
+            assert_eq!(cloud.failure(job), None);
+        }
+        let migrate = (path.last() != Some(&LOCAL)).then_some(VmCommand::Migrate { host: None });
+        for command in migrate.into_iter().chain([VmCommand::Stop { forced: true }]) {
+            let job = cloud.submit(VM, &command);
+            (0..20).for_each(|_| _ = cloud.step());
+            assert_eq!(cloud.failure(job), None);
+        }
+        assert!(cloud.storage.disks.contains_key(&old));
+        let new = cloud.disk(volume).unwrap();
+        Self { cloud, backups, old, new }
+    }
+
+    fn restored(&self, backup: usize) -> Cloud {
+        let mut cloud = self.cloud.clone();
+        cloud.restore(&self.backups[backup]);
+        cloud
+    }
+
+    /// Checks that the newer disk has survived, and that no guest has written to the older one.
+    fn check(&self, cloud: &Cloud) {
+        let [old, new] = [self.old, self.new].map(|disk| cloud.storage.disks.get(&disk));
+        assert!(
+            new.is_some_and(|it| it.is_superset(&self.cloud.storage.disks[&self.new])),
+            "{}",
+            cloud.describe()
+        );
+        assert!(old.is_none_or(|it| *it == self.cloud.storage.disks[&self.old]), "{}", cloud.describe());
+    }
+}
+
+fn adopt(cloud: &mut Cloud, volume: VolumeId, disk: Disk) -> Option<String> {
+    let job = cloud.submit(volume, &VolumeCommand::Adopt(disk));
+    cloud.run_until_idle();
+    cloud.failure(job)
+}
+
+fn restore_each_backup(volume: VolumeId, path: &[VolumeLocation]) {
+    let moved = Moved::new(volume, path);
+    for backup in 0..moved.backups.len() {
+        println!("{volume:?} {path:?}, backup {backup}");
+        let mut cloud = moved.restored(backup);
+        assert!(cloud.run_until_idle(), "{}", cloud.describe());
+        moved.check(&cloud);
+        if cloud.disk(volume) == Some(moved.old) {
+            let why = controller::obstacle(cloud.world(), VM, 0).unwrap_or_default();
+            assert!(why.contains("corral volume adopt") && why.contains(&moved.new.id.to_string()), "{why}");
+            assert_eq!(adopt(&mut cloud, volume, moved.new), None);
+        } else if path.len() > 1 {
+            // The backup names the disk between the two, which has been deleted.
+            continue;
+        }
+        cloud.submit(VM, &VmCommand::Start { host: None });
+        cloud.settle();
+        assert_eq!((cloud.disk(volume), VmState::of(cloud.world(), VM)), (Some(moved.new), VmState::Running));
+    }
+}
+
+#[test]
+fn backup_from_any_step_of_a_move_to_ceph_loses_no_write() {
+    restore_each_backup(ROOT, &[ON_CEPH]);
+}
+
+#[test]
+#[ignore = "restores about 80 backups"]
+fn backup_from_any_step_of_a_move_to_any_storage_loses_no_write() {
+    for volume in [ROOT, DATA] {
+        for path in [&[ON_CEPH][..], &[OTHER_POOL], &[LOCAL], &[OTHER_POOL, ON_CEPH]] {
+            restore_each_backup(volume, path);
+        }
+    }
+}
+
+#[test]
+fn commands_on_an_outdated_disk_are_refused_until_the_operator_keeps_it() {
+    let moved = Moved::new(DATA, &[OTHER_POOL]);
+    let mut cloud = moved.restored(0);
+    cloud.run_until_idle();
+    let jobs = [cloud.submit(VM, &VmCommand::Start { host: None }), cloud.begin_move(DATA, ON_CEPH)];
+    cloud.run_until_idle();
+    for job in jobs {
+        assert!(cloud.failure(job).unwrap().contains("corral volume adopt"));
+    }
+    moved.check(&cloud);
+    let root = cloud.disk(ROOT).unwrap();
+    assert!(adopt(&mut cloud, DATA, root).unwrap().contains("is in use"));
+
+    assert_eq!(adopt(&mut cloud, DATA, moved.old), None);
+    assert!(conflicts(cloud.world()).is_empty() && !cloud.storage.disks.contains_key(&moved.new));
+    let job = cloud.submit(VM, &VmCommand::Start { host: None });
+    cloud.run_until_idle();
+    assert_eq!((cloud.failure(job), cloud.disk(DATA)), (None, Some(moved.old)));
+}
+
+#[test]
+fn new_disk_survives_if_its_storage_host_returns_last() {
+    let moved = Moved::new(DATA, &[OTHER_POOL]);
+    let is_copying = |backup: &Ensemble| {
+        backup.world().vms.status(VM).unwrap().active_move().is_some_and(|it| it.stage == MoveStage::Copying)
+    };
+    let mut cloud = moved.restored(moved.backups.iter().position(is_copying).unwrap());
+    [Agent::Pool(STORAGE_HOSTS[1]), Agent::Host(HOSTS[0])].into_iter().for_each(|agent| cloud.cut(agent));
+    let mut stopped = cloud.clone();
+    stopped.submit(VM, &VmCommand::Stop { forced: true });
+    for cloud in [&mut cloud, &mut stopped] {
+        (0..20).for_each(|_| _ = cloud.step());
+        cloud.run_until_idle();
+        moved.check(cloud);
+    }
+    assert_eq!(cloud.disk(DATA), Some(moved.new));
+    assert_eq!(adopt(&mut stopped, DATA, moved.new), None);
+    stopped.settle();
+}
