@@ -29,7 +29,7 @@ use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
 use crate::storage::ceph::{CephFence, CephPools, ProbeSetup, Probes, ceph_problem};
 use crate::storage::tasks::{Worker, WorkerSetup};
-use crate::storage::{Images, StorageReconciler, StorageTasks, SwitchLog};
+use crate::storage::{Images, Paths, StorageReconciler, StorageTasks, SwitchLog};
 
 /// How often an idle agent polls the state of its VMs.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
@@ -73,6 +73,7 @@ pub struct Agent {
     storage: StorageReconciler,
     network: NetworkReconciler,
     probes: Probes,
+    paths: Paths,
     switches: SwitchLog,
     worker: Arc<Worker>,
     /// The value of [`Host::reconnects`] when this agent started.
@@ -153,6 +154,7 @@ impl Agent {
         let reported = reported.unwrap_or_else(|| Versioned::new(HostReport::default(), 0));
         storage.resume_from(&reported);
         Ok(Self {
+            paths: Paths::new(store.clone(), zone),
             switches: SwitchLog::open(setup.directory.join("switches.json"))?,
             setup,
             store,
@@ -274,6 +276,7 @@ impl Agent {
         let mut plan = self.read_plan();
         self.switches.apply(&plan.storage.switches);
         self.probes.apply(&plan.storage, &self.reported.storage);
+        self.paths.apply(&plan);
         let (switches, unread) = self.known_switches();
         guard_host(&mut plan.storage, &switches, &unread);
         self.setup.tasks.apply(&self.worker, &plan.storage.tasks);
@@ -323,6 +326,7 @@ impl Agent {
         decision.report.network = self.network.task.report(&self.reported.network);
         decision.report.storage.outranked.extend(self.compute.outranked());
         self.probes.report(&plan.storage, &mut decision.report.storage);
+        self.paths.report(plan, &mut decision.report.storage);
         (decision.report.storage.switches, decision.report.storage.unread) = self.known_switches();
         decision.report.storage.tasks = self.setup.tasks.reports();
         decision.report.storage.sent_percent = self.compute.sent_percent();
@@ -524,6 +528,7 @@ impl Agent {
                 () = self.network.task.changed() => {}
                 () = self.setup.tasks.changed() => {}
                 () = self.probes.changed() => {}
+                () = self.paths.changed() => {}
                 event = self.compute.next_event(&self.reported) => return event.map(|()| None),
                 () = &mut timeout => return Ok(None),
             }

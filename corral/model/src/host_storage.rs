@@ -39,6 +39,13 @@ pub struct HostStoragePlan {
     /// each pool, because two concurrent removals of an image can leave its data without a name.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub cleans: BTreeSet<PoolId>,
+    /// The storage hosts that some host cannot reach. This host must report whether it can.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub paths: BTreeSet<PoolId>,
+    /// The controller's note of the time since which a storage host has worked for another host but not for this one, in
+    /// milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cut_off_ms: BTreeMap<PoolId, i64>,
     /// The changes to the switches that the host keeps for itself and in the probed pools.
     #[serde(default, skip_serializing_if = "SwitchPlan::is_empty")]
     pub switches: SwitchPlan,
@@ -67,7 +74,7 @@ pub struct HostStorageReport {
     /// The state of the tasks.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tasks: TaskReports,
-    /// The state of the probed Ceph pools.
+    /// The state of the probed Ceph pools, and of the storage hosts that this host cannot reach or was asked about.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pools: BTreeMap<PoolId, PoolProbe>,
     /// The problems of probed Ceph pools that need an administrator, but do not make the pool unusable.
@@ -109,7 +116,7 @@ pub struct GuestDisks {
     pub failures: BTreeMap<DiskId, String>,
 }
 
-/// The state of a Ceph pool, as seen from one host.
+/// The state of a Ceph pool or storage host, as seen from one host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PoolProbe {

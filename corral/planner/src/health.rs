@@ -49,7 +49,7 @@ pub(crate) fn probes(world: &World, pool: PoolId) -> impl Iterator<Item = &PoolP
     world.hosts.values().filter_map(move |host| probe(host, pool))
 }
 
-/// Returns a host's report on a Ceph pool, unless the report may be outdated.
+/// Returns a host's report on a pool, unless the report may be outdated.
 pub(crate) fn probe(host: &HostEntry, pool: PoolId) -> Option<&PoolProbe> {
     host.report.as_ref().filter(|_| host.alive && !host.is_quiet())?.storage.pools.get(&pool)
 }

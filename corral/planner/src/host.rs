@@ -13,7 +13,9 @@ use corral_model::{
 };
 
 use self::disks::DiskChange;
-pub use self::disks::{ObservedDisks, OpenDisk, OpenDisks, VolumeAccess, planned_disks};
+pub use self::disks::{
+    ObservedDisks, OpenDisk, OpenDisks, VolumeAccess, planned_disks, storage_hosts_in_use,
+};
 
 /// The default of `vm.shutdown.timeout`, in milliseconds.
 pub const SHUTDOWN_TIMEOUT_MS: u64 = 60_000;

@@ -51,6 +51,7 @@ enum Refusal {
     Uefi,
     Ceph,
     CephDown,
+    StorageHostDown,
     Labels,
     Groups,
     Cpu,
@@ -78,6 +79,9 @@ impl Refusal {
             Self::Uefi => ("lacks UEFI firmware", "lack UEFI firmware"),
             Self::Ceph => ("lacks Ceph support", "lack Ceph support"),
             Self::CephDown => ("cannot reach the Ceph pool", "cannot reach the Ceph pool"),
+            Self::StorageHostDown => {
+                ("cannot reach the VM's storage host", "cannot reach the VM's storage host")
+            }
             Self::Labels => ("lacks the required labels", "lack the required labels"),
             Self::Groups => ("is ruled out by affinity groups", "are ruled out by affinity groups"),
             Self::Cpu => ("has too little free CPU", "have too little free CPU"),
@@ -143,13 +147,15 @@ struct Policy<'a> {
     has_volumes: bool,
     /// The Ceph pools that hold the VM's disks.
     ceph: BTreeSet<PoolId>,
+    /// The storage hosts that hold the VM's disks.
+    storage_hosts: BTreeSet<PoolId>,
 }
 
 impl<'a> Policy<'a> {
     fn of(world: &'a World, search: &HostSearch<'_>) -> Self {
         let (zone, allocation) = (world.zone().map(|(_, zone)| zone), world.vms.status(search.id));
         let pools = allocation.into_iter().flat_map(|allocation| allocation.pools()).chain(search.new_pool);
-        let ceph: BTreeSet<_> = pools.filter(|&pool| world.is_ceph(pool)).collect();
+        let (ceph, storage_hosts): (BTreeSet<_>, _) = pools.partition(|&pool| world.is_ceph(pool));
         let home = allocation.filter(|it| it.wanted == TargetState::Running || it.is_tied_to_host());
         Self {
             world,
@@ -160,6 +166,7 @@ impl<'a> Policy<'a> {
             has_volumes: !ceph.is_empty()
                 || allocation.is_some_and(|allocation| !allocation.disks.is_empty()),
             ceph,
+            storage_hosts,
         }
     }
 }
@@ -327,6 +334,9 @@ impl HostSearch<'_> {
             return Err(Refusal::Ceph);
         }
         let is_down = |&pool: &PoolId| matches!(health::probe(host, pool), Some(PoolProbe::Down(_)));
+        if policy.storage_hosts.iter().any(is_down) {
+            return Err(Refusal::StorageHostDown);
+        }
         if policy.ceph.iter().any(is_down) { Err(Refusal::CephDown) } else { Ok(()) }
     }
 

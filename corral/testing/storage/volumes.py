@@ -12,7 +12,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
 import oracle
-from hosts import send_signal, stopped
+from hosts import Host, send_signal, stopped
 from node import run, spawn, until
 from rig import GIB, KINDS, MIB, RefusedError, Rig, Vm, scenario
 
@@ -421,3 +421,43 @@ def storage_host_killed(rig: Rig) -> None:
     rig.corral("snapshot", "create", "data", "after")
     rig.corral("snapshot", "to-volume", "after", "copy")
     rig.expect(rig.disk("copy"), GIB, {0: 1})
+
+
+@scenario
+def storage_host_reset(rig: Rig) -> None:
+    """The storage host loses a connection without closing it while a request is in flight. The VM continues."""
+    vm, server = rig.deploy("db", "nbd", rig.h1), rig.server
+    daemon = int((server.data / "exports.pid").read_text())
+
+    def connections(host: Host, side: str) -> list[str]:
+        return host.run("ss", "-Htno", "state", "established", side, "=", ":8094").splitlines()
+
+    def is_waiting() -> bool:
+        has_request = any(not line.startswith("0 ") for line in connections(server, "sport"))
+        return has_request and not any("timer:(on" in line for line in connections(rig.h1, "dport"))
+
+    with vm.unharmed():
+        send_signal([daemon], signal.SIGSTOP)
+        until(is_waiting, "the storage host's kernel has acknowledged a request")
+        with server.unplugged():
+            send_signal([daemon], signal.SIGKILL)
+            until(lambda: not connections(server, "sport"), "the storage host has forgotten the connection")
+            # Otherwise the reset that the kernel has queued would be delivered after all.
+            server.ip("neighbour flush all")
+
+
+@scenario
+def storage_path_broken(rig: Rig) -> None:
+    """A host loses only its path to the storage host. Its VM is reported as stalled, and restarts elsewhere."""
+    vm = rig.deploy("db", "nbd", rig.h1)
+    boots = vm.acknowledged()
+    rig.h1.nft("table ip path { chain out { type filter hook output priority 0; tcp dport 8094 drop; }; }")
+    try:
+        until(lambda: "cannot reach storage pool nbd" in rig.corral("why", "db"), "`corral why` names the path", 90, 1)
+        until(lambda: "storage-host-unreachable" in rig.corral("alerts"), "an alert names the path", 60, 1)
+        vm.await_new_boot(boots)
+        assert vm.host is rig.h2
+    finally:
+        rig.h1.nft("delete table ip path")
+    until(lambda: rig.h1.qemu(vm.id) is None, "the old instance has ended", 90)
+    vm.check()

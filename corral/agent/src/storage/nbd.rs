@@ -8,6 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 const GREETING: &[u8; 16] = b"NBDMAGICIHAVEOPT";
 const FIXED_NEWSTYLE_WITHOUT_ZEROES: u16 = 0b11;
 const OPTION_EXPORT_NAME: u32 = 1;
+const OPTION_ABORT: u32 = 2;
 const REQUEST_MAGIC: u32 = 0x2560_9513;
 const REPLY_MAGIC: u32 = 0x6744_6698;
 
@@ -22,15 +23,7 @@ pub(crate) struct NbdReader<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> NbdReader<S> {
     /// Opens the export `name`. The server closes the connection if it has no such export.
     pub(crate) async fn open(mut stream: S, name: &str) -> io::Result<Self> {
-        let mut greeting = [0; GREETING.len()];
-        stream.read_exact(&mut greeting).await?;
-        let flags = FIXED_NEWSTYLE_WITHOUT_ZEROES;
-        if greeting != *GREETING || stream.read_u16().await? & flags != flags {
-            return Err(invalid("the server does not speak NBD"));
-        }
-        let length = u32::try_from(name.len()).map_err(|_| invalid("the export's name is too long"))?;
-        let [flags, option, length] = [flags.into(), OPTION_EXPORT_NAME, length].map(u32::to_be_bytes);
-        stream.write_all(&[&flags, &GREETING[8..], &option, &length, name.as_bytes()].concat()).await?;
+        send_option(&mut stream, OPTION_EXPORT_NAME, name).await?;
         let size = stream.read_u64().await?;
         stream.read_u16().await?;
         Ok(Self { stream, size })
@@ -54,6 +47,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> NbdReader<S> {
         self.stream.read_exact(&mut data).await?;
         Ok(data)
     }
+}
+
+/// Checks that an NBD server answers, without opening an export.
+pub(super) async fn greet(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
+    send_option(&mut stream, OPTION_ABORT, "").await
+}
+
+/// Reads the server's greeting, and answers with the first option of the handshake.
+async fn send_option(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    option: u32,
+    name: &str,
+) -> io::Result<()> {
+    let mut greeting = [0; GREETING.len()];
+    stream.read_exact(&mut greeting).await?;
+    let flags = FIXED_NEWSTYLE_WITHOUT_ZEROES;
+    if greeting != *GREETING || stream.read_u16().await? & flags != flags {
+        return Err(invalid("the server does not speak NBD"));
+    }
+    let length = u32::try_from(name.len()).map_err(|_| invalid("the export's name is too long"))?;
+    let [flags, option, length] = [flags.into(), option, length].map(u32::to_be_bytes);
+    stream.write_all(&[&flags, &GREETING[8..], &option, &length, name.as_bytes()].concat()).await
 }
 
 fn invalid(reason: &str) -> io::Error {

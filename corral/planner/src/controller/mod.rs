@@ -14,6 +14,7 @@
 //! | `garbage` | the deletion of disks |
 //! | `switches` | the records of replaced disks that agents keep, and the volumes that contradict them |
 //! | `ceph` | the hosts that probe each Ceph pool |
+//! | `paths` | when a host counts as cut off from a storage host |
 //! | `nic` | the addresses of VMs, and their entries in pages and host plans |
 //! | `network` | gateways, public addresses, network jobs and deletion |
 //! | `peer` | the list of hosts that exchange guest traffic, and their addresses in the shared network |
@@ -35,6 +36,7 @@ mod host;
 mod job;
 mod network;
 mod nic;
+mod paths;
 mod peer;
 mod queue;
 mod quota;
@@ -74,6 +76,7 @@ const PASSES: &[fn(&mut Round<'_>)] = &[
     garbage::plan,
     switches::plan,
     ceph::plan,
+    paths::plan,
     host::plan,
     network::plan,
     peer::plan,

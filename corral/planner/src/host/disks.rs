@@ -93,6 +93,17 @@ pub fn planned_disks(plan: &HostPlan, host: HostId, vm: VmId) -> Vec<AttachedDis
     })
 }
 
+/// Iterates over the storage hosts whose disks a host's VMs may have open. A pool may occur more than once.
+pub fn storage_hosts_in_use(plan: &HostPlan) -> impl Iterator<Item = PoolId> {
+    let active = plan.guests.iter().filter(|(_, guest)| guest.needs_network());
+    let pools = active.flat_map(|(vm, guest)| {
+        let target = plan.storage.mirrors.get(vm).map(|mirror| &mirror.to);
+        let disks = plan.storage.disks.get(vm).into_iter().flatten().chain(target);
+        disks.filter_map(|attached| attached.disk.location.pool()).chain(guest.pool)
+    });
+    pools.filter(|pool| !plan.storage.probes.contains(pool))
+}
+
 /// Returns the access to a storage host's disk with `epoch`, or `None` if the pool does not report the disk.
 fn grant(world: &World, host: HostId, pool: PoolId, disk: DiskId, epoch: Epoch) -> Option<VolumeAccess> {
     let report = world.pools.status(pool)?.volumes.get(&disk)?;

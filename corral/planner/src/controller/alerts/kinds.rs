@@ -23,6 +23,7 @@ const fn kind(name: &'static str, code: i16, severity: AlertSeverity, raise_s: i
 
 pub(super) const HOST_DOWN: Kind = kind("host-down", 7, Critical, 10, 30);
 pub(super) const STORAGE_HOST_DOWN: Kind = kind("storage-host-down", 12, Critical, 10, 30);
+pub(super) const STORAGE_HOST_UNREACHABLE: Kind = kind("storage-host-unreachable", 12, Critical, 10, 30);
 pub(super) const CEPH_POOL_DOWN: Kind = kind("ceph-pool-down", 12, Critical, 30, 60);
 pub(super) const CEPH_UNREACHABLE: Kind = kind("ceph-unreachable", 12, Warning, 60, 60);
 pub(super) const CEPH_WARNING: Kind = kind("ceph-warning", 12, Warning, 30, 60);
@@ -51,6 +52,7 @@ pub(super) const WEBHOOK_FAILING: Kind = kind("webhook-failing", 14, Warning, 0,
 pub const KINDS: &[&Kind] = &[
     &HOST_DOWN,
     &STORAGE_HOST_DOWN,
+    &STORAGE_HOST_UNREACHABLE,
     &CEPH_POOL_DOWN,
     &CEPH_UNREACHABLE,
     &CEPH_WARNING,

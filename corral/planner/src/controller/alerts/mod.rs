@@ -34,6 +34,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     hosts::spare_capacity,
     power::problems,
     storage::storage_hosts,
+    storage::broken_paths,
     storage::ceph,
     storage::disk_conflicts,
     storage::space,
@@ -68,11 +69,12 @@ pub fn plan(world: &World, now_ms: i64, timers: &mut Timers) -> Plan {
 pub fn problems(world: &World, now_ms: i64) -> Vec<Problem> {
     let Some(round) = Round::new(world, now_ms) else { return Vec::new() };
     let mut scan = Scan::new(round);
-    for detect in [storage::storage_hosts, storage::ceph, hosts::down, hosts::strays] {
+    for detect in [storage::storage_hosts, storage::broken_paths, storage::ceph, hosts::down, hosts::strays] {
         detect(&mut scan);
     }
     let left_out = [
         &kinds::STORAGE_HOST_DOWN,
+        &kinds::STORAGE_HOST_UNREACHABLE,
         &kinds::CEPH_POOL_DOWN,
         &kinds::CEPH_UNREACHABLE,
         &kinds::CEPH_WARNING,

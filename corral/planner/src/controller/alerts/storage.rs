@@ -9,9 +9,10 @@ use corral_model::{PoolId, PoolProbe, Scope, TargetState, VmId, VolumeLocation, 
 
 use super::kinds::{
     CEPH_POOL_DOWN, CEPH_UNREACHABLE, CEPH_WARNING, DISK_CONFLICT, LOCAL_STORAGE_FILLING, POOL_FILLING,
-    STORAGE_HOST_DOWN,
+    STORAGE_HOST_DOWN, STORAGE_HOST_UNREACHABLE,
 };
 use super::scan::{Scan, clause, counted, listed};
+use crate::controller::paths;
 use crate::health::{self, PoolState};
 use crate::ledger::VOLUMES_MAX;
 use crate::mib::Mib;
@@ -50,6 +51,27 @@ pub(super) fn storage_hosts(scan: &mut Scan<'_>) {
             id,
             format!("Storage host {} is not responding{effect}.", pool.name),
             "Check that the host is running, and restart Corral on it. Stalled VMs then resume automatically.",
+        );
+    }
+}
+
+/// Detects the storage hosts that have a session, but that some hosts cannot reach.
+pub(super) fn broken_paths(scan: &mut Scan<'_>) {
+    let world = scan.world;
+    let mut cut_off: BTreeMap<PoolId, (Vec<&str>, &str)> = BTreeMap::new();
+    for (id, host) in world.hosts.specs() {
+        for (pool, reason) in paths::broken(world, &world.hosts[&id]) {
+            cut_off.entry(pool).or_insert((Vec::new(), reason)).0.push(&host.name);
+        }
+    }
+    for (id, (hosts, reason)) in cut_off {
+        let Some(pool) = world.pools.spec(id) else { continue };
+        let hosts = listed(hosts.into_iter());
+        scan.found(
+            &STORAGE_HOST_UNREACHABLE,
+            id,
+            format!("Storage host {} is connected, but cannot be reached from {hosts}: {}.", pool.name, clause(reason)),
+            "Check the network from those hosts, and qemu-storage-daemon on the storage host. VMs with HA restart on a host that reaches it.",
         );
     }
 }

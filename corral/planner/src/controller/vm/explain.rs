@@ -12,7 +12,7 @@ use corral_model::{
 use super::live_move::missing_witness;
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::round::Round;
-use crate::controller::{host, network, switches, volume};
+use crate::controller::{host, network, paths, switches, volume};
 use crate::health;
 use crate::ledger::Ledger;
 use crate::power::Guards;
@@ -85,6 +85,9 @@ fn volume_obstacle(world: &World, vm: VmId) -> Option<String> {
 fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
     if let Some(conflict) = switches::conflicts(world).values().find(|conflict| conflict.vm == Some(vm)) {
         return Some(conflict.explain(world));
+    }
+    if let Some(problem) = broken_path(world, vm, now_ms) {
+        return Some(problem);
     }
     if let Some(trouble) = host_reported_problem(world, vm) {
         return Some(trouble.into());
@@ -165,6 +168,30 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
         )),
         _ => None,
     }
+}
+
+/// Explains that the host of a VM that should run cannot reach one of the VM's storage hosts.
+fn broken_path(world: &World, id: VmId, now_ms: i64) -> Option<String> {
+    let vm = DeployedVm::find(world, id).filter(|vm| vm.allocation.wanted == TargetState::Running)?;
+    let host = vm.allocation.host?;
+    let is_used = |(pool, _): &(_, _)| vm.allocation.pools().any(|it| it == *pool);
+    let (pool, reason) = paths::broken(world, world.hosts.get(&host)?).find(is_used)?;
+    let outlook = if !world.hosts.values().any(|other| paths::works(other, pool)) {
+        "No other host is known to reach it. Check qemu-storage-daemon and the firewall on the storage host."
+            .into()
+    } else if !vm.spec.restart || vm.allocation.is_tied_to_host() {
+        "Check the network between the two. The VM has no HA or has a local disk, so Corral does not move it."
+            .into()
+    } else {
+        match VmPlanner::new(&mut Round::new(world, now_ms)?).find_host(vm, None, None) {
+            Ok(_) => {
+                "Unless the network recovers, Corral restarts the VM on a host that reaches the pool.".into()
+            }
+            Err(refusals) => format!("Check the network between the two, because {}.", refusals.explain()),
+        }
+    };
+    let (host, pool) = (host::name(world, host), health::describe(world, VolumeLocation::Pool(pool)));
+    Some(format!("The VM is stalled: host {host} cannot reach {pool} ({reason}). {outlook}"))
 }
 
 /// Explains that one of a VM's Ceph pools is down, for all hosts or only for the VM's host.

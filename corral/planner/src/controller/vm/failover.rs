@@ -7,13 +7,14 @@ use alloc::format;
 
 use corral_model::{
     AttachedDisk, DesiredState, EventKind, HostId, ROOT_DEVICE, TargetState, Transaction, VmAllocation,
-    VmState, VolumeState, WriteGrant,
+    VmState, VolumeLocation, VolumeState, WriteGrant, path,
 };
 
 use super::planner::{DeployedVm, VmPlanner, has_ended};
 use super::recovery::OUTDATED;
 use crate::controller::volume::PooledVolume;
-use crate::controller::{host, volume};
+use crate::controller::{host, paths, volume};
+use crate::health;
 
 impl VmPlanner<'_, '_> {
     /// Plans recovery for a VM with a disk in a storage pool. Reacts to unexpected running instances of the
@@ -76,6 +77,9 @@ impl VmPlanner<'_, '_> {
             }
             return true;
         }
+        if self.leave_cut_off_host(vm, host) {
+            return true;
+        }
         // The VM is being rebooted: start it again once the guest has shut down.
         if self.desired_state(vm) == Some(DesiredState::ShutDown) {
             if has_ended(self.world, vm.id) {
@@ -125,6 +129,37 @@ impl VmPlanner<'_, '_> {
         let mut allocation = vm.copy_allocation();
         allocation.disks.iter_mut().filter(|other| **other == attached).for_each(|other| other.epoch = epoch);
         self.change_disks(vm, &allocation);
+        true
+    }
+
+    /// Restarts a VM with HA elsewhere if its host is cut off from one of its storage hosts. A live migration is impossible,
+    /// because it must flush the disks. Returns whether anything was planned.
+    fn leave_cut_off_host(&mut self, vm: DeployedVm<'_>, host: HostId) -> bool {
+        let world = self.world;
+        if !vm.spec.restart || vm.allocation.is_tied_to_host() || vm.allocation.active_move().is_some() {
+            return false;
+        }
+        let Some(pool) = vm.allocation.pools().find(|&pool| paths::is_overdue(self.round, host, pool)) else {
+            return false;
+        };
+        let works = |other: &HostId| paths::works(&world.hosts[other], pool);
+        let fitting = || {
+            world.hosts.keys().copied().filter(works).find(|&it| self.find_host(vm, Some(it), None).is_ok())
+        };
+        let to =
+            self.find_host(vm, None, None).ok().and_then(|best| Some(best).filter(works).or_else(fitting));
+        let (Some(to), Ok(())) = (to, self.check_volume(vm)) else { return false };
+        let reason =
+            format!("its host could not reach {}", health::describe(world, VolumeLocation::Pool(pool)));
+        let allocation = VmAllocation {
+            host: Some(to),
+            epoch: self.next_epoch(vm.id, vm.allocation.epoch, vm.allocation.pool),
+            remark: None,
+            history: self.history_with(vm, EventKind::Restarted, &reason),
+            ..vm.copy_allocation()
+        };
+        let restarted = self.reallocate(vm, &allocation, DesiredState::Run { abrupt: false });
+        self.round.push(restarted.check_same(path::report(self.round.zone, host), world.hosts.status(host)));
         true
     }
 

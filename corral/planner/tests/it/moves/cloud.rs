@@ -37,7 +37,7 @@ pub(super) struct Cloud {
     /// The cache of a controller that has been replaced, or that is still catching up.
     stale: World,
     /// The time, which also numbers the writes and sessions.
-    now_ms: i64,
+    pub(super) now_ms: i64,
 }
 
 impl Cloud {

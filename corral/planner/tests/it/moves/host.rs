@@ -111,8 +111,14 @@ impl ModelHost {
         let report = &mut decision.report;
         (report.session, report.storage.tasks) = (last.session, self.tasks.clone());
         report.storage.switches = switches;
-        report.storage.pools =
-            plan.storage.probes.iter().map(|&it| (it, PoolProbe::Up { capacity_mib: None })).collect();
+        report.storage.pools = plan
+            .storage
+            .probes
+            .union(&plan.storage.paths)
+            .map(|&it| (it, PoolProbe::Up { capacity_mib: None }))
+            .collect();
+        let broken = storage.broken_paths.iter().filter(|(host, _)| *host == id);
+        report.storage.pools.extend(broken.map(|&(_, pool)| (pool, PoolProbe::Down("no answer".into()))));
         if is_cut && report != last {
             return last.clone();
         }

@@ -4,6 +4,7 @@
 mod backups;
 mod cloud;
 mod host;
+mod paths;
 mod storage;
 
 use corral_model::{Agent, JobId, MirrorPhase, MoveStage, VmCommand, VmState, VolumeId, VolumeLocation};

@@ -17,6 +17,8 @@ pub(super) struct Storage {
     pub(super) disks: BTreeMap<Disk, Writes>,
     /// The disks that accept no more data, as if their file system were full.
     pub(super) full: BTreeSet<Disk>,
+    /// The hosts that cannot reach a storage host.
+    pub(super) broken_paths: BTreeSet<(HostId, PoolId)>,
     pub(super) storage_hosts: BTreeMap<PoolId, ObservedPool>,
     /// The highest epoch that has claimed each Ceph disk.
     registers: BTreeMap<DiskId, Epoch>,
@@ -33,6 +35,7 @@ impl Storage {
             && match disk.location {
                 VolumeLocation::Host(holder) => holder == host,
                 VolumeLocation::Pool(CEPH) => self.registers.get(&disk.id).is_none_or(|&it| it <= epoch),
+                VolumeLocation::Pool(pool) if self.broken_paths.contains(&(host, pool)) => false,
                 VolumeLocation::Pool(pool) => self.storage_hosts[&pool].open.contains(&(disk.id, grant)),
             }
     }

@@ -1,6 +1,7 @@
 //! Tests of the tasks with real agents. `qemu-img` and `qemu-io` confirm sizes and contents independently.
 
 mod faults;
+mod paths;
 mod rig;
 
 use std::path::Path;

@@ -24,7 +24,7 @@ use crate::{Agent, Disks, Drivers, Exports, HostSetup, Images, PoolAgent, PoolSe
 pub(super) const ZONE: ZoneId = ZoneId::from_bytes([0xee; 16]);
 
 /// The environment variable that makes a test's process run an agent instead of the test.
-const AGENT_VARIABLE: &str = "CORRAL_TEST_AGENT";
+pub(super) const AGENT_VARIABLE: &str = "CORRAL_TEST_AGENT";
 
 /// Stands in for `qemu-img`. It slows copies down while the file `slow` exists. The file `countdown` holds the
 /// number of calls until it kills the agent, and then continues as an orphan.

@@ -1,0 +1,70 @@
+//! Reaches the TCP connections of QEMU's processes on this host.
+//!
+//! A storage host that is reset forgets its connections without closing them. If it had received a request before, QEMU
+//! waits for the response forever, because libvirt cannot turn on TCP keepalive for an NBD disk. The agent turns it on
+//! instead. The restarted host answers the next keepalive with a reset, the request fails, and the guest is paused
+//! until the agent resumes it on a new connection.
+
+use std::collections::BTreeSet;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+use std::{fs, io};
+
+use rustix::io::Errno;
+use rustix::net::sockopt;
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+
+/// The time without traffic before a keepalive is sent, and between two keepalives.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The highest number of unanswered keepalives that Linux allows. Only a reset should end a connection, because a host
+/// that is merely cut off may still carry out the connection's requests.
+const KEEPALIVE_COUNT: u32 = 127;
+
+/// Returns the processes whose names start with `qemu`.
+pub(super) fn qemu_processes() -> impl Iterator<Item = Pid> {
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        fs::read(entry.path().join("comm")).ok()?.starts_with(b"qemu").then_some(pid)
+    })
+}
+
+/// Returns duplicates of a process's connected TCP sockets, each with its peer. This needs the right to trace the process.
+pub(super) fn connections(pid: Pid) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
+    let (process, mut found) = (pidfd_open(pid, PidfdFlags::empty())?, Vec::new());
+    for entry in fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero()))?.flatten() {
+        let is_socket =
+            fs::read_link(entry.path()).is_ok_and(|it| it.to_string_lossy().starts_with("socket:"));
+        let Some(number) = entry.file_name().to_str().and_then(|it| it.parse().ok()).filter(|_| is_socket)
+        else {
+            continue;
+        };
+        let socket = match pidfd_getfd(&process, number, PidfdGetfdFlags::empty()) {
+            // The process has closed the socket in the meantime.
+            Err(Errno::BADF) => continue,
+            socket => TcpStream::from(socket?),
+        };
+        found.extend(socket.peer_addr().ok().map(|peer| (socket, peer)));
+    }
+    Ok(found)
+}
+
+/// Turns on TCP keepalive for QEMU's connections to `servers`. Continues after an error, and returns the last one.
+pub(super) fn keep_alive(servers: &BTreeSet<SocketAddr>) -> io::Result<()> {
+    let change = |pid| {
+        for (socket, _) in connections(pid)?.iter().filter(|(_, peer)| servers.contains(peer)) {
+            if !sockopt::socket_keepalive(socket)? {
+                sockopt::set_tcp_keepidle(socket, KEEPALIVE_INTERVAL)?;
+                sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;
+                sockopt::set_tcp_keepcnt(socket, KEEPALIVE_COUNT)?;
+                sockopt::set_socket_keepalive(socket, true)?;
+            }
+        }
+        io::Result::Ok(())
+    };
+    let has_exited =
+        |error: &io::Error| matches!(Errno::from_io_error(error), Some(Errno::SRCH | Errno::NOENT));
+    let errors: Vec<_> =
+        qemu_processes().filter_map(|pid| change(pid).err()).filter(|it| !has_exited(it)).collect();
+    errors.into_iter().next_back().map_or(Ok(()), Err)
+}
