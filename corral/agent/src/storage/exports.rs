@@ -2,6 +2,7 @@
 //! `qemu-storage-daemon`. The daemon keeps running when Corral exits, as do the VMs that depend on it.
 
 mod copies;
+mod stray;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -240,7 +241,10 @@ impl Daemon {
                 // Start a daemon only if nothing listens on the socket. An unresponsive daemon still holds
                 // its disks.
                 Err(error) if is_absent(&error) => {
-                    self.start().await?;
+                    match self.start().await {
+                        Err(_) if stray::end(&self.directory.join(PID_FILE)).await? => self.start().await?,
+                        started => started?,
+                    }
                     self.dial().await
                 }
                 stream => stream,

@@ -66,6 +66,7 @@ impl StorageHost {
                 "--session-timeout",
                 "10",
             ]);
+            up.stderr(fs::File::create(home.join("log")).unwrap());
             up.arg("--key").arg(home.join("key")).arg("--libvirt").arg(home.join("libvirt"))
         })
     }
@@ -197,4 +198,37 @@ fn lost_export_of_an_earlier_release_is_not_opened_again_for_the_same_guest() {
     host.await_export(grant(2));
     host.kill_daemon();
     host.await_export(grant(2));
+}
+
+#[test]
+#[ignore = "needs root, qemu-img, qemu-io and qemu-storage-daemon"]
+fn daemon_of_a_replaced_data_directory_is_ended_once_it_has_no_clients() {
+    /// Ends the earlier daemon if the test fails.
+    struct Aside(PathBuf);
+    impl Drop for Aside {
+        fn drop(&mut self) {
+            kill_daemon(&self.0);
+        }
+    }
+    let host = StorageHost::new();
+    let (cloud, aside) = (host.start(), Aside(host.home.path().join("aside")));
+    host.request(grant(1));
+    host.await_export(grant(1));
+    let mut guest = Guest::open(&host.url(grant(1)));
+    assert!(guest.run("write -P 1 0 512").contains("wrote"));
+    assert!(cloud.end("TERM"));
+    let restore = "tar -cf backup.tar data 2>/dev/null && mv data aside && tar -xf backup.tar";
+    assert!(Command::new("sh").args(["-c", restore]).current_dir(&host.home).status().unwrap().success());
+
+    let _cloud = host.start();
+    let advice = format!("`kill {}`", fs::read_to_string(aside.0.join("exports.pid")).unwrap().trim());
+    until("the log names the process", || {
+        fs::read_to_string(host.home.path().join("log")).unwrap().contains(&advice).then_some(())
+    });
+    assert!(guest.run("write -P 2 0 512").contains("wrote"));
+    drop(guest);
+    host.request(grant(2));
+    host.await_export(grant(2));
+    fs::remove_file(aside.0.join("exports.pid")).unwrap();
+    assert!(Guest::open(&host.url(grant(2))).run("read -P 1 0 512").contains("read 512/512"));
 }
