@@ -129,9 +129,10 @@ impl DiskRegister {
         let disk = self.disk;
         match refusal {
             Refusal::Outranked(epoch) => Error::Outranked { disk, epoch },
-            Refusal::Deleted => {
-                Error::Storage(format!("the disk {disk} has been deleted from its Ceph pool"))
-            }
+            Refusal::Deleted => Error::Storage(format!(
+                "the disk {disk} has been deleted from its Ceph pool. If you have imported its image from a backup, run \
+                     `corral volume adopt VOLUME {disk}`"
+            )),
             Refusal::UnknownWriter(0) => Error::UnknownWriter(format!(
                 "Ceph lists no new client from this host for the disk {disk}, so the VM could not be fenced later. \
                  Each host must reach Ceph from an address of its own, without NAT"

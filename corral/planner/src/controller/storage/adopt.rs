@@ -2,13 +2,14 @@
 
 use alloc::format;
 
-use corral_model::{Disk, Epoch, Task, Transaction, World};
+use corral_model::{Disk, DiskSource, Epoch, Task, Transaction, World};
 
 use super::operation::Operation;
 use crate::controller::work::{Halt, Step};
 use crate::controller::{garbage, switches, volume};
 use crate::health;
 
+const COPY_SLOT: u8 = 0;
 const FIND_STEP: u8 = 1;
 const GROW_STEP: u8 = 2;
 
@@ -26,6 +27,9 @@ pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
         }
     }
     if op.work.run_at(op.round, FIND_STEP, disk.location, Task::Find(disk))?.is_missing {
+        if disk == current && disk.location.pool().is_some_and(|pool| world.is_ceph(pool)) {
+            return copy_imported(op, disk);
+        }
         return Err(Halt::refused(format!(
             "{} has no disk {}",
             health::describe(world, disk.location),
@@ -47,6 +51,21 @@ pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
     op.switch_disk(id, disk, size_mib, None);
     // This also replaces an order to erase the disk in a storage host's plan.
     op.close(id, disk, volume::fresh_epoch(world, disk, Epoch(0)));
+    Ok(())
+}
+
+/// Copies an image that the operator has imported under the name of a deleted Ceph disk. That id stays unusable, because
+/// its deletion mark is what keeps late writers away.
+fn copy_imported(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
+    check_stopped(op)?;
+    let new = op.work.create_disk(
+        op.round,
+        COPY_SLOT,
+        disk.location,
+        op.volume.size_mib,
+        DiskSource::Disk(disk),
+    )?;
+    op.switch_disk(op.volume.id, new.disk, new.size_mib, None);
     Ok(())
 }
 

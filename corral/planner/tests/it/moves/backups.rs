@@ -145,3 +145,23 @@ fn new_disk_survives_if_its_storage_host_returns_last() {
     assert_eq!(adopt(&mut stopped, DATA, moved.new), None);
     stopped.settle();
 }
+
+#[test]
+fn deleted_ceph_disk_is_restored_from_an_imported_image() {
+    let mut cloud = Cloud::with_volumes_in(ON_CEPH);
+    cloud.submit(VM, &VmCommand::Stop { forced: true });
+    cloud.settle();
+    let (backup, disk) = (cloud.ensemble.clone(), cloud.disk(ROOT).unwrap());
+    let exported = cloud.storage.disks[&disk].clone();
+    cloud.submit(VM, &VmCommand::Destroy { expunge: true });
+    cloud.settle();
+    cloud.restore(&backup);
+    assert!(adopt(&mut cloud, ROOT, disk).unwrap().contains("missing"));
+
+    cloud.storage.disks.insert(disk, exported);
+    assert_eq!(adopt(&mut cloud, ROOT, disk), None);
+    let job = cloud.submit(VM, &VmCommand::Start { host: None });
+    cloud.settle();
+    assert_eq!(cloud.failure(job), None);
+    assert_ne!(cloud.disk(ROOT), Some(disk));
+}

@@ -22,6 +22,8 @@ pub(super) struct Storage {
     pub(super) storage_hosts: BTreeMap<PoolId, ObservedPool>,
     /// The highest epoch that has claimed each Ceph disk.
     registers: BTreeMap<DiskId, Epoch>,
+    /// The Ceph disks with a deletion mark, which outlasts the image.
+    deleted: BTreeSet<Disk>,
     exports: BTreeMap<String, Disk>,
     pub(super) switches: BTreeMap<PoolId, Switches>,
 }
@@ -32,6 +34,7 @@ impl Storage {
         let grant = WriteGrant { epoch, host: Some(host) };
         self.disks.contains_key(&disk)
             && !self.full.contains(&disk)
+            && !self.deleted.contains(&disk)
             && match disk.location {
                 VolumeLocation::Host(holder) => holder == host,
                 VolumeLocation::Pool(CEPH) => self.registers.get(&disk.id).is_none_or(|&it| it <= epoch),
@@ -81,8 +84,13 @@ impl Storage {
             }
             Task::Grow { size_mib, .. } => result.size_mib = *size_mib,
             Task::Close { disk, epoch } => self.claim(*disk, *epoch),
-            Task::Find(disk) => result.is_missing = !self.disks.contains_key(disk),
-            Task::Delete(disk) | Task::Discard(disk) => drop(self.disks.remove(disk)),
+            Task::Find(disk) => {
+                result.is_missing = !self.disks.contains_key(disk) || self.deleted.contains(disk)
+            }
+            Task::Delete(disk) | Task::Discard(disk) => {
+                self.disks.remove(disk);
+                self.deleted.extend((disk.location == VolumeLocation::Pool(CEPH)).then_some(*disk));
+            }
             _ => panic!("these scenarios do not need {task:?}"),
         }
         Ok(result)

@@ -281,3 +281,27 @@ async fn switch_is_visible_to_other_hosts_until_it_is_forgotten() {
     assert_eq!(apply(2, SwitchPlan { forget: [old].into(), ..SwitchPlan::default() }).await, Switches::new());
     assert_eq!(rig.admin("rados -p corral listomapkeys switches.corral").await, "");
 }
+
+#[tokio::test]
+#[ignore = "needs root and Ceph"]
+async fn image_imported_under_a_deleted_id_can_be_copied_to_a_new_disk() {
+    let name = "image_imported_under_a_deleted_id_can_be_copied_to_a_new_disk";
+    let Some(rig) = Rig::enter(module_path!(), name).await else { return };
+    let (host, file) = (rig.host(1), rig.directory.join("exported"));
+    let disk = host.create(4, DiskSource::Blank).await;
+    assert!(qemu_io(&host.options(disk), "write -P 5 0 512").await);
+    let (image, file) = (format!("corral/{}", rbd_image(disk.id)), file.display());
+    rig.admin(&format!("rbd export {image} {file}")).await;
+    host.run(Task::Delete(disk)).await.unwrap();
+    rig.admin(&format!("rbd import {file} {image}")).await;
+    let refusal = host.fence.claim(&rig.attached(disk, 2), Purpose::Open).await.unwrap_err().to_string();
+    assert!(
+        refusal.contains("corral volume adopt") && !host.pool.has_disk(disk.id).await.unwrap(),
+        "{refusal}"
+    );
+
+    let copy = host.create(4, DiskSource::Disk(disk)).await;
+    host.run(Task::Delete(disk)).await.unwrap();
+    assert!(host.reads(copy, 5).await && rig.images_of(disk.id).await.is_empty());
+    host.fence.claim(&rig.attached(copy, 2), Purpose::Open).await.unwrap();
+}
