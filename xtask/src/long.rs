@@ -34,6 +34,8 @@ enum Area {
     Ensemble,
     /// Test ensembles of three and five servers under faults and address changes (needs root)
     Chaos,
+    /// Two hundred random sequences of restores, recoveries, repairs, upgrades and faults (needs root)
+    Drills,
     /// Rust, Curator and kazoo recipes competing for the same znodes
     Recipes,
     /// Instruction counts, and trial runs of the benchmarks against ZooKeeper and etcd
@@ -109,6 +111,7 @@ impl Area {
                 let runs = ["--servers 3 --rounds 10 --seed 1", "--servers 5 --rounds 10 --seed 2"];
                 harness(&workspace, "zabra-chaos", &runs)
             }
+            Self::Drills => drills(&product::release(workspace)?),
             Self::Recipes => {
                 harness(&product::release(workspace)?, "zabra-contention", &["--quick", "rehearse"])
             }
@@ -136,6 +139,7 @@ impl Area {
                     "corral/testing/hosts",
                     "corral/testing/moves",
                     "corral/testing/storage/run",
+                    "corral/testing/storage/run drills --seeds 20 --jobs 2",
                     "corral/testing/fleet",
                     "corral/testing/tutorial",
                 ])
@@ -149,6 +153,14 @@ fn harness(workspace: &Workspace, package: &str, runs: &[&str]) -> Result<()> {
     runs.iter().try_for_each(|arguments| {
         workspace.run(&format!("cargo run --locked --release -p {package} -- {arguments}"))
     })
+}
+
+fn drills(workspace: &Workspace) -> Result<()> {
+    let mut command = workspace.command("cargo run --locked -p zabra-drills -- --seeds 0..200");
+    for release in ["6a37474", "e200f0f", "2d030332"] {
+        command.arg("--release").arg(product::earlier(workspace, release, "zabra")?);
+    }
+    workspace::run(&mut command)
 }
 
 fn tools(workspace: &Workspace) -> Result<()> {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::workspace::Workspace;
+use crate::workspace::{self, Workspace};
 
 /// Cargo features that only tests may enable: fault injection for the simulator, and tokio's paused clock.
 const TEST_FEATURES: [&str; 2] = ["testing", "test-util"];
@@ -35,7 +35,32 @@ pub(crate) fn release_corral(workspace: &Workspace) -> Result<PathBuf> {
     copy_binary(workspace, &build(workspace, "--release -p corral")?, "release", "corral")
 }
 
-/// Returns the location of a binary built by [`debug`] or [`release`].
+/// Builds the binary `name` of an earlier release from the Git history, unless a previous run has cached it.
+pub(crate) fn earlier(workspace: &Workspace, release: &str, name: &str) -> Result<PathBuf> {
+    let kept = path(workspace, release, name);
+    if kept.exists() {
+        return Ok(kept);
+    }
+    let (source, archive) = (kept.with_file_name("source"), kept.with_file_name("source.tar"));
+    fs::create_dir_all(&source)?;
+    workspace::run(workspace.command("git archive --output").arg(&archive).arg(release)).with_context(
+        || format!("cannot read commit {release}; in a shallow clone, run `git fetch --unshallow`"),
+    )?;
+    workspace::run(workspace.command("tar -xf").arg(&archive).arg("-C").arg(&source))?;
+    // The build has its own target directory, because its packages have the same names and versions as the current ones.
+    let target = source.join("target");
+    let mut build = workspace.command(&format!("cargo build --locked -p {name} --bin {name}"));
+    workspace::run(
+        build.current_dir(&source).env("CARGO_TARGET_DIR", &target).env("CARGO_PROFILE_DEV_DEBUG", "0"),
+    )?;
+    fs::rename(target.join("debug").join(name), &kept)
+        .with_context(|| format!("Cargo built no binary named {name}"))?;
+    fs::remove_dir_all(&source)?;
+    fs::remove_file(&archive)?;
+    Ok(kept)
+}
+
+/// Returns the location of a binary built by [`debug`], [`release`] or [`earlier`].
 pub(crate) fn path(workspace: &Workspace, profile: &str, name: &str) -> PathBuf {
     workspace.target().join("xtask").join(profile).join(name)
 }
