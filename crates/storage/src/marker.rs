@@ -11,6 +11,8 @@ pub enum Marker {
     UnconfirmedCopy,
     /// A quorum has other data, and the member must not serve until it is repaired.
     Quarantined,
+    /// Other members have other data, and this data may be the only right copy. It must not be deleted.
+    Disputed,
 }
 
 impl Marker {
@@ -18,6 +20,7 @@ impl Marker {
         match self {
             Self::UnconfirmedCopy => "unconfirmed-copy",
             Self::Quarantined => "quarantined",
+            Self::Disputed => "disputed",
         }
     }
 
@@ -32,6 +35,9 @@ impl Marker {
             }
             Self::Quarantined => {
                 "This server's data differs from the quorum's. Zabra removes this file once the data is repaired.\n"
+            }
+            Self::Disputed => {
+                "This data differs from other members' data, and may be the only right copy. Zabra keeps it when a leader's snapshot replaces it.\n"
             }
         };
         small_file::replace(disk, data_dir, self.name(), explanation.as_bytes())

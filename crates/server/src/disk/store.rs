@@ -115,9 +115,7 @@ fn install(core: &Arc<Core>, ensemble: &Ensemble, log: &mut TxnLog, zxid: Zxid) 
     let start = Instant::now();
     let _no_other = core.storage.snapshotting.lock();
     let dirs = &core.storage.dirs;
-    if core.storage.integrity.wants_evidence.swap(false, Relaxed) {
-        evidence::keep(core);
-    }
+    evidence::keep(core)?;
     core.storage.integrity.trust_tree();
     Marker::UnconfirmedCopy
         .set(&*core.storage.disk, &core.config.storage.data_dir)
@@ -127,8 +125,10 @@ fn install(core: &Arc<Core>, ensemble: &Ensemble, log: &mut TxnLog, zxid: Zxid) 
     let written = zabra_storage::install_snapshot(&*core.storage.disk, dirs, &core.db, zxid, snapshot, limit)
         .map_err(|error| format!("cannot write the leader's snapshot to disk: {}", chain(&error)))?;
     log.restart_after(zxid).map_err(|error| chain(&error))?;
-    if let Err(error) = Marker::Quarantined.remove(&*core.storage.disk, &core.config.storage.data_dir) {
-        warn!(error = chain(&error), "cannot record that this server's quarantine has ended");
+    for marker in [Marker::Quarantined, Marker::Disputed] {
+        if let Err(error) = marker.remove(&*core.storage.disk, &core.config.storage.data_dir) {
+            warn!(error = chain(&error), "cannot record that this server's data was replaced");
+        }
     }
     *ensemble.base.lock() = zxid;
     drop(ensemble.snapshot_suspension.lock().take());

@@ -14,6 +14,9 @@ use crate::state::Core;
 pub(super) fn restore_markers(core: &Core) {
     let is_set = |marker: Marker| marker.is_set(&*core.storage.disk, &core.config.storage.data_dir);
     let (is_copy, is_quarantined) = (is_set(Marker::UnconfirmedCopy), is_set(Marker::Quarantined));
+    if is_set(Marker::Disputed) {
+        core.storage.integrity.wants_evidence.store(true, Relaxed);
+    }
     let Some(member) = &mut core.serving_state.lock().member else { return };
     if is_copy {
         member.peer.mark_as_copy();
@@ -27,6 +30,17 @@ pub(super) fn restore_markers(core: &Core) {
     }
 }
 
+/// Records that this member may have the only right copy, which an ordinary snapshot sync would delete.
+fn record_dispute(core: &Core) {
+    core.storage.integrity.wants_evidence.store(true, Relaxed);
+    if let Err(error) = Marker::Disputed.set(&*core.storage.disk, &core.config.storage.data_dir) {
+        error!(
+            error = chain(&error),
+            "cannot record that this server's data is disputed; back it up before you restart it"
+        );
+    }
+}
+
 /// Handles an event of the Zab state machine about this or another member's data.
 #[cold]
 pub(super) fn handle_event(core: &Core, event: IntegrityEvent) {
@@ -36,7 +50,7 @@ pub(super) fn handle_event(core: &Core, event: IntegrityEvent) {
             info!(%zxid, "this server has the same data as a quorum");
             storage.integrity.wants_evidence.store(false, Relaxed);
             storage.integrity.trust_tree();
-            for marker in [Marker::UnconfirmedCopy, Marker::Quarantined] {
+            for marker in [Marker::UnconfirmedCopy, Marker::Quarantined, Marker::Disputed] {
                 if let Err(error) = marker.remove(&*storage.disk, &core.config.storage.data_dir) {
                     warn!(error = chain(&error), "cannot record that this server's data is confirmed");
                 }
@@ -49,13 +63,13 @@ pub(super) fn handle_event(core: &Core, event: IntegrityEvent) {
             let consequence = if is_quarantined {
                 "it serves no clients and does not lead until it is repaired"
             } else {
+                record_dispute(core);
                 "it keeps serving that data, because repair.enabled is false"
             };
             error!(%zxid, last_agreed, "this server's data differs from the quorum's; {consequence}");
         }
         IntegrityEvent::Undecided(zxid) => {
-            // This member may have the only right copy, which an ordinary snapshot sync would delete.
-            storage.integrity.wants_evidence.store(true, Relaxed);
+            record_dispute(core);
             error!(
                 %zxid,
                 "the members have different data, and no quorum shows which is right, so nothing is repaired; start any voters that are down, or compare the members' data yourself"

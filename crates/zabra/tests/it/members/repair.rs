@@ -3,14 +3,17 @@
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 
 use zabra_testkit::{Ensemble, JvmOptions, ServerProcess, ZooKeeperInstall};
 
 use crate::members::TEST_TIMEOUT;
-use crate::members::helpers::{connect, start, voters, wait_for_metric};
+use crate::members::helpers::{connect, start, voters, wait_for_metric, wait_until, write};
 
 const PATH: &str = "/victim";
 const DATA: &[u8] = b"right data";
+/// Adding 1, -2 and 1 to consecutive bytes of [`DATA`] leaves an Adler-32 checksum unchanged.
+const WRONG_DATA: &[u8] = b"right e_ua";
 
 /// Flips a bit in the data of [`PATH`]. Only the tree stores a znode's name directly before its data.
 fn damage_memory(server: &ServerProcess) {
@@ -50,6 +53,58 @@ fn start_with_one_down(key: &str, value: &str) -> (Ensemble, u8, u8) {
     let down = leader % 3 + 1;
     ensemble.server_mut(down).kill().unwrap();
     (ensemble, leader, down)
+}
+
+/// Returns the snapshots and logs of the data directory `dir` that contain `data`, with its offset.
+fn files_with(dir: &Path, data: &[u8]) -> Vec<(PathBuf, usize)> {
+    let files = fs::read_dir(dir.join("version-2")).into_iter().flatten().map(|entry| entry.unwrap().path());
+    let offset = |file: &Path| fs::read(file).ok()?.windows(data.len()).position(|bytes| bytes == data);
+    files.filter_map(|file| offset(&file).map(|at| (file, at))).collect()
+}
+
+/// Replaces [`DATA`] with [`WRONG_DATA`] in the files of a stopped server.
+fn falsify(server: &ServerProcess) {
+    let files = files_with(&server.data_dir(), DATA);
+    assert!(!files.is_empty());
+    for (file, at) in files {
+        OpenOptions::new().write(true).open(file).unwrap().write_all_at(WRONG_DATA, at as u64).unwrap();
+    }
+}
+
+/// Returns three stopped voters that have [`PATH`] in their logs.
+fn stopped_after_a_write() -> Ensemble {
+    let mut ensemble = voters(3).with("tickTime", "200").with("preAllocSize", "64").start().unwrap();
+    connect(ensemble.server(1), TEST_TIMEOUT).create(PATH, DATA).idempotent().wait().unwrap();
+    for id in 1..=3 {
+        wait_until(ensemble.server(id), "the write", |it| !files_with(&it.data_dir(), DATA).is_empty());
+    }
+    (1..=3).for_each(|id| ensemble.server_mut(id).kill().unwrap());
+    ensemble
+}
+
+fn set_everywhere(ensemble: &mut Ensemble, key: &str, value: &str) {
+    for id in 1..=3 {
+        let spec = ensemble.server_mut(id).spec_mut();
+        *spec = spec.clone().with(key, value);
+    }
+}
+
+#[test]
+fn snapshot_after_a_restart_keeps_the_files_of_a_member_whose_data_is_disputed() {
+    let mut ensemble = stopped_after_a_write();
+    falsify(ensemble.server(2));
+    falsify(ensemble.server(3));
+    fs::write(ensemble.server(3).data_dir().join("unconfirmed-copy"), "").unwrap();
+    start(&mut ensemble, &[1, 2, 3]);
+    wait_until(ensemble.server(1), "a verdict", |it| it.log_tail(99).contains("no quorum shows which"));
+    (1..=3).for_each(|id| ensemble.server_mut(id).kill().unwrap());
+
+    set_everywhere(&mut ensemble, "forceSnapshotSync", "true");
+    start(&mut ensemble, &[2, 3]);
+    write(ensemble.server(2), "/later");
+    start(&mut ensemble, &[1]);
+    assert_eq!(read(ensemble.server(1)), WRONG_DATA);
+    assert!(!files_with(&ensemble.server(1).data_dir().join("before-repair"), DATA).is_empty());
 }
 
 #[test]
