@@ -1,8 +1,8 @@
 //! The request and response types of a Zabra server's HTTP API for operators (`/api/v1`).
 //!
 //! The server produces these types, the console displays them, and API clients can deserialize the JSON into
-//! them. Start with [`Ensemble`] and [`ServerStatus`]. This crate does no I/O and has almost no logic;
-//! [`queues`] only recognises recipes from znode names.
+//! them. Start with [`Ensemble`] and [`ServerStatus`]. This crate does no I/O. [`problems`] finds the health problems in a status,
+//! and [`queues`] recognises recipes from znode names.
 //!
 //! JSON names are in camel case. Session ids and zxids are hexadecimal strings such as `0x100000007`, because
 //! JavaScript numbers cannot hold them. Times are milliseconds since the Unix epoch, and fields whose names
@@ -19,6 +19,7 @@ mod login;
 pub mod openapi;
 mod past;
 pub mod peers;
+pub mod problems;
 pub mod queues;
 mod reload;
 mod server;
@@ -42,7 +43,7 @@ pub use past::{
 };
 pub use queues::{Contender, Queue, Queues};
 pub use reload::{ReloadReport, SettingChange};
-pub use server::{Contents, Counters, Disk, Resources, Role, ServerStatus};
+pub use server::{Certificate, Contents, Counters, Disk, Resources, Role, ServerStatus, Settings};
 pub use sessions::{
     ClosedSession, Connection, Fate, LostConnection, LostConnections, Session, SessionDetails, Sessions,
 };
@@ -54,3 +55,6 @@ pub use tree::{
 
 /// The path of the console's page on the admin server.
 pub const CONSOLE_PATH: &str = "/console/";
+
+/// The value of [`Member::silent_because`] for a server that does not respond in time.
+pub const NO_ANSWER: &str = "no answer";

@@ -75,6 +75,9 @@ pub struct ServerStatus {
     pub resources: Resources,
     /// Error counters.
     pub counters: Counters,
+    /// The state of the configuration file and the certificates.
+    #[serde(default)]
+    pub settings: Settings,
     /// What the server knows about the correctness of its data.
     #[serde(default)]
     pub integrity: crate::Integrity,
@@ -124,6 +127,31 @@ pub struct Resources {
     /// `diskReserveBytes`.
     #[serde(default)]
     pub disk_reserve_reached: bool,
+    /// The age of the unfinished write to the transaction log in milliseconds, or 0 if there is none.
+    #[serde(default)]
+    pub log_write_ms: u64,
+}
+
+/// The state of a server's configuration file and certificates.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Settings {
+    /// Whether the server rejected its configuration file when it last read it.
+    pub file_invalid: bool,
+    /// The server's own certificate on each port that uses TLS.
+    pub certificates: Vec<Certificate>,
+}
+
+/// A certificate that a server presents.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Certificate {
+    /// The setting that names the port, such as `secureClientPort`.
+    pub port: String,
+    /// The end of its validity, in milliseconds since the Unix epoch.
+    pub expires: i64,
 }
 
 /// Disk usage of a data directory.

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use tokio::sync::Mutex;
 use zabra_admin_api::peers::{Answer, Question, Report};
+use zabra_admin_api::problems::{problems, problems_of_server};
 use zabra_admin_api::{Election, Ensemble, Member, MemberState, Resolution, Role};
 use zabra_config::Endpoint;
 use zabra_probe::{NEEDS_TLS, ProbeResult, REFUSED, SrvrFields};
@@ -18,7 +19,6 @@ use zabra_server::inspect::{Inspector, KnownMember};
 use crate::fallback::{Probe, is_zookeeper};
 use crate::health::{health, merge_elections};
 use crate::peers::{Miss, Peers, Reply};
-use crate::problems::{problems, problems_of_server};
 
 /// How long the ensemble status is cached. `CACHE_TTL_WITH_ZOOKEEPER` applies instead if a member runs Apache
 /// ZooKeeper.

@@ -13,7 +13,6 @@ pub mod files;
 mod health;
 mod past;
 mod peers;
-mod problems;
 mod response;
 
 use std::sync::Arc;

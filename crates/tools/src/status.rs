@@ -10,6 +10,7 @@ use zabra_cli::quorum::Quorum;
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::table::aligned;
 use zabra_cli::target::Target;
+use zabra_client::Dial;
 use zabra_probe::{self as probe, ProbeResult};
 
 use crate::admin;
@@ -25,7 +26,8 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 The default servers are those that `zabra shell` would connect to. Given a console URL, http://HOST:PORT or
 http://USER:PASSWORD@HOST:PORT, shows that server's whole ensemble and any problems.
 Exits with 0 if all servers are serving clients, otherwise 1. For an ensemble, also reports on standard error
-whether it has a quorum and how many more failures it tolerates.")]
+whether it has a quorum and how many more failures it tolerates. Problems that a server reports, such as a
+nearly full disk, go to standard error too, and do not change the exit code.")]
 pub struct StatusArguments {
     /// Server addresses, as host:port or a comma-separated connect string
     #[arg(value_name = "SERVER")]
@@ -55,7 +57,7 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     }
     let named = named.join(",");
     let servers = Target::resolve(Some(named.as_str()).filter(|named| !named.is_empty()))?.hosts();
-    let (answers, quorum) = runtime.block_on(async {
+    let (answers, quorum, problems) = runtime.block_on(async {
         let answers = probe::query_srvr_all(&dial, &servers).await;
         let mut quorum = Quorum::query(&*dial, &servers, &answers).await;
         if let Some(counted) = quorum.filter(|quorum| quorum.serving < quorum.voters)
@@ -63,10 +65,11 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
         {
             quorum = Some(counted.with_at_most(voters));
         }
-        (answers, quorum)
+        let problems = query_problems(&*dial, &servers, &answers).await;
+        (answers, quorum, problems)
     });
     print(&if arguments.json {
-        json_of(&servers, &answers).to_string()
+        json_of(&servers, &answers, &problems).to_string()
     } else {
         table(&servers, &answers).trim_end().to_owned()
     })?;
@@ -79,11 +82,36 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     if let Some(quorum) = quorum {
         print_stderr(&quorum.summary());
     }
+    for (server, problems) in servers.iter().zip(&problems) {
+        for problem in problems {
+            print_stderr(&format!("{server}: {problem}"));
+        }
+    }
     if silent.is_empty() {
         Ok(())
     } else {
         Err(Failure::new(Code::Unexpected, format!("not serving clients: {}", silent.join(", "))))
     }
+}
+
+/// Returns the problems that each server reports. Only Zabra is asked, because ZooKeeper has no such report.
+async fn query_problems(dial: &dyn Dial, servers: &[String], answers: &[ProbeResult]) -> Vec<Vec<String>> {
+    let mut problems = Vec::new();
+    for (server, answer) in servers.iter().zip(answers) {
+        let is_zabra = answer.srvr_fields().is_some_and(|facts| facts.version.contains("-zabra-"));
+        let text = match is_zabra {
+            true => probe::send_four_letter_word(dial, server, "srvr+").await,
+            false => Ok(String::new()),
+        };
+        problems.push(match text {
+            Ok(text) => {
+                let lines = text.lines().filter_map(|line| line.strip_prefix("Problem: "));
+                lines.map(|line| line.replace(char::is_control, " ")).collect()
+            }
+            Err(error) => vec![format!("Cannot get this server's health report: {error}.")],
+        });
+    }
+    problems
 }
 
 /// Returns the number of voters in the member list, or `None` if no server provides the list.
@@ -119,7 +147,7 @@ fn table(servers: &[String], answers: &[ProbeResult]) -> String {
     aligned(&[head].into_iter().chain(body).collect::<Vec<_>>())
 }
 
-fn json_of(servers: &[String], answers: &[ProbeResult]) -> Value {
+fn json_of(servers: &[String], answers: &[ProbeResult], problems: &[Vec<String>]) -> Value {
     let number = |text: &str| text.parse::<u64>().ok();
     let servers = servers.iter().zip(answers).map(|(server, answer)| match answer.srvr_fields() {
         Some(facts) => json!({
@@ -133,6 +161,12 @@ fn json_of(servers: &[String], answers: &[ProbeResult]) -> Value {
             "version": facts.version,
         }),
         None => json!({ "server": server, "mode": null, "state": answer.to_string() }),
+    });
+    let servers = servers.zip(problems).map(|(mut server, problems)| {
+        if !problems.is_empty() {
+            server["problems"] = json!(problems);
+        }
+        server
     });
     Value::Array(servers.collect())
 }
@@ -161,7 +195,7 @@ mod tests {
              a:2181  0x100000007  9      2            0            0/0.5/12    leader\n\
              b:2181  -            -      -            -            -           nobody listens\n"
         );
-        let json = json_of(&servers, &answers);
+        let json = json_of(&servers, &answers, &[Vec::new(), Vec::new()]);
         assert_eq!((&json[0]["nodes"], &json[0]["mode"]), (&json!(9), &json!("leader")));
         assert_eq!((&json[1]["mode"], &json[1]["state"]), (&Value::Null, &json!("nobody listens")));
     }

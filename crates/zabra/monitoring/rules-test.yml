@@ -125,6 +125,21 @@ tests:
       - {series: 'snapshot_error_count_total{job="zabra", instance="a"}', values: 0x50 1x40}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertname="ZabraSnapshotsFailing", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraSnapshotsFailing lasts until a snapshot succeeds
+    interval: 1m
+    input_series:
+      - {series: 'snapshot_error_count_total{job="zabra", instance="a"}', values: 0x5 1x85}
+      - {series: 'zabra_snapshot_failures{job="zabra", instance="a"}', values: 0x5 1x65 0x20}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraSnapshotsFailing", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+      - {expr: 'ALERTS{alertname="ZabraSnapshotsFailing"}', eval_time: 80m, exp_samples: []}
+  - name: ZabraDiskStalled fires
+    interval: 1m
+    input_series:
+      - {series: 'zabra_log_write_age_seconds{job="zabra", instance="a"}', values: 0x55 60+60x35}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="ZabraDiskStalled"}', eval_time: 50m, exp_samples: []}
+      - {expr: 'count(ALERTS{alertname="ZabraDiskStalled", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
   - name: ZabraDiskReserveReached fires
     interval: 1m
     input_series:

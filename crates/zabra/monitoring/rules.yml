@@ -57,6 +57,13 @@ groups:
         annotations:
           summary: An fsync takes {{ $value | humanize }} ms on the server {{ $labels.instance }}.
           description: Every write waits for an fsync. Give dataLogDir a fast disk of its own.
+      - alert: ZabraDiskStalled
+        expr: zabra_log_write_age_seconds{job=~"zabra.*"} >= 5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A write to the transaction log of the server {{ $labels.instance }} does not finish.
+          description: The server cannot store writes. Check the disk of dataLogDir, and the kernel's log.
       - alert: ZabraSlowWrites
         expr: updatelatency{job=~"zabra.*", quantile="0.99"} > 1000
         for: 10m
@@ -65,7 +72,7 @@ groups:
           summary: Writes through the server {{ $labels.instance }} are slow.
           description: Compare the fsync and quorum latencies on the dashboard to find the slow disk or link.
       - alert: ZabraSnapshotsFailing
-        expr: increase(snapshot_error_count_total{job=~"zabra.*"}[30m]) > 0
+        expr: increase(snapshot_error_count_total{job=~"zabra.*"}[30m]) > 0 or zabra_snapshot_failures{job=~"zabra.*"} > 0
         labels: {severity: warning}
         annotations:
           summary: The server {{ $labels.instance }} failed to write a snapshot.
@@ -76,7 +83,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The server {{ $labels.instance }} has reached its disk reserve.
-          description: It refuses writes that add data. Free disk space or enlarge the disk.
+          description: It refuses writes that add data. Free disk space, enlarge the disk, or set autopurge.purgeInterval and run zabra reload.
       - alert: ZabraLimitRefusals
         expr: increase(limit_refused_requests_total{job=~"zabra.*"}[5m]) > 0
         for: 10m

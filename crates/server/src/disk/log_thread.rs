@@ -115,7 +115,8 @@ impl LogThread<'_> {
             snapshots.after_flush(core, log, logged).map_err(|error| log_failure("rotate", &error))?;
             // Preallocate now that the batch is passed on: an fsync that does not grow the file takes half
             // the time.
-            log.preallocate().map_err(|error| log_failure("extend", &error))?;
+            watched(core, Instant::now(), || log.preallocate())
+                .map_err(|error| log_failure("extend", &error))?;
         }
         Ok(())
     }
@@ -216,7 +217,8 @@ impl LogThread<'_> {
             return Ok(LogVolume::default());
         }
         let since = Instant::now();
-        let flushed = self.log.flush().map_err(|error| log_failure("write", &error))?;
+        let flushed =
+            watched(self.core, since, || self.log.flush()).map_err(|error| log_failure("write", &error))?;
         self.record_flush(&flushed, since);
         Ok(LogVolume { entries: flushed.entries, bytes: flushed.bytes })
     }
@@ -252,6 +254,14 @@ impl LogThread<'_> {
             );
         }
     }
+}
+
+/// Runs a write to the log, so that the health reports notice if it does not return.
+fn watched<R>(core: &Core, now: Instant, write: impl FnOnce() -> R) -> R {
+    *core.storage.log_write_began.lock() = Some(now);
+    let result = write();
+    *core.storage.log_write_began.lock() = None;
+    result
 }
 
 fn log_failure(what: impl Display, error: &LogError) -> String {

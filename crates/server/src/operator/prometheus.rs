@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use axum::Router;
 use axum::extract::{ConnectInfo, Request, State};
@@ -172,16 +172,11 @@ impl MetricsPage {
         self.gauge("zabra_config_file_invalid", None, flag(core.live.is_file_invalid.load(Relaxed)));
         self.gauge("zabra_config_restart_pending", None, core.live.restart_pending.load(Relaxed) as f64);
         self.disks(core);
-        for port in core.security.ports.secured() {
-            // The server's own certificate is first in the chain.
-            let own = port.tls.certificates().first().map(|own| own.not_after);
-            if let Some(Ok(expiry)) = own.map(|expiry| expiry.duration_since(SystemTime::UNIX_EPOCH)) {
-                self.gauge(
-                    "zabra_certificate_expiry_timestamp_seconds",
-                    Some(port.name),
-                    expiry.as_secs() as f64,
-                );
-            }
+        self.gauge("zabra_snapshot_failures", None, core.storage.last_snapshot.failures() as f64);
+        self.gauge("zabra_log_write_age_seconds", None, observe::log_write_age(core).as_secs_f64());
+        for certificate in observe::certificates(core) {
+            let expiry = (certificate.expires / 1000) as f64;
+            self.gauge("zabra_certificate_expiry_timestamp_seconds", Some(&certificate.port), expiry);
         }
     }
 

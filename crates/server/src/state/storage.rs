@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
 use zabra_config::Config;
@@ -31,6 +31,8 @@ pub(crate) struct Storage {
     pub(crate) dirs: DataDirs,
     /// The log thread's work queue.
     pub(crate) log_queue: LogQueue,
+    /// The start of the write to the log that is in progress, if any.
+    pub(crate) log_write_began: Mutex<Option<Instant>>,
     /// The work that the log thread has completed.
     pub(crate) flushed: FlushedQueue,
     /// How much the log may grow before the next check of the disk reserve.
@@ -66,6 +68,7 @@ impl Storage {
             disk,
             dirs: DataDirs::new(&config.storage.data_dir, &config.storage.data_log_dir),
             log_queue: LogQueue::default(),
+            log_write_began: Mutex::default(),
             flushed: FlushedQueue::default(),
             disk_allowance: DiskAllowance::default(),
             integrity: Integrity::default(),

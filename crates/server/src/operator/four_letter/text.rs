@@ -8,6 +8,7 @@ use zabra_system::{environment, version};
 use zabra_types::SessionId;
 
 use super::FourLetterWord;
+use crate::operator::inspect::public_problems;
 use crate::operator::observe::clients::{ClientView, clients};
 use crate::operator::observe::metrics::{self, FlatValue};
 use crate::operator::observe::sessions::{self, GlobalSessions, TrackedSessions};
@@ -68,6 +69,12 @@ pub(super) fn response(core: &Core, word: FourLetterWord, rest: &[u8]) -> String
         FourLetterWord::Wchc => watches_by_session(&core.db, &core.conns, &mut out),
         FourLetterWord::Wchp => watches_by_path(&core.db, &core.conns, &mut out),
         FourLetterWord::Mntr => monitor(core, &mut out),
+    }
+    // Only `srvr+` gets these lines, because programs parse the response to `srvr`.
+    if word == FourLetterWord::Srvr && rest.starts_with(b"+") {
+        for problem in public_problems(core) {
+            out.line(format_args!("Problem: {problem}"));
+        }
     }
     out.0
 }

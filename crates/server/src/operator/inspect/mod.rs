@@ -44,6 +44,7 @@ use history::Recorder;
 pub use members::KnownMember;
 pub use past::CurrentNode;
 use rates::Rates;
+pub(crate) use status::public_problems;
 pub use tree::{acl_entry, data_of, stat_of};
 use zabra_config::{ClientAuth, Config, ConsoleMode};
 use zabra_net::Peer;

@@ -3,65 +3,77 @@
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 
-use zabra_admin_api::{Agreement, Contents, Counters, Disk, Integrity, Resources, ServerStatus};
+use zabra_admin_api::problems::problems_of_server;
+use zabra_admin_api::{Agreement, Contents, Counters, Disk, Integrity, Resources, ServerStatus, Settings};
 use zabra_system::{Clock, process, version};
 
 use super::{Inspector, hex};
 use crate::operator::observe::{self, sizes};
-use crate::state::{Core, Storage};
+use crate::state::Core;
 use crate::stats::{Span, millis};
 
 impl Inspector {
     /// Returns the server's current status.
     pub fn status(&self) -> ServerStatus {
-        let core = &*self.core;
-        let now = Clock::wall().millis();
-        let (last_zxid, nodes, ephemerals, data_bytes, sessions) = {
-            let tree = core.db.tree.read();
-            let zxid = core.db.reported_zxid(&tree).raw();
-            (
-                zxid,
-                tree.node_count(),
-                tree.ephemeral_count(),
-                tree.approximate_data_size(),
-                tree.sessions().len(),
-            )
-        };
-        // Inside the struct expression, the guard would still be held when `integrity` takes the serving state's
-        // lock, which comes first in the lock order.
-        let watches = core.db.watches.lock().watch_count() as u64;
-        let syncs = core.stats.fsynctime.read(Span::All).summary;
-        ServerStatus {
-            version: version::full(),
-            id: core.ensemble.as_ref().map(|ensemble| ensemble.id().get()),
-            role: observe::role(core),
-            serves: core.lifecycle.is_running(),
-            client_address: self.client_address().map(|address| address.to_string()),
-            time: now,
-            started: now.saturating_sub_unsigned(millis(core.clock.uptime())),
-            last_zxid: hex(last_zxid),
-            latency_ms: core.stats.request_latency.read().average(),
-            sync_ms: Some(syncs).filter(|syncs| syncs.count > 0).map(|syncs| syncs.average()),
-            contents: Contents {
-                nodes,
-                ephemerals,
-                data_bytes,
-                sessions: sessions as u64,
-                connections: core.conns.len() as u64,
-                watches,
-                outstanding: core.stats.outstanding.load(Relaxed),
-            },
-            resources: resources(&core.storage, core.limits.is_disk_low()),
-            counters: Counters {
-                slow_syncs: core.stats.fsync_threshold_exceed_count.get(),
-                failed_snapshots: core.storage.last_snapshot.failures(),
-                digest_mismatches: core.stats.digest_mismatches_count.get(),
-                refused_connections: core.stats.connection_rejected.get(),
-                expired_sessions: core.stats.stale_sessions_expired.get(),
-            },
-            integrity: integrity(core),
-            archive: core.feed.as_ref().map(|feed| feed.status()),
-        }
+        status(&self.core)
+    }
+}
+
+/// Describes this server's problems to a caller who has not logged in, and so names no directories.
+pub(crate) fn public_problems(core: &Core) -> Vec<String> {
+    let mut status = status(core);
+    for (disk, key) in status.resources.disks.iter_mut().zip(["dataDir", "dataLogDir"]) {
+        key.clone_into(&mut disk.directory);
+    }
+    problems_of_server(&status, &[]).into_iter().map(|problem| problem.what).collect()
+}
+
+fn status(core: &Core) -> ServerStatus {
+    let now = Clock::wall().millis();
+    let (last_zxid, nodes, ephemerals, data_bytes, sessions) = {
+        let tree = core.db.tree.read();
+        let zxid = core.db.reported_zxid(&tree).raw();
+        (zxid, tree.node_count(), tree.ephemeral_count(), tree.approximate_data_size(), tree.sessions().len())
+    };
+    // Inside the struct expression, the guard would still be held when `integrity` takes the serving state's
+    // lock, which comes first in the lock order.
+    let watches = core.db.watches.lock().watch_count() as u64;
+    let syncs = core.stats.fsynctime.read(Span::All).summary;
+    let client_address = *core.endpoints.client_address.lock();
+    ServerStatus {
+        version: version::full(),
+        id: core.ensemble.as_ref().map(|ensemble| ensemble.id().get()),
+        role: observe::role(core),
+        serves: core.lifecycle.is_running(),
+        client_address: client_address.map(|address| address.to_string()),
+        time: now,
+        started: now.saturating_sub_unsigned(millis(core.clock.uptime())),
+        last_zxid: hex(last_zxid),
+        latency_ms: core.stats.request_latency.read().average(),
+        sync_ms: Some(syncs).filter(|syncs| syncs.count > 0).map(|syncs| syncs.average()),
+        contents: Contents {
+            nodes,
+            ephemerals,
+            data_bytes,
+            sessions: sessions as u64,
+            connections: core.conns.len() as u64,
+            watches,
+            outstanding: core.stats.outstanding.load(Relaxed),
+        },
+        resources: resources(core),
+        counters: Counters {
+            slow_syncs: core.stats.fsync_threshold_exceed_count.get(),
+            failed_snapshots: core.storage.last_snapshot.failures(),
+            digest_mismatches: core.stats.digest_mismatches_count.get(),
+            refused_connections: core.stats.connection_rejected.get(),
+            expired_sessions: core.stats.stale_sessions_expired.get(),
+        },
+        settings: Settings {
+            file_invalid: core.live.is_file_invalid.load(Relaxed),
+            certificates: observe::certificates(core),
+        },
+        integrity: integrity(core),
+        archive: core.feed.as_ref().map(|feed| feed.status()),
     }
 }
 
@@ -81,9 +93,9 @@ fn integrity(core: &Core) -> Integrity {
     }
 }
 
-fn resources(storage: &Storage, disk_reserve_reached: bool) -> Resources {
+fn resources(core: &Core) -> Resources {
     let (memory, files) = (process::memory(), process::file_descriptors());
-    let held = sizes::directories(storage);
+    let held = sizes::directories(&core.storage);
     let disk = |directory: &PathBuf, used_bytes| {
         let space = zabra_storage::space(directory).ok();
         Disk {
@@ -104,6 +116,7 @@ fn resources(storage: &Storage, disk_reserve_reached: bool) -> Resources {
         open_files: files.open,
         open_files_max: files.max,
         disks,
-        disk_reserve_reached,
+        disk_reserve_reached: core.limits.is_disk_low(),
+        log_write_ms: millis(observe::log_write_age(core)),
     }
 }

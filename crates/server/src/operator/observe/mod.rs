@@ -10,7 +10,9 @@ pub(crate) mod metrics;
 pub(crate) mod sessions;
 pub(crate) mod sizes;
 
-use zabra_admin_api::Role;
+use std::time::{Duration, SystemTime};
+
+use zabra_admin_api::{Certificate, Role};
 use zabra_config::{Config, MetricsProvider};
 use zabra_node::ServingRole;
 
@@ -35,6 +37,22 @@ pub(crate) fn role(core: &Core) -> Role {
         ServingRole::ReadOnly => Role::ReadOnly,
         ServingRole::Looking(_) => Role::Looking,
     }
+}
+
+/// Returns how long the log thread has been waiting for the disk, or zero if it is not writing.
+pub(crate) fn log_write_age(core: &Core) -> Duration {
+    core.storage.log_write_began.lock().map_or(Duration::ZERO, |began| began.elapsed())
+}
+
+/// Returns the server's own certificate on each port that uses TLS.
+pub(crate) fn certificates(core: &Core) -> Vec<Certificate> {
+    let certificates = core.security.ports.secured().into_iter().filter_map(|port| {
+        // The server's own certificate is first in the chain.
+        let expires =
+            port.tls.certificates().first()?.not_after.duration_since(SystemTime::UNIX_EPOCH).ok()?;
+        Some(Certificate { port: port.name.to_owned(), expires: i64::try_from(expires.as_millis()).ok()? })
+    });
+    certificates.collect()
 }
 
 /// Resets the server's statistics and metrics (`srst`).

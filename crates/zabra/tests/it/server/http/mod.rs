@@ -3,6 +3,7 @@
 mod actions;
 mod console;
 mod ensemble;
+mod health;
 mod history;
 mod limits;
 mod logins;

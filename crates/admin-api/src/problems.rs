@@ -1,10 +1,9 @@
 //! Detects health problems and describes each with a recommended action.
 
-use zabra_admin_api::{
+use crate::{
     Agreement, ArchiveState, ArchiveStatus, Disk, Integrity, Member, MemberState, Problem, Role, Sample,
     ServerStatus, Severity,
 };
-use zabra_probe::NO_ANSWER;
 
 /// The lag behind the leader, in transactions, above which a follower or observer is reported as a problem. A
 /// smaller lag can appear just because the servers are queried at different moments.
@@ -20,6 +19,10 @@ const DISK_FREE_MAX: u64 = 10 << 30;
 /// The free disk space in bytes below which low space is reported as an error instead of a warning, because
 /// the disk may fill up within minutes.
 const DISK_FREE_MIN: u64 = 256 << 20;
+/// The duration of an unfinished write to the transaction log, in milliseconds, from which the disk counts as stuck.
+const STALL_MIN_MS: u64 = 5000;
+/// The remaining validity, in milliseconds, below which a certificate is reported.
+const CERTIFICATE_WARNING_MS: i64 = 14 * 86_400_000;
 /// The number of session expiries in the last few minutes that is still considered normal.
 const EXPIRED_MAX: u64 = 10;
 /// The archive lag, in milliseconds, above which the console shows a warning. With default settings, a
@@ -28,7 +31,7 @@ const ARCHIVE_LAG_MAX_MS: u64 = 60_000;
 
 /// Returns the current problems, most severe first. `may_fail` is the number of further voter failures that
 /// can be tolerated, if known. `samples` covers the last few minutes.
-pub(crate) fn problems(
+pub fn problems(
     server: &ServerStatus,
     members: &[Member],
     may_fail: Option<u32>,
@@ -44,7 +47,7 @@ pub(crate) fn problems(
 }
 
 /// Returns the problems that concern only one server, most severe first.
-pub(crate) fn problems_of_server(server: &ServerStatus, samples: &[Sample]) -> Vec<Problem> {
+pub fn problems_of_server(server: &ServerStatus, samples: &[Sample]) -> Vec<Problem> {
     let mut found = ProblemList::default();
     found.server(server, samples);
     found.sorted()
@@ -77,13 +80,46 @@ impl ProblemList {
             self.add(
                 Severity::Error,
                 "This server refuses to create or enlarge znodes, because its disk has less free space than diskReserveBytes.",
-                "Free up space, enlarge the disk, or lower diskReserveBytes and reload. Reads and deletes still work.",
+                "Free up space, enlarge the disk, or set autopurge.purgeInterval=1 and reload. Reads and deletes still work.",
             );
         }
         for disk in &server.resources.disks {
             self.disk(disk);
         }
+        if server.resources.log_write_ms >= STALL_MIN_MS {
+            self.add(
+                Severity::Error,
+                format!(
+                    "A write to the transaction log has not finished after {} s. This server cannot store writes.",
+                    server.resources.log_write_ms / 1000
+                ),
+                "Check the disk that holds dataLogDir, and the kernel's log.",
+            );
+        }
+        self.settings(server);
         self.load(server, samples);
+    }
+
+    fn settings(&mut self, server: &ServerStatus) {
+        if server.settings.file_invalid {
+            self.add(
+                Severity::Warning,
+                "This server rejected its changed configuration file, and may not start again.",
+                "It keeps its previous settings. Run zabra reload --dry-run to see the errors.",
+            );
+        }
+        for certificate in &server.settings.certificates {
+            let (severity, state) = match certificate.expires.saturating_sub(server.time) {
+                ..=0 => (Severity::Error, "has expired, so new TLS connections fail"),
+                1..CERTIFICATE_WARNING_MS => (Severity::Notice, "expires within 14 days"),
+                _ => continue,
+            };
+            self.add(
+                severity,
+                format!("The certificate of {} {state}.", certificate.port),
+                "Replace the key store. The server loads it without a restart.",
+            );
+        }
     }
 
     /// Reports a lost quorum, unavailable members, and the remaining fault tolerance.
@@ -129,7 +165,7 @@ impl ProblemList {
             if let Some(why) = &member.silent_because {
                 let severity = if member.votes { Severity::Warning } else { Severity::Notice };
                 let left = if member.votes { left } else { "" };
-                let cause = if why == NO_ANSWER { String::new() } else { format!(": {why}") };
+                let cause = if why == crate::NO_ANSWER { String::new() } else { format!(": {why}") };
                 self.add(
                     severity,
                     format!("{name} is not responding{cause}."),
@@ -370,7 +406,7 @@ fn release_name(version: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use zabra_admin_api::{Contents, Counters, Resources};
+    use crate::{Contents, Counters, Resources};
 
     use super::*;
 
@@ -403,6 +439,7 @@ mod tests {
                 open_files_max: Some(1000),
                 disks: Vec::new(),
                 disk_reserve_reached: false,
+                log_write_ms: 0,
             },
             counters: Counters {
                 slow_syncs: 0,
@@ -411,6 +448,7 @@ mod tests {
                 refused_connections: 0,
                 expired_sessions: 0,
             },
+            settings: crate::Settings::default(),
             integrity: Integrity::default(),
             archive: None,
         }
@@ -519,6 +557,21 @@ mod tests {
         let other = Member { status: Some(server), ..member(2, Some(Role::Looking)) };
         let text = describe(&problems(&self::server(Role::Leader), &[other], None, &[]));
         assert!(text.contains("Server 2 is in quarantine") && !text.contains("no leader"), "{text}");
+    }
+
+    #[test]
+    fn certificate_is_reported_from_two_weeks_before_it_expires() {
+        for (days, expected) in [(14, None), (13, Some(Severity::Notice)), (0, Some(Severity::Error))] {
+            let mut server = server(Role::Standalone);
+            let certificate =
+                crate::Certificate { port: "secureClientPort".to_owned(), expires: days * 86_400_000 };
+            server.settings.certificates.push(certificate);
+            assert_eq!(
+                problems_of_server(&server, &[]).first().map(|problem| problem.severity),
+                expected,
+                "{days}"
+            );
+        }
     }
 
     #[test]
