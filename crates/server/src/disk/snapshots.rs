@@ -212,8 +212,10 @@ impl SnapshotScheduler {
 /// # Errors
 /// Fails on a disk error, which has already been logged and counted.
 pub(crate) fn take_snapshot_now(core: &Core) -> Result<SnapshotInfo, StorageError> {
-    // Otherwise no purge could remove the transactions that the snapshot covers.
-    core.storage.integrity.wants_new_log.store(true, Relaxed);
+    if core.limits.is_disk_low() {
+        // Otherwise no purge could remove the transactions that the snapshot covers.
+        core.storage.integrity.wants_new_log.store(true, Relaxed);
+    }
     write(core, &core.db)
 }
 
