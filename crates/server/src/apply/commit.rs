@@ -19,7 +19,7 @@ use super::reads::Replies;
 use super::sessions;
 use crate::audit;
 use crate::state::{Conn, ConnsToFlush, Core, FeedQueue, Origin, ServingState};
-use crate::stats::{BufferedMeter, Distribution, Tally, millis};
+use crate::stats::{BufferedMeter, Distribution, ServerStats, Tally, millis};
 
 /// The work to do after a batch of transactions has been applied and all locks have been released: writing
 /// audit log lines and waking connections.
@@ -141,6 +141,19 @@ fn record_namespace_writes(tally: &mut Tally<'_>, txn: &Txn<'_>) {
     tally.wrote_node(path, (path.len() + data.map_or(0, <[u8]>::len)) as u64);
 }
 
+/// Counts the TTL znodes that a transaction created and deleted, given their number before and after it.
+fn count_ttl_nodes(stats: &ServerStats, txn: &Txn<'_>, before: usize, after: usize) {
+    let creates = |txn: &Txn<'_>| matches!(txn, Txn::CreateTtl(..));
+    let created = match txn {
+        Txn::Multi(parts) => parts.iter().filter(|part| creates(&part.txn)).count(),
+        txn => usize::from(creates(txn)),
+    };
+    if created > 0 || before != after {
+        stats.ttl_nodes_created.add(created as u64);
+        stats.ttl_nodes_deleted.add((before + created).saturating_sub(after) as u64);
+    }
+}
+
 /// The context for applying one batch of committed transactions. While it exists, the tree, the watch table
 /// and the server's session and request state are locked.
 struct Commit<'a> {
@@ -177,6 +190,7 @@ impl Commit<'_> {
         {
             self.lines.extend(audit::end_of_session(self.tree, header.session, paths.as_deref()));
         }
+        let ttl_nodes = self.tree.ttl_count();
         let outcome = {
             let mut delivery = Delivery::new(core, self.touched);
             let mut events =
@@ -191,6 +205,9 @@ impl Commit<'_> {
         }
         if let (Txn::CloseSession { .. }, Some(feed)) = (&txn, &core.feed) {
             feed.actors.lock().record_end(header.session, zxid);
+        }
+        if ttl_nodes > 0 || self.tree.ttl_count() > 0 || matches!(txn, Txn::Multi(_)) {
+            count_ttl_nodes(&core.stats, &txn, ttl_nodes, self.tree.ttl_count());
         }
         self.tally.session = header.session;
         record_namespace_writes(&mut self.tally, &txn);
@@ -238,6 +255,9 @@ impl Commit<'_> {
                     audited.append_result_lines(applied.txn, applied.outcome, self.lines);
                 }
                 self.tally.update(latency);
+                if !matches!(applied.txn, Txn::Error { .. }) {
+                    self.tally.executed(op);
+                }
                 self.reply_to_write(conn, (op, xid, outline.as_deref()), token, applied, latency);
             }
         }
@@ -291,6 +311,7 @@ impl Commit<'_> {
         let response = self.serving_state.serving.begin_session(session, newcomer);
         let core = self.core;
         self.tally.update(latency);
+        self.tally.executed(OpCode::CreateSession);
         core.stats.packets_sent.increment();
         let mut outbox = conn.outbox();
         sessions::put_connect_response(&mut outbox.bytes, &response);

@@ -80,6 +80,7 @@ impl Replies<'_, '_> {
             self.announce_extensions(request, start, last_zxid);
         }
         self.tally.session = request.session;
+        self.tally.executed(op);
         record_namespace_read(self.tally, op, body, &self.outbox.bytes[start..]);
         self.count_reply(start, op, xid, last_zxid);
         visited

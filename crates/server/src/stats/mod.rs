@@ -3,6 +3,7 @@
 
 mod meters;
 mod namespaces;
+mod operations;
 mod paths;
 mod per_thread;
 mod tally;
@@ -17,6 +18,7 @@ pub(crate) use meters::{
     Span, Summary, SummaryReading,
 };
 pub(crate) use namespaces::{Namespace, Namespaces, namespace_of};
+use operations::OperationCounts;
 pub(crate) use paths::{Access, PathLoad, PathSampler};
 pub(crate) use tally::{BufferedMeter, Tally};
 
@@ -211,6 +213,12 @@ stats! {
         ensemble_auth_skip: Counter,
     }
     others {
+        /// Executed requests by kind.
+        operations: OperationCounts,
+        /// TTL znodes that transactions created.
+        ttl_nodes_created: Counter,
+        /// TTL znodes that transactions deleted.
+        ttl_nodes_deleted: Counter,
         /// Frames and four-letter words received from clients.
         packets_received: Counter,
         /// Frames and four-letter word responses sent to clients, including watch events.

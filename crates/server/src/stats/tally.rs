@@ -1,5 +1,6 @@
 //! Accumulates statistics for a batch of requests, to update the shared counters only once.
 
+use zabra_proto::OpCode;
 use zabra_types::{Now, SessionId};
 
 use super::{Access, Distribution, Namespace, ServerStats, Summary, namespace_of};
@@ -109,6 +110,8 @@ pub(crate) struct Tally<'a> {
     /// The time at which the batch started.
     pub(crate) now: Now,
     replies: u64,
+    /// The latest executed operation, and how often it was executed in a row.
+    executed: (OpCode, u64),
     bytes: u64,
     /// The last, smallest and largest reply size.
     sizes: [usize; 3],
@@ -131,6 +134,7 @@ impl<'a> Tally<'a> {
             stats,
             now,
             replies: 0,
+            executed: (OpCode::Ping, 0),
             bytes: 0,
             sizes: [0, usize::MAX, 0],
             requests: BufferedMeter::new(&stats.request_latency),
@@ -148,6 +152,22 @@ impl<'a> Tally<'a> {
     pub(crate) fn reads(&mut self, latency_ms: u64, count: u64) {
         self.requests.record_many(latency_ms, count);
         self.reads.record_many(latency_ms, count);
+    }
+
+    /// Counts an executed request.
+    #[inline]
+    pub(crate) fn executed(&mut self, op: OpCode) {
+        if op != self.executed.0 {
+            self.flush_executed();
+        }
+        self.executed = (op, self.executed.1 + 1);
+    }
+
+    #[inline]
+    fn flush_executed(&mut self) {
+        if self.executed.1 > 0 {
+            self.stats.operations.add(self.executed.0, std::mem::take(&mut self.executed.1));
+        }
     }
 
     /// Records a write's latency.
@@ -189,6 +209,7 @@ impl<'a> Tally<'a> {
 
 impl Drop for Tally<'_> {
     fn drop(&mut self) {
+        self.flush_executed();
         self.read_from.flush(READS);
         self.written_to.flush(WRITES);
         self.stats.paths.count(self.znode_requests);

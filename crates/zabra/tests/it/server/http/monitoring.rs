@@ -7,7 +7,8 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use zabra_testkit::{EnsembleSpec, Program, RawClient, RawRequest, ServerSpec, free_port};
+use zabra_proto::OpCode;
+use zabra_testkit::{EnsembleSpec, MultiBuilder, Program, RawClient, RawRequest, ServerSpec, free_port};
 
 use super::{Server, TEST_TIMEOUT, exchange};
 
@@ -135,4 +136,32 @@ fn promtool_parses_metrics_with_several_labels() {
         Command::new("promtool").args(["check", "metrics"]).stdin(file.reopen().unwrap()).output().unwrap();
     // The status 3 means that only the style is criticized, and ZooKeeper's names are not in Prometheus's style.
     assert!(matches!(output.status.code(), Some(0 | 3)), "{output:?}");
+}
+
+#[test]
+fn executed_requests_and_ttl_znodes_are_counted() {
+    let server = Server::start("", "extendedTypesEnabled=true");
+    let mut zk = RawClient::connect(server.clients, 60_000).unwrap().0;
+    let with_ttl = |path: &str| {
+        let mut body = RawRequest::create(path, b"", 5).body;
+        body.extend(600_000_i64.to_be_bytes());
+        RawRequest::new(OpCode::CreateTtl.code(), body)
+    };
+    let get = |path: &str| RawRequest::read(OpCode::GetData, path, false);
+    let replace =
+        MultiBuilder::new().push(&RawRequest::delete("/a", -1)).push(&with_ttl("/b")).finish(OpCode::Multi);
+    let requests = [with_ttl("/a"), with_ttl("/a"), get("/a"), replace, get("/a")];
+    assert_eq!(requests.map(|request| zk.call(&request).unwrap().err == 0), [true, false, true, true, false]);
+    let page = exchange(server.metrics, "GET /metrics", "");
+    for line in [
+        "op_count_create_session 1.0",
+        "op_count_create 1.0",
+        "op_count_get_data 2.0",
+        "op_count_multi 1.0",
+        "op_count_total 5.0",
+        "ttl_node_created_count 2.0",
+        "ttl_node_deleted_count 1.0",
+    ] {
+        assert!(page.contains(&format!("\n{line}\n")), "{line}");
+    }
 }
