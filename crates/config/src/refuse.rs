@@ -72,7 +72,7 @@ impl Config {
         let plain = [
             ("clientPort", self.listen.client.as_ref()),
             ("admin.serverPort", Some(&self.admin.listen).filter(|_| needs_admin_port)),
-            ("metricsProvider.httpPort", self.metrics.http.as_ref()),
+            ("metricsProvider.httpPort", self.metrics.http.as_ref().filter(|_| !self.metrics.is_unified())),
         ];
         taken.extend(plain.into_iter().filter_map(|(key, at)| Some((key.to_owned(), at?.clone()))));
         let mut refusals = Vec::new();

@@ -69,7 +69,7 @@ pub(super) static KEYS: &[Key] = &[
     prometheus("metricsProvider.httpsPort", Int(|d, n| d.metrics_tls_port = u16::try_from(n).ok()))
         .default("-1, off")
         .unit("port")
-        .about("The TLS Prometheus port (3.10)."),
+        .about("The TLS Prometheus port (3.10). If it equals `metricsProvider.httpPort`, the port accepts both HTTP and HTTPS."),
     prometheus("metricsProvider.exportJvmInfo", Bool(|d, on| d.config.metrics.export_process = on))
         .lenient()
         .default("true")

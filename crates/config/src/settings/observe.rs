@@ -35,6 +35,13 @@ pub struct Metrics {
     pub properties: BTreeMap<String, String>,
 }
 
+impl Metrics {
+    /// Returns whether one port serves both HTTP and HTTPS.
+    pub fn is_unified(&self) -> bool {
+        self.http.as_ref().is_some_and(|http| http.port != 0) && self.http == self.https
+    }
+}
+
 impl Default for Metrics {
     fn default() -> Self {
         Self {

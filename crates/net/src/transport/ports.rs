@@ -68,7 +68,8 @@ impl PortSecurity {
                 (false, true) => ClientAuth::Want,
                 (false, false) => ClientAuth::None,
             };
-            ports.metrics = Security::Tls(context(TlsOptions {
+            let security = if metrics.is_unified() { Security::Either } else { Security::Tls };
+            ports.metrics = security(context(TlsOptions {
                 prefix: Prefix::Metrics,
                 key_store: metrics.key_store.clone(),
                 trust_store: metrics.trust_store.clone(),

@@ -53,12 +53,12 @@ pub(super) fn bind_admin(admin: &Admin) -> Result<Option<BoundListener>, StartEr
     }
 }
 
-/// Binds the plaintext metrics port, if one is configured.
+/// Binds the plaintext metrics port, if one is configured apart from the TLS port.
 ///
 /// # Errors
 /// Fails if the port cannot be bound.
 pub(super) fn bind_metrics(metrics: &Metrics) -> Result<Option<BoundListener>, StartError> {
-    bind("metricsProvider.httpPort", metrics.http.as_ref())
+    bind("metricsProvider.httpPort", metrics.http.as_ref().filter(|_| !metrics.is_unified()))
 }
 
 /// Binds the TLS metrics port, if one is configured.

@@ -214,3 +214,32 @@ fn check_snapshot_authorization(program: Program) {
         eventually(|| check_contains(text(&curl.output().unwrap().stdout), &format!("HTTP/1.1 {status}")));
     }
 }
+
+#[test]
+#[ignore = "needs openssl and curl"]
+fn one_metrics_port_serves_both_http_and_https() {
+    let ca = TestCa::new();
+    ca.issue_with("metrics", "subjectAltName=IP:127.0.0.1", "-enddate 21000101000000Z");
+    let (key, trusted, port) =
+        (ca.file("metrics.store.pem"), ca.file("ca.pem"), free_port().unwrap().to_string());
+    let _server = ServerSpec::new(zabra_program())
+        .with(
+            "metricsProvider.className",
+            "org.apache.zookeeper.metrics.prometheus.PrometheusMetricsProvider",
+        )
+        .with("metricsProvider.httpHost", "127.0.0.1")
+        .with("metricsProvider.httpPort", &port)
+        .with("metricsProvider.httpsPort", &port)
+        .with("metricsProvider.ssl.keyStore.location", &key)
+        .with("metricsProvider.ssl.keyStore.type", "PEM")
+        .with("metricsProvider.ssl.trustStore.location", &trusted)
+        .with("metricsProvider.ssl.trustStore.type", "PEM")
+        .start()
+        .unwrap();
+    for scheme in ["http", "https"] {
+        let url = format!("{scheme}://127.0.0.1:{port}/metrics");
+        let words = ["-s", "-m", "30", "--noproxy", "*", "--cacert", &trusted, "--cert", &key, &url];
+        let output = Command::new("curl").args(words).output().unwrap();
+        assert!(text(&output.stdout).contains("zabra_serving 1.0"), "{url}: {output:?}");
+    }
+}
