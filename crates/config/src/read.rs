@@ -8,11 +8,12 @@ use zabra_tls::Secret;
 
 use super::draft::Draft;
 use super::flags::Flags;
-use super::keys::{self, Bound, Key, KeyScope, KeySupport, NameMatch, Parse};
+use super::keys::{self, Bound, Key, KeyScope, KeySupport, NameMatch, Parse, SIZE};
 use super::properties::{Entry, Properties};
 use super::redact;
 use super::report::{NoticeKind, Place, Report, Subject};
 use super::settings::Requests;
+use super::size::parse_size;
 use super::value_error::InvalidValue;
 use super::{java, suggest};
 
@@ -598,6 +599,17 @@ fn not_a_number(key: &Key) -> InvalidValue {
 fn integer(key: &Key, name: &str, value: &str, max: i64, draft: &mut Draft) -> Result<i64, InvalidValue> {
     let n =
         if key.is_strict() || key.decimal { java::parse_integer(value) } else { java::decode_integer(value) };
+    let size = || i64::try_from(parse_size(value)?).ok();
+    let n = match (n, key.unit) {
+        (None, SIZE) => size(),
+        // A size must not mean something else to a ZooKeeper server with the same file, which ignores it.
+        (None, "bytes" | "KB") if size().is_some() => {
+            let bytes = size().unwrap_or_default();
+            let n = if key.unit == "KB" { bytes / 1024 } else { bytes };
+            return Err(InvalidValue::expected(format!("{}; write {n}", not_a_number(key).expected)));
+        }
+        _ => n,
+    };
     // The minimum of a two's complement integer is `-max - 1`.
     let n = n.filter(|n| (-max - 1..=max).contains(n)).ok_or_else(|| not_a_number(key))?;
     match key.bound {

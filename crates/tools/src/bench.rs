@@ -84,8 +84,8 @@ struct LoadArguments {
     /// scheduled send time
     #[arg(long, value_name = "PER_SECOND", value_parser = parse_rate)]
     rate: Option<f64>,
-    /// Data size per znode, in bytes
-    #[arg(long, default_value_t = 100)]
+    /// Data size per znode, in bytes or as a size such as 4K
+    #[arg(long, default_value_t = 100, value_parser = crate::size::parse::<usize>)]
     size: usize,
     /// Number of znodes to read and write, or of children to list
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]

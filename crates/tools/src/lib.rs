@@ -25,6 +25,7 @@ pub mod reload;
 mod remote;
 pub mod restore;
 pub mod server_files;
+mod size;
 mod source;
 pub mod status;
 pub mod top;

@@ -145,6 +145,16 @@ impl LimitRule {
                 let range = AddressRange::parse(value);
                 self.address = Some(range.ok_or("an IP address, or a range such as 10.0.0.0/8")?);
             }
+            "identity" if looks_like_several(value) => {
+                return Err(
+                    "one identity, without wildcards; write one rule for each, or %2C and %2A for a literal , and *",
+                );
+            }
+            "path" if value.contains('*') || value.contains(",/") => {
+                return Err(
+                    "one znode's path, without wildcards; it also selects the descendants. Write %2C and %2A for a literal , and *",
+                );
+            }
             "identity" => {
                 let identity = parse_identity(value);
                 self.identity = Some(identity.ok_or("digest:USER, sasl:USER or x509:SUBJECT")?);
@@ -170,6 +180,17 @@ impl LimitRule {
     }
 }
 
+/// Returns whether an identity is written as a list or a pattern, which would silently select no client.
+fn looks_like_several(identity: &str) -> bool {
+    match identity.strip_prefix("x509:") {
+        // A subject contains commas, and may be that of a wildcard certificate.
+        Some(subject) => {
+            subject == "*" || [",x509:", ",sasl:", ",digest:"].iter().any(|next| subject.contains(next))
+        }
+        None => identity.contains([',', '*']),
+    }
+}
+
 fn parse_identity(text: &str) -> Option<Identity> {
     let text = unescape(text)?;
     let (scheme, id) = text.split_once(':')?;
@@ -189,10 +210,11 @@ fn unescape(text: &str) -> Option<String> {
     String::from_utf8(bytes).ok()
 }
 
-fn escape(text: &str) -> String {
+/// Encodes a value with `%XX`. Commas and asterisks are encoded only if `is_ambiguous`.
+fn escape(text: &str, is_ambiguous: bool) -> String {
     let mut escaped = String::new();
     for byte in text.bytes() {
-        if byte.is_ascii_graphic() && !b"%\\".contains(&byte) {
+        if byte.is_ascii_graphic() && !b"%\\".contains(&byte) && !(is_ambiguous && b",*".contains(&byte)) {
             escaped.push(char::from(byte));
         } else {
             // Writing to a string cannot fail.
@@ -243,8 +265,11 @@ impl fmt::Display for LimitRule {
         let words = [
             self.session.map(|session| format!("session={session}")),
             self.address.map(|range| format!("address={}/{}", range.base, range.prefix_len)),
-            self.identity.as_ref().map(|who| format!("identity={}:{}", who.scheme, escape(&who.id))),
-            self.path.as_ref().map(|path| format!("path={}", escape(path))),
+            self.identity.as_ref().map(|who| {
+                let text = format!("{}:{}", who.scheme, who.id);
+                format!("identity={}", escape(&text, looks_like_several(&text)))
+            }),
+            self.path.as_ref().map(|path| format!("path={}", escape(path, true))),
             match self.per {
                 LimitScope::Rule => None,
                 LimitScope::Address => Some("per=address".to_owned()),

@@ -102,7 +102,7 @@ pub(super) static KEYS: &[Key] = &[
         .strict()
         .bound(Bound::Min(1))
         .default("17179869184")
-        .unit("bytes")
+        .unit(super::SIZE)
         .about("The maximum size of a snapshot that `restore` accepts, both as uploaded and after decompression (Zabra only)."),
     Key::new("admin.rateLimiterIntervalInMS", Int(|d, n| d.config.admin.rate_limiter_interval = millis(n)))
         .strict()

@@ -91,7 +91,7 @@ pub(super) static KEYS: &[Key] = &[
         .strict()
         .bound(Bound::Min(0))
         .default("10737418240")
-        .unit("bytes")
+        .unit(super::SIZE)
         .about("The maximum size of the old files that purging keeps because their transactions are not archived yet."),
     Key::new("archive.s3.endpoint", Text(|d, url| d.config.archive.s3.endpoint = text(url)))
         .default("Amazon S3")

@@ -23,6 +23,6 @@ pub(super) static KEYS: &[Key] = &[
         .strict()
         .bound(Bound::Min(0))
         .default("5 % of the disk, at most 256 MiB")
-        .unit("bytes")
+        .unit(super::SIZE)
         .about("With less free space, the server [refuses to create or enlarge znodes](../operate/limits.md#a-filling-disk). 0 disables the reserve."),
 ];

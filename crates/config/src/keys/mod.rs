@@ -38,6 +38,9 @@ pub(super) static SECTIONS: &[Section] = &[
     Section { title: "Logging, JMX and obsolete keys", keys: logging::KEYS },
 ];
 
+/// The unit of a key that only Zabra has and that accepts a size such as `1G`.
+pub(super) const SIZE: &str = "bytes, or with a unit: K M G T";
+
 /// A group of related keys.
 pub(super) struct Section {
     /// The section heading in the configuration reference.

@@ -23,6 +23,8 @@ pub(super) struct Allowance {
     /// How many watches and ephemeral znodes the session can add before they have to be counted again.
     spare_watches: usize,
     spare_ephemerals: usize,
+    /// Whether the client has sent nothing for a whole session timeout, so that its requests must not wait longer.
+    pub(super) is_silent: bool,
 }
 
 impl Allowance {
@@ -31,7 +33,7 @@ impl Allowance {
         let bound = (core.limits.generation(), identities);
         if self.bound != bound {
             let caps = core.limits.limiter.lock().bind(limited_client(conn));
-            *self = Self { bound, caps, ..Self::default() };
+            *self = Self { bound, caps, is_silent: self.is_silent, ..Self::default() };
         }
     }
 }
@@ -70,7 +72,15 @@ impl Batch<'_> {
         };
         let mut fits = self.fits_caps(allowance, &demand)?;
         if is_selected {
-            let verdict = limits.limiter.lock().admit(conn.id(), &demand, core.clock.now());
+            let now = core.clock.now();
+            let admit = |at| limits.limiter.lock().admit(conn.id(), &demand, at);
+            let verdict = match admit(now) {
+                // The cost is charged all the same, and delays the client's later requests.
+                Verdict::Delay(wait) | Verdict::StillDelayed(wait) if allowance.is_silent => {
+                    admit(now + wait)
+                }
+                verdict => verdict,
+            };
             match verdict {
                 Verdict::Run => {}
                 Verdict::Refuse => fits = false,

@@ -173,6 +173,8 @@ struct Task<'a> {
     /// Whether the paused requests wait for those in flight.
     awaits_earlier: bool,
     allowance: Allowance,
+    /// The time of the last input, or at which the server last had no room for input.
+    last_heard: std::time::Instant,
     turns: Turns<'a>,
     /// Whether the next batch of requests is a turn that the connection has waited for.
     has_turn: bool,
@@ -219,6 +221,7 @@ impl<'a> Task<'a> {
             resume_at: None,
             awaits_earlier: false,
             allowance: Allowance::default(),
+            last_heard: std::time::Instant::now(),
             turns: Turns::default(),
             has_turn: false,
             postponed: None,
@@ -302,6 +305,12 @@ impl<'a> Task<'a> {
         if self.is_paused && !self.input_closed {
             // The C client sends no pings while it awaits replies, so progress has to keep the session alive.
             self.conn.record_activity(self.core.clock.now());
+            // A frozen client looks the same. Once a silent client has all its replies, only a live one pings.
+            if !self.read_ahead.has_room() {
+                self.last_heard = std::time::Instant::now();
+            }
+            let timeout = Duration::from_millis(u64::try_from(self.conn.timeout_ms()).unwrap_or(0));
+            self.allowance.is_silent = self.last_heard.elapsed() >= timeout;
         }
         self.awaits_earlier = false;
         self.consume_ahead()?;
@@ -483,6 +492,7 @@ impl<'a> Task<'a> {
         let now = std::time::Instant::now();
         self.conn.record_activity(self.core.clock.at(now));
         self.pace.record_input(self.conn.id(), now);
+        (self.last_heard, self.allowance.is_silent) = (now, false);
         if self.is_paused {
             self.read_ahead.push(bytes);
             self.answer_pings_if_delayed();

@@ -98,8 +98,8 @@ pub struct CompareArguments {
     /// Second snapshot file
     #[arg(short, long, value_name = "FILE")]
     pub(crate) right: PathBuf,
-    /// Report subtrees whose data size differs by more than N bytes
-    #[arg(short, long, value_name = "N", default_value_t = 0)]
+    /// Report subtrees whose data size differs by more than N bytes, or a size such as 1M
+    #[arg(short, long, value_name = "N", default_value_t = 0, value_parser = crate::size::parse::<i64>)]
     pub(crate) bytes: i64,
     /// Report subtrees whose node count differs by more than N
     #[arg(short, long, value_name = "N", default_value_t = 0)]

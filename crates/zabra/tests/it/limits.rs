@@ -79,6 +79,20 @@ async fn delayed_client_keeps_its_order_and_its_session_through_ten_timeouts() {
 }
 
 #[test]
+fn frozen_client_with_delayed_requests_loses_its_lock() {
+    let server = spec().with("tickTime", "100").with("limit.slow", "path=/lock rate=1").start().unwrap();
+    let mut frozen = RawClient::connect(server.addr(), 2000).unwrap().0;
+    let (lock, write) = (RawRequest::create("/lock", b"", 1), RawRequest::set_data("/lock", Some(b""), -1));
+    // At two requests per second, these would keep the session alive for eight minutes.
+    frozen.send_all((1..1000).map(|xid| (xid, if xid == 1 { &lock } else { &write }))).unwrap();
+    let begun = std::time::Instant::now();
+    while !server.log_tail(50).contains("a session expired") {
+        assert!(begun.elapsed().as_secs() < 40, "the session is still alive");
+        std::thread::sleep(std::time::Duration::from_millis(50));
+    }
+}
+
+#[test]
 #[ignore = "needs root to mount a small file system"]
 fn fast_writer_on_a_small_disk_is_refused_before_the_disk_is_full() {
     let dir = tempfile::TempDir::new().unwrap();
@@ -91,4 +105,35 @@ fn fast_writer_on_a_small_disk_is_refused_before_the_disk_is_full() {
     let data = vec![7; 200_000];
     let refused = (0..100).find(|_| zk.call(&RawRequest::create("/n", &data, 2)).unwrap().err != 0);
     assert!(refused.is_some_and(|written| written > 20), "{refused:?}");
+}
+
+#[test]
+fn list_or_pattern_in_a_rule_is_refused_unless_it_is_escaped() {
+    let server = spec().start().unwrap();
+    for selector in [
+        "path=/jobs/*",
+        "path=/a,/b",
+        "identity=sasl:a,sasl:b",
+        "identity=digest:a,b",
+        "identity=sasl:*",
+        "identity=x509:CN=a,x509:CN=b",
+    ] {
+        let output = zabra(server.addr(), "secret", &format!("limit set a {selector} rate=1"));
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("without wildcards"),
+            "{selector}: {output:?}"
+        );
+    }
+    for selector in ["path=/jobs/%2A", "identity=sasl:a%2Cb", "identity=x509:CN=*.example.com,O=Example"] {
+        assert!(succeed(server.addr(), &format!("limit set a {selector} rate=1")).contains(selector));
+    }
+}
+
+#[test]
+fn sizes_may_have_a_unit_in_the_settings_that_only_zabra_has() {
+    let spec = spec().with("archive.keepLogBytes", "1G").with("admin.restore.maxBytes", "2GiB");
+    let server =
+        spec.with("diskReserveBytes", "1000000T").with("largeRequestMaxBytes", "4M").start().unwrap();
+    assert!(succeed(server.addr(), "limit list").contains("its disk is nearly full"));
+    assert!(server.log_tail(50).contains("write 4194304"), "{}", server.log_tail(50));
 }
