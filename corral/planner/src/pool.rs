@@ -22,8 +22,7 @@ use corral_model::{
 };
 
 /// The reason reported for a volume whose file should exist but does not.
-const MISSING: &str =
-    "the disk's file is missing on the storage host. Restore the file or mount its file system";
+const MISSING: &str = "the disk's file is missing on the storage host. Restore the file or mount its file system. If the cluster state was restored from an older backup, choose the volume's newer disk with `corral volume adopt`";
 
 /// The state that a pool's agent observes on its storage host.
 #[derive(Clone, Debug, Default)]

@@ -45,7 +45,7 @@ impl Disks {
         if self.has_mark(disk, DELETED)? {
             return Err(Error::Storage(format!(
                 "the file {} is missing, because the disk was replaced or deleted. If the cluster state was restored \
-                 from an older backup, recover the volume from its newer disk",
+                 from an older backup, choose the volume's newer disk with `corral volume adopt`",
                 file.display()
             )));
         }
