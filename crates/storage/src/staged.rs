@@ -84,6 +84,11 @@ impl StagedRestore {
         Ok(Self { disk: Arc::clone(disk), dirs: dirs.clone(), path, name, zxid })
     }
 
+    /// Returns the path of the temporary file.
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Durably replaces the server's database with the staged snapshot, and records that the next epoch must
     /// be higher than `epoch`. Moves the old snapshots and logs into a subdirectory whose name is given by
     /// `old_files`.

@@ -12,6 +12,7 @@ use zabra_archive::backup::{self, Origin};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::java_time;
 use zabra_cli::stdio::{print, print_stderr};
+use zabra_proto::StateDigest;
 use zabra_system::Clock;
 
 use crate::archive::AccessArguments;
@@ -78,25 +79,33 @@ pub fn run(arguments: &BackupArguments) -> Result<(), Failure> {
     let nodes = state.tree.node_count();
     let bar =
         progress::bytes("writing the backup", state.tree.approximate_data_size() + nodes * NODE_OVERHEAD);
-    let write = |out: &mut dyn Write| {
-        backup::write(&state.tree, origin, BufWriter::with_capacity(1 << 20, out), &|len| bar.inc(len))
+    let (point, zxid, last_write) = (state.point(), state.tree.last_zxid(), state.last_write);
+    // The tree is dropped after it is written, so that reading the backup back needs no more memory.
+    let write = move |out: &mut dyn Write| {
+        let (tree, bar) = (state.tree, bar);
+        let out = BufWriter::with_capacity(1 << 20, out);
+        backup::write(&tree, origin, out, &|len| bar.inc(len)).map(|_| tree.fingerprint())
     };
     let len = match temporary {
-        Some(mut file) => write(&mut file).and_then(|_| commit(file, path)).map(Some),
-        None => write(&mut io::stdout().lock()).map(|_| None),
+        Some(mut file) => write(&mut file).and_then(|written| commit(file, path, written)).map(Some),
+        None => {
+            let mut bytes = Vec::new();
+            let checked = write(&mut bytes).and_then(|written| read_back(io::Cursor::new(&bytes), written));
+            let mut out = io::stdout().lock();
+            checked.and_then(|()| out.write_all(&bytes)).and_then(|()| out.flush()).map(|()| None)
+        }
     };
-    drop(bar);
     let len = len.map_err(unwritable)?;
 
     let report = if arguments.json {
-        let last_write = state.last_write.map(|time| java_time::iso(time.millis()));
-        let zxid = state.tree.last_zxid().to_string();
+        let last_write = last_write.map(|time| java_time::iso(time.millis()));
+        let zxid = zxid.to_string();
         let file = path.to_string_lossy();
         json!({ "file": file, "source": source, "zxid": zxid, "last_write": last_write, "nodes": nodes, "bytes": len })
             .to_string()
     } else {
         let file = len.map(|len| format!(" to {} ({})", path.display(), HumanBytes(len))).unwrap_or_default();
-        format!("backed up {nodes} znodes of {source} at {}{file}", state.point())
+        format!("backed up {nodes} znodes of {source} at {point}{file}")
     };
     if is_stdout {
         print_stderr(&report);
@@ -142,10 +151,55 @@ fn is_backup(path: &Path) -> io::Result<bool> {
     Ok(io::Read::read_exact(&mut File::open(path)?, &mut magic).is_ok() && magic == backup::MAGIC)
 }
 
-/// Fsyncs the temporary backup file and renames it to `path`. Returns the file's length.
-fn commit(file: NamedTempFile, path: &Path) -> io::Result<u64> {
+/// Loads a backup as a restore would, and checks that it has the fingerprint of the tree that was `written`.
+fn read_back(file: impl io::Read + io::Seek, written: (u64, StateDigest)) -> io::Result<()> {
+    let _bar = progress::spinner("reading the backup back");
+    let problem = match backup::read(file, &|_| ()) {
+        Ok((_, tree)) if tree.fingerprint() == written => return Ok(()),
+        Ok((_, tree)) => format!("its contents differ ({} of {} znodes)", tree.node_count(), written.0),
+        Err(error) => error.to_string(),
+    };
+    Err(io::Error::other(format!(
+        "the new backup was discarded, because it did not read back correctly: {problem}"
+    )))
+}
+
+/// Fsyncs the temporary backup file, reads it back and renames it to `path`. Returns the file's length.
+fn commit(file: NamedTempFile, path: &Path, written: (u64, StateDigest)) -> io::Result<u64> {
     file.as_file().sync_all()?;
+    // Read from the disk rather than from the page cache, where the system allows it.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::fs::fadvise(file.as_file(), 0, None, rustix::fs::Advice::DontNeed);
+    read_back(file.as_file(), written)?;
     let len = file.persist(path)?.metadata()?.len();
     sync_dir_of(&std::path::absolute(path)?)?;
     Ok(len)
+}
+
+#[cfg(test)]
+mod tests {
+    use zabra_tree::{Tree, TreeOptions};
+    use zabra_types::OwnerRules;
+
+    use super::*;
+
+    #[test]
+    fn backup_that_does_not_read_back_leaves_the_old_file_in_place() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, tree) = (dir.path().join("zk.backup"), Tree::new(TreeOptions::default()));
+        let (created, owner_rules) = (Clock::wall(), OwnerRules::default());
+        let origin = Origin { source: String::new(), members: None, last_write: None, created, owner_rules };
+        let mut bytes = Vec::new();
+        backup::write(&tree, origin, &mut bytes, &|_| ()).unwrap();
+        let store = |bytes: &[u8], written| {
+            let mut file = create_beside(&path).unwrap();
+            file.write_all(bytes).unwrap();
+            commit(file, &path, written).map_err(|error| error.to_string())
+        };
+        let (nodes, digest) = tree.fingerprint();
+        store(&bytes, (nodes, digest)).unwrap();
+        assert!(store(&bytes[..bytes.len() - 1], (nodes, digest)).unwrap_err().contains("truncated"));
+        assert!(store(&bytes, (nodes + 1, digest)).unwrap_err().contains("contents differ"));
+        assert_eq!((fs::read(&path).unwrap(), fs::read_dir(&dir).unwrap().count()), (bytes, 1));
+    }
 }

@@ -5,6 +5,7 @@
 
 mod each;
 mod http;
+mod members;
 mod reload;
 mod transfer;
 
@@ -23,6 +24,7 @@ use zabra_client::Client;
 use zabra_types::Members;
 
 use self::http::Endpoint;
+pub(crate) use self::members::MemberCheck;
 use crate::admin::{AdminServer, is_url};
 use crate::credentials::{CredentialArguments, Credentials};
 use crate::source::parse_members;
@@ -65,6 +67,9 @@ pub(crate) struct Survey {
     leader_client_port: Option<u16>,
     /// A random id that identifies the server process.
     instance: Option<String>,
+    /// Whether the server stores restored znodes whose zxids are higher than its own.
+    #[serde(default)]
+    restores_any_zxid: bool,
 }
 
 impl Survey {

@@ -15,6 +15,13 @@ impl Tree {
         self.digests.is_comparable().then(|| StateDigest { znodes: self.digests.sum(), acls, sessions })
     }
 
+    /// Returns the number of znodes and the checksums of their contents, their ACLs and the sessions. A
+    /// complete snapshot of a tree that is not changing loads as a tree with the same fingerprint.
+    pub fn fingerprint(&self) -> (u64, StateDigest) {
+        let Checksums { acls, sessions, .. } = self.checksums;
+        (self.node_count(), StateDigest { znodes: self.digests.sum(), acls, sessions })
+    }
+
     /// Adds the znode in `slot`, which has the ACL `acl`, to the ACL checksum.
     #[inline]
     pub(crate) fn count_acl(&mut self, slot: Slot, path: &str, acl: AclId) {

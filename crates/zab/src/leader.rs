@@ -44,7 +44,7 @@ use broadcast::Broadcast;
 use compare::Comparison;
 use confirm::Confirmation;
 use learner::{Learner, Phase};
-pub use learner::{LearnerPhase, LearnerStatus, SyncMode};
+pub use learner::{LearnerData, LearnerPhase, LearnerStatus, SyncMode};
 use liveness::Beats;
 pub(crate) use observer_master::ObserverMaster;
 pub use relay::SESSION_MOVED;

@@ -41,7 +41,7 @@ mod testing;
 pub use election::Vote;
 pub use input::Input;
 pub use integrity::{Agreement, IntegrityEvent, IntegrityStatus, ReloadOutcome, RepairMode};
-pub use leader::{LearnerPhase, LearnerStatus, SESSION_MOVED, SyncMode};
+pub use leader::{LearnerData, LearnerPhase, LearnerStatus, SESSION_MOVED, SyncMode};
 pub use membership::Membership;
 pub use options::{Durable, Options};
 pub use output::{CloseReason, LinkId, Output, Role, StoreOp, SyncToken, Ticket};

@@ -6,12 +6,13 @@
 //!
 //! 1. The snapshot is loaded while the current database is still being served.
 //! 2. On the log thread, with no write in progress, the loaded database starts a new timeline
-//!    ([`begin_timeline`]) and is written as one snapshot. A crash therefore leaves either the old data, or
-//!    the restored data without any session.
+//!    ([`begin_timeline`]) and is written as one snapshot and read back. A crash therefore leaves either the
+//!    old data, or the restored data without any session.
 //! 3. All clients are disconnected and the loaded database replaces the current one. Clients reconnect and
 //!    learn that their sessions have expired.
 //! 4. The old database's files are moved into a subdirectory, which recovery ignores.
 
+use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
@@ -22,13 +23,13 @@ use tracing::{info, warn};
 use zabra_config::Config;
 use zabra_proto::FieldLimit;
 use zabra_storage::{
-    Disk, EpochsExhausted, NamedFile, SnapshotOptions, SnapshotProblem, StorageError, Timeline,
+    Disk, EpochsExhausted, NamedFile, SnapshotOptions, SnapshotProblem, SpooledFile, StorageError, Timeline,
     TimelineOptions, begin_timeline, list_logs, list_snapshots, read_compressed_snapshot, read_epoch_files,
     write_accepted_epoch, write_current_epoch, write_snapshot,
 };
 use zabra_system::{Clock, chain};
 use zabra_tree::Tree;
-use zabra_types::{Epoch, Zxid};
+use zabra_types::{Epoch, ServerId, Zxid};
 
 use crate::options;
 use crate::state::{self, Core, ExclusiveAccess, Storage};
@@ -51,6 +52,25 @@ pub(crate) enum RestoreError {
          admin.restore.maxBytes"
     )]
     TooLong(u64),
+    /// The snapshot does not have the number of znodes that the request announced.
+    #[error("the snapshot has {found} znodes, but the request announced {announced}; the data is unchanged")]
+    Incomplete {
+        /// The number of znodes in the snapshot.
+        found: u64,
+        /// The value of the parameter `nodes`.
+        announced: u64,
+    },
+    /// The snapshot that was written to the data directory does not load as the restored database.
+    #[error(
+        "the restored database was not stored correctly: {0}. The data is unchanged; check this server's disk"
+    )]
+    ReadBack(String),
+    /// The restore took effect, but the members with these ids have other data than the leader.
+    #[error(
+        "the leader has the restored data, but these members have different data: {0}. Upgrade them if they run an \
+         earlier release, and restore again"
+    )]
+    MembersDiffer(String),
     /// The restored database cannot be written to the data directory.
     #[error("cannot write the restored database")]
     Disk(#[from] StorageError),
@@ -98,6 +118,29 @@ pub(crate) enum RestoreError {
     Unconfirmed,
 }
 
+/// The parameters of a restore.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RestoreRequest {
+    /// The restored data gets an epoch far above this one.
+    pub(crate) known_epoch: Epoch,
+    /// The number of znodes that the snapshot must have, if the sender knows it.
+    pub(crate) nodes: Option<u64>,
+}
+
+/// What the leader has found out about a member's data after a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MemberData {
+    /// The member has the leader's checksums.
+    Same,
+    Different,
+    /// The member has synchronized with the leader, but there are no checksums to compare.
+    Unchecked,
+    /// The member is still synchronizing, or has not answered a comparison yet.
+    Pending,
+    /// The member is not connected to the leader.
+    Absent,
+}
+
 /// The result of a restore.
 #[derive(Debug)]
 pub(crate) struct Restored {
@@ -106,20 +149,22 @@ pub(crate) struct Restored {
     /// The changes made to separate the restored database from the old one: the new epoch, and the sessions
     /// and ephemeral znodes that were dropped.
     pub(crate) timeline: Timeline,
+    /// The state of each member. Empty for a standalone server.
+    pub(crate) members: BTreeMap<ServerId, MemberData>,
 }
 
 /// Replaces this standalone server's database with an uploaded snapshot. The restored data gets a new epoch,
-/// which is far higher than both `known_epoch` and the server's current epoch. May block for a long time.
+/// which is far higher than both the known epoch and the server's current epoch. May block for a long time.
 ///
 /// # Errors
 /// See [`RestoreError`].
 pub(crate) fn restore(
     core: &Core,
     input: impl Read + 'static,
-    known_epoch: Epoch,
+    request: RestoreRequest,
 ) -> Result<Restored, RestoreError> {
     let start = Instant::now();
-    let tree = load(core, input)?;
+    let tree = load(core, input, request)?;
     let stored_epoch = highest_stored_epoch(&core.storage);
 
     // Block snapshots, so that none is written while the database is swapped.
@@ -127,7 +172,7 @@ pub(crate) fn restore(
     let (sender, outcome) = mpsc::sync_channel(1);
     core.storage.log_queue.run_exclusively(Box::new(move |quiet| {
         // The receiver may be gone.
-        let _ = sender.send(replace(quiet, tree, stored_epoch.max(known_epoch)));
+        let _ = sender.send(replace(quiet, tree, stored_epoch.max(request.known_epoch)));
     }));
     let restored = outcome.recv().map_err(|_| RestoreError::Stopping)??;
     drop(no_snapshot);
@@ -140,7 +185,11 @@ pub(crate) fn restore(
 }
 
 /// Loads the snapshot to restore.
-pub(super) fn load(core: &Core, input: impl Read + 'static) -> Result<Tree, RestoreError> {
+pub(super) fn load(
+    core: &Core,
+    input: impl Read + 'static,
+    request: RestoreRequest,
+) -> Result<Tree, RestoreError> {
     let limit = FieldLimit(core.rules.limits.field_len_max);
     let len_max = core.config.admin.restore_len_max;
     let loaded = read_compressed_snapshot(input, options::tree(&core.config), limit, len_max);
@@ -149,7 +198,32 @@ pub(super) fn load(core: &Core, input: impl Read + 'static) -> Result<Tree, Rest
         problem => RestoreError::Damaged { offset, problem },
     })?;
     info!(zxid = %loaded.zxid, nodes = loaded.nodes, "loaded the snapshot that will be restored");
-    Ok(loaded.tree)
+    let found = loaded.tree.node_count();
+    match request.nodes {
+        Some(announced) if announced != found => Err(RestoreError::Incomplete { found, announced }),
+        _ => Ok(loaded.tree),
+    }
+}
+
+/// Loads the snapshot at `path`, which was written from `tree`, and checks that it has the same contents. The
+/// server then serves the returned tree, which is exactly what it would load after a restart.
+pub(super) fn read_back(core: &Core, path: &Path, tree: Tree) -> Result<Tree, RestoreError> {
+    let written = tree.fingerprint();
+    drop(tree);
+    let failed = |problem: String| RestoreError::ReadBack(format!("{} {problem}", path.display()));
+    let opened = core.storage.disk.open(path).and_then(|file| Ok(SpooledFile { len: file.size()?, file }));
+    let input = opened.map_err(|error| failed(format!("cannot be opened: {error}")))?.into_reader();
+    let loaded =
+        read_compressed_snapshot(input, options::tree(&core.config), core.rules.field_limit(), u64::MAX);
+    let mut tree =
+        loaded.map_err(|(offset, problem)| failed(format!("is damaged at byte {offset}: {problem}")))?.tree;
+    if tree.fingerprint() != written {
+        let (found, wanted) = (tree.node_count(), written.0);
+        return Err(failed(format!("has other contents than were written ({found} of {wanted} znodes)")));
+    }
+    // Later snapshots record a digest only if the tree has one for its last zxid.
+    tree.renumber(tree.last_zxid());
+    Ok(tree)
 }
 
 /// Returns the name of the subdirectory to which a restore moves the old database's files. `restored` is the
@@ -196,21 +270,22 @@ fn replace(
     let zxid = tree.last_zxid();
     let dirs = &core.storage.dirs;
     let options = SnapshotOptions { sync: true, ..options::snapshot(&core.config) };
-    if let Err(failure) = write_snapshot(&*core.storage.disk, &dirs.snapshots, &tree, options) {
-        // The snapshot file may already exist under its final name. Remove it durably: otherwise the next
-        // start would load it and ignore every transaction logged from now on.
-        let path = dirs.snapshots.join(zabra_storage::snapshot_name(zxid, options.compression));
-        if let Err(error) = remove_durably(&*core.storage.disk, &path, &dirs.snapshots) {
-            state::fail(
-                core,
-                format!(
-                    "cannot remove {}, which may hold the data of a failed restore: {error}",
-                    path.display()
-                ),
-            );
-        }
-        return Err(failure.into());
-    }
+    let path = dirs.snapshots.join(zabra_storage::snapshot_name(zxid, options.compression));
+    let written = write_snapshot(&*core.storage.disk, &dirs.snapshots, &tree, options);
+    let tree =
+        written.map_err(RestoreError::from).and_then(|_| read_back(core, &path, tree)).inspect_err(|_| {
+            // The snapshot file may already exist under its final name. Remove it durably: otherwise the next
+            // start would load it and ignore every transaction logged from now on.
+            if let Err(error) = remove_durably(&*core.storage.disk, &path, &dirs.snapshots) {
+                state::fail(
+                    core,
+                    format!(
+                        "cannot remove {}, which may hold the data of a failed restore: {error}",
+                        path.display()
+                    ),
+                );
+            }
+        })?;
     if let Err(failure) = access.log.roll() {
         state::fail(core, format!("cannot roll the transaction log over to a new file: {}", chain(&failure)));
         return Err(RestoreError::Stopping);
@@ -228,7 +303,7 @@ fn replace(
     let before = std::mem::replace(&mut *core.db.tree.write(), tree);
     // Dropping a large tree is slow, so do it after the write lock is released.
     drop(before);
-    Ok(Restored { zxid, timeline })
+    Ok(Restored { zxid, timeline, members: BTreeMap::new() })
 }
 
 /// Removes a file if it exists, and fsyncs the directory so that a crash cannot bring it back.

@@ -8,10 +8,12 @@
 //!    proposal that only one server has logged.
 //! 3. The leader has the highest zxid, so it wins the election and starts an epoch far above the old one. No
 //!    log leads to its database, so every learner gets it as a snapshot.
+//! 4. The leader answers once it has compared its checksums with those of the members.
 //!
 //! If the leader crashes in between and the others elect one of themselves, it gets their snapshot when it
 //! returns, and the data is unchanged.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
@@ -21,10 +23,10 @@ use zabra_config::Mode;
 use zabra_storage::{StagedRestore, TimelineOptions, begin_timeline, forget_restore_epoch, restored_zxid};
 use zabra_system::{Clock, chain};
 use zabra_tree::Tree;
-use zabra_types::{Epoch, Zxid};
-use zabra_zab::{CloseReason, LinkId, Role};
+use zabra_types::{Epoch, ServerId, Zxid};
+use zabra_zab::{CloseReason, LearnerData, LearnerPhase, LinkId, Role};
 
-use super::restore::{self, RestoreError, Restored};
+use super::restore::{self, MemberData, RestoreError, RestoreRequest, Restored};
 use crate::state::{self, Core, Ensemble, ExclusiveAccess};
 use crate::stats::millis;
 use crate::{options, quorum};
@@ -35,10 +37,12 @@ use crate::{options, quorum};
 const VOTE_HEAD_START: Duration = Duration::from_millis(50);
 /// The minimum time to wait for the outcome of the election.
 const OUTCOME_TIMEOUT_MIN: Duration = Duration::from_secs(60);
+/// How long a member may take to connect to the new leader before it is reported as absent.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Replaces the database of all servers in the ensemble with an uploaded snapshot. The restored data gets a
-/// new epoch, which is far higher than both `known_epoch` and the ensemble's current epoch. May block for a
+/// new epoch, which is far higher than both the known epoch and the ensemble's current epoch. May block for a
 /// long time.
 ///
 /// # Errors
@@ -47,16 +51,16 @@ pub(crate) fn restore(
     core: &Core,
     ensemble: &Ensemble,
     input: impl Read + 'static,
-    known_epoch: Epoch,
+    request: RestoreRequest,
 ) -> Result<Restored, RestoreError> {
     let start = Instant::now();
     let _only_one = core.storage.restoring.try_lock().ok_or(RestoreError::Busy)?;
-    let mut tree = restore::load(core, input)?;
+    let mut tree = restore::load(core, input, request)?;
     let Role::Leading(epoch) = ensemble.role() else { return Err(RestoreError::Interrupted) };
     let mut timeline = begin_timeline(
         &mut tree,
         TimelineOptions {
-            known_epoch: known_epoch.max(epoch),
+            known_epoch: request.known_epoch.max(epoch),
             jitter: options::random() as u16,
             time: Clock::wall(),
             replaced: Some(&core.db.tree.read()),
@@ -67,6 +71,7 @@ pub(crate) fn restore(
     ensemble.update_config_znode(&mut tree);
     let storage = &core.storage;
     let staged = StagedRestore::write(&storage.disk, &storage.dirs, &tree, options::snapshot(&core.config))?;
+    let tree = restore::read_back(core, staged.path(), tree)?;
 
     let (sender, outcome) = mpsc::sync_channel(1);
     let above = timeline.epoch;
@@ -90,7 +95,49 @@ pub(crate) fn restore(
     judge(base == restored_zxid(epoch), zxid, above)?;
     timeline.epoch = zxid.epoch();
     core.stats.restore_time.record(millis(start.elapsed()));
-    Ok(Restored { zxid, timeline })
+    let members = wait_for_members(core, ensemble);
+    let different = members.iter().filter(|(_, data)| **data == MemberData::Different);
+    let different: Vec<_> = different.map(|(id, _)| id.to_string()).collect();
+    if !different.is_empty() {
+        return Err(RestoreError::MembersDiffer(different.join(", ")));
+    }
+    Ok(Restored { zxid, timeline, members })
+}
+
+/// Waits until the leader has compared its data with that of every member that is connected or about to
+/// connect, and returns the results.
+fn wait_for_members(core: &Core, ensemble: &Ensemble) -> BTreeMap<ServerId, MemberData> {
+    let (start, limit) = (Instant::now(), outcome_timeout(core));
+    loop {
+        let mut members: BTreeMap<_, _> =
+            ensemble.members().servers.keys().map(|id| (*id, MemberData::Absent)).collect();
+        members.insert(ensemble.id(), MemberData::Same);
+        for learner in core.serving_state.lock().member.iter().flat_map(|member| member.peer.learners()) {
+            let Some(known) = learner.server.and_then(|id| members.get_mut(&id)) else { continue };
+            *known = match learner.data {
+                LearnerData::Same => MemberData::Same,
+                LearnerData::Different => MemberData::Different,
+                LearnerData::NoChecksums if learner.phase == LearnerPhase::Broadcast => MemberData::Unchecked,
+                LearnerData::NoChecksums | LearnerData::NotComparedYet => MemberData::Pending,
+            };
+        }
+        let is_awaited = |data: &MemberData| match data {
+            MemberData::Pending => start.elapsed() < limit,
+            MemberData::Absent => start.elapsed() < RECONNECT_TIMEOUT,
+            _ => false,
+        };
+        if !members.values().any(is_awaited) || core.lifecycle.is_stopping() {
+            return members;
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Returns the time to allow for an election, discovery and synchronization.
+fn outcome_timeout(core: &Core) -> Duration {
+    let Mode::Ensemble(settings) = &core.config.mode else { return OUTCOME_TIMEOUT_MIN };
+    let limit = core.config.sessions.tick_time.saturating_mul(settings.init_limit_ticks.saturating_mul(3));
+    limit.max(OUTCOME_TIMEOUT_MIN)
 }
 
 /// Decides whether the restore succeeded, once the ensemble has a leader and has reached `zxid`. `is_kept` is
@@ -131,10 +178,7 @@ fn switch(
 /// last zxid of that history, and the zxid of the snapshot on which this server's data is based. Returns
 /// `None` on timeout or if the server stops.
 fn wait_for_leader(core: &Core, ensemble: &Ensemble) -> Option<(Zxid, Zxid)> {
-    let Mode::Ensemble(settings) = &core.config.mode else { return None };
-    // Allow for the election, discovery and synchronization.
-    let limit = core.config.sessions.tick_time.saturating_mul(settings.init_limit_ticks.saturating_mul(3));
-    let deadline = Instant::now() + limit.max(OUTCOME_TIMEOUT_MIN);
+    let deadline = Instant::now() + outcome_timeout(core);
     while Instant::now() < deadline && !core.lifecycle.is_stopping() {
         // Roles change only under this lock.
         let serving_state = core.serving_state.lock();

@@ -25,6 +25,17 @@ pub(crate) struct Restored {
     pub(crate) sessions_ended: u64,
     pub(crate) ephemerals_removed: u64,
     pub(crate) warning: String,
+    /// The leader's findings about each member. A standalone server and earlier releases report none.
+    #[serde(default)]
+    pub(crate) members: Vec<RestoredMember>,
+}
+
+/// How a member's data compared with the leader's after a restore.
+#[derive(Debug, serde::Deserialize)]
+pub(crate) struct RestoredMember {
+    pub(crate) id: i64,
+    /// `same`, `unchecked`, `pending` or `absent`.
+    pub(crate) data: String,
 }
 
 impl Remote {
@@ -59,10 +70,11 @@ impl Remote {
         let mut snapshot = Vec::new();
         stream_snapshot(&tree, SnapshotOptions::default(), &mut snapshot)
             .map_err(|error| failed(error.to_string()))?;
+        let nodes = tree.node_count();
         drop(tree);
         let bar = progress::bytes("restoring", snapshot.len() as u64);
         let upload = Upload::new(snapshot.into(), bar.clone());
-        let command = format!("restore?ensemble=true&known_epoch={known_epoch}");
+        let command = format!("restore?ensemble=true&known_epoch={known_epoch}&nodes={nodes}");
         let response = leader.endpoint.send(&self.runtime, &command, Some(upload), TRANSFER_TIMEOUT);
         bar.finish_and_clear();
         let response = response.map_err(|error| {
@@ -87,7 +99,7 @@ fn receive(response: Response<'_>) -> Result<State, String> {
         |name: &str| response.header(name).ok_or_else(|| format!("the response has no {name} header"));
     let number = |name: &str| header(name)?.parse::<u64>().map_err(|error| format!("{name}: {error}"));
     let (first, last) = (when::zxid(header("first_zxid")?)?, when::zxid(header("last_zxid")?)?);
-    let snapshot_len = number("snapshot_size")?;
+    let (snapshot_len, nodes) = (number("snapshot_size")?, number("node_count")?);
     let owner_rules = OwnerRules {
         extended_types: header("extended_types")? == "true",
         emulate_353_ttl: header("ttl_353")? == "true",
@@ -96,5 +108,9 @@ fn receive(response: Response<'_>) -> Result<State, String> {
     let layout = CopyLayout { first, last, snapshot_len, owner_rules };
     let replayed = read_copy(BufReader::new(bar.wrap_read(response)), layout)?;
     bar.finish_and_clear();
+    let found = replayed.tree.node_count();
+    if found != nodes {
+        return Err(format!("the server has {nodes} znodes, but its copy has {found}; use another server"));
+    }
     Ok(State::new(replayed, None, owner_rules))
 }

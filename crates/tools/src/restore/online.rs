@@ -1,13 +1,13 @@
 //! Replaces the whole database of a running server or ensemble.
 
-use serde_json::json;
+use serde_json::{Value, json};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print_stderr;
 use zabra_types::{Epoch, Zxid};
 
 use super::{Report, RestoreArguments, origin};
 use crate::confirm::confirm;
-use crate::remote::Remote;
+use crate::remote::{MemberCheck, Remote};
 use crate::source::{Source, State};
 
 /// Asks the user for confirmation, then replaces the running servers' data with the restored data. Returns
@@ -31,6 +31,17 @@ pub(super) fn restore(
         );
         return Err(Failure::new(Code::Invocation, text));
     }
+    if members.is_some() && Some(state.tree.highest_zxid().epoch().get()) > leader.survey.current_epoch {
+        let outdated = remote.outdated_members(&leader);
+        if !outdated.is_empty() {
+            let text = format!(
+                "nothing was changed: the source has later zxids than {target}, and the release of Zabra on {} would \
+                 drop such znodes. Upgrade all members first, or create a new ensemble with --to",
+                outdated.join(", ")
+            );
+            return Err(Failure::new(Code::Invocation, text));
+        }
+    }
     if !arguments.force && !origin::is_safe_to_replace(arguments, remote, &leader, source, &state.tree) {
         let text = format!(
             "nothing was changed: {target} has no znode in common with the source, so the source may belong to another \
@@ -53,12 +64,36 @@ pub(super) fn restore(
     let restored = remote.upload(&leader, state.tree, known_epoch)?;
     print_stderr(&restored.warning);
     let last_zxid = Zxid::from_raw(restored.last_zxid);
+    let checks = remote.check_members(&leader, &restored);
+    let listed = checks.iter().map(|MemberCheck { id, result }| {
+        json!({ "id": id.get(), "confirmed_by": result.as_ref().ok(), "problem": result.as_ref().err() })
+    });
     let json = json!({
         "server": leader.name,
         "last_zxid": last_zxid.to_string(),
         "epoch": last_zxid.epoch().get(),
         "sessions_ended": restored.sessions_ended,
         "ephemerals_removed": restored.ephemerals_removed,
+        "members": listed.collect::<Value>(),
     });
-    Ok(Some(Report { text: format!("restored {target} to {point}"), json }))
+    Ok(Some(Report { text: format!("restored {target} to {point}{}", report_members(&checks)), json }))
+}
+
+/// Warns about each member whose data is not confirmed, and returns a summary to append to the result.
+fn report_members(checks: &[MemberCheck]) -> String {
+    let mut confirmed = 0;
+    for MemberCheck { id, result } in checks {
+        match result {
+            Ok(_) => confirmed += 1,
+            Err(why) => print_stderr(&format!(
+                "warning: cannot confirm that server {id} has the restored data: {why}. A Zabra server receives the data \
+                 when it connects; empty the version-2 directories of a stopped ZooKeeper server before you start it"
+            )),
+        }
+    }
+    match checks.len() {
+        0 => String::new(),
+        all if all == confirmed => "; every member has the restored data".to_owned(),
+        all => format!("; confirmed on only {confirmed} of {all} members"),
+    }
 }

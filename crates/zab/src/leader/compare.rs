@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use zabra_proto::{DigestMessage, DigestReport, DigestVerdict, QuorumPacket, StateDigest};
 use zabra_types::{ServerId, Zxid};
 
-use super::{Leader, Phase, SyncMode};
+use super::{Leader, LearnerData, Phase, SyncMode};
 use crate::context::Context;
 use crate::role::Verdict;
 use crate::{CloseReason, IntegrityEvent, LinkId, Membership, Output, RepairMode, Ticket};
@@ -125,11 +125,20 @@ impl Leader {
     /// Ends the current round if everybody has answered or the time is up.
     fn take_finished_round(&mut self, ctx: &Context<'_>) -> Option<Round> {
         let (beat, learners) = (self.beats.count(), &self.learners);
-        self.comparison.round.take_if(|round| {
+        let round = self.comparison.round.take_if(|round| {
             round.reports.retain(|link, _| learners.contains_key(link));
             let is_complete = round.own.is_some() && round.reports.values().all(Option::is_some);
             is_complete || beat - round.beat >= patience(ctx)
-        })
+        })?;
+        for (link, report) in round.answers() {
+            let Some(learner) = self.learners.get_mut(&link) else { continue };
+            learner.data = match report.digest.zip(round.own.and_then(|own| own.digest)) {
+                Some((theirs, own)) if theirs == own => LearnerData::Same,
+                Some(_) => LearnerData::Different,
+                None => LearnerData::NoChecksums,
+            };
+        }
+        Some(round)
     }
 
     fn begin_round(&mut self, ctx: &mut Context<'_>) {

@@ -15,6 +15,7 @@ pub(super) struct Learner {
     pub(super) replaces_log: bool,
     /// Whether the connection uses the extended protocol.
     pub(super) is_extended: bool,
+    pub(super) data: LearnerData,
     /// Whether the leader records this learner's ACKEPOCH and ACK packets for quorum decisions: true for
     /// followers, false for observers. Recorded acknowledgements only count towards a quorum while the
     /// learner is a voting member.
@@ -133,6 +134,19 @@ pub enum LearnerPhase {
     Broadcast,
 }
 
+/// How a learner's checksums compared with the leader's in the last round on its connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LearnerData {
+    /// The learner has not taken part in a finished round.
+    NotComparedYet,
+    /// The learner or the leader reports no checksums, for example because the learner runs ZooKeeper.
+    NoChecksums,
+    /// The checksums were equal.
+    Same,
+    /// The checksums differed.
+    Different,
+}
+
 /// A learner's status, for monitoring.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LearnerStatus {
@@ -151,6 +165,8 @@ pub struct LearnerStatus {
     /// The last zxid that the learner has acknowledged as persisted, or `None` if it has not finished
     /// synchronizing with the leader.
     pub acked: Option<Zxid>,
+    /// Whether the learner has the same data as the leader.
+    pub data: LearnerData,
 }
 
 impl Learner {
@@ -161,6 +177,7 @@ impl Learner {
             kind: LearnerKind::Follower,
             replaces_log: false,
             is_extended: false,
+            data: LearnerData::NotComparedYet,
             counts: false,
             phase: Phase::Connected,
             connected_at: beat,
@@ -231,6 +248,7 @@ impl Learner {
             phase,
             sync_mode,
             acked,
+            data: if self.is_extended { self.data } else { LearnerData::NoChecksums },
         }
     }
 

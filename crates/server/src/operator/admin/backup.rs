@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use axum::body::{Body, HttpBody as _};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use serde_json::json;
 use tokio::task::spawn_blocking;
 use tracing::{error, info, warn};
 use zabra_storage::{DiskFile, SnapshotInfo, SpooledFile, StorageError};
@@ -16,7 +17,7 @@ use super::json::Fields;
 use super::request::Parameters;
 use super::{CommandResponse, body};
 use crate::disk::backup::{self, BackupError, Extent};
-use crate::disk::restore::RestoreError;
+use crate::disk::restore::{MemberData, RestoreError, RestoreRequest};
 use crate::disk::{restore, restore_ensemble, snapshots};
 use crate::state::Core;
 
@@ -170,13 +171,15 @@ pub(super) async fn restore(
     parameters: &Parameters,
     snapshot: Body,
 ) -> CommandResponse {
-    let Ok(known_epoch) = parameters.get("known_epoch").map_or(Ok(0), |text| text.parse()).map(Epoch::new)
-    else {
-        return CommandResponse::failure(
-            name,
-            StatusCode::BAD_REQUEST,
-            "known_epoch must be a decimal number",
-        );
+    let known_epoch = parameters.get("known_epoch").map_or(Ok(0), |text| text.parse()).map(Epoch::new);
+    let nodes = parameters.get("nodes").map(|text| text.parse()).transpose();
+    let request = match (known_epoch, nodes) {
+        (Ok(known_epoch), Ok(nodes)) => RestoreRequest { known_epoch, nodes },
+        (known_epoch, _) => {
+            let wrong = if known_epoch.is_err() { "known_epoch" } else { "nodes" };
+            let why = format!("{wrong} must be a decimal number");
+            return CommandResponse::failure(name, StatusCode::BAD_REQUEST, why);
+        }
     };
     let is_for_ensemble = is_for_ensemble(parameters);
     let is_leader = core.ensemble.as_ref().is_none_or(|ensemble| matches!(ensemble.role(), Role::Leading(_)));
@@ -204,20 +207,22 @@ pub(super) async fn restore(
     let restored = spawn_blocking({
         let core = Arc::clone(core);
         move || match &core.ensemble {
-            Some(ensemble) => restore_ensemble::restore(&core, ensemble, input, known_epoch),
-            None => restore::restore(&core, input, known_epoch),
+            Some(ensemble) => restore_ensemble::restore(&core, ensemble, input, request),
+            None => restore::restore(&core, input, request),
         }
     })
     .await;
     match restored {
-        Ok(Ok(restore::Restored { zxid, timeline })) => {
+        Ok(Ok(restore::Restored { zxid, timeline, members })) => {
             let warning = format!("{timeline}{}", if core.is_member() { LATE_SEQUENCE_NUMBERS } else { "" });
             warn!(%zxid, "the database was restored from a snapshot. {warning}");
+            let members = members.iter().map(|(id, data)| json!({ "id": id.get(), "data": word(*data) }));
             let fields = Fields::from_iter([
                 ("last_zxid".to_owned(), zxid.raw().into()),
                 ("sessions_ended".to_owned(), timeline.sessions_ended.into()),
                 ("ephemerals_removed".to_owned(), timeline.ephemerals_removed.into()),
                 ("warning".to_owned(), warning.into()),
+                ("members".to_owned(), members.collect()),
             ]);
             CommandResponse { fields, ..CommandResponse::success(name) }
         }
@@ -244,5 +249,15 @@ pub(super) async fn restore(
             error!(%failure, "restoring failed");
             CommandResponse::failure(name, StatusCode::INTERNAL_SERVER_ERROR, "the command failed")
         }
+    }
+}
+
+fn word(data: MemberData) -> &'static str {
+    match data {
+        MemberData::Same => "same",
+        MemberData::Different => "different",
+        MemberData::Unchecked => "unchecked",
+        MemberData::Pending => "pending",
+        MemberData::Absent => "absent",
     }
 }

@@ -68,5 +68,7 @@ pub(super) fn whereabouts(core: &Core) -> Fields {
     commands::fields([
         ("admin_port", endpoints.admin_address.get().map(|address| address.port()).into()),
         ("instance", format!("{:016x}", endpoints.instance.get_or_init(options::random)).into()),
+        // A restore looks for members of earlier releases, whose snapshots drop znodes with high zxids.
+        ("restores_any_zxid", true.into()),
     ])
 }

@@ -90,3 +90,29 @@ fn restore_from_a_later_epoch_reaches_every_member_and_survives_a_restart() {
 fn restore_from_a_later_epoch_reaches_a_zookeeper_member() {
     restore_from_a_later_epoch(Some(&ZooKeeperInstall::require()));
 }
+
+/// Restores into an ensemble whose voter 3 is down, and returns how the data of voter 1 was confirmed.
+fn confirm_members(zookeeper: Option<&ZooKeeperInstall>) -> Value {
+    let (dir, target) = (TempDir::new().unwrap(), start_target(zookeeper));
+    let leader = target.server(2).addr().to_string();
+    write(target.server(2), "/kept");
+    succeed(&dir, &["backup", "zk.backup", "-s", &leader]);
+    let restore = ["restore", "zk.backup", "--yes", "--json", "-s", &leader];
+    let output = zabra(&restore).current_dir(&dir).output().unwrap();
+    let text = output_text(&output);
+    assert!(output.status.success() && text.contains("cannot confirm that server 3 has"), "{text}");
+    let members = &serde_json::from_slice::<Value>(&output.stdout).unwrap()["restored"]["members"];
+    assert!(members[2]["problem"].as_str().unwrap().contains("not connected"), "{members}");
+    members[0]["confirmed_by"].clone()
+}
+
+#[test]
+fn restore_names_the_members_that_it_could_not_confirm() {
+    assert_eq!(confirm_members(None), "checksums");
+}
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn restore_confirms_a_zookeeper_member_by_its_znode_count() {
+    assert_eq!(confirm_members(Some(&ZooKeeperInstall::require())), "zxid and znode count");
+}
