@@ -28,7 +28,7 @@ use zabra_storage::{
     write_accepted_epoch, write_current_epoch, write_snapshot,
 };
 use zabra_system::{Clock, chain};
-use zabra_tree::Tree;
+use zabra_tree::{CONFIG_PATH, Tree};
 use zabra_types::{Epoch, ServerId, Zxid};
 
 use crate::options;
@@ -267,6 +267,10 @@ fn replace(
             keep_sessions: false,
         },
     )?;
+    // Clients that track `/zookeeper/config` must not be sent to the members of the source.
+    if tree.get(CONFIG_PATH).and_then(|node| node.data()).is_some_and(|members| !members.is_empty()) {
+        tree.set_config(b"", 0, Clock::wall());
+    }
     let zxid = tree.last_zxid();
     let dirs = &core.storage.dirs;
     let options = SnapshotOptions { sync: true, ..options::snapshot(&core.config) };

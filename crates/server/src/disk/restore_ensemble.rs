@@ -20,10 +20,11 @@ use std::time::{Duration, Instant};
 
 use tracing::warn;
 use zabra_config::Mode;
+use zabra_proto::{AclList, CreateTxn, Txn, TxnHeader};
 use zabra_storage::{StagedRestore, TimelineOptions, begin_timeline, forget_restore_epoch, restored_zxid};
 use zabra_system::{Clock, chain};
-use zabra_tree::Tree;
-use zabra_types::{Epoch, ServerId, Zxid};
+use zabra_tree::{NodeAcl, SERVER_IDS_PATH, Tree};
+use zabra_types::{Epoch, ServerId, SessionId, WallTime, Xid, Zxid};
 use zabra_zab::{CloseReason, LearnerData, LearnerPhase, LinkId, Role};
 
 use super::restore::{self, MemberData, RestoreError, RestoreRequest, Restored};
@@ -57,6 +58,7 @@ pub(crate) fn restore(
     let _only_one = core.storage.restoring.try_lock().ok_or(RestoreError::Busy)?;
     let mut tree = restore::load(core, input, request)?;
     let Role::Leading(epoch) = ensemble.role() else { return Err(RestoreError::Interrupted) };
+    keep_server_ids(&mut tree, &core.db.tree.read());
     let mut timeline = begin_timeline(
         &mut tree,
         TimelineOptions {
@@ -102,6 +104,41 @@ pub(crate) fn restore(
         return Err(RestoreError::MembersDiffer(different.join(", ")));
     }
     Ok(Restored { zxid, timeline, members })
+}
+
+/// Copies the ensemble's record of used server ids, if it has one, into the restored tree. A restore does not
+/// change the members, so an older record would let a new server reuse the id of a removed one.
+fn keep_server_ids(restored: &mut Tree, live: &Tree) {
+    let Some(record) = live.get(SERVER_IDS_PATH) else { return };
+    let apply = |tree: &mut Tree, zxid, time, txn: Txn<'_>| {
+        let (zxid, time) = (Zxid::from_raw(zxid), WallTime::from_millis(time));
+        tree.apply(
+            &TxnHeader { session: SessionId::NONE, cxid: Xid::default(), zxid, time, kind: 0 },
+            &txn,
+            &mut (),
+        );
+    };
+    let last = restored.last_zxid();
+    // This also removes the children.
+    apply(restored, record.czxid(), 0, Txn::Delete { path: SERVER_IDS_PATH.into() });
+    for node in [record].into_iter().chain(record.child_nodes()) {
+        let (path, data, stat) = (node.path(), node.data(), node.persisted());
+        let acl = match node.acl() {
+            NodeAcl::List(list) => list,
+            NodeAcl::Open | NodeAcl::Dangling => AclList::OPEN,
+        };
+        let create =
+            CreateTxn { path: path.as_str().into(), data, acl, ephemeral: false, parent_cversion: -1 };
+        apply(restored, stat.czxid, stat.ctime, Txn::Create(create));
+        // The version counts the removals of that server.
+        apply(
+            restored,
+            stat.mzxid,
+            stat.mtime,
+            Txn::SetData { path: path.into(), data, version: stat.version },
+        );
+    }
+    restored.renumber(last);
 }
 
 /// Waits until the leader has compared its data with that of every member that is connected or about to

@@ -116,3 +116,34 @@ fn restore_names_the_members_that_it_could_not_confirm() {
 fn restore_confirms_a_zookeeper_member_by_its_znode_count() {
     assert_eq!(confirm_members(Some(&ZooKeeperInstall::require())), "zxid and znode count");
 }
+
+#[test]
+fn restore_keeps_the_members_and_used_ids_of_the_target() {
+    let root = TempDir::new().unwrap();
+    let mut member = first(&root);
+    member.run_zabra(&member.config());
+    member.wait_serving();
+    let at = member.client_address();
+    let shell = |at: &str, words: &[&str]| {
+        succeed(&root, &[&["shell", "-s", at, "-waitforconnection"], words].concat())
+    };
+    for path in ["/zookeeper/server-ids", "/zookeeper/server-ids/1"] {
+        shell(&at, &["create", path]);
+    }
+    succeed(&root, &["backup", "zk.backup", "-s", &at]);
+
+    let mut copy = Server::new(&root, "copy");
+    copy.configure(1, &format!("clientPort={}\n", copy.client_port));
+    copy.run_zabra(&copy.config());
+    copy.wait_serving();
+    succeed(&root, &["restore", "zk.backup", "--yes", "-s", &copy.client_address()]);
+    copy.kill();
+    copy.run_zabra(&copy.config());
+    copy.wait_serving();
+    let config = shell(&copy.client_address(), &["get", "/zookeeper/config"]);
+    assert!(!config.contains("server."), "{config}");
+
+    shell(&at, &["create", "/zookeeper/server-ids/7"]);
+    succeed(&root, &["restore", "zk.backup", "--yes", "-s", &at]);
+    assert!(shell(&at, &["ls", "/zookeeper/server-ids"]).contains('7'));
+}
