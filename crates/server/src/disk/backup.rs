@@ -15,7 +15,8 @@ use zabra_storage::{
 use zabra_tree::{MemoryDamage, Tree};
 use zabra_types::Zxid;
 
-use super::snapshots::RateLimitedTree;
+use super::reserve;
+use super::snapshots::{RateLimitedTree, estimated_len};
 use crate::quorum;
 use crate::state::Core;
 
@@ -24,6 +25,10 @@ use crate::state::Core;
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+/// The number of bytes that are written between two checks of the free space. A smaller copy is always allowed,
+/// so that a small database can be backed up even below the reserve.
+const SPACE_CHECK_LEN: u64 = 1 << 20;
+
 /// The reason the database could not be copied.
 #[derive(Debug, Error)]
 pub(crate) enum BackupError {
@@ -31,7 +36,12 @@ pub(crate) enum BackupError {
     #[error("this server has no leader; try again, or use another server")]
     NoLeader,
     #[error("cannot write a temporary file in the data directory")]
-    Spool(#[from] io::Error),
+    Spool(#[source] io::Error),
+    #[error(
+        "the data disk has no room for a temporary copy of the data above its reserve (diskReserveBytes); free some \
+         space, use another server, or run `zabra backup FILE --from zoo.cfg` on this one, which needs no room there"
+    )]
+    NoRoom,
     #[error("this server's data is damaged; use another server, or restart this one")]
     Damaged(#[source] MemoryDamage),
     #[error("cannot read the transaction log")]
@@ -40,6 +50,12 @@ pub(crate) enum BackupError {
         "cannot complete the backup, because the transaction log on disk does not contain zxid {0} yet; try again, or use another server"
     )]
     LogBehind(Zxid),
+}
+
+impl From<io::Error> for BackupError {
+    fn from(error: io::Error) -> Self {
+        if error.kind() == io::ErrorKind::StorageFull { Self::NoRoom } else { Self::Spool(error) }
+    }
 }
 
 impl From<StorageError> for BackupError {
@@ -80,6 +96,32 @@ impl SharedTree for ObservedTree<'_> {
     }
 }
 
+/// Returns whether a file of `len` bytes fits into the data directory without using the reserve.
+pub(super) fn has_room(core: &Core, len: u64) -> bool {
+    len < SPACE_CHECK_LEN || len <= reserve::spare(core)
+}
+
+/// A writer that stops before the temporary file uses the reserve, which the transaction log needs.
+struct AboveReserve<'a> {
+    core: &'a Core,
+    spool: &'a mut Spool,
+}
+
+impl Write for AboveReserve<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let (before, len) = (self.spool.written(), bytes.len() as u64);
+        let is_check_due = before / SPACE_CHECK_LEN != (before + len) / SPACE_CHECK_LEN;
+        if is_check_due && !has_room(self.core, len + SPACE_CHECK_LEN) {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
+        self.spool.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.spool.flush()
+    }
+}
+
 /// Writes an uncompressed fuzzy snapshot that contains only committed transactions. May block for a long time.
 ///
 /// # Errors
@@ -90,10 +132,14 @@ pub(crate) fn snapshot(core: &Core) -> Result<(Extent, Spool), BackupError> {
     }
     // The tree cannot be replaced while this lock is held.
     let _one_at_a_time = core.storage.lock_for_snapshot();
+    if !has_room(core, estimated_len(core)) {
+        return Err(BackupError::NoRoom);
+    }
     let mut spool = Spool::create(&core.storage.disk, &core.storage.dirs.snapshots)?;
     let tree = ObservedTree { tree: RateLimitedTree::fast(core), last_seen: Cell::new((Zxid::ZERO, 0)) };
-    let first = stream_snapshot(&tree, SnapshotOptions::default(), &mut spool).map_err(|error| {
-        let Some(damage) = memory_damage(&error) else { return BackupError::Spool(error) };
+    let out = AboveReserve { core, spool: &mut spool };
+    let first = stream_snapshot(&tree, SnapshotOptions::default(), out).map_err(|error| {
+        let Some(damage) = memory_damage(&error) else { return error.into() };
         quorum::report_damage(core, damage);
         BackupError::Damaged(damage.clone())
     })?;
@@ -125,10 +171,11 @@ pub(crate) fn exact(core: &Core) -> Result<(Extent, SpooledFile), BackupError> {
         let (disk, before) = (Arc::clone(&core.storage.disk), Zxid::from_raw(last.raw().saturating_add(1)));
         let mut log =
             LogReader::open_found(disk, &core.storage.dirs, first, before, core.rules.field_limit())?;
+        let mut out = AboveReserve { core, spool: &mut spool };
         while let Some(entry) = log.next()? {
             let len = u32::try_from(entry.payload.len()).map_err(io::Error::other)?;
-            spool.write_all(&len.to_be_bytes())?;
-            spool.write_all(entry.payload)?;
+            out.write_all(&len.to_be_bytes())?;
+            out.write_all(entry.payload)?;
         }
         if log.last() != last {
             return Err(BackupError::LogBehind(last));

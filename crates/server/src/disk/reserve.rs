@@ -35,6 +35,13 @@ fn needed(space: DiskSpace, configured: Option<u64>, is_low: bool) -> u64 {
     if is_low { reserve.saturating_add(reserve / 4) } else { reserve }
 }
 
+/// Returns how many bytes may be written to the snapshot directory without using the reserve.
+pub(super) fn spare(core: &Core) -> u64 {
+    let configured = core.limits.settings.lock().configured.disk_reserve;
+    let space = space(&core.storage.dirs.snapshots).ok().filter(|space| space.total > 0);
+    space.map_or(u64::MAX, |space| space.free.saturating_sub(needed(space, configured, false)))
+}
+
 /// A file system that holds the logs, the snapshots or both.
 #[derive(Clone, Copy, Debug)]
 struct Volume<'a> {

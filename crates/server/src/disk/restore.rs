@@ -23,14 +23,15 @@ use tracing::{info, warn};
 use zabra_config::Config;
 use zabra_proto::FieldLimit;
 use zabra_storage::{
-    Disk, EpochsExhausted, NamedFile, SnapshotOptions, SnapshotProblem, SpooledFile, StorageError, Timeline,
-    TimelineOptions, begin_timeline, list_logs, list_snapshots, read_compressed_snapshot, read_epoch_files,
-    write_accepted_epoch, write_current_epoch, write_snapshot,
+    Compression, Disk, EpochsExhausted, NamedFile, SnapshotOptions, SnapshotProblem, SpooledFile,
+    StorageError, Timeline, TimelineOptions, begin_timeline, list_logs, list_snapshots,
+    read_compressed_snapshot, read_epoch_files, write_accepted_epoch, write_current_epoch, write_snapshot,
 };
 use zabra_system::{Clock, chain};
 use zabra_tree::{CONFIG_PATH, Tree};
 use zabra_types::{Epoch, ServerId, Zxid};
 
+use super::{backup, snapshots};
 use crate::options;
 use crate::state::{self, Core, ExclusiveAccess, Storage};
 use crate::stats::millis;
@@ -71,6 +72,12 @@ pub(crate) enum RestoreError {
          earlier release, and restore again"
     )]
     MembersDiffer(String),
+    /// The restored snapshot would use the disk reserve. Contains its approximate size in bytes.
+    #[error(
+        "the data disk has no room above its reserve (diskReserveBytes) for the restored snapshot of about {0} bytes; \
+         the data is unchanged, so free some space and try again"
+    )]
+    NoRoom(u64),
     /// The restored database cannot be written to the data directory.
     #[error("cannot write the restored database")]
     Disk(#[from] StorageError),
@@ -198,6 +205,11 @@ pub(super) fn load(
         problem => RestoreError::Damaged { offset, problem },
     })?;
     info!(zxid = %loaded.zxid, nodes = loaded.nodes, "loaded the snapshot that will be restored");
+    // The size of a compressed snapshot cannot be predicted.
+    let len = snapshots::estimated_len_of(&loaded.tree);
+    if options::snapshot(&core.config).compression == Compression::None && !backup::has_room(core, len) {
+        return Err(RestoreError::NoRoom(len));
+    }
     let found = loaded.tree.node_count();
     match request.nodes {
         Some(announced) if announced != found => Err(RestoreError::Incomplete { found, announced }),

@@ -221,7 +221,11 @@ pub(crate) fn take_snapshot_now(core: &Core) -> Result<SnapshotInfo, StorageErro
 
 /// Returns the approximate length of an uncompressed snapshot, in bytes.
 pub(super) fn estimated_len(core: &Core) -> u64 {
-    let tree = core.db.tree.read();
+    estimated_len_of(&core.db.tree.read())
+}
+
+/// Like [`estimated_len`], for any tree.
+pub(super) fn estimated_len_of(tree: &Tree) -> u64 {
     tree.approximate_data_size() + tree.node_count() * NODE_LEN
 }
 

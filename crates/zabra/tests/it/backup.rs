@@ -90,6 +90,15 @@ impl Rig {
         names
     }
 
+    /// Adds a line to the server's `zoo.cfg`, and restarts the server.
+    fn restart_with(&mut self, key: &str, value: &str) {
+        self.server.kill().unwrap();
+        let spec = self.server.spec_mut();
+        *spec = spec.clone().with(key, value);
+        self.server.start().unwrap();
+        self.reconnect();
+    }
+
     /// Replaces the client after a restore has ended its session.
     fn reconnect(&mut self) {
         self.client = connect(&self.server);
@@ -442,4 +451,16 @@ fn backup_command_warns_if_the_transaction_log_ends_in_the_middle_of_a_record() 
     fs::create_dir(&old).unwrap();
     fs::copy(data.join("version-2/snapshot.0"), old.join("snapshot.0")).unwrap();
     rig.fail(&["restore", "before-restore-1"], "copy the log.* files");
+}
+
+#[test]
+fn backup_and_restore_leave_the_disk_reserve_to_the_log() {
+    let mut rig = Rig::new();
+    (0..3).for_each(|number| rig.create(&format!("/n{number}"), &"x".repeat(600_000)));
+    rig.restart_with("diskReserveBytes", &(1_u64 << 60).to_string());
+    rig.fail(&["backup", "zk.backup"], "no room for a temporary copy");
+    rig.succeed(&["backup", "zk.backup", "--from", &rig.config()]);
+    rig.fail(&["restore", "zk.backup", "--yes", "--force"], "no room above its reserve");
+    (0..2).for_each(|number| rig.client.delete(format!("/n{number}")).wait().unwrap());
+    rig.succeed(&["backup", "small.backup"]);
 }

@@ -76,6 +76,7 @@ pub(crate) async fn copy(core: &Arc<Core>) -> Result<(Extent, SpooledFile), Reje
     taken.map_err(|failure| {
         let status = match failure {
             BackupError::NoLeader | BackupError::LogBehind(_) => StatusCode::SERVICE_UNAVAILABLE,
+            BackupError::NoRoom => StatusCode::INSUFFICIENT_STORAGE,
             BackupError::Spool(_) | BackupError::Log(_) | BackupError::Damaged(_) => {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
@@ -232,6 +233,10 @@ pub(super) async fn restore(
             error!(why, "the database could not be restored");
             let status = match failure {
                 RestoreError::TooLong(_) => StatusCode::PAYLOAD_TOO_LARGE,
+                RestoreError::NoRoom(_) => {
+                    core.storage.restore_rate.lock().reset();
+                    StatusCode::INSUFFICIENT_STORAGE
+                }
                 RestoreError::Interrupted | RestoreError::Outvoted => {
                     // The operator is told to try again, which the rate limit would refuse.
                     core.storage.restore_rate.lock().reset();
