@@ -102,6 +102,9 @@ pub(crate) static LIVE: &[Rule] = &[
         to.admin.restore_enabled = from.admin.restore_enabled;
         to.admin.metrics_enabled = from.admin.metrics_enabled;
     }),
+    at_once(&["admin.rateLimiterIntervalInMS"], |to, from| {
+        to.admin.rate_limiter_interval = from.admin.rate_limiter_interval;
+    }),
     at_once(&["audit.enable"], |to, from| to.audit.enabled = from.audit.enabled),
     at_once(&["log.level"], |to, from| to.log_level = from.log_level),
     at_once(&["reload.watch"], |to, from| to.watches_file = from.watches_file),
@@ -190,7 +193,6 @@ static RESTART: &[&str] = &[
     "admin.forceHttps",
     "admin.needClientAuth",
     "admin.restore.maxBytes",
-    "admin.rateLimiterIntervalInMS",
     "metricsProvider.",
     "messageTracker.",
 ];

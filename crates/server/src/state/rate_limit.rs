@@ -16,6 +16,12 @@ impl RateLimit {
         Self { interval, last: None }
     }
 
+    /// Changes the interval, also for the wait that has already begun.
+    pub(crate) fn with_interval(&mut self, interval: Duration) -> &mut Self {
+        self.interval = interval;
+        self
+    }
+
     /// Allows the next request immediately.
     pub(crate) fn reset(&mut self) {
         self.last = None;

@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, MutexGuard};
@@ -56,6 +57,8 @@ pub(crate) struct Storage {
     pub(crate) snapshot_rate: Mutex<RateLimit>,
     /// Limits how often operators restore.
     pub(crate) restore_rate: Mutex<RateLimit>,
+    /// Whether the last restore succeeded and may be undone without waiting for `restore_rate`.
+    pub(crate) may_undo_restore: AtomicBool,
     /// Limits how often a digest mismatch is logged.
     pub(crate) mismatch_log_rate: Mutex<RateLimit>,
     /// A lock that is held while a backup is being restored to the whole ensemble.
@@ -79,6 +82,7 @@ impl Storage {
             unusable_snapshots,
             snapshot_rate: Mutex::new(RateLimit::new(config.admin.snapshot_interval())),
             restore_rate: Mutex::new(RateLimit::new(config.admin.rate_limiter_interval)),
+            may_undo_restore: AtomicBool::new(false),
             mismatch_log_rate: Mutex::new(RateLimit::new(MISMATCH_LOG_INTERVAL)),
             restoring: Mutex::default(),
         }

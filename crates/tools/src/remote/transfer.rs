@@ -74,7 +74,7 @@ impl Remote {
         drop(tree);
         let bar = progress::bytes("restoring", snapshot.len() as u64);
         let upload = Upload::new(snapshot.into(), bar.clone());
-        let command = format!("restore?ensemble=true&known_epoch={known_epoch}&nodes={nodes}");
+        let command = format!("restore?ensemble=true&undo=true&known_epoch={known_epoch}&nodes={nodes}");
         let response = leader.endpoint.send(&self.runtime, &command, Some(upload), TRANSFER_TIMEOUT);
         bar.finish_and_clear();
         let response = response.map_err(|error| {

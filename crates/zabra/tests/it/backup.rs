@@ -402,7 +402,9 @@ fn restore_rejected_by_the_rate_limit_reports_that_reason_even_if_the_upload_is_
     // More than the socket buffers hold, so the server closes the connection in the middle of an eager upload.
     (0..12).for_each(|number| rig.create(&format!("/n{number}"), &"x".repeat(1_000_000)));
     rig.succeed(&["backup", "zk.backup"]);
-    rig.succeed(&["restore", "zk.backup", "--yes"]);
+    for _ in 0..2 {
+        rig.succeed(&["restore", "zk.backup", "--yes"]);
+    }
     rig.fail(&["restore", "zk.backup", "--yes"], "rate limited");
 }
 
@@ -463,4 +465,21 @@ fn backup_and_restore_leave_the_disk_reserve_to_the_log() {
     rig.fail(&["restore", "zk.backup", "--yes", "--force"], "no room above its reserve");
     (0..2).for_each(|number| rig.client.delete(format!("/n{number}")).wait().unwrap());
     rig.succeed(&["backup", "small.backup"]);
+}
+
+#[test]
+fn rate_limit_allows_one_undo_and_can_be_reloaded() {
+    let mut rig = Rig::new();
+    rig.create("/app", "");
+    rig.succeed(&["backup", "zk.backup"]);
+    rig.restart_with("admin.rateLimiterIntervalInMS", "86400000");
+    let restore = ["restore", "zk.backup", "--yes"];
+    for _ in 0..2 {
+        rig.succeed(&restore);
+    }
+    rig.fail(&restore, "rate limited");
+    let settings = fs::read_to_string(rig.config()).unwrap();
+    fs::write(rig.config(), settings.replace("=86400000", "=0")).unwrap();
+    rig.succeed(&["reload", "-s", &rig.server.addr().to_string()]);
+    rig.succeed(&restore);
 }

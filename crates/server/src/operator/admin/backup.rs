@@ -1,6 +1,7 @@
 //! The `backup`, `snapshot` and `restore` admin commands.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, HttpBody as _};
@@ -44,7 +45,7 @@ impl Rejection {
 
     fn too_soon(wait: Duration) -> Self {
         let why = format!(
-            "this command is rate limited; try again in {:.1?} (admin.rateLimiterIntervalInMS sets the minimum interval)",
+            "this command is rate limited; try again in {:.1?} (admin.rateLimiterIntervalInMS sets the minimum interval, and a reload applies it)",
             wait.max(Duration::from_millis(100))
         );
         Self { status: StatusCode::TOO_MANY_REQUESTS, why, wait: Some(wait) }
@@ -59,12 +60,27 @@ impl Rejection {
     }
 }
 
+fn admit_snapshot(core: &Core) -> Result<(), Duration> {
+    let interval = core.live.config().admin.snapshot_interval();
+    core.storage.snapshot_rate.lock().with_interval(interval).admit(Instant::now())
+}
+
+/// Applies the rate limit of restores. Returns whether the request was admitted only as an undo, which each
+/// restore that waited for its turn allows once.
+fn admit_restore(core: &Core, may_be_undo: bool) -> Result<bool, Duration> {
+    let interval = core.live.config().admin.rate_limiter_interval;
+    match core.storage.restore_rate.lock().with_interval(interval).admit(Instant::now()) {
+        Err(_) if may_be_undo && core.storage.may_undo_restore.swap(false, Relaxed) => Ok(true),
+        admitted => admitted.map(|()| false),
+    }
+}
+
 /// Copies the database into a temporary file, subject to `admin.snapshot.enabled` and the rate limit.
 pub(crate) async fn copy(core: &Arc<Core>) -> Result<(Extent, SpooledFile), Rejection> {
     if !core.live.config().admin.snapshot_enabled {
         return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled=false"));
     }
-    if let Err(wait) = core.storage.snapshot_rate.lock().admit(Instant::now()) {
+    if let Err(wait) = admit_snapshot(core) {
         core.stats.snapshot_rate_limited_count.increment();
         return Err(Rejection::too_soon(wait));
     }
@@ -111,7 +127,7 @@ pub(super) async fn snapshot(core: &Arc<Core>, name: &str, parameters: &Paramete
         Some(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled=false"))
     } else if !core.config.storage.serialize_last_zxid {
         Some(Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, NO_LAST_ZXID))
-    } else if let Err(wait) = core.storage.snapshot_rate.lock().admit(Instant::now()) {
+    } else if let Err(wait) = admit_snapshot(core) {
         core.stats.snapshot_rate_limited_count.increment();
         Some(Rejection::too_soon(wait))
     } else {
@@ -162,7 +178,11 @@ fn take_and_open_snapshot(core: &Core) -> Result<(SnapshotInfo, Box<dyn DiskFile
 
 /// Returns whether a `restore` request asks to replace the data of all servers in the ensemble.
 pub(super) fn is_for_ensemble(parameters: &Parameters) -> bool {
-    parameters.get("ensemble").is_some_and(|text| text.eq_ignore_ascii_case("true"))
+    is_true(parameters, "ensemble")
+}
+
+fn is_true(parameters: &Parameters, name: &str) -> bool {
+    parameters.get(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
 }
 
 /// Replaces the database with the snapshot in the request body.
@@ -195,15 +215,19 @@ pub(super) async fn restore(
         Some(Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, &RestoreError::InEnsemble.to_string()))
     } else if !is_leader {
         Some(Rejection::new(StatusCode::CONFLICT, &RestoreError::NotLeader.to_string()))
-    } else if let Err(wait) = core.storage.restore_rate.lock().admit(Instant::now()) {
-        core.stats.restore_rate_limited_count.increment();
-        Some(Rejection::too_soon(wait))
     } else {
         None
     };
     if let Some(refused) = refused {
         return refused.into_command_response(name);
     }
+    let is_undo = match admit_restore(core, is_true(parameters, "undo")) {
+        Ok(is_undo) => is_undo,
+        Err(wait) => {
+            core.stats.restore_rate_limited_count.increment();
+            return Rejection::too_soon(wait).into_command_response(name);
+        }
+    };
     let input = body::reader(snapshot, core.config.admin.idle_timeout);
     let restored = spawn_blocking({
         let core = Arc::clone(core);
@@ -213,6 +237,11 @@ pub(super) async fn restore(
         }
     })
     .await;
+    let took_effect = matches!(restored, Ok(Ok(_) | Err(RestoreError::MembersDiffer(_))));
+    // A failed undo may be repeated.
+    if took_effect != is_undo {
+        core.storage.may_undo_restore.store(true, Relaxed);
+    }
     match restored {
         Ok(Ok(restore::Restored { zxid, timeline, members })) => {
             let warning = format!("{timeline}{}", if core.is_member() { LATE_SEQUENCE_NUMBERS } else { "" });
