@@ -22,6 +22,11 @@ pub fn escaped(text: &str) -> Cow<'_, str> {
     safe.into()
 }
 
+/// Like [`escaped`], but also escapes line endings, so that the text cannot add lines to the output.
+pub fn one_line(text: &str) -> String {
+    escaped(text).replace('\r', "\\u000d").replace('\n', "\\u000a")
+}
+
 /// Returns whether a terminal interprets this character rather than displaying it. This includes
 /// bidirectional overrides, which can disguise text by reordering it.
 pub fn is_terminal_control(c: char) -> bool {
@@ -44,6 +49,7 @@ mod tests {
         ] {
             assert_eq!(escaped(text), shown);
         }
+        assert_eq!(one_line("a\r\nb\x1b"), "a\\u000d\\u000ab\\u001b");
         let json = serde_json::json!({ "data": "\u{9b}2J\x1b" });
         let back: serde_json::Value = serde_json::from_str(&escaped(&json.to_string())).unwrap();
         assert_eq!(back, json);

@@ -6,15 +6,16 @@ use std::fmt;
 use std::io::{self, BufWriter, IsTerminal as _, Stdout, Write};
 use std::process::ExitCode;
 
-use crate::escape::escaped;
+use crate::escape::{escaped, one_line};
 use crate::exit::{Code, Failure};
 
 pub use lines::Lines;
 
-/// Prints a line to standard output. A broken pipe is not an error.
+/// Prints a line to standard output. A broken pipe is not an error. Control characters are escaped even in a
+/// pipe, which may end at a terminal.
 pub fn print(line: &str) -> Result<(), Failure> {
     let mut out = io::stdout();
-    let line = if out.is_terminal() { escaped(line) } else { line.into() };
+    let line = escaped(line);
     match writeln!(out, "{line}").and_then(|()| out.flush()) {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
             Err(Failure::new(Code::Unexpected, format!("cannot write to standard output: {error}")))
@@ -26,7 +27,7 @@ pub fn print(line: &str) -> Result<(), Failure> {
 /// Prints a message for the user to standard error.
 pub fn print_stderr(line: &str) {
     let mut err = io::stderr();
-    let line = if err.is_terminal() { escaped(line) } else { line.into() };
+    let line = escaped(line);
     // Ignore errors, since standard error may be closed.
     let _ = writeln!(err, "{line}");
 }
@@ -69,6 +70,11 @@ impl BufferedStdout {
     pub fn line(&mut self, text: fmt::Arguments<'_>) -> Result<(), Failure> {
         self.put(text)?;
         self.put(format_args!("\n"))
+    }
+
+    /// Writes exactly one line, and escapes control characters even if the output is not a terminal.
+    pub fn escaped_line(&mut self, text: &str) -> Result<(), Failure> {
+        self.line(format_args!("{}", one_line(text)))
     }
 
     /// Writes text without a newline.

@@ -56,29 +56,30 @@ pub fn run(arguments: &HistoryArguments) -> Result<(), Failure> {
     let (mut out, mut written) = (BufferedStdout::new(), Ok(()));
     let (mut start, mut is_empty) = (Zxid::ZERO, true);
     let read = changes(source.history()?, selection, &mut |event| {
-        let text = match event {
+        let lines = match event {
             Event::Start(zxid) => {
                 start = zxid;
                 return Continue(());
             }
             Event::Gap { after, resumes } if arguments.json => {
-                json!({ "operation": "gap", "after": after.to_string(), "resumes": resumes.to_string() })
-                    .to_string()
+                let gap =
+                    json!({ "operation": "gap", "after": after.to_string(), "resumes": resumes.to_string() });
+                vec![gap.to_string()]
             }
             Event::Gap { after, resumes } => {
-                format!(
+                vec![format!(
                     "--- between {after} and {resumes}, the data was restored or transactions are missing"
-                )
+                )]
             }
             Event::Change(change) => {
                 is_empty = false;
                 match arguments.json {
-                    true => to_json(&change, arguments.diff).to_string(),
+                    true => vec![to_json(&change, arguments.diff).to_string()],
                     false => to_text(&change, &zone, arguments.diff),
                 }
             }
         };
-        written = out.line(format_args!("{text}"));
+        written = lines.iter().try_for_each(|line| out.escaped_line(line));
         if written.is_err() || out.is_closed() { Break(()) } else { Continue(()) }
     });
     written?;
@@ -135,7 +136,7 @@ fn cause(kind: ChangeKind) -> Option<&'static str> {
     }
 }
 
-fn to_text(change: &Change<'_>, zone: &TimeZone, with_diff: bool) -> String {
+fn to_text(change: &Change<'_>, zone: &TimeZone, with_diff: bool) -> Vec<String> {
     let Change { header, path, .. } = change;
     let time = Timestamp::from_millisecond(header.time.millis()).map_or_else(
         |_| header.time.millis().to_string(),
@@ -148,16 +149,14 @@ fn to_text(change: &Change<'_>, zone: &TimeZone, with_diff: bool) -> String {
         [type_name(change).filter(is_special), cause(change.kind)].into_iter().flatten().map(str::to_owned);
     let notes = notes.chain(change.part.map(|(position, parts)| format!("multi {position}/{parts}")));
     let notes: String = notes.map(|note| format!("  [{note}]")).collect();
-    let mut text = format!(
+    let head = format!(
         "{time}  {}  {:6}  {path}  v{version}  {}{notes}",
         header.zxid,
         operation(change.kind),
         who(change)
     );
-    if with_diff {
-        text.extend(differences(change).iter().map(|line| format!("\n    {line}")));
-    }
-    text
+    let details = with_diff.then(|| differences(change)).into_iter().flatten();
+    [head].into_iter().chain(details.map(|line| format!("    {line}"))).collect()
 }
 
 fn who(change: &Change<'_>) -> String {

@@ -159,7 +159,7 @@ fn show(plan: &Plan<'_>, in_full: bool) -> Result<(), Failure> {
         if in_full { (usize::MAX, usize::MAX) } else { (WRITES_SHOWN_MAX, DIFF_LINES_MAX) };
     let mut out = BufferedStdout::new();
     for (path, write) in plan.writes.iter().take(writes_max) {
-        out.line(format_args!("{:6}  {path}", operation(write)))?;
+        out.escaped_line(&format!("{:6}  {path}", operation(write)))?;
         let lines = match write {
             Write::SetData(live, node) => {
                 diff::data(live.data.as_deref().unwrap_or_default(), node.data().unwrap_or_default())
@@ -169,13 +169,13 @@ fn show(plan: &Plan<'_>, in_full: bool) -> Result<(), Failure> {
             }
             Write::Create(_) | Write::Delete(_) => Vec::new(),
         };
-        lines.iter().take(lines_max).try_for_each(|line| out.line(format_args!("    {line}")))?;
+        lines.iter().take(lines_max).try_for_each(|line| out.escaped_line(&format!("    {line}")))?;
         if lines.len() > lines_max {
             out.line(format_args!("    and {} more lines; --dry-run shows all", lines.len() - lines_max))?;
         }
     }
     for (path, counter) in plan.counters.iter().take(writes_max) {
-        out.line(format_args!("raise   {path} to sequence number {counter}"))?;
+        out.escaped_line(&format!("raise   {path} to sequence number {counter}"))?;
     }
     let hidden =
         plan.writes.len().saturating_sub(writes_max) + plan.counters.len().saturating_sub(writes_max);

@@ -483,3 +483,21 @@ fn rate_limit_allows_one_undo_and_can_be_reloaded() {
     rig.succeed(&["reload", "-s", &rig.server.addr().to_string()]);
     rig.succeed(&restore);
 }
+
+#[test]
+fn data_paths_and_acls_cannot_control_the_terminal_or_add_lines() {
+    let rig = Rig::new();
+    rig.create("/app", "old");
+    rig.succeed(&["backup", "zk.backup"]);
+    rig.client.set("/app", "x\x1b[1A\u{9b}2Ky").wait().unwrap();
+    rig.create("/app/a\u{202e}b", "");
+    rig.client.set_acl("/app", [Acl::new(Perms::ALL, "digest", "ann\nforged:hash")]).wait().unwrap();
+    let history = ["history", "/app", "-r", "--diff", "--from", &rig.config()];
+    let restore = ["restore", "zk.backup", "--path", "/app", "--dry-run"];
+    for words in [&history[..], &restore] {
+        let text = rig.succeed(words);
+        assert!(text.contains("x\\u001b[1A\\u009b2Ky") && text.contains("ann\\u000aforged"), "{text:?}");
+        let json = rig.succeed(&[words, &["--json"]].concat());
+        assert!(!(text + &json).contains(['\x1b', '\u{9b}', '\u{202e}']), "{json:?}");
+    }
+}
