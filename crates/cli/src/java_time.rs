@@ -20,9 +20,14 @@ pub fn medium(millis: i64) -> String {
     formatted(millis, "%b %-d, %Y, %-I:%M:%S %p")
 }
 
-/// Formats a sortable timestamp with second precision: `1970-01-01 00:00:00`.
+/// Formats a sortable timestamp with second precision and its UTC offset: `1970-01-01 01:00:00+01:00`.
 pub fn sortable(millis: i64) -> String {
-    formatted(millis, "%Y-%m-%d %H:%M:%S")
+    formatted(millis, "%Y-%m-%d %H:%M:%S%:z")
+}
+
+/// Like [`sortable`], with milliseconds: `1970-01-01 01:00:00.000+01:00`.
+pub fn precise(millis: i64) -> String {
+    formatted(millis, "%Y-%m-%d %H:%M:%S%.3f%:z")
 }
 
 /// Formats the time of day: `00:00:00.000`.

@@ -9,6 +9,7 @@ use indicatif::HumanBytes;
 use serde_json::json;
 use tempfile::NamedTempFile;
 use zabra_archive::backup::{self, Origin};
+use zabra_archive::replay::Until;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::java_time;
 use zabra_cli::stdio::{print, print_stderr};
@@ -121,8 +122,8 @@ fn read(arguments: &BackupArguments) -> Result<(State, String), Failure> {
         let mut source = Source::open(from, &arguments.access)?;
         return Ok((source.rebuild(arguments.point.until())?, source.name));
     }
-    if arguments.point.zxid.is_some() || arguments.point.time.is_some() {
-        let text = "a running server has only its current data; for --zxid or --time, pass --from with the server's zoo.cfg or archive";
+    if arguments.point.until() != Until::End {
+        let text = "a running server has only its current data; for --zxid, --time or --before, pass --from with the server's zoo.cfg or archive";
         return Err(Failure::new(Code::Invocation, text));
     }
     let remote = Remote::new(&arguments.remote)?;

@@ -3,8 +3,6 @@
 use std::ops::ControlFlow::{Break, Continue};
 
 use clap::Args;
-use jiff::Timestamp;
-use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 use zabra_archive::replay::{Change, ChangeKind, Event, NodeState, Selection, changes};
 use zabra_cli::exit::Failure;
@@ -52,7 +50,6 @@ pub fn run(arguments: &HistoryArguments) -> Result<(), Failure> {
     let source = Source::open(&location, &arguments.access)?;
     let selection =
         Selection { path: &arguments.path, recursive: arguments.recursive, since: arguments.since };
-    let zone = TimeZone::system();
     let (mut out, mut written) = (BufferedStdout::new(), Ok(()));
     let (mut start, mut is_empty) = (Zxid::ZERO, true);
     let read = changes(source.history()?, selection, &mut |event| {
@@ -75,7 +72,7 @@ pub fn run(arguments: &HistoryArguments) -> Result<(), Failure> {
                 is_empty = false;
                 match arguments.json {
                     true => vec![to_json(&change, arguments.diff).to_string()],
-                    false => to_text(&change, &zone, arguments.diff),
+                    false => to_text(&change, arguments.diff),
                 }
             }
         };
@@ -136,12 +133,9 @@ fn cause(kind: ChangeKind) -> Option<&'static str> {
     }
 }
 
-fn to_text(change: &Change<'_>, zone: &TimeZone, with_diff: bool) -> Vec<String> {
+fn to_text(change: &Change<'_>, with_diff: bool) -> Vec<String> {
     let Change { header, path, .. } = change;
-    let time = Timestamp::from_millisecond(header.time.millis()).map_or_else(
-        |_| header.time.millis().to_string(),
-        |time| time.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S%.3f").to_string(),
-    );
+    let time = java_time::precise(header.time.millis());
     let version = shown(change).and_then(|state| state.version);
     let version = version.map_or_else(|| "?".to_owned(), |version| version.to_string());
     let is_special = |name: &&str| change.kind == ChangeKind::Create && *name != "persistent";

@@ -25,15 +25,18 @@ use crate::{progress, when};
 pub(crate) struct PointArguments {
     /// Use the data as of this transaction, such as 0x100000012 [default: the last one]
     #[arg(long, value_parser = when::zxid)]
-    pub(crate) zxid: Option<Zxid>,
+    zxid: Option<Zxid>,
     /// Use the data as of this time, such as '10 minutes ago', '14:30' or '2026-12-24 14:30:05 UTC'
     #[arg(long, value_parser = when::time, conflicts_with = "zxid", allow_hyphen_values = true)]
-    pub(crate) time: Option<WallTime>,
+    time: Option<WallTime>,
+    /// Use the data as it was just before this zxid or time, as printed by `zabra history`
+    #[arg(long, value_name = "ZXID|TIME", value_parser = when::before, conflicts_with_all = ["zxid", "time"], allow_hyphen_values = true)]
+    before: Option<Until>,
 }
 
 impl PointArguments {
     pub(crate) fn until(&self) -> Until {
-        self.zxid.map(Until::Zxid).or(self.time.map(Until::Time)).unwrap_or(Until::End)
+        self.zxid.map(Until::Zxid).or(self.time.map(Until::Time)).or(self.before).unwrap_or(Until::End)
     }
 }
 
@@ -90,7 +93,7 @@ impl State {
         Self { tree, last_write, members, owner_rules }
     }
 
-    /// Describes the point in history, as in `0x100000012 (2026-12-24 14:30:05)`.
+    /// Describes the point in history, as in `0x100000012 (2026-12-24 14:30:05+01:00)`.
     pub(crate) fn point(&self) -> String {
         let time = self.last_write.map(|time| format!(" ({})", java_time::sortable(time.millis())));
         format!("{}{}", self.tree.last_zxid(), time.unwrap_or_default())
@@ -149,7 +152,7 @@ impl Source {
         };
         if until != Until::End && until != Until::Zxid(state.tree.last_zxid()) {
             let text = format!(
-                "{} holds only the state at {}; --zxid and --time need an archive, a zoo.cfg or a data directory",
+                "{} holds only the state at {}; --zxid, --time and --before need an archive, a zoo.cfg or a data directory",
                 self.name,
                 state.point()
             );
@@ -159,6 +162,9 @@ impl Source {
     }
 
     fn replay(&self, until: Until) -> Result<State, Failure> {
+        if let Until::Time(time) = until {
+            print_stderr(&format!("looking for the data as of {}", java_time::precise(time.millis())));
+        }
         let bar = progress::counter("reading the snapshot and transactions");
         let replayed = replay::rebuild(self.history()?, until, &|| bar.inc(1));
         drop(bar);

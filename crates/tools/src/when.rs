@@ -4,6 +4,7 @@ use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::strtime;
 use jiff::tz::{Offset, TimeZone};
 use jiff::{Span, Timestamp, Zoned};
+use zabra_archive::replay::Until;
 use zabra_types::{WallTime, Zxid};
 
 const EXAMPLES: &str = "expected a time such as '10 minutes ago', '14:30', 'yesterday 14:30', '2026-12-24 14:30:05' or '2026-12-24T14:30:05Z'";
@@ -35,6 +36,18 @@ pub(crate) fn zxid(text: &str) -> Result<Zxid, String> {
     raw.map(Zxid::from_raw).ok_or_else(|| "expected a zxid such as 0x100000012".to_owned())
 }
 
+/// Parses a zxid in hexadecimal or a time, and returns the point in history just before it.
+pub(crate) fn before(text: &str) -> Result<Until, String> {
+    if text.starts_with("0x") || text.starts_with("0X") {
+        let previous = zxid(text)?.raw() - 1;
+        return (previous >= 0)
+            .then_some(Until::Zxid(Zxid::from_raw(previous)))
+            .ok_or("nothing precedes zxid 0x0".into());
+    }
+    let time = time(text).map_err(|error| format!("{error}; a zxid starts with 0x"))?;
+    Ok(Until::Time(WallTime::from_millis(time.millis() - 1)))
+}
+
 /// Parses a time in the past. A time without a zone is local.
 pub(crate) fn time(text: &str) -> Result<WallTime, String> {
     let now = Zoned::now();
@@ -52,6 +65,10 @@ pub(crate) fn time(text: &str) -> Result<WallTime, String> {
 pub fn time_at(text: &str, now: &Zoned) -> Result<Timestamp, String> {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let lower = text.to_ascii_lowercase();
+    let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || matches!(c, '-' | '.' | ' '));
+    if unit.strip_prefix('M').is_some_and(|rest| !rest.starts_with(char::is_alphabetic)) {
+        return Err("M can mean months or minutes; spell the unit out".to_owned());
+    }
     if let Some(at) = unix(&text).or_else(|| with_offset(&text)).or_else(|| relative(&lower, now)) {
         return Ok(at);
     }
@@ -93,24 +110,41 @@ fn relative(text: &str, now: &Zoned) -> Option<Timestamp> {
     now.checked_sub(span.abs()).ok().filter(|_| is_duration).map(|at| at.timestamp())
 }
 
-/// Turns the output of `date`, such as `thu dec 24 14:30:05 utc 2026`, into `dec 24 2026 14:30:05 utc`.
+/// Removes the weekday from the output of `date`, and moves a final year before the time of day. For example,
+/// `thu dec 24 02:30:05 pm utc 2026` becomes `dec 24 2026 02:30:05 pm utc`.
 fn reorder_date_output(text: &str) -> String {
-    match text.split(' ').collect::<Vec<_>>()[..] {
-        [_, month, day, time, zone, year] if time.contains(':') && year.len() == 4 => {
-            format!("{month} {day} {year} {time} {zone}")
-        }
-        _ => text.to_owned(),
+    let mut words: Vec<_> = text.split(' ').collect();
+    let Some(mut time) = words.iter().position(|word| word.contains(':')) else { return text.to_owned() };
+    let is_year = |word: &&str| word.len() == 4 && word.bytes().all(|byte| byte.is_ascii_digit());
+    if let Some(year) = words.last().copied().filter(is_year) {
+        words.pop();
+        words.insert(time, year);
+        time += 1;
     }
+    // A date has three words, so a fourth one before the time of day is the weekday.
+    let has_weekday = time == 4 && words[3] != "at" && words[0].starts_with(char::is_alphabetic);
+    words[usize::from(has_weekday)..].join(" ")
 }
 
 /// Splits `text` into a time and a time zone. The last word is treated as the zone if it is `UTC`, a UTC
-/// offset or the abbreviation of the local zone.
+/// offset, or the local zone's abbreviation for its standard or daylight saving time.
 fn split_zone(text: &str, now: &Zoned) -> (String, TimeZone) {
+    let local = |word: &str| {
+        if word.eq_ignore_ascii_case(&now.strftime("%Z").to_string()) {
+            return Some(now.offset());
+        }
+        let mut changes = now.time_zone().preceding(now.timestamp()).take(2);
+        changes.find(|change| change.abbreviation().eq_ignore_ascii_case(word)).map(|change| change.offset())
+    };
+    let numeric = |word: &str| {
+        // `date` prints zones without an abbreviation as `+03`.
+        let word = if word.len() == 3 { format!("{word}00") } else { word.to_owned() };
+        ["%z", "%:z"].iter().find_map(|format| strtime::parse(format, &word).ok()?.offset())
+    };
     let zone = text.rsplit_once(' ').and_then(|(rest, word)| {
         let offset = match word {
             "utc" | "gmt" | "z" => Offset::UTC,
-            _ if word.eq_ignore_ascii_case(&now.strftime("%Z").to_string()) => now.offset(),
-            _ => ["%z", "%:z"].iter().find_map(|format| strtime::parse(format, word).ok()?.offset())?,
+            _ => local(word).or_else(|| numeric(word))?,
         };
         Some((rest.to_owned(), TimeZone::fixed(offset)))
     });
@@ -157,6 +191,8 @@ mod tests {
                 "2026-12-24T16:50:00Z",
                 &["10 minutes ago", "10m", "-10m", "10 min ago", "600s ago", "17:50:00"],
             ),
+            ("2026-10-25T00:30:00Z", &["Sun Oct 25 02:30:00 CEST 2026"]),
+            ("2026-10-25T01:30:00Z", &["Sun Oct 25 02:30:00 CET 2026"]),
             ("2026-12-24T16:00:00Z", &["an hour ago", "1 Hour ago"]),
             ("2026-12-24T15:30:00Z", &["1h30m", "1 hour and 30 minutes ago", "1.5 hours ago"]),
             ("2026-12-22T23:00:00Z", &["yesterday", "2026-12-23", "23.12.2026", "December 23, 2026"]),
@@ -178,6 +214,12 @@ mod tests {
                     "23 Dec 2026 14:30",
                     "Dec 23, 2026, 2:30:00 PM",
                     "Wed Dec 23 14:30:00 CET 2026",
+                    "Wed Dec 23 01:30:00 PM UTC 2026",
+                    "Wed 23 Dec 2026 02:30:00 PM CET",
+                    "Wed 23 Dec 14:30:00 CET 2026",
+                    "Wed Dec 23 16:30:00 +03 2026",
+                    "Dec 23, 2026 at 14:30",
+                    "2026-12-23 14:30:00.000+01:00",
                     "Wed, 23 Dec 2026 13:30:00 GMT",
                     "@1798032600",
                 ],
@@ -195,6 +237,7 @@ mod tests {
             assert_eq!(time_at(text, &now()), Err(EXAMPLES.to_owned()), "{text}");
         }
         assert!(time_at("2026-10-25 02:30", &now()).unwrap_err().contains("daylight"));
+        assert!(time_at("1M ago", &now()).unwrap_err().contains("months or minutes"));
         assert!(time("2999-01-01").unwrap_err().contains("future"));
     }
 

@@ -501,3 +501,30 @@ fn data_paths_and_acls_cannot_control_the_terminal_or_add_lines() {
         assert!(!(text + &json).contains(['\x1b', '\u{9b}', '\u{202e}']), "{json:?}");
     }
 }
+
+#[test]
+fn zxid_and_time_from_the_history_restore_the_state_before_the_change() {
+    let rig = Rig::new();
+    rig.create("/app", "good");
+    // Give the mistake a timestamp of its own.
+    std::thread::sleep(Duration::from_millis(5));
+    rig.client.set("/app", "mistake").wait().unwrap();
+    let config = rig.config();
+    let history = rig.succeed(&["history", "/app", "--from", &config]);
+    let fields: Vec<_> = history.lines().last().unwrap().split("  ").collect();
+    for point in &fields[..2] {
+        rig.succeed(&["restore", &config, "--before", point, "--path", "/app", "--yes"]);
+        assert_eq!(rig.get("/app"), "good", "{point}");
+        rig.client.set("/app", "another mistake").wait().unwrap();
+    }
+}
+
+#[test]
+fn time_can_be_given_as_date_prints_it() {
+    let rig = Rig::new();
+    let words = ["backup", "zk.backup", "--from", &rig.config(), "--time", "Sat Oct 25 02:30:05 PM UTC 2025"];
+    let output =
+        Command::new(crate::zabra_bin()).args(words).current_dir(&rig.dir).env("TZ", "CET-1").output();
+    let stderr = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert!(stderr.contains("as of 2025-10-25 15:30:05.000+01:00"), "{stderr}");
+}
