@@ -528,3 +528,17 @@ fn time_can_be_given_as_date_prints_it() {
     let stderr = String::from_utf8(output.unwrap().stderr).unwrap();
     assert!(stderr.contains("as of 2025-10-25 15:30:05.000+01:00"), "{stderr}");
 }
+
+#[test]
+#[ignore = "needs ZooKeeper"]
+fn zookeeper_digest_in_another_charset_is_not_reported_as_a_mismatch() {
+    for charset in ["US-ASCII", "ISO-8859-1"] {
+        let program = ZooKeeperInstall::require().program(&JvmOptions::small());
+        let server = ServerSpec::new(program).with_property("file.encoding", charset).start().unwrap();
+        let rig = Rig { client: connect(&server), server, dir: TempDir::new().unwrap() };
+        ["/é", "/é/日本", "/plain"].into_iter().for_each(|path| rig.create(path, "data"));
+        let output = rig.run(&["backup", "zk.backup", "--from", &rig.config()]);
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && !stderr.contains("digest"), "{charset}: {stderr}");
+    }
+}
