@@ -113,7 +113,7 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
             let remote = Remote::new(&arguments.remote)?;
             remote.refuse_chroot()?;
             match path {
-                Some(path) => ("subtree", Some(subtree::restore(arguments, &remote, &state.tree, path)?)),
+                Some(path) => ("subtree", Some(subtree::restore(arguments, &remote, &state, path)?)),
                 None => ("restored", online::restore(arguments, &remote, &source, state, known_epoch)?),
             }
         }

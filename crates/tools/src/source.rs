@@ -77,20 +77,45 @@ pub(crate) struct State {
     /// The members of the ensemble, or `None` for a standalone server.
     pub(crate) members: Option<Members>,
     pub(crate) owner_rules: OwnerRules,
+    /// The requested time, if the source ends before it.
+    pub(crate) unreached: Option<WallTime>,
 }
 
 impl State {
     /// Creates the state from the result of replaying transactions, and prints any warnings from the replay.
     /// `filed` is the member list from the server's configuration file, if known.
     pub(crate) fn new(replayed: Replayed, filed: Option<Members>, owner_rules: OwnerRules) -> Self {
-        let Replayed { tree, last_write, warnings } = replayed;
+        let Replayed { tree, last_write, unreached, warnings } = replayed;
         warnings.iter().for_each(|warning| print_stderr(&format!("warning: {warning}")));
         let text = tree.get(CONFIG_PATH).and_then(|node| node.data()).unwrap_or_default();
         let members = parse_members(&String::from_utf8_lossy(text));
         // Only a reconfiguration logs the member list, so a snapshot can be older than the file.
         let is_logged = members.as_ref().is_some_and(|members| Zxid::from_raw(members.version).counter() > 0);
         let members = if is_logged { members } else { filed.or(members) };
-        Self { tree, last_write, members, owner_rules }
+        let state = Self { tree, last_write, members, owner_rules, unreached };
+        if unreached.is_some() {
+            print_stderr(&format!(
+                "warning: the source ends at {}, before the requested time. If clients wrote in between, those writes are missing",
+                state.point()
+            ));
+        }
+        state
+    }
+
+    /// Fails if a write at `written`, which the target has and the source lacks, precedes the requested time.
+    pub(crate) fn refuse_missing_write(&self, written: Option<i64>) -> Result<(), Failure> {
+        let Some(written) = written.filter(|at| self.unreached.is_some_and(|wanted| *at <= wanted.millis()))
+        else {
+            return Ok(());
+        };
+        let text = format!(
+            "nothing was changed: the source does not reach the requested time. It ends at {}, and the running data has a \
+             later write from {}. Use the server's zoo.cfg as the source, or pass --zxid {} to restore the older state",
+            self.point(),
+            java_time::sortable(written),
+            self.tree.last_zxid()
+        );
+        Err(Failure::new(Code::Invocation, text))
     }
 
     /// Describes the point in history, as in `0x100000012 (2026-12-24 14:30:05+01:00)`.
@@ -119,7 +144,7 @@ impl Source {
                 self.provenance = Some(format!("The backup was taken from {from} at {at}."));
                 let members = header.members.as_deref().and_then(parse_members);
                 let last_write = header.last_write_ms.map(WallTime::from_millis);
-                State { tree, last_write, members, owner_rules: header.owner_rules() }
+                State { tree, last_write, members, owner_rules: header.owner_rules(), unreached: None }
             }
             Kind::Snapshot(file) => {
                 let mut file = file
@@ -144,8 +169,12 @@ impl Source {
                     }
                 })?;
                 let fuzzy = "a snapshot shows a single point in time only if no client wrote while it was taken; a backup from `zabra backup` always does";
-                let replayed =
-                    Replayed { tree: loaded.tree, last_write: None, warnings: vec![fuzzy.to_owned()] };
+                let replayed = Replayed {
+                    tree: loaded.tree,
+                    last_write: None,
+                    unreached: None,
+                    warnings: vec![fuzzy.to_owned()],
+                };
                 State::new(replayed, None, self.owner_rules)
             }
             Kind::Local(_) | Kind::Archive(_) => return self.replay(until),

@@ -26,10 +26,15 @@ pub enum Until {
 /// Fails if the source cannot give exactly that state.
 pub fn rebuild(source: &dyn Source, until: Until, progress: &dyn Fn()) -> Result<Replayed, ReplayError> {
     let mut warnings = Vec::new();
+    let mut unreached = None;
     let wanted = match until {
         Until::End => None,
         Until::Zxid(zxid) => Some(zxid),
-        Until::Time(time) => Some(zxid_at(source, time, progress, &mut warnings)?),
+        Until::Time(time) => {
+            let (zxid, is_end) = zxid_at(source, time, progress, &mut warnings)?;
+            unreached = is_end.then_some(time);
+            Some(zxid)
+        }
     };
     let oldest = source.bases().first().ok_or(ReplayError::NoBase)?.zxid;
     let mut failure = wanted.map(|wanted| ReplayError::ZxidTooEarly { wanted, earliest: oldest });
@@ -62,7 +67,7 @@ pub fn rebuild(source: &dyn Source, until: Until, progress: &dyn Fn()) -> Result
                 }
                 replayed.warnings.append(&mut warnings);
                 replayed.warnings.extend(source.end_warning());
-                return Ok(replayed);
+                return Ok(Replayed { unreached, ..replayed });
             }
         }
     }
@@ -101,14 +106,16 @@ fn replay(
     }
 }
 
-/// Returns the zxid before the first transaction that is later than `time`.
+/// Returns the zxid before the first transaction that is later than `time`, and whether the source has no
+/// such transaction.
 fn zxid_at(
     source: &dyn Source,
     time: WallTime,
     progress: &dyn Fn(),
     warnings: &mut Vec<String>,
-) -> Result<Zxid, ReplayError> {
+) -> Result<(Zxid, bool), ReplayError> {
     let (mut last, mut gap_after, mut earliest) = (None, None, None);
+    let mut is_end = true;
     scan(source, source.base_before(time), |step| {
         match step {
             Step::Base { index, missing_after } => {
@@ -123,6 +130,7 @@ fn zxid_at(
                 let written = entry.decode()?.0.time;
                 if written > time {
                     earliest = earliest.into_iter().chain([written]).min();
+                    is_end = false;
                     return Ok(Break(()));
                 }
                 last = Some(entry.zxid);
@@ -138,5 +146,5 @@ fn zxid_at(
              time may be missing"
         ));
     }
-    Ok(last)
+    Ok((last, is_end && gap_after != Some(last)))
 }

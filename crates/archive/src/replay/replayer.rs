@@ -13,6 +13,8 @@ pub struct Replayed {
     pub tree: Tree,
     /// The time of the last transaction, if any was applied to the snapshot.
     pub last_write: Option<WallTime>,
+    /// The requested time, if the source ends before it. The source may then lack writes up to that time.
+    pub unreached: Option<WallTime>,
     /// Anomalies that the operator should know about.
     pub warnings: Vec<String>,
 }
@@ -97,6 +99,7 @@ impl Replayer {
         Ok(Replayed {
             tree: self.tree,
             last_write: self.last_write,
+            unreached: None,
             warnings: mismatch.into_iter().collect(),
         })
     }

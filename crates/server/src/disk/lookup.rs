@@ -19,6 +19,18 @@ pub enum Lookup {
     Unavailable,
 }
 
+/// Returns the first transaction after `zxid` that the log still has, or `None` if it cannot be read.
+pub(crate) fn successor(core: &Core, zxid: Zxid) -> Option<TxnHeader> {
+    let (disk, dirs) = (Arc::clone(&core.storage.disk), &core.storage.dirs);
+    let _no_purge = core.storage.purge_suspensions.begin();
+    let end = Zxid::from_raw(core.flushed_zxid().raw().saturating_add(1));
+    if zxid < Zxid::ZERO || zxid >= core.flushed_zxid() {
+        return None;
+    }
+    let mut log = LogReader::open_range(disk, &dirs.logs, zxid, end, core.rules.field_limit()).ok()?;
+    decode_txn(log.next().ok()??.payload).ok().map(|(header, ..)| header)
+}
+
 /// Looks for `zxid` among the transactions up to `last`, all of which must be on disk.
 ///
 /// # Errors

@@ -8,7 +8,7 @@ use zabra_archive::backup::{CopyLayout, read_copy};
 use zabra_cli::exit::{Code, Failure};
 use zabra_storage::{SnapshotOptions, stream_snapshot};
 use zabra_tree::Tree;
-use zabra_types::{Epoch, OwnerRules, WallTime};
+use zabra_types::{Epoch, OwnerRules, WallTime, Zxid};
 
 use super::http::{Response, Upload};
 use super::{Remote, Server, refusal};
@@ -56,6 +56,13 @@ impl Remote {
             state.last_write = state.last_write.or(server.survey.last_write_ms.map(WallTime::from_millis));
         }
         Ok(state)
+    }
+
+    /// Returns the time of the first transaction after `zxid` in the server's log, if the server reports one.
+    pub(crate) fn next_write(&self, server: &Server, zxid: Zxid) -> Option<i64> {
+        let command = format!("survey?after={}", zxid.raw());
+        server.endpoint.send(&self.runtime, &command, None, TRANSFER_TIMEOUT).ok()?.json()["next_write_ms"]
+            .as_i64()
     }
 
     /// Replaces the data of the standalone server or of the whole ensemble that `leader` leads.

@@ -49,6 +49,9 @@ pub(super) fn restore(
         );
         return Err(Failure::new(Code::Invocation, text));
     }
+    if state.unreached.is_some() {
+        state.refuse_missing_write(remote.next_write(&leader, state.tree.last_zxid()))?;
+    }
     print_stderr(&format!(
         "This replaces all data of {target} (currently {} znodes, at zxid {}), and all sessions expire.",
         leader.survey.node_count,

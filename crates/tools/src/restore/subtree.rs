@@ -11,6 +11,7 @@ use super::live::{advice, read_failure, read_live};
 use super::{Report, RestoreArguments};
 use crate::confirm::confirm;
 use crate::remote::Remote;
+use crate::source::State;
 use crate::{diff, progress};
 
 /// The maximum number of planned writes that are printed. A dry run prints all of them.
@@ -20,9 +21,10 @@ const DIFF_LINES_MAX: usize = 20;
 pub(super) fn restore(
     arguments: &RestoreArguments,
     remote: &Remote,
-    old: &Tree,
+    state: &State,
     from: &str,
 ) -> Result<Report, Failure> {
+    let old = &state.tree;
     let invalid = |text: String| Err(Failure::new(Code::Invocation, text));
     let to = arguments.destination.as_deref().unwrap_or(from);
     if is_within(from, ZOOKEEPER_PATH) || is_within(to, ZOOKEEPER_PATH) {
@@ -45,7 +47,7 @@ pub(super) fn restore(
         Some(_) => {}
     }
     let client = remote.connect()?;
-    let report = compare_and_write(arguments, remote, &client, old, (from, to));
+    let report = compare_and_write(arguments, remote, &client, state, (from, to));
     // If the request fails, the session expires.
     let _ = remote.runtime.block_on(client.close());
     report
@@ -55,10 +57,17 @@ fn compare_and_write(
     arguments: &RestoreArguments,
     remote: &Remote,
     client: &Client,
-    old: &Tree,
+    state: &State,
     (from, to): (&str, &str),
 ) -> Result<Report, Failure> {
+    let old = &state.tree;
     let live = remote.runtime.block_on(read_live(client, to))?;
+    let writes = live
+        .values()
+        .flat_map(|node| [(node.stat.czxid, node.stat.ctime), (node.stat.mzxid, node.stat.mtime)]);
+    state.refuse_missing_write(
+        writes.filter(|(zxid, _)| *zxid > old.last_zxid().raw()).map(|(_, time)| time).min(),
+    )?;
     let mut plan = Plan::new(old, from, &live, to);
     if live.is_empty() {
         remote.runtime.block_on(add_ancestors(client, old, to, &mut plan))?;

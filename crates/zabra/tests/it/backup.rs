@@ -542,3 +542,32 @@ fn zookeeper_digest_in_another_charset_is_not_reported_as_a_mismatch() {
         assert!(output.status.success() && !stderr.contains("digest"), "{charset}: {stderr}");
     }
 }
+
+#[test]
+fn time_after_the_end_of_a_stale_source_is_refused() {
+    let rig = Rig::new();
+    rig.create("/app", "");
+    let stale = rig.dir.path().join("stale");
+    fs::create_dir(&stale).unwrap();
+    for name in ["snapshot.0", "log.1"] {
+        // The rest of the log is preallocated space.
+        let file = fs::File::open(rig.server.data_dir().join("version-2").join(name)).unwrap();
+        std::io::copy(
+            &mut std::io::Read::take(file, 64 << 10),
+            &mut fs::File::create(stale.join(name)).unwrap(),
+        )
+        .unwrap();
+    }
+    rig.create("/app/important", "");
+    let restore = ["restore", "stale", "--time", "now", "--yes"];
+    for target in [&[][..], &["--path", "/app"]] {
+        rig.fail(&[&restore[..], target].concat(), "does not reach the requested time");
+    }
+    assert_eq!(rig.children("/app"), ["important"]);
+    let drill = rig.run(&[&restore[..], &["--to", "drill", "--drill"]].concat());
+    assert!(
+        drill.status.success()
+            && String::from_utf8_lossy(&drill.stderr).contains("before the requested time")
+    );
+    rig.succeed(&["restore", &rig.config(), "--time", "now", "--yes"]);
+}

@@ -4,6 +4,7 @@
 
 use serde_json::json;
 use zabra_admin_api::Role as ServingRole;
+use zabra_types::Zxid;
 use zabra_zab::Role;
 
 use super::commands;
@@ -14,7 +15,7 @@ use crate::operator::observe;
 use crate::options;
 use crate::state::Core;
 
-pub(super) fn report(core: &Core, _: &Parameters) -> Fields {
+pub(super) fn report(core: &Core, parameters: &Parameters) -> Fields {
     let ensemble = core.ensemble.as_ref();
     let state = match observe::role(core) {
         ServingRole::ReadOnly => ServingRole::Looking,
@@ -26,6 +27,8 @@ pub(super) fn report(core: &Core, _: &Parameters) -> Fields {
         Some(Ok(Lookup::Found(header))) => Some(header.time.millis()),
         _ => None,
     };
+    let after = parameters.get("after").and_then(|text| text.parse().ok()).map(Zxid::from_raw);
+    let next_write = after.and_then(|zxid| lookup::successor(core, zxid)).map(|header| header.time.millis());
     let (accepted, current) = {
         let serving_state = core.serving_state.lock();
         let peer = serving_state.member.as_ref().map(|member| &member.peer);
@@ -45,6 +48,7 @@ pub(super) fn report(core: &Core, _: &Parameters) -> Fields {
         "state": state.word(),
         "last_zxid": last.raw(),
         "last_write_ms": last_write,
+        "next_write_ms": next_write,
         "accepted_epoch": accepted,
         "current_epoch": current,
         "node_count": nodes,
