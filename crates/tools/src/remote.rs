@@ -130,6 +130,11 @@ impl Remote {
         Ok(Self { runtime, configuration, credentials, addresses, is_admin: url.is_some(), has_chroot })
     }
 
+    /// Returns the addresses of the servers, for use in messages.
+    pub(crate) fn name(&self) -> String {
+        self.addresses.join(",")
+    }
+
     /// Fails if the connect string has a chroot suffix, because a restore would ignore it and replace the
     /// whole tree.
     pub(crate) fn refuse_chroot(&self) -> Result<(), Failure> {
@@ -143,7 +148,7 @@ impl Remote {
 
     /// Opens a client session.
     pub(crate) fn connect(&self) -> Result<Client, Failure> {
-        let servers = self.addresses.join(",");
+        let servers = self.name();
         if self.is_admin {
             let text = format!("{servers} is an admin server; pass the client port as -s HOST:PORT");
             return Err(Failure::new(Code::Invocation, text));

@@ -13,6 +13,7 @@ use zabra_archive::replay::Until;
 use zabra_cli::exit::Failure;
 use zabra_cli::java_time;
 use zabra_cli::stdio::{print, print_stderr};
+use zabra_cli::target::{Target, TargetSource};
 use zabra_types::Epoch;
 
 use crate::archive::AccessArguments;
@@ -25,6 +26,7 @@ use crate::source::{PointArguments, Source, State, znode_path};
 #[command(after_help = "\
 By default, replaces all data of a running server or ensemble. All sessions expire, and ephemeral znodes are removed.
 With --path, shows how one subtree differs and writes only the difference, as a client. Sessions stay, and watches fire.
+Without -s or ZABRA_SERVER, a zoo.cfg as SOURCE also names the server to restore, by its clientPort.
 With --to, creates the directory of a new server, for when the old ones are lost. Without --drill, it takes over the archive.
 
 Examples:
@@ -110,10 +112,10 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
     let (key, report) = match (&arguments.to, &arguments.path) {
         (Some(to), _) => ("server", into_directory(arguments, to, &source, state, known_epoch)?),
         (None, path) => {
-            let remote = Remote::new(&arguments.remote)?;
+            let remote = Remote::new(&target(arguments, &source))?;
             remote.refuse_chroot()?;
             match path {
-                Some(path) => ("subtree", Some(subtree::restore(arguments, &remote, &state, path)?)),
+                Some(path) => ("subtree", Some(subtree::restore(arguments, &remote, &source, &state, path)?)),
                 None => ("restored", online::restore(arguments, &remote, &source, state, known_epoch)?),
             }
         }
@@ -122,6 +124,18 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
         report.unwrap_or_else(|| Report { text: "nothing was changed".to_owned(), json: Value::Null });
     json[key] = report.json;
     print(&if arguments.json { json.to_string() } else { report.text })
+}
+
+/// Returns the options for reaching the server to restore. If the user has named none and the source is a
+/// `zoo.cfg`, that is the server which the file configures.
+fn target(arguments: &RestoreArguments, source: &Source) -> ServerArguments {
+    let mut remote = arguments.remote.clone();
+    let is_guess = |target: Target| !matches!(target.origin, TargetSource::Variable | TargetSource::Named);
+    if Target::resolve(None).is_ok_and(is_guess) && remote.server.is_none() {
+        let file = source.config_file.as_ref().and_then(|file| file.to_str());
+        remote.server = file.and_then(|file| Target::resolve(Some(file)).ok()).map(|target| target.servers);
+    }
+    remote
 }
 
 fn into_directory(

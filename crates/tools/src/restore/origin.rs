@@ -32,11 +32,15 @@ pub(super) fn is_safe_to_replace(
     source: &Source,
     tree: &Tree,
 ) -> bool {
-    let listed = remote.connect().ok().and_then(|client| remote.runtime.block_on(list(client, tree)));
+    let listed = remote.connect().ok().and_then(|client| {
+        let listed = remote.runtime.block_on(list(&client, tree));
+        // If the request fails, the session expires.
+        let _ = remote.runtime.block_on(client.close());
+        listed
+    });
     // An admin port has no sessions, and ACLs may hide znodes from a client.
     let live = listed.or_else(|| remote.download(leader).ok().map(|state| top_level(&state.tree)));
-    let is_shared = |(path, mark): &(String, Mark)| created(tree, path) == Some(*mark);
-    if live.as_ref().is_some_and(|live| live.is_empty() || live.iter().any(is_shared)) {
+    if live.as_ref().is_some_and(|live| is_empty_or_related(live, tree)) {
         return true;
     }
 
@@ -54,8 +58,20 @@ pub(super) fn is_safe_to_replace(
     sources.any(|source| marks.iter().rev().take(LOOKUPS_MAX).any(|mark| has_transaction(source, *mark)))
 }
 
-/// Returns the user znodes directly below `/`, or `None` if some cannot be read. Closes the session.
-async fn list(client: Client, tree: &Tree) -> Option<Vec<(String, Mark)>> {
+/// Returns whether the client sees user znodes, of which none comes from `tree` or from the history of `source`.
+pub(super) fn looks_foreign(remote: &Remote, client: &Client, source: &Source, tree: &Tree) -> bool {
+    remote.runtime.block_on(list(client, tree)).is_some_and(|live| {
+        !is_empty_or_related(&live, tree)
+            && !live.iter().take(LOOKUPS_MAX).any(|(_, mark)| has_transaction(source, *mark))
+    })
+}
+
+fn is_empty_or_related(live: &[(String, Mark)], tree: &Tree) -> bool {
+    live.is_empty() || live.iter().any(|(path, mark)| created(tree, path) == Some(*mark))
+}
+
+/// Returns the user znodes directly below `/`, or `None` if some cannot be read.
+async fn list(client: &Client, tree: &Tree) -> Option<Vec<(String, Mark)>> {
     let names = client.children("/").await.ok();
     let mut paths: Vec<_> = user_paths(names.iter().flatten().map(String::as_str)).collect();
     paths.sort_by_cached_key(|path| tree.get(path).is_none());
@@ -68,8 +84,6 @@ async fn list(client: Client, tree: &Tree) -> Option<Vec<(String, Mark)>> {
             Err(_) => is_complete = false,
         }
     }
-    // If the request fails, the session expires.
-    let _ = client.close().await;
     is_complete.then_some(nodes)
 }
 

@@ -8,10 +8,10 @@ use zabra_restore::{Plan, Stopped, Write, acl_of, ancestors, is_ephemeral, is_wi
 use zabra_tree::{Tree, ZOOKEEPER_PATH};
 
 use super::live::{advice, read_failure, read_live};
-use super::{Report, RestoreArguments};
+use super::{Report, RestoreArguments, origin};
 use crate::confirm::confirm;
 use crate::remote::Remote;
-use crate::source::State;
+use crate::source::{Source, State};
 use crate::{diff, progress};
 
 /// The maximum number of planned writes that are printed. A dry run prints all of them.
@@ -21,6 +21,7 @@ const DIFF_LINES_MAX: usize = 20;
 pub(super) fn restore(
     arguments: &RestoreArguments,
     remote: &Remote,
+    source: &Source,
     state: &State,
     from: &str,
 ) -> Result<Report, Failure> {
@@ -47,6 +48,13 @@ pub(super) fn restore(
         Some(_) => {}
     }
     let client = remote.connect()?;
+    print_stderr(&format!("The target is {to} on {}.", remote.name()));
+    if origin::looks_foreign(remote, &client, source, old) {
+        print_stderr(&format!(
+            "warning: {} has no znode in common with the source, so the source may belong to another ensemble",
+            remote.name()
+        ));
+    }
     let report = compare_and_write(arguments, remote, &client, state, (from, to));
     // If the request fails, the session expires.
     let _ = remote.runtime.block_on(client.close());
@@ -93,7 +101,7 @@ fn compare_and_write(
         format!("nothing was changed; a restore of {to} would have this result: {summary}")
     } else {
         if !arguments.yes {
-            print_stderr(&format!("Restoring {to} will have this result: {summary}."));
+            print_stderr(&format!("Restoring {to} on {} will have this result: {summary}.", remote.name()));
             confirm()?;
         }
         remote.runtime.block_on(apply(client, &plan))?;
@@ -104,6 +112,7 @@ fn compare_and_write(
     let counters = plan.counters.iter().map(|(path, counter)| json!({ "path": path, "counter": counter }));
     let json = arguments.json.then(|| {
         json!({
+            "server": remote.name(),
             "path": to,
             "changes": changes.collect::<Value>(),
             "counters": counters.collect::<Value>(),

@@ -571,3 +571,24 @@ fn time_after_the_end_of_a_stale_source_is_refused() {
     );
     rig.succeed(&["restore", &rig.config(), "--time", "now", "--yes"]);
 }
+
+#[test]
+fn subtree_restore_names_its_target_and_warns_about_a_foreign_source() {
+    let (staging, production) = (Rig::new(), Rig::new());
+    staging.create("/app", "staging");
+    production.create("/other", "");
+    let restore = ["restore", &staging.config(), "--path", "/app"];
+    let address = production.server.addr();
+    production.fail(&restore, &format!("Restoring /app on {address} will"));
+    production.fail(&restore, "may belong to another ensemble");
+
+    // Without a named server, the target is the server of the source's zoo.cfg.
+    let mut command = Command::new(crate::zabra_bin());
+    let output =
+        command.args(restore).arg("--dry-run").current_dir(&staging.dir).env_remove("ZABRA_SERVER").output();
+    let stderr = String::from_utf8(output.unwrap().stderr).unwrap();
+    assert!(
+        stderr.contains(&staging.server.addr().to_string()) && !stderr.contains("another ensemble"),
+        "{stderr}"
+    );
+}
