@@ -61,6 +61,10 @@ pub(crate) struct Survey {
     /// Whether the server supports TTL znodes.
     pub(crate) extended_types: bool,
     pub(crate) has_oracle: bool,
+    /// The server's `jute.maxbuffer`. Earlier releases do not report it.
+    pub(crate) request_len_max: Option<usize>,
+    /// The size of the largest znode that the server can load from a snapshot.
+    pub(crate) field_len_max: Option<usize>,
     members: Option<String>,
     leader_id: Option<i64>,
     leader_host: Option<String>,
@@ -153,7 +157,9 @@ impl Remote {
             let text = format!("{servers} is an admin server; pass the client port as -s HOST:PORT");
             return Err(Failure::new(Code::Invocation, text));
         }
-        let mut builder = self.configuration.apply(Client::builder()).connect_within(CONNECT_TIMEOUT);
+        // The server enforces its own size limit, which may be above the client's default.
+        let builder = Client::builder().packet_len_max(i32::MAX as usize);
+        let mut builder = self.configuration.apply(builder).connect_within(CONNECT_TIMEOUT);
         if let Some(Credentials { scheme, auth }) = self.credentials.clone() {
             builder = builder.auth(&scheme, auth);
         }

@@ -21,7 +21,7 @@ use std::time::Instant;
 use thiserror::Error;
 use tracing::{info, warn};
 use zabra_config::Config;
-use zabra_proto::FieldLimit;
+use zabra_proto::{DecodeError, DecodeReason, FieldLimit};
 use zabra_storage::{
     Compression, Disk, EpochsExhausted, NamedFile, SnapshotOptions, SnapshotProblem, SpooledFile,
     StorageError, Timeline, TimelineOptions, begin_timeline, list_logs, list_snapshots,
@@ -46,6 +46,17 @@ pub(crate) enum RestoreError {
         offset: u64,
         /// The problem found at that offset.
         problem: SnapshotProblem,
+    },
+    /// A value in the snapshot is longer than `jute.maxbuffer` allows.
+    #[error(
+        "the snapshot has a value of {len} bytes, but jute.maxbuffer lets this server load only {limit}; raise that \
+         setting on all servers. If the source had no such znode, the snapshot is damaged"
+    )]
+    FieldTooLong {
+        /// The announced length in bytes.
+        len: i32,
+        /// The server's limit in bytes.
+        limit: usize,
     },
     /// The snapshot exceeds the size limit `admin.restore.maxBytes`. Contains the limit in bytes.
     #[error(
@@ -202,6 +213,9 @@ pub(super) fn load(
     let loaded = read_compressed_snapshot(input, options::tree(&core.config), limit, len_max);
     let loaded = loaded.map_err(|(offset, problem)| match problem {
         SnapshotProblem::TooLong => RestoreError::TooLong(len_max),
+        SnapshotProblem::Record(DecodeError {
+            reason: DecodeReason::UnreasonableLength(len @ 0..), ..
+        }) => RestoreError::FieldTooLong { len, limit: limit.0 },
         problem => RestoreError::Damaged { offset, problem },
     })?;
     info!(zxid = %loaded.zxid, nodes = loaded.nodes, "loaded the snapshot that will be restored");

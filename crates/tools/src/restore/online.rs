@@ -7,6 +7,7 @@ use zabra_types::{Epoch, Zxid};
 
 use super::{Report, RestoreArguments, origin};
 use crate::confirm::confirm;
+use crate::large_node::LargeNode;
 use crate::remote::{MemberCheck, Remote};
 use crate::source::{Source, State};
 
@@ -31,6 +32,8 @@ pub(super) fn restore(
         );
         return Err(Failure::new(Code::Invocation, text));
     }
+    let large = LargeNode::in_tree(&state.tree);
+    large.iter().try_for_each(|large| large.check(leader.survey.field_len_max))?;
     if members.is_some() && Some(state.tree.highest_zxid().epoch().get()) > leader.survey.current_epoch {
         let outdated = remote.outdated_members(&leader);
         if !outdated.is_empty() {
@@ -64,7 +67,12 @@ pub(super) fn restore(
         confirm()?;
     }
     let point = state.point();
-    let restored = remote.upload(&leader, state.tree, known_epoch)?;
+    let restored = remote.upload(&leader, state.tree, known_epoch).map_err(|failure| match &large {
+        Some(large) if leader.survey.field_len_max.is_none() => {
+            Failure::new(Code::Unexpected, format!("{}. {}", failure.text(), large.advice()))
+        }
+        _ => failure,
+    })?;
     print_stderr(&restored.warning);
     let last_zxid = Zxid::from_raw(restored.last_zxid);
     let checks = remote.check_members(&leader, &restored);

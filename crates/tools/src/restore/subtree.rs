@@ -3,13 +3,14 @@
 use serde_json::{Value, json};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{BufferedStdout, print_stderr};
-use zabra_client::Client;
+use zabra_client::{Client, Error};
 use zabra_restore::{Plan, Stopped, Write, acl_of, ancestors, is_ephemeral, is_within};
 use zabra_tree::{Tree, ZOOKEEPER_PATH};
 
 use super::live::{advice, read_failure, read_live};
 use super::{Report, RestoreArguments, origin};
 use crate::confirm::confirm;
+use crate::large_node::LargeNode;
 use crate::remote::Remote;
 use crate::source::{Source, State};
 use crate::{diff, progress};
@@ -79,6 +80,10 @@ fn compare_and_write(
     let mut plan = Plan::new(old, from, &live, to);
     if live.is_empty() {
         remote.runtime.block_on(add_ancestors(client, old, to, &mut plan))?;
+    }
+    if let Some(large) = largest(&plan.writes) {
+        // Only an administrator may ask for the limit. Others learn of it when the write fails.
+        large.check(remote.find_serving().ok().and_then(|server| server.survey.request_len_max))?;
     }
     let count = |wanted: &str| plan.writes.iter().filter(|(_, write)| operation(write) == wanted).count();
     let summary = format!(
@@ -150,7 +155,16 @@ async fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Failure> {
     let applied = zabra_restore::apply(client, plan, |steps| bar.inc(steps)).await;
     drop(bar);
     let low_counters = applied.map_err(|Stopped { done, error }| {
-        let (all, advice) = (plan.writes.len(), advice(&error));
+        // A server closes the connection if a request is too large.
+        let large = largest(&plan.writes[done..=done]).filter(|_| advice(&error).is_empty());
+        let advice = match (&error, large) {
+            (Error::TooLarge { .. }, _) => {
+                ". Raise or remove jute.maxbuffer in CLIENT_JVMFLAGS or --client-configuration".to_owned()
+            }
+            (_, Some(large)) => format!(". {}", large.advice()),
+            _ => advice(&error).to_owned(),
+        };
+        let all = plan.writes.len();
         let text = format!(
             "stopped after {done} of {all} changes: {error}{advice}. Run the command again to continue"
         );
@@ -160,6 +174,13 @@ async fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Failure> {
         print_stderr(&format!("warning: {low}{}", low.error.as_ref().map_or("", advice)));
     }
     Ok(())
+}
+
+fn largest(writes: &[(String, Write<'_>)]) -> Option<LargeNode> {
+    LargeNode::among(writes.iter().filter_map(|(_, write)| match write {
+        Write::Create(node) | Write::SetData(_, node) => Some(*node),
+        Write::SetAcl(..) | Write::Delete(_) => None,
+    }))
 }
 
 fn operation(write: &Write<'_>) -> &'static str {

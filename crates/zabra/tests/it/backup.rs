@@ -592,3 +592,31 @@ fn subtree_restore_names_its_target_and_warns_about_a_foreign_source() {
         "{stderr}"
     );
 }
+
+#[test]
+fn large_znode_is_restored_or_the_error_names_jute_maxbuffer() {
+    let mut rig = Rig::new();
+    rig.restart_with("jute.maxbuffer", "4000000");
+    let builder = Client::builder().connect_within(TIMEOUT).packet_len_max(4_000_000);
+    let client = builder.connect_blocking(&rig.server.addr().to_string()).unwrap();
+    client.create("/large", vec![b'x'; 2_200_000]).wait().unwrap();
+    let file = rig.dir.path().join("zk.backup").display().to_string();
+    rig.succeed(&["backup", &file]);
+    client.delete("/large").wait().unwrap();
+    rig.succeed(&["restore", &file, "--path", "/large", "--yes"]);
+    assert_eq!(rig.get("/large").len(), 2_200_000);
+
+    let small = Rig::new();
+    for options in [
+        &["--dry-run"][..],
+        &["--path", "/", "--dry-run"],
+        &["--path", "/", "--yes", "--auth", "digest:ann:secret"],
+    ] {
+        small.fail(
+            &[&["restore", &file], options].concat(),
+            "/large has 2200000 bytes, which needs jute.maxbuffer=",
+        );
+    }
+    small.succeed(&["restore", &file, "--to", "drill", "--drill"]);
+    assert!(fs::read_to_string(small.dir.path().join("drill/zoo.cfg")).unwrap().contains("jute.maxbuffer=2"));
+}

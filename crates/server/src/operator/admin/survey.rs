@@ -54,6 +54,8 @@ pub(super) fn report(core: &Core, parameters: &Parameters) -> Fields {
         "node_count": nodes,
         "members": members.as_ref().map(ToString::to_string),
         "extended_types": core.config.tree.extended_types,
+        "request_len_max": core.rules.limits.frame_len_max,
+        "field_len_max": core.rules.limits.field_len_max,
         "has_oracle": core.config.quorum.oracle.is_some(),
         "leader_id": leader_id.map(|id| id.get()),
         "leader_host": leader.and_then(|leader| leader.addresses.first()).map(|address| address.host.to_string()),

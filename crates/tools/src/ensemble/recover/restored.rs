@@ -22,6 +22,8 @@ use super::{create, ensure_super_user, format_next_steps, liveness, member_json,
 use crate::admin::{AdminServer, is_url};
 use crate::confirm::confirm;
 use crate::ensemble::children::quoted;
+use crate::ensemble::super_user;
+use crate::large_node::LargeNode;
 use crate::server_files::{MEMBER_KEYS, without_keys};
 use crate::source::State;
 
@@ -117,7 +119,7 @@ pub(crate) fn restore_into_directory(
 
     let staging = Staging::begin(options.to)?;
     staging.make_private()?;
-    let extra = type_settings(&state);
+    let extra = type_settings(&state) + &size_setting(&state, configured);
     let mut tree = state.tree;
     let last = tree.last_zxid();
     create::write_tree(&mut tree, &staging, configured)?;
@@ -239,6 +241,15 @@ fn type_settings(state: &State) -> String {
         (state.owner_rules.emulate_353_ttl, "emulate353TTLNodes=true\n"),
     ];
     lines.into_iter().filter(|(is_needed, _)| *is_needed).map(|(_, line)| line).collect()
+}
+
+/// Returns a `jute.maxbuffer` line if the new server could not load the data with the settings that it inherits.
+fn size_setting(state: &State, old: &ServerFiles) -> String {
+    let settings = old.settings.as_deref().unwrap_or_default();
+    let inherited = super_user::load_old_settings(&old.data_dir.join("zoo.cfg"), settings).ok();
+    let limit = inherited.map_or(0, |config| config.requests.packet_max as usize);
+    let large = LargeNode::in_tree(&state.tree).filter(|large| large.len > limit);
+    large.map(|large| format!("jute.maxbuffer={}\n", large.needed_limit())).unwrap_or_default()
 }
 
 /// Returns the `zoo.cfg` contents for a standalone server, without the `dataDir` line. Also returns the
