@@ -8,5 +8,5 @@ mod plan;
 mod store;
 
 pub use apply::{LowCounter, Stopped, apply};
-pub use plan::{LiveNode, LiveTree, Plan, Write, acl_of, ancestors, is_ephemeral, is_within};
+pub use plan::{LiveNode, LiveTree, Plan, Write, acl_of, ancestors, is_ephemeral, is_within, quota_path};
 pub use store::store_of;

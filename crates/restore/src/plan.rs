@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use zabra_archive::replay::walk;
-use zabra_tree::{NodeAcl, NodeRef, Tree, ZOOKEEPER_PATH};
+use zabra_tree::{NodeAcl, NodeRef, QUOTA_PATH, Tree, ZOOKEEPER_PATH};
 use zabra_types::{Acl, EphemeralOwner, Perms, SessionId, Stat};
 
 /// A znode as it currently exists on the running server.
@@ -72,6 +72,11 @@ pub fn is_within(path: &str, root: &str) -> bool {
 /// Returns the ancestors of `path` other than `/`, outermost first.
 pub fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').skip(1).map(|(end, _)| &path[..end])
+}
+
+/// Returns the znode below which the quotas of the subtree at `path` are stored.
+pub fn quota_path(path: &str) -> String {
+    format!("{QUOTA_PATH}{}", path.trim_end_matches('/'))
 }
 
 impl<'a> Plan<'a> {
@@ -141,6 +146,31 @@ impl<'a> Plan<'a> {
         }
         self.writes.splice(..0, writes);
         Ok(())
+    }
+
+    /// Plans the writes that give the subtree at `to` the quotas that the subtree at `from` had. `live` holds
+    /// the current znodes at [`quota_path`] of `to`, and `missing` the ancestors of that path that do not exist.
+    pub fn of_quotas(old: &'a Tree, from: &str, live: &'a LiveTree, to: &str, missing: &[&str]) -> Self {
+        let mut writes = Self::new(old, &quota_path(from), live, &quota_path(to)).writes;
+        // The servers compute the usage.
+        writes.retain(|(path, write)| {
+            path != QUOTA_PATH && !(path.ends_with("/zookeeper_stats") && matches!(write, Write::SetData(..)))
+        });
+        if !writes.iter().any(|(path, _)| path.ends_with("/zookeeper_limits")) {
+            return Self::default();
+        }
+        let create = |path: &&str| Some(((*path).to_owned(), Write::Create(old.get(QUOTA_PATH)?)));
+        writes.splice(..0, missing.iter().filter_map(create));
+        Self { writes, ..Self::default() }
+    }
+
+    /// Adds the writes of [`Plan::of_quotas`]. Existing quotas change first and new ones come last, so that a
+    /// hard limit does not block the other writes.
+    pub fn add_quotas(&mut self, quotas: Self) {
+        let (new, existing): (Vec<_>, Vec<_>) =
+            quotas.writes.into_iter().partition(|(_, write)| matches!(write, Write::Create(_)));
+        self.writes.splice(..0, existing);
+        self.writes.extend(new);
     }
 
     /// Plans the deletion of live znodes that are not in `wanted`, children first. Deletions come before all

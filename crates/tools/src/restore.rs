@@ -46,6 +46,9 @@ pub struct RestoreArguments {
     /// Write the subtree to this path instead
     #[arg(long = "as", value_name = "PATH", value_parser = znode_path, requires = "path")]
     destination: Option<String>,
+    /// Also restore the quotas on the subtree
+    #[arg(long, requires = "path")]
+    quotas: bool,
     /// Create a new server in this directory, which must be empty or not exist
     #[arg(long, value_name = "DIR", conflicts_with = "path")]
     to: Option<PathBuf>,

@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{BufferedStdout, print_stderr};
 use zabra_client::{Client, Error};
-use zabra_restore::{Plan, Stopped, Write, acl_of, ancestors, is_ephemeral, is_within};
-use zabra_tree::{Tree, ZOOKEEPER_PATH};
+use zabra_restore::{Plan, Stopped, Write, acl_of, ancestors, is_ephemeral, is_within, quota_path};
+use zabra_tree::ZOOKEEPER_PATH;
 
 use super::live::{advice, read_failure, read_live};
 use super::{Report, RestoreArguments, origin};
@@ -31,7 +31,7 @@ pub(super) fn restore(
     let to = arguments.destination.as_deref().unwrap_or(from);
     if is_within(from, ZOOKEEPER_PATH) || is_within(to, ZOOKEEPER_PATH) {
         return invalid(format!(
-            "the {ZOOKEEPER_PATH} subtree is maintained by the servers, so --path and --as cannot name it; choose another path"
+            "the {ZOOKEEPER_PATH} subtree is maintained by the servers, so --path and --as cannot name it; choose another path, and add --quotas to restore its quotas"
         ));
     }
     match old.get(from) {
@@ -77,9 +77,30 @@ fn compare_and_write(
     state.refuse_missing_write(
         writes.filter(|(zxid, _)| *zxid > old.last_zxid().raw()).map(|(_, time)| time).min(),
     )?;
+    let quota_root = quota_path(to);
+    let live_quotas = remote.runtime.block_on(async {
+        Ok::<_, Failure>((
+            read_live(client, &quota_root).await?,
+            missing_ancestors(client, &quota_root).await?,
+        ))
+    });
+    let live_quotas = if arguments.quotas { Some(live_quotas?) } else { live_quotas.ok() };
     let mut plan = Plan::new(old, from, &live, to);
     if live.is_empty() {
-        remote.runtime.block_on(add_ancestors(client, old, to, &mut plan))?;
+        let missing = remote.runtime.block_on(missing_ancestors(client, to))?;
+        plan.add_ancestors(old, &missing).map_err(|ancestor| {
+            Failure::new(
+                Code::Invocation,
+                format!("nothing was changed: {ancestor} does not exist; create it first"),
+            )
+        })?;
+    }
+    match live_quotas.as_ref().map(|(live, missing)| Plan::of_quotas(old, from, live, to, missing)) {
+        Some(quotas) if arguments.quotas => plan.add_quotas(quotas),
+        Some(quotas) if !quotas.writes.is_empty() => print_stderr(&format!(
+            "warning: the quotas in {to} differ from the source's; pass --quotas to restore them too"
+        )),
+        _ => {}
     }
     if let Some(large) = largest(&plan.writes) {
         // Only an administrator may ask for the limit. Others learn of it when the write fails.
@@ -127,26 +148,15 @@ fn compare_and_write(
     Ok(Report { text, json: json.into() })
 }
 
-/// Adds writes to the restore plan that create any missing ancestors of `path`, copying them from the
-/// backed-up tree.
-async fn add_ancestors<'a>(
-    client: &Client,
-    old: &'a Tree,
-    path: &str,
-    plan: &mut Plan<'a>,
-) -> Result<(), Failure> {
+/// Returns the ancestors of `path` that do not exist, outermost first.
+async fn missing_ancestors<'a>(client: &Client, path: &'a str) -> Result<Vec<&'a str>, Failure> {
     let mut missing = Vec::new();
     for ancestor in ancestors(path) {
         if client.exists(ancestor).await.map_err(read_failure)?.is_none() {
             missing.push(ancestor);
         }
     }
-    plan.add_ancestors(old, &missing).map_err(|ancestor| {
-        Failure::new(
-            Code::Invocation,
-            format!("nothing was changed: {ancestor} does not exist; create it first"),
-        )
-    })
+    Ok(missing)
 }
 
 /// Applies the plan with a progress bar, and warns about sequence counters that stay too low.

@@ -620,3 +620,24 @@ fn large_znode_is_restored_or_the_error_names_jute_maxbuffer() {
     small.succeed(&["restore", &file, "--to", "drill", "--drill"]);
     assert!(fs::read_to_string(small.dir.path().join("drill/zoo.cfg")).unwrap().contains("jute.maxbuffer=2"));
 }
+
+#[test]
+fn quotas_are_restored_with_a_subtree_on_request() {
+    let rig = Rig::new();
+    ["/a", "/a/app", "/a/app/child"].into_iter().for_each(|path| rig.create(path, ""));
+    rig.succeed(&["shell", "setquota", "-N", "5", "/a/app"]);
+    let quota = || rig.succeed(&["shell", "listquota", "/a/app"]);
+    let before = quota();
+    rig.succeed(&["backup", "zk.backup"]);
+    for path in ["/zookeeper/quota/a", "/a/app/child"] {
+        rig.client.delete_recursive(path).wait().unwrap();
+    }
+    rig.fail(&["restore", "zk.backup", "--path", "/"], "pass --quotas");
+    let restore = ["restore", "zk.backup", "--path", "/a/app", "--quotas", "--yes"];
+    rig.succeed(&restore);
+    assert_eq!(quota(), before);
+    assert!(rig.succeed(&restore).contains("nothing to restore"));
+    rig.succeed(&["shell", "setquota", "-N", "1", "/a/app"]);
+    rig.succeed(&["restore", "zk.backup", "--path", "/", "--quotas", "--yes"]);
+    assert_eq!(quota(), before);
+}
