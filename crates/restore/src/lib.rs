@@ -9,4 +9,4 @@ mod store;
 
 pub use apply::{LowCounter, Stopped, apply};
 pub use plan::{LiveNode, LiveTree, Plan, Write, acl_of, ancestors, is_ephemeral, is_within, quota_path};
-pub use store::store_of;
+pub use store::{store_of, store_options};

@@ -13,9 +13,14 @@ use zabra_config::{Archive, Secret};
 /// Fails if the location is invalid, or if S3 credentials are missing.
 pub fn store_of(settings: &Archive, timeout: Option<Duration>) -> zabra_archive::Result<Option<Store>> {
     let Some(url) = &settings.url else { return Ok(None) };
+    Store::open(url, &StoreOptions { timeout, ..store_options(settings) }.or_env()).map(Some)
+}
+
+/// Returns the `archive.s3.*` settings.
+pub fn store_options(settings: &Archive) -> StoreOptions {
     let s3 = &settings.s3;
     let exposed = |secret: &Option<Secret>| secret.as_ref().map(|secret| secret.expose().to_owned());
-    let options = StoreOptions {
+    StoreOptions {
         endpoint: s3.endpoint.clone(),
         region: s3.region.clone(),
         access_key_id: exposed(&s3.access_key_id),
@@ -23,7 +28,6 @@ pub fn store_of(settings: &Archive, timeout: Option<Duration>) -> zabra_archive:
         session_token: exposed(&s3.session_token),
         ca_file: s3.ca_file.clone(),
         instance_credentials: s3.instance_credentials,
-        timeout,
-    };
-    Store::open(url, &options.or_env()).map(Some)
+        timeout: None,
+    }
 }

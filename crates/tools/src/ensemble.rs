@@ -23,6 +23,7 @@ use members::format_ids;
 pub use members::{MembershipCommand, PlanArguments};
 pub(crate) use recover::{NewServerOptions, PlacementArguments, restore_into_directory};
 pub use recover::{RecoverArguments, RetireArguments};
+pub(crate) use super_user::load_old_settings;
 
 use std::path::PathBuf;
 

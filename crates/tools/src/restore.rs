@@ -17,7 +17,7 @@ use zabra_cli::target::{Target, TargetSource};
 use zabra_types::Epoch;
 
 use crate::archive::AccessArguments;
-use crate::ensemble::{NewServerOptions, PlacementArguments, restore_into_directory};
+use crate::ensemble::{NewServerOptions, PlacementArguments, load_old_settings, restore_into_directory};
 use crate::remote::{Remote, ServerArguments};
 use crate::source::{PointArguments, Source, State, znode_path};
 
@@ -55,7 +55,7 @@ pub struct RestoreArguments {
     /// Make the new server an isolated copy: standalone, on a free loopback port, and without archiving
     #[arg(long, requires = "to", conflicts_with_all = ["address", "id"])]
     drill: bool,
-    /// Copy the new server's settings from this zoo.cfg [default: SOURCE, if it is one]
+    /// Copy the new server's settings from this zoo.cfg, and use its S3 settings to read SOURCE [default: SOURCE, if it is one]
     #[arg(long, value_name = "FILE", requires = "to")]
     config: Option<PathBuf>,
     #[command(flatten)]
@@ -91,7 +91,11 @@ struct Report {
 
 /// Runs `zabra restore`.
 pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
-    let mut source = Source::open(&arguments.source, &arguments.access)?;
+    // An unusable --config file is reported when the new server is created.
+    let config =
+        arguments.config.as_deref().and_then(|file| load_old_settings(file, &std::fs::read(file).ok()?).ok());
+    let access = arguments.access.or_configured(config.map(|config| config.archive));
+    let mut source = Source::open(&arguments.source, &access)?;
     let mut state = source.rebuild(arguments.point.until())?;
     let nodes = state.tree.node_count();
     print_stderr(&format!("{} has {nodes} znodes at {}", source.name, state.point()));

@@ -8,7 +8,7 @@ use zabra_cli::exit::{Code, Failure};
 
 /// Command-line options for an archive's decryption keys and S3 settings. S3 credentials are read from
 /// environment variables instead, so that they do not appear in process listings.
-#[derive(Args, Debug, Default)]
+#[derive(Args, Clone, Debug, Default)]
 pub(crate) struct AccessArguments {
     /// File with a private key, in the format of the `age` encryption tool, for decrypting the archive; may
     /// be repeated
@@ -23,9 +23,39 @@ pub(crate) struct AccessArguments {
     /// Ask the cloud's metadata service for credentials if AWS_ACCESS_KEY_ID is not set
     #[arg(long)]
     s3_instance_credentials: bool,
+    /// The archive settings of a `zoo.cfg`, which apply where the options and the environment have none.
+    #[arg(skip)]
+    configured: Option<zabra_config::Archive>,
 }
 
 impl AccessArguments {
+    /// Returns these options with the S3 settings of a `zoo.cfg` as their defaults.
+    pub(crate) fn or_configured(&self, configured: Option<zabra_config::Archive>) -> Self {
+        Self { configured, ..self.clone() }
+    }
+
+    /// Fills in the settings from the `zoo.cfg`. Credentials from elsewhere are not sent to that file's
+    /// endpoint, unless `location` is the file's archive.
+    fn complete(&self, mut options: StoreOptions, location: &str) -> StoreOptions {
+        let Some(settings) = &self.configured else { return options };
+        let filed = zabra_restore::store_options(settings);
+        if options.access_key_id.is_none() && !options.instance_credentials {
+            options.access_key_id = filed.access_key_id;
+            options.secret_access_key = filed.secret_access_key.or(options.secret_access_key);
+            options.session_token = filed.session_token;
+            options.instance_credentials = filed.instance_credentials;
+        } else if settings.url.as_deref().map(|url| url.trim_end_matches('/'))
+            != Some(location.trim_end_matches('/'))
+        {
+            return options;
+        }
+        // The file's credentials belong to the file's endpoint, so it precedes the environment's.
+        options.endpoint = self.s3_endpoint.clone().or(filed.endpoint).or(options.endpoint);
+        options.region = self.s3_region.clone().or(filed.region).or(options.region);
+        options.ca_file = options.ca_file.or(filed.ca_file);
+        options
+    }
+
     /// Reads the private keys.
     pub(crate) fn identities(&self) -> Result<Identities, Failure> {
         let mut identities = Identities::default();
@@ -43,7 +73,7 @@ impl AccessArguments {
             instance_credentials: self.s3_instance_credentials,
             ..StoreOptions::default()
         };
-        let store = Store::open(location, &options.or_env()).map_err(failure)?;
+        let store = Store::open(location, &self.complete(options.or_env(), location)).map_err(failure)?;
         Archive::open(store, self.identities()?).map_err(failure)
     }
 }

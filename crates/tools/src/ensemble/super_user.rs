@@ -23,7 +23,7 @@ pub(super) fn load_settings(file: &Path, text: &[u8]) -> Result<Config, config::
 }
 
 /// Loads an old server's settings without looking into its `dataDir`, whose `myid` may be retired.
-pub(super) fn load_old_settings(file: &Path, text: &[u8]) -> Result<Config, config::ConfigError> {
+pub(crate) fn load_old_settings(file: &Path, text: &[u8]) -> Result<Config, config::ConfigError> {
     let elsewhere = b"\ndataDir=/nonexistent/zabra\n";
     load_settings(file, &[&without_keys(text, &["dataDir", "dataLogDir"])[..], elsewhere].concat())
 }

@@ -641,3 +641,32 @@ fn quotas_are_restored_with_a_subtree_on_request() {
     rig.succeed(&["restore", "zk.backup", "--path", "/", "--quotas", "--yes"]);
     assert_eq!(quota(), before);
 }
+
+#[test]
+fn s3_source_is_read_with_the_credentials_of_the_config_file() {
+    use std::io::{BufRead, BufReader, Write};
+
+    let (dir, store) = (TempDir::new().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let settings = format!(
+        "dataDir=data\nclientPort=2181\narchive.url=s3://bucket/zk\narchive.s3.endpoint=http://{}\n\
+         archive.s3.accessKeyId=FILEDKEY\narchive.s3.secretAccessKey=secret\n",
+        store.local_addr().unwrap()
+    );
+    fs::write(dir.path().join("zoo.cfg"), settings).unwrap();
+    let (sender, requests) = std::sync::mpsc::channel();
+    std::thread::spawn(move || {
+        for mut stream in store.incoming().map(Result::unwrap) {
+            let head =
+                BufReader::new(&stream).lines().map(Result::unwrap).take_while(|line| !line.is_empty());
+            sender.send(head.collect::<String>()).unwrap();
+            stream
+                .write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
+                .unwrap();
+        }
+    });
+    let mut command = Command::new(crate::zabra_bin());
+    command.args(["restore", "s3://bucket/zk", "--to", "new", "--config", "zoo.cfg"]).current_dir(&dir);
+    let output = command.env_clear().output().unwrap();
+    let request = requests.try_recv().unwrap_or_default();
+    assert!(request.contains("Credential=FILEDKEY/"), "{request}{}", String::from_utf8_lossy(&output.stderr));
+}
