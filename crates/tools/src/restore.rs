@@ -10,7 +10,7 @@ use std::path::PathBuf;
 use clap::Args;
 use serde_json::{Value, json};
 use zabra_archive::replay::Until;
-use zabra_cli::exit::Failure;
+use zabra_cli::exit::{Code, Failure};
 use zabra_cli::java_time;
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::target::{Target, TargetSource};
@@ -96,6 +96,10 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
         arguments.config.as_deref().and_then(|file| load_old_settings(file, &std::fs::read(file).ok()?).ok());
     let access = arguments.access.or_configured(config.map(|config| config.archive));
     let mut source = Source::open(&arguments.source, &access)?;
+    if source.is_quarantined && arguments.path.is_none() && !arguments.drill && !arguments.force {
+        let text = "nothing was changed: the source is quarantined; to restore its data anyway, pass --force";
+        return Err(Failure::new(Code::Invocation, text));
+    }
     let mut state = source.rebuild(arguments.point.until())?;
     let nodes = state.tree.node_count();
     print_stderr(&format!("{} has {nodes} znodes at {}", source.name, state.point()));

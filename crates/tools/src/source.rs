@@ -13,9 +13,11 @@ use zabra_cli::exit::{Code, Failure};
 use zabra_cli::java_time;
 use zabra_cli::stdio::print_stderr;
 use zabra_proto::FieldLimit;
-use zabra_storage::{Compression, SnapshotProblem, read_compressed_snapshot};
+use zabra_storage::{
+    Compression, SnapshotOptions, SnapshotProblem, read_compressed_snapshot, read_snapshot, stream_snapshot,
+};
 use zabra_tree::{CONFIG_PATH, Tree, TreeOptions};
-use zabra_types::{Epoch, Members, OwnerRules, WallTime, Zxid};
+use zabra_types::{EphemeralOwner, Epoch, Members, OwnerRules, SessionId, WallTime, Zxid};
 
 pub(crate) use self::locate::{USUAL_RULES, default_location, is_before_restore};
 use crate::{progress, when};
@@ -53,6 +55,8 @@ pub(crate) struct Source {
     pub(crate) config_file: Option<std::path::PathBuf>,
     /// When and from where a backup file was taken. Known once the file has been read.
     pub(crate) provenance: Option<String>,
+    /// Whether these are the files of a server that has found its data to differ from the quorum's.
+    pub(crate) is_quarantined: bool,
     owner_rules: OwnerRules,
     /// The ensemble members listed in the source server's configuration file, if any.
     members: Option<Members>,
@@ -102,6 +106,25 @@ impl State {
         state
     }
 
+    /// Reloads the tree with TTL support if it has TTL znodes. A member without `extendedTypesEnabled` records
+    /// them as ephemeral znodes of unknown sessions, which a restore would delete.
+    fn recognize_ttl_znodes(self) -> Result<Self, String> {
+        let (tree, owner_rules) = (&self.tree, OwnerRules { extended_types: true, ..self.owner_rules });
+        let is_ttl = |owner: &SessionId| {
+            matches!(EphemeralOwner::from_raw(owner.raw(), owner_rules), EphemeralOwner::Ttl(_))
+        };
+        let owners: Vec<_> = tree.ephemeral_sessions().filter(is_ttl).collect();
+        // The sessions of server 255 look like TTLs.
+        if owners.is_empty() || owners.iter().any(|owner| tree.session_timeout(*owner).is_some()) {
+            return Ok(self);
+        }
+        let mut bytes = Vec::new();
+        stream_snapshot(tree, SnapshotOptions::default(), &mut bytes).map_err(|error| error.to_string())?;
+        let options = TreeOptions { owner_rules, ..TreeOptions::default() };
+        let loaded = read_snapshot(&bytes[..], None, options, FieldLimit(i32::MAX as usize));
+        Ok(Self { tree: loaded.map_err(|(_, problem)| problem.to_string())?.tree, owner_rules, ..self })
+    }
+
     /// Fails if a write at `written`, which the target has and the source lacks, precedes the requested time.
     pub(crate) fn refuse_missing_write(&self, written: Option<i64>) -> Result<(), Failure> {
         let Some(written) = written.filter(|at| self.unreached.is_some_and(|wanted| *at <= wanted.millis()))
@@ -133,6 +156,11 @@ pub(crate) fn parse_members(text: &str) -> Option<Members> {
 impl Source {
     /// Returns the data as it was at `until`.
     pub(crate) fn rebuild(&mut self, until: Until) -> Result<State, Failure> {
+        let state = self.read(until)?.recognize_ttl_znodes();
+        state.map_err(|problem| Failure::new(Code::Storage, format!("{}: {problem}", self.name)))
+    }
+
+    fn read(&mut self, until: Until) -> Result<State, Failure> {
         let damaged = |text: String| Failure::new(Code::Storage, format!("{}: {text}", self.name));
         let state = match &mut self.kind {
             Kind::Backup(file) => {

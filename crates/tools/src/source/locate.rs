@@ -9,9 +9,10 @@ use zabra_archive::backup;
 use zabra_archive::replay::{Archived, LocalFiles};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::local_ensemble::{ENSEMBLE_DIR, Layout, members_of, running};
+use zabra_cli::stdio::print_stderr;
 use zabra_config::properties::Properties;
 use zabra_storage::{
-    Compression, DataDirs, RealDisk, VERSION_DIR, list_logs, list_snapshots, read_epoch_files,
+    Compression, DataDirs, Marker, RealDisk, VERSION_DIR, list_logs, list_snapshots, read_epoch_files,
 };
 use zabra_types::{Epoch, OwnerRules};
 
@@ -101,6 +102,7 @@ impl Source {
             name,
             config_file: None,
             provenance: None,
+            is_quarantined: false,
             owner_rules: USUAL_RULES,
             members: None,
             epoch,
@@ -167,9 +169,16 @@ impl Source {
         let named = [list_snapshots(&RealDisk, &dirs.snapshots), list_logs(&RealDisk, &dirs.logs)];
         let named = named.into_iter().flatten().flatten().map(|file| file.zxid.epoch());
         let epoch = filed.chain(named).max().unwrap_or_default();
+        let is_quarantined =
+            dirs.snapshots.parent().is_some_and(|dir| Marker::Quarantined.is_set(&RealDisk, dir));
+        if is_quarantined {
+            print_stderr(&format!(
+                "warning: {name} belongs to a quarantined server, whose data differs from the quorum's; use another member's files if you can"
+            ));
+        }
         let files = LocalFiles::open(dirs, owner_rules);
         let files = files.map_err(|error| Failure::new(Code::DataDirectory, format!("{name}: {error}")))?;
-        Ok(Self { owner_rules, epoch, ..Self::new(name, Kind::Local(files)) })
+        Ok(Self { owner_rules, epoch, is_quarantined, ..Self::new(name, Kind::Local(files)) })
     }
 }
 

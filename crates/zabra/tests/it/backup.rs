@@ -670,3 +670,35 @@ fn s3_source_is_read_with_the_credentials_of_the_config_file() {
     let request = requests.try_recv().unwrap_or_default();
     assert!(request.contains("Credential=FILEDKEY/"), "{request}{}", String::from_utf8_lossy(&output.stderr));
 }
+
+#[test]
+fn ttl_znodes_survive_a_backup_from_a_server_without_ttl_support() {
+    let mut rig = Rig::new();
+    rig.client.create("/ttl", "").ttl(Duration::from_secs(3600)).wait().unwrap();
+    rig.succeed(&["backup", "zk.backup"]);
+    // Write the backup again, as a member without `extendedTypesEnabled` describes its data.
+    let file = rig.dir.path().join("zk.backup");
+    let (_, tree) = zabra_archive::backup::read(fs::File::open(&file).unwrap(), &|_| ()).unwrap();
+    let origin = zabra_archive::backup::Origin {
+        source: String::new(),
+        members: None,
+        last_write: None,
+        created: zabra_types::WallTime::from_millis(0),
+        owner_rules: zabra_types::OwnerRules { extended_types: false, emulate_353_ttl: false },
+    };
+    zabra_archive::backup::write(&tree, origin, fs::File::create(&file).unwrap(), &|_| ()).unwrap();
+
+    let created = rig.json(&["restore", "zk.backup", "--to", "drill", "--drill"]);
+    assert_eq!(created["server"]["ephemerals_removed"], 0);
+    rig.restart_with("extendedTypesEnabled", "false");
+    rig.fail(&["restore", "zk.backup", "--yes"], "extendedTypesEnabled=true");
+}
+
+#[test]
+fn restoring_the_files_of_a_quarantined_server_needs_force() {
+    let rig = Rig::new();
+    rig.create("/app", "");
+    fs::write(rig.server.data_dir().join("quarantined"), "").unwrap();
+    rig.fail(&["restore", &rig.config(), "--yes"], "the source is quarantined");
+    rig.succeed(&["restore", &rig.config(), "--dry-run", "--force"]);
+}
