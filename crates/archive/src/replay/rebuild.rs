@@ -7,6 +7,10 @@ use zabra_types::{WallTime, Zxid};
 use super::replayer::{Replayed, Replayer};
 use super::source::{ReplayError, Source, Step, scan};
 
+/// If the next transaction is this many milliseconds after the requested time, its leader's clock may have been
+/// wrong, so the search continues in order to warn about earlier timestamps after it.
+const CLOCK_JUMP_MIN_MS: i64 = 3_600_000;
+
 /// The point in history to rebuild.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
@@ -115,9 +119,11 @@ fn zxid_at(
     warnings: &mut Vec<String>,
 ) -> Result<(Zxid, bool), ReplayError> {
     let (mut last, mut gap_after, mut earliest) = (None, None, None);
-    let mut is_end = true;
-    scan(source, source.base_before(time), |step| {
+    // The first transaction after `time`, and the last one after that whose timestamp is not after `time`.
+    let (mut first_later, mut straggler) = (None, None);
+    let scanned = scan(source, source.base_before(time), |step| {
         match step {
+            Step::Base { .. } if first_later.is_some() => {}
             Step::Base { index, missing_after } => {
                 let base = source.bases()[index];
                 gap_after = missing_after;
@@ -128,17 +134,33 @@ fn zxid_at(
             }
             Step::Txn(entry) => {
                 let written = entry.decode()?.0.time;
-                if written > time {
-                    earliest = earliest.into_iter().chain([written]).min();
-                    is_end = false;
-                    return Ok(Break(()));
+                match first_later {
+                    None if written > time => {
+                        first_later = Some(entry.zxid);
+                        earliest = earliest.into_iter().chain([written]).min();
+                        if written.millis().saturating_sub(time.millis()) < CLOCK_JUMP_MIN_MS {
+                            return Ok(Break(()));
+                        }
+                    }
+                    None => last = Some(entry.zxid),
+                    Some(_) if written <= time => straggler = Some(entry.zxid),
+                    Some(_) => {}
                 }
-                last = Some(entry.zxid);
                 progress();
             }
         }
         Ok(Continue(()))
-    })?;
+    });
+    // The later transactions are not needed for the result.
+    if first_later.is_none() {
+        scanned?;
+    }
+    if let Some((first_later, straggler)) = first_later.zip(straggler) {
+        warnings.push(format!(
+            "the clock went backwards after {first_later}, which is later than the requested time, so the data ends before that \
+             transaction. The last one with an earlier timestamp is {straggler}; choose it by its zxid if you want it"
+        ));
+    }
     let last = last.ok_or(ReplayError::TimeTooEarly { earliest })?;
     if gap_after == Some(last) {
         warnings.push(format!(
@@ -146,5 +168,5 @@ fn zxid_at(
              time may be missing"
         ));
     }
-    Ok((last, is_end && gap_after != Some(last)))
+    Ok((last, first_later.is_none() && gap_after != Some(last)))
 }

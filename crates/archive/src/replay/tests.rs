@@ -144,6 +144,19 @@ impl SharedTree for Busy {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(8))]
     #[test]
+fn time_search_warns_if_a_clock_that_ran_ahead_hides_later_transactions() {
+    let mut server = Server::new();
+    let before = server.create("/before", b"", false);
+    server.clock += 1 << 35;
+    server.create("/future", b"", false);
+    server.clock -= 1 << 35;
+    let hidden = server.create("/hidden", b"", false);
+    let replayed = rebuild(&server.files(), Until::Time(WallTime::from_millis(1000)), &|| ()).unwrap();
+    assert_eq!((replayed.tree.last_zxid(), replayed.unreached), (before, None));
+    assert!(replayed.warnings[0].contains(&hidden.to_string()), "{:?}", replayed.warnings);
+}
+
+#[test]
     fn replay_rebuilds_the_exact_data_tree_at_every_zxid(choices in prop::collection::vec(any::<u8>(), 20..40)) {
         let mut server = Server::new();
         for choice in choices {
