@@ -45,15 +45,16 @@ pub(super) fn restore(
             return Err(Failure::new(Code::Invocation, text));
         }
     }
+    // This comes before the next check, whose session adds transactions.
+    if state.unreached.is_some() {
+        state.refuse_missing_write(remote.next_write(&leader, state.tree.last_zxid()))?;
+    }
     if !arguments.force && !origin::is_safe_to_replace(arguments, remote, &leader, source, &state.tree) {
         let text = format!(
             "nothing was changed: {target} has no znode in common with the source, so the source may belong to another \
              ensemble. Check -s. If the source is the right one, for example to undo an earlier restore, pass --force"
         );
         return Err(Failure::new(Code::Invocation, text));
-    }
-    if state.unreached.is_some() {
-        state.refuse_missing_write(remote.next_write(&leader, state.tree.last_zxid()))?;
     }
     print_stderr(&format!(
         "This replaces all data of {target} (currently {} znodes, at zxid {}), and all sessions expire.",

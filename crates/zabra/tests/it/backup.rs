@@ -673,7 +673,7 @@ fn s3_source_is_read_with_the_credentials_of_the_config_file() {
 
 #[test]
 fn ttl_znodes_survive_a_backup_from_a_server_without_ttl_support() {
-    let mut rig = Rig::new();
+    let rig = Rig::new();
     rig.client.create("/ttl", "").ttl(Duration::from_secs(3600)).wait().unwrap();
     rig.succeed(&["backup", "zk.backup"]);
     // Write the backup again, as a member without `extendedTypesEnabled` describes its data.
@@ -690,8 +690,8 @@ fn ttl_znodes_survive_a_backup_from_a_server_without_ttl_support() {
 
     let created = rig.json(&["restore", "zk.backup", "--to", "drill", "--drill"]);
     assert_eq!(created["server"]["ephemerals_removed"], 0);
-    rig.restart_with("extendedTypesEnabled", "false");
-    rig.fail(&["restore", "zk.backup", "--yes"], "extendedTypesEnabled=true");
+    Rig::start(zabra_server(), false)
+        .fail(&["restore", file.to_str().unwrap(), "--yes"], "extendedTypesEnabled=true");
 }
 
 #[test]
