@@ -1,6 +1,6 @@
 //! Checks the members of an ensemble before and after a restore.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use zabra_probe::{ProbeResult, query_srvr};
@@ -29,15 +29,27 @@ impl Remote {
         if !leader.survey.restores_any_zxid {
             return vec![leader.name.clone()];
         }
-        let leader_port = leader.name.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
-        let usual_port = leader_port.filter(|_| !self.is_admin);
         let mut addresses: BTreeSet<_> = self.addresses.iter().filter(|_| !self.is_admin).cloned().collect();
-        for server in leader.survey.members().iter().flat_map(|members| members.servers.values()) {
-            // The client port in the member list is a plaintext port.
-            let listed = listed_port(server).filter(|_| self.configuration.tls_options().is_none());
-            addresses.extend(listed.or(usual_port).and_then(|port| client_address(server, port)));
-        }
+        addresses.extend(self.member_addresses(leader).into_values());
         addresses.into_iter().filter(|address| self.is_outdated(address)).collect()
+    }
+
+    /// Returns the client addresses of the members, where they are known. A member without a usable port in the
+    /// member list is assumed to use the same one as the leader, unless it shares its host with another member.
+    fn member_addresses(&self, leader: &Server) -> BTreeMap<ServerId, String> {
+        let servers = leader.survey.members().map(|members| members.servers).unwrap_or_default();
+        let leader_port = leader.name.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        let address = |server: &ServerSpec| {
+            let host = client_host(server)?;
+            let is_alone =
+                servers.values().filter(|other| client_host(other).as_ref() == Some(&host)).count() == 1;
+            // The client port in the member list is a plaintext port.
+            let listed = server.client.as_ref().filter(|_| self.configuration.tls_options().is_none());
+            let port =
+                listed.map(|client| client.port).or(leader_port.filter(|_| is_alone && !self.is_admin))?;
+            Some((server.id, format!("{host}:{port}")))
+        };
+        servers.values().filter_map(address).collect()
     }
 
     fn is_outdated(&self, address: &str) -> bool {
@@ -61,6 +73,7 @@ impl Remote {
     /// and the remaining members are asked directly.
     pub(crate) fn check_members(&self, leader: &Server, restored: &Restored) -> Vec<MemberCheck> {
         let servers = leader.survey.members().map(|members| members.servers).unwrap_or_default();
+        let addresses = self.member_addresses(leader);
         let check = |server: ServerSpec| {
             let reported = restored.members.iter().find(|member| member.id == server.id.get());
             let finding = match reported.map(|member| member.data.as_str()) {
@@ -69,7 +82,10 @@ impl Remote {
                 Some("pending") => "it has not finished synchronizing with the leader",
                 _ => "the leader has no checksums from it",
             };
-            let asked = self.compare_count(leader, &server, Zxid::from_raw(restored.last_zxid));
+            let asked = match addresses.get(&server.id) {
+                Some(address) => self.compare_count(leader, address, Zxid::from_raw(restored.last_zxid)),
+                None => Err("the member list has no client address for it".to_owned()),
+            };
             let result =
                 asked.map(|()| "zxid and znode count").map_err(|why| format!("{finding}, and {why}"));
             MemberCheck { id: server.id, result }
@@ -77,13 +93,11 @@ impl Remote {
         servers.into_values().map(check).collect()
     }
 
-    /// Checks that `server` has reached the zxid `restored`, and has as many znodes as the leader.
-    fn compare_count(&self, leader: &Server, server: &ServerSpec, restored: Zxid) -> Result<(), String> {
-        let address = listed_port(server).and_then(|port| client_address(server, port));
-        let address = address.ok_or("the member list has no client address for it")?;
+    /// Checks that the server at `address` has reached the zxid `restored`, and has as many znodes as the leader.
+    fn compare_count(&self, leader: &Server, address: &str, restored: Zxid) -> Result<(), String> {
         let start = Instant::now();
         loop {
-            let answer = self.srvr(&address);
+            let answer = self.srvr(address);
             let fields =
                 answer.srvr_fields().ok_or_else(|| format!("{address} cannot be checked: {answer}"))?;
             let current = self.survey(&leader.name, leader.endpoint.clone());
@@ -108,14 +122,9 @@ impl Remote {
     }
 }
 
-fn listed_port(server: &ServerSpec) -> Option<u16> {
-    server.client.as_ref().map(|client| client.port)
-}
-
-/// Returns `port` on the host at which a member serves clients.
-fn client_address(server: &ServerSpec, port: u16) -> Option<String> {
+/// Returns the host at which a member serves clients, with brackets if it is an IPv6 address.
+fn client_host(server: &ServerSpec) -> Option<String> {
     let listed = server.client.as_ref().map(|client| &client.host).filter(|host| !host.is_any());
     let host = listed.or(server.addresses.first().map(|address| &address.host))?.to_string();
-    let needs_brackets = host.contains(':') && !host.starts_with('[');
-    Some(if needs_brackets { format!("[{host}]:{port}") } else { format!("{host}:{port}") })
+    Some(if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host })
 }

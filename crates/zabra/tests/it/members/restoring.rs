@@ -1,9 +1,10 @@
 //! Tests that every member of an ensemble holds the data after `zabra restore`.
 
 use zabra_client::Stat;
+use zabra_client::blocking::Client;
 use zabra_testkit::{Ensemble, JvmOptions, Program, ServerProcess, ServerSpec};
 
-use super::helpers::{connect, start, voters, write};
+use super::helpers::{connect, set_address, start, voters, write};
 use super::*;
 
 const SUPER_DIGEST: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
@@ -47,6 +48,9 @@ fn start_target(zookeeper: Option<&ZooKeeperInstall>) -> Ensemble {
         .with("admin.rateLimiterIntervalInMS", "0");
     let mut target = spec.create().unwrap();
     if let Some(zookeeper) = zookeeper {
+        let (member, clients) = (target.member(1), target.server(1).addr());
+        let address = format!("{};{clients}", member.address(member.quorum_port(), member.election_port()));
+        set_address(&mut target, 1, &address);
         // Server 2 has the higher id, so it leads.
         target.member_mut(1).set_program(zookeeper.program(&JvmOptions::small()));
     }
@@ -127,9 +131,12 @@ fn restore_keeps_the_members_and_used_ids_of_the_target() {
     let shell = |at: &str, words: &[&str]| {
         succeed(&root, &[&["shell", "-s", at, "-waitforconnection"], words].concat())
     };
-    for path in ["/zookeeper/server-ids", "/zookeeper/server-ids/1"] {
-        shell(&at, &["create", path]);
-    }
+    let record = |path: &str| {
+        let builder = Client::builder().connect_within(TEST_TIMEOUT).auth("digest", "super:secret");
+        builder.connect_blocking(&at).unwrap().create(path, "").wait().unwrap();
+    };
+    record("/zookeeper/server-ids");
+    record("/zookeeper/server-ids/1");
     succeed(&root, &["backup", "zk.backup", "-s", &at]);
 
     let mut copy = Server::new(&root, "copy");
@@ -143,7 +150,7 @@ fn restore_keeps_the_members_and_used_ids_of_the_target() {
     let config = shell(&copy.client_address(), &["get", "/zookeeper/config"]);
     assert!(!config.contains("server."), "{config}");
 
-    shell(&at, &["create", "/zookeeper/server-ids/7"]);
+    record("/zookeeper/server-ids/7");
     succeed(&root, &["restore", "zk.backup", "--yes", "-s", &at]);
     assert!(shell(&at, &["ls", "/zookeeper/server-ids"]).contains('7'));
 }
