@@ -11,6 +11,9 @@ use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print_stderr;
 use zabra_cli::target::{Target, TargetSource, listens};
 use zabra_config::properties::escape;
+use zabra_proto::{FieldLimit, StateDigest};
+use zabra_storage::{Compression, RealDisk, load_snapshot, snapshot_name};
+use zabra_tree::TreeOptions;
 use zabra_types::Epoch;
 
 use super::archived::{self, SurvivingArchive};
@@ -125,7 +128,9 @@ pub(crate) fn restore_into_directory(
     create::write_tree(&mut tree, &staging, configured)?;
     let known_epoch =
         options.known_epoch.max(create::known_epoch(survivors)).max(archived::highest_epoch(archive)?);
+    let written = tree.fingerprint();
     let timeline = create::write_timeline(tree, &staging, known_epoch, false)?;
+    read_back(&staging.data().join(snapshot_name(last, Compression::None)), written)?;
     let commit = |staging: Staging| {
         if let Some(archive) = archive {
             archived::claim(archive, &timeline, last, "zabra restore")?;
@@ -173,6 +178,18 @@ pub(crate) fn restore_into_directory(
     Ok(Some((text, json)))
 }
 
+/// Checks that the snapshot at `path` has the fingerprint of the tree that was `written`.
+fn read_back(path: &Path, written: (u64, StateDigest)) -> Result<(), Failure> {
+    let _bar = crate::progress::spinner("reading the snapshot back");
+    let problem = match load_snapshot(&RealDisk, path, TreeOptions::default(), FieldLimit(i32::MAX as usize))
+    {
+        Ok(loaded) if loaded.tree.fingerprint() == written => return Ok(()),
+        Ok(_) => format!("{} has other contents than were written", path.display()),
+        Err(error) => zabra_types::chain(&error),
+    };
+    Err(Failure::new(Code::Storage, format!("no server was created: {problem}; check the disk")))
+}
+
 /// Collects what is known about the old servers from the restored data and the `zoo.cfg`.
 fn old_server(state: &State, config: Option<&Path>) -> Result<Survivor, Failure> {
     if let Some(dir) = config.filter(|config| config.is_dir()) {
@@ -183,8 +200,7 @@ fn old_server(state: &State, config: Option<&Path>) -> Result<Survivor, Failure>
     }
     let files = config.map_or_else(|| Ok(ServerFiles::elsewhere("")), ServerFiles::read)?;
     let epochs = config.and_then(|_| {
-        zabra_storage::inspect_epochs(&zabra_storage::RealDisk, &files.dirs.snapshots, Default::default())
-            .ok()
+        zabra_storage::inspect_epochs(&RealDisk, &files.dirs.snapshots, Default::default()).ok()
     });
     let members = files.members.clone().or_else(|| state.members.clone());
     let contents = DirContents::Unusable("its data is replaced".to_owned());
