@@ -141,9 +141,7 @@ impl SharedTree for Busy {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(8))]
-    #[test]
+#[test]
 fn time_search_warns_if_a_clock_that_ran_ahead_hides_later_transactions() {
     let mut server = Server::new();
     let before = server.create("/before", b"", false);
@@ -156,7 +154,9 @@ fn time_search_warns_if_a_clock_that_ran_ahead_hides_later_transactions() {
     assert!(replayed.warnings[0].contains(&hidden.to_string()), "{:?}", replayed.warnings);
 }
 
-#[test]
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(8))]
+    #[test]
     fn replay_rebuilds_the_exact_data_tree_at_every_zxid(choices in prop::collection::vec(any::<u8>(), 20..40)) {
         let mut server = Server::new();
         for choice in choices {

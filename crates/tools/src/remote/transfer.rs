@@ -93,6 +93,10 @@ impl Remote {
         if status != StatusCode::OK {
             return Err(failed(refusal(status, &answer)));
         }
+        // As in ZooKeeper, a server that has stopped serving reports that with status 200.
+        if let Some(error) = answer["error"].as_str() {
+            return Err(failed(error.to_owned()));
+        }
         serde_json::from_value(answer).map_err(|error| {
             failed(format!("cannot parse the server's response to the restore request: {error}"))
         })
