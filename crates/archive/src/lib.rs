@@ -44,4 +44,4 @@ pub use proof::{Proof, Subject};
 pub use reader::{Archive, Entries, Span, Timeline};
 pub use store::{Store, StoreOptions};
 pub use verify::{Finding, Report, Verified, VerifyOptions};
-pub use writer::{Archiver, ArchiverOptions, Lookup, Position, Role, Sink, Source, State, Status};
+pub use writer::{Archiver, ArchiverOptions, Lookup, Origin, Position, Role, Sink, Source, State, Status};

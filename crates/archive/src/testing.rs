@@ -18,7 +18,7 @@ use crate::note::{Signer, Verifier};
 use crate::piece::{self, Piece};
 use crate::proof::Proof;
 pub use crate::store::faults::{Fault, Faults};
-use crate::writer::{Lookup, Position, Role, Sink, Source};
+use crate::writer::{Lookup, Origin, Position, Role, Sink, Source};
 
 /// A [`Source`] with a tree and a log in memory. It starts as a standalone server with an empty tree.
 pub struct MemorySource(Mutex<Memory>);
@@ -29,6 +29,9 @@ struct Memory {
     /// The log has all transactions after this zxid.
     log_start: Zxid,
     log: Vec<Entry>,
+    /// The restored data, until the log is purged.
+    origin: Option<(Origin, Vec<u8>)>,
+    replaced: Option<Zxid>,
 }
 
 impl Default for MemorySource {
@@ -50,6 +53,8 @@ impl MemorySource {
             log_start: tree.last_zxid(),
             tree,
             log: Vec::new(),
+            origin: None,
+            replaced: None,
         }))
     }
 
@@ -100,12 +105,17 @@ impl MemorySource {
         let mut memory = self.lock();
         memory.log_start = memory.tree.last_zxid();
         memory.log.clear();
+        memory.origin = None;
     }
 
     /// Replaces the tree and discards the log, as a restore does.
     pub fn replace(&self, tree: Tree) {
         let mut memory = self.lock();
-        *memory = Memory { role: memory.role, log_start: tree.last_zxid(), tree, log: Vec::new() };
+        let (mut snapshot, zxid) = (Vec::new(), tree.last_zxid());
+        let written = stream_snapshot(&tree, SnapshotOptions::default(), &mut snapshot);
+        let origin = written.ok().map(|_| (Origin { zxid, time: now() }, snapshot));
+        let replaced = Some(memory.tree.last_zxid());
+        *memory = Memory { role: memory.role, log_start: zxid, tree, log: Vec::new(), origin, replaced };
     }
 
     /// Returns the tree's digest.
@@ -149,6 +159,20 @@ impl Source for MemorySource {
         let zxid = stream_snapshot(&self.lock().tree, SnapshotOptions::default(), &mut bytes)?;
         out.write_all(&bytes)?;
         Ok(SnapshotMeta { zxid, last_zxid: zxid, members: None, owner_rules: OwnerRules::default() })
+    }
+
+    fn origin(&self) -> io::Result<Option<Origin>> {
+        Ok(self.lock().origin.as_ref().map(|(origin, _)| *origin))
+    }
+
+    fn origin_snapshot(&self, out: &mut dyn Write) -> io::Result<SnapshotMeta> {
+        let (Origin { zxid, .. }, bytes) = self.lock().origin.clone().ok_or(io::ErrorKind::NotFound)?;
+        out.write_all(&bytes)?;
+        Ok(SnapshotMeta { zxid, last_zxid: zxid, members: None, owner_rules: OwnerRules::default() })
+    }
+
+    fn replaced(&self) -> Option<Zxid> {
+        self.lock().replaced
     }
 }
 

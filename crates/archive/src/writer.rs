@@ -25,7 +25,7 @@ use crate::store::Store;
 use appender::Appender;
 pub use options::ArchiverOptions;
 use shared::Shared;
-pub use source::{Lookup, Position, Role, Sink, Source, State, Status};
+pub use source::{Lookup, Origin, Position, Role, Sink, Source, State, Status};
 use upkeep::Upkeep;
 
 /// A running archiver. Dropping it stops the archiver without waiting.

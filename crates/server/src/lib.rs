@@ -37,7 +37,7 @@ mod test_hooks;
 mod testing;
 
 pub use disk::lookup::Lookup;
-pub use feed::{Feed, FeedEntry, FeedRole, FeedSnapshot};
+pub use feed::{Feed, FeedEntry, FeedOrigin, FeedRole, FeedSnapshot};
 pub use operator::inspect;
 pub use quorum::founding::Founding;
 pub use reload::{ReloadTrigger, Reloader};

@@ -64,11 +64,11 @@ pub use recover::{
 pub use reload::{ReloadError, reload};
 pub use scrub::{ScrubError, scrub_files};
 pub use snapshot::{
-    DatabaseReceiver, DatabaseSender, Keep, LoadSnapshotError, LoadedSnapshot, SharedTree, SnapshotCandidate,
-    SnapshotDamage, SnapshotFilter, SnapshotInfo, SnapshotOptions, SnapshotProblem, Spool, SpooledFile,
-    candidates, load_snapshot, load_snapshot_as, load_snapshot_part, memory_damage, read_compressed_snapshot,
-    read_snapshot, read_snapshot_part, receive_database, send_database, stream_snapshot, valid_snapshots,
-    write_snapshot,
+    DatabaseReceiver, DatabaseSender, Keep, LoadSnapshotError, LoadedSnapshot, RootOnly, SharedTree,
+    SnapshotCandidate, SnapshotDamage, SnapshotFilter, SnapshotInfo, SnapshotOptions, SnapshotProblem, Spool,
+    SpooledFile, candidates, load_snapshot, load_snapshot_as, load_snapshot_part, memory_damage,
+    open_snapshot, read_compressed_snapshot, read_snapshot, read_snapshot_part, receive_database,
+    send_database, stream_snapshot, valid_snapshots, write_snapshot,
 };
 pub use staged::{StagedRestore, forget_restore_epoch, is_restored_zxid, restore_epoch, restored_zxid};
 pub use timeline::{EPOCH_STEP, EpochsExhausted, Timeline, TimelineOptions, begin_timeline};

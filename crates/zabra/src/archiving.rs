@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zabra_archive::{
-    ActorRef, Archiver, ArchiverOptions, Lookup, Position, Recipient, Role, Signer, Sink, SnapshotMeta,
-    Source, State, Status, Store, seal,
+    ActorRef, Archiver, ArchiverOptions, Lookup, Origin, Position, Recipient, Role, Signer, Sink,
+    SnapshotMeta, Source, State, Status, Store, seal,
 };
 use zabra_cli::exit::{Code, Failure};
 use zabra_config::{Config, Mode};
@@ -137,6 +137,21 @@ impl Source for ServerSource {
     fn snapshot(&self, out: &mut dyn Write) -> io::Result<SnapshotMeta> {
         let FeedSnapshot { zxid, last_zxid, members } = self.feed.snapshot(out)?;
         Ok(SnapshotMeta { zxid, last_zxid, members, owner_rules: self.owner_rules })
+    }
+
+    fn origin(&self) -> io::Result<Option<Origin>> {
+        Ok(self.feed.origin()?.map(|origin| Origin { zxid: origin.zxid, time: origin.time }))
+    }
+
+    fn origin_snapshot(&self, out: &mut dyn Write) -> io::Result<SnapshotMeta> {
+        let origin =
+            self.feed.origin()?.ok_or_else(|| io::Error::other("the restored data has been purged"))?;
+        let FeedSnapshot { zxid, last_zxid, members } = self.feed.origin_snapshot(&origin, out)?;
+        Ok(SnapshotMeta { zxid, last_zxid, members, owner_rules: self.owner_rules })
+    }
+
+    fn replaced(&self) -> Option<Zxid> {
+        self.feed.replaced()
     }
 
     fn report(&self, status: &Status) {

@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tracing::{error, info};
-use zabra_types::{Epoch, Zxid};
+use zabra_types::{Epoch, WallTime, Zxid};
 
 use super::idle_worker::IdleWorker;
 use super::membership::{Comparison, Membership, compare, is_restored};
 use super::shared::{Phase, Shared, Task};
-use super::source::{Lookup, Position, Role, State};
+use super::source::{Lookup, Origin, Position, Role, State};
 use crate::batch::Batch;
 use crate::codec::now;
 use crate::entry::{fingerprint, zxid_and_time};
@@ -359,19 +359,19 @@ impl Appender {
                 self.refreshed = None;
                 return Ok(Next::Now);
             }
-            return self.claim(applied, None, "archiving started");
+            return self.claim(applied.epoch(), None, "archiving started").map(|_| Next::Now);
         };
         let is_new_timeline = is_restored(view.last_epoch(), applied.epoch());
         let Some(head) = &view.head else {
             // No server has written to this timeline. Only data from the restore that claimed it can be
             // in its range of epochs.
             if !is_new_timeline {
-                return self.start_span(&view, applied);
+                return self.start_log(&view, applied);
             }
             if !self.membership.is_in_archive(&view.place)? {
                 return Err(self.membership.unproven(&view.place));
             }
-            return self.claim(applied, Some((view.place.timeline, Zxid::NONE)), "the data was restored");
+            return self.claim_restored(&view, applied, Zxid::NONE);
         };
         if applied < head.header.last {
             self.examine(shared.source.position().role, applied)?;
@@ -383,8 +383,8 @@ impl Appender {
             return Err(self.membership.unproven(&view.place));
         }
         // Without the last transaction, a member's log may still continue right after it.
-        let may_continue = comparison == Comparison::Same || !is_new_timeline;
-        if comparison == Comparison::Unknown && may_continue {
+        let may_continue = comparison != Comparison::Different;
+        if comparison == Comparison::Unknown && !is_new_timeline {
             self.view.iter_mut().for_each(|view| view.is_checked = true);
         }
         if !is_new_timeline {
@@ -412,7 +412,7 @@ impl Appender {
             }
             _ if is_new_timeline => {
                 let left_at = if count.is_some() { head.header.last } else { Zxid::NONE };
-                self.claim(applied, Some((view.place.timeline, left_at)), "the data was restored")
+                self.claim_restored(&view, applied, left_at)
             }
             Some(_) => {
                 // The tree is at the start of an epoch that has no transaction yet.
@@ -425,15 +425,14 @@ impl Appender {
                 if position.role == Role::Inactive || position.applied.epoch() != applied.epoch() {
                     return Ok(Next::Later);
                 }
-                // A member that received a whole database has no older log, but another member may have it.
-                let grace = shared.options.takeover.saturating_add(shared.options.poll.saturating_mul(2));
-                if position.role != Role::Standalone
-                    && self.lacking_since.get_or_insert(started).elapsed() < grace
-                {
+                if self.waits_for_members(position.role) {
                     self.last_write = Some(started);
                     return Ok(Next::Later);
                 }
-                self.start_span(&view, position.applied)
+                if self.start_span(&view, position.applied, now())? {
+                    self.record_gap(&format!("from {} to {}", head.header.last, position.applied));
+                }
+                Ok(Next::Now)
             }
         }
     }
@@ -491,18 +490,75 @@ impl Appender {
         Ok(Some(batch.count()))
     }
 
-    fn claim(&mut self, applied: Zxid, parent: Option<(Epoch, Zxid)>, reason: &str) -> Result<Next> {
-        self.refreshed = None;
+    /// Returns whether to give the other members more time to archive transactions that this server lacks. A
+    /// member that received a whole database has no older log, but another member may have it.
+    fn waits_for_members(&mut self, role: Role) -> bool {
+        let options = &self.shared.options;
+        let grace = options.takeover.saturating_add(options.poll.saturating_mul(2));
+        role != Role::Standalone && self.lacking_since.get_or_insert_with(Instant::now).elapsed() < grace
+    }
+
+    fn record_gap(&self, range: &str) {
+        error!(
+            "the archive has a gap {range}, because this server's log does not have those transactions; \
+             uploading a new base snapshot"
+        );
+        self.shared.update(|status| status.gaps += 1);
+    }
+
+    /// Creates a timeline. Returns `false` if another server has done so.
+    fn claim(&mut self, epoch: Epoch, parent: Option<(Epoch, Zxid)>, reason: &str) -> Result<bool> {
+        (self.refreshed, self.lacking_since) = (None, None);
         self.shared.set_written(None);
-        if Claim::create(&self.shared.store, applied.epoch(), parent, reason)? {
-            info!("started timeline {} in {}: {reason}", applied.epoch(), self.shared.store);
+        let is_created = Claim::create(&self.shared.store, epoch, parent, reason)?;
+        if is_created {
+            info!("started timeline {epoch} in {}: {reason}", self.shared.store);
+        }
+        Ok(is_created)
+    }
+
+    /// Creates the timeline of restored data. `left_at` is the end of the timeline in `view`, if it is known.
+    fn claim_restored(&mut self, view: &View, applied: Zxid, left_at: Zxid) -> Result<Next> {
+        let epoch = self.origin(applied)?.map_or(applied, |origin| origin.zxid).epoch();
+        let archived = view.head.as_ref().map_or(Zxid::NONE, |head| head.header.last);
+        if self.claim(epoch, Some((view.place.timeline, left_at)), "the data was restored")?
+            && let Some(replaced) = self.shared.source.replaced().filter(|&replaced| replaced > archived)
+        {
+            self.record_gap(&format!("before the restore, up to {replaced}"));
+        }
+        Ok(Next::Now)
+    }
+
+    /// Returns the start of the timeline that contains `applied`, if this server can archive it from there.
+    fn origin(&self, applied: Zxid) -> Result<Option<Origin>> {
+        let source = &self.shared.source;
+        let origin = source.origin().map_err(Error::Source)?.filter(|origin| origin.zxid <= applied);
+        let Some(origin) = origin else { return Ok(None) };
+        Ok(source.read(origin.zxid, 1, &mut |_, _| {}).map_err(Error::Source)?.then_some(origin))
+    }
+
+    /// Starts the log of a timeline. The first timeline starts with the server's current data. A later one
+    /// starts with the restored data, however many transactions have followed.
+    fn start_log(&mut self, view: &View, applied: Zxid) -> Result<Next> {
+        if view.claim.parent().is_none() {
+            return self.start_span(view, applied, now()).map(|_| Next::Now);
+        }
+        if let Some(origin) = self.origin(applied)? {
+            return self.start_span(view, origin.zxid, origin.time).map(|_| Next::Now);
+        }
+        let position = self.shared.source.position();
+        if position.applied.epoch() != applied.epoch() || self.waits_for_members(position.role) {
+            return Ok(Next::Later);
+        }
+        if self.start_span(view, applied, now())? {
+            self.record_gap(&format!("from the restore to {applied}"));
         }
         Ok(Next::Now)
     }
 
     /// Starts the log of a timeline, or resumes it after a gap. The maintenance thread then uploads a base
-    /// snapshot.
-    fn start_span(&mut self, view: &View, after: Zxid) -> Result<Next> {
+    /// snapshot. Returns `false` if another server has written the next piece.
+    fn start_span(&mut self, view: &View, after: Zxid, time: WallTime) -> Result<bool> {
         let Place { archive, timeline, .. } = &view.place;
         let predecessor = match &view.head {
             Some(head) => Predecessor::Piece(head),
@@ -521,18 +577,8 @@ impl Appender {
             Lookup::Absent | Lookup::Unavailable => None,
         };
         let (head, bytes) =
-            piece::start_span(&predecessor, after, fingerprint, now(), self.shared.options.keys());
-        if self.put(&view.place, head, bytes)?
-            && let Some(old) = &view.head
-        {
-            error!(
-                "the archive has a gap from {} to {after}, because this server's log does not have those \
-                 transactions; uploading a new base snapshot",
-                old.header.last
-            );
-            self.shared.update(|status| status.gaps += 1);
-        }
-        Ok(Next::Now)
+            piece::start_span(&predecessor, after, fingerprint, time, self.shared.options.keys());
+        self.put(&view.place, head, bytes)
     }
 
     /// Uploads a log piece (a batch of transactions). Returns `false` if another server has already uploaded

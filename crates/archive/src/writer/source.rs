@@ -42,6 +42,15 @@ pub enum Lookup {
     Unavailable,
 }
 
+/// The point at which a restore or recovery started a server's current timeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin {
+    /// The zxid before the timeline's first transaction.
+    pub zxid: Zxid,
+    /// The time of the restore.
+    pub time: WallTime,
+}
+
 /// Receives a transaction as the log stores it, and the client that requested it, if that is known.
 pub type Sink<'a> = dyn FnMut(&[u8], Option<ActorRef<'_>>) + 'a;
 
@@ -69,6 +78,22 @@ pub trait Source: Send + Sync + 'static {
     /// # Errors
     /// Fails if `out` fails, or if the tree was replaced or the server became inactive in the meantime.
     fn snapshot(&self, out: &mut dyn Write) -> io::Result<SnapshotMeta>;
+
+    /// Returns the start of the current timeline, if it began with a restore and the server still has the
+    /// restored data.
+    ///
+    /// # Errors
+    /// Fails if the server's files cannot be read.
+    fn origin(&self) -> io::Result<Option<Origin>>;
+
+    /// Writes an uncompressed snapshot of the data at [`Source::origin`].
+    ///
+    /// # Errors
+    /// Fails if `out` fails, or if the server does not have that data.
+    fn origin_snapshot(&self, out: &mut dyn Write) -> io::Result<SnapshotMeta>;
+
+    /// Returns the last zxid of the data that the latest restore replaced, if it is known.
+    fn replaced(&self) -> Option<Zxid>;
 
     /// Receives the archiver's status each time the status changes.
     fn report(&self, _status: &Status) {}

@@ -4,12 +4,12 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::info;
+use tracing::{info, warn};
 
 use super::membership::is_restored;
 use super::retention::{age, expire, join};
 use super::shared::{Phase, Shared, Task};
-use super::source::State;
+use super::source::{Origin, State};
 use crate::base::{Base, BaseWriter, Bases};
 use crate::codec::now;
 use crate::error::{Error, Result};
@@ -96,8 +96,11 @@ impl Upkeep {
             Some((old, newest)) if is_same(&old) => newest,
             _ => Bases::list(place)?.bases.pop(),
         };
+        if newest.is_none() {
+            newest = self.send_origin(place, end)?;
+        }
         if newest.as_ref().is_none_or(|base| self.is_outdated(base, end)) {
-            newest = Some(self.send_base(place, end)?);
+            newest = Some(self.send_base(place, end, None)?);
         }
         self.shared.update(|status| status.last_base = newest.as_ref().map(|base| (base.zxid, base.time)));
         self.newest = Some((place.clone(), newest));
@@ -113,9 +116,29 @@ impl Upkeep {
         is_before_gap || is_old || is_outgrown
     }
 
-    fn send_base(&self, place: &Place, end: &Header) -> Result<Base> {
-        let mut writer = BaseWriter::new(place, end.last, self.shared.options.keys());
-        let meta = self.shared.source.snapshot(&mut writer).and_then(|meta| {
+    /// Uploads the restored data as the timeline's first base, if the log starts there and this server has it.
+    fn send_origin(&self, place: &Place, end: &Header) -> Result<Option<Base>> {
+        let origin = self.shared.source.origin().map_err(Error::Source)?;
+        let origin = origin.filter(|origin| origin.zxid == end.span.after);
+        match origin.map(|origin| self.send_base(place, end, Some(origin))).transpose() {
+            Err(error @ Error::Source(_)) => {
+                warn!("cannot archive the restored data, so the archive starts from a new snapshot: {error}");
+                Ok(None)
+            }
+            result => result,
+        }
+    }
+
+    /// Uploads the data at `origin`, or else the current data.
+    fn send_base(&self, place: &Place, end: &Header, origin: Option<Origin>) -> Result<Base> {
+        let source = &self.shared.source;
+        let name = origin.map_or(end.last, |origin| origin.zxid);
+        let mut writer = BaseWriter::new(place, name, self.shared.options.keys());
+        let (meta, time, log_len) = match origin {
+            Some(origin) => (source.origin_snapshot(&mut writer), origin.time, 0),
+            None => (source.snapshot(&mut writer), now(), end.log_len),
+        };
+        let meta = meta.and_then(|meta| {
             let fits = end.span.after <= meta.zxid && !is_restored(end.last.epoch(), meta.last_zxid.epoch());
             if fits {
                 Ok(meta)
@@ -133,7 +156,7 @@ impl Upkeep {
                 return Err(Error::Source(error));
             }
         };
-        let base = writer.finish(meta, now(), end.log_len)?;
+        let base = writer.finish(meta, time, log_len)?;
         info!("archived a base snapshot at zxid {} ({} bytes stored)", base.zxid, writer.stored);
         self.shared
             .update(|status| (status.bases, status.bytes) = (status.bases + 1, status.bytes + writer.stored));

@@ -254,7 +254,7 @@ pub(super) fn read_back(core: &Core, path: &Path, tree: Tree) -> Result<Tree, Re
 
 /// Returns the name of the subdirectory to which a restore moves the old database's files. `restored` is the
 /// zxid of the restored database.
-pub(super) fn old_files_folder(restored: Zxid) -> String {
+pub(crate) fn old_files_folder(restored: Zxid) -> String {
     format!("before-restore-{:x}", restored.raw())
 }
 

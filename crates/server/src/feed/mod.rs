@@ -6,6 +6,7 @@
 //! are read from the log.
 
 mod log;
+mod origin;
 
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use zabra_types::Zxid;
 use zabra_zab::Role;
 
 use self::log::LogFallback;
+pub use self::origin::FeedOrigin;
 use crate::disk::backup;
 use crate::disk::lookup::{self, Lookup};
 use crate::state::{Actor, ActorCache, ArchiveProgress, Core, Excerpt, FeedState};
@@ -175,9 +177,36 @@ impl Feed {
     pub fn snapshot(&self, out: &mut dyn Write) -> io::Result<FeedSnapshot> {
         let (extent, spool) =
             backup::snapshot(&self.core).map_err(|error| io::Error::other(chain(&error)))?;
-        let members = self.core.ensemble.as_ref().map(|ensemble| ensemble.members().to_string());
+        let members = self.members();
         io::copy(&mut spool.finish()?.into_reader(), out)?;
         Ok(FeedSnapshot { zxid: extent.first, last_zxid: extent.last, members })
+    }
+
+    fn members(&self) -> Option<String> {
+        self.core.ensemble.as_ref().map(|ensemble| ensemble.members().to_string())
+    }
+
+    /// Returns the point at which a restore or recovery started the current timeline, if the server still has
+    /// the restored data.
+    ///
+    /// # Errors
+    /// Fails if the data directory cannot be read.
+    pub fn origin(&self) -> io::Result<Option<FeedOrigin>> {
+        origin::find(&self.core, self.position().1).map_err(io::Error::other)
+    }
+
+    /// Writes the data at `origin` to `out`, as an uncompressed snapshot.
+    ///
+    /// # Errors
+    /// Fails if the stored snapshot is missing or damaged, or if `out` fails.
+    pub fn origin_snapshot(&self, origin: &FeedOrigin, out: &mut dyn Write) -> io::Result<FeedSnapshot> {
+        let last_zxid = origin::copy(&self.core, origin, out)?;
+        Ok(FeedSnapshot { zxid: origin.zxid, last_zxid, members: self.members() })
+    }
+
+    /// Returns the last committed zxid of the data that this process replaced in its latest restore.
+    pub fn replaced(&self) -> Option<Zxid> {
+        self.state.queue.lock().replaced()
     }
 
     /// Records the archiver's progress in the metrics. Transactions that are now archived are dropped from

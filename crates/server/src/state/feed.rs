@@ -86,6 +86,8 @@ pub(crate) struct FeedQueue {
     loaded: Zxid,
     /// The last zxid that is known to be committed, or [`Zxid::NONE`].
     committed: Zxid,
+    /// The value of `committed` before the latest restore.
+    replaced: Option<Zxid>,
     /// The last zxid that the archiver has reported as archived, or [`Zxid::NONE`].
     archived: Zxid,
     /// The timestamp of the oldest transaction that was evicted from the queue before it could be archived.
@@ -103,6 +105,7 @@ impl FeedQueue {
             last: zxid,
             loaded: zxid,
             committed: Zxid::NONE,
+            replaced: None,
             archived: Zxid::NONE,
             evicted_since: None,
         }
@@ -176,6 +179,11 @@ impl FeedQueue {
         self.loaded
     }
 
+    /// Returns the last committed zxid before the latest restore.
+    pub(crate) fn replaced(&self) -> Option<Zxid> {
+        self.replaced
+    }
+
     fn full_after(&self, zxid: Zxid) -> impl Iterator<Item = &Arc<Chunk>> {
         self.full.range(self.full.partition_point(|chunk| chunk.last() <= Some(zxid))..)
     }
@@ -234,7 +242,7 @@ impl FeedState {
     /// the restore are still archived, which makes it possible to undo a mistaken restore.
     pub(crate) fn continue_after_restore(&self, zxid: Zxid) {
         let mut queue = self.queue.lock();
-        (queue.last, queue.loaded) = (zxid, zxid);
+        (queue.last, queue.loaded, queue.replaced) = (zxid, zxid, Some(queue.committed));
     }
 
     /// Returns the zxid up to which transactions are archived, if that is known.

@@ -37,3 +37,19 @@ impl SnapshotFilter for () {
         false
     }
 }
+
+/// Keeps only the root, so that a snapshot can be checked without the memory for its tree.
+#[derive(Clone, Copy, Debug)]
+pub struct RootOnly;
+
+impl SnapshotFilter for RootOnly {
+    fn acl(&mut self, _: i64, _: usize) {}
+
+    fn node(&mut self, path: &str, _: i64, _: usize) -> Keep {
+        if path.is_empty() { Keep::Metadata } else { Keep::Nothing }
+    }
+
+    fn is_exhausted(&self) -> bool {
+        false
+    }
+}

@@ -11,11 +11,11 @@ mod valid;
 mod wire;
 mod write;
 
-pub use filter::{Keep, SnapshotFilter};
+pub use filter::{Keep, RootOnly, SnapshotFilter};
 pub(crate) use read::verify_snapshot;
 pub use read::{
     LoadSnapshotError, LoadedSnapshot, SnapshotDamage, SnapshotProblem, load_snapshot, load_snapshot_as,
-    load_snapshot_part, read_compressed_snapshot, read_snapshot, read_snapshot_part,
+    load_snapshot_part, open_snapshot, read_compressed_snapshot, read_snapshot, read_snapshot_part,
 };
 pub use spool::{Spool, SpooledFile};
 pub use valid::{SnapshotCandidate, candidates, valid_snapshots};

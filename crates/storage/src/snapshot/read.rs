@@ -170,10 +170,18 @@ pub fn load_snapshot_part(
     filter: &mut dyn SnapshotFilter,
 ) -> Result<LoadedSnapshot, LoadSnapshotError> {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    let file = disk.open(path).io_context(DiskOperation::Open, path)?;
-    let input = decompress(Compression::of_name(&name), FileSource::new(file));
-    read_snapshot_part(input, snapshot_zxid(&name), options, limit, filter)
+    read_snapshot_part(open_snapshot(disk, path)?, snapshot_zxid(&name), options, limit, filter)
         .map_err(|(offset, problem)| file_error(path, offset, problem))
+}
+
+/// Opens a snapshot file as an uncompressed stream, taking the compression from the file name.
+///
+/// # Errors
+/// Fails if the file cannot be opened.
+pub fn open_snapshot(disk: &dyn Disk, path: &Path) -> Result<Box<dyn Read>, StorageError> {
+    let file = disk.open(path).io_context(DiskOperation::Open, path)?;
+    let compression = Compression::of_name(&path.file_name().unwrap_or_default().to_string_lossy());
+    Ok(decompress(compression, FileSource::new(file)))
 }
 
 /// Checks a snapshot file's structure and checksums without building a tree. `pace` receives the length of each

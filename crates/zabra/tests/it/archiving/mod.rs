@@ -3,6 +3,7 @@
 mod faults;
 mod minio;
 mod model;
+mod outage;
 mod settings;
 mod timelines;
 
