@@ -29,6 +29,32 @@ impl ArchiveState {
     }
 }
 
+/// How thoroughly a server has checked its archive. Each method includes the ones before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "kebab-case")]
+pub enum VerifyMethod {
+    /// A base snapshot and all later transactions were read back, and match their signed hashes.
+    Hashes,
+    /// The snapshot and the transactions were decoded.
+    Decoding,
+    /// The data was restored in memory, and matches the digests of the transactions.
+    Replay,
+}
+
+/// A successful check that the archive can be restored.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct ArchiveVerification {
+    /// The time of the check, in milliseconds since the Unix epoch.
+    pub time: i64,
+    /// The zxid that can be restored.
+    pub zxid: String,
+    /// The extent of the check.
+    pub method: VerifyMethod,
+}
+
 /// The status of continuous archiving, as one server sees it. Counters count from the server's start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -58,4 +84,21 @@ pub struct ArchiveStatus {
     /// The size in bytes of the files that the last purge kept only because their transactions were not
     /// archived yet.
     pub kept_log_bytes: u64,
+    /// Whether this server writes to an archive that has no base snapshot for the newest transactions.
+    #[serde(default)]
+    pub base_missing: bool,
+    /// The reason why base snapshots cannot be uploaded; null if they can.
+    pub base_error: Option<String>,
+    /// The reason why the last check of the archive failed; null if it succeeded.
+    pub verify_error: Option<String>,
+    /// The reason why old objects cannot be joined or deleted; null if they can.
+    pub cleanup_error: Option<String>,
+    /// This server's last successful check of the current timeline; null if there was none.
+    pub verified: Option<ArchiveVerification>,
+    /// The number of times that a check found damaged or missing data.
+    #[serde(default)]
+    pub damages: u64,
+    /// The setting `archive.interval`, in milliseconds. The lag normally reaches this value.
+    #[serde(default)]
+    pub interval_ms: u64,
 }

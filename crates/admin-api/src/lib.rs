@@ -28,7 +28,7 @@ mod traffic;
 mod tree;
 
 pub use actions::{Limit, Limits, Outcome, Outcomes, ReleasedLock, Reload, Reloaded, ServerReload, SetLimit};
-pub use archive::{ArchiveState, ArchiveStatus};
+pub use archive::{ArchiveState, ArchiveStatus, ArchiveVerification, VerifyMethod};
 pub use ensemble::{
     Election, ElectionReason, Ensemble, Health, HealthState, Member, MemberState, Problem, RoleChange,
     Severity, Source,

@@ -28,6 +28,8 @@ const EXPIRED_MAX: u64 = 10;
 /// The archive lag, in milliseconds, above which the console shows a warning. With default settings, a
 /// follower takes over archiving from a failing leader well before this lag is reached.
 const ARCHIVE_LAG_MAX_MS: u64 = 60_000;
+/// The age, in milliseconds, at which the last verification of the archive is reported as too old.
+const ARCHIVE_VERIFIED_AGE_MAX_MS: i64 = 24 * 3_600_000;
 
 /// Returns the current problems, most severe first. `may_fail` is the number of further voter failures that
 /// can be tolerated, if known. `samples` covers the last few minutes.
@@ -75,6 +77,7 @@ impl ProblemList {
         self.data(server);
         if let Some(archive) = &server.archive {
             self.archive(archive);
+            self.archive_contents(archive, server.time);
         }
         if server.resources.disk_reserve_reached {
             self.add(
@@ -300,7 +303,9 @@ impl ProblemList {
         let lag = archive.lag_ms / 1000;
         if matches!(archive.state, ArchiveState::Refused | ArchiveState::Superseded) {
             self.add(Severity::Error, "This server is not archiving its transactions.", format!("{cause}."));
-        } else if archive.state == ArchiveState::Failing || archive.lag_ms > ARCHIVE_LAG_MAX_MS {
+        } else if archive.state == ArchiveState::Failing
+            || archive.lag_ms.saturating_sub(archive.interval_ms) > ARCHIVE_LAG_MAX_MS
+        {
             let what = if lag > 0 {
                 format!(
                     "The archive is {lag} s behind the latest writes. A restore from the archive would lose the newer writes."
@@ -310,6 +315,57 @@ impl ProblemList {
             };
             let advice = format!("{cause}. Clients are not affected, and the server keeps trying.");
             self.add(Severity::Warning, what, advice);
+        }
+    }
+
+    /// Reports the problems of the archive's base snapshots, verification and cleanup, and lost history.
+    fn archive_contents(&mut self, archive: &ArchiveStatus, now: i64) {
+        let advice = |cause: &str, rest: &str| format!("{}. {rest}", cause.trim_end_matches('.'));
+        if let Some(cause) = &archive.base_error {
+            let (severity, what) = if archive.base_missing {
+                (
+                    Severity::Error,
+                    "The archive cannot be restored, because it has no base snapshot and uploads of one fail.",
+                )
+            } else {
+                (
+                    Severity::Warning,
+                    "Uploads of base snapshots to the archive fail, so the archive grows and restores get slower.",
+                )
+            };
+            self.add(
+                severity,
+                what,
+                advice(cause, "The store must accept objects of 5 MiB. The server keeps trying."),
+            );
+        } else if archive.base_missing {
+            let what = "The archive cannot be restored yet, because it has no base snapshot.";
+            self.add(Severity::Warning, what, "The server is uploading one.");
+        }
+        let is_old = |time: i64| now.saturating_sub(time) > ARCHIVE_VERIFIED_AGE_MAX_MS;
+        if let Some(cause) = &archive.verify_error {
+            let what = "The archive failed its verification, so a restore from it would probably fail.";
+            self.add(Severity::Error, what, advice(cause, "Take a backup, and run zabra archive verify."));
+        } else if archive.state == ArchiveState::Archiving
+            && archive.verified.as_ref().is_some_and(|it| is_old(it.time))
+        {
+            let what = "The archive has not been verified for more than a day.";
+            self.add(Severity::Warning, what, "Check the server's log, and run zabra archive verify.");
+        }
+        if let Some(cause) = &archive.cleanup_error {
+            let what = "The cleanup of the archive fails, so expired data is not deleted.";
+            self.add(
+                Severity::Warning,
+                what,
+                advice(cause, "The server needs permission to delete objects."),
+            );
+        }
+        if archive.damages > 0 {
+            self.add(
+                Severity::Warning,
+                "A verification found damaged or missing data in the archive.",
+                "The server uploads a new base snapshot, but earlier times may not be restorable. Run zabra archive verify.",
+            );
         }
         if archive.gaps > 0 {
             self.add(
@@ -599,6 +655,19 @@ mod tests {
         );
         assert!(found(ArchiveState::Refused, 0, 0).starts_with("Error: This server is not archiving"));
         assert!(found(ArchiveState::Archiving, 0, 1).contains("has a gap"));
+    }
+
+    #[test]
+    fn archive_verification_older_than_a_day_is_reported() {
+        let found = |age: i64| {
+            let mut server = server(Role::Standalone);
+            let json = format!(r#"{{"time": {}, "zxid": "0x1", "method": "replay"}}"#, server.time - age);
+            let (state, verified) = (ArchiveState::Archiving, serde_json::from_str(&json).unwrap());
+            server.archive = Some(ArchiveStatus { state, verified, ..ArchiveStatus::default() });
+            describe(&problems(&server, &[], None, &[]))
+        };
+        assert_eq!(found(ARCHIVE_VERIFIED_AGE_MAX_MS), "");
+        assert!(found(ARCHIVE_VERIFIED_AGE_MAX_MS + 1).contains("not been verified"));
     }
 
     #[test]

@@ -43,5 +43,7 @@ pub use note::{Signer, Verifier};
 pub use proof::{Proof, Subject};
 pub use reader::{Archive, Entries, Span, Timeline};
 pub use store::{Store, StoreOptions};
-pub use verify::{Finding, Report, Verified, VerifyOptions};
-pub use writer::{Archiver, ArchiverOptions, Lookup, Origin, Position, Role, Sink, Source, State, Status};
+pub use verify::{Finding, Method, Report, Verified, VerifyOptions};
+pub use writer::{
+    Archiver, ArchiverOptions, Lookup, Origin, Position, Role, Sink, Source, State, Status, Verification,
+};

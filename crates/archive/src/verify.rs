@@ -1,5 +1,6 @@
 //! Verification of a whole archive: signatures, hash chains, Merkle trees, bases and tree digests.
 
+mod latest;
 mod replay;
 
 use std::collections::BTreeSet;
@@ -14,6 +15,7 @@ use crate::log::Log;
 use crate::note::Verifier;
 use crate::piece::{Head, Piece};
 use crate::reader::Archive;
+pub use latest::Method;
 use replay::Replay;
 
 /// Trusted information from outside the archive, which [`Archive::verify`] uses to detect tampering.

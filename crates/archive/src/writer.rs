@@ -9,6 +9,7 @@ mod idle_worker;
 mod membership;
 mod options;
 mod retention;
+mod schedule;
 mod shared;
 mod source;
 mod upkeep;
@@ -25,7 +26,7 @@ use crate::store::Store;
 use appender::Appender;
 pub use options::ArchiverOptions;
 use shared::Shared;
-pub use source::{Lookup, Origin, Position, Role, Sink, Source, State, Status};
+pub use source::{Lookup, Origin, Position, Role, Sink, Source, State, Status, Verification};
 use upkeep::Upkeep;
 
 /// A running archiver. Dropping it stops the archiver without waiting.

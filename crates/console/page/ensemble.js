@@ -23,7 +23,7 @@ import { isReadOnly } from "./session.js";
  * @property {Record<"memoryBytes" | "memoryMaxBytes" | "openFiles" | "openFilesMax", number | null> & {disks: Disk[]}} resources
  * @property {Record<"slowSyncs" | "refusedConnections" | "expiredSessions", number>} counters
  * @property {{agreement: string, repairs: number}} integrity
- * @property {{state: string, lagMs: number} | null} archive
+ * @property {{state: string, lagMs: number, error: string | null, verified?: {time: number, method: string} | null} | null} archive
  */
 /**
  * @typedef {object} Member

@@ -83,7 +83,8 @@ function details(member) {
     ["Version", h("span", { title: member.version }, version(member.version))],
     own ? ["Started", moment(own.started)] : ["Clients", count(member.connections)],
     own && ["Data check", `${AGREEMENTS[own.integrity.agreement]}${own.integrity.repairs > 0 ? `, after ${counted(own.integrity.repairs, "repair")}` : ""}`],
-    own && ["Archive", own.archive ? `${capitalized(own.archive.state)}, ${span(own.archive.lagMs)} behind` : "Off"],
+    own && ["Archive", own.archive ? `${capitalized(own.archive.state)}${own.archive.error && own.archive.state === "archiving" ? " with errors" : ""}, ${span(own.archive.lagMs)} behind` : "Off"],
+    own?.archive?.verified && ["Archive verified", `${span(own.time - own.archive.verified.time)} ago, by ${own.archive.verified.method}`],
   ]));
 }
 

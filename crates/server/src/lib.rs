@@ -44,7 +44,9 @@ pub use reload::{ReloadTrigger, Reloader};
 pub use server::{Pages, Recovery, Server, StartError, Stopped};
 pub use state::{Actor, ArchiveProgress, ConfigLoader};
 pub use test_hooks::Standing;
-pub use zabra_admin_api::{ArchiveState, ArchiveStatus, ReloadReport, SettingChange};
+pub use zabra_admin_api::{
+    ArchiveState, ArchiveStatus, ArchiveVerification, ReloadReport, SettingChange, VerifyMethod,
+};
 pub use zabra_net::sasl::{SaslError, check_logins};
 pub use zabra_net::transport::{SecuredPort, secured_ports};
 pub use zabra_system::version::{full as full_version, release};

@@ -32,6 +32,14 @@ tests:
       - {series: 'global_sessions{job="zabra", instance="a"}', values: 1000x90}
       - {series: 'zabra_certificate_expiry_timestamp_seconds{job="zabra", instance="a", key="a"}', values: 1300000x90}
       - {series: 'archive_failing{job="zabra", instance="a"}', values: 0x90}
+      - {series: 'archive_base_missing{job="zabra", instance="a"}', values: 0x90}
+      - {series: 'archive_base_failing{job="zabra", instance="a"}', values: 0x90}
+      - {series: 'archive_cleanup_failing{job="zabra", instance="a"}', values: 0x90}
+      - {series: 'archive_verify_failing{job="zabra", instance="a"}', values: 0x90}
+      - {series: 'archive_gaps_total{job="zabra", instance="a"}', values: 0x90}
+      - {series: 'archive_damages_total{job="zabra", instance="a"}', values: 0x90}
+      - {series: 'archive_verified_age_ms{job="zabra", instance="a"}', values: 21600000x90}
+      - {series: 'archive_verified_age_ms{job="zabra", instance="b"}', values: -1x90}
       - {series: 'archive_lag_ms{job="zabra", instance="a"}', values: 5000x90}
       - {series: 'zabra_config_file_invalid{job="zabra", instance="a"}', values: 0x90}
       - {series: 'zabra_config_restart_pending{job="zabra", instance="a"}', values: 0x90}
@@ -215,6 +223,49 @@ tests:
       - {series: 'zabra_certificate_expiry_timestamp_seconds{job="zabra", instance="a", key="a"}', values: 1200000x90}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertname="ZabraCertificateExpiring", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraArchiveHasNoBase fires
+    interval: 1m
+    input_series:
+      - {series: 'archive_base_missing{job="zabra", instance="a"}', values: 1x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveHasNoBase", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraArchiveBaseFailing fires
+    interval: 1m
+    input_series:
+      - {series: 'archive_base_failing{job="zabra", instance="a"}', values: 1x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveBaseFailing", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraArchiveCleanupFailing fires
+    interval: 1m
+    input_series:
+      - {series: 'archive_cleanup_failing{job="zabra", instance="a"}', values: 1x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveCleanupFailing", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraArchiveVerifyFailing fires
+    interval: 1m
+    input_series:
+      - {series: 'archive_verify_failing{job="zabra", instance="a"}', values: 1x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveVerifyFailing", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraArchiveUnverified fires
+    interval: 1m
+    input_series:
+      - {series: 'archive_verified_age_ms{job="zabra", instance="a"}', values: 90000000x90}
+      - {series: 'archive_verified_age_ms{job="zabra", instance="b"}', values: -1x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveUnverified", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraArchiveGap fires for a gap from before the first scrape
+    interval: 1m
+    input_series:
+      - {series: 'archive_gaps_total{job="zabra", instance="a"}', values: 1x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveGap", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraArchiveDamaged fires
+    interval: 1m
+    input_series:
+      - {series: 'archive_damages_total{job="zabra", instance="a"}', values: 0x30 1x60}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveDamaged", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
   - name: ZabraArchiveFailing fires
     interval: 1m
     input_series:

@@ -162,8 +162,55 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: The server {{ $labels.instance }} cannot write to the archive.
+          summary: The server {{ $labels.instance }} reports an error of the archive.
           description: The log gives the reason.
+      - alert: ZabraArchiveHasNoBase
+        expr: archive_base_missing{job=~"zabra.*"} == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: The archive of the ensemble {{ $labels.job }} has no base snapshot.
+          description: The latest data cannot be restored. Take a backup, and check the log of {{ $labels.instance }}.
+      - alert: ZabraArchiveBaseFailing
+        expr: archive_base_failing{job=~"zabra.*"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The server {{ $labels.instance }} cannot upload base snapshots to the archive.
+          description: The log gives the reason. The store must accept objects of 5 MiB.
+      - alert: ZabraArchiveCleanupFailing
+        expr: archive_cleanup_failing{job=~"zabra.*"} == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: The server {{ $labels.instance }} cannot clean up the archive.
+          description: Expired data is not deleted. Check the log and the permission to delete objects.
+      - alert: ZabraArchiveVerifyFailing
+        expr: archive_verify_failing{job=~"zabra.*"} == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: The archive of the ensemble {{ $labels.job }} fails its verification.
+          description: A restore would probably fail. Take a backup, and run zabra archive verify.
+      - alert: ZabraArchiveUnverified
+        expr: count by (job) (archive_verified_age_ms{job=~"zabra.*"}) unless count by (job) (archive_verified_age_ms{job=~"zabra.*"} >= 0 < 86400000)
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: The archive of the ensemble {{ $labels.job }} has no verification from the last 24 hours.
+          description: Check the log of the leader, and run zabra archive verify.
+      - alert: ZabraArchiveGap
+        expr: increase(archive_gaps_total{job=~"zabra.*"}[6h]) > 0 or (archive_gaps_total{job=~"zabra.*"} > 0 unless archive_gaps_total{job=~"zabra.*"} offset 6h)
+        labels: {severity: warning}
+        annotations:
+          summary: The server {{ $labels.instance }} recorded a gap in the archive.
+          description: Times within the gap cannot be restored. Run zabra archive info.
+      - alert: ZabraArchiveDamaged
+        expr: increase(archive_damages_total{job=~"zabra.*"}[6h]) > 0 or (archive_damages_total{job=~"zabra.*"} > 0 unless archive_damages_total{job=~"zabra.*"} offset 6h)
+        labels: {severity: warning}
+        annotations:
+          summary: The server {{ $labels.instance }} found damaged or missing data in the archive.
+          description: Earlier times may not be restorable. Run zabra archive verify, and check the store.
       - alert: ZabraArchiveBehind
         # Only the leader and the member that archives can vouch for the archive. An idle member reports no lag, however far behind it is.
         expr: max by (job) (archive_lag_ms{job=~"zabra.*"}) > 60000 unless on (job) (archive_lag_ms{job=~"zabra.*"} <= 60000 and on (job, instance) (archive_active{job=~"zabra.*"} == 1 or zabra_build_info{job=~"zabra.*", mode="leader"}))

@@ -7,13 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zabra_archive::{
-    ActorRef, Archiver, ArchiverOptions, Lookup, Origin, Position, Recipient, Role, Signer, Sink,
+    ActorRef, Archiver, ArchiverOptions, Lookup, Method, Origin, Position, Recipient, Role, Signer, Sink,
     SnapshotMeta, Source, State, Status, Store, seal,
 };
 use zabra_cli::exit::{Code, Failure};
 use zabra_config::{Config, Mode};
 use zabra_restore::store_of;
-use zabra_server::{ArchiveProgress, ArchiveState, ArchiveStatus, Feed, FeedEntry, FeedRole, FeedSnapshot};
+use zabra_server::{
+    ArchiveProgress, ArchiveState, ArchiveStatus, ArchiveVerification, Feed, FeedEntry, FeedRole,
+    FeedSnapshot, VerifyMethod,
+};
 use zabra_types::{OwnerRules, Zxid};
 
 /// The file in `dataDir` with the generated signing key.
@@ -71,6 +74,7 @@ impl Archiving {
         options.recipients = self.recipients;
         options.retention = settings.retention;
         options.interval = settings.interval;
+        options.verify_interval = Some(settings.verify_interval);
         options.takeover = settings.takeover;
         options.poll = options.poll.min(settings.takeover / 2);
         let owner_rules = OwnerRules {
@@ -82,6 +86,7 @@ impl Archiving {
             Arc::new(ServerSource {
                 feed,
                 owner_rules,
+                interval: settings.interval,
                 is_standalone: matches!(config.mode, Mode::Standalone),
             }),
             options,
@@ -103,6 +108,7 @@ fn invalid(key: &str, error: impl Display) -> Failure {
 struct ServerSource {
     feed: Feed,
     owner_rules: OwnerRules,
+    interval: Duration,
     is_standalone: bool,
 }
 
@@ -165,6 +171,17 @@ impl Source for ServerSource {
             State::Superseded => ArchiveState::Superseded,
         };
         let (error, last_base) = (status.error.clone(), status.last_base.map(|(_, time)| time.millis()));
+        // A check of an earlier timeline says nothing about the restored data.
+        let verified = status.verified.filter(|verified| Some(verified.timeline) == status.timeline);
+        let verified = verified.map(|verified| ArchiveVerification {
+            time: verified.time.millis(),
+            zxid: verified.zxid.to_string(),
+            method: match verified.method {
+                Method::Hashes => VerifyMethod::Hashes,
+                Method::Decoding => VerifyMethod::Decoding,
+                Method::Replay => VerifyMethod::Replay,
+            },
+        });
         let status = ArchiveStatus {
             state,
             error,
@@ -174,6 +191,13 @@ impl Source for ServerSource {
             bytes,
             gaps,
             errors,
+            base_missing: status.is_base_missing,
+            base_error: status.base_error.clone(),
+            verify_error: status.verify_error.clone(),
+            cleanup_error: status.cleanup_error.clone(),
+            verified,
+            damages: status.damages,
+            interval_ms: self.interval.as_millis() as u64,
             ..ArchiveStatus::default()
         };
         self.feed.report(ArchiveProgress { archived, oldest_pending, status });

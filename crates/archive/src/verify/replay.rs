@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use zabra_proto::{FieldLimit, decode_txn};
-use zabra_storage::{SnapshotProblem, read_snapshot};
+use zabra_storage::{SnapshotFilter, SnapshotProblem, read_snapshot_part};
 use zabra_tree::{DigestCheck, Tree, TreeOptions};
 use zabra_types::Zxid;
 
@@ -70,7 +70,7 @@ impl<'a> Replay<'a> {
                 let differs = |old: &Tree| old.digest() != tree.digest() || sessions(old) != sessions(&tree);
                 if self.exact.as_ref().is_some_and(differs) {
                     let problem = "this base snapshot differs from the tree that results from replaying the log on the previous base snapshot";
-                    return Err(Error::damaged(self.name(base), problem));
+                    return Err(Error::damaged(self.archive.store.name(&base.manifest_key()), problem));
                 }
                 self.exact = Some(tree);
             }
@@ -78,35 +78,26 @@ impl<'a> Replay<'a> {
                 return Ok(());
             };
             self.waiting.pop_front();
-            let tree = self.load(base)?;
+            let tree = load(self.archive, base, &mut ())?;
             // Bases overlap only if two servers sent one at once. Comparing one of them bounds the memory.
             self.fuzzy.get_or_insert((base, tree));
         }
     }
+}
 
-    fn name(&self, base: &Base) -> String {
-        self.archive.store.name(&base.manifest_key())
-    }
-
-    fn load(&self, base: &Base) -> Result<Tree> {
-        let options = TreeOptions { owner_rules: base.owner_rules, ..TreeOptions::default() };
-        let loaded = read_snapshot(
-            self.archive.read_base(base)?,
-            Some(base.zxid),
-            options,
-            FieldLimit(i32::MAX as usize),
-        );
-        loaded.map(|loaded| loaded.tree).map_err(|(offset, problem)| {
-            let invalid = |problem: &dyn std::fmt::Display| {
-                Error::damaged(
-                    self.name(base),
-                    format!("its snapshot is invalid at byte {offset}: {problem}"),
-                )
-            };
-            match problem {
-                SnapshotProblem::Stream(error) => error.downcast().unwrap_or_else(|error| invalid(&error)),
-                problem => invalid(&problem),
-            }
-        })
-    }
+/// Loads the znodes of a base snapshot that `filter` keeps.
+pub(super) fn load(archive: &Archive, base: &Base, filter: &mut dyn SnapshotFilter) -> Result<Tree> {
+    let options = TreeOptions { owner_rules: base.owner_rules, ..TreeOptions::default() };
+    let limit = FieldLimit(i32::MAX as usize);
+    let loaded = read_snapshot_part(archive.read_base(base)?, Some(base.zxid), options, limit, filter);
+    loaded.map(|loaded| loaded.tree).map_err(|(offset, problem)| {
+        let invalid = |problem: &dyn std::fmt::Display| {
+            let name = archive.store.name(&base.manifest_key());
+            Error::damaged(name, format!("its snapshot is invalid at byte {offset}: {problem}"))
+        };
+        match problem {
+            SnapshotProblem::Stream(error) => error.downcast().unwrap_or_else(|error| invalid(&error)),
+            problem => invalid(&problem),
+        }
+    })
 }

@@ -41,6 +41,11 @@ pub struct ArchiverOptions {
     /// The time between two cleanups, which combine small log pieces and delete expired data. The default is
     /// 1 hour.
     pub join_interval: Duration,
+    /// The time between two checks that the latest state can be restored, or `None` for no checks. Each new base
+    /// snapshot is checked too. The default is 6 hours.
+    pub verify_interval: Option<Duration>,
+    /// The size in bytes of the largest snapshot and log that a check restores in memory. The default is 32 MiB.
+    pub replay_len_max: u64,
     /// The approximate size in bytes of pending transactions that triggers an immediate upload. The default is
     /// 4 MiB.
     pub piece_len: usize,
@@ -61,6 +66,8 @@ impl ArchiverOptions {
             base_spacing: HOUR / 6,
             base_log_len: 64 << 20,
             join_interval: HOUR,
+            verify_interval: Some(6 * HOUR),
+            replay_len_max: 32 << 20,
             piece_len: 4 << 20,
         }
     }

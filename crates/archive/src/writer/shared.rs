@@ -25,13 +25,14 @@ pub(super) enum Phase {
 pub(super) enum Task {
     Log,
     Base,
+    Verify,
     Cleanup,
 }
 
 #[derive(Default)]
 struct Inner {
     status: Status,
-    problems: [Option<String>; 3],
+    problems: [Option<String>; 4],
     /// The header of the last log piece, if this server is currently the one that writes to the archive.
     written: Option<Header>,
     phase: Phase,
@@ -77,9 +78,13 @@ impl Shared {
         let mut inner = self.lock();
         let previous = std::mem::replace(&mut inner.problems[task as usize], text.clone());
         inner.status.error = inner.problems.iter().flatten().next().cloned();
+        [_, inner.status.base_error, inner.status.verify_error, inner.status.cleanup_error] =
+            inner.problems.clone();
         inner.status.errors += u64::from(problem.is_some());
         drop(inner);
-        let activity = ["archiving", "archiving a snapshot", "cleaning up the archive"][task as usize];
+        let activity =
+            ["archiving", "archiving a snapshot", "verifying the archive", "cleaning up the archive"]
+                [task as usize];
         // The text of a store's error differs with each request.
         let is_repeat =
             previous.is_some() && (previous == text || matches!(problem, Some(Error::Store { .. })));

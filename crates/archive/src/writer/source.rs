@@ -7,6 +7,7 @@ use zabra_types::{Epoch, WallTime, Zxid};
 
 use crate::base::SnapshotMeta;
 use crate::entry::ActorRef;
+use crate::verify::Method;
 
 /// A server's role in the ensemble, which determines when it archives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,6 +133,19 @@ impl State {
     }
 }
 
+/// A successful check that the archive can be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Verification {
+    /// The timeline that was checked.
+    pub timeline: Epoch,
+    /// The zxid that can be restored.
+    pub zxid: Zxid,
+    /// The time when the check ended.
+    pub time: WallTime,
+    /// The extent of the check.
+    pub method: Method,
+}
+
 /// The status of an archiver. The counters start at zero with each archiver.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
@@ -155,8 +169,20 @@ pub struct Status {
     pub gaps: u64,
     /// The number of failed attempts.
     pub errors: u64,
-    /// The current problem.
+    /// The number of times that a check found damaged or missing data.
+    pub damages: u64,
+    /// The most important current problem.
     pub error: Option<String>,
+    /// The reason why the last upload of a base snapshot failed.
+    pub base_error: Option<String>,
+    /// The reason why the last check of the archive failed.
+    pub verify_error: Option<String>,
+    /// The reason why the last cleanup failed.
+    pub cleanup_error: Option<String>,
+    /// Whether this server writes to an archive that has no base snapshot for the newest transactions.
+    pub is_base_missing: bool,
+    /// This server's last successful check of the archive.
+    pub verified: Option<Verification>,
     /// The newest checkpoint that this server has seen.
     pub checkpoint: Option<String>,
 }

@@ -1,20 +1,23 @@
-//! The thread that uploads base snapshots and cleans up the archive, so that neither task delays the
-//! archiving of transactions.
+//! The thread that uploads base snapshots, verifies the archive and cleans it up, so that none of these tasks
+//! delays the archiving of transactions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 
 use super::membership::is_restored;
 use super::retention::{age, expire, join};
+use super::schedule::Schedule;
 use super::shared::{Phase, Shared, Task};
-use super::source::{Origin, State};
+use super::source::{Origin, State, Verification};
 use crate::base::{Base, BaseWriter, Bases};
 use crate::codec::now;
+use crate::encryption::Identities;
 use crate::error::{Error, Result};
 use crate::layout::Place;
 use crate::piece::Header;
+use crate::reader::Archive;
 
 /// The maximum delay before a failed snapshot upload is retried, as a multiple of the poll interval. Retries
 /// are expensive, because each one traverses the whole tree.
@@ -29,15 +32,27 @@ pub(super) struct Upkeep {
     shared: Arc<Shared>,
     /// The timeline whose bases were listed, and the newest base in it.
     newest: Option<(Place, Option<Base>)>,
-    cleaned: Option<Instant>,
-    /// The delay before a failed cleanup is retried, or zero if the last cleanup succeeded. Retrying early
-    /// clears the error status soon after an outage ends.
-    cleanup_backoff: Duration,
+    cleanup: Schedule,
+    verification: Schedule,
+    /// The name of the newest base at the last verification.
+    verified_base: String,
+    /// Whether the next base is due at once, because a verification has found damage.
+    is_damaged: bool,
+    /// When a verification last asked for a new base.
+    repaired: Option<Instant>,
 }
 
 impl Upkeep {
     pub(super) fn new(shared: &Arc<Shared>) -> Self {
-        Self { shared: Arc::clone(shared), newest: None, cleaned: None, cleanup_backoff: Duration::ZERO }
+        Self {
+            shared: Arc::clone(shared),
+            newest: None,
+            cleanup: Schedule::default(),
+            verification: Schedule::default(),
+            verified_base: String::new(),
+            is_damaged: false,
+            repaired: None,
+        }
     }
 
     pub(super) fn run(mut self) {
@@ -48,8 +63,10 @@ impl Upkeep {
                 // Another server may send the next base.
                 self.newest = None;
                 if shared.status().state == State::Standby {
-                    shared.record(Task::Base, None);
-                    shared.record(Task::Cleanup, None);
+                    [Task::Base, Task::Verify, Task::Cleanup]
+                        .into_iter()
+                        .for_each(|task| shared.record(task, None));
+                    shared.update(|status| status.is_base_missing = false);
                 }
                 continue;
             };
@@ -67,26 +84,58 @@ impl Upkeep {
                 continue;
             }
             backoff = Duration::ZERO;
-            self.clean_up(&place);
+            self.verify(&place, &end);
+            if !self.is_damaged {
+                self.clean_up(&place);
+            }
         }
+    }
+
+    /// Checks that the latest state can be restored, if the newest base or the interval calls for it.
+    fn verify(&mut self, place: &Place, end: &Header) {
+        let options = &self.shared.options;
+        let (Some(interval), Some((_, Some(base)))) = (options.verify_interval, &self.newest) else { return };
+        // A base can be used only once the log has caught up with it.
+        let is_ahead = base.last_zxid > end.last;
+        if is_ahead || (base.prefix == self.verified_base && !self.verification.is_due(interval)) {
+            return;
+        }
+        self.verified_base.clone_from(&base.prefix);
+        let result = Archive::open(place.store.clone(), Identities::default())
+            .and_then(|archive| archive.verify_latest(place.timeline, end.last, options.replay_len_max));
+        self.verification.record(result.is_ok(), options.poll);
+        match &result {
+            Ok(method) => {
+                let verified =
+                    Verification { timeline: place.timeline, zxid: end.last, time: now(), method: *method };
+                self.shared.update(|status| status.verified = Some(verified));
+            }
+            Err(Error::Store { .. }) => {}
+            // A store that damages everything must not cause an endless series of snapshots.
+            Err(_) if self.repaired.is_some_and(|repaired| repaired.elapsed() < interval) => {}
+            Err(cause) => {
+                error!(
+                    "the archive cannot be restored to {}: {cause}; uploading a new base snapshot",
+                    end.last
+                );
+                (self.is_damaged, self.repaired) = (true, Some(Instant::now()));
+                self.shared.update(|status| status.damages += 1);
+            }
+        }
+        self.shared.record(Task::Verify, result.as_ref().err());
     }
 
     /// Combines small log pieces and deletes expired data, if a cleanup is due.
     fn clean_up(&mut self, place: &Place) {
         let options = &self.shared.options;
-        let pause = if self.cleanup_backoff.is_zero() { options.join_interval } else { self.cleanup_backoff };
-        if self.cleaned.is_some_and(|cleaned| cleaned.elapsed() < pause) {
+        if !self.cleanup.is_due(options.join_interval) {
             return;
         }
         // Listing the bases again replaces one that somebody has deleted.
         self.newest = None;
         let joined = join(place, options.join_interval / JOIN_AGE_DIVISOR);
         let result = joined.and(expire(place, options.retention, &options.signer));
-        self.cleaned = Some(Instant::now());
-        self.cleanup_backoff = match result {
-            Ok(()) => Duration::ZERO,
-            Err(_) => (self.cleanup_backoff * 2).max(options.poll).min(options.join_interval),
-        };
+        self.cleanup.record(result.is_ok(), options.poll);
         self.shared.record(Task::Cleanup, result.as_ref().err());
     }
 
@@ -96,15 +145,24 @@ impl Upkeep {
             Some((old, newest)) if is_same(&old) => newest,
             _ => Bases::list(place)?.bases.pop(),
         };
+        self.publish(newest.as_ref(), end);
         if newest.is_none() {
             newest = self.send_origin(place, end)?;
         }
-        if newest.as_ref().is_none_or(|base| self.is_outdated(base, end)) {
+        if self.is_damaged || newest.as_ref().is_none_or(|base| self.is_outdated(base, end)) {
             newest = Some(self.send_base(place, end, None)?);
         }
-        self.shared.update(|status| status.last_base = newest.as_ref().map(|base| (base.zxid, base.time)));
+        self.is_damaged = false;
+        self.publish(newest.as_ref(), end);
         self.newest = Some((place.clone(), newest));
         Ok(())
+    }
+
+    fn publish(&self, newest: Option<&Base>, end: &Header) {
+        self.shared.update(|status| {
+            status.last_base = newest.map(|base| (base.zxid, base.time));
+            status.is_base_missing = newest.is_none_or(|base| base.zxid < end.span.after);
+        });
     }
 
     fn is_outdated(&self, base: &Base, end: &Header) -> bool {

@@ -10,3 +10,4 @@ mod proofs;
 mod retention;
 mod support;
 mod tampering;
+mod verification;

@@ -87,6 +87,7 @@ impl Site {
         options.interval = Duration::from_millis(10);
         options.poll = Duration::from_millis(20);
         options.takeover = Duration::from_secs(3600);
+        options.verify_interval = None;
         let faults = Faults::default();
         Server {
             source: Arc::default(),

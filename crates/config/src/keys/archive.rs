@@ -38,6 +38,16 @@ fn retention(draft: &mut Draft, value: &str) -> Result<(), InvalidValue> {
     Ok(())
 }
 
+/// The limit leaves room for a retry before the alert rules report that the last check is a day old.
+fn verify_interval(draft: &mut Draft, value: &str) -> Result<(), InvalidValue> {
+    let interval = duration(value)?;
+    if interval > Duration::from_secs(12 * 3600) {
+        return Err(InvalidValue::expected("expected at most 12h"));
+    }
+    draft.config.archive.verify_interval = interval;
+    Ok(())
+}
+
 fn recipients(draft: &mut Draft, value: &str) -> Result<(), InvalidValue> {
     let keys: Vec<_> = value.split(',').map(|key| key.trim().to_owned()).collect();
     // An empty value is an error too: an unset template variable must not turn encryption off.
@@ -87,6 +97,11 @@ pub(super) static KEYS: &[Key] = &[
         .default("30s")
         .unit("duration")
         .about("How far the archive may fall behind before a follower starts archiving in place of the leader."),
+    Key::new("archive.verifyInterval", Special(verify_interval))
+        .strict()
+        .default("6h")
+        .unit("duration, at most 12h")
+        .about("The time between two [checks](../operate/monitor-archive.md#automatic-verification) that the archive can be restored."),
     Key::new("archive.keepLogBytes", Long(|d, n| d.config.archive.kept_log_bytes_max = n.unsigned_abs()))
         .strict()
         .bound(Bound::Min(0))

@@ -24,6 +24,8 @@ pub struct Archive {
     /// How far the archive may fall behind before a follower takes over archiving from the leader
     /// (`archive.takeover`).
     pub takeover: Duration,
+    /// The time between two checks that the archive can be restored (`archive.verifyInterval`).
+    pub verify_interval: Duration,
     /// The maximum total size of old files that are spared from purging because their transactions are not
     /// archived yet (`archive.keepLogBytes`).
     pub kept_log_bytes_max: u64,
@@ -60,6 +62,7 @@ impl Default for Archive {
             signing_key_file: None,
             interval: Duration::from_secs(1),
             takeover: Duration::from_secs(30),
+            verify_interval: Duration::from_secs(6 * 3600),
             kept_log_bytes_max: 10 << 30,
             s3: S3Access::default(),
         }

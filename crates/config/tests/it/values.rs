@@ -271,6 +271,7 @@ const ARCHIVE: &[Case] = &[
     ("archive.signingKeyFile=/k", |c| c.archive.signing_key_file.as_deref() == Some(Path::new("/k"))),
     ("archive.interval=200ms", |c| c.archive.interval == ms(200)),
     ("archive.takeover=5s", |c| c.archive.takeover == ms(5000)),
+    ("archive.verifyInterval=5s", |c| c.archive.verify_interval == ms(5000)),
     ("archive.keepLogBytes=0", |c| c.archive.kept_log_bytes_max == 0),
     ("archive.s3.endpoint=https://s3", |c| c.archive.s3.endpoint.as_deref() == Some("https://s3")),
     ("archive.s3.region=r", |c| c.archive.s3.region.as_deref() == Some("r")),

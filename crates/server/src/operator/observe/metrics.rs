@@ -260,14 +260,23 @@ fn gauges(core: &Core) -> Vec<Metric> {
 }
 
 /// Returns the metrics of continuous archiving, which ZooKeeper does not have.
-fn archive(status: &ArchiveStatus) -> [Metric; 10] {
+fn archive(status: &ArchiveStatus) -> [Metric; 17] {
     let unsigned = |n: u64| Value::Integer(i64::try_from(n).unwrap_or(i64::MAX));
-    let base_age = status.last_base.map_or(-1, |time| Clock::wall().millis().saturating_sub(time).max(0));
+    let age = |time: Option<i64>| {
+        Value::Integer(time.map_or(-1, |time| Clock::wall().millis().saturating_sub(time).max(0)))
+    };
     [
         ("archive_lag_ms", unsigned(status.lag_ms)),
         ("archive_active", unsigned((status.state == ArchiveState::Archiving).into())),
-        ("archive_failing", unsigned(status.state.is_failure().into())),
-        ("archive_base_age_ms", Value::Integer(base_age)),
+        ("archive_failing", unsigned((status.state.is_failure() || status.error.is_some()).into())),
+        ("archive_interval_ms", unsigned(status.interval_ms)),
+        ("archive_base_age_ms", age(status.last_base)),
+        ("archive_base_missing", unsigned(status.base_missing.into())),
+        ("archive_base_failing", unsigned(status.base_error.is_some().into())),
+        ("archive_cleanup_failing", unsigned(status.cleanup_error.is_some().into())),
+        ("archive_verify_failing", unsigned(status.verify_error.is_some().into())),
+        ("archive_verified_age_ms", age(status.verified.as_ref().map(|verified| verified.time))),
+        ("archive_damages", Value::Counter(status.damages)),
         ("archive_kept_log_bytes", unsigned(status.kept_log_bytes)),
         ("archive_pieces", Value::Counter(status.pieces)),
         ("archive_bases", Value::Counter(status.bases)),

@@ -1,6 +1,8 @@
 //! Tests of continuous archiving by real server processes.
 
+mod bucket;
 mod faults;
+mod health;
 mod minio;
 mod model;
 mod outage;
