@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use zabra_types::{Epoch, OwnerRules, WallTime, Zxid};
 
 use crate::codec::{random, to_base64, to_hex, zxid_text};
-use crate::encryption::{Identities, pack, unpack};
+use crate::encryption::{Identities, key_ids, pack, unpack};
 use crate::error::{Error, Result};
 use crate::layout::{Place, create_record, parse_record};
 use crate::merkle::sha256;
@@ -47,6 +47,8 @@ struct Manifest {
     len: u64,
     log_len: u64,
     encrypted: bool,
+    #[serde(default)]
+    key_ids: Vec<String>,
     chunks: Vec<String>,
 }
 
@@ -70,6 +72,9 @@ pub struct Base {
     pub len: u64,
     /// Whether the snapshot is encrypted.
     pub encrypted: bool,
+    /// The last characters of each public key to which the snapshot is encrypted. Empty if the manifest does
+    /// not record them.
+    pub key_ids: Vec<String>,
     /// The total uncompressed size in bytes of the timeline's archived log when the snapshot started.
     pub(crate) log_len: u64,
     pub(crate) signer: Verifier,
@@ -90,6 +95,7 @@ impl Base {
             len,
             log_len,
             encrypted,
+            key_ids,
             chunks,
             time,
         } = manifest;
@@ -105,6 +111,7 @@ impl Base {
             owner_rules,
             len,
             encrypted,
+            key_ids,
             log_len,
             signer,
             prefix,
@@ -209,6 +216,7 @@ impl<'a> BaseWriter<'a> {
             len: self.len,
             log_len,
             encrypted: !self.keys.recipients.is_empty(),
+            key_ids: key_ids(self.keys.recipients),
             chunks: std::mem::take(&mut self.chunks),
         };
         create_record(self.place, &format!("{}{MANIFEST_SUFFIX}", self.prefix), &manifest, self.keys.signer)?;

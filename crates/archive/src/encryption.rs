@@ -5,6 +5,7 @@
 
 #![allow(deprecated, reason = "age deprecates X25519 keys, but most existing age keys are of that type")]
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io::{Read, Write};
 use std::path::Path;
@@ -45,6 +46,14 @@ impl Recipient {
             Key::Classic(key) => key,
         }
     }
+}
+
+/// Returns the ends of the public keys, sorted. They identify the keys in a manifest, and an operator can
+/// compare them with `archive.recipients`.
+pub(crate) fn key_ids(recipients: &[Recipient]) -> Vec<String> {
+    const ID_LEN: usize = 12;
+    let ids = recipients.iter().map(ToString::to_string).map(|key| key[key.len() - ID_LEN..].to_owned());
+    ids.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 impl FromStr for Recipient {

@@ -84,6 +84,15 @@ pub enum Error {
         /// The epoch of the data that was refused.
         epoch: Epoch,
     },
+    /// The archive is encrypted, and this server has no public key to encrypt to.
+    #[error(
+        "the archive {location} is encrypted, but this server has no archive.recipients and would write clear text; \
+         set archive.recipients, or set archive.endEncryption=true to stop encrypting"
+    )]
+    ClearText {
+        /// The archive's URL or path.
+        location: String,
+    },
     /// The archive lacks a range of transactions.
     #[error(
         "the archive has a gap: it lacks the transactions after zxid {after}, up to and including zxid {resumes}"

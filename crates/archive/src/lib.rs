@@ -41,7 +41,7 @@ pub use local_file::{create_private_file, read_text_file};
 pub use merkle::Hash;
 pub use note::{Signer, Verifier};
 pub use proof::{Proof, Subject};
-pub use reader::{Archive, Entries, Span, Timeline};
+pub use reader::{Archive, Encryption, Entries, Span, Timeline};
 pub use store::{Store, StoreOptions};
 pub use verify::{Finding, Method, Report, Verified, VerifyOptions};
 pub use writer::{

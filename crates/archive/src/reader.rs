@@ -50,6 +50,19 @@ pub struct Timeline {
     pub checkpoint: Option<Checkpoint>,
 }
 
+/// The extent to which the data of a timeline is encrypted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encryption {
+    /// Neither the newest log piece nor any base is encrypted.
+    None,
+    /// Some of the data is encrypted, and some is not.
+    Partial,
+    /// The bases and the newest part of the log are encrypted. The rest was too long to check, or is damaged.
+    Recent,
+    /// All data is encrypted.
+    Full,
+}
+
 /// A part of a timeline's log that holds every transaction after `after`, up to and including `last`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
@@ -160,6 +173,38 @@ impl Archive {
             bytes: log_objects.chain(&objects).map(|object| object.len).sum(),
             checkpoint: last.map(|head| head.checkpoint),
         }))
+    }
+
+    /// Finds out how much of a timeline is encrypted. Only the pieces themselves record that, so this reads up
+    /// to 256 MiB from the end of an encrypted log.
+    ///
+    /// # Errors
+    /// Fails if the store is unreachable.
+    pub fn encryption(&self, timeline: &Timeline) -> Result<Encryption> {
+        const READ_LEN_MAX: u64 = 256 << 20;
+        /// The length that a request counts for at least.
+        const REQUEST_LEN: u64 = 64 << 10;
+        let place = self.place(timeline.epoch);
+        if Bases::list(&place)?.bases.iter().any(|base| base.encrypted != timeline.encrypted) {
+            return Ok(Encryption::Partial);
+        }
+        if !timeline.encrypted {
+            return Ok(Encryption::None);
+        }
+        let (log, mut len) = (Log::list(&place)?, 0);
+        let unread = log.objects.iter().rev().find(|object| {
+            len += object.object.len.max(REQUEST_LEN);
+            len > READ_LEN_MAX
+        });
+        for piece in log.pieces(unread.map_or(log.start, |object| object.last + 1)) {
+            match piece.map(|piece| piece.head.header) {
+                Ok(header) if header.count > 0 && !header.encrypted => return Ok(Encryption::Partial),
+                Ok(_) => {}
+                Err(error @ Error::Store { .. }) => return Err(error),
+                Err(_) => return Ok(Encryption::Recent),
+            }
+        }
+        Ok(if unread.is_some() { Encryption::Recent } else { Encryption::Full })
     }
 
     /// Returns the newest checkpoint of the newest timeline that has one.

@@ -68,6 +68,10 @@ pub struct Report {
     pub signers: BTreeSet<Verifier>,
     /// Whether encrypted data was checked only against its signed hashes, because no private key was given.
     pub skipped_encrypted: bool,
+    /// The number of verified log pieces and bases whose data is encrypted.
+    pub encrypted: u64,
+    /// The number of verified log pieces and bases whose data is not encrypted.
+    pub unencrypted: u64,
     /// The newest zxid that can be restored from a base snapshot and the verified log.
     pub restorable: Option<Zxid>,
 }
@@ -156,6 +160,10 @@ impl Check<'_> {
         Ok(())
     }
 
+    fn count(&mut self, encrypted: bool) {
+        *if encrypted { &mut self.report.encrypted } else { &mut self.report.unencrypted } += 1;
+    }
+
     fn is_readable(&mut self, encrypted: bool) -> bool {
         let is_readable = !encrypted || !self.archive.identities.is_empty();
         self.report.skipped_encrypted |= !is_readable;
@@ -229,6 +237,7 @@ impl Check<'_> {
             let has_expired = result.is_err() && place.store.get(&base.manifest_key())?.is_none();
             if !has_expired && self.note(result, None)? {
                 self.verified.bases += 1;
+                self.count(base.encrypted);
                 intact.push(base);
             }
         }
@@ -278,6 +287,9 @@ impl Check<'_> {
             self.verified.gaps.push((previous.header.last, header.after));
         }
         self.verified.range = Some((start, header.last));
+        if header.count > 0 {
+            self.count(header.encrypted);
+        }
         self.verified.transactions += u64::from(header.count);
         let span_start = header.span.after.max(start).max(self.diverged);
         if bases.iter().any(|base| span_start <= base.zxid && base.last_zxid <= header.last) {

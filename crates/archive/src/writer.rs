@@ -6,6 +6,7 @@
 
 mod appender;
 mod idle_worker;
+mod keys;
 mod membership;
 mod options;
 mod retention;

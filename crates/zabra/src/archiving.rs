@@ -45,6 +45,12 @@ impl Archiving {
         let recipients = settings.recipients.iter().map(|key| key.parse()).collect::<Result<Vec<_>, _>>();
         let recipients = recipients.map_err(|error| invalid("archive.recipients", error))?;
         if !recipients.is_empty() {
+            if settings.ends_encryption {
+                return Err(invalid(
+                    "archive.endEncryption",
+                    "cannot be combined with archive.recipients; remove one of them",
+                ));
+            }
             // Some kinds of key cannot be combined.
             seal(&recipients, &[]).map_err(|error| invalid("archive.recipients", error))?;
         }
@@ -72,6 +78,7 @@ impl Archiving {
         let signer = signer.map_err(|error| Failure::new(Code::DataDirectory, error.to_string()))?;
         let mut options = ArchiverOptions::new(signer, dir.join(STATE_NAME));
         options.recipients = self.recipients;
+        options.ends_encryption = settings.ends_encryption;
         options.retention = settings.retention;
         options.interval = settings.interval;
         options.verify_interval = Some(settings.verify_interval);

@@ -9,6 +9,7 @@ use tracing::{error, info};
 use zabra_types::{Epoch, WallTime, Zxid};
 
 use super::idle_worker::IdleWorker;
+use super::keys::is_encrypted;
 use super::membership::{Comparison, Membership, compare, is_restored};
 use super::shared::{Phase, Shared, Task};
 use super::source::{Lookup, Origin, Position, Role, State};
@@ -57,6 +58,8 @@ pub(super) struct Appender {
     /// When `view` was read, or `None` if it must be read again.
     refreshed: Option<Instant>,
     is_store_checked: bool,
+    /// Whether the archive was found to be unencrypted since this server last stood by or failed.
+    is_unencrypted: bool,
     /// Whether this follower is archiving in place of the leader.
     is_standing_in: bool,
     /// When the archive stopped making progress while lagging behind this server.
@@ -83,6 +86,7 @@ impl Appender {
             view: None,
             refreshed: None,
             is_store_checked: false,
+            is_unencrypted: false,
             is_standing_in: false,
             stalled_since: None,
             lacking_since: None,
@@ -122,11 +126,15 @@ impl Appender {
     }
 
     fn fail(&mut self, error: &Error) {
+        self.is_unencrypted = false;
         (self.refreshed, self.lacking_since) = (None, None);
         self.shared.set_written(None);
         let state = match error {
             Error::Superseded { .. } => State::Superseded,
-            Error::Foreign(_) | Error::Overwrites { .. } | Error::Version { .. } => State::Refused,
+            Error::Foreign(_)
+            | Error::Overwrites { .. }
+            | Error::Version { .. }
+            | Error::ClearText { .. } => State::Refused,
             _ => State::Failing,
         };
         self.shared.update(|status| status.state = state);
@@ -166,7 +174,9 @@ impl Appender {
             }
         }
         self.is_standing_in &= role == Role::Follower;
-        if role == Role::Follower && !self.is_standing_in {
+        let is_writer = role != Role::Follower || self.is_standing_in;
+        self.check_encryption(is_writer)?;
+        if !is_writer {
             return Ok(self.stand_by());
         }
         let next = self.write(applied, phase)?;
@@ -176,7 +186,24 @@ impl Appender {
         Ok(next)
     }
 
-    fn stand_by(&self) -> Next {
+    /// Fails if this server would write clear text to an encrypted archive. A follower checks only the last
+    /// piece, which costs no request, so that its settings are reported before it becomes the leader.
+    fn check_encryption(&mut self, is_writer: bool) -> Result<()> {
+        let options = &self.shared.options;
+        let view = self.view.as_ref().filter(|_| options.recipients.is_empty() && !options.ends_encryption);
+        let Some(view) = view else { return Ok(()) };
+        let end = view.head.as_ref().map(|head| &head.header);
+        if end.is_some_and(|end| end.encrypted)
+            || (is_writer && !self.is_unencrypted && is_encrypted(&view.place, end)?)
+        {
+            return Err(Error::ClearText { location: view.place.store.to_string() });
+        }
+        self.is_unencrypted = is_writer;
+        Ok(())
+    }
+
+    fn stand_by(&mut self) -> Next {
+        self.is_unencrypted = false;
         self.shared.set_written(None);
         self.shared.update(|status| status.state = State::Standby);
         Next::Later

@@ -19,6 +19,8 @@ pub struct ArchiverOptions {
     pub state_file: PathBuf,
     /// The public keys to encrypt to. Without any, the archive is not encrypted.
     pub recipients: Vec<Recipient>,
+    /// Whether a server without recipients may write to an encrypted archive. The default is `false`.
+    pub ends_encryption: bool,
     /// How far back a restore must remain possible, or `None` to keep everything. The default is 7 days.
     pub retention: Option<Duration>,
     /// The time between two uploads of transactions while clients write. The default is 1 second.
@@ -58,6 +60,7 @@ impl ArchiverOptions {
             signer,
             state_file: state_file.into(),
             recipients: Vec::new(),
+            ends_encryption: false,
             retention: Some(7 * 24 * HOUR),
             interval: Duration::from_secs(1),
             takeover: Duration::from_secs(30),

@@ -4,7 +4,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tracing::{error, info};
+use zabra_types::Zxid;
 
+use super::keys::may_differ;
 use super::options::ArchiverOptions;
 use super::source::{Source, Status};
 use crate::error::Error;
@@ -35,6 +37,8 @@ struct Inner {
     problems: [Option<String>; 4],
     /// The header of the last log piece, if this server is currently the one that writes to the archive.
     written: Option<Header>,
+    /// The end of the last piece that may have been written with other encryption keys than this server's.
+    other_keys_until: Option<Zxid>,
     phase: Phase,
 }
 
@@ -101,7 +105,14 @@ impl Shared {
     }
 
     pub(super) fn set_written(&self, header: Option<Header>) {
-        self.lock().written = header;
+        let differs = header.as_ref().filter(|header| may_differ(header, &self.options));
+        let mut inner = self.lock();
+        inner.other_keys_until = inner.other_keys_until.max(differs.map(|header| header.last));
+        inner.written = header;
+    }
+
+    pub(super) fn other_keys_until(&self) -> Option<Zxid> {
+        self.lock().other_keys_until
     }
 
     pub(super) fn phase(&self) -> Phase {

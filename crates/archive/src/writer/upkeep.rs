@@ -13,7 +13,7 @@ use super::shared::{Phase, Shared, Task};
 use super::source::{Origin, State, Verification};
 use crate::base::{Base, BaseWriter, Bases};
 use crate::codec::now;
-use crate::encryption::Identities;
+use crate::encryption::{Identities, key_ids};
 use crate::error::{Error, Result};
 use crate::layout::Place;
 use crate::piece::Header;
@@ -32,6 +32,8 @@ pub(super) struct Upkeep {
     shared: Arc<Shared>,
     /// The timeline whose bases were listed, and the newest base in it.
     newest: Option<(Place, Option<Base>)>,
+    /// The ids of this server's encryption keys.
+    key_ids: Vec<String>,
     cleanup: Schedule,
     verification: Schedule,
     /// The name of the newest base at the last verification.
@@ -47,6 +49,7 @@ impl Upkeep {
         Self {
             shared: Arc::clone(shared),
             newest: None,
+            key_ids: key_ids(&shared.options.recipients),
             cleanup: Schedule::default(),
             verification: Schedule::default(),
             verified_base: String::new(),
@@ -171,7 +174,13 @@ impl Upkeep {
         let is_before_gap = base.zxid < end.span.after;
         let is_old = age >= options.base_interval && base.zxid < end.last;
         let is_outgrown = age >= options.base_spacing && log_len > base.len.max(options.base_log_len);
-        is_before_gap || is_old || is_outgrown
+        // The current keys alone must suffice to restore the latest state.
+        let needs_other_keys = !self.has_own_keys(base) || Some(base.zxid) < self.shared.other_keys_until();
+        is_before_gap || is_old || is_outgrown || needs_other_keys
+    }
+
+    fn has_own_keys(&self, base: &Base) -> bool {
+        base.encrypted != self.key_ids.is_empty() && base.key_ids == self.key_ids
     }
 
     /// Uploads the restored data as the timeline's first base, if the log starts there and this server has it.

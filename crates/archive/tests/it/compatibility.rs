@@ -50,7 +50,7 @@ fn recorded_format_1_archive_can_be_verified_and_read() {
 fn archiver_can_append_to_a_recorded_format_1_archive() {
     let site = recorded();
     let mut server = site.server("successor");
-    server.options.retention = None;
+    (server.options.retention, server.options.ends_encryption) = (None, true);
     server.source.replace(crate::archiver::restored_tree(Epoch::new(0)));
     server.replicate(&site.entries(SECOND_TIMELINE, zxid(SECOND_TIMELINE, 1)));
     server.write_piece(2);

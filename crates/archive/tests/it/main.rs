@@ -5,6 +5,7 @@
 mod archiver;
 mod compatibility;
 mod go;
+mod keys;
 mod minio;
 mod proofs;
 mod retention;

@@ -82,6 +82,10 @@ pub(super) static KEYS: &[Key] = &[
         .default("none")
         .unit("age public keys, comma-separated")
         .about("Encrypts the archive, so that only the holders of the matching private keys can read it."),
+    Key::new("archive.endEncryption", Bool(|d, on| d.config.archive.ends_encryption = on))
+        .strict()
+        .default("false")
+        .about("Allows a server without `archive.recipients` to write clear text to an [encrypted archive](../operate/encrypt-archive.md)."),
     Key::new("archive.signingKeyFile", Path(|d, path| d.config.archive.signing_key_file = Some(path)))
         .strict()
         .default("generated in dataDir")

@@ -16,6 +16,8 @@ pub struct Archive {
     /// The public keys, in the format of the `age` tool, with which the archive is encrypted
     /// (`archive.recipients`).
     pub recipients: Vec<String>,
+    /// Whether a server without recipients may write to an encrypted archive (`archive.endEncryption`).
+    pub ends_encryption: bool,
     /// The path of the private key that signs the archive's checkpoints (`archive.signingKeyFile`). If
     /// `None`, a key is generated.
     pub signing_key_file: Option<PathBuf>,
@@ -59,6 +61,7 @@ impl Default for Archive {
             url: None,
             retention: Some(Duration::from_secs(7 * 24 * 3600)),
             recipients: Vec::new(),
+            ends_encryption: false,
             signing_key_file: None,
             interval: Duration::from_secs(1),
             takeover: Duration::from_secs(30),

@@ -268,6 +268,7 @@ const ARCHIVE: &[Case] = &[
     ("archive.url=s3://b", |c| c.archive.url.as_deref() == Some("s3://b")),
     ("archive.retention=90m", |c| c.archive.retention == Some(ms(5_400_000))),
     ("archive.recipients=age1x", |c| c.archive.recipients == ["age1x"]),
+    ("archive.endEncryption=true", |c| c.archive.ends_encryption),
     ("archive.signingKeyFile=/k", |c| c.archive.signing_key_file.as_deref() == Some(Path::new("/k"))),
     ("archive.interval=200ms", |c| c.archive.interval == ms(200)),
     ("archive.takeover=5s", |c| c.archive.takeover == ms(5000)),

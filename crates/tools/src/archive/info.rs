@@ -3,7 +3,7 @@
 
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
-use zabra_archive::{FORMAT, Span, Timeline};
+use zabra_archive::{Encryption, FORMAT, Span, Timeline};
 use zabra_cli::exit::Failure;
 use zabra_cli::java_time::{iso, sortable};
 use zabra_cli::stdio::print;
@@ -15,15 +15,17 @@ use super::failure;
 pub(super) fn run(arguments: &ArchiveArguments) -> Result<(), Failure> {
     let archive = arguments.access.open(&arguments.location)?;
     let timelines = archive.timelines().map_err(failure)?;
+    let timelines = timelines.iter().map(|timeline| Ok((timeline, archive.encryption(timeline)?)));
+    let timelines = timelines.collect::<Result<Vec<_>, _>>().map_err(failure)?;
     if arguments.json {
-        let timelines: Vec<_> = timelines.iter().map(to_json).collect();
+        let timelines: Vec<_> = timelines.into_iter().map(to_json).collect();
         return print(&json!({ "id": archive.id(), "format": FORMAT, "timelines": timelines }).to_string());
     }
     print(&format!("Archive {} (id {}, format {FORMAT})", archive.store(), archive.id()))?;
     if timelines.is_empty() {
         return print("Nothing has been archived yet.");
     }
-    timelines.iter().flat_map(describe).try_for_each(|line| print(&line))
+    timelines.into_iter().flat_map(describe).try_for_each(|line| print(&line))
 }
 
 /// Returns the zxid and time of the earliest restorable point in the archived range `span`, which is that of
@@ -32,7 +34,7 @@ fn earliest(timeline: &Timeline, span: &Span) -> Option<(Zxid, WallTime)> {
     timeline.bases.iter().filter(|base| span.covers(base)).map(|base| (base.last_zxid, base.time)).min()
 }
 
-fn describe(timeline: &Timeline) -> Vec<String> {
+fn describe((timeline, encryption): (&Timeline, Encryption)) -> Vec<String> {
     let point = |zxid: Zxid, time: WallTime| format!("{zxid} ({})", sortable(time.millis()));
     let Timeline { epoch, reason, created, .. } = timeline;
     let mut lines =
@@ -69,13 +71,28 @@ fn describe(timeline: &Timeline) -> Vec<String> {
         row("Bases", format!("{count}, the newest at {}", point(base.last_zxid, base.time)));
     }
     if !timeline.spans.is_empty() {
-        let encryption = if timeline.encrypted { "encrypted" } else { "not encrypted" };
+        let encryption = match encryption {
+            Encryption::None => "not encrypted",
+            Encryption::Partial => "only partly encrypted: some data can be read without a key",
+            Encryption::Recent => "encrypted at its end; `zabra archive verify` checks the whole log",
+            Encryption::Full => "encrypted",
+        };
         row("Size", format!("{}, {encryption}", HumanBytes(timeline.bytes)));
+    }
+    if encryption != Encryption::None {
+        for bases in timeline.bases.chunk_by(|a, b| (a.encrypted, &a.key_ids) == (b.encrypted, &b.key_ids)) {
+            let keys = match (bases[0].encrypted, &bases[0].key_ids[..]) {
+                (false, _) => "none".to_owned(),
+                (true, []) => "unknown".to_owned(),
+                (true, ids) => format!("...{}", ids.join(", ...").escape_debug()),
+            };
+            row("Keys", format!("{keys} from {}", point(bases[0].last_zxid, bases[0].time)));
+        }
     }
     lines
 }
 
-fn to_json(timeline: &Timeline) -> Value {
+fn to_json((timeline, encryption): (&Timeline, Encryption)) -> Value {
     let spans = timeline.spans.iter().map(|span| {
         json!({
             "after_zxid": span.after.to_string(),
@@ -91,6 +108,8 @@ fn to_json(timeline: &Timeline) -> Value {
             "last_zxid": base.last_zxid.to_string(),
             "time": iso(base.time.millis()),
             "snapshot_bytes": base.len,
+            "encrypted": base.encrypted,
+            "key_ids": base.key_ids,
         })
     });
     let parent = timeline.parent.map(|(epoch, zxid)| {
@@ -101,7 +120,13 @@ fn to_json(timeline: &Timeline) -> Value {
         "created": iso(timeline.created.millis()),
         "reason": timeline.reason,
         "parent": parent,
-        "encrypted": timeline.encrypted,
+        "encrypted": matches!(encryption, Encryption::Recent | Encryption::Full),
+        "encryption": match encryption {
+            Encryption::None => "none",
+            Encryption::Partial => "partial",
+            Encryption::Recent => "recent",
+            Encryption::Full => "full",
+        },
         "bytes": timeline.bytes,
         "spans": spans.collect::<Vec<_>>(),
         "bases": bases.collect::<Vec<_>>(),

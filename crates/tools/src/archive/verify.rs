@@ -85,6 +85,12 @@ fn describe(report: &Report, options: &VerifyOptions) -> Vec<String> {
     if report.restorable.is_some() && report.restorable < last {
         lines.push("Warning: the end of the verified log cannot be restored, because there is no intact base snapshot to replay that part of the log on.".into());
     }
+    if report.encrypted > 0 && report.unencrypted > 0 {
+        lines.push(format!(
+            "Warning: the archive is only partly encrypted (unencrypted log pieces and base snapshots: {}).",
+            report.unencrypted
+        ));
+    }
     if report.skipped_encrypted {
         lines.push("Encrypted data was checked against its signed hashes. Pass --identity to also decrypt it and run a trial restore in memory.".into());
     }
@@ -129,6 +135,7 @@ fn to_json(report: &Report, options: &VerifyOptions, is_intact: bool) -> Value {
         "findings": findings.collect::<Vec<_>>(),
         "timelines": timelines.collect::<Vec<_>>(),
         "signers": report.signers.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "unencrypted_parts": report.unencrypted,
         "keys_checked": !options.trusted.is_empty(),
         "checkpoints_checked": options.since.len(),
         "contents_checked": !report.skipped_encrypted,

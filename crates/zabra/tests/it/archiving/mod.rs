@@ -3,6 +3,7 @@
 mod bucket;
 mod faults;
 mod health;
+mod keys;
 mod minio;
 mod model;
 mod outage;
