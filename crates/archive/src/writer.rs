@@ -4,6 +4,7 @@
 //! behind. They need no lease: a piece is created only if its number is free, and a writer that loses that
 //! race reads the winner's header and continues after it.
 
+mod ages;
 mod appender;
 mod idle_worker;
 mod keys;

@@ -210,7 +210,7 @@ impl Appender {
     }
 
     fn is_stalled(&self) -> bool {
-        self.stalled_since.is_some_and(|since| since.elapsed() >= self.shared.options.takeover)
+        self.stalled_since.is_some_and(|since| since.elapsed() >= self.shared.options.stall_limit())
     }
 
     /// Updates the time of the oldest pending transaction. Returns whether there is one.
@@ -521,7 +521,7 @@ impl Appender {
     /// member that received a whole database has no older log, but another member may have it.
     fn waits_for_members(&mut self, role: Role) -> bool {
         let options = &self.shared.options;
-        let grace = options.takeover.saturating_add(options.poll.saturating_mul(2));
+        let grace = options.stall_limit().saturating_add(options.poll.saturating_mul(2));
         role != Role::Standalone && self.lacking_since.get_or_insert_with(Instant::now).elapsed() < grace
     }
 

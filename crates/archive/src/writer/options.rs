@@ -25,8 +25,8 @@ pub struct ArchiverOptions {
     pub retention: Option<Duration>,
     /// The time between two uploads of transactions while clients write. The default is 1 second.
     pub interval: Duration,
-    /// How long a transaction may remain unarchived before a follower archives it in place of the leader. The
-    /// default is 30 seconds.
+    /// How long a transaction may remain unarchived, in addition to `interval`, before a follower archives it in
+    /// place of the leader. The default is 30 seconds.
     pub takeover: Duration,
     /// How often to check the archive for its last stored transaction while clients are writing. The default
     /// is 5 seconds.
@@ -77,6 +77,12 @@ impl ArchiverOptions {
 
     pub(super) fn keys(&self) -> Keys<'_> {
         Keys { signer: &self.signer, recipients: &self.recipients }
+    }
+
+    /// Returns how long the archive may stand still before a follower takes over. A healthy leader lets it
+    /// stand still for one interval.
+    pub(super) fn stall_limit(&self) -> Duration {
+        self.interval.saturating_add(self.takeover)
     }
 
     /// Returns how long a piece may wait for an idle CPU. On a busy machine, this adds to the archive's lag.

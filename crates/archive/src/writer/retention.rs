@@ -7,10 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tracing::info;
-use zabra_types::WallTime;
 
+use super::ages::{Expiry, age};
 use crate::base::{Base, Bases, Chunks, MANIFEST_SUFFIX, prefix_of};
-use crate::codec::now;
 use crate::error::{Error, Result};
 use crate::layout::{self, Place};
 use crate::log::{Log, LogObject, expiry_records, mark_expired, object_key};
@@ -25,10 +24,6 @@ const JOINABLE_LEN_MAX: u64 = 1 << 20;
 /// The age at which snapshot chunks without a manifest are deleted. Younger chunks may belong to an upload
 /// that is still in progress.
 const UNFINISHED_BASE_AGE: Duration = Duration::from_secs(24 * 3600);
-
-pub(super) fn age(time: WallTime) -> Duration {
-    Duration::from_millis(now().millis().saturating_sub(time.millis()).try_into().unwrap_or(0))
-}
 
 fn keys<'a>(objects: impl IntoIterator<Item = &'a LogObject>) -> Vec<String> {
     objects.into_iter().map(|object| object.object.key.clone()).collect()
@@ -108,10 +103,10 @@ fn remove_duplicates(log: &Log) -> Result<()> {
     Ok(())
 }
 
-/// Deletes expired data from the archive. Finds the newest base snapshot that is older than `retention`,
+/// Deletes expired data from the archive. Finds the newest base snapshot that has passed `expiry`,
 /// keeps that snapshot and the log after it, and deletes everything earlier. `current` is the timeline being
 /// written.
-pub(super) fn expire(current: &Place, retention: Option<Duration>, signer: &Signer) -> Result<()> {
+pub(super) fn expire(current: &Place, mut expiry: Expiry, signer: &Signer) -> Result<()> {
     let epochs =
         layout::timelines(&current.store)?.into_iter().rev().filter(|&epoch| epoch <= current.timeline);
     let mut successor: Option<(Place, Base)> = None;
@@ -128,10 +123,8 @@ pub(super) fn expire(current: &Place, retention: Option<Duration>, signer: &Sign
             continue;
         }
         let spans = spans(&log, log.last_head()?.as_ref())?;
-        let is_candidate = |base: &&Base| {
-            retention.is_some_and(|retention| age(base.time) >= retention)
-                && spans.iter().any(|span| span.covers(base))
-        };
+        let is_candidate =
+            |base: &&Base| expiry.has_passed(base.time) && spans.iter().any(|span| span.covers(base));
         let Some(kept) = bases.bases.iter().rfind(is_candidate) else {
             remove_bases(&place, &bases, |_| false)?;
             continue;

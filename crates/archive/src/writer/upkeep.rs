@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 
 use tracing::{error, info, warn};
 
+use super::ages::{Expiry, age, is_future};
 use super::membership::is_restored;
-use super::retention::{age, expire, join};
+use super::retention::{expire, join};
 use super::schedule::Schedule;
 use super::shared::{Phase, Shared, Task};
 use super::source::{Origin, State, Verification};
@@ -32,6 +33,8 @@ pub(super) struct Upkeep {
     shared: Arc<Shared>,
     /// The timeline whose bases were listed, and the newest base in it.
     newest: Option<(Place, Option<Base>)>,
+    /// The name of the newest base, and when this process first saw it.
+    seen: (String, Instant),
     /// The ids of this server's encryption keys.
     key_ids: Vec<String>,
     cleanup: Schedule,
@@ -49,6 +52,7 @@ impl Upkeep {
         Self {
             shared: Arc::clone(shared),
             newest: None,
+            seen: (String::new(), Instant::now()),
             key_ids: key_ids(&shared.options.recipients),
             cleanup: Schedule::default(),
             verification: Schedule::default(),
@@ -137,7 +141,8 @@ impl Upkeep {
         // Listing the bases again replaces one that somebody has deleted.
         self.newest = None;
         let joined = join(place, options.join_interval / JOIN_AGE_DIVISOR);
-        let result = joined.and(expire(place, options.retention, &options.signer));
+        let expiry = Expiry::new(options.retention, now(), self.seen.1.elapsed());
+        let result = joined.and(expire(place, expiry, &options.signer));
         self.cleanup.record(result.is_ok(), options.poll);
         self.shared.record(Task::Cleanup, result.as_ref().err());
     }
@@ -146,7 +151,10 @@ impl Upkeep {
         let is_same = |old: &Place| old.archive == place.archive && old.timeline == place.timeline;
         let mut newest = match self.newest.take() {
             Some((old, newest)) if is_same(&old) => newest,
-            _ => Bases::list(place)?.bases.pop(),
+            _ => Bases::list(place)?
+                .bases
+                .into_iter()
+                .max_by_key(|base| (base.zxid, base.last_zxid, !is_future(base.time))),
         };
         self.publish(newest.as_ref(), end);
         if newest.is_none() {
@@ -156,6 +164,9 @@ impl Upkeep {
             newest = Some(self.send_base(place, end, None)?);
         }
         self.is_damaged = false;
+        if let Some(base) = newest.as_ref().filter(|base| base.prefix != self.seen.0) {
+            self.seen = (base.prefix.clone(), Instant::now());
+        }
         self.publish(newest.as_ref(), end);
         self.newest = Some((place.clone(), newest));
         Ok(())
@@ -176,7 +187,7 @@ impl Upkeep {
         let is_outgrown = age >= options.base_spacing && log_len > base.len.max(options.base_log_len);
         // The current keys alone must suffice to restore the latest state.
         let needs_other_keys = !self.has_own_keys(base) || Some(base.zxid) < self.shared.other_keys_until();
-        is_before_gap || is_old || is_outgrown || needs_other_keys
+        is_before_gap || is_old || is_outgrown || needs_other_keys || is_future(base.time)
     }
 
     fn has_own_keys(&self, base: &Base) -> bool {

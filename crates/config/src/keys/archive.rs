@@ -100,7 +100,7 @@ pub(super) static KEYS: &[Key] = &[
         .strict()
         .default("30s")
         .unit("duration")
-        .about("How far the archive may fall behind before a follower starts archiving in place of the leader."),
+        .about("How far the archive may fall behind, in addition to `archive.interval`, before a follower starts archiving in place of the leader."),
     Key::new("archive.verifyInterval", Special(verify_interval))
         .strict()
         .default("6h")

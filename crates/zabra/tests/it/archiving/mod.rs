@@ -1,6 +1,7 @@
 //! Tests of continuous archiving by real server processes.
 
 mod bucket;
+mod clocks;
 mod faults;
 mod health;
 mod keys;
