@@ -12,14 +12,13 @@ use zabra_types::{Epoch, OwnerRules, WallTime, Zxid};
 use crate::codec::{random, to_base64, to_hex, zxid_text};
 use crate::encryption::{Identities, key_ids, pack, unpack};
 use crate::error::{Error, Result};
-use crate::layout::{Place, create_record, parse_record};
+use crate::layout::{MANIFEST_SUFFIX, Place, create_record, parse_record};
 use crate::merkle::sha256;
 use crate::note::Verifier;
 use crate::piece::Keys;
 use crate::store::{Object, Prefetch};
 
 const CHUNK_LEN: usize = 4 << 20;
-pub(crate) const MANIFEST_SUFFIX: &str = ".manifest";
 
 /// The description of a snapshot that a server has written.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 use zabra_types::{Epoch, Zxid};
 
 use crate::codec::{decimal, now, random, to_hex, zxid_text};
@@ -16,6 +17,8 @@ use crate::store::Store;
 pub const FORMAT: u64 = 1;
 
 const ROOT_KEY: &str = "archive.json";
+pub(crate) const MANIFEST_SUFFIX: &str = ".manifest";
+const RECORD_PREFIX: &str = "zabra-archive-record/";
 
 /// One timeline of one archive.
 #[derive(Clone, Debug)]
@@ -42,6 +45,10 @@ fn to_json(value: &impl Serialize) -> Bytes {
     (text + "\n").into()
 }
 
+fn is_id(text: &str) -> bool {
+    text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
 fn parse_root(store: &Store, contents: &[u8]) -> Result<String> {
     let damaged = |problem: &dyn std::fmt::Display| Error::damaged(store.name(ROOT_KEY), problem);
     let root: serde_json::Value = serde_json::from_slice(contents).map_err(|error| damaged(&error))?;
@@ -50,8 +57,7 @@ fn parse_root(store: &Store, contents: &[u8]) -> Result<String> {
         Some(found) => return Err(Error::Version { location: store.to_string(), found }),
         None => return Err(damaged(&"the archive's metadata has no format version")),
     }
-    let id =
-        root["id"].as_str().filter(|id| id.len() == 32 && id.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let id = root["id"].as_str().filter(|id| is_id(id));
     id.map(str::to_owned).ok_or_else(|| damaged(&"the archive's metadata has no valid id"))
 }
 
@@ -60,17 +66,42 @@ pub(crate) fn read_id(store: &Store) -> Result<Option<String>> {
     store.get(ROOT_KEY)?.map(|contents| parse_root(store, &contents)).transpose()
 }
 
-/// Creates an empty archive, unless another server has just done so.
+/// Reads the archive's id from the newest manifest of a base. A lifecycle rule that expires old objects removes
+/// `archive.json` first, because it is the oldest.
+pub(crate) fn recover_id(store: &Store) -> Result<Option<String>> {
+    for timeline in timelines(store)?.into_iter().rev() {
+        let objects = store.list(&timeline_key(timeline, "base"), None)?;
+        for object in objects.iter().rev().filter(|object| object.key.ends_with(MANIFEST_SUFFIX)) {
+            let contents = store.get(&object.key)?.unwrap_or_default();
+            let origin = str::from_utf8(&contents).ok().and_then(|text| text.strip_prefix(RECORD_PREFIX));
+            let Some(id) = origin.and_then(|text| text.split('/').next()).filter(|id| is_id(id)) else {
+                continue;
+            };
+            let place = Place { store: store.clone(), archive: id.to_owned(), timeline };
+            if parse_record::<serde_json::Value>(&place, &object.key, &contents).is_ok() {
+                return Ok(Some(place.archive));
+            }
+        }
+    }
+    Ok(None)
+}
+
+/// Creates `archive.json`, unless another server has just done so. An archive that has lost the file keeps its id.
 pub(crate) fn create_archive(store: &Store) -> Result<()> {
     store.prepare()?;
-    if !timelines(store)?.is_empty() {
-        return Err(Error::damaged(
-            store,
-            "this location contains archived data (timelines), but its archive.json file is missing",
-        ));
-    }
-    let root =
-        serde_json::json!({ "format": FORMAT, "id": to_hex(&random::<16>()), "created": now().millis() });
+    let id = if timelines(store)?.is_empty() {
+        to_hex(&random::<16>())
+    } else {
+        let problem =
+            "this location contains archived data (timelines), but its archive.json file is missing";
+        let id = recover_id(store)?.ok_or_else(|| Error::damaged(store, problem))?;
+        warn!(
+            "{} was deleted, and is created again; check the bucket's lifecycle rules",
+            store.name(ROOT_KEY)
+        );
+        id
+    };
+    let root = serde_json::json!({ "format": FORMAT, "id": id, "created": now().millis() });
     store.create(ROOT_KEY, to_json(&root)).map(drop)
 }
 
@@ -99,6 +130,9 @@ pub(crate) struct Claim {
     /// The hash of `timeline.json`, which is the first link of the timeline's hash chain.
     #[serde(skip)]
     pub(crate) hash: Hash,
+    /// Whether the file has been deleted, so that only the epoch is known.
+    #[serde(skip)]
+    pub(crate) is_missing: bool,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -122,23 +156,28 @@ impl Claim {
             reason: reason.to_owned(),
             created: now().millis(),
             hash: Hash::default(),
+            is_missing: false,
         };
         store.create(&timeline_key(epoch, "timeline.json"), to_json(&claim))
     }
 
-    /// Reads a timeline's `timeline.json`. Returns `None` if it is missing, since an interrupted attempt to
-    /// create a timeline can leave an empty directory.
+    /// Reads a timeline's `timeline.json`. Returns `None` if the timeline has no objects, since an
+    /// interrupted attempt to create one can leave an empty directory. A timeline that has lost only this file
+    /// can still be restored and continued.
     pub(crate) fn read(store: &Store, epoch: Epoch) -> Result<Option<Self>> {
         let key = timeline_key(epoch, "timeline.json");
         let Some(contents) = store.get(&key)? else {
             let others = store.list(timeline_key(epoch, "").trim_end_matches('/'), None)?;
             // If the listing has the claim, it was made just now.
             let is_unclaimed = others.is_empty() || others.iter().any(|object| object.key == key);
-            return if is_unclaimed {
-                Ok(None)
-            } else {
-                Err(Error::damaged(store.name(&key), "it is missing"))
-            };
+            return Ok((!is_unclaimed).then(|| Self {
+                epoch: epoch.get(),
+                parent: None,
+                reason: "unknown, because timeline.json is missing".into(),
+                created: others.iter().map(|object| object.modified.millis()).min().unwrap_or(0),
+                hash: Hash::default(),
+                is_missing: true,
+            }));
         };
         let claim: Self =
             serde_json::from_slice(&contents).map_err(|e| Error::damaged(store.name(&key), e))?;
@@ -166,7 +205,7 @@ impl Claim {
 /// copied to another name is invalid. The line never equals a checkpoint's first line, so a record cannot be
 /// mistaken for a checkpoint.
 fn record_origin(place: &Place, key: &str) -> String {
-    format!("zabra-archive-record/{}/{key}", place.archive)
+    format!("{RECORD_PREFIX}{}/{key}", place.archive)
 }
 
 /// Stores a signed record as a new object. The signed text has three lines: the object's name, the signer's

@@ -125,8 +125,8 @@ impl Archive {
     /// # Errors
     /// Fails if the store is unreachable, holds no archive, or holds one of a later format.
     pub fn open(store: Store, identities: Identities) -> Result<Self> {
-        let id =
-            layout::read_id(&store)?.ok_or_else(|| Error::NotAnArchive { location: store.to_string() })?;
+        let id = layout::read_id(&store)?.map_or_else(|| layout::recover_id(&store), |id| Ok(Some(id)))?;
+        let id = id.ok_or_else(|| Error::NotAnArchive { location: store.to_string() })?;
         Ok(Self { store, identities, id })
     }
 
@@ -264,6 +264,9 @@ impl Archive {
     /// # Errors
     /// Fails if the store is unreachable, or if the archive has already reached `epoch`.
     pub fn claim_timeline(&self, epoch: Epoch, parent: Option<(Epoch, Zxid)>, reason: &str) -> Result<()> {
+        if layout::read_id(&self.store)?.is_none() {
+            layout::create_archive(&self.store)?;
+        }
         layout::check_store(&self.store)?;
         let highest = self.highest_epoch()?;
         if epoch > highest && Claim::create(&self.store, epoch, parent, reason)? {

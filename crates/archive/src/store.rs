@@ -5,6 +5,7 @@
 #[cfg(feature = "testing")]
 pub(crate) mod faults;
 mod http;
+mod listing;
 mod location;
 mod reason;
 
@@ -16,7 +17,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use tokio::runtime::Runtime;
@@ -179,13 +180,8 @@ impl Store {
     pub(crate) fn list(&self, dir: &str, after: Option<&str>) -> Result<Vec<Object>> {
         let (client, dir, after) = (self.client.clone(), dir.to_owned(), after.map(str::to_owned));
         self.start(async move {
-            let Backend { objects, root, .. } = &*client.backend;
-            let (prefix, offset) = (client.path(&dir), after.map(|key| client.path(&key)));
-            let list = || match &offset {
-                Some(offset) => objects.list_with_offset(Some(&prefix), offset).try_collect::<Vec<_>>(),
-                None => objects.list(Some(&prefix)).try_collect(),
-            };
-            let found = client.request(BYTES_PER_TIMEOUT, list).await;
+            let root = &client.backend.root;
+            let found = client.list(&client.path(&dir), after.map(|key| client.path(&key))).await;
             let found = found.map_err(|error| client.failure("list", &dir, &error))?;
             let objects = found.into_iter().filter_map(|meta| {
                 let key = meta.location.as_ref().strip_prefix(root.as_ref())?.trim_start_matches('/');
@@ -311,20 +307,26 @@ impl Client {
         let limit = self.timeout.saturating_mul(factor);
         let mut attempt = 1;
         loop {
-            let request = send();
-            #[cfg(feature = "testing")]
-            let request = self.faults.apply(request);
-            let result = tokio::time::timeout(limit, request).await.unwrap_or_else(|_| {
-                let source = format!("the archive's object store sent no answer within {limit:?}").into();
-                Err(object_store::Error::Generic { store: "store", source })
-            });
-            match result {
+            match self.attempt(limit, send()).await {
                 Err(object_store::Error::Generic { .. }) if attempt < ATTEMPTS => {}
                 result => return result,
             }
             tokio::time::sleep(RETRY_DELAY * attempt * attempt).await;
             attempt += 1;
         }
+    }
+
+    async fn attempt<T>(
+        &self,
+        limit: Duration,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> object_store::Result<T> {
+        #[cfg(feature = "testing")]
+        let request = self.faults.apply(request);
+        tokio::time::timeout(limit, request).await.unwrap_or_else(|_| {
+            let source = format!("the archive's object store sent no answer within {limit:?}").into();
+            Err(object_store::Error::Generic { store: "store", source })
+        })
     }
 
     async fn get(self, key: String, len: u64, is_partial: bool) -> Result<Option<Bytes>> {
@@ -357,7 +359,11 @@ impl Client {
         match self.request(contents.len() as u64, put).await {
             Ok(_) => Ok(true),
             Err(object_store::Error::AlreadyExists { .. }) => Ok(false),
-            Err(error) => Err(self.failure("write", key, &error)),
+            // `object_store` reports a failed link as a failed rename.
+            Err(error) => {
+                let advice = "cannot create a hard link, which a directory archive needs";
+                Err(self.failure("write", key, &error.to_string().replace("Unable to rename file", advice)))
+            }
         }
     }
 }

@@ -174,6 +174,13 @@ impl Check<'_> {
         let (archive, options) = (self.archive, self.options);
         let place = archive.place(self.verified.timeline);
         let claim = Claim::read(&place.store, place.timeline)?;
+        let is_claim_missing = claim.as_ref().is_some_and(|claim| claim.is_missing);
+        if is_claim_missing {
+            self.note(
+                Err(Error::damaged(place.store.name(&place.key("timeline.json")), "it is missing")),
+                None,
+            )?;
+        }
         let bases = self.check_bases()?;
         let log = Log::list(&place)?;
         if let Some(signer) = log.expiry_signer()? {
@@ -194,7 +201,10 @@ impl Check<'_> {
             let header = &piece.head.header;
             // The key comes first, because only a trusted header can say which zxids it holds.
             self.trust(&header.signer, &piece.object)?;
-            if header.number == 0 && claim.as_ref().is_none_or(|claim| claim.hash != header.previous) {
+            if header.number == 0
+                && !is_claim_missing
+                && claim.as_ref().is_none_or(|claim| claim.hash != header.previous)
+            {
                 let name = place.store.name(&place.key("timeline.json"));
                 self.note(Err(Error::damaged(name, "its content does not match its signed hash")), None)?;
             }

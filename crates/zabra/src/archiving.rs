@@ -6,6 +6,7 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tracing::warn;
 use zabra_archive::{
     ActorRef, Archiver, ArchiverOptions, Lookup, Method, Origin, Position, Recipient, Role, Signer, Sink,
     SnapshotMeta, Source, State, Status, Store, seal,
@@ -42,6 +43,11 @@ impl Archiving {
         let Some(store) = store_of(settings, None).map_err(|error| invalid("archive.url", error))? else {
             return Ok(None);
         };
+        if settings.url.as_ref().is_some_and(|url| !url.contains("://") && !url.starts_with(['/', '.'])) {
+            warn!(
+                "archive.url is a relative path, so the archive is in the local directory {store}; use a file:/// or s3:// URL"
+            );
+        }
         let recipients = settings.recipients.iter().map(|key| key.parse()).collect::<Result<Vec<_>, _>>();
         let recipients = recipients.map_err(|error| invalid("archive.recipients", error))?;
         if !recipients.is_empty() {

@@ -4,13 +4,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fmt};
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path;
 use object_store::{ObjectStore, RetryConfig};
 use url::Url;
 
-use super::http::Http;
+use super::http::{Http, Proxy};
 use crate::error::{Error, Result};
 
 /// The variables with which Kubernetes and ECS point a process to its role's credentials.
@@ -22,6 +22,9 @@ const ROLE_VARIABLES: [(&str, AmazonS3ConfigKey); 6] = [
     ("AWS_CONTAINER_CREDENTIALS_FULL_URI", AmazonS3ConfigKey::ContainerCredentialsFullUri),
     ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", AmazonS3ConfigKey::ContainerAuthorizationTokenFile),
 ];
+
+/// The variable with the address of the service that exchanges a web identity token for credentials.
+const STS_VARIABLE: &str = "AWS_ENDPOINT_URL_STS";
 
 const FILE_URL_ADVICE: &str = "a file URL needs an absolute path and nothing else; use file:///ABSOLUTE/DIR";
 
@@ -86,6 +89,8 @@ impl fmt::Debug for StoreOptions {
 /// An object store client, together with the archive's location in that store.
 pub(super) struct Backend {
     pub(super) objects: Box<dyn ObjectStore>,
+    /// The same store as `objects`, if it is a bucket.
+    pub(super) bucket: Option<AmazonS3>,
     pub(super) root: Path,
     /// The location for messages, without parameters.
     pub(super) name: String,
@@ -98,6 +103,15 @@ fn invalid(problem: impl fmt::Display) -> Error {
     Error::Location(format!("invalid archive location: {problem}"))
 }
 
+/// Returns whether a location without `://` is unlikely to be meant as a relative path.
+fn is_mistyped(location: &str) -> bool {
+    let (first, rest) = location.split_once('/').unwrap_or((location, ""));
+    let is_scheme = ["s3", "file"].iter().any(|scheme| first.eq_ignore_ascii_case(scheme));
+    first.contains([':', ';'])
+        || first.starts_with(['~', '$', '"', '\''])
+        || (is_scheme && rest.starts_with('/'))
+}
+
 impl Backend {
     pub(super) fn open(location: &str, options: &StoreOptions) -> Result<Self> {
         if location.is_empty() {
@@ -106,6 +120,13 @@ impl Backend {
             ));
         }
         if !location.contains("://") {
+            // An archive that already exists under such a name must stay usable.
+            if is_mistyped(location) && !PathBuf::from(location).join("archive.json").exists() {
+                return Err(invalid(
+                    "it looks like a mistyped URL or an unexpanded variable; use file:///ABSOLUTE/DIR or \
+                     s3://BUCKET/PREFIX, or start a relative path with ./",
+                ));
+            }
             return Self::directory(location.into());
         }
         let url = Url::parse(location).map_err(|error| match location.starts_with("file://") {
@@ -135,6 +156,7 @@ impl Backend {
         }
         Ok(Self {
             objects: Box::new(LocalFileSystem::new().with_fsync(true)),
+            bucket: None,
             root: Path::from_absolute_path(&path).map_err(invalid)?,
             name: path.display().to_string().trim_end_matches('/').to_owned(),
             directory: Some(path),
@@ -158,10 +180,14 @@ impl Backend {
         }
         // `Store` retries every kind of request itself.
         let retry = RetryConfig { max_retries: 0, ..RetryConfig::default() };
-        let mut builder = AmazonS3Builder::new().with_bucket_name(bucket).with_retry(retry);
+        // Amazon S3 refuses an upload without a checksum if the bucket has a default retention period.
+        let mut builder = AmazonS3Builder::new()
+            .with_bucket_name(bucket)
+            .with_retry(retry)
+            .with_checksum_algorithm(Checksum::SHA256);
         let mut needs_tls = true;
         if let Some(endpoint) = &options.endpoint {
-            let endpoint = parse_endpoint(endpoint)?;
+            let endpoint = parse_endpoint(endpoint, "the S3 endpoint")?;
             needs_tls = endpoint.scheme() == "https";
             builder = builder.with_endpoint(endpoint).with_allow_http(!needs_tls);
         }
@@ -172,10 +198,16 @@ impl Backend {
             builder = builder.with_region(region);
         }
         let builder = with_credentials(builder, &options)?;
-        let http = Http::new(options.ca_file.as_deref(), needs_tls || options.instance_credentials)?;
+        let http = Http::new(
+            options.ca_file.as_deref(),
+            needs_tls || options.instance_credentials,
+            Proxy::from_variables(variable),
+        )?;
         let root = Path::from_url_path(url.path()).map_err(invalid)?;
+        let client = builder.with_http_connector(http).build().map_err(invalid)?;
         Ok(Self {
-            objects: Box::new(builder.with_http_connector(http).build().map_err(invalid)?),
+            objects: Box::new(client.clone()),
+            bucket: Some(client),
             name: format!("s3://{bucket}/{root}").trim_end_matches('/').to_owned(),
             root,
             directory: None,
@@ -183,7 +215,7 @@ impl Backend {
     }
 }
 
-fn parse_endpoint(text: &str) -> Result<Url> {
+fn parse_endpoint(text: &str, name: &str) -> Result<Url> {
     let is_plain = |url: &Url| {
         let host_is_plain =
             |host: &str| host.bytes().all(|b| b.is_ascii_alphanumeric() || b"-._:[]".contains(&b));
@@ -192,7 +224,7 @@ fn parse_endpoint(text: &str) -> Result<Url> {
             && (url.username(), url.password(), url.query(), url.fragment()) == ("", None, None, None)
     };
     let url = Url::parse(text).ok().filter(is_plain);
-    url.ok_or_else(|| Error::Location("the S3 endpoint must be a URL such as https://HOST:PORT".into()))
+    url.ok_or_else(|| Error::Location(format!("{name} must be a URL such as https://HOST:PORT")))
 }
 
 /// Adds S3 credentials to `builder`. Without an access key, `object_store` would contact the cloud's metadata
@@ -211,6 +243,8 @@ fn with_credentials(builder: AmazonS3Builder, options: &StoreOptions) -> Result<
         }
         (None, None) if options.instance_credentials => {
             let found = ROLE_VARIABLES.into_iter().filter_map(|(name, key)| Some((key, variable(name)?)));
+            let sts = variable(STS_VARIABLE).map(|url| parse_endpoint(&url, STS_VARIABLE)).transpose()?;
+            let found = found.chain(sts.map(|url| (AmazonS3ConfigKey::StsEndpoint, url.into())));
             Ok(found.fold(builder, |builder, (key, value)| builder.with_config(key, value)))
         }
         _ => Err(Error::Location(
@@ -255,6 +289,12 @@ mod tests {
     fn error_for_an_invalid_archive_location_does_not_reveal_secrets() {
         for (location, expected) in [
             ("", "empty"),
+            ("file:/mnt/zk", "mistyped"),
+            ("s3:/id:hunter2@bucket", "mistyped"),
+            ("S3//bucket/zk", "mistyped"),
+            ("s3;//bucket", "mistyped"),
+            ("~/archive", "mistyped"),
+            ("${ARCHIVE}", "mistyped"),
             ("gs://bucket", "not supported"),
             ("file://relative/dir", "absolute path"),
             ("s3://id:hunter2@bucket", "credentials do not belong"),

@@ -9,9 +9,9 @@ use bytes::Bytes;
 use tracing::info;
 
 use super::ages::{Expiry, age};
-use crate::base::{Base, Bases, Chunks, MANIFEST_SUFFIX, prefix_of};
+use crate::base::{Base, Bases, Chunks, prefix_of};
 use crate::error::{Error, Result};
-use crate::layout::{self, Place};
+use crate::layout::{self, MANIFEST_SUFFIX, Place};
 use crate::log::{Log, LogObject, expiry_records, mark_expired, object_key};
 use crate::note::Signer;
 use crate::piece::Piece;

@@ -73,8 +73,16 @@ impl AccessArguments {
             instance_credentials: self.s3_instance_credentials,
             ..StoreOptions::default()
         };
-        let store = Store::open(location, &self.complete(options.or_env(), location)).map_err(failure)?;
-        Archive::open(store, self.identities()?).map_err(failure)
+        let (options, identities) = (self.complete(options.or_env(), location), self.identities()?);
+        let open = |location: &str| Archive::open(Store::open(location, &options)?, identities.clone());
+        match open(location) {
+            // A server reads zoo.cfg as ISO-8859-1, so it takes each byte of a UTF-8 name for a character.
+            Err(error @ Error::NotAnArchive { .. }) if !location.is_ascii() => {
+                open(&location.bytes().map(char::from).collect::<String>()).map_err(|_| error)
+            }
+            result => result,
+        }
+        .map_err(failure)
     }
 }
 

@@ -9,6 +9,7 @@ mod minio;
 mod model;
 mod outage;
 mod settings;
+mod store;
 mod timelines;
 
 use std::ffi::OsStr;

@@ -25,6 +25,8 @@ fn config_check_validates_the_archive_settings_without_writing_anything() {
     for (lines, is_valid, expected) in [
         (url.clone(), true, "unencrypted"),
         ("archive.url=ftp://host/archive".to_owned(), false, "archive.url: "),
+        ("archive.url=file:/mnt/zk".to_owned(), false, "mistyped URL"),
+        ("archive.url=s3:/backups/zk".to_owned(), false, "mistyped URL"),
         ("archive.url=s3://bucket/prefix".to_owned(), false, "credentials"),
         (format!("{url}\narchive.recipients=age1wrong"), false, "archive.recipients: "),
         (format!("{url}\narchive.signingKeyFile=missing.key"), false, "archive.signingKeyFile: "),
