@@ -302,6 +302,15 @@ tests:
       - {series: 'zabra_build_info{job="zabra", instance="b", mode="follower"}', values: 1x90}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertname="ZabraArchiveBehind", alertstate="firing"})', eval_time: 1h, exp_samples: []}
+  - name: ZabraArchiveBehind is silent within a long archive.interval
+    interval: 1m
+    input_series:
+      - {series: 'archive_lag_ms{job="zabra", instance="a"}', values: 0+60000x90}
+      - {series: 'archive_interval_ms{job="zabra", instance="a"}', values: 3600000x90}
+      - {series: 'archive_active{job="zabra", instance="a"}', values: 1x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveBehind", alertstate="firing"})', eval_time: 1h, exp_samples: []}
+      - {expr: 'count(ALERTS{alertname="ZabraArchiveBehind", alertstate="firing"})', eval_time: 80m, exp_samples: [{labels: '{}', value: 1}]}
   - name: ZabraArchiveBehind fires
     interval: 1m
     input_series:

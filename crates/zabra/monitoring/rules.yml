@@ -213,7 +213,7 @@ groups:
           description: Earlier times may not be restorable. Run zabra archive verify, and check the store.
       - alert: ZabraArchiveBehind
         # Only the leader and the member that archives can vouch for the archive. An idle member reports no lag, however far behind it is.
-        expr: max by (job) (archive_lag_ms{job=~"zabra.*"}) > 60000 unless on (job) (archive_lag_ms{job=~"zabra.*"} <= 60000 and on (job, instance) (archive_active{job=~"zabra.*"} == 1 or zabra_build_info{job=~"zabra.*", mode="leader"}))
+        expr: max by (job) (archive_lag_ms{job=~"zabra.*"}) > 60000 unless on (job) (archive_lag_ms{job=~"zabra.*"} <= 60000 and on (job, instance) (archive_active{job=~"zabra.*"} == 1 or zabra_build_info{job=~"zabra.*", mode="leader"})) unless on (job) (archive_lag_ms{job=~"zabra.*"} - archive_interval_ms{job=~"zabra.*"} <= 60000 and archive_active{job=~"zabra.*"} == 1)
         for: 5m
         labels: {severity: critical}
         annotations:
