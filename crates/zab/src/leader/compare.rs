@@ -23,6 +23,8 @@ pub(super) struct Comparison {
     differing: BTreeSet<LinkId>,
     /// The first heartbeat at which the next repair may be ordered.
     next_repair: u64,
+    /// The heartbeat since which a quarantined learner has waited for a comparison that cannot be made.
+    blocked_since: Option<u64>,
 }
 
 /// One comparison in progress.
@@ -82,6 +84,19 @@ fn conclude(membership: &Membership, reports: &[(Option<ServerId>, DigestReport)
     if trusted.any(|digest| Some(digest) != first) { Conclusion::Conflict } else { Conclusion::Inconclusive }
 }
 
+/// Returns whether so many connected voters report no checksums that the others cannot prove any.
+fn lacks_witnesses(
+    membership: &Membership,
+    is_connected: impl Fn(ServerId) -> bool,
+    reports: &[(Option<ServerId>, DigestReport)],
+) -> bool {
+    let report_of = |server| reports.iter().find(|(from, _)| *from == Some(server)).map(|(_, report)| report);
+    let is_silent = |server| is_connected(server) && report_of(server).is_none_or(|it| it.digest.is_none());
+    let is_doubted = |server| report_of(server).is_some_and(|it| it.is_copy || it.is_quarantined);
+    membership.voters().into_iter().any(is_silent)
+        && !membership.is_quorum_of(|server| !is_silent(server) && !is_doubted(server))
+}
+
 impl Leader {
     /// Concludes the current round if it is complete or overdue, and begins the next. Runs at each heartbeat.
     pub(super) fn compare(&mut self, ctx: &mut Context<'_>) -> Verdict {
@@ -104,11 +119,12 @@ impl Leader {
     /// Continues an observer master's comparison with its observers, when its own leader asks for its checksums.
     /// The observers are measured against this server, but only if the leader confirms it for the same zxid.
     pub(super) fn relay_comparison(&mut self, ctx: &mut Context<'_>) {
-        self.comparison.round.take_if(|round| !round.is_confirmed);
-        if let Some(round) = self.take_finished_round(ctx)
-            && let Some(right) = round.own.and_then(|own| own.digest)
-        {
-            self.announce(ctx, &round, Some(right));
+        let unconfirmed = self.comparison.round.take_if(|round| !round.is_confirmed);
+        if let Some(round) = unconfirmed.or_else(|| self.take_finished_round(ctx)) {
+            if let Some(right) = round.own.and_then(|own| own.digest).filter(|_| round.is_confirmed) {
+                self.announce(ctx, &round, Some(right));
+            }
+            self.repair_uncompared(ctx, &round, !round.is_confirmed);
         }
         if self.comparison.round.is_none() {
             self.begin_round(ctx);
@@ -162,10 +178,42 @@ impl Leader {
         let voter = |link| self.learners.get(&link).and_then(|learner| learner.follower());
         let mut reports: Vec<_> = round.answers().map(|(link, report)| (voter(link), report)).collect();
         reports.extend(round.own.map(|own| (Some(ctx.options.id), own)));
-        match conclude(ctx.membership, &reports) {
+        let conclusion = conclude(ctx.membership, &reports);
+        let own = match conclusion {
             Conclusion::Proven(digest) => self.announce(ctx, round, Some(digest)),
             Conclusion::Conflict => self.announce(ctx, round, None),
             Conclusion::Inconclusive => None,
+        };
+        if conclusion == Conclusion::Conflict || own == Some(DigestVerdict::Differs) {
+            self.comparison.blocked_since = None;
+            return own;
+        }
+        let is_connected =
+            |server| self.learners.values().any(|it| it.is_active() && it.follower() == Some(server));
+        let is_unprovable =
+            conclusion == Conclusion::Inconclusive && lacks_witnesses(ctx.membership, is_connected, &reports);
+        self.repair_uncompared(ctx, round, is_unprovable);
+        own
+    }
+
+    /// Orders the repair of a quarantined learner that no comparison can reach, because it, this server or too
+    /// many voters have no checksums. A server also has none for a moment after a restart, so the condition must
+    /// last for `syncLimit`.
+    fn repair_uncompared(&mut self, ctx: &mut Context<'_>, round: &Round, is_unprovable: bool) {
+        let compares = !is_unprovable && round.own.is_some_and(|own| own.digest.is_some());
+        let blocked = round
+            .answers()
+            .find(|(_, report)| report.accepts_repair && !(compares && report.digest.is_some()));
+        let Some((link, _)) = blocked.filter(|(link, _)| self.learners.contains_key(link)) else {
+            self.comparison.blocked_since = None;
+            return;
+        };
+        let beat = self.beats.count();
+        if beat - *self.comparison.blocked_since.get_or_insert(beat) >= patience(ctx)
+            && !self.is_repair_running()
+        {
+            self.comparison.next_repair = beat + patience(ctx);
+            ctx.send_packet(link, DigestMessage::Verdict(DigestVerdict::Repair).to_packet(round.zxid));
         }
     }
 
@@ -252,18 +300,33 @@ mod tests {
         StateDigest { znodes, acls: 0, sessions: 0 }
     }
 
-    /// Concludes from the reports of servers 1, 2 and so on, of which three vote. In each word, the digit is the
-    /// digest, `c` marks a copy and `q` a quarantined member.
-    fn conclusion(words: &str) -> Conclusion {
+    /// Returns the reports of servers 1, 2 and so on. In each word, the digit is the digest, `c` marks a copy and
+    /// `q` a quarantined member.
+    fn reports(words: &str) -> Vec<(Option<ServerId>, DigestReport)> {
         let report = |word: &str| DigestReport {
             digest: word[..1].parse().ok().map(digest),
             is_copy: word.contains('c'),
             is_quarantined: word.contains('q'),
             accepts_repair: true,
         };
-        let reports: Vec<_> =
-            words.split(' ').zip(1..).map(|(word, n)| (Some(id(n)), report(word))).collect();
-        conclude(&members(1..=3, []).into(), &reports)
+        words.split(' ').zip(1..).map(|(word, n)| (Some(id(n)), report(word))).collect()
+    }
+
+    fn conclusion(words: &str) -> Conclusion {
+        conclude(&members(1..=3, []).into(), &reports(words))
+    }
+
+    #[test]
+    fn voter_without_checksums_prevents_a_proof_but_a_stopped_voter_does_not() {
+        let lacks = |words, is_third_up| {
+            lacks_witnesses(
+                &members(1..=3, []).into(),
+                |server| is_third_up || server != id(3),
+                &reports(words),
+            )
+        };
+        assert!(lacks("1 2q -", true) && lacks("1 2q", true));
+        assert!(!lacks("1 2q", false) && !lacks("1c 2q", false) && !lacks("1 -q 1", true));
     }
 
     #[test]
