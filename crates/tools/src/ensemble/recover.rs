@@ -3,6 +3,7 @@
 mod archived;
 mod arguments;
 mod create;
+mod doubts;
 mod files;
 mod liveness;
 mod origin;
@@ -77,13 +78,20 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
     };
     origin::check_common(&survivors)?;
     let missing = survey::describe_missing_writes(&survivors, best);
+    let mut warnings = doubts::warnings(&survivors, best);
+    let conflict = doubts::conflict(&survivors, best);
+    warnings.extend(conflict.clone().filter(|_| arguments.to.is_none()));
     if !arguments.json {
         print(&survey::table(&survivors))?;
         print(&format!("best: {}", best.files.data_dir.display()))?;
+        warnings.iter().try_for_each(|warning| print(warning))?;
         print(&missing)?;
     }
-    let mut json = json!({ "survivors": survey::json(&survivors), "missing": missing });
+    let mut json = json!({ "survivors": survey::json(&survivors), "missing": missing, "warnings": warnings });
     if let Some(to) = &arguments.to {
+        if let Some(conflict) = conflict {
+            return Err(Failure::new(Code::Invocation, format!("nothing was changed: {conflict}")));
+        }
         let is_proved = missing.starts_with(survey::NOTHING_MISSING)
             && survivors.iter().all(|survivor| survivor.medium != Medium::Running);
         if arguments.keep_sessions && !is_proved {

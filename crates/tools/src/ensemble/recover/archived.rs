@@ -13,7 +13,7 @@ use zabra_types::{Epoch, Zxid};
 
 use super::arguments::RecoverArguments;
 use super::files::ServerFiles;
-use super::survey::{Database, DirContents, Medium, Survivor};
+use super::survey::{DataChecks, Database, DirContents, Medium, Survivor};
 use crate::archive::failure;
 use crate::ensemble::super_user;
 use crate::progress;
@@ -105,6 +105,7 @@ impl SurvivingArchive {
             contents,
             epochs: None,
             members,
+            checks: DataChecks::default(),
         }
     }
 }

@@ -20,7 +20,7 @@ use super::archived::{self, SurvivingArchive};
 use super::arguments::PlacementArguments;
 use super::files::ServerFiles;
 use super::staging::Staging;
-use super::survey::{DirContents, Medium, Survivor};
+use super::survey::{DataChecks, DirContents, Medium, Survivor};
 use super::{create, ensure_super_user, format_next_steps, liveness, member_json, warn};
 use crate::admin::{AdminServer, is_url};
 use crate::confirm::confirm;
@@ -204,7 +204,7 @@ fn old_server(state: &State, config: Option<&Path>) -> Result<Survivor, Failure>
     });
     let members = files.members.clone().or_else(|| state.members.clone());
     let contents = DirContents::Unusable("its data is replaced".to_owned());
-    Ok(Survivor { medium: Medium::Archive, files, contents, epochs, members })
+    Ok(Survivor { medium: Medium::Archive, files, contents, epochs, members, checks: DataChecks::default() })
 }
 
 /// Fails if an old server is still serving, because clients would then see two diverging databases.

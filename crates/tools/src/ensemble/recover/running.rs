@@ -11,7 +11,7 @@ use zabra_types::{Epoch, ServerId, Zxid};
 
 use super::arguments::RecoverArguments;
 use super::files::ServerFiles;
-use super::survey::{Database, DirContents, Medium, Survivor};
+use super::survey::{DataChecks, Database, DirContents, Medium, Survivor};
 use crate::remote::{Remote, ServerArguments, Survey};
 
 /// Returns whether a command-line argument is a client address or the URL of an admin server, as opposed to a
@@ -38,7 +38,14 @@ pub(super) fn inspect(address: &Path, arguments: &RecoverArguments) -> Survivor 
         Ok(survey) => survey,
         Err(failure) => {
             let contents = DirContents::Unusable(failure.text().to_owned());
-            return Survivor { medium, files, contents, epochs: None, members: None };
+            return Survivor {
+                medium,
+                files,
+                contents,
+                epochs: None,
+                members: None,
+                checks: DataChecks::default(),
+            };
         }
     };
     let last = Zxid::from_raw(survey.last_zxid);
@@ -59,6 +66,7 @@ pub(super) fn inspect(address: &Path, arguments: &RecoverArguments) -> Survivor 
             current: Epoch::new(current),
         }),
         members: survey.members(),
+        checks: DataChecks::default(),
     }
 }
 

@@ -9,7 +9,7 @@ use zabra_cli::java_time;
 use zabra_cli::table::aligned;
 use zabra_proto::{FieldLimit, decode_txn};
 use zabra_storage::{
-    DataDirs, Disk, Epochs, RealDisk, RecoverError, RecoverOptions, RecoveryOrigin, RepairPlan,
+    DataDirs, Disk, Epochs, Marker, RealDisk, RecoverError, RecoverOptions, RecoveryOrigin, RepairPlan,
     SnapshotOptions, inspect_epochs, list_logs, plan_repair, restore, valid_snapshots,
 };
 use zabra_system::chain;
@@ -42,6 +42,18 @@ pub(super) struct Survivor {
     pub(super) epochs: Option<Epochs>,
     /// The members of the old ensemble.
     pub(super) members: Option<Members>,
+    pub(super) checks: DataChecks,
+}
+
+/// What is known about the correctness of a directory's data.
+#[derive(Debug, Default)]
+pub(super) struct DataChecks {
+    /// Whether the server recorded that a quorum had other data.
+    pub(super) is_quarantined: bool,
+    /// Whether the server recorded a difference between the members that was never resolved.
+    pub(super) is_disputed: bool,
+    /// The checksums of the znodes and of their ACLs, if the tree could be loaded exactly.
+    pub(super) digest: Option<(u64, u64)>,
 }
 
 /// The kind of location that holds the data of a [`Survivor`]: a local directory, a running server or an
@@ -96,8 +108,14 @@ impl Survivor {
         });
         let written = decode_txn(&last_payload).ok().map(|(header, ..)| header.time.millis());
         let mut members = place.members.clone();
+        let mut checks = DataChecks {
+            is_quarantined: Marker::Quarantined.is_set(&*disk, &place.data_dir),
+            is_disputed: Marker::Disputed.is_set(&*disk, &place.data_dir),
+            digest: None,
+        };
         let holds = match restored {
             Ok(restored) => {
+                checks.digest = restored.tree.state_digest().map(|digest| (digest.znodes, digest.acls));
                 if let Some(node) = restored.tree.get(CONFIG_NODE) {
                     let told = Members::parse(&String::from_utf8_lossy(node.data().unwrap_or_default())).ok();
                     let told = told.filter(|told| !told.servers.is_empty());
@@ -133,12 +151,22 @@ impl Survivor {
         };
         let last = holds.database().map_or(Zxid::ZERO, |database| database.last);
         let epochs = inspect_epochs(&*disk, &place.dirs.snapshots, last).ok();
-        Self { medium: Medium::Disk, files: place, contents: holds, epochs, members }
+        Self { medium: Medium::Disk, files: place, contents: holds, epochs, members, checks }
+    }
+
+    /// Returns a sort key for choosing a source. Data that a quorum has outvoted is the last resort.
+    fn rank(&self) -> Option<(bool, (Epoch, Zxid, bool))> {
+        Some((!self.checks.is_quarantined, self.recency()?))
+    }
+
+    /// Returns whether this source may have acknowledged writes that `other` lacks.
+    pub(super) fn is_ahead_of(&self, other: &Self) -> bool {
+        self.recency().zip(other.recency()).is_some_and(|(own, other)| own > other && own.1 > other.1)
     }
 
     /// Returns a sort key for how up to date the data is. As in leader election, it compares the epoch and
     /// then the last zxid, but only counts transactions that are still readable.
-    fn rank(&self) -> Option<(Epoch, Zxid, bool)> {
+    fn recency(&self) -> Option<(Epoch, Zxid, bool)> {
         match &self.contents {
             DirContents::Intact(database) => {
                 let epoch = self.epochs.map_or(database.last.epoch(), |epochs| epochs.current);
@@ -206,9 +234,10 @@ pub(super) fn best(survivors: &[Survivor]) -> Option<&Survivor> {
     survivors.iter().rev().filter(|survivor| survivor.rank().is_some()).max_by_key(|survivor| survivor.rank())
 }
 
-/// Returns the most up-to-date directory on this machine.
+/// Returns the most up-to-date directory on this machine, unless it is quarantined.
 pub(super) fn best_disk(survivors: &[Survivor]) -> Option<&Survivor> {
     best(&survivors[..survivors.partition_point(|survivor| survivor.medium == Medium::Disk)])
+        .filter(|survivor| !survivor.checks.is_quarantined)
 }
 
 /// Returns the files of the old server from which the new server copies its `zoo.cfg` settings. This is
@@ -297,7 +326,9 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
     }
     let is_here = |id: ServerId| {
         survivors.iter().any(|survivor| {
-            survivor.files.id == Some(id) && matches!(survivor.contents, DirContents::Intact(_))
+            survivor.files.id == Some(id)
+                && matches!(survivor.contents, DirContents::Intact(_))
+                && !survivor.is_ahead_of(best)
         })
     };
     let has_files = survivors.iter().any(|survivor| survivor.files.members.is_some());
@@ -356,6 +387,7 @@ pub(super) fn table(survivors: &[Survivor]) -> String {
 fn state(survivor: &Survivor) -> String {
     match &survivor.contents {
         DirContents::Intact(_) if survivor.medium == Medium::Running => "running".to_owned(),
+        DirContents::Intact(_) if survivor.checks.is_quarantined => "quarantined".to_owned(),
         DirContents::Intact(_) => "whole".to_owned(),
         DirContents::Damaged(..) => "damaged after that".to_owned(),
         DirContents::Torn(..) => "logs are missing".to_owned(),
@@ -431,6 +463,7 @@ mod tests {
             }),
             epochs: None,
             members: Some(Members::parse(logged).unwrap()),
+            checks: DataChecks::default(),
         }
     }
 

@@ -4,11 +4,12 @@
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use zabra_testkit::{Ensemble, JvmOptions, ServerProcess, ZooKeeperInstall};
+use zabra_testkit::{Ensemble, JvmOptions, ServerProcess, ZooKeeperInstall, free_port};
 
-use crate::members::TEST_TIMEOUT;
 use crate::members::helpers::{connect, start, voters, wait_for_metric, wait_until, write};
+use crate::members::{TEST_TIMEOUT, output_text, zabra};
 
 const PATH: &str = "/victim";
 const DATA: &[u8] = b"right data";
@@ -82,8 +83,8 @@ fn stopped_after_a_write() -> Ensemble {
     ensemble
 }
 
-fn set_everywhere(ensemble: &mut Ensemble, key: &str, value: &str) {
-    for id in 1..=3 {
+fn set(ensemble: &mut Ensemble, ids: &[u8], key: &str, value: &str) {
+    for &id in ids {
         let spec = ensemble.server_mut(id).spec_mut();
         *spec = spec.clone().with(key, value);
     }
@@ -99,12 +100,71 @@ fn snapshot_after_a_restart_keeps_the_files_of_a_member_whose_data_is_disputed()
     wait_until(ensemble.server(1), "a verdict", |it| it.log_tail(99).contains("no quorum shows which"));
     (1..=3).for_each(|id| ensemble.server_mut(id).kill().unwrap());
 
-    set_everywhere(&mut ensemble, "forceSnapshotSync", "true");
+    set(&mut ensemble, &[1, 2, 3], "forceSnapshotSync", "true");
     start(&mut ensemble, &[2, 3]);
     write(ensemble.server(2), "/later");
     start(&mut ensemble, &[1]);
     assert_eq!(read(ensemble.server(1)), WRONG_DATA);
     assert!(!files_with(&ensemble.server(1).data_dir().join("before-repair"), DATA).is_empty());
+}
+
+#[test]
+fn recovery_avoids_quarantined_data_and_does_not_guess_between_different_copies() {
+    let ensemble = stopped_after_a_write();
+    let home = ensemble.server(1).home();
+    let copy = |name: &str, id: &str| {
+        let dir = home.join(name);
+        assert!(
+            Command::new("cp")
+                .arg("-r")
+                .arg(ensemble.server(1).data_dir())
+                .arg(&dir)
+                .status()
+                .unwrap()
+                .success()
+        );
+        fs::write(dir.join("myid"), id).unwrap();
+        dir
+    };
+    let (right, behind) = (copy("right", "2"), copy("behind", "3"));
+    falsify(ensemble.server(1));
+    let (wrong, new) = (ensemble.server(1).data_dir(), home.join("new"));
+    let recover = |other: &Path| {
+        let mut command = zabra(&["ensemble", "recover"]);
+        let [quorum, election] = [(); 2].map(|()| free_port().unwrap());
+        command.args(["--address", &format!("127.0.0.1:{quorum}:{election}")]);
+        let output = command.args([&wrong, other]).arg("--to").arg(&new).output().unwrap();
+        (output.status.success(), output_text(&output))
+    };
+    let (is_done, text) = recover(&right);
+    assert!(!is_done && text.contains("have different data at the same zxid"), "{text}");
+
+    fs::write(wrong.join("quarantined"), "").unwrap();
+    // A log that ends within a record is cut before that record.
+    let (log, at) = files_with(&behind, DATA).pop().unwrap();
+    OpenOptions::new().write(true).open(log).unwrap().set_len(at as u64).unwrap();
+    let (is_done, text) = recover(&behind);
+    assert!(!is_done && text.contains("only it has the writes after"), "{text}");
+
+    let (is_done, text) = recover(&right);
+    assert!(is_done && text.contains("is not used because it is quarantined"), "{text}");
+    assert!(files_with(&new, WRONG_DATA).is_empty() && !files_with(&new, DATA).is_empty());
+}
+
+#[test]
+#[ignore = "slow: waits for syncLimit three times"]
+fn quarantine_ends_with_a_snapshot_if_members_have_digests_disabled() {
+    for without_digests in [&[1, 2, 3][..], &[1], &[2]] {
+        let mut ensemble = stopped_after_a_write();
+        falsify(ensemble.server(1));
+        fs::write(ensemble.server(1).data_dir().join("quarantined"), "").unwrap();
+        set(&mut ensemble, &[1, 2, 3], "syncLimit", "25");
+        set(&mut ensemble, without_digests, "digest.enabled", "false");
+        start(&mut ensemble, &[2, 3]);
+        start(&mut ensemble, &[1]);
+        assert_eq!(read(ensemble.server(1)), DATA, "{without_digests:?}");
+        assert!(!files_with(&ensemble.server(1).data_dir().join("before-repair"), WRONG_DATA).is_empty());
+    }
 }
 
 #[test]
