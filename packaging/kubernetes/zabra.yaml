@@ -18,6 +18,21 @@ spec:
       app.kubernetes.io/component: server
 
 ---
+# Source: zabra/templates/size.yaml
+# The number of servers. A server with an empty volume creates an ensemble only after the servers that are missing from ZOO_SERVERS have
+# reported that they have no data. Pods read this value when they start, so changing it restarts none of them.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: zabra-size
+  labels:
+    app.kubernetes.io/name: zabra
+    app.kubernetes.io/instance: zabra
+    app.kubernetes.io/version: "0.0.0"
+data:
+  replicas: "3"
+
+---
 # Source: zabra/templates/services.yaml
 # The Service that clients connect to.
 apiVersion: v1
@@ -119,6 +134,8 @@ spec:
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: ZOO_SERVERS, value: "server.1=zabra-0.zabra-members.$(POD_NAMESPACE).svc.cluster.local:2888:3888;2181 server.2=zabra-1.zabra-members.$(POD_NAMESPACE).svc.cluster.local:2888:3888;2181 server.3=zabra-2.zabra-members.$(POD_NAMESPACE).svc.cluster.local:2888:3888;2181"}
+            - name: ZOO_REPLICAS
+              valueFrom: {configMapKeyRef: {name: zabra-size, key: replicas}}
             - {name: ZOO_CFG_EXTRA, value: "reconfigEnabled=true standaloneEnabled=false quorumListenOnAllIPs=true"}
             # The member list is stored with the data. The rest of zoo.cfg is regenerated at each start, so that changed values take effect.
             - {name: ZOO_CONF_DIR, value: /data/conf}

@@ -5,6 +5,7 @@ mod configuration;
 mod directories;
 mod discovery;
 mod env_files;
+mod identity;
 mod other_images;
 mod owner;
 mod superseded;
@@ -25,6 +26,7 @@ use zabra_cli::stdio::{print, print_stderr};
 use zabra_client::{Dial, Tcp};
 use zabra_config::{Config, Endpoint, Flags, Members};
 use zabra_probe::{self as probe, NEEDS_TLS, ProbeResult};
+use zabra_storage::{RealDisk, VERSION_DIR, list_snapshots};
 use zabra_system::chain;
 use zabra_tools::ensemble::{self, JoinArguments};
 use zabra_tools::server_files::{without_keys, write_atomically};
@@ -112,6 +114,8 @@ fn start(variables: &Variables, mut directories: Directories, log_format: LogFor
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let host = host.trim();
     let seat = configuration::stateful_set_member(variables, host);
+    identity::check(variables, directories, seat.as_ref())
+        .map_err(|text| Failure::new(Code::Invocation, text))?;
     let joins = match &seat {
         Some(seat) if should_join(variables, directories, seat)? => Some(seat),
         _ => None,
@@ -127,6 +131,12 @@ fn start(variables: &Variables, mut directories: Directories, log_format: LogFor
             seat.initial_members.clone()
         }
     });
+    if let Some((seat, others)) = joins.zip(others.as_ref())
+        && !directories.data.join("myid").exists()
+    {
+        let dial = ConnectArguments::default().dial()?;
+        wait(directories, seat, discovery::wait_for_service(&dial, others))?;
+    }
     let arguments = ServerArguments {
         config: vec![file.into()],
         port: None,
@@ -149,6 +159,7 @@ fn check(variables: &Variables, directories: &Directories) -> Result<(), Failure
     let refused = |text: String| Failure::new(Code::Invocation, text);
     env_files::check(&directories.conf)?;
     other_images::check(variables, directories.is_generated(variables)).map_err(refused)?;
+    variables.replicas().map_err(refused)?;
     if !directories.file.exists() {
         configuration::check(variables).map_err(refused)?;
     }
@@ -177,11 +188,31 @@ fn should_join(
         return Ok(true);
     }
     // Reconfiguration needs the credentials in `ZABRA_AUTH`. Without them, no member can have been removed.
-    if directories.data.join("myid").exists() || variables.get("ZABRA_AUTH").is_none() {
+    let is_static = variables.get("ZABRA_AUTH").is_none() && seat.later_members_known == 0;
+    if directories.data.join("myid").exists() || is_static {
         return Ok(false);
     }
     let dial = ConnectArguments::default().dial()?;
-    Ok(runtime()?.block_on(discovery::have_ensemble(&dial, seat)))
+    // With the chart's settings, this outlasts the 30 seconds for which Kubernetes caches DNS records.
+    let patience = variables.init_limit().saturating_mul(2);
+    wait(directories, seat, discovery::have_ensemble(&dial, seat, patience))
+}
+
+/// Runs `search` before the server starts. Meanwhile, a pod without data reports that to the other pods.
+fn wait<T>(
+    directories: &Directories,
+    seat: &StatefulSetMember,
+    search: impl Future<Output = T>,
+) -> Result<T, Failure> {
+    let snapshots = list_snapshots(&RealDisk, &directories.data.join(VERSION_DIR));
+    let is_empty =
+        !directories.data.join(VERSION_DIR).exists() || snapshots.is_ok_and(|files| files.is_empty());
+    Ok(runtime()?.block_on(async {
+        tokio::select! {
+            found = search => found,
+            never = discovery::report_no_data(seat), if is_empty => match never {},
+        }
+    }))
 }
 
 /// Writes `zoo.cfg` and `myid` if they are missing, and returns the path of `zoo.cfg`.

@@ -18,6 +18,9 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
+# The name of an existing ServiceAccount for the servers, for example one with a cloud role that may write to the archive.
+serviceAccountName: ""
+
 # Environment variables, with the same names as in the official Apache ZooKeeper image.
 environment:
   ZOO_TICK_TIME: "2000"

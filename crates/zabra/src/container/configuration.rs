@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt::Write;
 use std::path::Path;
+use std::time::Duration;
 
 use zabra_auth::DigestAlgorithm;
 use zabra_config::Flags;
@@ -24,9 +25,10 @@ const CONFIG_VARIABLES: [(&str, &str, &str); 9] = [
 
 /// The supported `ZOO_` environment variables that are not listed in `CONFIG_VARIABLES`, including those of
 /// the official ZooKeeper image.
-const OTHER_VARIABLES: [&str; 12] = [
+const OTHER_VARIABLES: [&str; 14] = [
     "ZOO_CFG_EXTRA",
     "ZOO_CFG_RENEW",
+    "ZOO_CHECK_HOST",
     "ZOO_CONF_DIR",
     "ZOO_DATADIR_AUTOCREATE_DISABLE",
     "ZOO_DATA_DIR",
@@ -35,6 +37,7 @@ const OTHER_VARIABLES: [&str; 12] = [
     "ZOO_LOG_DIR",
     "ZOO_MY_ID",
     "ZOO_PORT",
+    "ZOO_REPLICAS",
     "ZOO_SERVERS",
     "ZOO_USER",
 ];
@@ -83,7 +86,7 @@ impl Variables {
     }
 
     /// Returns the member lines in `ZOO_SERVERS`, if it is set.
-    fn servers(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn servers(&self) -> impl Iterator<Item = &str> {
         let words = self.get("ZOO_SERVERS").unwrap_or_default().split_whitespace();
         words.map(|word| word.trim_matches(QUOTES)).filter(|word| !word.is_empty())
     }
@@ -92,6 +95,23 @@ impl Variables {
     /// Kubernetes sets `ZOO_PORT=tcp://...` if a service named `zoo` exists.
     fn port(&self, name: &str) -> Option<u16> {
         self.get(name)?.parse().ok()
+    }
+
+    /// Returns the number of pods in the StatefulSet from `ZOO_REPLICAS`, or 0 if the variable is not set.
+    pub(super) fn replicas(&self) -> Result<u8, String> {
+        let Some(text) = self.get("ZOO_REPLICAS") else { return Ok(0) };
+        text.trim()
+            .parse()
+            .map_err(|_| format!("ZOO_REPLICAS is {text:?}; set it to the number of pods, at most 255"))
+    }
+
+    /// Returns the time that `ZOO_INIT_LIMIT` and `ZOO_TICK_TIME` give a server to connect to its leader.
+    pub(super) fn init_limit(&self) -> Duration {
+        let number = |wanted: &str| {
+            let usual = CONFIG_VARIABLES.iter().find(|(name, ..)| *name == wanted).map(|(.., usual)| *usual);
+            self.get(wanted).or(usual).and_then(|text| text.trim().parse::<u32>().ok()).unwrap_or_default()
+        };
+        Duration::from_millis(number("ZOO_TICK_TIME").into()).saturating_mul(number("ZOO_INIT_LIMIT"))
     }
 
     /// Returns whether `ZOO_CFG_EXTRA` sets a client port.
@@ -222,6 +242,8 @@ pub(super) struct StatefulSetMember {
     /// Client addresses of the next few StatefulSet pods after those listed in `ZOO_SERVERS`. Such pods may
     /// have joined the ensemble when it was scaled up.
     pub(super) later_members: Vec<String>,
+    /// How many of `later_members` exist according to `ZOO_REPLICAS`.
+    pub(super) later_members_known: usize,
 }
 
 /// The number of StatefulSet hosts after the initial members that are probed for an existing ensemble.
@@ -240,7 +262,9 @@ pub(super) fn stateful_set_member(variables: &Variables, host: &str) -> Option<S
         is_initial_member: false,
         initial_members: Vec::new(),
         later_members: Vec::new(),
+        later_members_known: 0,
     };
+    let replicas = u32::from(variables.replicas().unwrap_or_default());
     for line in variables.servers() {
         let (id, value) = line.strip_prefix("server.")?.split_once('=')?;
         let name = value.split(['.', ':']).next()?;
@@ -256,8 +280,10 @@ pub(super) fn stateful_set_member(variables: &Variables, host: &str) -> Option<S
         } else {
             seat.initial_members.push(at(its_ordinal));
         }
+        let known = replicas.saturating_sub(its_ordinal + 1);
+        seat.later_members_known = known as usize;
         seat.later_members =
-            (1..=LATER_HOSTS_PROBED).map(|step| at(its_ordinal.saturating_add(step))).collect();
+            (1..=LATER_HOSTS_PROBED.max(known)).map(|step| at(its_ordinal.saturating_add(step))).collect();
         // The client address may also contain the member's own host name.
         let rest = client.strip_prefix(name).filter(|rest| rest.starts_with(['.', ':']));
         let client = rest.map_or_else(|| client.to_owned(), |rest| format!("{host}{rest}"));

@@ -24,6 +24,9 @@ spec:
       {{- with .Values.imagePullSecrets }}
       imagePullSecrets: {{- toYaml . | nindent 8 }}
       {{- end }}
+      {{- with .Values.serviceAccountName }}
+      serviceAccountName: {{ . | quote }}
+      {{- end }}
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: 30
@@ -63,6 +66,8 @@ spec:
             - name: POD_NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: ZOO_SERVERS, value: {{ include "zabra.servers" . | quote }}}
+            - name: ZOO_REPLICAS
+              valueFrom: {configMapKeyRef: {name: {{ include "zabra.name" . }}-size, key: replicas}}
             - {name: ZOO_CFG_EXTRA, value: {{ include "zabra.configuration" . | quote }}}
             # The member list is stored with the data. The rest of zoo.cfg is regenerated at each start, so that changed values take effect.
             - {name: ZOO_CONF_DIR, value: /data/conf}

@@ -40,8 +40,8 @@ fn stateful_set<const PODS: usize>(founders: u8) -> [Container; PODS] {
     let line =
         |pod: u8| format!("server.{}=zoo-{pod}.zoo:{quorum}:{election};zoo-{pod}.zoo:{client}", pod + 1);
     let servers = (0..founders).map(line).collect::<Vec<_>>().join(" ");
-    let hosts =
-        (0..10).map(|pod| format!("127.0.23.{} zoo-{pod}.zoo", pod + 1)).collect::<Vec<_>>().join("\n");
+    let names = |pod| format!("127.0.23.{0} zoo-{pod}.zoo\n127.0.24.{0} zoo-{pod}.copy", pod + 1);
+    let hosts = (0..PODS).map(names).collect::<Vec<_>>().join("\n");
     std::array::from_fn(|pod| {
         let address = SocketAddr::from(([127, 0, 23, u8::try_from(pod).unwrap() + 1], client));
         let mut container = Container::new(address);
@@ -182,6 +182,86 @@ fn initial_member_that_lost_its_data_gets_it_back_from_members_added_later() {
         assert_eq!(pods[0].has("/stray"), Some(false));
         assert!(!has_served || superseded_copies(&pods[0]) == 1);
     }
+}
+
+/// Wipes the only initial member of three pods, and starts it `delay` before the others.
+fn check_wiped_founder_waits(mut pods: [Container; 3], delay: Duration) {
+    pods.iter_mut().for_each(Container::stop);
+    pods[0].empty_volumes();
+    pods[0].start();
+    let begun = Instant::now();
+    while begun.elapsed() < delay {
+        assert_eq!(pods[0].mode(), None, "a second ensemble was created:\n{}", pods[0].output());
+        std::thread::sleep(Duration::from_millis(100));
+    }
+    start_all(&mut pods[1..]);
+    assert_one_ensemble(&mut pods);
+    assert_eq!(superseded_copies(&pods[0]), 0);
+}
+
+#[test]
+#[ignore = "needs root"]
+fn wiped_initial_member_waits_for_all_replicas_but_a_first_installation_starts() {
+    let mut pods = stateful_set::<3>(1);
+    for pod in &mut pods {
+        pod.set("ZOO_REPLICAS", 3).start();
+    }
+    for pod in &mut pods {
+        pod.wait_until("it knew all voters", |pod| pod.members().matches(":participant").count() == 3);
+    }
+    pods[0].create("/kept");
+    pods.iter_mut().for_each(|pod| pod.wait_for_node("/kept"));
+    // This is longer than the wait for pods that are not known to exist.
+    check_wiped_founder_waits(pods, Duration::from_secs(16));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn wiped_initial_member_waits_for_pods_whose_names_resolve() {
+    let mut pods = stateful_set::<3>(1);
+    grow(&mut pods, 1);
+    pods[0].set("ZOO_INIT_LIMIT", 120);
+    check_wiped_founder_waits(pods, Duration::from_secs(6));
+}
+
+#[test]
+#[ignore = "needs root"]
+fn pod_refuses_a_volume_from_another_namespace() {
+    let mut pods = stateful_set::<3>(2);
+    grow(&mut pods, 2);
+    for pod in &mut pods[1..] {
+        pod.stop();
+        let (_, servers) = pod.variables.iter().find(|(name, _)| name == "ZOO_SERVERS").unwrap().clone();
+        pod.set("ZOO_SERVERS", servers.replace(".zoo:", ".copy:"));
+        let output = pod.expect_startup_failure(&["start-foreground"]);
+        assert!(output.contains("belongs to another server"), "{output}");
+        pod.set("ZOO_SERVERS", servers).start();
+        pod.wait_for_node("/kept");
+    }
+}
+
+#[test]
+fn container_refuses_a_stored_member_list_that_places_it_on_another_host() {
+    let mut container = Container::new(SocketAddr::from(([127, 0, 0, 1], free_port().unwrap())));
+    let [quorum, election] = [(); 2].map(|()| free_port().unwrap());
+    let client = container.client;
+    let servers = |net: u8| {
+        format!(
+            "server.1=127.0.{net}.1:{quorum}:{election};{client} server.2=127.0.{net}.2:{quorum}:{election}"
+        )
+    };
+    container.mount("conf/zoo.cfg", &servers(25).replace(' ', "\n"));
+    container.mount("data/myid", "1\n");
+    container.set("ZOO_CFG_RENEW", "true").set("ZOO_SERVERS", servers(26));
+    container.start();
+    let begun = Instant::now();
+    while !container.has_exited() {
+        assert!(four_letter(client, "srvr", TIMEOUT).is_err() && begun.elapsed() < TIMEOUT, "it started");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert!(container.output().contains("belongs to another server"), "{}", container.output());
+    container.set("ZOO_CHECK_HOST", "false").start();
+    wait_answering(&mut container);
 }
 
 #[test]
