@@ -4,6 +4,7 @@
 use std::ops::DerefMut;
 
 use parking_lot::Mutex;
+use zabra_config::SHARED_SETTINGS_PATH;
 use zabra_node::{
     ClientRequest, QueuedRead, Reads, Released, WatchAccess, WatchTable, put_announcement, reply,
 };
@@ -87,13 +88,22 @@ impl Replies<'_, '_> {
     }
 
     /// Replaces the `NoNode` reply at offset `start` of the output buffer if the `getData` request asks which
-    /// extensions this server has.
+    /// extensions or shared settings this server has.
     #[inline(never)]
     fn announce_extensions(&mut self, request: &ClientRequest<'_>, start: usize, last_zxid: Zxid) {
-        let (Some(dialect), Some(path)) = (self.conn.dialect(), path_of(request.body)) else { return };
+        let Some(path) = path_of(request.body) else { return };
         let rules = &self.core.rules;
         let has_ttl_nodes = rules.options.owner_rules.extended_types;
-        if let Some(data) = dialect.announcement(path, has_ttl_nodes, rules.limits.frame_len_max) {
+        let data = if path == SHARED_SETTINGS_PATH {
+            let settings = self.core.config.shared_settings();
+            let lines: Vec<_> = settings.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
+            Some(lines.concat().into_bytes())
+        } else {
+            self.conn
+                .dialect()
+                .and_then(|it| it.announcement(path, has_ttl_nodes, rules.limits.frame_len_max))
+        };
+        if let Some(data) = data {
             self.outbox.bytes.truncate(start);
             put_announcement(&mut self.outbox.bytes, request.xid, last_zxid, &data);
         }

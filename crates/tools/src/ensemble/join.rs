@@ -9,6 +9,7 @@ mod address;
 mod files;
 mod listing;
 mod registration;
+mod settings;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -149,6 +150,9 @@ pub async fn prepare(
         (Ok(ensemble), begun) => {
             let entered = async {
                 access::check(&ensemble, &configuration, credentials.is_some(), &place).await?;
+                // A server that is already listed must be able to start, and so must a pod while a rolling update
+                // changes a setting.
+                settings::adopt(&ensemble, &mut place, is_newcomer && !arguments.is_line_chosen, say).await?;
                 if is_newcomer && let Some(credentials) = &credentials {
                     access::keep_super_user(&ensemble, &configuration, credentials, &mut place, say).await;
                 }

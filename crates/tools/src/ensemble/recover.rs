@@ -144,12 +144,15 @@ async fn create_member(
             create::write_tree(&mut tree, &staging, configured)?;
             tree
         }
-        None => create::copy(best, &staging)?,
+        None => create::copy(best, &staging, configured)?,
     };
     let last = tree.last_zxid();
+    // The old servers may have had this setting as a flag. Without it, TTL znodes would never expire.
+    // It cannot be used with ids above 254, whose sessions look like TTLs.
+    let extra = if tree.ttl_count() > 0 && line.id.get() <= 254 { "extendedTypesEnabled=true\n" } else { "" };
     let known_epoch = create::known_epoch(survivors).max(archived::highest_epoch(archived)?);
     let timeline = create::write_timeline(tree, &staging, known_epoch, arguments.keep_sessions)?;
-    let member = create::configure(&staging, line, configured, "")?;
+    let member = create::configure(&staging, line, configured, extra)?;
     if let Some(archived) = archived {
         archived::claim(archived, &timeline, last, "zabra ensemble recover")?;
     }
@@ -237,7 +240,7 @@ fn format_next_steps(member: &NewMember, last: Zxid, has_archive: bool) -> Strin
     let settings = if *has_settings {
         ""
     } else {
-        "\nNo old zoo.cfg was given. Before starting, copy its settings, such as TLS, limits and extendedTypesEnabled, into the new one."
+        "\nNo old zoo.cfg was given. Before starting, copy its settings, such as TLS, authentication and limits, into the new one."
     };
     let archive = if has_archive {
         "\nJoined servers do not inherit the archive.* settings. Add them to each new server's zoo.cfg and restart it.\n\
@@ -260,7 +263,9 @@ fn format_next_steps(member: &NewMember, last: Zxid, has_archive: bool) -> Strin
          super user:            {login}\n\
          start it:              zabra server {}\n\
          then, on new machines: ZABRA_AUTH={auth} zabra server --join {at} {place}\n\
-         clients connect to:    {at}, and to the other servers once they have joined{settings}{archive}",
+         clients connect to:    {at}, and to the other servers once they have joined\n\
+         Joining servers adopt the settings that affect transactions, such as extendedTypesEnabled. For all others, such as TLS and \
+         limits, give each one a zoo.cfg without server.N lines in place of --data DIR.{settings}{archive}",
         server.id,
         dir.display(),
         quoted(&dir.join("zoo.cfg")),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::local_ensemble::members_of;
 use zabra_config::properties::{Properties, escape, plain};
-use zabra_config::{Config, ConfigError, JOINING};
+use zabra_config::{Config, ConfigError, Flags, JOINING};
 use zabra_storage::VERSION_DIR;
 use zabra_types::{Members, PeerRole, ServerId, ServerSpec, chain};
 
@@ -59,7 +59,7 @@ pub enum JoinLocation<'a> {
 
 /// The file paths and ports of a server that is joining an ensemble. They are known before the server is
 /// assigned an id.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct JoinFiles {
     /// Path of the configuration file.
     pub(super) file: PathBuf,
@@ -146,6 +146,12 @@ impl JoinFiles {
             problems.push(format!("{file}: clientPort must be a port number"));
         }
         if problems.is_empty() { Ok(config) } else { Err(wrong(problems.join("\n"))) }
+    }
+
+    /// Returns whether the configuration file or a `-D` flag sets `key`.
+    pub(super) fn sets(&self, key: &str) -> bool {
+        let is_key = |name: &str| name.strip_prefix("zookeeper.").unwrap_or(name) == key;
+        self.value(key).is_some() || Flags::from_env().iter().any(|flag| is_key(&flag.name))
     }
 
     fn value(&self, key: &str) -> Option<String> {

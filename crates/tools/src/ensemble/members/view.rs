@@ -125,6 +125,10 @@ impl EnsembleSession {
         Some(self.client.whoami().await.ok()?.iter().any(|identity| identity.scheme == "super"))
     }
 
+    pub(crate) const fn client(&self) -> &Client {
+        &self.client
+    }
+
     /// Closes the session.
     pub(crate) async fn close(self) {
         // If the close request fails, the session simply expires.

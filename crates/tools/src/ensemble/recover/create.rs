@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use zabra_cli::exit::{Code, Failure};
+use zabra_config::Config;
 use zabra_config::properties::escape;
 use zabra_storage::{
     DataDirs, Disk, RealDisk, SnapshotOptions, Timeline, TimelineOptions, begin_timeline, restore,
@@ -146,6 +147,10 @@ pub(super) fn configure(
     Ok(NewMember { dir: staging.dir.clone(), server, clients, has_settings: settings.is_some() })
 }
 
+fn old_settings(staging: &Staging, configured: &ServerFiles) -> Option<Config> {
+    super_user::load_old_settings(&staging.dir.join("zoo.cfg"), configured.settings.as_deref()?).ok()
+}
+
 /// Writes `tree` as the new server's only snapshot, in the snapshot format selected by that server's
 /// configuration.
 pub(super) fn write_tree(
@@ -155,14 +160,12 @@ pub(super) fn write_tree(
 ) -> Result<(), Failure> {
     // Clients that track `/zookeeper/config` must not be sent to the old members.
     tree.set_config(b"", 0, Clock::wall());
-    let settings = configured.settings.as_deref();
-    let config =
-        settings.and_then(|text| super_user::load_old_settings(&staging.dir.join("zoo.cfg"), text).ok());
-    let options = config.map_or_else(SnapshotOptions::default, |config| SnapshotOptions {
-        digest: config.storage.digest,
-        last_zxid: config.storage.serialize_last_zxid,
-        ..SnapshotOptions::default()
-    });
+    let options =
+        old_settings(staging, configured).map_or_else(SnapshotOptions::default, |config| SnapshotOptions {
+            digest: config.storage.digest,
+            last_zxid: config.storage.serialize_last_zxid,
+            ..SnapshotOptions::default()
+        });
     let _bar = progress::spinner("writing the snapshot");
     let written = write_snapshot(&RealDisk, &staging.data(), &*tree, options);
     written.map(drop).map_err(|error| Failure::new(Code::Storage, chain(&error)))
@@ -170,7 +173,7 @@ pub(super) fn write_tree(
 
 /// Copies the snapshot and logs of the most up-to-date surviving server, truncates the copied log
 /// if it is corrupt, and returns the tree loaded from the copy.
-pub(super) fn copy(best: &Survivor, staging: &Staging) -> Result<Tree, Failure> {
+pub(super) fn copy(best: &Survivor, staging: &Staging, configured: &ServerFiles) -> Result<Tree, Failure> {
     let (dir, data) = (&staging.part, &staging.data());
     let failed = |text: String| Failure::new(Code::Storage, text);
     let files = survey::files(best).map_err(|error| failed(chain(&error)))?;
@@ -182,7 +185,10 @@ pub(super) fn copy(best: &Survivor, staging: &Staging) -> Result<Tree, Failure> 
         })?;
     }
     let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-    let options = survey::options(&DataDirs::new(dir, dir));
+    let mut options = survey::options(&DataDirs::new(dir, dir));
+    // Without this rule, TTL znodes in the old format would be removed as ephemeral znodes.
+    options.tree.owner_rules.emulate_353_ttl =
+        old_settings(staging, configured).is_some_and(|old| old.tree.emulate_353_ttl);
     if let DirContents::Damaged(database, _) = &best.contents {
         let plan = zabra_storage::plan_repair(&disk, data, database.snapshot, options.limit);
         if let Some(plan) = plan.map_err(|error| failed(chain(&error)))? {

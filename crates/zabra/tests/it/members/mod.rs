@@ -11,6 +11,7 @@ mod oracle;
 mod repair;
 mod restoring;
 mod rollback;
+mod settings;
 mod slow_link;
 
 use std::fs::{self, File};
