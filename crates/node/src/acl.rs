@@ -35,10 +35,10 @@ pub fn check(
     let allowed = entries.any(|(perms, scheme, id)| {
         empty = false;
         perms.intersects(want)
-            && (is_anyone(scheme, id)
+            && (is_anyone(scheme, &id)
                 || identities
                     .iter()
-                    .any(|have| have.scheme == scheme && schemes.matches(scheme, &have.id, id)))
+                    .any(|have| have.scheme == scheme && schemes.matches(scheme, &have.id, &id)))
     });
     // Old servers could store empty ACLs, which allow everything.
     allowed || empty

@@ -1,6 +1,6 @@
 //! Access control lists on the wire and on disk.
 
-use crate::{DecodeError, DecodeReason, FieldLimit, Put, Reader};
+use crate::{DecodeError, FieldLimit, Put, Reader};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use zabra_types::{Acl, Perms};
@@ -36,8 +36,8 @@ pub fn read_acl_vector<'a>(reader: &mut Reader<'a>) -> Result<Option<Vec<AclEntr
 
 /// A validated ACL in encoded form, as stored in transactions and interned by the tree.
 ///
-/// Invariant: the bytes are either a count followed by that many well-formed entries (valid UTF-8, no null
-/// strings), or the null vector, which stands for the open ACL.
+/// Invariant: the bytes are either a count followed by that many complete entries, or the null vector, which
+/// stands for the open ACL. The bytes stay as their writer encoded them, so their strings need not be valid UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct AclList<'a>(&'a [u8]);
 
@@ -61,13 +61,8 @@ impl<'a> AclList<'a> {
         if let Some(count) = reader.count("acl")? {
             for _ in 0..count {
                 reader.i32("acl perms")?;
-                for field in ["acl scheme", "acl id"] {
-                    let bytes =
-                        reader.buffer(field)?.ok_or(DecodeError { field, reason: DecodeReason::Null })?;
-                    if core::str::from_utf8(bytes).is_err() {
-                        return Err(DecodeError { field, reason: DecodeReason::Unknown(0) });
-                    }
-                }
+                reader.buffer("acl scheme")?;
+                reader.buffer("acl id")?;
             }
         }
         Ok(Self(&start[..start.len() - reader.rest().len()]))
@@ -112,27 +107,61 @@ impl<'a> AclList<'a> {
         self.0 == OPEN || self.0 == [0xff; 4]
     }
 
-    /// Iterates over the entries as `(permissions, scheme, id)`.
-    pub fn iter(self) -> impl Iterator<Item = (Perms, &'a str, &'a str)> {
+    /// Iterates over the entries as `(permissions, scheme, id)`. An id is copied only if it is not valid UTF-8.
+    pub fn iter(self) -> impl Iterator<Item = (Perms, &'a str, Cow<'a, str>)> {
         let mut reader = Reader::with_limit(self.0, ANY_LEN);
         let count = reader.count("acl").ok().flatten().unwrap_or(0);
         (0..count).map_while(move |_| {
             let perms = Perms::from_raw(reader.i32("acl perms").ok()?);
-            let scheme = core::str::from_utf8(reader.buffer("acl scheme").ok()??).ok()?;
-            let id = core::str::from_utf8(reader.buffer("acl id").ok()??).ok()?;
-            Some((perms, scheme, id))
+            // No provider has such a scheme, but the entry must remain: an empty ACL would allow everything.
+            let scheme =
+                str::from_utf8(reader.buffer("acl scheme").ok()?.unwrap_or_default()).unwrap_or("\u{fffd}");
+            Some((perms, scheme, reader.server_text("acl id").ok()?))
         })
     }
 
     /// Returns the entries as owned values.
     pub fn to_acls(self) -> Vec<Acl> {
-        self.iter().map(|(perms, scheme, id)| Acl::new(perms, scheme, id)).collect()
+        self.iter().map(|(perms, scheme, id)| Acl::new(perms, scheme, &id)).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    fn encoded(scheme: Option<&[u8]>, id: Option<&[u8]>) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        bytes.put_count(1);
+        bytes.put_i32(Perms::READ.raw());
+        bytes.put_buffer(scheme);
+        bytes.put_buffer(id);
+        bytes
+    }
+
+    proptest! {
+        #[test]
+        fn id_encoded_by_utf_16_code_unit_is_read_back(id in "(.|[\u{10000}-\u{10ffff}]){0,8}") {
+            let mut text = Vec::new();
+            for unit in id.encode_utf16() {
+                match char::from_u32(unit.into()) {
+                    Some(character) => text.extend(character.encode_utf8(&mut [0; 4]).bytes()),
+                    None => text.extend([0xed, 0x80 | (unit >> 6) as u8 & 0x3f, 0x80 | unit as u8 & 0x3f]),
+                }
+            }
+            let bytes = encoded(Some(b"digest"), Some(&text));
+            prop_assert_eq!(AclList::from_encoded(&bytes).unwrap().to_acls(), [Acl::new(Perms::READ, "digest", &id)]);
+        }
+
+        #[test]
+        fn entry_with_any_strings_keeps_its_bytes_and_is_never_dropped(scheme: Option<Vec<u8>>, id: Option<Vec<u8>>) {
+            let bytes = encoded(scheme.as_deref(), id.as_deref());
+            let list = AclList::from_encoded(&bytes).unwrap();
+            prop_assert_eq!((list.as_bytes(), list.iter().count()), (&bytes[..], 1));
+        }
+    }
 
     #[test]
     fn acl_lists_round_trip_and_truncated_ones_are_rejected() {

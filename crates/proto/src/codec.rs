@@ -190,6 +190,16 @@ impl<'a> Reader<'a> {
         self.text(field)?.ok_or(DecodeError { field, reason: DecodeReason::Null })
     }
 
+    /// Reads a scheme or an id that a ZooKeeper server may have written. A null string is read as empty.
+    ///
+    /// ZooKeeper writes a character above U+FFFF as two three-byte surrogates, which are joined here. Other invalid
+    /// UTF-8 is replaced by U+FFFD.
+    #[inline]
+    pub(crate) fn server_text(&mut self, field: &'static str) -> Result<Cow<'a, str>, DecodeError> {
+        let bytes = self.buffer(field)?.unwrap_or_default();
+        Ok(str::from_utf8(bytes).map_or_else(|_| Cow::Owned(join_surrogates(bytes)), Cow::Borrowed))
+    }
+
     /// Reads the element count of a vector. Returns `None` for null (-1), and zero for other negative counts.
     #[inline]
     pub fn count(&mut self, field: &'static str) -> Result<Option<usize>, DecodeError> {
@@ -209,6 +219,26 @@ impl<'a> Reader<'a> {
             texts.push(self.required_text(field)?);
         }
         Ok(Some(texts))
+    }
+}
+
+#[cold]
+fn join_surrogates(mut rest: &[u8]) -> String {
+    let mut joined = Vec::with_capacity(rest.len());
+    loop {
+        rest = match *rest {
+            [0xed, a @ 0xa0..=0xaf, b @ 0x80..=0xbf, 0xed, c @ 0xb0..=0xbf, d @ 0x80..=0xbf, ..] => {
+                let ten_bits = |high: u8, low: u8| u32::from(high & 0x0f) << 6 | u32::from(low & 0x3f);
+                let character = char::from_u32(0x1_0000 + (ten_bits(a, b) << 10 | ten_bits(c, d)));
+                joined.extend(character.unwrap_or_default().encode_utf8(&mut [0; 4]).bytes());
+                &rest[6..]
+            }
+            [byte, ..] => {
+                joined.push(byte);
+                &rest[1..]
+            }
+            [] => return String::from_utf8_lossy(&joined).into_owned(),
+        };
     }
 }
 

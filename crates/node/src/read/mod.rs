@@ -370,21 +370,19 @@ impl<'a, S: AuthSchemes + ?Sized, W: WatchAccess> ReplyBuilder<'a, S, W> {
             NodeAcl::List(list) => list,
             NodeAcl::Dangling => return Err(KeeperError::MarshallingError),
         };
-        if self.reads.check(self.identities, node, Perms::ADMIN).is_ok() {
-            self.out.extend_from_slice(list.as_bytes());
-        } else {
-            self.out.put_count(list.iter().count());
-            for (perms, scheme, id) in list.iter() {
-                self.out.put_i32(perms.raw());
-                self.out.put_text(scheme);
-                match id.split_once(':') {
-                    Some((user, _)) if scheme == "digest" => {
-                        self.out.put_count(user.len() + 2);
-                        self.out.extend_from_slice(user.as_bytes());
-                        self.out.extend_from_slice(b":x");
-                    }
-                    _ => self.out.put_text(id),
+        let is_admin = self.reads.check(self.identities, node, Perms::ADMIN).is_ok();
+        // Encode the entries again, because an ACL that ZooKeeper stored need not be valid UTF-8.
+        self.out.put_count(list.iter().count());
+        for (perms, scheme, id) in list.iter() {
+            self.out.put_i32(perms.raw());
+            self.out.put_text(scheme);
+            match id.split_once(':') {
+                Some((user, _)) if scheme == "digest" && !is_admin => {
+                    self.out.put_count(user.len() + 2);
+                    self.out.extend_from_slice(user.as_bytes());
+                    self.out.extend_from_slice(b":x");
                 }
+                _ => self.out.put_text(&id),
             }
         }
         put_stat(self.out, &node.stat());

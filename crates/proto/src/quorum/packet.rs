@@ -410,7 +410,7 @@ fn each_identity<'a>(
     let mut len = 0;
     for _ in 0..count {
         let before = reader.rest().len();
-        found(reader.required_text("authinfo scheme")?, reader.required_text("authinfo id")?);
+        found(reader.server_text("authinfo scheme")?, reader.server_text("authinfo id")?);
         len += before - reader.rest().len();
         if len > limit {
             return Err(unreasonable);

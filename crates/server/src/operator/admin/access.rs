@@ -118,7 +118,7 @@ pub(crate) fn is_administrator(rules: &Rules, db: &Database, who: &[Identity]) -
             && who.iter().any(|have| have.scheme == scheme && rules.schemes.matches(scheme, &have.id, id))
     };
     REQUIRED_PERMISSIONS.into_iter().all(|permission| {
-        list.iter().any(|(perms, scheme, id)| perms.intersects(permission) && names(scheme, id))
+        list.iter().any(|(perms, scheme, id)| perms.intersects(permission) && names(scheme, &id))
     })
 }
 

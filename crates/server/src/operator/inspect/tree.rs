@@ -59,9 +59,7 @@ impl Inspector {
         let node = tree.get(path).ok_or(KeeperError::NoNode)?;
         Ok(match node.acl() {
             NodeAcl::Open => vec![Acl::world(Perms::ALL)],
-            NodeAcl::List(list) => {
-                list.iter().map(|(perms, scheme, id)| Acl::new(perms, scheme, id)).collect()
-            }
+            NodeAcl::List(list) => list.to_acls(),
             NodeAcl::Dangling => return Err(KeeperError::NoAuth),
         })
     }
@@ -279,10 +277,10 @@ pub fn stat_of(stat: &zabra_types::Stat) -> Stat {
 /// Converts a znode's ACL to its JSON form. As with `getAcl`, password hashes are masked for callers without
 /// the ADMIN permission.
 fn acl_of(node: NodeRef<'_>, may_administrate: bool) -> Vec<AclEntry> {
-    let entry = |perms, scheme, id| acl_entry(perms, scheme, id, may_administrate);
+    let entry = |perms, scheme: &str, id: &str| acl_entry(perms, scheme, id, may_administrate);
     match node.acl() {
         NodeAcl::Open => vec![entry(Perms::ALL, "world", "anyone")],
-        NodeAcl::List(list) => list.iter().map(|(perms, scheme, id)| entry(perms, scheme, id)).collect(),
+        NodeAcl::List(list) => list.iter().map(|(perms, scheme, id)| entry(perms, scheme, &id)).collect(),
         NodeAcl::Dangling => Vec::new(),
     }
 }

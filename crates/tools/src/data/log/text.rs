@@ -1,5 +1,6 @@
 //! Formats a transaction as `TxnLogToolkit` text or as JSON.
 
+use std::borrow::Cow;
 use std::fmt::Write;
 
 use base64::Engine;
@@ -130,8 +131,8 @@ fn acl_list(acl: AclList<'_>) -> String {
     text
 }
 
-fn acl_entry((perms, scheme, id): (zabra_types::Perms, &str, &str)) -> String {
-    format!("{},s{{{},{}}}", perms.raw(), jute_text(scheme), jute_text(id))
+fn acl_entry((perms, scheme, id): (zabra_types::Perms, &str, Cow<'_, str>)) -> String {
+    format!("{},s{{{},{}}}", perms.raw(), jute_text(scheme), jute_text(&id))
 }
 
 /// Escapes a string for jute's text format.

@@ -4,6 +4,7 @@
 mod addresses;
 mod archived;
 mod clients;
+mod encoding;
 mod growing;
 mod helpers;
 mod observers;
