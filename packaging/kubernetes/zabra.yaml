@@ -135,7 +135,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: ZOO_SERVERS, value: "server.1=zabra-0.zabra-members.$(POD_NAMESPACE).svc.cluster.local:2888:3888;2181 server.2=zabra-1.zabra-members.$(POD_NAMESPACE).svc.cluster.local:2888:3888;2181 server.3=zabra-2.zabra-members.$(POD_NAMESPACE).svc.cluster.local:2888:3888;2181"}
             - name: ZOO_REPLICAS
-              valueFrom: {configMapKeyRef: {name: zabra-size, key: replicas}}
+              valueFrom: {configMapKeyRef: {name: zabra-size, key: replicas, optional: true}}
             - {name: ZOO_CFG_EXTRA, value: "reconfigEnabled=true standaloneEnabled=false quorumListenOnAllIPs=true"}
             # The member list is stored with the data. The rest of zoo.cfg is regenerated at each start, so that changed values take effect.
             - {name: ZOO_CONF_DIR, value: /data/conf}

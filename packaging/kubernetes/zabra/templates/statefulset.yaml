@@ -67,7 +67,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - {name: ZOO_SERVERS, value: {{ include "zabra.servers" . | quote }}}
             - name: ZOO_REPLICAS
-              valueFrom: {configMapKeyRef: {name: {{ include "zabra.name" . }}-size, key: replicas}}
+              valueFrom: {configMapKeyRef: {name: {{ include "zabra.name" . }}-size, key: replicas, optional: true}}
             - {name: ZOO_CFG_EXTRA, value: {{ include "zabra.configuration" . | quote }}}
             # The member list is stored with the data. The rest of zoo.cfg is regenerated at each start, so that changed values take effect.
             - {name: ZOO_CONF_DIR, value: /data/conf}
