@@ -138,6 +138,10 @@ def main() -> int:
     aliases = {name: {name, *name.split(".")} for name in SCENARIOS}
     if unknown := set(arguments.names).difference(["drills"], *aliases.values()):
         parser.error(f"no file or scenario is named {', '.join(sorted(unknown))}; see --list")
+    if "drills" not in arguments.names and (
+        arguments.steps or arguments.shrink or arguments.seeds * arguments.jobs > 1
+    ):
+        parser.error("--seeds, --jobs, --steps and --shrink apply only to drills; add the name `drills`")
     try:
         for text in arguments.steps or []:
             steps.parse(text)
