@@ -10,17 +10,22 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use corral_model::settings::VM_SHUTDOWN_TIMEOUT;
 use corral_model::{
-    AttachedDisk, Destination, DiskId, Epoch, Facts, Host, HostId, HostPlan, HostReport, MigrationRole,
-    MirrorPhase, NetworkFacts, NetworkId, Nic, PoolId, ROOT_DEVICE, Scope, StorageFacts, Switches,
-    Transaction, Versioned, Vm, VmAllocation, VmId, VolumeLocation, World, ZoneId, path,
+    AttachedDisk, Cluster, ClusterId, Destination, DiskId, Epoch, Facts, Host, HostId, HostPlan, HostReport,
+    MigrationRole, MirrorPhase, NetworkFacts, NetworkId, Nic, PoolId, ROOT_DEVICE, Resource as _, Scope,
+    StorageFacts, Switches, Transaction, Versioned, Vm, VmAllocation, VmId, VolumeLocation, World, ZoneId,
+    path,
 };
-use corral_planner::host::{Decision, HostAction, ObservedHost, planned_disks, reconcile, update_access};
+use corral_planner::hardware;
+use corral_planner::host::{
+    Decision, HostAction, ObservedHost, hold_writers, planned_disks, reconcile, update_access,
+};
 use corral_planner::mirror::{self, MirrorAction};
 use corral_planner::switches::{check_current, guard_host};
 use corral_store::{StateCache, Store};
 use tokio::time::{Instant, sleep_until};
 
 use crate::compute::{CALL_RETRY_DELAY, Call, ComputeReconciler, TransferTasks};
+use crate::disk_guard::DiskGuard;
 use crate::drivers::Drivers;
 use crate::error::Error;
 use crate::guest::{GuestDisk, GuestSpec, Purpose};
@@ -56,6 +61,8 @@ pub struct HostSetup {
     pub network: NetworkTask,
     /// A handle to the host's storage tasks, which keep running when the agent is restarted within the process.
     pub tasks: StorageTasks,
+    /// The guard of the host's free disk space.
+    pub disk_guard: DiskGuard,
     /// Whether the host needs its own address in the shared network, to reach VMs on other hosts.
     pub wants_address: bool,
 }
@@ -240,11 +247,16 @@ impl Agent {
                     (plan, observed)
                 }
             };
-            let (decision, mirror_actions) = self.decide(&plan, &observed);
+            let (mut decision, mirror_actions) = self.decide(&plan, &observed);
+            let mut acted = false;
+            // This comes before the report, which a full disk can delay.
+            for vm in self.hold_writers(&plan, &observed, &mut decision) {
+                acted |= self.compute.hold(vm);
+            }
             if decision.report != self.reported.record {
                 self.report(decision.report).await?;
             }
-            let (mut acted, has_actions) = (false, !decision.actions.is_empty());
+            let has_actions = !decision.actions.is_empty();
             for action in decision.actions {
                 acted |= self.act(&plan, action).await?;
             }
@@ -312,7 +324,8 @@ impl Agent {
     }
 
     async fn observe(&mut self, plan: &HostPlan) -> Result<ObservedHost, Error> {
-        let mut observed = self.compute.observe(plan, &self.reported, || self.storage.is_full()).await?;
+        let is_full = || self.setup.disk_guard.state().host.holds_guests || self.storage.is_full();
+        let mut observed = self.compute.observe(plan, &self.reported, is_full).await?;
         self.storage.observe(plan, &mut observed);
         let timeout = self.cache.world().setting(&VM_SHUTDOWN_TIMEOUT, Scope::Host(self.setup.id));
         observed.shutdown_timeout_ms = Some(timeout.as_millis() as u64);
@@ -323,6 +336,8 @@ impl Agent {
     fn decide(&self, plan: &HostPlan, observed: &ObservedHost) -> (Decision, Vec<(VmId, MirrorAction)>) {
         let mut decision = reconcile(plan, observed, &self.reported);
         decision.report.session = self.store.session().or(self.reported.session);
+        decision.report.low_disk = self.setup.disk_guard.state().host.low;
+        decision.report.hardware = self.compute.hardware();
         decision.report.network = self.network.task.report(&self.reported.network);
         decision.report.storage.outranked.extend(self.compute.outranked());
         self.probes.report(&plan.storage, &mut decision.report.storage);
@@ -332,6 +347,12 @@ impl Agent {
         decision.report.storage.sent_percent = self.compute.sent_percent();
         let mirror_actions = mirror::decide(plan, observed, &self.compute.mirrors(), &mut decision);
         (decision, mirror_actions)
+    }
+
+    /// Adapts `decision` to a full disk that also stores the cluster state. Returns the VMs to pause.
+    fn hold_writers(&self, plan: &HostPlan, observed: &ObservedHost, decision: &mut Decision) -> Vec<VmId> {
+        let host = (self.setup.id, self.setup.disk_guard.state().host.holds_guests);
+        hold_writers(&self.cache.world(), host, plan, observed, decision)
     }
 
     async fn report(&mut self, report: HostReport) -> Result<(), Error> {
@@ -426,11 +447,21 @@ impl Agent {
         let pools: BTreeSet<_> = disks.iter().filter_map(|attached| attached.disk.location.pool()).collect();
         let networks = self.network.paths_for(plan.network.nics.get(&vm).map_or(&[][..], Vec::as_slice));
         let paths = [path::vm(zone, vm), path::allocation(zone, vm)].into_iter().chain(networks);
+        let paths = paths.chain(self.hardware_setting_paths());
         let records =
             self.store.read(paths.chain(pools.into_iter().map(|pool| path::pool(zone, pool)))).await?;
         self.compute.record_attempt(plan, vm, epoch)?;
         let prepared = self.prepare_devices(&records, plan, vm, epoch).await;
         Ok(prepared.inspect_err(|error| self.compute.record_failed_start(vm, epoch, error)).ok())
+    }
+
+    /// Returns the paths of the records that decide the CPU model and the machine type of this host's new VMs.
+    fn hardware_setting_paths(&self) -> Vec<String> {
+        let (zone, id) = (self.setup.zone, self.setup.id);
+        let cluster = self.cache.world().hosts.spec(id).and_then(|host| host.cluster);
+        let cluster = cluster.unwrap_or(ClusterId::default_of(zone));
+        let [cloud, own] = [Scope::Cloud, Scope::Cluster(cluster)].map(|scope| path::settings(zone, scope));
+        vec![path::CLOUD.into(), path::host(zone, id), Cluster::path(zone, cluster), cloud, own]
     }
 
     async fn prepare_devices(
@@ -468,6 +499,7 @@ impl Agent {
             disks,
             purposes,
             uefi: spec.uefi,
+            hardware: hardware::configured(records, self.setup.id),
         };
         self.network.prepare(&guest, plan, self.compute.has_guests()).await?;
         Ok(guest)
@@ -529,13 +561,15 @@ impl Agent {
                 () = self.setup.tasks.changed() => {}
                 () = self.probes.changed() => {}
                 () = self.paths.changed() => {}
+                () = self.setup.disk_guard.changed() => return Ok(None),
                 event = self.compute.next_event(&self.reported) => return event.map(|()| None),
                 () = &mut timeout => return Ok(None),
             }
             let plan = self.plan();
             update_access(&self.cache.world(), self.setup.id, &plan, &mut observed);
             let (mut decision, mirror_actions) = self.decide(&plan, &observed);
-            if !mirror_actions.is_empty()
+            if !self.hold_writers(&plan, &observed, &mut decision).is_empty()
+                || !mirror_actions.is_empty()
                 || !self.compute.outdated_nics(&plan).is_empty()
                 || self.is_asked_to_restart()
             {

@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use corral_model::{
-    AttachedDisk, CephAccess, DiskId, Epoch, Instance, Lease, NetworkId, NicId, PoolId, Size, TemplateId,
-    VmId,
+    AttachedDisk, CephAccess, DiskId, Epoch, GuestHardware, Instance, Lease, NetworkId, NicId, PoolId, Size,
+    TemplateId, VmId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +28,7 @@ pub(crate) struct GuestSpec {
     pub(crate) purposes: BTreeMap<DiskId, Purpose>,
     /// Whether the VM boots with UEFI.
     pub(crate) uefi: bool,
+    pub(crate) hardware: GuestHardware,
 }
 
 impl GuestSpec {

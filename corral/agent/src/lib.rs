@@ -21,6 +21,7 @@ mod compute;
 mod connection;
 mod consoles;
 mod disk_fence;
+mod disk_guard;
 mod drivers;
 mod error;
 mod fuzz;
@@ -41,6 +42,7 @@ pub use compute::TransferTasks;
 pub use compute::has_namespace_guests;
 pub use connection::LibvirtOptions;
 pub use consoles::{Consoles, OpenConsole};
+pub use disk_guard::DiskGuard;
 pub use drivers::Drivers;
 pub use error::Error;
 #[doc(hidden)]

@@ -3,6 +3,7 @@
 mod consoles;
 mod disks;
 mod element;
+mod hardware;
 mod nics;
 
 use std::path::Path;
@@ -16,6 +17,7 @@ pub(crate) use self::disks::{
     disk_target, domain_disks, hot_plugged_disk,
 };
 use self::element::{Element, element};
+pub(crate) use self::hardware::{cpu_models, guest_hardware, machine_types};
 pub(crate) use self::nics::nic_changes;
 use crate::error::Error;
 use crate::guest::{GuestFiles, GuestSpec, HostSpecifics, nvram_file};
@@ -61,6 +63,7 @@ pub(crate) fn domain(
         Hypervisor::Pretended => ("test", "maximum"),
     };
     let is_pc = hypervisor != Hypervisor::Pretended;
+    let machine = guest.hardware.machine_type.as_deref().unwrap_or("q35");
     let owner =
         element("corral:guest").attr("xmlns:corral", NAMESPACE).attr("zone", zone).attr("epoch", guest.epoch);
     let rng = element("rng")
@@ -84,9 +87,9 @@ pub(crate) fn domain(
         .child(element("metadata").child(owner))
         .child(element("memory").attr("unit", "MiB").text(guest.size.memory_mib))
         .child(element("vcpu").text(guest.size.cpus))
-        .child(os(is_pc, guest.uefi.then(|| nvram_file(&files.seed)).as_deref()))
+        .child(os(is_pc.then_some(machine), guest.uefi.then(|| nvram_file(&files.seed)).as_deref()))
         .child(element("features").children([element("acpi"), element("apic")]))
-        .child(element("cpu").attr("mode", cpu))
+        .child(hardware::cpu(&guest.hardware, cpu))
         .child(element("on_poweroff").text("destroy"))
         .child(element("on_reboot").text("restart"))
         .child(element("on_crash").text("destroy"))
@@ -96,12 +99,10 @@ pub(crate) fn domain(
 
 /// Returns the `os` element. A VM with an `nvram` file boots with UEFI, for which libvirt chooses the firmware
 /// and creates the file.
-fn os(is_pc: bool, nvram: Option<&Path>) -> Element {
+fn os(machine: Option<&str>, nvram: Option<&Path>) -> Element {
     let kind = element("type").text("hvm");
-    if !is_pc {
-        return element("os").child(kind);
-    }
-    let os = element("os").child(kind.attr("arch", "x86_64").attr("machine", "q35"));
+    let Some(machine) = machine else { return element("os").child(kind) };
+    let os = element("os").child(kind.attr("arch", "x86_64").attr("machine", machine));
     let Some(nvram) = nvram else { return os.child(element("bios").attr("useserial", "yes")) };
     // Secure Boot would refuse unsigned boot loaders, and its keys could not be changed for good.
     let feature = element("feature").attr("enabled", "no").attr("name", "secure-boot");
@@ -298,14 +299,19 @@ pub(crate) fn has_connections(description: &str) -> bool {
 
 /// Returns whether a network has the forward mode `open`, for which libvirt adds no firewall rules.
 pub(crate) fn is_open(description: &str) -> bool {
+    has_forward_mode(description, "open")
+}
+
+pub(crate) fn has_forward_mode(description: &str, mode: &str) -> bool {
     Element::parse(description)
-        .is_some_and(|root| root.find("forward").any(|forward| forward.attribute("mode") == Some("open")))
+        .is_some_and(|root| root.find("forward").any(|forward| forward.attribute("mode") == Some(mode)))
 }
 
 #[cfg(test)]
 mod tests {
     use corral_model::{
-        AttachedDisk, CephAccess, CephKey, Disk, DiskId, Monitor, PoolId, Size, VolumeId, VolumeLocation,
+        AttachedDisk, CephAccess, CephKey, Disk, DiskId, GuestHardware, Monitor, PoolId, Size, VolumeId,
+        VolumeLocation,
     };
 
     use super::*;
@@ -353,6 +359,7 @@ mod tests {
             ],
             purposes: [].into(),
             uefi: true,
+            hardware: GuestHardware::default(),
         }
     }
 
@@ -431,6 +438,16 @@ mod tests {
         assert!(adapt(7, true, &guest).is_err(), "the source lacks a disk");
         guest.disks.truncate(2);
         assert!(adapt(7, true, &guest).is_err(), "the source has a disk that the destination may not open");
+    }
+
+    #[test]
+    fn configured_cpu_model_and_machine_type_are_read_back_from_domain_xml() {
+        let hardware =
+            GuestHardware { cpu_model: Some("EPYC".into()), machine_type: Some("pc-q35-7.2".into()) };
+        let guest = GuestSpec { hardware: hardware.clone(), ..sample_guest(1) };
+        let files = GuestFiles { seed: "/seed".into(), log: "/log".into() };
+        assert_eq!(guest_hardware(&domain(&guest, ZONE, Hypervisor::Kvm, &files, false)), hardware);
+        assert_eq!(guest_hardware(&sample_domain(1, false)).cpu_model, None);
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use serde_json::Value;
+
 use crate::cli::{Command, Host, Image};
 use crate::client::Client;
 use crate::encryption_status;
@@ -49,6 +51,10 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
                 vec!["name", "state", "ipaddress", "hostname", "serviceofferingname", "templatename"];
             columns.extend(["account", "id"].into_iter().filter(|_| of_all));
             print_table(&machines, json, &columns);
+            for machine in machines.iter().filter(|machine| !json && machine["corralhealth"].is_string()) {
+                let name = escape_value(field(machine, "name"));
+                print_notice(format_args!("{} {}", headline(&name, machine), field(machine, "corralreason")));
+            }
         }
         Command::Start { machine } => run_vm_command(client, "startVirtualMachine", &machine, &[])?,
         Command::Stop { machine, force } => {
@@ -107,6 +113,9 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
                     "storage pool {name} at {address} {}",
                     if pool["state"] == "Up" { "is up" } else { "is down" }
                 );
+            }
+            if !json {
+                print_problems(client, &hosts);
             }
         }
         Command::Host(Host::Drain { host }) => {
@@ -179,6 +188,31 @@ fn run_vm_command(
     Ok(())
 }
 
+/// Prints the problems that hosts report, and the current alerts about anything else.
+fn print_problems(client: &Client, hosts: &[Value]) {
+    let reasons: Vec<_> = hosts.iter().filter_map(|host| host["corralreason"].as_str()).collect();
+    for reason in &reasons {
+        say!("{}", escape_value(reason));
+    }
+    // A server of an earlier release has no alerts.
+    for alert in all(client, "listAlerts", "alert", &[]).unwrap_or_default() {
+        let summary = field(&alert, "summary");
+        if !reasons.iter().any(|reason| reason.contains(summary)) {
+            print_notice(format_args!("alert: {}", escape_value(summary)));
+        }
+    }
+}
+
+/// Returns the sentence that gives a VM's state. It says "is running" only if the VM is known to work.
+fn headline(name: &str, machine: &Value) -> String {
+    match (machine["corralhealth"].as_str(), field(machine, "state")) {
+        (Some("unknown"), _) => format!("The state of {name} is unknown."),
+        (Some(health), _) => format!("{name} is {health}."),
+        (None, "Error") => format!("{name} is in error."),
+        (None, state) => format!("{name} is {}.", state.to_lowercase()),
+    }
+}
+
 fn why(client: &Client, name: &str) -> Result<(), Failure> {
     let id = match find_machine(client, name) {
         Ok(id) => id,
@@ -197,8 +231,8 @@ fn why(client: &Client, name: &str) -> Result<(), Failure> {
     };
     let machine = &client.call("listVirtualMachines", &[("id", &id)])?["virtualmachine"][0];
     let (state, reason) = (machine["state"].as_str().unwrap_or_default(), machine["details"]["why"].as_str());
-    let obstacle = machine["details"]["waits"].as_str();
-    say!("{name} is {}{}.", if state == "Error" { "in " } else { "" }, state.to_lowercase());
+    let obstacle = machine["details"]["waits"].as_str().or(machine["corralreason"].as_str());
+    say!("{}", headline(name, machine));
     if let Some(reason) = reason {
         let what = if state == "Running" { "Restarted" } else { "Reason" };
         say!("  {what}: {}.", escape_value(reason));

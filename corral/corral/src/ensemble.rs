@@ -17,7 +17,7 @@ use crate::commitment::Commitment;
 use crate::failure::Failure;
 use crate::files::make_private;
 use crate::keys::CloudKey;
-use crate::server::{Server, TlsMode};
+use crate::server::{DISK_RESERVE_BYTES, Server, TlsMode};
 use crate::transport::{EnsembleFiles, Transport, answers_plaintext, pem_store};
 
 /// The default base port for traffic between hosts, used as the ensemble's client port. The next four ports
@@ -220,7 +220,9 @@ impl Ensemble {
         };
         tokio::select! {
             connected = Store::connect_with(client, &self.servers, &self.root, key.expose()) => {
-                connected.map_err(|error| connect_failure(error, key))
+                let store = connected.map_err(|error| connect_failure(error, key))?;
+                let is_standalone = matches!(self.kind, Kind::Standalone(_));
+                Ok(if is_standalone { store.stored_in(&self.data.join("records")) } else { store })
             }
             () = self.until_key_is_refused() => Err(wrong_key(key)),
             Err(failure) = self.adapt_to_plaintext_servers() => Err(failure),
@@ -356,7 +358,7 @@ async fn start_standalone(directory: &Path) -> Result<zabra_embedded::Server, Fa
     make_private(directory)?;
     let server = zabra_embedded::Server::builder().data_dir(directory).durable();
     let server = server.set("autopurge.purgeInterval", "1").tick_time(Duration::from_secs(1));
-    server.start().await.map_err(Failure::local)
+    server.set("diskReserveBytes", DISK_RESERVE_BYTES.to_string()).start().await.map_err(Failure::local)
 }
 
 /// Returns the first `HOST:PORT` in the value of `--ensemble`.

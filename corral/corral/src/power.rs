@@ -131,7 +131,10 @@ pub(crate) fn declare_off(client: &Client, host: &str, cancel: bool) -> Result<(
 pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
     let host = describe(client, id)?;
     let (name, bmc) = (escape_value(field(&host, "name")), &host["outofbandmanagement"]);
-    say!("Host {name} is {}.", field(&host, "state").to_lowercase());
+    match host["corralreason"].as_str() {
+        Some(reason) => say!("Host {name} is up, but has a problem.\n  {}", escape_value(reason)),
+        None => say!("Host {name} is {}.", field(&host, "state").to_lowercase()),
+    }
     let ha = client.call("listHostHAResources", &[("hostid", id)])?;
     if let Some(why) = ha["hostha"][0]["corralwhy"].as_str() {
         say!("  {}", escape_value(why));

@@ -17,6 +17,10 @@ use crate::transport::EnsembleFiles;
 /// How long a restart waits for the previous server's ports to close.
 const RESTART_PAUSE: Duration = Duration::from_millis(100);
 
+/// The free space below which an embedded server refuses to let the cluster state grow. Zabra's default would refuse
+/// the jobs that free space, and [`DiskGuard`](corral_agent::DiskGuard) keeps more than this free.
+pub(crate) const DISK_RESERVE_BYTES: u64 = 4 << 20;
+
 /// The TLS mode of a host in the embedded ensemble. Servers can form a quorum if their modes are equal or
 /// adjacent in this enum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -119,6 +123,7 @@ impl Server {
             writeln!(text, "{key}={value}").expect("writing to a String should not fail");
         };
         set("dataDir", &escaped(&self.directory));
+        set("diskReserveBytes", &DISK_RESERVE_BYTES);
         let accepts_plaintext = mode < TlsMode::Required;
         let port = if accepts_plaintext { "clientPort" } else { "secureClientPort" };
         set(port, &self.address().port());

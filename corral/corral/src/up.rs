@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use corral_agent::{
-    Agent, Consoles, Disks, Drivers, Exports, HostSetup, Images, Monitor, NetworkTask, PoolAgent, PoolSetup,
-    Presence, StorageTasks, TransferTasks, block_guest_access, remove_unused_network,
+    Agent, Consoles, DiskGuard, Disks, Drivers, Exports, HostSetup, Images, Monitor, NetworkTask, PoolAgent,
+    PoolSetup, Presence, StorageTasks, TransferTasks, block_guest_access, remove_unused_network,
 };
 use corral_api::Api;
 use corral_model::{EncryptionStage, HostId, PoolId, Zone, ZoneId, path};
@@ -113,6 +113,9 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         }
         None => load_or_create_key(data)?,
     };
+    // The guard comes first, because on a full disk the ensemble's server needs the space that the guard releases.
+    let disk_guard =
+        DiskGuard::start(data, options.hosts.ensemble.is_none() && options.hosts.join.is_empty());
     let records = Ensemble::open(data, &options.hosts, &key).await?;
     if options.hosts.has_role(HostRole::Storage) && records.address.is_none() {
         print_notice(format_args!(
@@ -162,6 +165,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     let host =
         persist(async || ThisHost::find(data, options, store.clone(), cache.clone(), records.address).await)
             .await?;
+    let host = ThisHost { disk_guard, ..host };
     let sees_cloud = is_for(HostRole::Api) || is_for(HostRole::Controller);
     let metrics_port = match records.address {
         Some(own) => Some(MetricsPort::open(own, data, &key, sees_cloud).await?),
@@ -335,6 +339,7 @@ struct ThisHost<'a> {
     transfers: TransferTasks,
     network: NetworkTask,
     monitor: Monitor,
+    disk_guard: DiskGuard,
     host_tasks: StorageTasks,
     pool_tasks: StorageTasks,
 }
@@ -374,6 +379,7 @@ impl<'a> ThisHost<'a> {
             transfers: TransferTasks::default(),
             network: NetworkTask::default(),
             monitor: Monitor::new(data),
+            disk_guard: DiskGuard::default(),
             host_tasks: StorageTasks::default(),
             pool_tasks: StorageTasks::default(),
         })
@@ -424,6 +430,7 @@ impl<'a> ThisHost<'a> {
             transfers: self.transfers.clone(),
             network: self.network.clone(),
             tasks: self.host_tasks.clone(),
+            disk_guard: self.disk_guard.clone(),
             wants_address: self.address.is_some() && self.parts.has_role(HostRole::Api),
         };
         let agent = Agent::start(setup, self.store.clone(), drivers, self.images()?, kept).await?;
@@ -508,6 +515,7 @@ impl<'a> ThisHost<'a> {
             address,
             is_simulated: !self.hypervisor.is_real(),
             tasks: self.pool_tasks.clone(),
+            disk_guard: self.disk_guard.clone(),
         };
         Ok(Some(PoolAgent::start(setup, self.store.clone(), self.exports.clone(), self.images()?).await?))
     }

@@ -4,6 +4,7 @@
 pub(crate) const OPEN: i32 = 1;
 pub(crate) const GET_VERSION: i32 = 4;
 pub(crate) const NODE_GET_INFO: i32 = 6;
+pub(crate) const GET_CAPABILITIES: i32 = 7;
 pub(crate) const DOMAIN_ATTACH_DEVICE: i32 = 8;
 pub(crate) const DOMAIN_CREATE_XML: i32 = 10;
 pub(crate) const DOMAIN_DESTROY: i32 = 12;

@@ -70,6 +70,14 @@ impl Connection {
         Ok(NodeInfo { memory_kib, cpus: answer.uint()?, mhz: answer.uint()? })
     }
 
+    /// Returns the XML that describes the host and the machine types of its hypervisors.
+    ///
+    /// # Errors
+    /// Fails if the daemon rejects the call or the connection breaks.
+    pub async fn capabilities(&self) -> Result<String, Error> {
+        Decoder::new(&self.call(procedure_ids::GET_CAPABILITIES, Encoder::default()).await?).string()
+    }
+
     /// Returns the XML that describes the firmware and devices that a domain can have. `machine` is a machine
     /// type such as `q35`, and `kind` is a domain type such as `kvm`.
     ///

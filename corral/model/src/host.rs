@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::capacity::Resources;
 use crate::fencing::Epoch;
+use crate::hardware::{GuestHardware, HardwareFacts};
 use crate::host_network::{HostNetworkPlan, HostNetworkReport};
 use crate::host_storage::{HostStoragePlan, HostStorageReport, StorageFacts};
 use crate::id::{ClusterId, HostId, PoolId, TemplateId, VmId};
@@ -70,6 +71,10 @@ pub struct Facts {
     /// The storage features that the host supports. `None` if an earlier version of Corral wrote the record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<StorageFacts>,
+    /// The CPU models and machine types of the host. `None` if its VMs are simulated, or if an earlier version of
+    /// Corral wrote the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardware: Option<HardwareFacts>,
 }
 
 /// The hypervisor that runs a host's VMs.
@@ -178,6 +183,12 @@ pub struct HostReport {
     /// For each VM that is stuck on this host, an explanation for the administrator.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub troubles: BTreeMap<VmId, String>,
+    /// The virtual hardware of the running VMs, as the hypervisor describes it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub hardware: BTreeMap<VmId, GuestHardware>,
+    /// The host's fullest file system, if it is running out of space.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub low_disk: Option<LowDisk>,
     /// The time at which the agent was stopped deliberately, in milliseconds since 1970. Its VMs keep
     /// running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -192,6 +203,15 @@ pub struct HostReport {
     /// The observed state of the host's disks and storage tasks.
     #[serde(default, skip_serializing_if = "HostStorageReport::is_empty")]
     pub storage: HostStorageReport,
+}
+
+/// A file system with little free space. The amount is left out, because each change of it would be a write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LowDisk {
+    /// A directory of Corral in that file system.
+    pub directory: String,
+    /// Whether no space is left for VMs.
+    pub is_full: bool,
 }
 
 /// The observed state of one VM on a host.

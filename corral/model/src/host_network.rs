@@ -3,6 +3,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 
@@ -73,6 +74,12 @@ pub struct HostNetworkReport {
     /// that this host has seen.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub newer_vms: BTreeMap<VmId, (Epoch, HostId)>,
+    /// The reason why the host's uplink carries no traffic.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub uplink_problem: Option<String>,
+    /// The reason why the host does not connect the shared network to the outside, with the fix.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub nat_problem: Option<String>,
 }
 
 impl HostNetworkReport {
@@ -100,4 +107,7 @@ pub struct GatewayReport {
     pub drained: BTreeMap<VmId, Epoch>,
     /// The running members of each load balancer that fail their health check, or have not been checked yet.
     pub unhealthy: BTreeMap<RuleId, BTreeSet<VmId>>,
+    /// A router on the uplink that does not answer the gateway's ARP requests.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silent_router: Option<Ipv4Addr>,
 }

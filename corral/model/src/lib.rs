@@ -23,6 +23,7 @@ mod encryption;
 mod event_log;
 mod failure;
 mod fencing;
+mod hardware;
 mod history;
 mod host;
 mod host_network;
@@ -88,10 +89,11 @@ pub use encryption::{EncryptionStage, Member, MemberEntry, MetricsAddress, Tunne
 pub use event_log::{Actor, LogEntry, LoggedResource};
 pub use failure::{Failure, FailureKind};
 pub use fencing::{Epoch, WriteGrant};
+pub use hardware::{GuestHardware, HardwareFacts};
 pub use history::{Event, EventKind, History};
 pub use host::{
     Assignment, DesiredState, Ending, Facts, GuestReport, GuestState, Host, HostEntry, HostPlan, HostReport,
-    Hypervisor,
+    Hypervisor, LowDisk,
 };
 pub use host_network::{AllocatedNic, GatewayReport, HostNetworkPlan, HostNetworkReport};
 pub use host_storage::{GuestDisks, HostStoragePlan, HostStorageReport, PoolProbe, StorageFacts};

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ceph::CephAccess;
 use crate::fencing::{Epoch, WriteGrant};
+use crate::host::LowDisk;
 use crate::id::{DiskId, HostId, PoolId, TemplateId};
 use crate::record::{Versioned, Znode};
 use crate::resource::{Directory, Entry, Resource, decode_session, update, version_of};
@@ -112,6 +113,12 @@ pub struct PoolReport {
     /// mistake a new volume for its own.
     #[serde(default)]
     pub forgotten: Epoch,
+    /// The storage host's fullest file system, if it is running out of space.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub low_disk: Option<LowDisk>,
+    /// Whether hosts must keep the pool's VMs paused, because they would take the space of the cluster state.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub holds_guests: bool,
     /// The results of the disk replacements that the controller requested.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub restored: BTreeMap<DiskId, Restored>,
@@ -142,6 +149,7 @@ impl PoolReport {
                 excerpts.entry(host).or_default().volumes.insert(id, volume.clone());
             }
         }
+        excerpts.values_mut().for_each(|excerpt| excerpt.holds_guests = self.holds_guests);
         excerpts
     }
 }

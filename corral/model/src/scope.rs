@@ -28,7 +28,7 @@ pub enum Scope {
 pub enum ScopeKind {
     /// The whole cloud.
     Cloud,
-    /// A cluster. Agents do not read a cluster's values, so this is for the settings of the controller and the API.
+    /// A cluster. Agents do not watch a cluster's values, and read them only when they start a VM.
     Cluster,
     /// A host.
     Host,

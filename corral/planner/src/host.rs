@@ -2,6 +2,7 @@
 //! status report that the agent writes.
 
 mod disks;
+mod full_disk;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -16,6 +17,7 @@ use self::disks::DiskChange;
 pub use self::disks::{
     ObservedDisks, OpenDisk, OpenDisks, VolumeAccess, planned_disks, storage_hosts_in_use,
 };
+pub use self::full_disk::{PAUSED_BY_FULL_DISK, PAUSED_BY_FULL_POOL, hold_writers};
 
 /// The default of `vm.shutdown.timeout`, in milliseconds.
 pub const SHUTDOWN_TIMEOUT_MS: u64 = 60_000;

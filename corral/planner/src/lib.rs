@@ -20,6 +20,7 @@ mod address_book;
 pub mod controller;
 pub mod encryption;
 pub mod fence;
+pub mod hardware;
 mod health;
 pub mod host;
 mod ledger;

@@ -11,6 +11,7 @@ use corral_model::{
     World,
 };
 
+use crate::hardware::{self, Migrant, Mismatch};
 use crate::health::{self, PoolState};
 use crate::ledger::{Ledger, PlannedHost, VOLUMES_MAX};
 use crate::settings::overlay_problem;
@@ -23,6 +24,10 @@ const SOFT_PENALTY: u64 = 100;
 /// The placement cost added to a host outside the cluster in which the VM last ran. It exceeds any difference in
 /// load, so a VM leaves its cluster only if no host there can accept it.
 const CLUSTER_PENALTY: u64 = 10_000;
+
+/// The placement cost added to a migration's destination that does not report its CPU. It exceeds any difference
+/// in load.
+const UNVERIFIED_PENALTY: u64 = 2_000;
 
 /// The placement penalty for a host that has room for a VM, but not for the other VMs that must move with it
 /// because they share an affinity group. This penalty exceeds all other placement costs.
@@ -53,6 +58,8 @@ enum Refusal {
     CephDown,
     StorageHostDown,
     Labels,
+    Hardware(Mismatch),
+    DiskFull,
     Groups,
     Cpu,
     Memory,
@@ -83,6 +90,8 @@ impl Refusal {
                 ("cannot reach the VM's storage host", "cannot reach the VM's storage host")
             }
             Self::Labels => ("lacks the required labels", "lack the required labels"),
+            Self::Hardware(mismatch) => mismatch.description(),
+            Self::DiskFull => ("has a full disk", "have a full disk"),
             Self::Groups => ("is ruled out by affinity groups", "are ruled out by affinity groups"),
             Self::Cpu => ("has too little free CPU", "have too little free CPU"),
             Self::Memory => ("has too little free memory", "have too little free memory"),
@@ -143,6 +152,12 @@ struct Policy<'a> {
     cluster: Option<ClusterId>,
     placement: Placement,
     has_overlay: bool,
+    /// The VM's running instance, if the VM is being migrated.
+    migrant: Option<Migrant<'a>>,
+    /// Whether a setting names the CPU model or machine type of any host's new VMs.
+    has_fixed_hardware: bool,
+    /// Whether the VM would have a disk on the host.
+    has_local_disk: bool,
     /// Whether the host must support more than a VM's original root disk.
     has_volumes: bool,
     /// The Ceph pools that hold the VM's disks.
@@ -163,6 +178,12 @@ impl<'a> Policy<'a> {
             home: home.and_then(|allocation| allocation.host),
             placement: zone.map(|zone| zone.placement).unwrap_or_default(),
             has_overlay: zone.is_some_and(|zone| zone.networking.overlay),
+            migrant: search.migration_source.and_then(|source| Migrant::find(world, search.id, source)),
+            has_fixed_hardware: hardware::is_configured(world),
+            has_local_disk: !search.has_pool
+                || search.local_mib > 0
+                || search.migration_source.is_none()
+                    && allocation.is_some_and(|it| it.host.is_some() && it.is_tied_to_host()),
             has_volumes: !ceph.is_empty()
                 || allocation.is_some_and(|allocation| !allocation.disks.is_empty()),
             ceph,
@@ -300,6 +321,10 @@ impl HostSearch<'_> {
         if !self.vm.labels.is_subset(&admitted.labels) || lacks_tags {
             return Err(Refusal::Labels);
         }
+        self.check_hardware(id, facts, policy).map_err(Refusal::Hardware)?;
+        if policy.has_local_disk && is_disk_full(host) {
+            return Err(Refusal::DiskFull);
+        }
         if neighbours.iter().any(|group| group.is_strict && !group.allow(id)) {
             return Err(Refusal::Groups);
         }
@@ -319,6 +344,7 @@ impl HostSearch<'_> {
             .is_some_and(|last| policy.world.position(admitted).is_some_and(|(_, cluster)| cluster != last));
         Ok(cost
             + u64::from(leaves_cluster) * CLUSTER_PENALTY
+            + u64::from(policy.migrant.is_some_and(|it| it.is_unverified(facts))) * UNVERIFIED_PENALTY
             + disliked * SOFT_PENALTY
             + u64::from(is_too_small) * LAST_RESORT)
     }
@@ -338,6 +364,16 @@ impl HostSearch<'_> {
             return Err(Refusal::StorageHostDown);
         }
         if policy.ceph.iter().any(is_down) { Err(Refusal::CephDown) } else { Ok(()) }
+    }
+
+    fn check_hardware(&self, id: HostId, facts: &Facts, policy: &Policy<'_>) -> Result<(), Mismatch> {
+        match policy.migrant {
+            Some(migrant) => migrant.check(facts, self.only.is_some()),
+            None if policy.has_fixed_hardware => {
+                hardware::check_offered(&hardware::configured(policy.world, id), facts)
+            }
+            None => Ok(()),
+        }
     }
 
     /// Returns the host's utilization if the VM were placed on it: the used fraction of the host's scarcest
@@ -362,6 +398,10 @@ impl HostSearch<'_> {
         let disk = share(granted.disk_mib, own.disk_mib, disk_mib, has.disk_mib, Refusal::Disk)?;
         Ok(cpu.max(memory).max(disk))
     }
+}
+
+fn is_disk_full(host: &HostEntry) -> bool {
+    host.report.as_ref().and_then(|report| report.low_disk.as_ref()).is_some_and(|disk| disk.is_full)
 }
 
 /// Returns the resources that a running VM needs on a host.
@@ -487,10 +527,9 @@ pub(crate) fn find_disk_host(
     tags: &BTreeSet<String>,
 ) -> Result<HostId, String> {
     let free_mib = |(&id, entry): (&HostId, &HostEntry)| {
-        let host = entry
-            .host
-            .as_ref()
-            .filter(|host| entry.alive && !host.maintenance && !world.is_disabled(host))?;
+        let host = entry.host.as_ref().filter(|host| {
+            entry.alive && !host.maintenance && !world.is_disabled(host) && !is_disk_full(entry)
+        })?;
         let free_mib = ledger.free_disk_mib(VolumeLocation::Host(id))?;
         let is_current = entry.facts.as_ref()?.storage.is_some();
         (is_current && tags.is_subset(&host.labels) && free_mib >= size_mib).then_some((free_mib, id))

@@ -1,11 +1,12 @@
 //! The connection to the ensemble, and transactions.
 
 use std::collections::VecDeque;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use corral_model::{PageChanges, Transaction, World, Write, ZoneId, path};
-use zabra_client::{Acl, Client, ClientBuilder, CreateMode, Outcome, Perms, RetryPolicy};
+use zabra_client::{Acl, Client, ClientBuilder, CreateMode, KeeperError, Outcome, Perms, RetryPolicy};
 use zabra_recipes::lock::{Lock as _, Mutex};
 
 use crate::sealer::Sealer;
@@ -22,12 +23,29 @@ pub enum Error {
     /// retry.
     #[error("the cluster state was changed concurrently: {0}")]
     Changed(zabra_client::Error),
+    /// The ensemble's server refuses to let the cluster state grow, because its disk is full. The text says where
+    /// that disk is.
+    #[error("the disk that stores the cluster state is full; free space in {0}")]
+    DiskFull(String),
     /// Any other client error.
     #[error(transparent)]
-    Client(#[from] zabra_client::Error),
+    Client(zabra_client::Error),
     /// A lock or a cache failed.
     #[error(transparent)]
     Recipe(#[from] zabra_recipes::Error),
+}
+
+impl From<zabra_client::Error> for Error {
+    fn from(error: zabra_client::Error) -> Self {
+        // Zabra sends this code below its disk reserve. The client never reports it for a failed transaction that
+        // has another cause.
+        match error.keeper() {
+            Some(KeeperError::RuntimeInconsistency) => {
+                Self::DiskFull("the data directory of the ensemble's server".into())
+            }
+            _ => Self::Client(error),
+        }
+    }
 }
 
 impl Error {
@@ -59,6 +77,8 @@ pub struct Store {
     /// The same session, without the chroot.
     top: Client,
     controller: Arc<ControllerStatistics>,
+    /// The data directory of the ensemble's only server, if that server is part of this process.
+    directory: Option<Arc<Path>>,
 }
 
 impl Store {
@@ -99,7 +119,13 @@ impl Store {
         let (client, top) = (client.chroot(root)?, client);
         // Detect a wrong secret now rather than at the first command.
         client.children("/").await?;
-        Ok(Self { top, client, sealer: Sealer::new(secret), controller: Arc::default() })
+        Ok(Self { top, client, sealer: Sealer::new(secret), controller: Arc::default(), directory: None })
+    }
+
+    /// Records the data directory of the ensemble's only server, which errors then name.
+    #[must_use]
+    pub fn stored_in(self, directory: &Path) -> Self {
+        Self { directory: Some(directory.into()), ..self }
     }
 
     /// Returns the counters of the controller that uses this connection.
@@ -245,7 +271,16 @@ impl Store {
     /// # Errors
     /// [`Error::Changed`] if a precondition fails. Nothing was written in that case.
     pub async fn commit(&self, transaction: &Transaction) -> Result<(), Error> {
-        send(self.client.transaction(), transaction).await
+        match (send(self.client.transaction(), transaction).await, &self.directory) {
+            (Err(Error::DiskFull(_)), Some(directory)) => {
+                Err(Error::DiskFull(format!("the file system of {}", directory.display())))
+            }
+            (Err(Error::DiskFull(place)), None) => {
+                let server = self.client.server().map(|server| format!(" at {server}")).unwrap_or_default();
+                Err(Error::DiskFull(place + &server))
+            }
+            (result, _) => result,
+        }
     }
 
     /// Replaces another session's ephemeral znode with one of this session, in one transaction. Does nothing if

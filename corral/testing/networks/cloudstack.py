@@ -39,6 +39,17 @@ class Client:
             raise ApiError(f"{command}: {response['errortext']}")
         return response
 
+    def console(self, route: str) -> str:
+        """Returns the JSON text from which the web console renders a page."""
+        keys = base64.b64encode(f"{self.key}:{self.secret}".encode()).decode()
+        connection = http.client.HTTPConnection(self.url.netloc)
+        connection.sock = self.host.connect("127.0.0.1", self.url.port or 80, timeout=60)
+        try:
+            connection.request("GET", f"/client/v1/{route}", headers={"Authorization": f"Basic {keys}"})
+            return connection.getresponse().read().decode()
+        finally:
+            connection.close()
+
     def __call__(self, command: str, **parameters: object) -> Any:
         """Runs a command to its end. Returns the rows of a list command, and otherwise the resource."""
         response = self.send(command, **parameters)

@@ -14,7 +14,7 @@ from pathlib import Path
 from rig import SCENARIOS, Rig
 
 # The files whose scenarios run by default. `benchmark` runs only on request.
-DEFAULT_FILES = ["guests", "gateways", "encryption"]
+DEFAULT_FILES = ["guests", "gateways", "health", "encryption"]
 PROGRAMS = [
     "arping",
     "busybox",

@@ -117,7 +117,9 @@ impl Calls {
         let returned = joined.unwrap_or_else(|error| std::panic::resume_unwind(error.into_panic()));
         self.pending.remove(&(returned.vm, returned.call));
         self.uncounted.remove(&returned.vm);
-        if matches!(returned.call, Call::UpdateNics | Call::ChangeDisk) && returned.result.is_ok() {
+        if matches!(returned.call, Call::UpdateNics | Call::ChangeDisk | Call::Pause)
+            && returned.result.is_ok()
+        {
             // The next such call is a new change, not a retry.
             self.recent.remove(&(returned.vm, returned.epoch, returned.call));
         }

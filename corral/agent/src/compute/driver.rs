@@ -107,10 +107,14 @@ impl HypervisorDriver {
         }
     }
 
-    /// Returns a future that resumes, shuts down or powers off a VM. It succeeds if the VM no longer exists.
+    /// Returns a future that pauses, resumes, shuts down or powers off a VM. It succeeds if the VM no longer exists.
     pub(crate) fn change(&mut self, vm: VmId, call: Call) -> Work {
         match self {
             Self::Libvirt(libvirt) => libvirt.change(vm, call),
+            Self::Simulated(simulated) if call == Call::Pause => {
+                simulated.pause(vm);
+                Box::pin(ready(Ok(())))
+            }
             Self::Simulated(simulated) if call == Call::Resume => {
                 with_namespace(simulated.namespace(vm), simulated.resume(vm), NamespaceGuest::resume)
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use corral_libvirt::{Connection, Domain, DomainEnd, DomainEvent, Pause, Refusal};
-use corral_model::{Ending, Epoch, Facts, Network, VmId, ZoneId};
+use corral_model::{Ending, Epoch, Facts, GuestHardware, HardwareFacts, Network, VmId, ZoneId};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -21,6 +21,8 @@ pub(crate) struct Libvirt {
     /// A cache of each running domain's epoch (the number of the VM's current run), keyed by libvirt's domain
     /// id, which is never reused. The value is `None` for domains that do not belong to this Corral zone.
     epochs: Arc<Mutex<BTreeMap<i32, Option<Epoch>>>>,
+    /// A cache of the virtual hardware of each VM's latest instance on this host.
+    hardware: BTreeMap<VmId, (Epoch, GuestHardware)>,
     /// Whether VMs get the libvirt network filter that prevents them from spoofing other VMs' addresses.
     pub(crate) is_filtered: bool,
     network: Network,
@@ -41,12 +43,24 @@ pub(crate) async fn uefi_problem(connection: &Connection, kvm: bool) -> Option<S
     }
 }
 
+/// Describes the first CPU in `/proc/cpuinfo`. The flags are left out, because they change with the kernel.
+fn cpu_signature(cpuinfo: &str) -> String {
+    let value = |key| {
+        let mut fields = cpuinfo.lines().filter_map(|line| line.split_once(':'));
+        fields.find(|(name, _)| name.trim() == key).map_or("unknown", |(_, value)| value.trim())
+    };
+    let [vendor, family, model, stepping, microcode] =
+        ["vendor_id", "cpu family", "model", "stepping", "microcode"].map(value);
+    format!("{vendor} family {family} model {model} stepping {stepping} microcode {microcode}")
+}
+
 impl Libvirt {
     pub(crate) async fn open(options: LibvirtOptions, network: Network) -> Result<Self, Error> {
         let (connection, ends) = Connection::open_with_events(&options.socket, &options.uri()).await?;
         Ok(Self {
             options,
             epochs: Arc::default(),
+            hardware: BTreeMap::new(),
             is_filtered: false,
             network,
             connection: Arc::new(connection),
@@ -76,13 +90,37 @@ impl Libvirt {
             exports: None,
             network: None,
             storage: None,
+            hardware: if self.options.is_real() { self.offered_hardware().await } else { None },
         })
+    }
+
+    /// Returns the host's CPU, and the CPU models and machine types that it can run.
+    async fn offered_hardware(&self) -> Option<HardwareFacts> {
+        let kind = if self.options.kvm { "kvm" } else { "qemu" };
+        let answers = tokio::try_join!(
+            self.connection.capabilities(),
+            self.connection.domain_capabilities("x86_64", "q35", kind)
+        );
+        let (host, domain) = answers
+            .inspect_err(|error| tracing::warn!(%error, "failed to read the CPU models and machine types of this host"))
+            .ok()?;
+        let cpu = cpu_signature(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default());
+        Some(HardwareFacts {
+            cpu,
+            cpu_models: xml::cpu_models(&domain),
+            machine_types: xml::machine_types(&host),
+        })
+    }
+
+    pub(super) fn hardware_of(&self, vm: VmId, epoch: Epoch) -> Option<GuestHardware> {
+        self.hardware.get(&vm).filter(|(of, _)| *of == epoch).map(|(_, hardware)| hardware.clone())
     }
 
     pub(crate) async fn running(&mut self) -> Result<BTreeMap<VmId, RunningGuest>, Error> {
         let (domains, unpaused) =
             tokio::try_join!(self.connection.running_domains(), self.connection.unpaused_domains())?;
         self.epochs.lock().retain(|id, _| domains.iter().any(|domain| domain.id == *id));
+        self.hardware.retain(|vm, _| domains.iter().any(|domain| domain.uuid == *vm.as_bytes()));
         self.guests(&domains, &unpaused).await
     }
 
@@ -130,6 +168,11 @@ impl Libvirt {
         };
         self.epochs.lock().insert(domain.id, epoch);
         let Some(epoch) = epoch else { return Ok(None) };
+        let vm = VmId::from_bytes(domain.uuid);
+        if self.options.is_real() && self.hardware.get(&vm).is_none_or(|(of, _)| *of != epoch) {
+            let description = self.connection.describe(domain).await?;
+            self.hardware.insert(vm, (epoch, xml::guest_hardware(&description)));
+        }
         let pause = if runs { None } else { self.connection.pause_reason(domain).await? };
         let is_stuck = matches!(pause, Some(Pause::Disk | Pause::Migration));
         Ok(Some(RunningGuest {
@@ -190,7 +233,7 @@ impl Libvirt {
         })
     }
 
-    /// Returns a future that resumes, shuts down or powers off a VM. It succeeds if the VM no longer exists.
+    /// Returns a future that pauses, resumes, shuts down or powers off a VM. It succeeds if the VM no longer exists.
     pub(crate) fn change(&self, vm: VmId, call: Call) -> Work {
         let connection = self.connection_for_call();
         Box::pin(async move {
@@ -200,6 +243,7 @@ impl Libvirt {
                 Call::Start | Call::UpdateNics | Call::ChangeDisk | Call::FinishOpening => {
                     unreachable!("the call to {call} has its own method")
                 }
+                Call::Pause => connection.suspend(&domain).await,
                 Call::Resume => connection.resume(&domain).await,
                 Call::ShutDown => connection.shut_down(&domain).await,
                 Call::PowerOff => connection.destroy(&domain).await,
@@ -243,5 +287,17 @@ impl Libvirt {
     ) -> impl Future<Output = Result<Arc<Connection>, Error>> + Send + use<> {
         let (options, shared) = (self.options.clone(), Arc::clone(&self.connection));
         async move { if options.test_node.is_some() { Ok(shared) } else { options.connect().await.map(Arc::new) } }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cpu_signature_has_the_microcode_but_not_the_product_name() {
+        let cpuinfo = "vendor_id\t: GenuineIntel\ncpu family\t: 6\nmodel name\t: Xeon\nmodel\t\t: 85\n\
+                       stepping\t: 7\nmicrocode\t: 0x5003604\n\nvendor_id\t: other\n";
+        assert_eq!(cpu_signature(cpuinfo), "GenuineIntel family 6 model 85 stepping 7 microcode 0x5003604");
     }
 }

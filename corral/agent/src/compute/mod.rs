@@ -5,6 +5,7 @@ mod disk_relay;
 mod disks;
 mod driver;
 mod durability;
+mod held;
 mod hot_plug;
 mod libvirt;
 mod meter;

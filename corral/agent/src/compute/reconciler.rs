@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use corral_model::{
-    AttachedDisk, Departure, DesiredState, Destination, DiskId, Ending, Epoch, GuestState, HostId, HostPlan,
-    HostReport, Instance, MigrationRole, MirrorPhase, NicId, VmId, ZoneId,
+    AttachedDisk, Departure, DesiredState, Destination, DiskId, Ending, Epoch, GuestHardware, GuestState,
+    HostId, HostPlan, HostReport, Instance, MigrationRole, MirrorPhase, NicId, VmId, ZoneId,
 };
 use corral_planner::host::{Guest, ObservedHost};
 use corral_planner::mirror::{MirrorAction, ObservedMirror};
@@ -19,6 +19,7 @@ use tokio::time::timeout;
 use super::calls::{Calls, CompletedCall};
 use super::disks::GuestDiskState;
 use super::driver::HypervisorDriver;
+use super::held::Held;
 use super::meter::Meter;
 use super::mirror_steps::MirrorDriver;
 use super::mirrors::Mirrors;
@@ -58,6 +59,7 @@ pub(crate) struct ComputeReconciler {
     nics: BTreeMap<VmId, (Epoch, BTreeSet<NicId>)>,
     disks: GuestDiskState,
     calls: Calls,
+    held: Held,
     transfers: Transfers,
     /// For each VM that is migrating away with its local disks, the copied share of the data.
     sent_percent: watch::Receiver<BTreeMap<VmId, u8>>,
@@ -104,6 +106,7 @@ impl ComputeReconciler {
             nics: BTreeMap::new(),
             disks: GuestDiskState::open(host, directory, writers)?,
             calls: Calls::default(),
+            held: Held::open(directory)?,
             transfers,
             sent_percent,
             set_sent_percent,
@@ -394,6 +397,27 @@ impl ComputeReconciler {
         true
     }
 
+    /// Begins to pause a VM because the host's disk is full. The VM then counts as stuck. Returns `false` if it is
+    /// already paused or must wait for another call.
+    pub(crate) fn hold(&mut self, vm: VmId) -> bool {
+        let Some(epoch) = self.seen.get(&vm).filter(|guest| !guest.is_paused).map(|guest| guest.epoch) else {
+            return false;
+        };
+        self.calls.allows(vm, epoch, Call::Pause, Instant::now()) && {
+            self.held.insert(vm, epoch);
+            self.call(vm, Call::Pause)
+        }
+    }
+
+    /// Returns the virtual hardware of the running VMs. Simulated VMs have none.
+    pub(crate) fn hardware(&self) -> BTreeMap<VmId, GuestHardware> {
+        let libvirt = self.driver.qemu();
+        self.seen
+            .iter()
+            .filter_map(|(&vm, guest)| Some((vm, libvirt?.hardware_of(vm, guest.epoch)?)))
+            .collect()
+    }
+
     /// Starts live-migrating a VM to the destination `to`. The parameter `own` holds the VM's epoch and file
     /// paths on this host. In the VM definition that the destination receives, they are replaced with that
     /// host's values. The local ones among `disks` are copied to the destination.
@@ -463,6 +487,7 @@ impl ComputeReconciler {
             self.driver.running_among(&others).await?
         };
         running.extend(self.seen.iter().filter(|(vm, _)| busy.contains(vm)));
+        self.held.mark(&mut running, busy);
         self.seen.clone_from(&running);
         Ok(running)
     }

@@ -1,6 +1,6 @@
 //! The simulated hypervisor of `corral up --pretend`, for hosts without QEMU and for tests of API clients.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use corral_model::{Epoch, Facts, Hypervisor, VmId};
@@ -17,6 +17,7 @@ pub(crate) struct SimulatedHypervisor {
     guests: BTreeMap<VmId, Epoch>,
     /// The VMs that were migrated from other hosts and are still paused.
     arrivals: BTreeMap<VmId, Epoch>,
+    paused: BTreeSet<VmId>,
 }
 
 impl SimulatedHypervisor {
@@ -29,7 +30,7 @@ impl SimulatedHypervisor {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(error) => return Err(Error::file("reading", file)(error)),
         };
-        Ok(Self { file, guests, arrivals: BTreeMap::new() })
+        Ok(Self { file, guests, arrivals: BTreeMap::new(), paused: BTreeSet::new() })
     }
 
     /// Returns the simulated host's capacity: 64 CPUs and 256 GiB of memory.
@@ -45,12 +46,13 @@ impl SimulatedHypervisor {
             exports: None,
             network: None,
             storage: None,
+            hardware: None,
         }
     }
 
     pub(crate) fn running(&self) -> BTreeMap<VmId, RunningGuest> {
         let guest = |vm, epoch| RunningGuest {
-            is_paused: self.arrivals.contains_key(&vm),
+            is_paused: self.arrivals.contains_key(&vm) || self.paused.contains(&vm),
             ..RunningGuest::of(epoch)
         };
         self.guests.iter().chain(&self.arrivals).map(|(&vm, &epoch)| (vm, guest(vm, epoch))).collect()
@@ -67,7 +69,12 @@ impl SimulatedHypervisor {
         self.arrivals.insert(vm, epoch);
     }
 
+    pub(crate) fn pause(&mut self, vm: VmId) {
+        self.paused.insert(vm);
+    }
+
     pub(crate) fn resume(&mut self, vm: VmId) -> Result<(), Error> {
+        self.paused.remove(&vm);
         self.arrivals.remove(&vm).map_or(Ok(()), |epoch| self.start(vm, epoch))
     }
 
@@ -78,6 +85,7 @@ impl SimulatedHypervisor {
 
     pub(crate) fn stop(&mut self, vm: VmId) -> Result<(), Error> {
         self.guests.remove(&vm);
+        self.paused.remove(&vm);
         self.arrivals.remove(&vm);
         self.save()
     }

@@ -34,6 +34,7 @@ impl RunningGuest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Call {
     Start,
+    Pause,
     Resume,
     /// Asks the guest OS to shut down, by sending an ACPI power button event.
     ShutDown,
@@ -50,6 +51,7 @@ impl fmt::Display for Call {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Start => "start the VM",
+            Self::Pause => "pause the VM",
             Self::Resume => "resume the VM",
             Self::ShutDown => "shut down the VM",
             Self::PowerOff => "power off the VM",

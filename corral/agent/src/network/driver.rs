@@ -12,6 +12,16 @@ use crate::connection::LibvirtOptions;
 use crate::error::Error;
 use crate::xml::{self, NETWORK};
 
+/// The way in which the libvirt network connects its guests to the outside.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ForwardMode {
+    Nat,
+    /// Corral asked for NAT, but libvirt refused.
+    NatRefused,
+    /// The network is missing, or its administrator has chosen another mode.
+    Other,
+}
+
 /// Manages the libvirt network `corral0`.
 #[derive(Debug)]
 pub(crate) struct NetworkDriver {
@@ -78,6 +88,18 @@ impl NetworkDriver {
             xml::has_addresses_of(&description, &self.spec)
         };
         Ok((is_ours || is_adopted).then_some(network))
+    }
+
+    pub(super) async fn forward_mode(&self) -> Result<ForwardMode, Error> {
+        let Some(network) = self.own_network().await? else { return Ok(ForwardMode::Other) };
+        let description = self.connection.describe_network(&network).await?;
+        Ok(if xml::has_forward_mode(&description, "nat") {
+            ForwardMode::Nat
+        } else if network.uuid == *self.spec.zone.as_bytes() {
+            ForwardMode::NatRefused
+        } else {
+            ForwardMode::Other
+        })
     }
 
     async fn create(&self) -> Result<Network, Error> {
@@ -149,19 +171,17 @@ impl NetworkDriver {
     }
 }
 
-/// Removes the zone's network from this host, unless VMs use it.
-///
-/// # Errors
-/// The daemon cannot be reached or refuses.
-pub async fn remove_unused_network(options: &LibvirtOptions, zone: ZoneId) -> Result<(), Error> {
+/// Removes the zone's network from this host, unless VMs use it. Returns whether it was removed.
+pub(super) async fn remove_if_unused(options: &LibvirtOptions, zone: ZoneId) -> Result<bool, Error> {
     let connection = &options.connect().await?;
     let network = connection.network(NETWORK).await?;
     if let Some(network) = network.filter(|network| network.uuid == *zone.as_bytes())
         && !is_used(connection, &connection.describe_network(&network).await?).await?
     {
         connection.destroy_network(&network).await?;
+        return Ok(true);
     }
-    Ok(())
+    Ok(false)
 }
 
 /// Whether a VM is attached to the network with this XML description, or is about to be.

@@ -34,6 +34,10 @@ impl Link {
         self.flags.iter().any(|flag| flag == "UP")
     }
 
+    pub(super) fn has_carrier(&self) -> bool {
+        self.flags.iter().any(|flag| flag == "LOWER_UP")
+    }
+
     pub(super) fn is_tap(&self) -> bool {
         self.ifname.starts_with(TAP_PREFIX)
     }
@@ -44,6 +48,14 @@ pub(super) type Links = BTreeMap<String, Link>;
 
 pub(super) async fn read(namespace: Option<&str>) -> Result<Links, Error> {
     parse(&program::run_in(namespace, "ip", &["-json", "-details", "-stats", "link", "show"], "").await?)
+}
+
+/// Reads one device of the host. Returns `None` if it does not exist.
+pub(super) async fn read_one(name: &str) -> Result<Option<Link>, Error> {
+    match program::run("ip", &["-json", "link", "show", "dev", name], "").await {
+        Err(Error::Program { reason, .. }) if reason.contains("does not exist") => Ok(None),
+        listing => Ok(parse(&listing?)?.into_values().next()),
+    }
 }
 
 pub(super) fn parse(listing: &str) -> Result<Links, Error> {

@@ -9,7 +9,8 @@
 //! | `fence`, `filter`, `groups`, `forwarding`, `devices`, `host_address` | Render the commands for one part of it |
 //! | `data_plane`, `segment`, `program` | Run those commands in a safe order |
 //!
-//! `tunnel` encrypts the traffic between hosts, independently of all these.
+//! Independently of all these, `tunnel` encrypts the traffic between hosts, and `nat` and `uplink` watch the host's
+//! connections to the outside.
 
 mod data_plane;
 mod devices;
@@ -29,6 +30,7 @@ mod layout;
 mod links;
 mod mac;
 mod names;
+mod nat;
 pub(crate) mod program;
 mod segment;
 mod shared_dns;
@@ -36,6 +38,7 @@ mod task;
 #[cfg(test)]
 mod tests;
 mod tunnel;
+mod uplink;
 mod view;
 mod watcher;
 
@@ -43,7 +46,6 @@ use corral_model::{AllocatedNic, HostPlan, NetworkId, NetworkSpec, Resource as _
 use corral_store::Store;
 
 pub(crate) use self::driver::NetworkDriver;
-pub use self::driver::remove_unused_network;
 pub use self::facts::detect_network_facts;
 pub use self::firewall::block_guest_access;
 pub use self::gateway::statistics::{BalancerStatistics, ConnectionCounters, MemberStatistics};
@@ -51,8 +53,20 @@ pub(crate) use self::names::VXLAN_PORT;
 pub use self::task::NetworkTask;
 pub(crate) use self::task::{Backend, NetworkHandle, NetworkSetup};
 pub use self::tunnel::Tunnel;
+use crate::connection::LibvirtOptions;
 use crate::error::Error;
 use crate::guest::{GuestNic, GuestSpec};
+
+/// Removes the zone's network and its NAT rules from this host, unless VMs use the network.
+///
+/// # Errors
+/// The daemon cannot be reached or refuses.
+pub async fn remove_unused_network(options: &LibvirtOptions, zone: ZoneId) -> Result<(), Error> {
+    if driver::remove_if_unused(options, zone).await? {
+        nat::remove().await;
+    }
+    Ok(())
+}
 
 #[derive(Debug)]
 pub(crate) struct NetworkReconciler {

@@ -20,7 +20,7 @@ use super::gateway::statistics::{self, BalancerStatistics};
 use super::names::Names;
 use super::view::View;
 use super::watcher::Watcher;
-use super::{facts, links, shared_dns};
+use super::{facts, links, nat, shared_dns, uplink};
 use crate::connection::LibvirtOptions;
 use crate::wiring::{NetworkStatus, Rescan, Wiring};
 
@@ -132,6 +132,13 @@ impl Running {
         let (gateway_sender, gateways) = watch::channel(None);
         let (view_sender, views) = watch::channel(None);
         let (wiring, mut loops) = (Wiring { rescans, status }, JoinSet::new());
+        let (nat_sender, nat_problem) = watch::channel(None);
+        let (uplink_sender, uplink_problem) = watch::channel(None);
+        if let Backend::Kernel(libvirt) = &backend {
+            let options = libvirt.as_ref().map(|(options, _)| options.clone());
+            loops.spawn(nat::run(store.clone(), zone, options, nat_sender));
+            loops.spawn(uplink::run(views.clone(), uplink_sender));
+        }
         let tables = Tables { store, zone, host, requests, status: status_sender, views: view_sender };
         let names = match (backend, problem) {
             (Backend::Kernel(libvirt), None) => {
@@ -150,7 +157,7 @@ impl Running {
                 None
             }
         };
-        Self { handle: NetworkHandle { wiring, gateways, names }, loops, views }
+        Self { handle: NetworkHandle { wiring, gateways, nat_problem, uplink_problem, names }, loops, views }
     }
 }
 
@@ -280,6 +287,8 @@ pub(crate) struct NetworkHandle {
     pub(crate) wiring: Wiring,
     /// The parts of the report that concern gateways.
     gateways: watch::Receiver<Option<HostNetworkReport>>,
+    nat_problem: watch::Receiver<Option<String>>,
+    uplink_problem: watch::Receiver<Option<String>>,
     /// The names of this host's network namespaces, or `None` if the task does not configure the kernel.
     names: Option<Names>,
 }
@@ -296,6 +305,8 @@ impl NetworkHandle {
             networks: status.present.clone(),
             nics: status.nics.clone(),
             troubles: gateways.troubles.clone().into_iter().chain(status.troubles.clone()).collect(),
+            nat_problem: self.nat_problem.borrow().clone(),
+            uplink_problem: self.uplink_problem.borrow().clone(),
             ..gateways.clone()
         }
     }
@@ -305,6 +316,8 @@ impl NetworkHandle {
         tokio::select! {
             Ok(()) = self.wiring.status.changed() => {}
             Ok(()) = self.gateways.changed() => {}
+            Ok(()) = self.nat_problem.changed() => {}
+            Ok(()) = self.uplink_problem.changed() => {}
             else => std::future::pending().await,
         }
     }

@@ -17,6 +17,7 @@ use corral_store::{StateCache, Store};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
+use crate::disk_guard::{DiskGuard, Shortage};
 use crate::error::Error;
 use crate::presence::Presence;
 use crate::saved::Saved;
@@ -52,6 +53,8 @@ pub struct PoolSetup {
     pub is_simulated: bool,
     /// A handle to the pool's storage tasks. Pass the same handle when restarting the agent within a process.
     pub tasks: StorageTasks,
+    /// The guard of the storage host's free disk space.
+    pub disk_guard: DiskGuard,
 }
 
 /// The write permissions that a storage pool saves on disk: for each volume, the host and the VM epoch (start
@@ -207,6 +210,8 @@ impl PoolAgent {
             let session = self.store.session().or(self.reported.session);
             let report = PoolReport { session, tasks, writes_through: true, ..decision.report };
             let report = PoolReport { switches: self.switches.current.clone(), ..report };
+            let Shortage { low: low_disk, holds_guests } = self.setup.disk_guard.state().pool;
+            let report = PoolReport { low_disk, holds_guests, ..report };
             if report != self.reported.record {
                 self.report(report).await?;
             }
@@ -298,6 +303,7 @@ impl PoolAgent {
         let (template, fetched) = tokio::select! {
             changed = self.cache.changed() => return Ok(changed?),
             () = self.setup.tasks.changed() => return Ok(()),
+            () = self.setup.disk_guard.changed() => return Ok(()),
             () = sleep(POLL_INTERVAL) => return Ok(()),
             fetched = self.fetches.next() => fetched,
         };

@@ -5,6 +5,7 @@ use corral_model::{
     Transaction, Versioned, VolumeLocation, World, ZoneId, path,
 };
 use corral_planner::StorageUsage;
+use corral_planner::controller::alerts::host_obstacle;
 use serde::Serialize;
 
 use super::host_ha::HaAnswer;
@@ -230,6 +231,12 @@ pub(super) struct HostAnswer {
     clustertype: &'static str,
     outofbandmanagement: PowerAnswer,
     hostha: HaAnswer,
+    /// The problems that the connected host reports.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corralreason: Option<String>,
+    /// The host's CPU. VMs without a named CPU model migrate only between hosts with the same value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corralcpu: Option<String>,
     /// The `resourcestate` that the host has unless it is degraded.
     #[serde(skip)]
     usual_state: &'static str,
@@ -294,6 +301,8 @@ impl HostAnswer {
             clustertype: "CloudManaged",
             outofbandmanagement: PowerAnswer::new(world, id),
             hostha: HaAnswer::new(world, id),
+            corralreason: host_obstacle(world, id),
+            corralcpu: facts.and_then(|facts| Some(facts.hardware.as_ref()?.cpu.clone())),
             usual_state: resource_state,
             managementserverid: zone.map(|(id, _)| id),
             version: super::catalog::RELEASE,

@@ -8,7 +8,7 @@ use corral_model::{
     AccountId, DesiredState, GuestState, HostEntry, HostId, Hypervisor, Job as JobRecord, JobId, PoolEntry,
     Resources, TargetState, Versioned, Vm, VmAllocation, VmCommand, VmId, VmState, World,
 };
-use corral_planner::controller::{PoolState, pool_state};
+use corral_planner::controller::{PoolState, impairment, pool_state};
 
 use super::journal::Journal;
 use super::listing::{Listing, ROWS_MAX};
@@ -277,6 +277,9 @@ fn explain_state(world: &World, caller: Caller, id: VmId, place: &VmAllocation) 
                     .to_owned(),
             );
         }
+    }
+    if let Some((_, reason)) = impairment(world, id) {
+        return Some(reason.to_owned());
     }
     match VmState::of(world, id) {
         VmState::Running => remark.map(|remark| format!("Restarted: {remark}.")),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use corral_api::{balancer_summaries, domain_path};
 use corral_model::{AccountId, TargetState, VmState, VolumeLocation, World};
 use corral_planner::controller::alerts::KINDS;
-use corral_planner::controller::{PoolState, pool_state};
+use corral_planner::controller::{Impairment, PoolState, impairment, pool_state};
 use corral_planner::{StorageUsage, capacity, storage_capacity_mib};
 
 use super::catalog as m;
@@ -79,10 +79,9 @@ fn add_vms(out: &mut Exposition, world: &World, owners: &Owners<'_>) {
             (VmState::of(world, id), &*id.to_string(), owners.get(vm.account));
         *counts.entry(state).or_default() += 1;
         out.add(m::VM_INFO, &[label, &vm.name, account, domain], 1);
-        if let Some(allocation) = world.vms.status(id).filter(|it| it.wanted == TargetState::Running) {
-            // The state of a VM stays Running while its host is silent.
-            let is_heard = allocation.host.and_then(|host| world.hosts.get(&host)).is_some_and(|it| it.alive);
-            out.add(m::VM_UP, &[label], u8::from(is_heard && matches!(state, Running | Migrating)));
+        if world.vms.status(id).is_some_and(|it| it.wanted == TargetState::Running) {
+            let works = impairment(world, id).is_none_or(|(it, _)| it == Impairment::Degraded);
+            out.add(m::VM_UP, &[label], u8::from(works && matches!(state, Running | Migrating)));
         }
     }
     for (state, count) in counts {

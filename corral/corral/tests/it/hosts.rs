@@ -118,14 +118,14 @@ fn vms_of_lost_host_restart_elsewhere_exactly_once() {
 
 /// A test cloud in which one host, named `records`, stores the cluster state, and the other hosts connect to
 /// it with `--join`.
-struct JoinedCloud {
+pub(crate) struct JoinedCloud {
     data: tempfile::TempDir,
     address: String,
 }
 
 impl JoinedCloud {
     /// Changes the cluster state directly, bypassing all hosts.
-    fn edit_cluster_state(&self, change: impl AsyncFnOnce(Store)) {
+    pub(crate) fn edit_cluster_state(&self, change: impl AsyncFnOnce(Store)) {
         tokio::runtime::Runtime::new().unwrap().block_on(async {
             change(
                 crate::encryption::connect(&self.data.path().join("records"), &self.address, "of this test")
@@ -135,13 +135,13 @@ impl JoinedCloud {
         });
     }
 
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let data = tempfile::tempdir().unwrap();
         std::fs::write(data.path().join("key"), "of this test").unwrap();
         Self { data, address: free_address() }
     }
 
-    fn start(&self, name: &str, parts: &str) -> Cloud {
+    pub(crate) fn start(&self, name: &str, parts: &str) -> Cloud {
         Cloud::start_with(&self.data.path().join(name), |up| {
             match name {
                 "records" => up.args(["--hosts", &self.address, "--address", &self.address]),
@@ -152,7 +152,11 @@ impl JoinedCloud {
         })
     }
 
-    fn id(&self, name: &str) -> String {
+    pub(crate) fn directory(&self, name: &str) -> PathBuf {
+        self.data.path().join(name)
+    }
+
+    pub(crate) fn id(&self, name: &str) -> String {
         std::fs::read_to_string(self.data.path().join(name).join("host.id")).unwrap()
     }
 }

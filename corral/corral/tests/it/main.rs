@@ -10,6 +10,7 @@ mod consoles;
 mod doctor;
 mod downloads;
 mod encryption;
+mod host_health;
 mod hosts;
 mod http_limits;
 mod https;

@@ -23,10 +23,15 @@ pub fn find(name: &str) -> Option<&'static Definition> {
 
 const HOSTS: &[ScopeKind] = &[ScopeKind::Host];
 const CLUSTERS_AND_HOSTS: &[ScopeKind] = &[ScopeKind::Cluster, ScopeKind::Host];
+const CLUSTERS: &[ScopeKind] = &[ScopeKind::Cluster];
 const TENANTS: &[ScopeKind] = &[ScopeKind::Domain, ScopeKind::Account];
 
 const fn default_quota(name: &'static str, category: &'static str) -> Setting<i64> {
     Setting::signed(name, "-1", -1, i64::MAX).category(category).needs_format_3()
+}
+
+fn is_qemu_name(text: &str) -> bool {
+    text.len() <= 64 && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }
 
 declare! {
@@ -55,6 +60,17 @@ declare! {
             Strategy::Spread => Some("spread".into()),
             Strategy::Pack => Some("pack".into()),
         });
+    /// The CPU model with which VMs start, so that they can migrate between different CPUs. If empty, a VM gets the
+    /// CPU of its host.
+    GUEST_CPU_MODEL: String =
+        Setting::text("guest.cpu.model", "", "a CPU model such as Skylake-Server", is_qemu_name).per(CLUSTERS);
+    /// The machine type with which VMs start, so that they can migrate to an older QEMU. If empty, a VM gets the
+    /// newest one of its host.
+    GUEST_MACHINE_TYPE: String =
+        Setting::text("guest.machine.type", "", "a Q35 machine type such as pc-q35-7.2", |text| {
+            text.starts_with("pc-q35-") && is_qemu_name(text)
+        })
+        .per(CLUSTERS);
 
     // Networks
 

@@ -60,7 +60,7 @@ pub use network::network_obstacle;
 use round::Round;
 pub use storage::{check_needs, check_volume_command, progress, volume_destinations, volume_obstacle};
 pub use switches::{Conflict, conflicts};
-pub use vm::{Proposal, check_resize, propose_rebalance};
+pub use vm::{Impairment, Proposal, check_resize, impairment, propose_rebalance};
 pub use vm::{check_migration_with_volumes, destinations, destinations_with_volumes, obstacle};
 
 pub use crate::health::{PoolState, pool_state};

@@ -54,6 +54,7 @@ impl TestZone {
                 exports: None,
                 network: None,
                 storage: None,
+                hardware: None,
             };
             let id = HostId::from_bytes([number; 16]);
             let host = Some(read(Host::default()));

@@ -454,6 +454,32 @@ fn failing_webhook_is_retried_for_a_day_and_reported_to_the_others() {
 }
 
 #[test]
+fn each_missing_dependency_of_a_host_raises_its_alert_and_appears_in_the_console() {
+    fn disk(is_full: bool) -> Option<corral_model::LowDisk> {
+        Some(corral_model::LowDisk { directory: "/data".into(), is_full })
+    }
+    type Break = fn(&mut HostReport);
+    let cases: [(&str, &str, Break); 4] = [
+        ("host-disk-low", "/data", |report| report.low_disk = disk(false)),
+        ("host-disk-full", "/data", |report| report.low_disk = disk(true)),
+        ("nat-lost", "no rules", |report| report.network.nat_problem = Some("no rules".into())),
+        ("uplink-down", "no carrier", |report| report.network.uplink_problem = Some("no carrier".into())),
+    ];
+    for (kind, cause, change) in cases {
+        let mut watched = Watched::with_vms(2, 0, 200);
+        watched.change_report(0, change);
+        let summary = watched.summary(kind).unwrap().to_owned();
+        assert!(summary.contains(cause) && summary.contains("h0"), "{summary}");
+        let world = watched.cloud.world();
+        let shown: Vec<_> = alerts::problems(world, 0).into_iter().map(|problem| problem.summary).collect();
+        assert_eq!(shown, [&*summary]);
+        assert_eq!(alerts::host_obstacle(world, watched.host(0)), Some(summary));
+        watched.change_report(0, |report| *report = HostReport::default());
+        assert_eq!(watched.kinds(), [""; 0]);
+    }
+}
+
+#[test]
 fn manual_lists_every_kind_with_its_severity_and_delays() {
     let page =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/corral/alerts.md")).unwrap();

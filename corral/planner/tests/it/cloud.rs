@@ -128,6 +128,7 @@ impl Cloud {
                 exports: None,
                 network: Some(NetworkFacts { wants_address: number == 0, ..NetworkFacts::default() }),
                 storage: None,
+                hardware: None,
             };
             let host = Host { name: format!("h{number}"), ..Host::default() };
             first = first.create(path::host(ZONE, id), &host).create(path::facts(ZONE, id), &facts);

@@ -14,6 +14,7 @@ use super::daemon::Home;
 use super::haproxy::Servers;
 use super::links::{self, OUTER, Observed};
 use super::plan::{GatewayPlan, Translation};
+use super::routers::RouterProbe;
 use super::{balancer, dnsmasq, fence, ruleset};
 use crate::error::Error;
 use crate::network::program;
@@ -74,6 +75,7 @@ pub(super) struct Instance {
     /// time of the last one.
     announced: BTreeMap<Ipv4Addr, (u32, Instant)>,
     announcements: JoinSet<Result<String, Error>>,
+    routers: RouterProbe,
 }
 
 impl Instance {
@@ -93,6 +95,7 @@ impl Instance {
             draining: BTreeMap::new(),
             announced: BTreeMap::new(),
             announcements: JoinSet::new(),
+            routers: RouterProbe::default(),
         }
     }
 
@@ -145,6 +148,7 @@ impl Instance {
             tokio::join!(serve_guests, balancer::reconcile(home, plan, &mut self.servers));
         // Announcing an address before HAProxy listens on it would make clients' connections fail.
         let announced = self.announce(plan);
+        self.report.silent_router = self.routers.poll(&self.home, plan);
         let drained = match balanced {
             Ok(health) => self.drain(plan, health).await,
             Err(error) => {
@@ -164,6 +168,7 @@ impl Instance {
     /// Removes the gateway's interfaces, processes, files and namespace.
     pub(super) async fn remove(&mut self) -> Result<(), Error> {
         self.announcements.shutdown().await;
+        self.routers = RouterProbe::default();
         if self.home.exists() {
             // The kernel destroys a deleted namespace later, and not at all while a process is in it.
             // Deleting the interfaces ensures that the addresses are free when this function returns.

@@ -12,6 +12,7 @@ mod haproxy;
 mod instance;
 mod links;
 mod plan;
+mod routers;
 mod ruleset;
 pub(super) mod statistics;
 #[cfg(test)]

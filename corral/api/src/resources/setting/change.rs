@@ -9,8 +9,8 @@ use corral_model::{
     Cloud, Placement, Purpose, Resource as _, Scope, SettingChange, SettingHistory, Strategy, Transaction,
     World, Write, Zone, ZoneId, path,
 };
-use corral_planner::encryption;
 use corral_planner::settings::{NetworkSetting, change as change_network, enable_volumes, raise_format};
+use corral_planner::{encryption, hardware};
 
 use super::answer::SettingAnswer;
 use super::scope;
@@ -51,6 +51,7 @@ pub(super) fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         )));
     }
     let mut text = setting.normalize(text).map_err(ApiError::parameter)?;
+    hardware::check_setting(request.world, setting, scope, &text).map_err(ApiError::parameter)?;
     if setting.is_secret && !text.is_empty() {
         text = request.sealer.seal(Purpose::new(setting.name), &text).as_stored().into();
     }

@@ -3,6 +3,7 @@
 use std::net::Ipv4Addr;
 
 use corral_model::{HostId, OfferingId, Role, TemplateId, Vm, VmAllocation, VmId, VmState, World, ZoneId};
+use corral_planner::controller::impairment;
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -30,6 +31,12 @@ pub(crate) struct VmAnswer {
     name: String,
     displayname: String,
     state: String,
+    /// The way in which a VM in the state `Running` or `Migrating` does not work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corralhealth: Option<&'static str>,
+    /// The reason for `corralhealth`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    corralreason: Option<String>,
     created: String,
     haenable: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -126,11 +133,15 @@ impl VmAnswer {
         let remark = remark.map(|remark| hide_host_names(world, caller.role, remark));
         // The allocation of an expunged VM comes from its job, so the NIC cannot be looked up in `world`.
         let nics = allocation.map(|allocation| NicAnswer::all(world, id, allocation));
+        let impaired =
+            impairment(world, id).filter(|_| matches!(state, VmState::Running | VmState::Migrating));
         Self {
             id,
             name: vm.name.clone(),
             displayname: vm.display_name.clone(),
             state: state.to_string(),
+            corralhealth: impaired.map(|(impairment, _)| impairment.name()),
+            corralreason: impaired.map(|(_, reason)| reason.into()),
             created: time(vm.created_ms),
             haenable: vm.restart,
             zoneid: zone.map(|(id, _)| id),

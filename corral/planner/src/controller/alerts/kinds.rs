@@ -47,6 +47,11 @@ pub(super) const ADDRESSES_LOW: Kind = kind("addresses-low", 24, Warning, 0, 0);
 pub(super) const PUBLIC_ADDRESSES_LOW: Kind = kind("public-addresses-low", 4, Warning, 0, 0);
 pub(super) const BALANCER_DOWN: Kind = kind("balancer-down", 9, Warning, 120, 60);
 pub(super) const WEBHOOK_FAILING: Kind = kind("webhook-failing", 14, Warning, 0, 60);
+pub(super) const HOST_DISK_LOW: Kind = kind("host-disk-low", 25, Warning, 0, 60);
+pub(super) const HOST_DISK_FULL: Kind = kind("host-disk-full", 25, Critical, 0, 30);
+pub(super) const NAT_LOST: Kind = kind("nat-lost", 11, Critical, 10, 30);
+pub(super) const UPLINK_DOWN: Kind = kind("uplink-down", 11, Warning, 10, 30);
+pub(super) const GATEWAY_CUT_OFF: Kind = kind("gateway-cut-off", 9, Critical, 10, 30);
 
 /// All kinds of alerts that Corral detects.
 pub const KINDS: &[&Kind] = &[
@@ -76,6 +81,11 @@ pub const KINDS: &[&Kind] = &[
     &PUBLIC_ADDRESSES_LOW,
     &BALANCER_DOWN,
     &WEBHOOK_FAILING,
+    &HOST_DISK_LOW,
+    &HOST_DISK_FULL,
+    &NAT_LOST,
+    &UPLINK_DOWN,
+    &GATEWAY_CUT_OFF,
 ];
 
 /// The kind of the alerts that administrators generate.

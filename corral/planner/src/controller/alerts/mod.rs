@@ -5,6 +5,7 @@
 //!
 //! The alert planner is not one of the controller's passes. It runs separately, so that it never delays a failover.
 
+mod dependencies;
 mod hosts;
 mod kinds;
 mod lifecycle;
@@ -20,6 +21,7 @@ use alloc::vec::Vec;
 
 use corral_model::{AlertSeverity, World};
 
+pub use self::dependencies::host_obstacle;
 pub use self::kinds::{KINDS, Kind, MANUAL, type_name};
 pub use self::lifecycle::Timers;
 pub use self::outbox::{Due, Outbox, after_attempt, due, next_attempt_ms};
@@ -46,6 +48,8 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     networks::addresses,
     networks::balancers,
     outbox::failing_webhooks,
+    dependencies::hosts,
+    networks::cut_off_gateways,
 ];
 
 /// Returns the transactions that raise, update, clear and prune alerts, together with their webhook messages.
@@ -69,7 +73,14 @@ pub fn plan(world: &World, now_ms: i64, timers: &mut Timers) -> Plan {
 pub fn problems(world: &World, now_ms: i64) -> Vec<Problem> {
     let Some(round) = Round::new(world, now_ms) else { return Vec::new() };
     let mut scan = Scan::new(round);
-    for detect in [storage::storage_hosts, storage::broken_paths, storage::ceph, hosts::down, hosts::strays] {
+    for detect in [
+        storage::storage_hosts,
+        storage::broken_paths,
+        storage::ceph,
+        hosts::down,
+        hosts::strays,
+        dependencies::hosts,
+    ] {
         detect(&mut scan);
     }
     let left_out = [
@@ -83,10 +94,9 @@ pub fn problems(world: &World, now_ms: i64) -> Vec<Problem> {
         &kinds::VM_CRASHING,
         &kinds::VM_CANNOT_START,
     ];
-    let stored = world
-        .alerts
-        .values()
-        .filter(|it| it.needs_attention() && left_out.iter().all(|kind| kind.name != it.kind));
+    let stored = world.alerts.values().filter(|it| {
+        it.needs_attention() && left_out.iter().chain(&dependencies::KINDS).all(|kind| kind.name != it.kind)
+    });
     let stored = stored.map(|it| Problem {
         severity: it.severity,
         summary: it.summary.clone(),

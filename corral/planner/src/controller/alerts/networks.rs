@@ -6,7 +6,9 @@ use alloc::vec::Vec;
 
 use corral_model::{RuleAction, VmId, VmState};
 
-use super::kinds::{ADDRESSES_LOW, BALANCER_DOWN, HOST_NETWORK, NO_GATEWAY, PUBLIC_ADDRESSES_LOW};
+use super::kinds::{
+    ADDRESSES_LOW, BALANCER_DOWN, GATEWAY_CUT_OFF, HOST_NETWORK, NO_GATEWAY, PUBLIC_ADDRESSES_LOW,
+};
 use super::scan::{Scan, clause, counted, listed};
 use crate::controller::{host, network};
 
@@ -34,6 +36,25 @@ pub(super) fn gateways(scan: &mut Scan<'_>) {
         scan.round.zone,
         format!("No gateway is running for {} ({names}).", counted(orphans.len(), "network")),
         network::network_obstacle(world, first).unwrap_or_default(),
+    );
+}
+
+/// Detects running gateways that cannot reach the outside. They share one alert, because they share the uplink.
+pub(super) fn cut_off_gateways(scan: &mut Scan<'_>) {
+    let world = scan.world;
+    let cut_off =
+        world.nets.specs().filter_map(|(id, spec)| Some((spec, network::uplink_obstacle(world, id)?)));
+    let cut_off: Vec<_> = cut_off.collect();
+    let Some((_, reason)) = cut_off.first() else { return };
+    let names = listed(cut_off.iter().map(|(spec, _)| spec.name.as_str()));
+    scan.found(
+        &GATEWAY_CUT_OFF,
+        scan.round.zone,
+        format!(
+            "The public addresses of {} ({names}) are unreachable. {reason}",
+            counted(cut_off.len(), "network")
+        ),
+        "Check the hosts' uplinks, the switch and the router of the public range.",
     );
 }
 

@@ -6,13 +6,46 @@ use alloc::string::String;
 use corral_model::{HostId, NetworkId, World};
 
 use super::cleanup::users;
-use super::gateway::software_problem;
+use super::gateway::{software_problem, uplink_problem, uses_uplink};
 use super::planner::{current_report, gateway_report};
 use crate::controller::host;
 
 /// Explains in full sentences why a network is not ready and what would help. Returns `None` if it is ready, or
 /// does not exist.
 pub fn network_obstacle(world: &World, network: NetworkId) -> Option<String> {
+    setup_obstacle(world, network).or_else(|| {
+        let mut hosts = world.hosts.keys().filter(|_| is_shared(world, network));
+        hosts.find_map(|&host| nat_problem(world, host))
+    })
+}
+
+fn is_shared(world: &World, network: NetworkId) -> bool {
+    world.zone().is_some_and(|(zone, _)| network == NetworkId::default_of(zone))
+}
+
+/// Explains why a connected host does not connect the shared network to the outside.
+pub(in crate::controller) fn nat_problem(world: &World, host: HostId) -> Option<String> {
+    let report = world.hosts.get(&host).filter(|entry| entry.alive)?.report.as_ref()?;
+    let (problem, name) = (report.network.nat_problem.as_ref()?, host::name(world, host));
+    Some(format!(
+        "The shared network has no NAT on host {name}, so its VMs there cannot reach the outside: {problem}."
+    ))
+}
+
+/// Explains why a network's running gateway cannot reach the router on the uplink.
+pub(in crate::controller) fn uplink_obstacle(world: &World, network: NetworkId) -> Option<String> {
+    let host = world.nets.status(network).filter(|allocation| uses_uplink(allocation))?.gateway?.host;
+    let problem = match uplink_problem(world.hosts.get(&host).filter(|entry| entry.alive)?) {
+        Some(problem) => format!("{problem}, and no other host with a working uplink can take the gateway"),
+        None => format!(
+            "the router {} does not answer on the uplink",
+            gateway_report(world, network)?.silent_router?
+        ),
+    };
+    Some(format!("The gateway on host {} is cut off from the outside: {problem}.", host::name(world, host)))
+}
+
+fn setup_obstacle(world: &World, network: NetworkId) -> Option<String> {
     let entry = world.nets.get(&network)?;
     let Some(allocation) = &entry.status else {
         return Some("The controller has not set up the network yet.".into());
@@ -42,6 +75,9 @@ pub(in crate::controller) fn obstacle_of_nic(
     network: NetworkId,
     host: HostId,
 ) -> Option<String> {
+    if let Some(problem) = nat_problem(world, host).filter(|_| is_shared(world, network)) {
+        return Some(problem);
+    }
     let spec = world.nets.spec(network)?;
     let reason = trouble(world, network, host)
         .or_else(|| spec.account.and_then(|_| gateway_obstacle(world, network)))?;
@@ -60,7 +96,7 @@ fn gateway_obstacle(world: &World, network: NetworkId) -> Option<String> {
             format!("The gateway's host {name} is unreachable. {}", advice(world)).trim_end().into(),
         );
     }
-    trouble(world, network, gateway.host).or(match gateway_report(world, network) {
+    uplink_obstacle(world, network).or_else(|| trouble(world, network, gateway.host)).or(match gateway_report(world, network) {
         None => Some(format!("The gateway is starting on host {name}.")),
         Some(report) if report.silenced => Some(format!(
             "The gateway on host {name} is being replaced, because it detected another gateway using the same public address."

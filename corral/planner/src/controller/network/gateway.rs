@@ -24,6 +24,16 @@ pub(super) fn software_problem(host: &HostEntry) -> Option<&str> {
     crate::settings::overlay_problem(facts).or_else(|| facts.network.as_ref()?.gateway_problem.as_deref())
 }
 
+/// Returns the reason why a host's uplink carries no traffic, if it has reported one.
+pub(super) fn uplink_problem(host: &HostEntry) -> Option<&str> {
+    host.report.as_ref()?.network.uplink_problem.as_deref()
+}
+
+/// Returns whether a network has a public address on the uplink.
+pub(super) fn uses_uplink(allocation: &NetworkAllocation) -> bool {
+    allocation.addresses.values().any(|address| address.allocation.range.is_some())
+}
+
 fn is_suitable(host: &HostEntry) -> bool {
     host.host.as_ref().is_some_and(|host| !host.maintenance)
         && host.facts.is_some()
@@ -60,7 +70,8 @@ impl NetworkPlanner<'_, '_> {
         let (id, before) = (network.id, after.gateway);
         let is_needed =
             !network.spec.deleted && (id != self.round.shared_network() || !after.addresses.is_empty());
-        let host = if is_needed { self.choose_host(before.map(|gateway| gateway.host)) } else { None };
+        let current = before.map(|gateway| gateway.host);
+        let host = if is_needed { self.choose_host(current, uses_uplink(after)) } else { None };
         let restarts = || {
             network
                 .jobs
@@ -141,17 +152,22 @@ impl NetworkPlanner<'_, '_> {
     }
 
     /// Returns the host that should run a gateway. If the current host is unsuitable but no other host is
-    /// suitable either, the gateway stays where it is.
-    fn choose_host(&mut self, current: Option<HostId>) -> Option<HostId> {
-        let world = self.world;
+    /// suitable either, the gateway stays where it is. A host with a dead uplink is the last choice, because a
+    /// gateway there still serves DHCP and DNS.
+    fn choose_host(&mut self, current: Option<HostId>, needs_uplink: bool) -> Option<HostId> {
+        let (world, mut stays) = (self.world, None);
         let current = current.and_then(|host| Some((host, world.hosts.get(&host)?)));
         if let Some((host, entry)) = current {
             let away_ms = entry.report.as_ref().and_then(|report| report.away_ms);
             let is_present =
                 entry.alive || away_ms.is_some_and(|since| self.round.is_before(since + AWAY_GRACE_MS));
             // Incomplete records mean that the cache is still catching up.
-            if is_present && is_suitable(entry) || entry.host.is_none() || entry.facts.is_none() {
+            if entry.host.is_none() || entry.facts.is_none() {
                 return Some(host);
+            }
+            stays = (is_present && is_suitable(entry)).then_some(host);
+            if stays.is_some() && !(needs_uplink && uplink_problem(entry).is_some()) {
+                return stays;
             }
         }
         let candidates = self.candidates.get_or_insert_with(|| {
@@ -164,8 +180,13 @@ impl NetworkPlanner<'_, '_> {
         });
         let load = |&host: &HostId| {
             let plan = self.round.ledger.host_plan(host)?;
-            Some((plan.network.gateways.len(), plan.guests.len(), host))
+            let is_cut_off = uplink_problem(world.hosts.get(&host)?).is_some();
+            Some((is_cut_off, plan.network.gateways.len(), plan.guests.len(), host))
         };
-        candidates.iter().filter_map(load).min().map(|(.., host)| host).or(current.map(|(host, _)| host))
+        match candidates.iter().filter_map(load).min() {
+            Some((true, ..)) if stays.is_some() => stays,
+            Some((.., host)) => Some(host),
+            None => current.map(|(host, _)| host),
+        }
     }
 }

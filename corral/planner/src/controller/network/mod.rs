@@ -19,7 +19,7 @@ use corral_model::{
 };
 
 pub use self::explain::network_obstacle;
-pub(super) use self::explain::obstacle_of_nic;
+pub(super) use self::explain::{nat_problem, obstacle_of_nic, uplink_obstacle};
 pub(super) use self::planner::gateway_report;
 use self::planner::{NetworkPlanner, StoredNetwork};
 use super::job;

@@ -14,6 +14,7 @@ use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::round::Round;
 use crate::controller::{host, network, paths, switches, volume};
 use crate::health;
+use crate::host::{PAUSED_BY_FULL_DISK, PAUSED_BY_FULL_POOL};
 use crate::ledger::Ledger;
 use crate::power::Guards;
 use crate::usage::StorageUsage;
@@ -90,7 +91,18 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
         return Some(problem);
     }
     if let Some(trouble) = host_reported_problem(world, vm) {
-        return Some(trouble.into());
+        let allocation = world.vms.status(vm)?;
+        let disk = match trouble {
+            PAUSED_BY_FULL_DISK => world.hosts.status(allocation.host?)?.low_disk.as_ref(),
+            PAUSED_BY_FULL_POOL => {
+                allocation.pools().find_map(|pool| world.pools.status(pool)?.low_disk.as_ref())
+            }
+            _ => None,
+        };
+        return Some(match disk {
+            Some(disk) => format!("{trouble} That disk holds {}.", disk.directory),
+            None => trouble.into(),
+        });
     }
     let deployed = DeployedVm::find(world, vm);
     let Some(deployed) = deployed.filter(|deployed| deployed.allocation.wanted == TargetState::Running)

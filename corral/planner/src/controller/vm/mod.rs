@@ -2,6 +2,7 @@
 
 mod admission;
 mod balance;
+mod condition;
 mod disks;
 mod drain;
 mod explain;
@@ -25,6 +26,7 @@ use corral_model::{VmAllocation, VmCommand, VmEntry, VmId};
 pub use self::admission::check_resize;
 pub(super) use self::balance::balance;
 pub use self::balance::{Proposal, propose_rebalance};
+pub use self::condition::{Impairment, impairment};
 pub(super) use self::disks::VmDraft;
 pub(super) use self::explain::first_refusal;
 pub use self::explain::{destinations, obstacle};

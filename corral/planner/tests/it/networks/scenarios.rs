@@ -41,6 +41,19 @@ impl Cloud {
         self.world().nets[&network].endpoints().filter(|(_, endpoint)| endpoint.draining).count()
     }
 
+    /// Replaces each host's report on its uplink, and runs the controller.
+    fn set_dead_uplinks(&mut self, dead: &[HostId]) {
+        for host in self.world().hosts.keys().copied().collect::<Vec<_>>() {
+            let mut report = self.world().hosts.status(host).unwrap().record.clone();
+            report.network.uplink_problem =
+                dead.contains(&host).then(|| "the uplink up0 has no carrier".into());
+            self.commit(&Transaction::default().overwrite(path::report(ZONE, host), &report));
+        }
+        for transaction in controller::plan(self.world(), self.now_ms) {
+            self.commit(&transaction);
+        }
+    }
+
     fn set_abilities(&mut self, number: usize, network: Option<NetworkFacts>) {
         let (&id, host) = self.world().hosts.iter().nth(number).unwrap();
         let before = host.facts.as_ref().unwrap();
@@ -428,4 +441,26 @@ fn deleting_a_network_removes_its_change_log() {
     cloud.delete_network(network);
     cloud.settle();
     assert!(!cloud.world().nets.contains_key(&network));
+}
+
+#[test]
+fn gateway_leaves_a_dead_uplink_only_for_a_working_one() {
+    let (mut cloud, without_uplink, _) = balanced_cloud(1, 3, 1);
+    cloud.add_uplink(3);
+    let network = cloud.create_network(ACCOUNT);
+    cloud.associate(network);
+    cloud.settle();
+    let hosts: Vec<_> = cloud.world().hosts.keys().copied().collect();
+    let (before, other) = (cloud.gateway(network), cloud.gateway(without_uplink));
+
+    cloud.set_dead_uplinks(&hosts);
+    assert_eq!(cloud.gateway(network), before);
+    let reason = network_obstacle(cloud.world(), network).unwrap();
+    assert!(reason.contains("the uplink up0 has no carrier"), "{reason}");
+
+    let working = *hosts.iter().find(|&&host| host != before.host && host != other.host).unwrap();
+    cloud.set_dead_uplinks(&hosts.into_iter().filter(|&host| host != working).collect::<Vec<_>>());
+    assert_eq!((cloud.gateway(network).host, cloud.gateway(without_uplink)), (working, other));
+    cloud.settle();
+    assert_eq!(network_obstacle(cloud.world(), network), None);
 }

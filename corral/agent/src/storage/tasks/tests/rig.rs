@@ -138,6 +138,7 @@ async fn run_agent(settings: Settings) {
     match location {
         VolumeLocation::Pool(id) => {
             let setup = PoolSetup {
+                disk_guard: crate::DiskGuard::default(),
                 zone,
                 id,
                 name,
@@ -153,6 +154,7 @@ async fn run_agent(settings: Settings) {
             let drivers = Drivers { disks, ..Drivers::simulated(&directory).unwrap() };
             let (transfers, network) = Default::default();
             let setup = HostSetup {
+                disk_guard: crate::DiskGuard::default(),
                 zone,
                 id,
                 name,

@@ -1,0 +1,187 @@
+//! Watches the free space of a host's file systems, and sets space aside for the cluster state.
+//!
+//! Every command that frees space is first written to the cluster state. A host that stores the state therefore keeps
+//! a reserve of preallocated files, and deletes them one at a time when the disk fills up. Until the reserve is
+//! complete again, the agents keep the VMs with disks in that file system paused, so that they cannot take the space.
+
+use std::fs::File;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use corral_model::LowDisk;
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+use rustix::io::Errno;
+use tokio::sync::watch;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The size of one file of the reserve. A guest can take at most this much in each check before it is paused.
+const SLICE_BYTES: u64 = 8 << 20;
+/// The reserve is a twentieth of the file system, up to this number of files.
+const SLICES_MAX: u64 = 16;
+/// The free space that the reserve maintains for the cluster state.
+const RELEASE_BELOW_BYTES: u64 = 12 << 20;
+/// The free space above which the reserve grows again.
+const REFILL_ABOVE_BYTES: u64 = 32 << 20;
+
+/// The free space below which a file system without a reserve is full. A failed write may leave a little unused.
+const FULL_BELOW_BYTES: u64 = 4 << 20;
+/// A file system is nearly full if less than a tenth of it, and less than this, is free.
+const LOW_BELOW_BYTES: u64 = 1 << 30;
+
+/// The state of the file systems that one agent depends on.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Shortage {
+    pub(crate) low: Option<LowDisk>,
+    /// Whether VMs with disks there must not run, because they would take the space of the cluster state.
+    pub(crate) holds_guests: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct DiskState {
+    /// The state for the host's local disks.
+    pub(crate) host: Shortage,
+    /// The state for the volumes of the host's storage pool.
+    pub(crate) pool: Shortage,
+}
+
+/// A handle to the thread that watches the free space. The thread ends with the last handle. The default handle has no
+/// thread, and never reports a shortage.
+#[derive(Clone, Debug)]
+pub struct DiskGuard(watch::Receiver<DiskState>);
+
+impl Default for DiskGuard {
+    fn default() -> Self {
+        Self(watch::channel(DiskState::default()).1)
+    }
+}
+
+impl DiskGuard {
+    /// Checks the file systems of the data directory `data` now, and then periodically. `stores_state` says whether
+    /// this host runs a server of the ensemble.
+    pub fn start(data: &Path, stores_state: bool) -> Self {
+        // Nothing competes with a cluster state that has its own file system.
+        let has_reserve = stores_state && is_same_file_system(data, &data.join("records"));
+        let (data, mut reserve) = (data.to_owned(), has_reserve.then(|| Reserve::open(data)));
+        let (sender, state) = watch::channel(DiskState::default());
+        let mut update = move || {
+            let before = sender.borrow().clone();
+            let uses_reserve = reserve.as_mut().is_some_and(|reserve| !reserve.adjust());
+            let now = DiskState {
+                host: check(&data, "disks", uses_reserve, &before.host),
+                pool: check(&data, "volumes", uses_reserve, &before.pool),
+            };
+            if now != before {
+                if let Some(LowDisk { directory, is_full }) = now.host.low.as_ref().or(now.pool.low.as_ref())
+                {
+                    let state = if *is_full { "full" } else { "nearly full" };
+                    tracing::warn!("the disk that holds {directory} is {state}; free space or enlarge it");
+                }
+                sender.send_replace(now);
+            }
+            !sender.is_closed()
+        };
+        update();
+        // File system calls can block, and must not wait for a busy runtime either.
+        std::thread::spawn(move || {
+            while update() {
+                std::thread::sleep(CHECK_INTERVAL);
+            }
+        });
+        Self(state)
+    }
+
+    pub(crate) fn state(&self) -> DiskState {
+        self.0.borrow().clone()
+    }
+
+    /// Waits until the state has changed. This method is cancel safe.
+    pub(crate) async fn changed(&mut self) {
+        if self.0.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// `disks` names the subdirectory of `data` with the disks of VMs.
+fn check(data: &Path, disks: &str, uses_reserve: bool, before: &Shortage) -> Shortage {
+    let describe =
+        |directory: &Path, is_full| LowDisk { directory: directory.display().to_string(), is_full };
+    if uses_reserve {
+        let holds_guests = is_same_file_system(data, &data.join(disks));
+        return Shortage { low: Some(describe(data, true)), holds_guests };
+    }
+    let shortage = |directory: PathBuf| {
+        let (free, total) = space(&directory)?;
+        let limit = LOW_BELOW_BYTES.min(total / 10);
+        // The margin keeps a usage near the limit from changing the host's report again and again.
+        let limit = if before.low.is_some() { limit + limit / 4 } else { limit };
+        (free < limit).then(|| describe(&directory, free < FULL_BELOW_BYTES))
+    };
+    // An operator may mount a file system on any of these directories.
+    let directories = [data.to_owned(), data.join("records"), data.join(disks)];
+    let low = directories.into_iter().filter_map(shortage).min_by_key(|disk| !disk.is_full);
+    Shortage { low, holds_guests: false }
+}
+
+/// Returns the free and the total bytes of a file system. Some network file systems report no size.
+fn space(directory: &Path) -> Option<(u64, u64)> {
+    let stat = statvfs(directory).ok().filter(|stat| stat.f_blocks > 0)?;
+    Some((stat.f_bavail.saturating_mul(stat.f_frsize), stat.f_blocks.saturating_mul(stat.f_frsize)))
+}
+
+/// A missing `child` counts as part of its parent's file system, where it will be created.
+fn is_same_file_system(parent: &Path, child: &Path) -> bool {
+    let device = |path: &Path| path.metadata().ok().map(|metadata| metadata.dev());
+    device(child).is_none_or(|child| Some(child) == device(parent))
+}
+
+/// Files that occupy space for the cluster state. They remain while Corral is stopped, because VMs keep running.
+struct Reserve {
+    data: PathBuf,
+    /// The number of files, which are named by the numbers from 0.
+    slices: u64,
+}
+
+impl Reserve {
+    fn open(data: &Path) -> Self {
+        let mut reserve = Self { data: data.into(), slices: 0 };
+        // A copy of the data directory has the files, but not their blocks.
+        while reserve.file(reserve.slices).metadata().is_ok_and(|file| file.blocks() * 512 >= SLICE_BYTES) {
+            reserve.slices += 1;
+        }
+        reserve
+    }
+
+    fn file(&self, number: u64) -> PathBuf {
+        self.data.join(format!("reserve/{number}"))
+    }
+
+    /// Releases or takes space, and returns whether the reserve is complete.
+    fn adjust(&mut self) -> bool {
+        let Some((mut free, total)) = space(&self.data) else { return true };
+        // Some file systems count released space late, so `free` is not read again.
+        while free < RELEASE_BELOW_BYTES && self.slices > 0 {
+            self.slices -= 1;
+            let _ = std::fs::remove_file(self.file(self.slices));
+            free += SLICE_BYTES;
+        }
+        let wanted = (total / 20 / SLICE_BYTES).clamp(1, SLICES_MAX);
+        while free > REFILL_ABOVE_BYTES && self.slices < wanted && self.allocate() {
+            self.slices += 1;
+            free -= SLICE_BYTES;
+        }
+        self.slices >= wanted
+    }
+
+    /// Creates the next file, and returns `false` if there is no space for it. After any other failure the file counts
+    /// as present, so that VMs also run on a file system that cannot preallocate.
+    fn allocate(&self) -> bool {
+        let _ = std::fs::create_dir(self.data.join("reserve"));
+        // The file's length stays 0, so backups of the data directory do not grow.
+        let allocated = File::create(self.file(self.slices))
+            .map(|file| fallocate(file, FallocateFlags::KEEP_SIZE, 0, SLICE_BYTES));
+        !matches!(allocated, Ok(Err(Errno::NOSPC)))
+    }
+}

@@ -1,0 +1,200 @@
+//! Keeps the shared network connected to the outside.
+//!
+//! libvirt installs its NAT rules only when it starts, and a reload of the host's firewall deletes them. While they
+//! are missing, a table of Corral's takes their place.
+
+use std::time::Duration;
+
+use corral_model::{Cidr, Network, ZoneId, path};
+use corral_store::Store;
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::driver::{ForwardMode, NetworkDriver};
+use super::program;
+use crate::connection::LibvirtOptions;
+use crate::error::Error;
+use crate::xml::NETWORK;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+const TABLE: &str = "ip corral_nat";
+
+/// Checks and repairs NAT periodically, and publishes the reason if it does not work. Without `libvirt`, the guests
+/// are network namespaces.
+pub(super) async fn run(
+    store: Store,
+    zone: ZoneId,
+    libvirt: Option<LibvirtOptions>,
+    problem: watch::Sender<Option<String>>,
+) {
+    let network = loop {
+        let records = store.read([path::zone(zone)]).await.unwrap_or_default();
+        match records.zones.get(&zone) {
+            Some(record) => break Network::default_of(zone, record),
+            None => sleep(CHECK_INTERVAL).await,
+        }
+    };
+    let (mut driver, mut mode) = (None, ForwardMode::Other);
+    loop {
+        // The last known mode applies while libvirt is down.
+        mode = forward_mode(&mut driver, libvirt.as_ref(), network).await.unwrap_or(mode);
+        let found = match mode {
+            ForwardMode::Nat => repair(network.range()).await,
+            ForwardMode::NatRefused => Some(format!(
+                "libvirt could not set up NAT for {NETWORK}; install iptables, stop the host's VMs and restart Corral"
+            )),
+            ForwardMode::Other => None,
+        };
+        if *problem.borrow() != found {
+            if let Some(reason) = &found {
+                tracing::warn!(reason, "VMs in the shared network cannot reach the outside");
+            }
+            problem.send_replace(found);
+        }
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+async fn forward_mode(
+    driver: &mut Option<NetworkDriver>,
+    libvirt: Option<&LibvirtOptions>,
+    network: Network,
+) -> Result<ForwardMode, Error> {
+    let Some(options) = libvirt else {
+        let has_bridge = program::run("ip", &["link", "show", "dev", NETWORK], "").await.is_ok();
+        return Ok(if has_bridge { ForwardMode::Nat } else { ForwardMode::Other });
+    };
+    let connected = match driver.take() {
+        Some(connected) => connected,
+        None => NetworkDriver::new(options.connect().await?.into(), network, true),
+    };
+    let mode = connected.forward_mode().await?;
+    *driver = Some(connected);
+    Ok(mode)
+}
+
+/// Loads or removes Corral's table. Returns the reason if NAT still does not work.
+async fn repair(range: Cidr) -> Option<String> {
+    // Without root privileges, the rules can be neither read nor restored.
+    if let Ok(mut listing) = program::run("nft", &["--terse", "list", "ruleset"], "").await {
+        let legacy_tables = std::fs::read_to_string("/proc/net/ip_tables_names").unwrap_or_default();
+        if legacy_tables.lines().any(|table| table == "nat") {
+            listing += &program::run("iptables-legacy-save", &["-t", "nat"], "").await.unwrap_or_default();
+        }
+        match masquerading(&listing, range) {
+            Masquerading { by_others: true, by_corral: true } => remove().await,
+            Masquerading { by_others: false, by_corral: false } => {
+                match program::nft(None, &rules(range)).await {
+                    Ok(()) => {
+                        tracing::warn!("libvirt's NAT rules are missing, so the table {TABLE} replaces them")
+                    }
+                    Err(error) => {
+                        return Some(format!(
+                            "libvirt's NAT rules are missing and could not be replaced ({error}); restart libvirtd"
+                        ));
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    let forwarding = std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").ok()?;
+    (forwarding.trim() == "0").then(|| "IP forwarding is off; run `sudo sysctl net.ipv4.ip_forward=1`".into())
+}
+
+/// Removes Corral's table, if it exists and this process may change it.
+pub(super) async fn remove() {
+    if let Err(error) = program::nft(None, &removal()).await {
+        tracing::debug!(%error, "failed to remove the nftables table {TABLE}");
+    }
+}
+
+fn removal() -> String {
+    format!("table {TABLE} {{}}\ndelete table {TABLE}\n")
+}
+
+/// Returns the script that loads Corral's table. Like libvirt's rules, it also keeps outside machines from opening
+/// connections to the guests.
+fn rules(range: Cidr) -> String {
+    format!(
+        "{}table {TABLE} {{
+  chain outbound {{
+    type nat hook postrouting priority 110;
+    ip saddr {range} ip daddr != {{ {range}, 224.0.0.0/24, 255.255.255.255 }} masquerade
+  }}
+  chain inbound {{
+    type filter hook forward priority 0;
+    ct status dnat accept
+    oifname \"{NETWORK}\" iifname != \"{NETWORK}\" ct state new drop
+  }}
+}}
+",
+        removal()
+    )
+}
+
+/// The owners of the rules that masquerade the shared network.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Masquerading {
+    by_corral: bool,
+    by_others: bool,
+}
+
+/// Reads the output of `nft list ruleset` and `iptables-save`.
+fn masquerading(listing: &str, range: Cidr) -> Masquerading {
+    let (mut found, mut is_own, range) = (Masquerading::default(), false, range.to_string());
+    for line in listing.lines() {
+        if !line.starts_with(char::is_whitespace) && !line.is_empty() {
+            is_own = line.starts_with(&format!("table {TABLE} "));
+        }
+        let words: Vec<_> = line.split_whitespace().collect();
+        let is_for_range = words.windows(2).any(|pair| matches!(pair[0], "saddr" | "-s") && pair[1] == range);
+        // An administrator's libvirt network may translate to a fixed address.
+        let translates =
+            |word: &&str| matches!(&*word.trim_matches('"').to_lowercase(), "masquerade" | "snat");
+        if is_for_range && words.iter().any(translates) {
+            *(if is_own { &mut found.by_corral } else { &mut found.by_others }) = true;
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn nat_rules_of_libvirt_are_recognized_in_each_firewall_backend() {
+        let range: Cidr = "10.77.0.0/24".parse().unwrap();
+        let own = rules(range);
+        assert_eq!(masquerading(&own, range), Masquerading { by_corral: true, by_others: false });
+        let table = |rule: &str| format!("table ip nat {{\n\tchain LIBVIRT_PRT {{\n\t\t{rule}\n\t}}\n}}\n");
+        for (listing, by_others) in [
+            (
+                table("ip saddr 10.77.0.0/24 ip daddr != 10.77.0.0/24 counter packets 0 bytes 0 masquerade"),
+                true,
+            ),
+            (table("ip saddr 10.77.0.0/24 ip daddr != 10.77.0.0/24 xt target \"MASQUERADE\""), true),
+            ("*nat\n-A LIBVIRT_PRT -s 10.77.0.0/24 ! -d 10.77.0.0/24 -j MASQUERADE\n".into(), true),
+            (table("ip saddr 10.77.0.0/24 ip daddr 224.0.0.0/24 return"), false),
+            (table("ip saddr 110.77.0.0/24 ip daddr != 10.77.0.0/24 masquerade"), false),
+        ] {
+            let found = masquerading(&format!("{own}{listing}"), range);
+            assert_eq!(found, Masquerading { by_corral: true, by_others }, "{listing}");
+        }
+    }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config {
+            rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+            ..Default::default()
+        })]
+
+        #[test]
+        fn text_without_the_range_has_no_nat_rule(text in "((table|ip|corral_nat|saddr|masquerade|\\PC)[ \t\n]){0,20}") {
+            let range = "10.77.0.0/24".parse().unwrap();
+            proptest::prop_assert_eq!(masquerading(&text, range), Masquerading::default());
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! Watches the host's uplink, so that the controller can move gateways off a host whose uplink is dead.
+
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::sleep;
+
+use super::links;
+use super::view::View;
+
+/// A change is published only if two checks in a row find it, because moving a gateway breaks its connections.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+pub(super) async fn run(views: watch::Receiver<Option<View>>, problem: watch::Sender<Option<String>>) {
+    let mut last = None;
+    loop {
+        let uplink = views.borrow().as_ref().and_then(|view| view.networking.uplink.clone());
+        let found = match uplink {
+            Some(name) => check(&name).await,
+            None => None,
+        };
+        if found == last && *problem.borrow() != found {
+            if let Some(reason) = &found {
+                tracing::warn!(reason, "this host cannot serve public addresses");
+            }
+            problem.send_replace(found.clone());
+        }
+        last = found;
+        sleep(CHECK_INTERVAL).await;
+    }
+}
+
+async fn check(name: &str) -> Option<String> {
+    let state = match links::read_one(name).await.ok()? {
+        None => "does not exist",
+        Some(link) if !link.is_up() => "is disabled",
+        Some(link) if !link.has_carrier() => "has no carrier",
+        Some(_) => return None,
+    };
+    Some(format!("the uplink {name} {state}"))
+}

@@ -1,0 +1,66 @@
+//! CPU models and machine types in libvirt's XML.
+
+use std::collections::BTreeSet;
+
+use corral_model::GuestHardware;
+
+use super::element::{Element, element};
+
+/// Returns the `cpu` element of a domain. `mode` applies if the VM has no named model.
+pub(super) fn cpu(hardware: &GuestHardware, mode: &str) -> Element {
+    let Some(model) = &hardware.cpu_model else { return element("cpu").attr("mode", mode) };
+    // libvirt would otherwise substitute a similar model, which can differ between hosts.
+    let model = element("model").attr("fallback", "forbid").text(model);
+    element("cpu").attr("mode", "custom").attr("match", "exact").child(model)
+}
+
+/// Returns the CPU model and the machine type in the XML of a running domain.
+pub(crate) fn guest_hardware(description: &str) -> GuestHardware {
+    let Some(domain) = Element::parse(description) else { return GuestHardware::default() };
+    let named = domain.find("cpu").filter(|cpu| cpu.attribute("mode") == Some("custom"));
+    let model = named.flat_map(|cpu| cpu.find("model")).find_map(Element::text_content);
+    let machine = domain.find("os").flat_map(|os| os.find("type")).find_map(|it| it.attribute("machine"));
+    GuestHardware { cpu_model: model.map(Into::into), machine_type: machine.map(Into::into) }
+}
+
+/// Returns the CPU models that libvirt's domain capabilities list as usable.
+pub(crate) fn cpu_models(capabilities: &str) -> BTreeSet<String> {
+    let Some(root) = Element::parse(capabilities) else { return BTreeSet::new() };
+    let models = root.find("cpu").flat_map(|cpu| cpu.find("mode")).flat_map(|mode| mode.find("model"));
+    let usable = models.filter(|model| model.attribute("usable") == Some("yes"));
+    usable.filter_map(Element::text_content).map(Into::into).collect()
+}
+
+/// Returns the versions of the Q35 machine type in libvirt's host capabilities.
+pub(crate) fn machine_types(capabilities: &str) -> BTreeSet<String> {
+    let Some(root) = Element::parse(capabilities) else { return BTreeSet::new() };
+    let architectures = root.find("guest").flat_map(|guest| guest.find("arch"));
+    let machines = architectures
+        .filter(|arch| arch.attribute("name") == Some("x86_64"))
+        .flat_map(|arch| arch.find("machine"));
+    machines
+        .filter_map(Element::text_content)
+        .filter(|name| name.starts_with("pc-q35-"))
+        .map(Into::into)
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_usable_cpu_models_and_versioned_q35_machine_types_are_offered() {
+        let domain = "<domainCapabilities><cpu><mode name='host-model'><model fallback='forbid'>EPYC</model></mode>\
+                      <mode name='custom'><model usable='yes' vendor='Intel'>Nehalem</model>\
+                      <model usable='no'>EPYC</model></mode></cpu></domainCapabilities>";
+        assert_eq!(cpu_models(domain), ["Nehalem".to_owned()].into());
+        let host = "<capabilities><guest><arch name='i686'><machine>pc-q35-2.4</machine></arch></guest>\
+                    <guest><arch name='x86_64'><machine>pc-i440fx-7.2</machine><machine>pc-q35-7.2</machine>\
+                    <machine canonical='pc-q35-7.2'>q35</machine></arch></guest></capabilities>";
+        assert_eq!(machine_types(host), ["pc-q35-7.2".to_owned()].into());
+        for end in 0..host.len() {
+            assert_eq!(machine_types(&host[..end]), BTreeSet::new());
+        }
+    }
+}
