@@ -9,7 +9,7 @@ mod nics;
 use std::path::Path;
 
 use corral_libvirt::Domain;
-use corral_model::{Epoch, Hypervisor, Lease, Network, VmId, ZoneId};
+use corral_model::{Epoch, Hypervisor, Lease, Network, ROOT_DEVICE, VmId, ZoneId};
 
 pub(crate) use self::consoles::{has_console, without_consoles};
 pub(crate) use self::disks::{
@@ -69,9 +69,13 @@ pub(crate) fn domain(
     let rng = element("rng")
         .attr("model", "virtio")
         .child(element("backend").attr("model", "random").text("/dev/urandom"));
+    // OVMF sees only the disks that have a boot order, and its shell needs the script on the seed disk.
+    let boot = |order: u8| guest.uefi.then(|| element("boot").attr("order", order));
     let devices = element("devices")
-        .children(guest.disks.iter().map(|disk| disks::device(disk, is_pc)))
-        .child(disks::seed(&files.seed))
+        .children(guest.disks.iter().map(|disk| {
+            disks::device(disk, is_pc).children(boot(1).filter(|_| disk.attached.device == ROOT_DEVICE))
+        }))
+        .child(disks::seed(&files.seed).children(boot(2)))
         .children(guest.nics.is_empty().then(|| interface(guest.lease, is_filtered)))
         .children(nics::devices(&guest.nics, is_pc))
         .children((1..=*disks::BUSES.end()).filter(|_| is_pc).map(pcie_port))

@@ -232,9 +232,9 @@ impl Disks {
     }
 
     /// Writes a VM's cloud-init seed disk.
-    pub(crate) fn write_seed(&self, vm: VmId, name: &str, seed: &Seed) -> Result<(), Error> {
+    pub(crate) fn write_seed(&self, vm: VmId, name: &str, seed: &Seed, uefi: bool) -> Result<(), Error> {
         let file = self.seed(vm);
-        let written = seed::disk(vm, name, seed).and_then(|disk| private::replace(&file, &disk[..]));
+        let written = seed::disk(vm, name, seed, uefi).and_then(|disk| private::replace(&file, &disk[..]));
         written.map_err(Error::file("writing", file))
     }
 
@@ -467,7 +467,7 @@ mod tests {
         let (directory, vm) = (tempfile::tempdir().unwrap(), VmId::from_bytes([1; 16]));
         let disks = Disks::open(directory.path(), true).unwrap();
         let is_closed = |file: &Path| std::fs::metadata(file).unwrap().mode() & 0o007 == 0;
-        disks.write_seed(vm, "web", &Seed::default()).unwrap();
+        disks.write_seed(vm, "web", &Seed::default(), false).unwrap();
         assert!(is_closed(&disks.seed(vm)));
 
         let files = [

@@ -104,7 +104,7 @@ impl StorageReconciler {
 
     /// Writes the seed disk, prepares the serial log and resets the UEFI variables of a VM that runs under QEMU.
     pub(crate) fn prepare_files(&mut self, id: VmId, vm: &Vm) -> Result<(), Error> {
-        self.disks.write_seed(id, &vm.name, &self.images.sealer().opened(vm)?.seed)?;
+        self.disks.write_seed(id, &vm.name, &self.images.sealer().opened(vm)?.seed, vm.uefi)?;
         if vm.uefi {
             self.nvram.reset(id)?;
         }

@@ -15,7 +15,8 @@ const SIZE: usize = 1024 * 1024;
 const LABEL: [u8; 11] = *b"CIDATA     ";
 
 /// Builds a seed disk image with the VM's name, SSH keys and user data. The user data must have been opened.
-pub(crate) fn disk(vm: VmId, name: &str, seed: &Seed) -> Result<Vec<u8>, Error> {
+/// The disk of a `uefi` VM also has the script with which the firmware finds a boot loader without a boot entry.
+pub(crate) fn disk(vm: VmId, name: &str, seed: &Seed, uefi: bool) -> Result<Vec<u8>, Error> {
     let user_data = STANDARD.decode(seed.user_data.as_ref().map_or("", Secret::as_stored));
     let user_data = user_data.map_err(|error| Error::new(ErrorKind::InvalidData, error))?;
     let keys: Vec<_> = seed.keys.iter().map(|key| one_line(&key.public_key)).collect();
@@ -28,6 +29,9 @@ pub(crate) fn disk(vm: VmId, name: &str, seed: &Seed) -> Result<Vec<u8>, Error> 
     }
     if let Some(reset) = &seed.key_reset {
         files.root_dir().create_file("vendor-data")?.write_all(key_reset_hook(reset).as_bytes())?;
+    }
+    if uefi {
+        files.root_dir().create_file("startup.nsh")?.write_all(include_bytes!("startup.nsh"))?;
     }
     files.unmount()?;
     Ok(disk.into_inner())
@@ -88,7 +92,7 @@ mod tests {
     fn meta_data_is_valid_yaml_with_one_line_for_each_key() {
         let public_key = "ssh-ed25519 AAAA a\nb\u{7f}c\u{85}d\u{2028}\u{e9}\u{ffff}\u{1f511}\n".into();
         let seed = Seed { keys: vec![SshKey { name: "laptop".into(), public_key }], ..Seed::default() };
-        let mut disk = Cursor::new(disk(VmId::from_bytes([7; 16]), "web", &seed).unwrap());
+        let mut disk = Cursor::new(disk(VmId::from_bytes([7; 16]), "web", &seed, true).unwrap());
         let (files, mut text) = (FileSystem::new(&mut disk, FsOptions::new()).unwrap(), String::new());
         files.root_dir().open_file("meta-data").unwrap().read_to_string(&mut text).unwrap();
         assert!(text.contains(r#"["ssh-ed25519 AAAA a b c d \u00e9\uffff\U0001f511"]"#), "{text}");
@@ -102,7 +106,7 @@ mod tests {
             user_data: Some(Secret::from_stored("I2Nsb3VkLWNvbmZpZwo=".into())),
             key_reset: None,
         };
-        let mut disk = Cursor::new(disk(VmId::from_bytes([7; 16]), "web", &seed).unwrap());
+        let mut disk = Cursor::new(disk(VmId::from_bytes([7; 16]), "web", &seed, true).unwrap());
         let files = FileSystem::new(&mut disk, FsOptions::new()).unwrap();
         assert!(files.volume_label_as_bytes().starts_with(b"CIDATA"));
         let read = |name: &str| {
@@ -111,6 +115,7 @@ mod tests {
             text
         };
         assert_eq!(read("user-data"), "#cloud-config\n");
+        assert!(read("startup.nsh").contains("grubx64.efi"));
         let about: serde_json::Value = serde_json::from_str(&read("meta-data")).unwrap();
         assert_eq!(
             (&about["local-hostname"], &about["public-keys"][0]),
