@@ -11,7 +11,8 @@ pub(super) fn cpu(hardware: &GuestHardware, mode: &str) -> Element {
     let Some(model) = &hardware.cpu_model else { return element("cpu").attr("mode", mode) };
     // libvirt would otherwise substitute a similar model, which can differ between hosts.
     let model = element("model").attr("fallback", "forbid").text(model);
-    element("cpu").attr("mode", "custom").attr("match", "exact").child(model)
+    // QEMU has reported the model as usable. libvirt's own check uses another definition, and can disagree.
+    element("cpu").attr("mode", "custom").attr("match", "exact").attr("check", "none").child(model)
 }
 
 /// Returns the CPU model and the machine type in the XML of a running domain.
