@@ -16,14 +16,16 @@ use tokio::sync::watch;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The size of one file of the reserve. A guest can take at most this much in each check before it is paused.
+/// The size of one file of the reserve.
 const SLICE_BYTES: u64 = 8 << 20;
 /// The reserve is a twentieth of the file system, up to this number of files.
 const SLICES_MAX: u64 = 16;
-/// The free space that the reserve maintains for the cluster state.
-const RELEASE_BELOW_BYTES: u64 = 12 << 20;
-/// The free space above which the reserve grows again.
-const REFILL_ABOVE_BYTES: u64 = 32 << 20;
+/// The reserve is released below a hundredth of the file system, within these bounds. The upper one gives a storage host
+/// the time to report the shortage to the VMs' hosts, while the cluster state can still grow.
+const FLOOR_MIN_BYTES: u64 = 12 << 20;
+const FLOOR_MAX_BYTES: u64 = 256 << 20;
+/// How far the free space must be above that floor before the reserve grows again.
+const REFILL_MARGIN_BYTES: u64 = 20 << 20;
 
 /// The free space below which a file system without a reserve is full. A failed write may leave a little unused.
 const FULL_BELOW_BYTES: u64 = 4 << 20;
@@ -161,14 +163,15 @@ impl Reserve {
     /// Releases or takes space, and returns whether the reserve is complete.
     fn adjust(&mut self) -> bool {
         let Some((mut free, total)) = space(&self.data) else { return true };
+        let floor = (total / 100).clamp(FLOOR_MIN_BYTES, FLOOR_MAX_BYTES);
         // Some file systems count released space late, so `free` is not read again.
-        while free < RELEASE_BELOW_BYTES && self.slices > 0 {
+        while free < floor && self.slices > 0 {
             self.slices -= 1;
             let _ = std::fs::remove_file(self.file(self.slices));
             free += SLICE_BYTES;
         }
         let wanted = (total / 20 / SLICE_BYTES).clamp(1, SLICES_MAX);
-        while free > REFILL_ABOVE_BYTES && self.slices < wanted && self.allocate() {
+        while free > floor + REFILL_MARGIN_BYTES && self.slices < wanted && self.allocate() {
             self.slices += 1;
             free -= SLICE_BYTES;
         }
