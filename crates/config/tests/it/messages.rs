@@ -2,7 +2,7 @@
 
 use zabra_config::NoticeKind::{self, *};
 
-use super::{BASE, flags, notices, problems, read, read_with};
+use super::{BASE, config, flags, notices, problems, read, read_with};
 
 #[test]
 fn invalid_values_are_reported_with_line_key_and_value() {
@@ -399,4 +399,17 @@ fn passwords_do_not_appear_in_debug_output() {
     // clear it. No other field may reveal the password.
     config.source = zabra_config::Source::Embedded;
     assert!(!format!("{config:?}{:?}", loaded.notices).contains("sesame"));
+}
+
+#[test]
+fn list_or_wildcard_in_a_limit_rule_stays_literal_with_a_notice() {
+    for (selector, literal) in
+        [("path=/jobs/*", "path=/jobs/%2A"), ("identity=sasl:a,sasl:b", "identity=sasl:a%2Csasl:b")]
+    {
+        let (line, escaped) = (format!("limit.a={selector} rate=1"), format!("limit.a={literal} rate=1"));
+        assert_eq!(config(&line).limits.rules, config(&escaped).limits.rules);
+        let found = notices(&line);
+        assert!(found.len() == 1 && found[0].1.contains("without wildcards"), "{found:?}");
+        assert!(notices(&escaped).is_empty());
+    }
 }
