@@ -29,6 +29,7 @@ fn with_source_of(other: &Config, config: Config) -> Config {
 const LIVE_SAMPLES: &[&str] = &[
     "maxClientCnxns=7",
     "maxCnxns=7",
+    "admin.rateLimiterIntervalInMS=7",
     "minSessionTimeout=7",
     "maxSessionTimeout=70000",
     "connection_throttle_tokens=7",
