@@ -40,6 +40,7 @@ use self::up::UpArguments;
 
 /// The `zabra ensemble` subcommands.
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process parses only one command")]
 pub enum EnsembleCommand {
     /// Start a local ensemble, creating it if needed, and run it until Ctrl-C
     Up(UpArguments),

@@ -34,7 +34,7 @@ impl Drill {
             (&self.ensemble.members[self.ensemble.pick(choice)], self.machine.path("backup"));
         let mut command = self.machine.zabra(&["backup"]);
         command.arg(&file);
-        if self.is_upgrading || choice / 12 % 3 == 0 {
+        if self.is_upgrading || (choice / 12).is_multiple_of(3) {
             command.arg("--from").arg(member.config());
         } else {
             command.args(["--server", &member.address().to_string()]);

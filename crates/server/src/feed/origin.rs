@@ -108,7 +108,7 @@ pub(super) fn copy(core: &Core, origin: &FeedOrigin, out: &mut dyn Write) -> io:
     Ok(loaded.last_zxid.into_iter().chain(loaded.digest.map(|(zxid, _)| zxid)).fold(origin.zxid, Zxid::max))
 }
 
-fn replay(core: &Core, origin: &FeedOrigin, mut out: &mut dyn Write) -> io::Result<()> {
+fn replay(core: &Core, origin: &FeedOrigin, out: &mut dyn Write) -> io::Result<()> {
     let NamedFile { zxid, path, len } = &origin.snapshot;
     if *len > LOADED_LEN_MAX {
         return Err(io::Error::other(format!("{} is too large to load a second time", path.display())));
@@ -122,7 +122,7 @@ fn replay(core: &Core, origin: &FeedOrigin, mut out: &mut dyn Write) -> io::Resu
         tree.apply(&header, &txn, &mut ());
     }
     drop(no_purge);
-    stream_snapshot(&tree, SnapshotOptions::default(), &mut out).map(drop)
+    stream_snapshot(&tree, SnapshotOptions::default(), out).map(drop)
 }
 
 struct Tee<'a> {

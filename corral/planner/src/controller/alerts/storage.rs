@@ -66,7 +66,7 @@ pub(super) fn broken_paths(scan: &mut Scan<'_>) {
     }
     for (id, (hosts, reason)) in cut_off {
         let Some(pool) = world.pools.spec(id) else { continue };
-        let hosts = listed(hosts.into_iter());
+        let hosts = listed(hosts);
         scan.found(
             &STORAGE_HOST_UNREACHABLE,
             id,

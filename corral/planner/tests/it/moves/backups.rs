@@ -72,9 +72,8 @@ fn adopt(cloud: &mut Cloud, volume: VolumeId, disk: Disk) -> Option<String> {
 fn restore_each_backup(volume: VolumeId, path: &[VolumeLocation]) {
     let moved = Moved::new(volume, path);
     for backup in 0..moved.backups.len() {
-        println!("{volume:?} {path:?}, backup {backup}");
         let mut cloud = moved.restored(backup);
-        assert!(cloud.run_until_idle(), "{}", cloud.describe());
+        assert!(cloud.run_until_idle(), "{volume:?} {path:?}, backup {backup}: {}", cloud.describe());
         moved.check(&cloud);
         if cloud.disk(volume) == Some(moved.old) {
             let why = controller::obstacle(cloud.world(), VM, 0).unwrap_or_default();

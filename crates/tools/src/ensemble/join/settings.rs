@@ -58,7 +58,7 @@ async fn read(client: &Client, say: &(dyn Fn(&str) + Sync)) -> Result<String, za
     );
     // The leader checks whether TTL znodes are enabled before it finds that the parent is missing.
     let probe =
-        client.create(&format!("{SHARED_SETTINGS_PATH}/missing/ttl"), "").ttl(Duration::from_millis(1)).await;
+        client.create(format!("{SHARED_SETTINGS_PATH}/missing/ttl"), "").ttl(Duration::from_millis(1)).await;
     match probe {
         Err(error) if error.keeper() == Some(KeeperError::NoNode) => {
             Ok("extendedTypesEnabled=true".to_owned())
