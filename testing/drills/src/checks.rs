@@ -1,5 +1,6 @@
 //! The checks that follow every step. None of them depends on which step was taken.
 
+use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
@@ -56,14 +57,15 @@ impl Drill {
     /// While members disagree, the right value must remain in the files of at least one of them.
     fn check_right_value_survives(&self) -> Result<()> {
         let right = &self.model.0[VICTIM].data;
-        for dir in ["version-2", "before-repair/version-2"] {
-            for member in self.ensemble.members.iter().filter(|member| member.data_dir().join(dir).exists()) {
-                if member
-                    .read_files(&self.machine, dir)?
-                    .0
-                    .get(VICTIM)
-                    .is_some_and(|found| found.data == *right)
-                {
+        for member in &self.ensemble.members {
+            for name in fs::read_dir(member.data_dir())?.flatten().map(|entry| entry.file_name()) {
+                let dir = match name.to_string_lossy() {
+                    name if name == "version-2" => name.into_owned(),
+                    name if name.starts_with("before-repair") => format!("{name}/version-2"),
+                    _ => continue,
+                };
+                let tree = member.read_files(&self.machine, &dir)?;
+                if tree.0.get(VICTIM).is_some_and(|found| found.data == *right) {
                     return Ok(());
                 }
             }
