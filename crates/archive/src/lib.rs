@@ -45,5 +45,6 @@ pub use reader::{Archive, Encryption, Entries, Span, Timeline};
 pub use store::{Store, StoreOptions};
 pub use verify::{Finding, Method, Report, Verified, VerifyOptions};
 pub use writer::{
-    Archiver, ArchiverOptions, Lookup, Origin, Position, Role, Sink, Source, State, Status, Verification,
+    Archiver, ArchiverOptions, Lookup, Origin, Position, Role, STATE_FILE, Sink, Source, State, Status,
+    Verification, is_archived_in,
 };

@@ -22,8 +22,6 @@ use zabra_types::{OwnerRules, Zxid};
 
 /// The file in `dataDir` with the generated signing key.
 const SIGNING_KEY_NAME: &str = "archive-signing.key";
-/// The file in `dataDir` that records which archive the data belongs to.
-const STATE_NAME: &str = "archive.state";
 /// How long a stopping server waits for its last transactions to be uploaded to the archive.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -82,7 +80,7 @@ impl Archiving {
         let generated = || Signer::read_or_create(&dir.join(SIGNING_KEY_NAME), &key_name);
         let signer = self.signer.map_or_else(generated, Ok);
         let signer = signer.map_err(|error| Failure::new(Code::DataDirectory, error.to_string()))?;
-        let mut options = ArchiverOptions::new(signer, dir.join(STATE_NAME));
+        let mut options = ArchiverOptions::new(signer, dir.join(zabra_archive::STATE_FILE));
         options.recipients = self.recipients;
         options.ends_encryption = settings.ends_encryption;
         options.retention = settings.retention;

@@ -1,7 +1,9 @@
 //! An archive as a [`Source`]. Each timeline has higher zxids than the one before it, so the timelines form one
 //! history with a gap at each restore.
 
-use zabra_proto::FieldLimit;
+use std::ops::ControlFlow;
+
+use zabra_proto::{FieldLimit, Txn, TxnType};
 use zabra_storage::{LoadedSnapshot, SnapshotFilter, read_snapshot_part};
 use zabra_tree::{Tree, TreeOptions};
 use zabra_types::{Epoch, OwnerRules, WallTime, Zxid};
@@ -46,6 +48,26 @@ impl Archived {
     /// Returns the `server.N` lines as of the last snapshot before `zxid`.
     pub fn members_at(&self, zxid: Zxid) -> Option<&str> {
         self.base_at(zxid)?.members.as_deref()
+    }
+
+    /// Returns the `server.N` lines as of the end of the archive, including the reconfigurations after the
+    /// last snapshot. Calls `progress` for each transaction.
+    ///
+    /// # Errors
+    /// Fails if the transactions after the last snapshot cannot be read, for example without the key.
+    pub fn last_members(&self, progress: &dyn Fn()) -> Result<Option<String>, ReplayError> {
+        let base = self.stored.last().ok_or(ReplayError::NoBase)?;
+        let mut members = base.members.clone();
+        self.read(base.zxid, &mut |entry| {
+            progress();
+            if let (header, Txn::SetData { data, .. }, _) = entry.decode()?
+                && header.kind == TxnType::Reconfig.code()
+            {
+                members = Some(String::from_utf8_lossy(data.unwrap_or_default()).into_owned());
+            }
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(members)
     }
 
     /// Returns the rules with which the servers interpreted `ephemeralOwner` at `zxid`.

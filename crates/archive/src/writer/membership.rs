@@ -4,7 +4,7 @@
 //! timeline's last transaction in its own log. It records the result in a state file, which stands in for
 //! the proof once the log has been purged.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use zabra_types::{Epoch, Zxid};
@@ -15,6 +15,15 @@ use crate::error::{Error, Result};
 use crate::layout::Place;
 use crate::local_file::replace;
 use crate::piece::Header;
+
+/// The name of the state file in a server's data directory.
+pub const STATE_FILE: &str = "archive.state";
+
+/// Returns whether the server with the data directory `dir` has proved that the archive with the id `archive`
+/// holds its history.
+pub fn is_archived_in(dir: &Path, archive: &str) -> bool {
+    Membership::new(dir.join(STATE_FILE)).names(archive).unwrap_or(false)
+}
 
 /// Every restore raises the epoch by at least this much (see `zabra_storage::begin_timeline`), and
 /// elections never do.
@@ -80,7 +89,11 @@ impl Membership {
     }
 
     pub(super) fn is_in_archive(&self, place: &Place) -> Result<bool> {
-        Ok(self.read()?.split(' ').next() == Some(&place.archive))
+        self.names(&place.archive)
+    }
+
+    fn names(&self, archive: &str) -> Result<bool> {
+        Ok(self.read()?.split(' ').next() == Some(archive))
     }
 
     pub(super) fn join(&self, place: &Place) -> Result<()> {

@@ -145,7 +145,7 @@ pub(crate) struct RestoreRequest {
     pub(crate) nodes: Option<u64>,
 }
 
-/// What the leader has found out about a member's data after a restore.
+/// The result of the leader's check of a member's data after a restore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemberData {
     /// The member has the leader's checksums.

@@ -63,7 +63,7 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
     let archive = SurvivingArchive::find(arguments, &places)?;
     // In a tie the first survivor wins, and a directory is the best one to copy.
     let mut survivors: Vec<_> = places.into_iter().map(Survivor::inspect).collect();
-    survivors.extend(archive.as_ref().map(SurvivingArchive::inspect));
+    survivors.extend(archive.as_ref().map(|archive| archive.inspect(&survivors)));
     survivors.extend(addresses.into_iter().map(|address| running::inspect(address, arguments)));
     let Some(best) = survey::best(&survivors) else {
         print(&if arguments.json {
@@ -131,9 +131,9 @@ async fn create_member(
     let target = std::path::absolute(to).unwrap_or_else(|_| to.to_owned());
     let reason = format!("the ensemble of this server was recovered into {}", target.display());
     check_unused(survivors, &reason, target.join("myid").exists())?;
-    liveness::check_related(survivors)?;
     let configured = survey::configured(survivors, best);
     liveness::check_stopped(survivors, configured, &arguments.connect).await?;
+    liveness::check_related(survivors)?;
     let line = create::line(&arguments.placement, survivors, best)?;
 
     let staging = Staging::begin(to)?;

@@ -18,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The result of confirming that a member has the restored data.
 pub(crate) struct MemberCheck {
     pub(crate) id: ServerId,
-    /// What was compared, or the reason why the member's data is not confirmed.
+    /// The values that were compared, or the reason why the member's data is not confirmed.
     pub(crate) result: Result<&'static str, String>,
 }
 

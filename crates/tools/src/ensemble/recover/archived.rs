@@ -2,14 +2,14 @@
 //! in the archive for the new ensemble.
 
 use zabra_archive::replay::{self, Archived, LocalFiles, Source as _, Until};
-use zabra_archive::{Archive, Error, Identities};
+use zabra_archive::{Archive, Error, Identities, is_archived_in};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print_stderr;
 use zabra_restore::store_of;
 use zabra_storage::Timeline;
 use zabra_system::chain;
 use zabra_tree::Tree;
-use zabra_types::{Epoch, Zxid};
+use zabra_types::{Epoch, Members, Zxid};
 
 use super::arguments::RecoverArguments;
 use super::files::ServerFiles;
@@ -80,8 +80,9 @@ impl SurvivingArchive {
         })
     }
 
-    /// Finds the last archived transaction. This needs no decryption key.
-    pub(super) fn inspect(&self) -> Survivor {
+    /// Finds the last archived transaction, which needs no decryption key, and the members at that time. `disks`
+    /// are the surviving data directories.
+    pub(super) fn inspect(&self, disks: &[Survivor]) -> Survivor {
         let newest = self.get().map_err(str::to_owned).and_then(|archived| {
             let archived = archived.ok_or("it is empty")?;
             let timelines = archived.archive().timelines().map_err(|error| error.to_string())?;
@@ -90,10 +91,7 @@ impl SurvivingArchive {
                 timeline.and_then(|it| Some((it.last_zxid()?, it.spans.last()))).ok_or("it is empty")?;
             let written = span.filter(|span| span.last > span.after).map(|span| span.last_time.millis());
             let snapshot = archived.bases().last().map_or(Zxid::ZERO, |base| base.zxid);
-            Ok((
-                Database { last, written, snapshot, nodes: None },
-                archived.members_at(last).and_then(parse_members),
-            ))
+            Ok((Database { last, written, snapshot, nodes: None }, members(archived, last, disks)))
         });
         let (contents, members) = match newest {
             Ok((database, members)) => (DirContents::Intact(database), members),
@@ -107,6 +105,25 @@ impl SurvivingArchive {
             members,
             checks: DataChecks::default(),
         }
+    }
+}
+
+/// Returns the members at `last`, the end of the archive. Returns `None` if one of `disks` continues the archive's
+/// history, because that directory has a list that is at least as new.
+fn members(archived: &Archived, last: Zxid, disks: &[Survivor]) -> Option<Members> {
+    let continues = |disk: &Survivor| {
+        disk.members.is_some()
+            && disk.contents.database().is_some_and(|database| database.last >= last)
+            && is_archived_in(&disk.files.data_dir, archived.archive().id())
+    };
+    if disks.iter().any(continues) {
+        return None;
+    }
+    let bar = progress::counter("looking for membership changes in the archive");
+    match archived.last_members(&|| bar.inc(1)) {
+        Ok(members) => parse_members(&members?),
+        // An archive whose transactions cannot be read is never the source of the new ensemble.
+        Err(_) => parse_members(archived.members_at(last)?),
     }
 }
 

@@ -116,8 +116,16 @@ pub(super) fn check_related(survivors: &[Survivor]) -> Result<(), Failure> {
         if !theirs.servers.iter().any(|(id, server)| {
             newest.servers.get(id).is_some_and(|other| other.addresses == server.addresses)
         }) {
+            let remedy = match survivor.medium {
+                Medium::Archive => "pass --no-archive, or the right archive with --archive",
+                _ if survivors.iter().filter(|other| other.medium != Medium::Archive).count() == 1 => {
+                    "pass the directory of a later member, or run `zabra restore ARCHIVE --to DIR`"
+                }
+                _ => "leave it out",
+            };
             let text = format!(
-                "{} has no ensemble member in common with the other directories: it belongs to another ensemble, or is too old to be useful; leave it out",
+                "nothing was changed: {} has no member in common with the newest member list, so it belongs to another ensemble or \
+                 is too old to be useful; {remedy}",
                 survivor.files.data_dir.display()
             );
             return Err(Failure::new(Code::Invocation, text));

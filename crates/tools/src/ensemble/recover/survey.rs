@@ -45,7 +45,7 @@ pub(super) struct Survivor {
     pub(super) checks: DataChecks,
 }
 
-/// What is known about the correctness of a directory's data.
+/// The evidence for and against the correctness of a directory's data.
 #[derive(Debug, Default)]
 pub(super) struct DataChecks {
     /// Whether the server recorded that a quorum had other data.
@@ -250,7 +250,7 @@ pub(super) fn configured<'a>(survivors: &'a [Survivor], best: &'a Survivor) -> &
 
 /// Returns the member list with the highest version among the surviving data directories.
 pub(super) fn members(survivors: &[Survivor]) -> Option<&Members> {
-    // In a tie, the last one wins. Prefer the servers to an archive, whose list may be a day old.
+    // In a tie, the last one wins. Prefer the servers to an archive, whose list may predate an edit of zoo.cfg.
     let (archives, servers): (Vec<_>, Vec<_>) =
         survivors.iter().partition(|survivor| survivor.medium == Medium::Archive);
     archives

@@ -163,3 +163,44 @@ fn recover_refuses_the_data_of_unrelated_servers() {
     refuse(&roots[0], &["ensemble", "recover", &dirs[0], &dirs[1], "--to", "new"], "different ensembles");
     assert!(dirs.iter().all(|dir| !Path::new(dir).join("myid.retired").exists()));
 }
+
+#[test]
+fn recover_follows_the_membership_changes_after_the_last_archived_snapshot() {
+    let root = TempDir::new().unwrap();
+    let (mut one, mut two) = (first(&root), Server::new(&root, "two"));
+    let add_archive = |server: &Server| {
+        let settings = fs::read_to_string(server.config()).unwrap() + &archive_settings(&root);
+        fs::write(server.config(), settings).unwrap();
+    };
+    add_archive(&one);
+    one.run_zabra(&one.config());
+    wait_for_snapshot(&root, &one, "/start");
+    one.kill();
+    assert!(Command::new("cp").args(["-r", "first", "stale"]).current_dir(&root).status().unwrap().success());
+    one.run_zabra(&one.config());
+    one.wait_serving();
+
+    two.join(&one, &[]);
+    eventually(&two, || two.dir.join("joined").exists());
+    two.kill();
+    add_archive(&two);
+    two.run_zabra(&two.config());
+    two.write("/joined");
+    wait_archived(&root, &two, "/joined");
+    change(&["remove", "1"], &two);
+    one.kill();
+    two.write("/replaced");
+    wait_archived(&root, &two, "/replaced");
+
+    // Only the archived transactions show that the ensemble lives on in server 2.
+    let stale = ["ensemble", "recover", "stale", "--archive", &archive_url(&root), "--to", "new"];
+    refuse(&root, &stale, "server 2 is serving");
+    two.kill();
+    refuse(&root, &stale, "zabra restore ARCHIVE");
+
+    succeed(&root, &["ensemble", "recover", "two/zoo.cfg", "--to", "new"]);
+    two.dir = root.path().join("new");
+    two.run_zabra(&two.config());
+    wait_for_snapshot(&root, &two, "/recovered");
+    assert!(two.has("/replaced"));
+}
