@@ -7,12 +7,12 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::any;
-use zabra_console::files::{self, CSS, File, HTML, SCRIPT, SVG};
+use zabra_web::{CSS, File, HTML, SCRIPT, SVG};
 
 /// The console's URL path.
 const PAGE: &str = "/client/";
 
-static FILES: &[File] = zabra_console::files! {
+static FILES: &[File] = zabra_web::files! {
     "accounts.js": SCRIPT,
     "actions.js": SCRIPT,
     "activity.js": SCRIPT,
@@ -49,7 +49,7 @@ static FILES: &[File] = zabra_console::files! {
 
 /// Adds the console's routes to the API router.
 pub(crate) fn with_page(api: Router) -> Router {
-    let page = any(async |request: Request| files::answer(PAGE, &[FILES, files::SHARED], &request));
+    let page = any(async |request: Request| zabra_web::answer(PAGE, &[FILES, zabra_web::SHARED], &request));
     let pages = Router::new().route("/client", page.clone()).route(PAGE, page.clone());
     api.layer(from_fn(refuse_other_sites)).merge(pages.route("/client/{file}", page))
 }
@@ -57,7 +57,7 @@ pub(crate) fn with_page(api: Router) -> Router {
 /// Rejects cross-site requests, because a logged-in browser may attach its session cookies to requests made
 /// by any website.
 async fn refuse_other_sites(request: Request, next: Next) -> Response {
-    if files::is_cross_site(request.headers()) {
+    if zabra_web::is_cross_site(request.headers()) {
         let text = "Cross-site requests are refused.\n";
         let mut response = (StatusCode::FORBIDDEN, text).into_response();
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn all_web_console_files_are_embedded_and_their_imports_resolve() {
-        files::check(concat!(env!("CARGO_MANIFEST_DIR"), "/page"), &[FILES], &[FILES, files::SHARED]);
+        zabra_web::check(concat!(env!("CARGO_MANIFEST_DIR"), "/page"), &[FILES], &[FILES, zabra_web::SHARED]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use axum::response::Response;
 use corral_api::BODY_MAX;
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
-use zabra_console::{Exhausted, Pool};
+use zabra_net::budget::{Exhausted, Pool};
 use zabra_net::http::HostLimit;
 use zabra_net::transport::Security;
 use zabra_net::{Peer, serve_http};

@@ -24,8 +24,8 @@ use zabra_auth::DigestAlgorithm;
 use zabra_net::Peer;
 use zabra_server::inspect::Inspector;
 use zabra_types::{Identity, Perms};
+use zabra_web::is_cross_site;
 
-use crate::files::is_cross_site;
 use crate::response::ApiError;
 
 /// The user whose password is `admin.consolePassword`.

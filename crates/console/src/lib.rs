@@ -2,14 +2,14 @@
 //!
 //! Start with [`pages`], which a server mounts next to its admin commands. The routes are in one table in
 //! `api`, and access control is in `access`. The front end is in the `page` directory: plain JavaScript
-//! modules with no build step, embedded in the binary. It talks to the server only through the API. Other
-//! programs' consoles share its frame; see [`files`](mod@files).
+//! modules with no build step, embedded in the binary. It talks to the server only through the API. The
+//! files that it shares with Corral's console are in `zabra-web`.
 
 mod access;
 mod api;
 mod ensemble;
 mod fallback;
-pub mod files;
+mod files;
 mod health;
 mod past;
 mod peers;
@@ -24,7 +24,6 @@ use axum::response::Response;
 use axum::routing::{any, get};
 use zabra_config::{Admin, ConsoleMode};
 use zabra_net::Peer;
-pub use zabra_net::budget::{Exhausted, Pool, Reservation};
 use zabra_server::Pages;
 use zabra_server::inspect::Inspector;
 
@@ -71,7 +70,7 @@ fn router(inspector: Inspector) -> Router {
         budget: Budget::default(),
         past: past::Past::default(),
     });
-    let page = any(async |request: Request| files::answer(PAGE, &[files::OWN, files::SHARED], &request));
+    let page = any(async |request: Request| zabra_web::answer(PAGE, &[files::OWN, zabra_web::SHARED], &request));
     router
         .route("/console", page.clone())
         .route("/console/{*file}", page.clone())
