@@ -12,12 +12,12 @@ use corral_store::{Sealer, StateCache};
 use serde_json::{Value, json};
 use ureq::Body;
 use ureq::http::Response;
+use zabra_cli::escape::one_field;
 
 use crate::console;
 use crate::failure::Failure;
 use crate::files::write_private;
 use crate::https::{Trust, agent};
-use crate::terminal::escape_value;
 use crate::{output, progress};
 
 /// The file in the data directory that holds the API endpoint and keys.
@@ -288,9 +288,9 @@ impl Client {
         match root["errortext"].as_str() {
             Some(error) if root["errorcode"] == COMMAND_UNAVAILABLE => Err(Failure::Refused(format!(
                 "{}. Some commands need an administrator's API keys, and a read-only account can only list",
-                escape_value(error)
+                one_field(error)
             ))),
-            Some(error) => Err(Failure::Refused(escape_value(error))),
+            Some(error) => Err(Failure::Refused(one_field(error))),
             None => Ok(root),
         }
     }
@@ -332,7 +332,7 @@ impl Client {
                 Some(1) => Ok(Some(answer["jobresult"].clone())),
                 _ => {
                     let text = answer["jobresult"]["errortext"].as_str().unwrap_or("the job failed");
-                    Err(Failure::Refused(escape_value(text)))
+                    Err(Failure::Refused(one_field(text)))
                 }
             }
         })

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use crate::cli::{Command, Host, Image};
 use crate::client::Client;
@@ -15,7 +16,6 @@ use crate::network::{address, balancer, group, net, rule};
 use crate::output::{print_notice, print_table};
 use crate::run::print_row;
 use crate::storage::{pool, snapshot, volume};
-use crate::terminal::escape_value;
 use crate::vm_console::{attach, log, vnc};
 
 /// Runs a command and prints its output.
@@ -52,7 +52,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             columns.extend(["account", "id"].into_iter().filter(|_| of_all));
             print_table(&machines, json, &columns);
             for machine in machines.iter().filter(|machine| !json && machine["corralhealth"].is_string()) {
-                let name = escape_value(field(machine, "name"));
+                let name = one_field(field(machine, "name"));
                 print_notice(format_args!("{} {}", headline(&name, machine), field(machine, "corralreason")));
             }
         }
@@ -192,13 +192,13 @@ fn run_vm_command(
 fn print_problems(client: &Client, hosts: &[Value]) {
     let reasons: Vec<_> = hosts.iter().filter_map(|host| host["corralreason"].as_str()).collect();
     for reason in &reasons {
-        say!("{}", escape_value(reason));
+        say!("{}", one_field(reason));
     }
     // A server of an earlier release has no alerts.
     for alert in all(client, "listAlerts", "alert", &[]).unwrap_or_default() {
         let summary = field(&alert, "summary");
         if !reasons.iter().any(|reason| reason.contains(summary)) {
-            print_notice(format_args!("alert: {}", escape_value(summary)));
+            print_notice(format_args!("alert: {}", one_field(summary)));
         }
     }
 }
@@ -235,7 +235,7 @@ fn why(client: &Client, name: &str) -> Result<(), Failure> {
     say!("{}", headline(name, machine));
     if let Some(reason) = reason {
         let what = if state == "Running" { "Restarted" } else { "Reason" };
-        say!("  {what}: {}.", escape_value(reason));
+        say!("  {what}: {}.", one_field(reason));
     } else if state == "Stopped" && obstacle.is_none() {
         say!("  Stopped by a user, or never started.");
     }

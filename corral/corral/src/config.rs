@@ -7,10 +7,10 @@ use std::path::{Path, PathBuf};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, Args as _, CommandFactory as _, FromArgMatches as _, Parser as _};
+use zabra_cli::escape::escaped;
 use zabra_config::properties::{Entry, Properties};
 
 use crate::cli::{Cli, Command, Up};
-use crate::terminal::escape_lines;
 
 /// The configuration file of the systemd service.
 pub(crate) const INSTALLED: &str = "/etc/corral/corral.conf";
@@ -58,7 +58,7 @@ pub(crate) fn parse(mut arguments: Vec<OsString>, installed: Option<&Path>) -> R
         _ => return Ok(cli),
     };
     let invalid = |problem: &dyn Display| {
-        clap::Error::raw(ErrorKind::InvalidValue, escape_lines(&format!("{}: {problem}\n", file.display())))
+        clap::Error::raw(ErrorKind::InvalidValue, escaped(&format!("{}: {problem}\n", file.display())))
     };
     let settings = read(file).map_err(|problem| invalid(&problem))?;
     if cli.data.is_none() && settings.get("data").is_none() {

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use corral_model::TemplateId;
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{self, field};
 use crate::output::{print_notice, print_table};
 use crate::size;
-use crate::terminal::escape_value;
 
 /// How often to poll an image that is being downloaded.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -83,7 +83,7 @@ fn resolve(client: &Client, name: &str, is_trusted: impl Fn(&Value) -> bool) -> 
     }
     if let Some(other) = others.iter().find(|image| is_meant(image)).filter(|_| !images.iter().any(is_meant))
     {
-        let [account, id] = ["account", "id"].map(|field| escape_value(other[field].as_str().unwrap_or("-")));
+        let [account, id] = ["account", "id"].map(|field| one_field(other[field].as_str().unwrap_or("-")));
         return Err(Failure::Refused(format!(
             "you have no image named {name}; the account {account} has one. If you mean that image, use its ID: {id}"
         )));
@@ -200,7 +200,7 @@ pub(crate) fn add(client: &Client, name: &str, source: &Source, uefi: bool) -> R
         if status != "Downloading" {
             // The import failed, so delete the unusable template.
             client.call("deleteTemplate", &[("id", &id)])?;
-            return Err(Failure::Refused(escape_value(status)));
+            return Err(Failure::Refused(one_field(status)));
         }
         std::thread::sleep(POLL_INTERVAL);
     }

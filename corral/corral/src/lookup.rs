@@ -2,10 +2,10 @@
 
 use corral_model::VmId;
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use crate::client::Client;
 use crate::failure::Failure;
-use crate::terminal::escape_value;
 
 /// Returns all rows of a list command, without paging.
 pub(crate) fn all(
@@ -49,7 +49,7 @@ pub(crate) fn id_by_name(rows: &[Value], key: &str, name: &str) -> Result<String
             lines.join("\n  ")
         )));
     }
-    let names: Vec<_> = rows.iter().filter_map(|row| row["name"].as_str()).map(escape_value).collect();
+    let names: Vec<_> = rows.iter().filter_map(|row| row["name"].as_str()).map(one_field).collect();
     let others =
         if names.is_empty() { "there are none".into() } else { format!("available: {}", names.join(", ")) };
     let kind = match key {

@@ -3,11 +3,8 @@
 use std::fmt;
 use std::io::{ErrorKind, Write as _};
 
-use comfy_table::Table;
-use comfy_table::presets::NOTHING;
 use serde_json::Value;
-
-use crate::terminal::{escape_lines, escape_value};
+use zabra_cli::escape::{escaped, one_field};
 
 /// Prints a line to stdout like `println!`, with control characters escaped. Ignores a broken pipe, as when
 /// the output goes to `head`.
@@ -16,7 +13,7 @@ macro_rules! say {
 }
 
 pub(crate) fn line(text: fmt::Arguments<'_>) {
-    match writeln!(std::io::stdout(), "{}", escape_lines(&text.to_string())) {
+    match writeln!(std::io::stdout(), "{}", escaped(&text.to_string())) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => {
             panic!("cannot write to stdout: {error}")
         }
@@ -26,18 +23,15 @@ pub(crate) fn line(text: fmt::Arguments<'_>) {
 
 /// Prints a line to stderr, and ignores write errors.
 pub(crate) fn print_notice(text: fmt::Arguments<'_>) {
-    let _ = writeln!(std::io::stderr(), "corral: {}", escape_lines(&text.to_string()));
+    let _ = writeln!(std::io::stderr(), "corral: {}", escaped(&text.to_string()));
 }
 
 /// Formats rows as a table without borders, with two spaces between columns and control characters escaped.
 pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
-    let mut table = Table::new();
-    table.load_style(NOTHING);
-    table.add_rows(rows.iter().map(|row| row.iter().map(|cell| escape_value(cell)).collect::<Vec<_>>()));
-    for column in table.column_iter_mut() {
-        column.set_padding((0, 2));
-    }
-    table.trim_fmt()
+    let rows: Vec<Vec<_>> = rows.iter().map(|row| row.iter().map(|cell| one_field(cell)).collect()).collect();
+    let mut text = zabra_cli::table::aligned(&rows);
+    text.pop();
+    text
 }
 
 /// Prints API objects as JSON, or as a table of the given fields.

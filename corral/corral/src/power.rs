@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
+use zabra_cli::escape::one_field;
 
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::input::read_secret;
 use crate::lookup::{all, field, find};
 use crate::output::{print_notice, print_table};
-use crate::terminal::escape_value;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -130,14 +130,14 @@ pub(crate) fn declare_off(client: &Client, host: &str, cancel: bool) -> Result<(
 /// Prints the state of a host and of its power management, for `corral why`.
 pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
     let host = describe(client, id)?;
-    let (name, bmc) = (escape_value(field(&host, "name")), &host["outofbandmanagement"]);
+    let (name, bmc) = (one_field(field(&host, "name")), &host["outofbandmanagement"]);
     match host["corralreason"].as_str() {
-        Some(reason) => say!("Host {name} is up, but has a problem.\n  {}", escape_value(reason)),
+        Some(reason) => say!("Host {name} is up, but has a problem.\n  {}", one_field(reason)),
         None => say!("Host {name} is {}.", field(&host, "state").to_lowercase()),
     }
     let ha = client.call("listHostHAResources", &[("hostid", id)])?;
     if let Some(why) = ha["hostha"][0]["corralwhy"].as_str() {
-        say!("  {}", escape_value(why));
+        say!("  {}", one_field(why));
     } else if host["resourcestate"] == "Degraded" {
         say!("  An operator has declared that it is off.");
     } else if host["state"] != "Up" {
@@ -148,7 +148,7 @@ pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
         say!("  If you know that it has no power: corral host off {name}");
     }
     if let Some(problem) = bmc["description"].as_str() {
-        say!("  Its power state cannot be read: {}.", escape_value(problem));
+        say!("  Its power state cannot be read: {}.", one_field(problem));
     }
     Ok(())
 }

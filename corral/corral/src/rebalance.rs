@@ -4,12 +4,12 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use clap::Args;
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use crate::client::{Client, poll};
 use crate::failure::Failure;
 use crate::lookup::{all, field, id_by_name};
 use crate::output::{aligned, print_table};
-use crate::terminal::escape_value;
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -139,7 +139,7 @@ fn execute(client: &Client, plan: &Value, shows_progress: bool) -> Result<Value,
                 Some(error) => format!("not moved: {error}"),
                 None => format!("on {}", field(step, "destinationhostname")),
             };
-            say!("{}  {}", escape_value(field(step, "virtualmachinename")), escape_value(&outcome));
+            say!("{}  {}", one_field(field(step, "virtualmachinename")), one_field(&outcome));
             shown += 1;
         }
         Ok((current["status"] == "COMPLETED").then(|| current.clone()))

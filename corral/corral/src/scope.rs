@@ -1,11 +1,11 @@
 //! Finds the domain and the account that `--domain` and `--account` name.
 
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, has_id};
-use crate::terminal::escape_value;
 
 /// An account or a domain, as the API lists it.
 pub(crate) enum Holder {
@@ -34,7 +34,7 @@ impl Holder {
 
     /// Names the holder in a sentence.
     pub(crate) fn describe(&self) -> String {
-        escape_value(&match self {
+        one_field(&match self {
             Self::Account(row) => format!("account {} in {}", field(row, "name"), field(row, "domainpath")),
             Self::Domain(row) => format!("domain {}", field(row, "path")),
         })
@@ -42,7 +42,7 @@ impl Holder {
 }
 
 fn joined<'a>(rows: impl IntoIterator<Item = &'a Value>, name: &str) -> String {
-    escape_value(&rows.into_iter().map(|row| field(row, name)).collect::<Vec<_>>().join(", "))
+    one_field(&rows.into_iter().map(|row| field(row, name)).collect::<Vec<_>>().join(", "))
 }
 
 /// Returns the domain with this ID or path, or else the only one with this name. A path may omit `ROOT`.
@@ -72,8 +72,7 @@ fn pick_account(accounts: &[Value], name: &str, domain: Option<&Value>) -> Resul
     match found[..] {
         [row] => Ok(row.clone()),
         [] => {
-            let place =
-                domain.map(|it| format!(" in {}", escape_value(field(it, "path")))).unwrap_or_default();
+            let place = domain.map(|it| format!(" in {}", one_field(field(it, "path")))).unwrap_or_default();
             let names = joined(inside(), "name");
             let others =
                 if names.is_empty() { "there are none".into() } else { format!("available: {names}") };

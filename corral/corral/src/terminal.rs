@@ -1,35 +1,6 @@
-//! Sanitizes text from other accounts and from guests before printing, so that its control characters cannot
-//! manipulate the terminal.
+//! Makes a guest's serial output safe to print.
 
-use std::fmt::Write as _;
-
-/// Whether a character controls the terminal, or changes the order in which the text after it is shown.
-fn is_unsafe(character: char) -> bool {
-    character.is_control() || matches!(character, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
-
-/// Escapes all control characters in `text`, including newlines, so that it prints safely on one line.
-pub(crate) fn escape_value(text: &str) -> String {
-    escape(text, is_unsafe)
-}
-
-/// Escapes control characters, except newlines and tabs. Uses JSON's `\uXXXX` escapes, so JSON output still
-/// parses to the same value.
-pub(crate) fn escape_lines(text: &str) -> String {
-    escape(text, |character| is_unsafe(character) && !matches!(character, '\n' | '\t'))
-}
-
-fn escape(text: &str, needs_escape: impl Fn(char) -> bool) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        if needs_escape(character) {
-            let _ = write!(escaped, "\\u{:04x}", u32::from(character));
-        } else {
-            escaped.push(character);
-        }
-    }
-    escaped
-}
+use zabra_cli::escape::is_terminal_control;
 
 /// Strips terminal control sequences from serial console output. Boot messages contain so many that escaping
 /// them would make the log unreadable.
@@ -54,7 +25,7 @@ pub(crate) fn plain_log(log: &str) -> String {
                 }
             },
             '\r' => has_returned = !plain.is_empty() && !plain.ends_with('\n'),
-            _ if is_unsafe(character) && !matches!(character, '\n' | '\t') => {}
+            _ if is_terminal_control(character) => {}
             _ => {
                 if std::mem::take(&mut has_returned) && character != '\n' {
                     plain.push('\n');
@@ -82,18 +53,8 @@ mod tests {
 
     proptest! {
         #[test]
-        fn sanitized_text_contains_no_unsafe_control_characters(text in HOSTILE) {
-            prop_assert!(!escape_value(&text).contains(is_unsafe));
-            for printed in [escape_lines(&text), plain_log(&text)] {
-                prop_assert!(!printed.replace(['\n', '\t'], "").contains(is_unsafe), "{:?}", printed);
-            }
-        }
-
-        #[test]
-        fn escaping_json_for_the_terminal_does_not_change_its_parsed_value(text in HOSTILE) {
-            let value = serde_json::json!({ "name": text });
-            let printed = escape_lines(&format!("{value:#}"));
-            prop_assert_eq!(serde_json::from_str::<serde_json::Value>(&printed).unwrap(), value);
+        fn plain_log_has_no_control_characters(text in HOSTILE) {
+            prop_assert!(!plain_log(&text).contains(is_terminal_control));
         }
     }
 }

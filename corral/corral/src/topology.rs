@@ -2,12 +2,12 @@
 
 use clap::Subcommand;
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find, id_by_name, zone};
 use crate::output::print_table;
-use crate::terminal::escape_value;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PodCommand {
@@ -174,7 +174,7 @@ pub(crate) fn print_disabled(client: &Client, hosts: &[Value]) {
             let members = hosts.iter().filter(|host| host[kind.host_field] == group["id"]);
             let names = members.map(|host| field(host, "name")).collect::<Vec<_>>().join(", ");
             if group["allocationstate"] == "Disabled" && !names.is_empty() {
-                let (name, names) = (escape_value(field(&group, "name")), escape_value(&names));
+                let (name, names) = (one_field(field(&group, "name")), one_field(&names));
                 say!("{} {name} is disabled, so no new VMs are placed on {names}", kind.key);
             }
         }

@@ -27,6 +27,11 @@ pub fn one_line(text: &str) -> String {
     escaped(text).replace('\r', "\\u000d").replace('\n', "\\u000a")
 }
 
+/// Like [`one_line`], but also escapes tabs, so that the text cannot shift the columns of a table.
+pub fn one_field(text: &str) -> String {
+    one_line(text).replace('\t', "\\u0009")
+}
+
 /// Returns whether a terminal interprets this character rather than displaying it. This includes
 /// bidirectional overrides, which can disguise text by reordering it.
 pub fn is_terminal_control(c: char) -> bool {
@@ -36,7 +41,26 @@ pub fn is_terminal_control(c: char) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    const HOSTILE: &str = r#"[a0;\[\]P\\"\x00\x07\x08\t\n\r\x1b\x7f\x{9b}\x{202e}é]{0,16}"#;
+
+    proptest! {
+        #[test]
+        fn escaped_text_has_no_control_characters(text in HOSTILE) {
+            prop_assert!(!one_field(&text).contains(|c: char| c.is_control() || is_terminal_control(c)));
+            prop_assert!(!escaped(&text).replace("\r\n", "").contains(is_terminal_control));
+        }
+
+        #[test]
+        fn escaped_json_has_the_same_value(text in HOSTILE) {
+            let value = serde_json::json!({ "name": text });
+            let printed = format!("{value:#}");
+            prop_assert_eq!(serde_json::from_str::<serde_json::Value>(&escaped(&printed)).unwrap(), value);
+        }
+    }
 
     #[test]
     fn terminal_control_characters_are_escaped() {
@@ -50,8 +74,5 @@ mod tests {
             assert_eq!(escaped(text), shown);
         }
         assert_eq!(one_line("a\r\nb\x1b"), "a\\u000d\\u000ab\\u001b");
-        let json = serde_json::json!({ "data": "\u{9b}2J\x1b" });
-        let back: serde_json::Value = serde_json::from_str(&escaped(&json.to_string())).unwrap();
-        assert_eq!(back, json);
     }
 }

@@ -1,4 +1,4 @@
-//! Code that the commands of `zabra` share: exit codes, terminal output, client settings, and finding the servers to connect to.
+//! Code that the commands of `zabra` and `corral` share: exit codes, terminal output, client settings, and finding the servers to connect to.
 
 pub mod client_configuration;
 pub mod escape;
@@ -7,6 +7,7 @@ pub mod export;
 pub mod java_time;
 pub mod local_ensemble;
 pub mod quorum;
+pub mod screen;
 pub mod signals;
 pub mod stdio;
 pub mod suggest;

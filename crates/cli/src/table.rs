@@ -3,18 +3,18 @@
 use comfy_table::{Table, presets};
 
 /// Formats rows as lines of aligned columns. The last column is not padded.
-pub fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
+pub fn aligned(rows: &[impl AsRef<[String]>]) -> String {
     padded(rows, 2).iter().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
 /// Formats rows as the lines of a table without borders. Each column, including the last, is followed by
 /// `gap` spaces.
-pub fn padded<const N: usize>(rows: &[[String; N]], gap: u16) -> Vec<String> {
+pub fn padded(rows: &[impl AsRef<[String]>], gap: u16) -> Vec<String> {
     let mut table = Table::new();
-    table.load_style(presets::NOTHING).add_rows(rows);
+    table.load_style(presets::NOTHING).add_rows(rows.iter().map(AsRef::as_ref));
     for (at, column) in table.column_iter_mut().enumerate() {
         // comfy-table makes an empty column one character wide.
-        let is_empty = rows.iter().all(|row| row[at].is_empty());
+        let is_empty = rows.iter().all(|row| row.as_ref().get(at).is_none_or(String::is_empty));
         column.set_padding((0, gap.saturating_sub(is_empty.into())));
     }
     table.lines().collect()

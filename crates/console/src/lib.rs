@@ -70,7 +70,8 @@ fn router(inspector: Inspector) -> Router {
         budget: Budget::default(),
         past: past::Past::default(),
     });
-    let page = any(async |request: Request| zabra_web::answer(PAGE, &[files::OWN, zabra_web::SHARED], &request));
+    let page =
+        any(async |request: Request| zabra_web::answer(PAGE, &[files::OWN, zabra_web::SHARED], &request));
     router
         .route("/console", page.clone())
         .route("/console/{*file}", page.clone())

@@ -5,7 +5,6 @@ mod frame;
 mod reading;
 mod render;
 mod roster;
-mod screen;
 mod source;
 
 use std::io::{self, IsTerminal as _, Read as _};
@@ -16,12 +15,12 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use zabra_cli::escape::escaped;
 use zabra_cli::exit::{Code, Failure};
+use zabra_cli::screen::{Screen, Tone};
 use zabra_cli::signals::ShutdownSignals;
 use zabra_cli::stdio::print;
 
 use self::frame::{Frame, State};
 use self::render::{Layout, Line};
-use self::screen::Screen;
 use self::source::Source;
 use crate::remote::ServerArguments;
 
@@ -130,14 +129,12 @@ async fn follow(mut source: Source, pause: Duration) -> io::Result<()> {
         screen.draw(|height, width| match &shown {
             Some((frame, time)) => {
                 let status = format!("Updated {time}.  p: paths or their parents  q: quit");
-                let mut lines = vec![Line::plain(&status)];
-                lines.extend(render::lines(
-                    frame,
-                    Layout { height: height.saturating_sub(1), width, parents },
-                ));
-                lines
+                let layout = Layout { height: height.saturating_sub(1), width, parents };
+                let lines =
+                    render::lines(frame, layout).into_iter().map(|line| (line.tone, line.text().to_owned()));
+                [(Tone::Plain, status)].into_iter().chain(lines).collect()
             }
-            None => vec![Line::plain("Querying the servers.  q: quit")],
+            None => vec![(Tone::Plain, "Querying the servers.  q: quit".to_owned())],
         })?;
         let event = tokio::select! {
             event = events.recv() => event,

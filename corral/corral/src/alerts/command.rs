@@ -2,13 +2,13 @@
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use super::webhook;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field};
 use crate::output::print_table;
-use crate::terminal::escape_value;
 
 /// The number of characters of an alert's ID that are shown.
 const SHORT_ID: usize = 8;
@@ -65,7 +65,7 @@ fn list(client: &Client, with_history: bool, json: bool) -> Result<(), Failure> 
             let [severity, kind, sent] = ["severity", "kind", "sent"].map(|name| field(alert, name));
             say!("{}  {severity}  {kind}  since {sent}", short_id(alert));
             for text in ["summary", "advice"].into_iter().filter_map(|name| alert[name].as_str()) {
-                say!("  {}", escape_value(text));
+                say!("  {}", one_field(text));
             }
         }
     }

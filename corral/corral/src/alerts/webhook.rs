@@ -7,13 +7,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use ring::rand::{SecureRandom as _, SystemRandom};
+use zabra_cli::escape::one_field;
 
 use crate::client::{Client, poll};
 use crate::failure::Failure;
 use crate::input::{STDIN, read_secret};
 use crate::lookup::{all, field, find};
 use crate::output::{print_notice, print_table};
-use crate::terminal::escape_value;
 
 /// How long `test` waits. The test may have to wait for one other attempt, and for the election of an alerter.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -110,7 +110,7 @@ fn test(client: &Client, name: &str, id: &str) -> Result<(), Failure> {
             "Delivered" => Ok(Some(())),
             "Failed" => Err(Failure::Refused(format!(
                 "webhook {name} did not accept the test message: {}",
-                escape_value(field(delivery, "error"))
+                one_field(field(delivery, "error"))
             ))),
             _ if started.elapsed() > TEST_TIMEOUT => Err(Failure::Refused(
                 "the test message has not been sent yet; check that a host with the controller role runs this version of Corral".into(),

@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use super::discovery::{PortKind, Target};
 use super::routes::{AUTHORITY, METRICS, TARGETS};
@@ -15,7 +16,6 @@ use crate::failure::Failure;
 use crate::files::write_private;
 use crate::keys::CloudKey;
 use crate::lookup::{all, field};
-use crate::terminal::escape_value;
 
 const RULES: &str = include_str!("../../monitoring/rules.yml");
 const DASHBOARD: &str = include_str!("../../monitoring/dashboard.json");
@@ -72,7 +72,7 @@ fn get(client: &Client, route: &str) -> Result<String, Failure> {
         }
         status => Err(Failure::Refused(format!(
             "cannot read the metrics (HTTP {status}): {}",
-            escape_value(text.trim())
+            one_field(text.trim())
         ))),
     }
 }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use corral_model::Cidr;
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use super::address::{acquire, cidr_list, find_address, release};
 use super::net::{self, find_network};
@@ -15,7 +16,6 @@ use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find, find_machine};
 use crate::output::{print_notice, print_table};
-use crate::terminal::escape_value;
 
 /// How long a gateway may take to start a load balancer before the command says what it is waiting for.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -184,7 +184,7 @@ fn await_gateway(client: &Client, job: &Value, network: &str) -> Result<Value, F
 pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
     let balancer = &client.call("listLoadBalancerRules", &[("id", id)])?["loadbalancerrule"][0];
     let [name, ip, port, private_port] =
-        ["name", "publicip", "publicport", "privateport"].map(|key| escape_value(field(balancer, key)));
+        ["name", "publicip", "publicport", "privateport"].map(|key| one_field(field(balancer, key)));
     let members = members_of(client, id)?;
     let up = members.iter().filter(|vm| vm["corralstate"] == "up").count();
     say!("Load balancer {name} on {ip}:{port} has {up} of {} members up.", members.len());
@@ -192,11 +192,11 @@ pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
         say!("  corral lb add {name} VM");
     }
     for vm in &members {
-        let (vm, state) = (escape_value(field(vm, "name")), field(vm, "corralstate"));
+        let (vm, state) = (one_field(field(vm, "name")), field(vm, "corralstate"));
         match state {
             "down" => say!("  {vm} is down: it has not passed its health check on port {private_port}."),
             "draining" => say!("  {vm} is draining: it is about to stop or migrate."),
-            _ => say!("  {vm} is {}.", escape_value(state)),
+            _ => say!("  {vm} is {}.", one_field(state)),
         }
     }
     net::explain(client, field(balancer, "networkid"))

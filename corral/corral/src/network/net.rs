@@ -5,13 +5,13 @@ use std::net::Ipv4Addr;
 use clap::Subcommand;
 use corral_model::{Cidr, NetworkId};
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use super::range::exact_range;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{all, field, find, find_machine, zone};
 use crate::output::print_table;
-use crate::terminal::escape_value;
 
 const OPEN_EGRESS_OFFERING: &str = "IsolatedNetworkOfferingWithOpenEgress";
 const CLOSED_EGRESS_OFFERING: &str = "DefaultIsolatedNetworkOfferingWithSourceNatService";
@@ -143,7 +143,7 @@ fn network_range(text: &str) -> Result<Cidr, String> {
 
 /// Escapes a reason from the API, and ends it with exactly one full stop.
 fn sentence(reason: &str) -> String {
-    format!("{}.", escape_value(reason.trim_end_matches('.')))
+    format!("{}.", one_field(reason.trim_end_matches('.')))
 }
 
 fn nic_in<'a>(vm: &'a Value, network: &str) -> Option<&'a Value> {
@@ -173,13 +173,13 @@ pub(crate) fn deployment_parameters(
 /// Prints whether a network is ready, and the reason if it is not.
 pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
     let network = &client.call("listNetworks", &[("id", id)])?["network"][0];
-    let name = escape_value(field(network, "name"));
+    let name = one_field(field(network, "name"));
     match network["corralreason"].as_str() {
         Some(reason) => say!("Network {name} is not ready.\n  Reason: {}", sentence(reason)),
         None => say!("Network {name} is ready."),
     }
     if let Some(host) = network["gatewayhostname"].as_str() {
-        say!("  Gateway host: {}.", escape_value(host));
+        say!("  Gateway host: {}.", one_field(host));
     }
     Ok(())
 }
@@ -189,7 +189,7 @@ pub(crate) fn explain_problems_of(client: &Client, vm: &Value) -> Result<(), Fai
     for nic in vm["nic"].as_array().into_iter().flatten() {
         let network = &client.call("listNetworks", &[("id", field(nic, "networkid"))])?["network"][0];
         if let Some(reason) = network["corralreason"].as_str() {
-            say!("  Network {} is not ready: {}", escape_value(field(network, "name")), sentence(reason));
+            say!("  Network {} is not ready: {}", one_field(field(network, "name")), sentence(reason));
         }
     }
     Ok(())

@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use crate::client::{Client, poll};
 use crate::failure::Failure;
 use crate::input::read_secret;
 use crate::lookup::{all, field, id_by_name, zone};
 use crate::output::{print_notice, print_table};
-use crate::terminal::escape_value;
 use crate::{image, size};
 
 /// How long `corral pool rm` waits for deleted disks to be erased.
@@ -151,7 +151,7 @@ fn await_probe(client: &Client, id: &str) -> Result<(), Failure> {
     })?;
     if let Some(reason) = probed["corralreason"].as_str() {
         remove(client, id, false)?;
-        return Err(Failure::Refused(format!("the pool was not added: {}", escape_value(reason))));
+        return Err(Failure::Refused(format!("the pool was not added: {}", one_field(reason))));
     }
     print(&probed);
     Ok(())
@@ -179,11 +179,11 @@ fn remove(client: &Client, id: &str, force: bool) -> Result<(), Failure> {
 }
 
 fn print(pool: &Value) {
-    say!("{}  {}", escape_value(field(pool, "name")), field(pool, "state"));
+    say!("{}  {}", one_field(field(pool, "name")), field(pool, "state"));
 }
 
 fn print_settings(pool: &Value) {
-    let (name, tags) = (escape_value(field(pool, "name")), escape_value(field(pool, "tags")));
+    let (name, tags) = (one_field(field(pool, "name")), one_field(field(pool, "tags")));
     let (allocated, capacity) = (&pool["disksizeallocated"], &pool["disksizetotal"]);
     let limit =
         if capacity.is_null() { "no limit".into() } else { format!("capacity {}", size::show(capacity)) };

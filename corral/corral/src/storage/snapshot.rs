@@ -3,6 +3,7 @@
 use clap::{Args, Subcommand, ValueEnum as _};
 use corral_model::SnapshotId;
 use serde_json::{Value, json};
+use zabra_cli::escape::one_field;
 
 use super::pool::find_pool;
 use super::schedule::{self, Interval};
@@ -13,7 +14,6 @@ use crate::image;
 use crate::lookup::{all, field, find, find_machine};
 use crate::output::{print_notice, print_table};
 use crate::size;
-use crate::terminal::escape_value;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -123,7 +123,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Ls { volume, all: of_all, json } => list(client, volume.as_deref(), of_all, json)?,
         Command::Revert { snapshot } => {
             let reverted = client.wait("revertSnapshot", &[("id", &find_snapshot(client, &snapshot)?)])?;
-            say!("{}  reverted to {snapshot}", escape_value(field(&reverted["snapshot"], "volumename")));
+            say!("{}  reverted to {snapshot}", one_field(field(&reverted["snapshot"], "volumename")));
         }
         Command::Restore { .. } => {
             return Err(Failure::Refused(
@@ -170,7 +170,7 @@ fn create(client: &Client, volume: &str, name: Option<&str>) -> Result<(), Failu
     let mut parameters = vec![("volumeid", field(&volume, "id"))];
     parameters.extend(name.map(|name| ("name", name)));
     let snapshot = &client.wait("createSnapshot", &parameters)?["snapshot"];
-    say!("{}  {}", escape_value(field(snapshot, "name")), size::show(&snapshot["virtualsize"]));
+    say!("{}  {}", one_field(field(snapshot, "name")), size::show(&snapshot["virtualsize"]));
     Ok(())
 }
 

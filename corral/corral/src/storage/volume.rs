@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 use corral_model::VolumeId;
 use serde_json::Value;
+use zabra_cli::escape::one_field;
 
 use super::{download, pool};
 use crate::client::Client;
@@ -13,7 +14,6 @@ use crate::image::Source;
 use crate::lookup::{all, field, find, find_machine, id_by_name, zone};
 use crate::output::print_table;
 use crate::size;
-use crate::terminal::escape_value;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -149,7 +149,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             let parameters =
                 [("volumeid", field(&volume, "id")), ("storageid", &to), ("livemigrate", "true")];
             let moved = &client.wait("migrateVolume", &parameters)?["volume"];
-            say!("{}  on {}", escape_value(field(moved, "name")), escape_value(field(moved, "storage")));
+            say!("{}  on {}", one_field(field(moved, "name")), one_field(field(moved, "storage")));
         }
         Command::Adopt { volume, disk, on } => {
             let volume = find_volume(client, &volume)?;
@@ -157,8 +157,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             let mut parameters = vec![("id", field(&volume, "id")), ("diskid", &disk)];
             parameters.extend(on.as_deref().map(|on| ("storageid", on)));
             let adopted = &client.wait("adoptVolumeDisk", &parameters)?["volume"];
-            let [name, disk, storage] =
-                ["name", "path", "storage"].map(|it| escape_value(field(adopted, it)));
+            let [name, disk, storage] = ["name", "path", "storage"].map(|it| one_field(field(adopted, it)));
             say!("{name}  disk {disk}  on {storage}");
         }
         Command::Upload { name, source, checksum } => {
@@ -301,7 +300,7 @@ fn list(client: &Client, of_all: bool, json: bool) -> Result<(), Failure> {
 pub(super) fn print(result: &Value) {
     let volume = &result["volume"];
     let vm = volume["vmname"].as_str().map_or("not attached".into(), |vm| format!("attached to {vm}"));
-    let name = escape_value(field(volume, "name"));
+    let name = one_field(field(volume, "name"));
     say!("{name}  {}  {vm}", size::show(&volume["size"]));
 }
 

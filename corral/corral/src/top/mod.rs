@@ -1,7 +1,6 @@
 //! `corral top`: the resource usage of hosts and VMs, live in a terminal or as one frame.
 
 mod frame;
-mod screen;
 
 use std::io::{IsTerminal as _, Read as _};
 use std::time::Duration;
@@ -9,9 +8,9 @@ use std::time::Duration;
 use clap::Args;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
+use zabra_cli::screen::{Screen, Tone};
 
 use self::frame::{Frame, Order};
-use self::screen::Screen;
 use crate::client::{Client, accept_stale_responses};
 use crate::failure::Failure;
 use crate::lookup::{all, find, require_root_admin};
@@ -119,7 +118,10 @@ async fn follow(source: Source, mut frame: Frame, options: &Options) -> Result<(
             None => "Sort by: c CPU, m memory, n network, d disk, a name.  q quits".into(),
         };
         screen
-            .draw(|height| [vec![status], frame.lines(height.saturating_sub(1))].concat())
+            .draw(|height, _| {
+                let lines = [status].into_iter().chain(frame.lines(height.saturating_sub(1)));
+                lines.map(|line| (Tone::Plain, line)).collect()
+            })
             .map_err(Failure::local)?;
         let event = tokio::select! {
             event = events.recv() => event,

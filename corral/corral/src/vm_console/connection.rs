@@ -19,6 +19,7 @@ use tokio_rustls::TlsConnector;
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 use tokio_tungstenite::tungstenite::protocol::frame::coding::CloseCode;
+use zabra_cli::escape::one_field;
 use zabra_tls::rustls::pki_types::ServerName;
 
 use super::channel::Duplex;
@@ -26,7 +27,6 @@ use super::websocket::{SILENCE_TIMEOUT, Socket, accept_key, socket};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::lookup::{field, find_machine};
-use crate::terminal::escape_value;
 
 /// The timeout for connecting to the API server and upgrading to a WebSocket.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -120,7 +120,7 @@ impl Machine {
         let status = response.status();
         if status != StatusCode::SWITCHING_PROTOCOLS {
             let text = to_bytes(Body::new(response.into_body()), REFUSAL_MAX).await.unwrap_or_default();
-            let text = escape_value(String::from_utf8_lossy(&text).trim());
+            let text = one_field(String::from_utf8_lossy(&text).trim());
             return Ok(Err(Failure::Refused(format!("the server refused the WebSocket ({status}). {text}"))));
         }
         if response
@@ -135,7 +135,7 @@ impl Machine {
 
     /// Puts the VM's name into a reason from the server.
     fn refusal(&self, reason: &str) -> Failure {
-        Failure::Refused(escape_value(&match reason.strip_prefix("the VM ") {
+        Failure::Refused(one_field(&match reason.strip_prefix("the VM ") {
             Some(rest) => format!("{} {rest}", self.name),
             None => format!("{}: {reason}", self.name),
         }))

@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use zabra_admin_api::{Role, Severity};
 use zabra_cli::escape::escaped;
+use zabra_cli::screen::Tone;
 use zabra_cli::table::padded;
 
 use super::frame::{Frame, Server, State};
@@ -19,15 +20,6 @@ pub(super) struct Layout {
     pub(super) width: usize,
     /// Whether to show the parents of the busiest paths instead of the paths.
     pub(super) parents: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Tone {
-    Plain,
-    Heading,
-    Good,
-    Warning,
-    Error,
 }
 
 /// A line that contains no control characters.
