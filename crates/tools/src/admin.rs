@@ -1,16 +1,9 @@
 //! `zabra status http://HOST:PORT`: shows the status of a whole ensemble, as reported by the HTTP admin API
 //! of one of its servers.
 
-use std::error::Error;
-use std::future::poll_fn;
-use std::io;
 use std::time::Duration;
 
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper::{Request, StatusCode, header};
-use hyper_util::rt::TokioIo;
+use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use zabra_admin_api::{Ensemble, Failure as Refusal, Member, Severity};
@@ -20,10 +13,10 @@ use zabra_cli::table::aligned;
 use zabra_client::Dial;
 use zabra_probe as probe;
 
+use crate::http;
+
 /// Request timeout. It is generous because the server first queries its peers, any of which may be slow.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// The maximum size of a response body in bytes.
-const BODY_LEN_MAX: usize = 64 << 20;
 
 /// The address and credentials of an admin server.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,17 +110,12 @@ impl AdminServer {
 
     async fn get<T: DeserializeOwned>(&self, dial: &dyn Dial, path: &str) -> Result<T, Failure> {
         let failure = |text: String| Failure::new(Code::Unexpected, format!("{}: {text}", self.address));
-        let mut request = Request::get(path).header(header::HOST, &self.address);
-        if let Some(login) = &self.login {
-            request = request.header(header::AUTHORIZATION, format!("digest {login}"));
-        }
-        let request = request
-            .body(Empty::new())
-            .map_err(|_| failure("the URL contains a control character".to_owned()))?;
-        let response = timeout(REQUEST_TIMEOUT, send(dial, &self.address, request))
-            .await
-            .map_err(|_| failure(probe::NO_ANSWER.to_owned()))?
-            .map_err(|error| failure(error.to_string()))?;
+        let authorization = self.login.as_ref().map(|login| format!("digest {login}"));
+        let response =
+            timeout(REQUEST_TIMEOUT, http::get(dial, &self.address, path, authorization.as_deref()))
+                .await
+                .map_err(|_| failure(probe::NO_ANSWER.to_owned()))?
+                .map_err(|error| failure(error.to_string()))?;
         let (status, body) = response.unzip();
         let body = body.unwrap_or_default();
         if status == Some(StatusCode::OK)
@@ -139,34 +127,6 @@ impl AdminServer {
             Ok(refusal) => refusal.error,
             Err(_) => "not a Zabra admin server, or its console is disabled (admin.console)".to_owned(),
         }))
-    }
-}
-
-/// Sends one request. Returns `None` if the server does not answer with a complete HTTP response.
-pub(crate) async fn send(
-    dial: &dyn Dial,
-    address: &str,
-    request: Request<Empty<Bytes>>,
-) -> io::Result<Option<(StatusCode, Bytes)>> {
-    let stream = TokioIo::new(probe::open(dial, address).await?);
-    let (mut sender, mut connection) = http1::handshake(stream).await.map_err(io::Error::other)?;
-    // The connection ends when `sender` is dropped at the end of this block.
-    let exchange = async move {
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = Limited::new(body, BODY_LEN_MAX).collect().await?;
-        Ok::<_, Box<dyn Error + Send + Sync>>((head.status, body.to_bytes()))
-    };
-    let (response, _) = tokio::join!(exchange, poll_fn(|cx| connection.poll_without_shutdown(cx)));
-    let error = match response {
-        Ok(response) => return Ok(Some(response)),
-        Err(error) => error,
-    };
-    if connection.into_parts().read_buf.starts_with(&probe::TLS_ALERT) {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, probe::NEEDS_TLS));
-    }
-    match error.source().and_then(|cause| cause.downcast_ref::<io::Error>()) {
-        Some(cause) => Err(io::Error::new(cause.kind(), cause.to_string())),
-        None => Ok(None),
     }
 }
 

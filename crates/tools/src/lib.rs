@@ -20,6 +20,7 @@ mod diff;
 pub mod digest;
 pub mod ensemble;
 pub mod history;
+mod http;
 mod large_node;
 mod progress;
 pub mod reload;

@@ -1,4 +1,4 @@
-//! A blocking HTTP client for the server's commands, with streamed bodies.
+//! Blocking calls of the server's commands, with streamed bodies.
 
 use std::convert::Infallible;
 use std::io::{self, Read};
@@ -9,10 +9,8 @@ use std::time::Duration;
 
 use http_body_util::BodyExt as _;
 use hyper::body::{Body, Buf as _, Bytes, Frame, Incoming, SizeHint};
-use hyper::client::conn::http1;
 use hyper::header::{self, HeaderMap, HeaderValue};
 use hyper::{Method, Request, StatusCode};
-use hyper_util::rt::TokioIo;
 use indicatif::ProgressBar;
 use serde_json::Value;
 use tokio::runtime::Runtime;
@@ -20,6 +18,8 @@ use tokio::sync::Notify;
 use tokio::time::timeout;
 use zabra_client::{BoxFuture, Dial};
 use zabra_probe as probe;
+
+use crate::http;
 
 /// The maximum time to wait for more data while reading an HTTP response.
 const READ_TIMEOUT: Duration = Duration::from_secs(120);
@@ -110,28 +110,18 @@ impl Endpoint {
         patience: Duration,
     ) -> io::Result<Response<'a>> {
         let method = if upload.is_some() { Method::POST } else { Method::GET };
-        let mut request = Request::builder()
-            .method(method)
-            .uri(format!("/commands/{command}"))
-            .header(header::HOST, &self.address);
-        if let Some(authorization) = &self.authorization {
-            request = request.header(
-                header::AUTHORIZATION,
-                HeaderValue::from_bytes(authorization.as_bytes())
-                    .map_err(|_| io::Error::other("the credentials contain a control character"))?,
-            );
-        }
         let body = upload.unwrap_or_else(|| Upload::new(Bytes::new(), ProgressBar::hidden()));
-        let mut request = request.body(body).map_err(io::Error::other)?;
+        let mut request = http::request(
+            method,
+            &self.address,
+            &format!("/commands/{command}"),
+            self.authorization.as_deref(),
+            body,
+        )?;
         if request.method() == Method::POST {
             expect_continue(&mut request);
         }
-        let exchange = async {
-            let stream = TokioIo::new(probe::open(&*self.dial, &self.address).await?);
-            let (mut sender, connection) = http1::handshake(stream).await.map_err(broken)?;
-            tokio::spawn(connection);
-            sender.send_request(request).await.map_err(broken)
-        };
+        let exchange = async { http::send(&*self.dial, &self.address, request).await?.map_err(broken) };
         let (head, body) = runtime.block_on(within(patience, exchange))?.into_parts();
         Ok(Response { status: head.status, headers: head.headers, runtime, body, chunk: Bytes::new() })
     }

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use http_body_util::Empty;
+use hyper::StatusCode;
 use hyper::body::Bytes;
-use hyper::{Request, StatusCode, header};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::time::timeout;
@@ -13,7 +12,7 @@ use zabra_admin_api::{Ensemble, Failure as Refusal, History, Sample, ServerStatu
 use zabra_client::Dial;
 use zabra_probe::{self as probe, ProbeResult};
 
-use crate::admin;
+use crate::http;
 
 /// The period that rates and latencies cover.
 pub(super) const WINDOW_SECONDS: i64 = 5;
@@ -191,14 +190,7 @@ impl Access {
         path: &str,
         authorization: Option<&str>,
     ) -> Result<(StatusCode, Bytes), String> {
-        let mut request = Request::get(path).header(header::HOST, address);
-        if let Some(authorization) = authorization {
-            request = request.header(header::AUTHORIZATION, authorization);
-        }
-        let request = request
-            .body(Empty::new())
-            .map_err(|_| "the address or the login contains a control character")?;
-        let response = timeout(REQUEST_TIMEOUT, admin::send(&*self.dial, address, request)).await;
+        let response = timeout(REQUEST_TIMEOUT, http::get(&*self.dial, address, path, authorization)).await;
         let response = response.map_err(|_| probe::NO_ANSWER)?.map_err(|error| describe(&error))?;
         response.ok_or_else(|| "the response is not HTTP".to_owned())
     }
