@@ -40,11 +40,6 @@ pub fn sign(parameters: &[(String, String)], secret_key: &str) -> String {
     STANDARD.encode(mac(&string_to_sign(&sorted, "*", false), secret_key).finalize().into_bytes())
 }
 
-/// Compares two secrets in constant time.
-pub(crate) fn constant_time_eq(shown: &str, secret: &str) -> bool {
-    mac("", shown).verify_slice(&mac("", secret).finalize().into_bytes()).is_ok()
-}
-
 fn mac(text: &str, secret_key: &str) -> Hmac<Sha1> {
     let mac = <Hmac<Sha1> as Mac>::new_from_slice(secret_key.as_bytes())
         .expect("HMAC should accept keys of any length");

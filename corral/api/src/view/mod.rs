@@ -27,6 +27,7 @@ use base64::engine::general_purpose::STANDARD;
 use corral_model::VmId;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use subtle::ConstantTimeEq as _;
 use tracing::warn;
 use zabra_admin_api::Failure;
 
@@ -36,7 +37,6 @@ use crate::dispatch;
 use crate::error::ApiError;
 use crate::parameters::{PARAMETERS_MAX, Parameters};
 use crate::session::Cookies;
-use crate::signature;
 use crate::throttle::Source;
 use journal::Journal;
 use listing::Listing;
@@ -205,7 +205,7 @@ impl Api {
             shown.as_deref().and_then(|shown| shown.split_once(':')).ok_or_else(ApiError::unauthorized)?;
         let keys = |user: &corral_model::User| user.keys.as_ref().is_some_and(|keys| keys.api_key == key);
         let is_right = |user: &corral_model::User| {
-            self.secret_key(user).is_some_and(|known| signature::constant_time_eq(secret, &known))
+            self.secret_key(user).is_some_and(|known| secret.as_bytes().ct_eq(known.as_bytes()).into())
         };
         let checked = world.users.iter().find(|(_, user)| keys(user)).ok_or_else(ApiError::unauthorized);
         let checked = checked.and_then(|(&id, user)| {

@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use corral_model::UserId;
+use subtle::ConstantTimeEq as _;
 
 use crate::password;
-use crate::signature::constant_time_eq;
 
 /// How long a ticket stays valid.
 const TICKET_LIFETIME: Duration = Duration::from_secs(5 * 60);
@@ -40,7 +40,8 @@ impl Tickets {
     pub(super) fn redeem(&self, secret: &str, now: Instant) -> Option<UserId> {
         let mut tickets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         tickets.retain(|ticket| now < ticket.expires_at);
-        let place = tickets.iter().position(|ticket| constant_time_eq(secret, &ticket.secret))?;
+        let place =
+            tickets.iter().position(|ticket| secret.as_bytes().ct_eq(ticket.secret.as_bytes()).into())?;
         tickets.remove(place).map(|ticket| ticket.user)
     }
 }

@@ -6,6 +6,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
+use subtle::ConstantTimeEq as _;
 
 /// The maximum size in bytes of a client's response.
 const MESSAGE_LEN_MAX: usize = 4096;
@@ -122,7 +123,7 @@ impl ServerLogin {
             let authorization = response.get("authzid");
             let exchange =
                 Exchange { user, password: &password, realm, nonce, client_nonce, digest_uri, authorization };
-            if constant_time_eq(&exchange.client_proof(), get("response")?) {
+            if exchange.client_proof().as_bytes().ct_eq(get("response")?.as_bytes()).into() {
                 let reply = format!("rspauth={}", exchange.server_proof()).into_bytes();
                 return Ok(ServerStep::Accepted { user: user.to_owned(), reply });
             }
@@ -130,13 +131,6 @@ impl ServerLogin {
         }
         Err(refused(why))
     }
-}
-
-/// Compares two hashes in constant time, so that timing does not reveal how much of the client's hash is
-/// correct.
-fn constant_time_eq(expected: &str, given: &str) -> bool {
-    let differences = expected.bytes().zip(given.bytes()).map(|(a, b)| a ^ b);
-    expected.len() == given.len() && differences.fold(0, |all, difference| all | difference) == 0
 }
 
 #[cfg(test)]
