@@ -72,11 +72,6 @@ impl World {
         Some((self.clusters.get(&id).map_or(PodId::default_of(zone), |cluster| cluster.pod), id))
     }
 
-    /// Returns whether a host exists, and neither the host nor its cluster or pod is disabled.
-    pub fn is_host_enabled(&self, host: HostId) -> bool {
-        self.hosts.spec(host).is_some_and(|host| !self.is_disabled(host))
-    }
-
     /// Returns whether a host record, its cluster or its pod is disabled.
     pub fn is_disabled(&self, host: &Host) -> bool {
         host.is_disabled

@@ -61,11 +61,6 @@ impl SnapshotCursor {
         self.zxid
     }
 
-    /// Returns how much of the tree has been scanned for the snapshot, in thousandths (0 to 1000).
-    pub fn permille(&self) -> u32 {
-        (u64::from(self.next) * 1000 / u64::from(self.end.max(1))) as u32
-    }
-
     /// Appends serialized nodes until `out` has grown by about `byte_budget` or all nodes are written. Always
     /// advances by at least one node.
     pub fn fill(&mut self, tree: &Tree, out: &mut Vec<u8>, byte_budget: usize) -> Progress {

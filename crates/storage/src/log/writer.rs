@@ -288,16 +288,6 @@ impl TxnLog {
         self.flushed
     }
 
-    /// Returns the number of unflushed transactions.
-    pub fn pending_entries(&self) -> u64 {
-        self.batch_entries
-    }
-
-    /// Returns the size of the unflushed entries, in bytes.
-    pub fn pending_bytes(&self) -> u64 {
-        self.batch.len() as u64
-    }
-
     /// Returns whether a failure has closed the log.
     pub fn is_closed(&self) -> bool {
         self.closed
