@@ -17,8 +17,8 @@ use core::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use crate::id::HostId;
-use crate::record::{Versioned, Znode};
-use crate::resource::{Directory, Entry, NoStatus, Resource, plain_resource, update, version_of};
+use crate::record::Versioned;
+use crate::resource::{Directory, NoStatus, agent_resource, plain_resource};
 
 /// A stage in a cloud's switch from plaintext to encryption. Only hosts in the same or adjacent stages can
 /// communicate, so a cloud moves to the next stage only when all its hosts have reached the current one.
@@ -83,44 +83,7 @@ pub struct MemberEntry {
     pub alive: bool,
 }
 
-impl Resource for Member {
-    type Id = HostId;
-    type Spec = Self;
-    type Status = NoStatus;
-    type Entry = MemberEntry;
-
-    const DIRECTORY: Directory = Directory::Zone("members");
-}
-
-impl Entry<Member, NoStatus> for MemberEntry {
-    const CHILDREN: &'static [&'static str] = &["alive"];
-
-    fn spec(&self) -> Option<&Versioned<Member>> {
-        self.member.as_ref()
-    }
-
-    fn status(&self) -> Option<&Versioned<NoStatus>> {
-        None
-    }
-
-    fn version(&self, child: Option<&str>) -> Option<i32> {
-        if child.is_none() { version_of(&self.member) } else { self.alive.then_some(0) }
-    }
-
-    fn apply(
-        slot: &mut Option<Self>,
-        child: Option<&str>,
-        znode: Znode<'_>,
-    ) -> Result<(), serde_json::Error> {
-        update(slot, |entry| {
-            match child {
-                None => entry.member = Versioned::decode(znode)?,
-                Some(_) => entry.alive = znode.is_some(),
-            }
-            Ok(())
-        })
-    }
-}
+agent_resource!(Member, HostId, Directory::Zone("members"), MemberEntry.member, NoStatus);
 
 plain_resource!(TunnelPeer, HostId, Directory::Zone("tunnels"));
 

@@ -13,8 +13,8 @@ use crate::host_storage::{HostStoragePlan, HostStorageReport, StorageFacts};
 use crate::id::{ClusterId, HostId, PoolId, TemplateId, VmId};
 use crate::migration::{Departure, MigrationRole};
 use crate::peer::NetworkFacts;
-use crate::record::{Versioned, Znode};
-use crate::resource::{Directory, Entry, Resource, decode_session, update, version_of};
+use crate::record::Versioned;
+use crate::resource::{Directory, agent_resource};
 use crate::restoration::{Restoration, Restored};
 
 /// A machine that has joined the cloud as a host. Operator commands change this record.
@@ -276,52 +276,4 @@ impl HostEntry {
     }
 }
 
-impl Resource for Host {
-    type Id = HostId;
-    type Spec = Self;
-    type Status = HostReport;
-    type Entry = HostEntry;
-
-    const DIRECTORY: Directory = Directory::Zone("hosts");
-}
-
-impl Entry<Host, HostReport> for HostEntry {
-    const CHILDREN: &'static [&'static str] = &["report", "plan", "facts", "alive"];
-
-    fn spec(&self) -> Option<&Versioned<Host>> {
-        self.host.as_ref()
-    }
-
-    fn status(&self) -> Option<&Versioned<HostReport>> {
-        self.report.as_ref()
-    }
-
-    fn version(&self, child: Option<&str>) -> Option<i32> {
-        match child {
-            None => version_of(&self.host),
-            Some("report") => version_of(&self.report),
-            Some("plan") => version_of(&self.plan),
-            Some("facts") => version_of(&self.facts),
-            Some("alive") => self.alive.then_some(0),
-            Some(_) => None,
-        }
-    }
-
-    fn apply(
-        slot: &mut Option<Self>,
-        child: Option<&str>,
-        znode: Znode<'_>,
-    ) -> Result<(), serde_json::Error> {
-        update(slot, |entry| {
-            match child {
-                None => entry.host = Versioned::decode(znode)?,
-                Some("report") => entry.report = Versioned::decode(znode)?,
-                Some("plan") => entry.plan = Versioned::decode(znode)?,
-                Some("facts") => entry.facts = Versioned::decode(znode)?,
-                Some("alive") => (entry.session, entry.alive) = (decode_session(znode)?, znode.is_some()),
-                Some(_) => {}
-            }
-            Ok(())
-        })
-    }
-}
+agent_resource!(Host, HostId, Directory::Zone("hosts"), HostEntry.host, HostReport, [report, plan, facts]);

@@ -10,8 +10,8 @@ use crate::ceph::CephAccess;
 use crate::fencing::{Epoch, WriteGrant};
 use crate::host::LowDisk;
 use crate::id::{DiskId, HostId, PoolId, TemplateId};
-use crate::record::{Versioned, Znode};
-use crate::resource::{Directory, Entry, Resource, decode_session, update, version_of};
+use crate::record::Versioned;
+use crate::resource::{Directory, agent_resource};
 use crate::restoration::{Restoration, Restored};
 use crate::switch::{SwitchPlan, Switches};
 use crate::task::{TaskReports, Tasks};
@@ -208,50 +208,4 @@ impl PoolEntry {
     }
 }
 
-impl Resource for Pool {
-    type Id = PoolId;
-    type Spec = Self;
-    type Status = PoolReport;
-    type Entry = PoolEntry;
-
-    const DIRECTORY: Directory = Directory::Zone("pools");
-}
-
-impl Entry<Pool, PoolReport> for PoolEntry {
-    const CHILDREN: &'static [&'static str] = &["report", "plan", "alive"];
-
-    fn spec(&self) -> Option<&Versioned<Pool>> {
-        self.pool.as_ref()
-    }
-
-    fn status(&self) -> Option<&Versioned<PoolReport>> {
-        self.report.as_ref()
-    }
-
-    fn version(&self, child: Option<&str>) -> Option<i32> {
-        match child {
-            None => version_of(&self.pool),
-            Some("report") => version_of(&self.report),
-            Some("plan") => version_of(&self.plan),
-            Some("alive") => self.alive.then_some(0),
-            Some(_) => None,
-        }
-    }
-
-    fn apply(
-        slot: &mut Option<Self>,
-        child: Option<&str>,
-        znode: Znode<'_>,
-    ) -> Result<(), serde_json::Error> {
-        update(slot, |entry| {
-            match child {
-                None => entry.pool = Versioned::decode(znode)?,
-                Some("report") => entry.report = Versioned::decode(znode)?,
-                Some("plan") => entry.plan = Versioned::decode(znode)?,
-                Some("alive") => (entry.session, entry.alive) = (decode_session(znode)?, znode.is_some()),
-                Some(_) => {}
-            }
-            Ok(())
-        })
-    }
-}
+agent_resource!(Pool, PoolId, Directory::Zone("pools"), PoolEntry.pool, PoolReport, [report, plan]);

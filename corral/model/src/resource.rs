@@ -65,6 +65,70 @@ macro_rules! plain_resource {
 }
 pub(crate) use plain_resource;
 
+/// Implements [`Resource`] for a type whose agent keeps the ephemeral child znode `alive`, and [`Entry`] for the
+/// struct that holds its records. That struct has the field `alive`. If the type has a status, the struct also has
+/// the field `session` and one field for each of the other children, of which the first is the status.
+macro_rules! agent_resource {
+    ($record:ty, $id:ty, $directory:expr, $entry:ident.$spec:ident, $status:ty $(, [$report:ident $(, $child:ident)*])?) => {
+        impl $crate::resource::Resource for $record {
+            type Id = $id;
+            type Spec = Self;
+            type Status = $status;
+            type Entry = $entry;
+
+            const DIRECTORY: $crate::resource::Directory = $directory;
+        }
+
+        impl $crate::resource::Entry<$record, $status> for $entry {
+            const CHILDREN: &'static [&'static str] = &[$(stringify!($report), $(stringify!($child),)*)? "alive"];
+
+            fn spec(&self) -> Option<&Versioned<$record>> {
+                self.$spec.as_ref()
+            }
+
+            fn status(&self) -> Option<&Versioned<$status>> {
+                None$(.or(self.$report.as_ref()))?
+            }
+
+            fn version(&self, child: Option<&str>) -> Option<i32> {
+                use $crate::resource::version_of;
+                match child {
+                    None => version_of(&self.$spec),
+                    $(
+                        Some(stringify!($report)) => version_of(&self.$report),
+                        $(Some(stringify!($child)) => version_of(&self.$child),)*
+                    )?
+                    Some("alive") => self.alive.then_some(0),
+                    Some(_) => None,
+                }
+            }
+
+            fn apply(
+                slot: &mut Option<Self>,
+                child: Option<&str>,
+                znode: $crate::record::Znode<'_>,
+            ) -> Result<(), serde_json::Error> {
+                $crate::resource::update(slot, |entry| {
+                    match child {
+                        None => entry.$spec = Versioned::decode(znode)?,
+                        $(
+                            Some(stringify!($report)) => entry.$report = Versioned::decode(znode)?,
+                            $(Some(stringify!($child)) => entry.$child = Versioned::decode(znode)?,)*
+                            Some("alive") => entry.session = $crate::resource::decode_session(znode)?,
+                        )?
+                        Some(_) => {}
+                    }
+                    if child == Some("alive") {
+                        entry.alive = znode.is_some();
+                    }
+                    Ok(())
+                })
+            }
+        }
+    };
+}
+pub(crate) use agent_resource;
+
 /// The status type for resource kinds that have no status znode.
 #[derive(Clone, Copy, Debug)]
 pub enum NoStatus {}
