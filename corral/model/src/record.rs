@@ -48,7 +48,7 @@ impl<T: Record> Versioned<T> {
     /// The data is not a record of this type.
     pub fn decode(znode: Znode<'_>) -> Result<Option<Self>, serde_json::Error> {
         let Some((data, version)) = znode else { return Ok(None) };
-        let record = serde_json::from_slice(data)?;
+        let record = decode(data)?;
         let stored = (encode(&record) != data).then(|| data.into());
         Ok(Some(Self { record, version, stored }))
     }
@@ -56,8 +56,13 @@ impl<T: Record> Versioned<T> {
     /// Encodes `new` as the replacement for this record, preserving any fields in the stored JSON that this
     /// version of Corral does not know.
     pub(crate) fn encode_update(&self, new: &T) -> Vec<u8> {
-        let merged = self.stored.as_deref().and_then(|stored| with_unknown_fields(stored, new));
-        merged.map_or_else(|| encode(new), |merged| encode(&merged))
+        let encoded = encode(new);
+        let Some(stored) = self.stored.as_deref() else { return encoded };
+        let decodes_to_new = |json: &[u8]| decode::<T>(json).is_ok_and(|decoded| decoded == *new);
+        let known = decode::<T>(stored).map(|known| encode(&known));
+        let merged =
+            known.ok().and_then(|known| with_unknown_fields(stored, &known, &encoded, &decodes_to_new));
+        merged.unwrap_or(encoded)
     }
 }
 
@@ -69,27 +74,38 @@ impl<T> core::ops::Deref for Versioned<T> {
     }
 }
 
+// The compiler shares a generic function between crates only if it is never inlined. Each record's serde code is
+// therefore compiled once, in this crate, as long as all JSON goes through these two functions.
+#[inline(never)]
+fn decode<T: DeserializeOwned>(data: &[u8]) -> Result<T, serde_json::Error> {
+    serde_json::from_slice(data)
+}
+
+#[inline(never)]
 pub(crate) fn encode<T: Serialize>(record: &T) -> Vec<u8> {
     serde_json::to_vec(record).expect("a record should serialize to JSON")
 }
 
-/// Serializes `new` and adds the fields of the `stored` JSON that type `T` does not know. Returns `None` if
-/// the merged JSON would not decode to exactly `new`.
-fn with_unknown_fields<T: Record>(stored: &[u8], new: &T) -> Option<Value> {
-    let known = serde_json::to_value(serde_json::from_slice::<T>(stored).ok()?).ok()?;
-    let stored: Value = serde_json::from_slice(stored).ok()?;
-    let decodes_to_new = |json: &Value| T::deserialize(json).is_ok_and(|decoded| decoded == *new);
-    let (mut merged, mut orphans) = (serde_json::to_value(new).ok()?, Vec::new());
+/// Adds to the JSON `new` the fields of `stored` that `known` lacks, which is `stored` after decoding and encoding
+/// it again. Returns `None` if the merged JSON would not decode to the new record.
+fn with_unknown_fields(
+    stored: &[u8],
+    known: &[u8],
+    new: &[u8],
+    decodes_to_new: &dyn Fn(&[u8]) -> bool,
+) -> Option<Vec<u8>> {
+    let (stored, known): (Value, Value) = (decode(stored).ok()?, decode(known).ok()?);
+    let (mut merged, mut orphans) = (decode(new).ok()?, Vec::new());
     merge(&stored, &known, &mut merged, "", &mut orphans);
     // An object can be missing from the new JSON because it was removed, or because it is an empty struct
     // that serde skips. Put its unknown fields back, and keep them only if the result still decodes to `new`.
     for Orphan { parent, key, fields } in orphans {
         merged.pointer_mut(&parent)?.as_object_mut()?.insert(key.clone(), fields);
-        if !decodes_to_new(&merged) {
+        if !decodes_to_new(&encode(&merged)) {
             merged.pointer_mut(&parent)?.as_object_mut()?.remove(&key);
         }
     }
-    decodes_to_new(&merged).then_some(merged)
+    Some(encode(&merged)).filter(|merged| decodes_to_new(merged))
 }
 
 /// Unknown JSON fields (written by a later Corral version) whose enclosing object no longer exists in the
