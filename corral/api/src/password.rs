@@ -49,7 +49,7 @@ pub(crate) fn secret() -> String {
     hexadecimal(&[Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat())
 }
 
-fn hexadecimal(bytes: &[u8]) -> String {
+pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
     bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
         write!(text, "{byte:02x}").expect("writing to a String should not fail");
         text

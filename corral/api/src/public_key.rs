@@ -90,7 +90,11 @@ impl PublicKey {
         let (name, rest) = split_word(text);
         let (encoded, comment) = split_word(rest);
         let blob = lenient_base64::decode(encoded)?;
-        let algorithm = ssh_key::PublicKey::from_bytes(&blob).ok()?.algorithm().as_str().to_owned();
+        // A certificate reports the algorithm of its key, but `authorized_keys` cannot hold one.
+        let key = ssh_key::PublicKey::from_bytes(&blob)
+            .ok()
+            .filter(|key| key.key_data().certificate().is_none())?;
+        let algorithm = key.algorithm().as_str().to_owned();
         // OpenSSH accepts the RSA signature algorithm names as aliases for the key type `ssh-rsa`.
         let name = if matches!(name, "rsa-sha2-256" | "rsa-sha2-512") { "ssh-rsa" } else { name };
         let comment = comment.replace(is_unprintable, " ").trim().to_owned();

@@ -19,6 +19,7 @@ use crate::change::{Change, ENSEMBLE_UNREACHABLE, WRITE_TIMEOUT, now_ms};
 use crate::command::{Action, Command};
 use crate::error::ApiError;
 use crate::parameters::Parameters;
+use crate::password::hexadecimal;
 
 /// The parameter that holds the request ID.
 const PARAMETER: &str = "corralrequestid";
@@ -121,7 +122,7 @@ fn receipt_id(caller: Caller, request: &str) -> JobId {
 /// Returns a hash of the command and its parameters.
 fn digest(parameters: &Parameters) -> String {
     let pairs: Vec<_> = parameters.iter().filter(|(name, _)| !TRANSPORT.contains(name)).collect();
-    format!("{:x}", Sha256::digest(serde_json::to_vec(&pairs).expect("strings should serialize to JSON")))
+    hexadecimal(&Sha256::digest(serde_json::to_vec(&pairs).expect("strings should serialize to JSON")))
 }
 
 #[cfg(test)]

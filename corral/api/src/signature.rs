@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
 
 /// The sets of punctuation characters that different clients do not percent-encode when they sign a request.
@@ -41,8 +41,8 @@ pub fn sign(parameters: &[(String, String)], secret_key: &str) -> String {
 }
 
 fn mac(text: &str, secret_key: &str) -> Hmac<Sha1> {
-    let mac = <Hmac<Sha1> as Mac>::new_from_slice(secret_key.as_bytes())
-        .expect("HMAC should accept keys of any length");
+    let mac =
+        Hmac::<Sha1>::new_from_slice(secret_key.as_bytes()).expect("HMAC should accept keys of any length");
     mac.chain_update(text)
 }
 

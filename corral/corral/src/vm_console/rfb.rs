@@ -3,7 +3,7 @@
 use std::io::{self, ErrorKind};
 
 use des::Des;
-use des::cipher::{BlockEncrypt as _, KeyInit as _};
+use des::cipher::{BlockCipherEncrypt as _, KeyInit as _};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 pub(super) const VERSION: &[u8; 12] = b"RFB 003.008\n";
@@ -27,7 +27,7 @@ pub(super) struct Attempt {
 fn response(password: &Password, mut challenge: [u8; 16]) -> [u8; 16] {
     // VNC reverses the bits of each byte of the DES key.
     let cipher = Des::new(&password.map(u8::reverse_bits).into());
-    for block in challenge.chunks_exact_mut(8) {
+    for block in challenge.as_chunks_mut::<8>().0 {
         cipher.encrypt_block(block.into());
     }
     challenge

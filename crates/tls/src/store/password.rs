@@ -5,7 +5,7 @@ use std::num::NonZeroU32;
 use aes::{Aes128, Aes192, Aes256};
 use cbc::Decryptor;
 use cbc::cipher::block_padding::Pkcs7;
-use cbc::cipher::{BlockCipher, BlockDecryptMut, InnerIvInit, KeyIvInit};
+use cbc::cipher::{BlockCipherDecrypt, BlockModeDecrypt, InnerIvInit, KeyIvInit};
 use des::{Des, TdesEde2, TdesEde3};
 use md5::{Digest, Md5};
 use rc2::Rc2;
@@ -171,24 +171,20 @@ pub(super) fn rounds(der: &mut Der<'_>) -> Result<NonZeroU32, StoreFault> {
         .ok_or_else(|| StoreFault::damaged("the key derivation iteration count is out of range"))
 }
 
-fn cbc_with<C: BlockCipher + BlockDecryptMut>(
-    key: &[u8],
-    iv: &[u8],
-    data: &[u8],
-) -> Result<Vec<u8>, StoreFault>
+fn cbc_with<C: BlockCipherDecrypt>(key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreFault>
 where
     Decryptor<C>: KeyIvInit,
 {
     let cipher = Decryptor::<C>::new_from_slices(key, iv)
         .map_err(|_| StoreFault::damaged("the cipher's IV has the wrong length"))?;
-    cipher.decrypt_padded_vec_mut::<Pkcs7>(data).map_err(|_| StoreFault::WrongPassword { alias: None })
+    cipher.decrypt_padded_vec::<Pkcs7>(data).map_err(|_| StoreFault::WrongPassword { alias: None })
 }
 
 fn rc2(key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreFault> {
     let cipher = Rc2::new_with_eff_key_len(key, key.len() * 8);
     let cipher = Decryptor::inner_iv_slice_init(cipher, iv)
         .map_err(|_| StoreFault::damaged("the cipher's IV has the wrong length"))?;
-    cipher.decrypt_padded_vec_mut::<Pkcs7>(data).map_err(|_| StoreFault::WrongPassword { alias: None })
+    cipher.decrypt_padded_vec::<Pkcs7>(data).map_err(|_| StoreFault::WrongPassword { alias: None })
 }
 
 fn unsupported(what: &str, oid: &str) -> StoreFault {
