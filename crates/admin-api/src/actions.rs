@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The limit rules in force.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Limits {
     /// One entry for each rule on each server.
@@ -14,8 +13,7 @@ pub struct Limits {
 }
 
 /// A limit rule on one server.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Limit {
     /// The server id; 0 for a standalone server.
@@ -33,8 +31,7 @@ pub struct Limit {
 }
 
 /// A request to set a temporary limit rule on every member.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct SetLimit {
     /// The rule's name. An existing temporary rule of this name is replaced.
@@ -46,8 +43,7 @@ pub struct SetLimit {
 }
 
 /// The results of an action on several members.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Outcomes {
     /// The result on each member.
@@ -55,8 +51,7 @@ pub struct Outcomes {
 }
 
 /// The result of an action on one member.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Outcome {
     /// The server id; 0 for a standalone server.
@@ -66,8 +61,7 @@ pub struct Outcome {
 }
 
 /// The response to releasing a lock.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ReleasedLock {
     /// The path of the deleted znode.
@@ -77,8 +71,7 @@ pub struct ReleasedLock {
 }
 
 /// A request to reload the configuration file.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct Reload {
     /// The member to reload. Defaults to every member.
@@ -89,8 +82,7 @@ pub struct Reload {
 }
 
 /// The results of a reload.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Reloaded {
     /// Whether the servers only reported what would change.
@@ -100,8 +92,7 @@ pub struct Reloaded {
 }
 
 /// The result of a reload on one member.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServerReload {
     /// The server id; 0 for a standalone server.

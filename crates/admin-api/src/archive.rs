@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The state of a server's archiver.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum ArchiveState {
     /// The server has not read the archive yet.
@@ -30,8 +29,7 @@ impl ArchiveState {
 }
 
 /// How thoroughly a server has checked its archive. Each method includes the ones before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum VerifyMethod {
     /// A base snapshot and all later transactions were read back, and match their signed hashes.
@@ -43,8 +41,7 @@ pub enum VerifyMethod {
 }
 
 /// A successful check that the archive can be restored.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveVerification {
     /// The time of the check, in milliseconds since the Unix epoch.
@@ -56,8 +53,7 @@ pub struct ArchiveVerification {
 }
 
 /// The status of continuous archiving, as one server sees it. Counters count from the server's start.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveStatus {
     /// The archiver's current state.

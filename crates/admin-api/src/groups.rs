@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// Groups of ephemeral znodes other than locks, semaphores and elections.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Groups {
     /// The total number of groups.
@@ -17,8 +16,7 @@ pub struct Groups {
 }
 
 /// A znode with ephemeral children.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Group {
     /// The path of the parent znode.
@@ -32,8 +30,7 @@ pub struct Group {
 }
 
 /// The kind of a group, inferred from the names and data of its znodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum GroupKind {
     /// A service whose members advertise their addresses, as in Curator's service discovery.
@@ -47,8 +44,7 @@ pub enum GroupKind {
 }
 
 /// A member of a group.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct GroupMember {
     /// The name of the member's znode.

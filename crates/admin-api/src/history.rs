@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// Samples of a server's recent activity.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct History {
     /// The interval between samples in milliseconds.
@@ -15,8 +14,7 @@ pub struct History {
 
 /// A server's state at the end of one interval, and its activity during that interval. For intervals longer
 /// than a second, `outstanding` and the percentiles are those of the worst second.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Sample {
     /// The end of the interval, in milliseconds since the Unix epoch.
@@ -50,8 +48,7 @@ pub struct Sample {
 }
 
 /// Latency statistics for one interval.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Latency {
     /// The average in milliseconds.
@@ -104,8 +101,7 @@ impl Resolution {
 }
 
 /// Samples of the recent activity of several members.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Series {
     /// The interval between samples in milliseconds.
@@ -119,8 +115,7 @@ pub struct Series {
 }
 
 /// The samples of one member.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServerSeries {
     /// The server id; 0 for a standalone server.

@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The results of comparing a server's data with the other members', and of its background scrub.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Integrity {
     /// The result of the last conclusive comparison.
@@ -20,8 +19,7 @@ pub struct Integrity {
 }
 
 /// How a server's data compares with the other members'.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum Agreement {
     /// The data has not been compared, as on a standalone server.

@@ -15,7 +15,6 @@ mod groups;
 mod history;
 mod integrity;
 mod login;
-#[cfg(feature = "schema")]
 pub mod openapi;
 mod past;
 pub mod peers;

@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The caller's identities and whether the caller may make changes.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Login {
     /// The identities that the request authenticated as, such as `digest:ann`. Passwords are not included.
@@ -34,8 +33,7 @@ pub struct Login {
 }
 
 /// The body of an error response.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Failure {
     /// A description of the error.

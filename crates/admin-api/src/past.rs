@@ -5,8 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{AclEntry, Data};
 
 /// The period that a search of the history has covered. It always ends at the present.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Coverage {
     /// The start of the period, in milliseconds since the Unix epoch. Null if the period starts with the empty
@@ -17,8 +16,7 @@ pub struct Coverage {
 }
 
 /// The client that made a change, as far as it is known.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Author {
     /// The session id. Null if the server made the change.
@@ -30,8 +28,7 @@ pub struct Author {
 }
 
 /// The kind of a change to a znode.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub enum NodeOperation {
     /// The znode is created.
@@ -45,8 +42,7 @@ pub enum NodeOperation {
 }
 
 /// A znode's data and ACL at one time.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeVersion {
     /// The data.
@@ -59,8 +55,7 @@ pub struct NodeVersion {
 }
 
 /// One change in a znode's history.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeChange {
     /// The transaction.
@@ -84,8 +79,7 @@ pub struct NodeChange {
 }
 
 /// One page of a znode's history.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeHistory {
     /// The changes, newest first.
@@ -97,8 +91,7 @@ pub struct NodeHistory {
 }
 
 /// A deleted znode, together with the descendants that the same session deleted just before it.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeletedNode {
     /// The znode's path.
@@ -118,8 +111,7 @@ pub struct DeletedNode {
 }
 
 /// The recent deletions at and below a path.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DeletedNodes {
     /// The newest deletions, newest first.
@@ -131,8 +123,7 @@ pub struct DeletedNodes {
 }
 
 /// One write of a restore.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PlannedChange {
     /// The znode's path.
@@ -146,8 +137,7 @@ pub struct PlannedChange {
 }
 
 /// The preview of a restore.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestorePlan {
     /// The first writes, in the order in which they would be made.
@@ -167,8 +157,7 @@ pub struct RestorePlan {
 }
 
 /// A request to restore a znode or subtree to its state at a zxid.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Restore {
     /// The znode's path.
@@ -183,8 +172,7 @@ pub struct Restore {
 }
 
 /// The result of a restore.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Restored {
     /// The number of znodes created.

@@ -4,8 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The locks, semaphores and elections that have holders or waiters.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Queues {
     /// The total number of matching locks, semaphores and elections.
@@ -18,8 +17,7 @@ pub struct Queues {
 }
 
 /// A lock, semaphore or election.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Queue {
     /// The path of the contenders' parent znode.
@@ -35,8 +33,7 @@ pub struct Queue {
 }
 
 /// A client that holds or is waiting for a lock, a semaphore lease or leadership.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Contender {
     /// The name of the contender's znode.

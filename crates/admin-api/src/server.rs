@@ -5,8 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::archive::ArchiveStatus;
 
 /// A server's role in its ensemble.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum Role {
     /// Not a member of an ensemble.
@@ -45,8 +44,7 @@ impl Role {
 }
 
 /// A server's current status.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServerStatus {
     /// The version string: the compatible ZooKeeper release, followed by Zabra's version.
@@ -86,8 +84,7 @@ pub struct ServerStatus {
 }
 
 /// Counts of a server's znodes, sessions, connections and watches.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Contents {
     /// The number of znodes.
@@ -107,8 +104,7 @@ pub struct Contents {
 }
 
 /// A server's resource usage. Values that the operating system does not provide are null.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Resources {
     /// Resident memory in bytes.
@@ -133,8 +129,7 @@ pub struct Resources {
 }
 
 /// The state of a server's configuration file and certificates.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Settings {
     /// Whether the server rejected its configuration file when it last read it.
@@ -144,8 +139,7 @@ pub struct Settings {
 }
 
 /// A certificate that a server presents.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Certificate {
     /// The setting that names the port, such as `secureClientPort`.
@@ -155,8 +149,7 @@ pub struct Certificate {
 }
 
 /// Disk usage of a data directory.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Disk {
     /// The directory's path.
@@ -170,8 +163,7 @@ pub struct Disk {
 }
 
 /// Counters that indicate problems. They count from startup unless stated otherwise.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Counters {
     /// Fsyncs of the transaction log that took longer than `fsync.warningthresholdms`.

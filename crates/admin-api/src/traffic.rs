@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// The busiest paths and clients of the servers that were asked.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Traffic {
     /// The number of seconds that the path statistics cover.
@@ -22,8 +21,7 @@ pub struct Traffic {
 }
 
 /// The request rate for a znode, or for all of its children together.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BusyPath {
     /// The znode's path.
@@ -35,8 +33,7 @@ pub struct BusyPath {
 }
 
 /// A client with a high request rate.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct BusyClient {
     /// The client's address.

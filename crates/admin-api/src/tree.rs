@@ -3,8 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 /// A znode's `Stat`, with ZooKeeper's field names.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Stat {
     /// The zxid of the transaction that created the znode.
@@ -30,8 +29,7 @@ pub struct Stat {
 }
 
 /// The type of a znode.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(tag = "kind", rename_all = "kebab-case", rename_all_fields = "camelCase")]
 pub enum NodeKind {
     /// Exists until it is deleted explicitly.
@@ -51,8 +49,7 @@ pub enum NodeKind {
 }
 
 /// A znode's data: UTF-8 text in `data`, or other bytes in `dataBase64`. Both are null if the data is null.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Data {
     /// The data, if it is UTF-8 text.
@@ -64,8 +61,7 @@ pub struct Data {
 }
 
 /// An ACL entry.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct AclEntry {
     /// The authentication scheme: `world`, `digest`, `ip`, `sasl` or `x509`.
     pub scheme: String,
@@ -76,8 +72,7 @@ pub struct AclEntry {
 }
 
 /// The caller's permissions on a znode.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct Permissions {
     /// Whether the caller may read the data and list the children.
     pub read: bool,
@@ -92,8 +87,7 @@ pub struct Permissions {
 }
 
 /// A znode with its data, `Stat` and ACL.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Node {
     /// The znode's path.
@@ -114,8 +108,7 @@ pub struct Node {
 }
 
 /// One page of a znode's children.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Children {
     /// The parent's path.
@@ -129,8 +122,7 @@ pub struct Children {
 }
 
 /// An entry in a list of children.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Child {
     /// The child's name.
@@ -140,8 +132,7 @@ pub struct Child {
 }
 
 /// A summary of a child znode.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ChildDetails {
     /// The znode's type.
@@ -157,8 +148,7 @@ pub struct ChildDetails {
 
 /// One page of search results. A search walks the tree in order, and each request continues the walk for a
 /// few milliseconds.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Found {
     /// The matching znodes.
@@ -170,8 +160,7 @@ pub struct Found {
 }
 
 /// A znode that matches a search.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Match {
     /// The znode's path.
@@ -181,8 +170,7 @@ pub struct Match {
 }
 
 /// One page of an export: znodes in order, parents first.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Export {
     /// The exported znodes.
@@ -194,8 +182,7 @@ pub struct Export {
 }
 
 /// A znode in the file format of `zabra shell export`.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SavedNode {
     /// The znode's path.
@@ -232,8 +219,7 @@ fn is_false(value: &bool) -> bool {
 }
 
 /// A request to set a znode's data.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SetData {
     /// The znode's path.
@@ -246,8 +232,7 @@ pub struct SetData {
 }
 
 /// A request to create a znode.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Create {
     /// The new znode's path.
@@ -270,8 +255,7 @@ pub struct Create {
 }
 
 /// A request to set a znode's ACL.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SetAcl {
     /// The znode's path.
@@ -283,16 +267,14 @@ pub struct SetAcl {
 }
 
 /// An ACL to evaluate for the caller before it is set.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 pub struct ProposedAcl {
     /// The entries. An `auth` entry stands for the caller's login.
     pub acl: Vec<AclEntry>,
 }
 
 /// The result of creating or changing a znode.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Written {
     /// The znode's path, including the sequence number for a sequential znode.
@@ -302,8 +284,7 @@ pub struct Written {
 }
 
 /// The result of a delete request.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Deleted {
     /// The number of znodes deleted.
@@ -311,8 +292,7 @@ pub struct Deleted {
 }
 
 /// A request to create znodes from an export.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Import {
     /// The znodes, parents before children.
@@ -327,8 +307,7 @@ pub struct Import {
 }
 
 /// The result of an import.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Imported {
     /// The number of znodes created.

@@ -26,8 +26,10 @@ mod proof;
 mod reader;
 pub mod replay;
 mod store;
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub mod testing;
+#[cfg(test)]
+mod tests;
 mod verify;
 mod writer;
 

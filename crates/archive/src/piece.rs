@@ -336,7 +336,7 @@ fn finish(header: Header, body: &[u8], signer: &Signer) -> (Head, Bytes) {
 
 /// Parses `bytes` as the inner parts of a log piece, for fuzzing. It skips the signature and hash checks,
 /// which would reject random input first.
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) fn parse_unsigned(bytes: &[u8]) {
     if let Some(header) = Header::decode(bytes) {
         assert_eq!(header.encode(), bytes, "a header should have only one encoding");

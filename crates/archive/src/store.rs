@@ -2,7 +2,7 @@
 //!
 //! Objects are created and deleted, but never replaced.
 
-#[cfg(feature = "testing")]
+#[cfg(any(test, feature = "testing"))]
 pub(crate) mod faults;
 mod http;
 mod listing;
@@ -88,7 +88,7 @@ impl Store {
         let client = Client {
             backend: Arc::new(Backend::open(location, options)?),
             timeout: options.timeout.unwrap_or(DEFAULT_TIMEOUT),
-            #[cfg(feature = "testing")]
+            #[cfg(any(test, feature = "testing"))]
             faults: faults::Faults::default(),
         };
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -102,7 +102,7 @@ impl Store {
     }
 
     /// Returns a handle to the same store that injects `faults` into its requests.
-    #[cfg(feature = "testing")]
+    #[cfg(any(test, feature = "testing"))]
     pub fn with_faults(&self, faults: &faults::Faults) -> Self {
         Self { client: Client { faults: faults.clone(), ..self.client.clone() }, ..self.clone() }
     }
@@ -278,7 +278,7 @@ impl Iterator for Prefetch {
 struct Client {
     backend: Arc<Backend>,
     timeout: Duration,
-    #[cfg(feature = "testing")]
+    #[cfg(any(test, feature = "testing"))]
     faults: faults::Faults,
 }
 
@@ -321,7 +321,7 @@ impl Client {
         limit: Duration,
         request: impl Future<Output = object_store::Result<T>>,
     ) -> object_store::Result<T> {
-        #[cfg(feature = "testing")]
+        #[cfg(any(test, feature = "testing"))]
         let request = self.faults.apply(request);
         tokio::time::timeout(limit, request).await.unwrap_or_else(|_| {
             let source = format!("the archive's object store sent no answer within {limit:?}").into();
@@ -352,7 +352,7 @@ impl Client {
     /// Returns `false` if the object exists.
     async fn put(&self, key: &str, contents: &Bytes) -> Result<bool> {
         let mode = PutMode::Create;
-        #[cfg(feature = "testing")]
+        #[cfg(any(test, feature = "testing"))]
         let mode = self.faults.put_mode(mode);
         let path = self.path(key);
         let put = || self.backend.objects.put_opts(&path, contents.clone().into(), mode.clone().into());

@@ -137,7 +137,7 @@ mod tests {
         hold(MIB).await.unwrap();
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn memory_reserved_for_a_response_is_released_only_when_the_response_is_dropped() {
         let renderer = Renderer { turns: Pool::new(1), responses: Pool::new(MIB) };
         let render = || renderer.render(|| "x".repeat(MIB));

@@ -1,4 +1,7 @@
 //! An in-memory disk for tests, with injectable failures and power loss.
+//!
+//! No product code refers to this module, so the linker drops it. Behind a Cargo feature, it would make the tests
+//! compile every dependent crate a second time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Error, ErrorKind, Result};

@@ -12,7 +12,6 @@ mod dirs;
 mod disk;
 mod epoch;
 mod error;
-#[cfg(any(test, feature = "testing"))]
 mod fault;
 #[cfg(feature = "testing")]
 pub mod fuzz;
@@ -41,7 +40,6 @@ pub use epoch::{
     write_current_epoch,
 };
 pub use error::{DiskOperation, StorageError};
-#[cfg(any(test, feature = "testing"))]
 pub use fault::{Fault, FaultDisk, Loss, SECTOR};
 pub use gated::{DiskGate, GatedDisk};
 pub use install::{InstallError, install_snapshot};

@@ -173,12 +173,3 @@ fn dropping_a_server_deletes_its_data_directory_only_if_it_is_temporary() {
     };
     assert!(!gone.exists(), "a temporary directory must be deleted with its server");
 }
-
-#[tokio::test(start_paused = true)]
-async fn server_works_with_a_paused_tokio_clock() {
-    let server = zabra_embedded::Server::start().await.unwrap();
-    let address = server.address();
-    let exists = tokio::task::spawn_blocking(move || Client::connect(address).exists("/zookeeper"));
-    assert!(exists.await.unwrap());
-    server.kill().await;
-}

@@ -230,7 +230,7 @@ mod tests {
         (IdleTimeoutStream::new(stream, timeout, Activity::new(Instant::now()), Arc::default()), client)
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn idle_http_connection_times_out_unless_a_request_is_in_progress() {
         let (mut server, mut client) = pair(Duration::from_millis(20)).await;
         let busy = server.activity().begin();

@@ -267,7 +267,7 @@ mod tests {
         Listener { options, endpoint, given_up: Arc::default() }
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn listener_keeps_retrying_a_host_name_that_does_not_resolve() {
         let listener = listener(Host::Name("no-such-host.invalid".to_owned()));
         let served = timeout(BIND_PAUSE * 3, listener.serve(|_, _| ())).await;

@@ -4,12 +4,12 @@ use std::fs;
 
 use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
-use zabra_archive::testing::fuzz;
-use zabra_archive::{Checkpoint, Proof, Signer, Subject};
 use zabra_types::Zxid;
 
-use crate::retention::{expired, join};
-use crate::support::{Server, Site, five_pieces, zxid};
+use super::retention::{expired, join};
+use super::support::{Server, Site, five_pieces, zxid};
+use crate::testing::fuzz;
+use crate::{Checkpoint, Proof, Signer, Subject};
 
 /// Returns an archive with pieces of 1 to 6 transactions, and the checkpoint after each piece.
 pub(crate) fn growing_pieces() -> (Site, Server, Vec<Checkpoint>) {

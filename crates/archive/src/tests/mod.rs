@@ -1,6 +1,7 @@
 //! Tests of the archiver, the reader and verification, on real directories and a real S3 server.
-
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+//!
+//! These are unit tests because they inject faults. Integration tests would need the `testing` feature, and Cargo
+//! would then compile every dependent crate a second time.
 
 mod archiver;
 mod compatibility;

@@ -7,10 +7,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
-use zabra_archive::{Archive, Error, Identities, State, Store, StoreOptions};
 use zabra_types::Zxid;
 
-use crate::support::{Site, encrypt, wait_until, zxid};
+use super::support::{Site, encrypt, wait_until, zxid};
+use crate::{Archive, Error, Identities, State, Store, StoreOptions};
 
 const SECRET: &str = "minio-test-secret";
 

@@ -3,12 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use zabra_archive::testing::MemorySource;
-use zabra_archive::{Checkpoint, Entry, Identities, VerifyOptions};
 use zabra_types::{Epoch, Zxid};
 
-use crate::retention::{expired, join, send_base};
-use crate::support::{Server, Site, encrypt, five_pieces, zxid};
+use super::retention::{expired, join, send_base};
+use super::support::{Server, Site, encrypt, five_pieces, zxid};
+use crate::testing::MemorySource;
+use crate::{Checkpoint, Entry, Identities, VerifyOptions};
 
 fn trusting(server: &Server, since: &[Checkpoint]) -> VerifyOptions {
     VerifyOptions { trusted: vec![server.key()], since: since.to_vec() }

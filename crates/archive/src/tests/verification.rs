@@ -3,9 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use zabra_archive::Method;
-
-use crate::support::{Server, Site, encrypt, five_pieces, zxid};
+use super::support::{Server, Site, encrypt, five_pieces, zxid};
+use crate::Method;
 
 const HOUR: Option<Duration> = Some(Duration::from_secs(3600));
 
@@ -60,7 +59,7 @@ fn verification_replaces_damaged_or_missing_data_with_a_new_base() {
 fn verification_finds_a_transaction_that_does_not_match_the_base() {
     let (_site, mut server) = five_pieces(|_, _| {});
     // This transaction was prepared against another tree.
-    server.replicate(&[zabra_archive::testing::MemorySource::new().set(zxid(0, 16), "/stray", b"", None)]);
+    server.replicate(&[crate::testing::MemorySource::new().set(zxid(0, 16), "/stray", b"", None)]);
     server.write_piece(1);
     server.stop();
     server.options.verify_interval = HOUR;

@@ -7,10 +7,10 @@
 use std::fs;
 use std::path::Path;
 
-use zabra_archive::{Identities, Proof, VerifyOptions};
 use zabra_types::Epoch;
 
-use crate::support::{Site, copy_dir, zxid};
+use super::support::{Site, copy_dir, zxid};
+use crate::{Identities, Proof, VerifyOptions};
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/format-1");
 const SECOND_TIMELINE: u32 = 65_536;
@@ -51,7 +51,7 @@ fn archiver_can_append_to_a_recorded_format_1_archive() {
     let site = recorded();
     let mut server = site.server("successor");
     (server.options.retention, server.options.ends_encryption) = (None, true);
-    server.source.replace(crate::archiver::restored_tree(Epoch::new(0)));
+    server.source.replace(super::archiver::restored_tree(Epoch::new(0)));
     server.replicate(&site.entries(SECOND_TIMELINE, zxid(SECOND_TIMELINE, 1)));
     server.write_piece(2);
     server.stop();

@@ -3,11 +3,11 @@
 use std::fs;
 use std::time::Duration;
 
-use zabra_archive::{Error, VerifyOptions};
 use zabra_types::{Epoch, Zxid};
 
-use crate::archiver::restored_tree;
-use crate::support::{Server, Site, encrypt, five_pieces, wait_until, zxid};
+use super::archiver::restored_tree;
+use super::support::{Server, Site, encrypt, five_pieces, wait_until, zxid};
+use crate::{Error, VerifyOptions};
 
 /// Starts the server so that it combines log pieces immediately, and waits until the archived log consists of
 /// two objects.

@@ -3,10 +3,9 @@
 use std::fs;
 use std::process::{Command, Output};
 
-use zabra_archive::{Proof, Subject};
-
-use crate::proofs::growing_pieces;
-use crate::support::zxid;
+use super::proofs::growing_pieces;
+use super::support::zxid;
+use crate::{Proof, Subject};
 
 const CHECKER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/interop/tlog");
 

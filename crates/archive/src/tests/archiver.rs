@@ -5,14 +5,14 @@ use std::io::Read;
 use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
-use zabra_archive::testing::Fault;
-use zabra_archive::{Archive, Error, Identities, Role, State, Store, StoreOptions, generate_identity};
 use zabra_proto::FieldLimit;
 use zabra_storage::{TimelineOptions, begin_timeline, read_snapshot};
 use zabra_tree::{Tree, TreeOptions};
 use zabra_types::{Epoch, WallTime, Zxid};
 
-use crate::support::{Server, Site, encrypt, five_pieces, wait_until, zxid};
+use super::support::{Server, Site, encrypt, five_pieces, wait_until, zxid};
+use crate::testing::Fault;
+use crate::{Archive, Error, Identities, Role, State, Store, StoreOptions, generate_identity};
 
 /// Returns an empty tree whose epoch is far above `known_epoch`, as after a restore.
 pub(crate) fn restored_tree(known_epoch: Epoch) -> Tree {

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
-use zabra_archive::testing::{Faults, MemorySource};
-use zabra_archive::{
+use zabra_types::{Epoch, Zxid};
+
+use crate::testing::{Faults, MemorySource};
+use crate::{
     Actor, Archive, Archiver, ArchiverOptions, Entry, Identities, Report, Signer, Source, Status, Store,
     StoreOptions, Verifier, VerifyOptions,
 };
-use zabra_types::{Epoch, Zxid};
 
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -215,7 +216,7 @@ pub(crate) fn five_pieces(prepare: impl FnOnce(&mut Site, &mut Server)) -> (Site
 }
 
 pub(crate) fn encrypt(site: &mut Site, server: &mut Server) {
-    let (key, recipient) = zabra_archive::generate_identity();
+    let (key, recipient) = crate::generate_identity();
     site.identities = Identities::parse(&key).unwrap();
     server.options.recipients = vec![recipient];
 }

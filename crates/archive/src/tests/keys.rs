@@ -1,10 +1,10 @@
 //! Tests of members whose encryption settings differ.
 
-use zabra_archive::{Encryption, Role, State, generate_identity};
 use zabra_types::{Epoch, Zxid};
 
-use crate::archiver::restored_tree;
-use crate::support::{encrypt, five_pieces, zxid};
+use super::archiver::restored_tree;
+use super::support::{encrypt, five_pieces, zxid};
+use crate::{Encryption, Role, State, generate_identity};
 
 #[test]
 fn member_without_recipients_refuses_an_encrypted_archive_in_every_role() {
