@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use crate::background::Background;
 use crate::steps::{Steps, name_of};
 use crate::workspace::Workspace;
-use crate::{layers, links, product, quick_start};
+use crate::{features, layers, links, product, quick_start};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -28,6 +28,8 @@ enum Step {
     Lint,
     /// Licences, banned crates and sources of dependencies
     Deny,
+    /// Both products enable the same features in their common dependencies
+    Features,
     /// Links between Markdown files
     Links,
     /// Import cycles between the top-level modules of a crate
@@ -104,6 +106,7 @@ impl Step {
                 let checks = "--config deny.toml licenses bans sources";
                 workspace.run(&format!("cargo deny --locked --manifest-path {dir}/Cargo.toml check {checks}"))
             }),
+            Self::Features => features::check(workspace),
             Self::Links => links::check(workspace),
             Self::Layers => layers::check(workspace),
             Self::Clippy => workspace.run(CLIPPY),

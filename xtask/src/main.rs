@@ -5,6 +5,7 @@
 
 mod background;
 mod check;
+mod features;
 mod layers;
 mod links;
 mod long;
