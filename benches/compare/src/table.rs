@@ -118,7 +118,16 @@ pub(crate) fn build_zabra() -> Result<(), Failure> {
     };
     let manifest = concat!(env!("CARGO_MANIFEST_DIR"), "/../../Cargo.toml");
     let built = Command::new(cargo)
-        .args(["build", "--release", "-q", "-p", "zabra", "--manifest-path", manifest])
+        .args([
+            "build",
+            "--profile",
+            zabra_testkit::profile(),
+            "-q",
+            "-p",
+            "zabra",
+            "--manifest-path",
+            manifest,
+        ])
         .status()?;
     if built.success() { Ok(()) } else { Err("building Zabra failed".into()) }
 }

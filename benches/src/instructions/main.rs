@@ -1,4 +1,4 @@
-//! Instructions per operation, counted by callgrind: `cargo run --release -p zabra-benches --bin instructions -- --help`.
+//! Instructions per operation, counted by callgrind: `cargo run --profile dist -p zabra-benches --bin instructions -- --help`.
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a command-line program")]
 
 mod count;

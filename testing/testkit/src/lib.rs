@@ -34,6 +34,6 @@ pub use reply::{AclRow, Blob, Body, ClientInfo, Connected, Event, MultiResult, R
 pub use request::{MultiBuilder, RawRequest, Text, WatchLists, open_acl, put_acl_vector};
 pub use rng::Rng;
 pub use rounds::rounds;
-pub use server::{HarnessError, Program, ServerProcess, ServerSpec, zabra_program};
+pub use server::{HarnessError, Program, ServerProcess, ServerSpec, profile, zabra_program};
 pub use zoo_cfg::{ZooCfg, write_myid};
 pub use zookeeper::{JvmOptions, ZooKeeperInstall};

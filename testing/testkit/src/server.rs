@@ -88,7 +88,7 @@ pub fn zabra_program() -> Result<Program, HarnessError> {
         || {
             let target = std::env::var_os("CARGO_TARGET_DIR")
                 .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target"), PathBuf::from);
-            target.join("release/zabra")
+            target.join(profile()).join("zabra")
         },
         PathBuf::from,
     );
@@ -96,6 +96,13 @@ pub fn zabra_program() -> Result<Program, HarnessError> {
         return Err(HarnessError::NoBinary { path });
     }
     Ok(Program::Native(vec![path.into_os_string(), "server".into()]))
+}
+
+/// Returns the Cargo profile of the binary to test: `dist` if this program was built with it, or else `release`.
+pub fn profile() -> &'static str {
+    let is_dist =
+        std::env::current_exe().is_ok_and(|exe| exe.parent().is_some_and(|dir| dir.ends_with("dist")));
+    if is_dist { "dist" } else { "release" }
 }
 
 /// The program and configuration of a test server.
