@@ -15,7 +15,6 @@ mod quick_start;
 mod rust_only;
 mod steps;
 mod test;
-mod upgrade;
 mod workspace;
 
 use std::process::ExitCode;
@@ -32,7 +31,7 @@ enum Task {
     Test(test::Args),
     /// Run the CI gate. Needs `.ci/install`.
     Check(check::Args),
-    /// Run the slow checks. Needs `.ci/install long`.
+    /// Run the slow checks in pieces, and record each result. Needs `.ci/install long`.
     Long(long::Args),
 }
 

@@ -23,16 +23,14 @@ pub(crate) fn debug(workspace: &Workspace) -> Result<Workspace> {
     Ok(workspace.with_env("ZABRA_BIN", zabra).with_env("CORRAL_BIN", corral))
 }
 
-/// Builds `zabra` with the same command as `packaging/build`. Returns a copy of `workspace` in which the
-/// environment variable `ZABRA_BIN` points to the binary.
-pub(crate) fn release(workspace: &Workspace) -> Result<Workspace> {
-    let messages = build(workspace, "--release -p zabra")?;
-    Ok(workspace.with_env("ZABRA_BIN", copy_binary(workspace, &messages, "release", "zabra")?))
+/// Builds `zabra` with the `release` profile, and returns the location of the binary.
+pub(crate) fn release(workspace: &Workspace) -> Result<PathBuf> {
+    copy_binary(workspace, &build(workspace, "--release -p zabra")?, "release", "zabra")
 }
 
-/// Builds `corral` with the same command as `packaging/build`, and returns the location of the binary.
-pub(crate) fn release_corral(workspace: &Workspace) -> Result<PathBuf> {
-    copy_binary(workspace, &build(workspace, "--release -p corral")?, "release", "corral")
+/// Builds `zabra` or `corral` with the same command as `packaging/build`, and returns the location of the binary.
+pub(crate) fn dist(workspace: &Workspace, name: &str) -> Result<PathBuf> {
+    copy_binary(workspace, &build(workspace, &format!("--profile dist -p {name}"))?, "dist", name)
 }
 
 /// Builds the binary `name` of an earlier release from the Git history, unless a previous run has cached it.
@@ -60,9 +58,14 @@ pub(crate) fn earlier(workspace: &Workspace, release: &str, name: &str) -> Resul
     Ok(kept)
 }
 
-/// Returns the location of a binary built by [`debug`], [`release`] or [`earlier`].
+/// Returns the location of a binary built by [`debug`], [`release`], [`dist`] or [`earlier`].
 pub(crate) fn path(workspace: &Workspace, profile: &str, name: &str) -> PathBuf {
-    workspace.target().join("xtask").join(profile).join(name)
+    directory(workspace).join(profile).join(name)
+}
+
+/// Returns the directory in which xtask keeps its copies of binaries.
+pub(crate) fn directory(workspace: &Workspace) -> PathBuf {
+    workspace.target().join("xtask")
 }
 
 /// Runs `cargo build` and returns its JSON messages.

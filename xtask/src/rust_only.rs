@@ -1,9 +1,11 @@
-//! Checks that the README's test command works on a machine that has nothing but Rust.
+//! Imitates a machine that has nothing but Rust, on which the README's test command must work.
 
+use std::fs;
 use std::os::unix::fs::symlink;
 
 use anyhow::{Context, Result};
 
+use crate::product;
 use crate::workspace::Workspace;
 
 /// The programs that the tests may use: the Rust and C toolchains, plus those tools from Debian's essential
@@ -11,15 +13,23 @@ use crate::workspace::Workspace;
 const PROGRAMS: &str = "cargo rustc rustdoc cc as ld ar sh bash env basename cat chmod cp cut date dirname false find grep head \
     id ln ls mkdir mktemp mv nohup od readlink realpath rm sed sleep sort stat tail timeout touch tr true uname wc";
 
-/// Runs `cargo test` with only the programs in `PROGRAMS` on the `PATH`. `cargo xtask test` also falls back
-/// to `cargo test` when nextest is not installed.
-pub(crate) fn check(workspace: &Workspace) -> Result<()> {
-    let bin = tempfile::tempdir()?;
+/// Creates the directories that [`restrict`] names.
+pub(crate) fn install(workspace: &Workspace) -> Result<()> {
+    let home = product::directory(workspace).join("rust-only");
+    if home.exists() {
+        fs::remove_dir_all(&home)?;
+    }
+    fs::create_dir_all(home.join("bin"))?;
+    fs::create_dir(home.join("empty"))?;
     for name in PROGRAMS.split_whitespace() {
         let program = workspace.find_program(name).with_context(|| format!("{name} is not in the PATH"))?;
-        symlink(program, bin.path().join(name))?;
+        symlink(program, home.join("bin").join(name))?;
     }
-    let empty = tempfile::tempdir()?;
-    let bare = workspace.with_env("PATH", bin.path()).with_env("INTEROP_CACHE", empty.path());
-    bare.run("cargo test --locked --no-fail-fast")
+    Ok(())
+}
+
+/// Returns a copy of `workspace` whose commands find only the programs in `PROGRAMS`, and no ZooKeeper.
+pub(crate) fn restrict(workspace: &Workspace) -> Workspace {
+    let home = product::directory(workspace).join("rust-only");
+    workspace.with_env("PATH", home.join("bin")).with_env("INTEROP_CACHE", home.join("empty"))
 }

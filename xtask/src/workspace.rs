@@ -21,6 +21,11 @@ pub(crate) struct Workspace {
 impl Workspace {
     pub(crate) fn open() -> Result<Self> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().context("xtask is not in a checkout")?;
+        Self::at(root)
+    }
+
+    /// Opens the Cargo workspace in `root`.
+    pub(crate) fn at(root: &Path) -> Result<Self> {
         // `.ci/install` puts pinned tools into .tools/bin. Debian leaves /usr/sbin out of an ordinary user's PATH.
         let inherited = env::var_os("PATH").unwrap_or_default();
         let path = [root.join(".tools/bin")].into_iter().chain(env::split_paths(&inherited));
@@ -45,11 +50,27 @@ impl Workspace {
         )
     }
 
+    /// Returns the output of `cargo metadata --no-deps`.
+    pub(crate) fn metadata(&self) -> &Value {
+        &self.metadata
+    }
+
+    /// Returns the packages that plain `cargo test` tests.
+    pub(crate) fn product_packages(&self) -> Vec<&str> {
+        self.packages(true)
+    }
+
     /// Returns the packages that plain `cargo test` leaves out: harnesses, benchmarks and xtask.
     pub(crate) fn tool_packages(&self) -> Vec<&str> {
+        self.packages(false)
+    }
+
+    fn packages(&self, default_members: bool) -> Vec<&str> {
         let list = |key: &str| self.metadata[key].as_array().into_iter().flatten();
         list("packages")
-            .filter(|package| !list("workspace_default_members").any(|id| *id == package["id"]))
+            .filter(|package| {
+                list("workspace_default_members").any(|id| *id == package["id"]) == default_members
+            })
             .filter_map(|package| package["name"].as_str())
             .collect()
     }
@@ -140,12 +161,14 @@ pub(crate) fn status(command: &mut Command) -> Result<ExitStatus> {
     command.status().with_context(|| cannot_start(command))
 }
 
-fn line(command: &Command) -> String {
+/// Formats a command for messages.
+pub(crate) fn line(command: &Command) -> String {
     let words = [command.get_program()].into_iter().chain(command.get_args());
     words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ")
 }
 
-fn cannot_start(command: &Command) -> String {
+/// Returns the error message for a command whose program is missing.
+pub(crate) fn cannot_start(command: &Command) -> String {
     format!(
         "cannot start {} (`.ci/install` installs the tools that checks need)",
         command.get_program().display()

@@ -1,0 +1,69 @@
+//! Templates that several areas share.
+
+use crate::long::piece::{Build, Piece, Prerequisite};
+
+/// A piece that tests the debug builds of both products.
+pub(super) fn debug_products() -> Piece {
+    Piece::template().build(Build::Debug).crates(&["zabra", "corral"])
+}
+
+/// A piece that tests the release build of Zabra.
+pub(super) fn release_zabra() -> Piece {
+    Piece::template().build(Build::Release).crates(&["zabra"])
+}
+
+impl Piece {
+    /// Requires ZooKeeper and Curator.
+    pub(super) fn zookeeper(self) -> Self {
+        self.programs(&["java"]).installed("testing/interop/.cache/jars.stamp")
+    }
+
+    /// Requires ZooKeeper, and its clients in all languages.
+    pub(super) fn zookeeper_clients(self) -> Self {
+        self.zookeeper()
+            .programs(&["python3", "go", "node", "cc"])
+            .installed("testing/interop/.cache/kazoo.stamp")
+            .installed("testing/interop/.cache/node.stamp")
+    }
+
+    /// Requires `cs`, Libcloud and Ansible.
+    pub(super) fn cloudstack_clients(self) -> Self {
+        self.installed("testing/interop/.cache/cs.stamp").paths(&[
+            "corral/testing/ansible",
+            "corral/testing/clients.txt",
+            "corral/testing/cs",
+            "corral/testing/libcloud",
+        ])
+    }
+
+    /// Requires a file that `testing/interop/install` creates.
+    fn installed(self, stamp: &'static str) -> Self {
+        self.needs(Prerequisite::File(stamp)).paths(&["testing/interop/install"])
+    }
+
+    /// Returns a piece that runs the binary of `package`. `options` are Cargo's, such as `--release`.
+    pub(super) fn harness(&self, name: &str, package: &str, options: &str, arguments: &str) -> Self {
+        let cargo = format!("--locked -p {package} {options}");
+        let cargo = cargo.trim_end();
+        let piece = self.run(name, format!("cargo run {cargo} -- {arguments}"));
+        piece.prepare(format!("cargo build {cargo}")).crates(&[package])
+    }
+
+    /// Returns `parts` pieces that divide the tests of a `cargo nextest run` among them. `partition` is nextest's
+    /// `hash`, or `count` for a few tests in one binary, where `hash` could leave a part empty.
+    pub(super) fn partitions(&self, partition: &str, parts: usize) -> Vec<Self> {
+        let width = parts.to_string().len();
+        let part = |part| {
+            let command = format!("{} --partition {partition}:{part}/{parts}", self.command);
+            self.run(format!("{}/{part:0width$}", self.name), command)
+        };
+        (1..=parts).map(part).collect()
+    }
+
+    /// Requires nextest, and builds the test binaries. `packages` are Cargo's options that select them.
+    pub(super) fn nextest(self, packages: &str) -> Self {
+        self.programs(&["cargo-nextest"])
+            .paths(&[".config/nextest.toml"])
+            .prepare(format!("cargo test --locked --no-run{packages}"))
+    }
+}

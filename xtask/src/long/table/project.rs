@@ -1,0 +1,181 @@
+//! The pieces that cover both products, the tools or the packages.
+
+use super::common::debug_products;
+use super::corral;
+use crate::long::piece::{Build, Piece, Prerequisite};
+use crate::long::record;
+use crate::workspace::Workspace;
+
+/// The Cargo workspaces besides the main one.
+pub(in crate::long) const SEPARATE_WORKSPACES: [&str; 3] = ["bindings/python", "fuzz", "testing/clients"];
+
+/// The minimum Rust version that the README states.
+pub(super) const PRODUCTS_RUST: &str = "1.89";
+/// The minimum Rust version of [`LIBRARIES`].
+pub(super) const LIBRARIES_RUST: &str = "1.88";
+pub(super) const LIBRARIES: [&str; 3] = ["zabra-client", "zabra-recipes", "zabra-embedded"];
+
+/// The files `testing/console/NAME.test.mjs`.
+pub(super) const CONSOLE_TESTS: [&str; 3] = ["corral", "tree", "zabra"];
+
+pub(super) fn pieces(workspace: &Workspace) -> Vec<Piece> {
+    [
+        tests(workspace),
+        tools(workspace),
+        advisories(workspace),
+        minimum_rust(workspace),
+        compatibility(),
+        console(),
+        packages(workspace),
+    ]
+    .concat()
+}
+
+fn tests(workspace: &Workspace) -> Vec<Piece> {
+    let products = workspace.product_packages();
+    // `cargo xtask test` falls back to this command when nextest is not installed.
+    let rust_only = Piece::template()
+        .run("rust-only", "cargo test --locked --no-fail-fast")
+        .build(Build::RustOnly)
+        .tests(&products)
+        .paths(&["bin", "xtask/src/rust_only.rs"]);
+    let filter = format!("!({})", corral::TEST_FILTERS.join("|"));
+    let external = debug_products()
+        .run("external", format!("cargo nextest run --locked --run-ignored=only -E {filter}"))
+        .root()
+        .zookeeper_clients()
+        .cloudstack_clients()
+        .programs(&["openssl", "kinit", "qemu-img", "tmux", "minio", "promtool", "ipmi_sim"])
+        .nextest("")
+        .tests(&products)
+        .paths(&["bin"]);
+    [vec![rust_only], external.partitions("hash", 12)].concat()
+}
+
+fn tools(workspace: &Workspace) -> Vec<Piece> {
+    let mut harnesses = workspace.tool_packages();
+    let all = [workspace.product_packages(), harnesses.clone()].concat();
+    harnesses.retain(|name| *name != "xtask");
+    let options: String = harnesses.iter().map(|name| format!(" -p {name}")).collect();
+    let tests = debug_products().root().zookeeper().nextest(&options).tests(&harnesses);
+    let mut pieces = vec![
+        Piece::template()
+            .run("tools/xtask", "cargo test --locked -p xtask")
+            .programs(&["python3"])
+            .prepare("cargo test --locked -p xtask --no-run")
+            .tests(&["xtask"])
+            .paths(&["README.md"]),
+        compile(
+            "tools/clients",
+            "cargo clippy --locked --manifest-path testing/clients/Cargo.toml -- -D warnings",
+        )
+        .crates(&["zabra-clients"])
+        .paths(&["clippy.toml"]),
+        compile("tools/fuzz", "cargo check --locked --manifest-path fuzz/Cargo.toml").crates(&["zabra-fuzz"]),
+        compile("tools/rustdoc", "env RUSTDOCFLAGS=-Dwarnings cargo doc --locked --workspace --no-deps")
+            .crates(&all),
+        tests.run("tools/doctests", format!("cargo test --locked --doc{options}")),
+    ];
+    let nextest = tests.run("tools/tests", format!("cargo nextest run --locked --run-ignored=all{options}"));
+    pieces.extend(nextest.partitions("hash", 3));
+    pieces
+}
+
+/// Returns a piece whose check is a compilation. Like any build it runs before the timeout starts, so the timed
+/// command finds Cargo's cache filled.
+fn compile(name: &str, command: &str) -> Piece {
+    Piece::template().run(name, command).prepare(command)
+}
+
+fn advisories(workspace: &Workspace) -> Vec<Piece> {
+    let template =
+        Piece::template().programs(&["cargo-deny"]).paths(&["deny.toml"]).needs(Prerequisite::Probe {
+            command: "cargo deny fetch db".into(),
+            advice: "the RustSec database needs access to github.com".into(),
+        });
+    let check = |name: &str, directory: &str, crates: &[&str]| {
+        let options = "--config deny.toml --disable-fetch advisories";
+        let command = format!("cargo deny --locked --manifest-path {directory}/Cargo.toml check {options}");
+        template.run(format!("advisories/{name}"), command).crates(crates)
+    };
+    vec![
+        check("main", ".", &[workspace.product_packages(), workspace.tool_packages()].concat()),
+        check("python", "bindings/python", &["zabra-python"]),
+        check("fuzz", "fuzz", &["zabra-fuzz"]),
+        check("clients", "testing/clients", &["zabra-clients"]),
+    ]
+}
+
+fn minimum_rust(workspace: &Workspace) -> Vec<Piece> {
+    let check = |name: &str, version: &str, options: &str| {
+        let command =
+            format!("rustup run {version} cargo check --locked --target-dir {{built}}/msrv{options}");
+        compile(name, &command).needs(Prerequisite::Probe {
+            command: format!("rustup run {version} rustc --version"),
+            advice: format!("run `rustup toolchain install {version} --profile minimal`"),
+        })
+    };
+    let libraries: String = LIBRARIES.iter().map(|name| format!(" -p {name}")).collect();
+    vec![
+        check("msrv/libraries", LIBRARIES_RUST, &libraries).crates(&LIBRARIES),
+        // The README's test command also compiles the tests and xtask.
+        check("msrv/products", PRODUCTS_RUST, " --all-targets").tests(&workspace.product_packages()),
+        check("msrv/xtask", PRODUCTS_RUST, " -p xtask").crates(&["xtask"]),
+    ]
+}
+
+fn compatibility() -> Vec<Piece> {
+    let promises = |name, arguments| debug_products().harness(name, "zabra-promises", "", arguments);
+    vec![
+        promises("compatibility/interfaces", "--except rust")
+            .paths(&["bin", "docs/reference/configuration.md"]),
+        promises("compatibility/rust", "rust").crates(&LIBRARIES),
+    ]
+}
+
+fn console() -> Vec<Piece> {
+    let template = debug_products()
+        .build(Build::Release)
+        .programs(&["node", "npm", "chromium"])
+        .paths(&["testing/console"]);
+    CONSOLE_TESTS
+        .map(|name| template.run(format!("console/{name}"), format!("testing/console/run {name}")))
+        .into()
+}
+
+fn packages(workspace: &Workspace) -> Vec<Piece> {
+    let excluded: String =
+        workspace.tool_packages().iter().map(|name| format!(" --exclude {name}")).collect();
+    let crates =
+        format!("cargo package --locked --no-verify --allow-dirty --workspace --exclude corral*{excluded}");
+    let arguments = "--binary {built}/dist/zabra --corral-binary {built}/dist/corral \
+        corral-tarball corral-debian tarball debian image kubernetes";
+    let built = Piece::template()
+        .root()
+        .programs(&["python3", "dpkg-deb", "helm", "ip"])
+        .build(Build::DistZabra)
+        .build(Build::DistCorral)
+        .prepare(format!("packaging/build {arguments}"))
+        .crates(&["zabra", "corral"])
+        .paths(&["packaging", "bin", "docs", "CHANGELOG.md", "LICENSE", "bindings/python/README.md"])
+        .paths(&["packaging/tarball/README.md", "packaging/corral-tarball/README.md"]);
+    vec![
+        Piece::template()
+            .run("packages/crates", crates)
+            .tests(&workspace.product_packages())
+            .paths(&["README.md"]),
+        built.run("packages/reproduce", format!("packaging/reproduce {arguments}")).needs(
+            Prerequisite::Probe {
+                command: format!("git diff --quiet HEAD -- . :!{}", record::PATH),
+                advice: "commit your changes, because the packages are compared with those of a clone".into(),
+            },
+        ),
+        built.run("packages/tarball", "packaging/tarball/test"),
+        built.run("packages/debian", "packaging/debian/test"),
+        built.run("packages/image", "packaging/image/test").programs(&["skopeo"]),
+        built.run("packages/kubernetes/rehearse", "packaging/kubernetes/rehearse"),
+        built.run("packages/kubernetes/chart", "packaging/kubernetes/test").programs(&["promtool"]),
+        built.run("packages/corral-tarball", "packaging/corral-tarball/test"),
+        built.run("packages/corral-debian", "packaging/corral-debian/test"),
+    ]
+}

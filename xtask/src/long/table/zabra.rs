@@ -1,0 +1,157 @@
+//! The pieces that test Zabra.
+
+use super::common::release_zabra;
+use crate::long::piece::{Build, Piece};
+
+/// Groups of the suites of `testing/interop/run`, each given by prefixes of their names.
+pub(super) const INTEROP_SUITES: [(&str, &str); 4] = [
+    ("clients", "c,go,node,kazoo"),
+    ("java-client", "java-client,java-recipes"),
+    ("java-tools", "java-shell,java-datadir"),
+    ("raw", "raw"),
+];
+
+/// Groups of the checks of `testing/interop/clickhouse/run`.
+pub(super) const CLICKHOUSE_CHECKS: [(&str, &str); 3] =
+    [("requests", "requests large"), ("failover", "failover"), ("mixed", "mixed")];
+
+const DRILL_SEEDS: usize = 200;
+const DRILL_SEEDS_PER_PIECE: usize = 20;
+
+pub(super) fn pieces() -> Vec<Piece> {
+    [sim(), interop(), crash(), ensemble(), chaos(), drills(), recipes(), performance(), python()].concat()
+}
+
+/// Returns one piece for each name and its arguments, which run the release build of a harness.
+fn harness(template: &Piece, package: &str, runs: &[(&str, &str)]) -> Vec<Piece> {
+    runs.iter().map(|(name, arguments)| template.harness(name, package, "--release", arguments)).collect()
+}
+
+fn sim() -> Vec<Piece> {
+    let runs = [
+        ("sim/plain/1", "--seeds 0..1000"),
+        ("sim/plain/2", "--seeds 1000..2000"),
+        ("sim/reconfig", "--seeds 0..800 --reconfig"),
+        ("sim/regroup", "--seeds 0..200 --observer-masters --regroup"),
+        ("sim/oracle", "--seeds 300..500 --oracle --observer-masters"),
+        ("sim/corrupt", "--seeds 300..700 --corrupt"),
+        ("sim/corrupt-reconfig", "--seeds 0..300 --corrupt --reconfig --observer-masters"),
+        ("sim/no-compare", "--seeds 0..200 --no-compare"),
+        ("sim/prove", "--prove"),
+    ];
+    harness(&Piece::template(), "zabra-sim", &runs)
+}
+
+fn interop() -> Vec<Piece> {
+    let template = release_zabra().zookeeper().programs(&["python3"]).paths(&["testing/interop"]);
+    let clients = template.clone().zookeeper_clients();
+    let clickhouse = template.clone().prepare("testing/interop/install clickhouse");
+    let mut pieces = Vec::new();
+    for (name, suites) in INTEROP_SUITES {
+        let piece =
+            clients.run(format!("interop/suites/{name}"), format!("testing/interop/run --only {suites}"));
+        pieces.push(piece.paths(&["testing/interop/differences.md", "testing/fixtures"]));
+    }
+    for (name, checks) in CLICKHOUSE_CHECKS {
+        let command = format!("testing/interop/clickhouse/run {checks}");
+        pieces.push(clickhouse.run(format!("interop/clickhouse/{name}"), command));
+    }
+    pieces.extend([
+        Piece::template()
+            .run("interop/configuration", "testing/interop/configuration/record --check")
+            .zookeeper()
+            .paths(&["testing/interop/configuration", "testing/interop/pom.xml"])
+            .paths(&["crates/config/tests/it/zookeeper.txt"]),
+        template.run("interop/shell", "testing/shell/run").paths(&[
+            "testing/shell",
+            "testing/shell/differences.md",
+            "bin",
+        ]),
+        clients
+            .run("interop/languages", "testing/languages/run")
+            .prepare("cargo build --locked --example service")
+            .tests(&["zabra-recipes"])
+            .paths(&["testing/languages", "docs/start/languages.md"]),
+    ]);
+    let runs = [
+        ("interop/differential/1", "--seed 0 --seeds 3 --ops 2000"),
+        ("interop/differential/2", "--seed 3 --seeds 3 --ops 2000"),
+    ];
+    [pieces, harness(&template, "zabra-differential", &runs)].concat()
+}
+
+fn crash() -> Vec<Piece> {
+    harness(&release_zabra(), "zabra-crash", &[("crash", "--rounds 60")])
+}
+
+fn ensemble() -> Vec<Piece> {
+    let template = release_zabra().zookeeper_clients();
+    let runs = [
+        ("ensemble/mixed", "mixed --quick"),
+        ("ensemble/migrate", "migrate"),
+        ("ensemble/members", "members --rest 100"),
+        ("ensemble/members-mixed", "members --servers mixed --size 2 --rest 100"),
+    ];
+    let mut pieces = harness(&template, "zabra-ensemble", &runs);
+    pieces.push(
+        template
+            .run("ensemble/zookeeper-3.5", "testing/ensemble/releases --quick 3.5.10")
+            .prepare("testing/interop/install 3.5.10")
+            .prepare("cargo build --locked -p zabra-ensemble --release")
+            .crates(&["zabra-ensemble"]),
+    );
+    pieces
+}
+
+fn chaos() -> Vec<Piece> {
+    let template = release_zabra().root().programs(&["ip", "unshare"]);
+    let names = template.run("chaos/names", "testing/ensemble/names").paths(&["testing/ensemble/names"]);
+    let runs = [
+        ("chaos/three-servers", "--servers 3 --rounds 10 --seed 1"),
+        ("chaos/five-servers", "--servers 5 --rounds 10 --seed 2"),
+    ];
+    [vec![names], harness(&template.programs(&["go"]), "zabra-chaos", &runs)].concat()
+}
+
+fn drills() -> Vec<Piece> {
+    let mut template = release_zabra().root().programs(&["ip", "unshare", "faketime"]);
+    let mut releases = String::new();
+    for release in ["6a37474", "e200f0f", "2d030332"] {
+        template = template.build(Build::Earlier { release, name: "zabra" });
+        releases += &format!(" --release {{built}}/{release}/zabra");
+    }
+    let piece = |first| {
+        let end = first + DRILL_SEEDS_PER_PIECE;
+        let name = format!("drills/{first:03}-{:03}", end - 1);
+        template.harness(&name, "zabra-drills", "", &format!("--seeds {first}..{end}{releases}"))
+    };
+    (0..DRILL_SEEDS).step_by(DRILL_SEEDS_PER_PIECE).map(piece).collect()
+}
+
+fn recipes() -> Vec<Piece> {
+    let runs = [("recipes/contention", "--quick"), ("recipes/rehearse", "rehearse")];
+    harness(&release_zabra().zookeeper_clients(), "zabra-contention", &runs)
+}
+
+fn performance() -> Vec<Piece> {
+    let server = Piece::template().build(Build::DistZabra).crates(&["zabra"]);
+    let compare = |name, arguments| server.harness(name, "zabra-compare", "--profile dist", arguments);
+    // memchr and the checksums use different code on different CPUs, so the default tolerance of 3% is too
+    // strict here.
+    let check = "--check --tolerance 10";
+    vec![
+        server
+            .harness("performance/instructions", "zabra-benches", "--profile dist --bin instructions", check)
+            .programs(&["valgrind"]),
+        compare("performance/server-instructions", "instructions --check").programs(&["valgrind"]),
+        compare("performance/report", "report --rounds 1 --millis 100 --warm-up 1 --znodes 10000")
+            .zookeeper()
+            .programs(&["etcd"]),
+        compare("performance/table", "table --quick --rounds 1 --rows 1,2").zookeeper(),
+    ]
+}
+
+fn python() -> Vec<Piece> {
+    let piece = Piece::template().run("python", "bindings/python/test").programs(&["python3", "kinit"]);
+    vec![piece.tests(&["zabra-python"]).paths(&["bindings/python/README.md"])]
+}
