@@ -8,7 +8,7 @@ on:
   workflow_dispatch:
     inputs:
       area:
-        description: Area for `cargo xtask long` (leave empty to run all areas)
+        description: Area or piece for `cargo xtask long` (leave empty to run all)
         type: string
 
 permissions:
@@ -30,12 +30,14 @@ defaults:
 jobs:
   xtask:
     strategy:
+      fail-fast: false
       matrix:
         task:
           - ${{ (github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && 'long' || 'check' }}
-    name: ${{ matrix.task }}
+        shard: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '[1, 2, 3, 4, 5, 6, 7, 8]' || '[1]') }}
+    name: ${{ matrix.task == 'long' && format('long {0}', matrix.shard) || 'check' }}
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ matrix.task == 'long' && 180 || 35 }}
+    timeout-minutes: ${{ matrix.task == 'long' && 300 || 35 }}
     container:
       # Debian rather than the runner's Ubuntu, because Corral's test guests boot Debian's kernel package.
       # The Rust version is pinned so that a new clippy lint cannot fail an unrelated change.
@@ -73,7 +75,16 @@ jobs:
       - name: Install test dependencies
         run: .ci/install ${{ matrix.task }}
 
-      - name: cargo xtask ${{ matrix.task }}
+      - name: cargo xtask check
+        if: matrix.task == 'check'
+        run: cargo xtask check
+
+      - name: cargo xtask long
+        if: matrix.task == 'long'
         env:
           AREA: ${{ inputs.area }}
-        run: cargo xtask ${{ matrix.task }} ${AREA:+"$AREA"}
+          SHARD: ${{ matrix.shard }}/${{ strategy.job-total }}
+        # --force, because random tests and new advisories can fail a piece whose inputs are unchanged.
+        run: |
+          rustup toolchain install 1.88 1.89 --profile minimal --no-self-update
+          cargo xtask long --force --shard "$SHARD" ${AREA:+"$AREA"}
