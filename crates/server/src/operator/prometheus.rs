@@ -18,7 +18,7 @@ use zabra_net::budget::{RenderError, Renderer};
 use zabra_system::{process, version};
 
 use super::observe::metrics::{self, Metric, Value};
-use super::observe::{self};
+use super::observe::{self, catalog};
 use crate::state::Core;
 use crate::stats::{DistributionReading, Percentiles, ServerStats, Span};
 
@@ -167,31 +167,31 @@ impl MetricsPage {
 
     /// Writes the `zabra_*` metrics, which ZooKeeper does not have.
     fn zabra_metrics(&mut self, core: &Core) {
-        self.begin("zabra_build_info", "gauge");
+        self.begin(catalog::BUILD_INFO, "gauge");
         let version = escape(&version::full());
         let mode = observe::mode(core);
-        self.line(format_args!("zabra_build_info{{version=\"{version}\",mode=\"{mode}\"}} 1.0"));
+        self.line(format_args!("{}{{version=\"{version}\",mode=\"{mode}\"}} 1.0", catalog::BUILD_INFO));
         for (name, value) in [
-            ("zabra_malformed_requests_total", core.stats.malformed_requests.get()),
-            ("zabra_fsync_threshold_exceed_total", core.stats.fsync_threshold_exceed_count.get()),
+            (catalog::MALFORMED_REQUESTS_TOTAL, core.stats.malformed_requests.get()),
+            (catalog::FSYNC_THRESHOLD_EXCEED_TOTAL, core.stats.fsync_threshold_exceed_count.get()),
         ] {
             self.begin(name, "counter");
             self.sample(name, None, None, value as f64);
         }
         let flag = |is_set: bool| f64::from(u8::from(is_set));
         self.gauge(
-            "zabra_serving",
+            catalog::SERVING,
             None,
             flag(core.lifecycle.is_running() && !core.lifecycle.is_read_only()),
         );
-        self.gauge("zabra_config_file_invalid", None, flag(core.live.is_file_invalid.load(Relaxed)));
-        self.gauge("zabra_config_restart_pending", None, core.live.restart_pending.load(Relaxed) as f64);
+        self.gauge(catalog::CONFIG_FILE_INVALID, None, flag(core.live.is_file_invalid.load(Relaxed)));
+        self.gauge(catalog::CONFIG_RESTART_PENDING, None, core.live.restart_pending.load(Relaxed) as f64);
         self.disks(core);
-        self.gauge("zabra_snapshot_failures", None, core.storage.last_snapshot.failures() as f64);
-        self.gauge("zabra_log_write_age_seconds", None, observe::log_write_age(core).as_secs_f64());
+        self.gauge(catalog::SNAPSHOT_FAILURES, None, core.storage.last_snapshot.failures() as f64);
+        self.gauge(catalog::LOG_WRITE_AGE_SECONDS, None, observe::log_write_age(core).as_secs_f64());
         for certificate in observe::certificates(core) {
             let expiry = (certificate.expires / 1000) as f64;
-            self.gauge("zabra_certificate_expiry_timestamp_seconds", Some(&certificate.port), expiry);
+            self.gauge(catalog::CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS, Some(&certificate.port), expiry);
         }
     }
 
@@ -201,10 +201,10 @@ impl MetricsPage {
         let disks = [("dataDir", &dirs.snapshots), ("dataLogDir", &dirs.logs)]
             .map(|(key, dir)| Some((key, zabra_storage::space(dir).ok()?)));
         for (key, space) in disks.iter().flatten() {
-            self.gauge("zabra_disk_free_bytes", Some(key), space.free as f64);
+            self.gauge(catalog::DISK_FREE_BYTES, Some(key), space.free as f64);
         }
         for (key, space) in disks.iter().flatten() {
-            self.gauge("zabra_disk_size_bytes", Some(key), space.total as f64);
+            self.gauge(catalog::DISK_SIZE_BYTES, Some(key), space.total as f64);
         }
     }
 
@@ -230,7 +230,9 @@ impl MetricsPage {
     /// Continues the metric `name`, or starts it with its `HELP` and `TYPE` lines.
     fn begin(&mut self, name: &str, kind: &str) {
         self.current = *self.indexes.entry(name.to_owned()).or_insert_with(|| {
-            self.families.push(format!("# HELP {name} {name}\n# TYPE {name} {kind}\n"));
+            // ZooKeeper repeats the name as the help text.
+            let help = catalog::help(name).unwrap_or(name);
+            self.families.push(format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
             self.families.len() - 1
         });
     }

@@ -8,7 +8,7 @@ use zabra_config::MetricsProvider;
 use zabra_system::{Clock, process};
 use zabra_zab::Agreement;
 
-use super::ensemble;
+use super::{catalog, ensemble};
 use crate::state::{Core, Database};
 use crate::stats::{
     DistributionReading, Meter, Namespace, Percentiles, ServerStats, Span, SummaryReading, millis,
@@ -136,7 +136,7 @@ pub(crate) fn read(core: &Core, span: Span) -> Vec<Metric> {
     metrics.extend(integrity(core));
     metrics.extend(limits(core));
     let paced = core.fairness.paced_count.get();
-    metrics.extend((paced > 0).then(|| plain("paced_writes", Value::Counter(paced))));
+    metrics.extend((paced > 0).then(|| plain(catalog::PACED_WRITES, Value::Counter(paced))));
     metrics.extend(core.feed.iter().flat_map(|feed| archive(&feed.status())));
     let mut own: Vec<Metric> =
         core.stats.metrics().map(|(name, meter)| plain(name, reading(meter, span))).collect();
@@ -173,12 +173,12 @@ fn limits(core: &Core) -> Vec<Metric> {
     }
     let rules = i64::try_from(limits.limiter.lock().rules().len()).unwrap_or(i64::MAX);
     vec![
-        plain("limit_rules", Value::Integer(rules)),
-        plain("limit_delayed_requests", Value::Counter(limits.delayed.get())),
-        plain("limit_delay_ms", Value::Counter(limits.delay_us.get() / 1000)),
-        plain("limit_refused_requests", Value::Counter(limits.refused.get())),
-        plain("disk_reserve_reached", Value::Integer(limits.is_disk_low().into())),
-        plain("disk_reserve_refused_requests", Value::Counter(limits.refused_for_disk.get())),
+        plain(catalog::LIMIT_RULES, Value::Integer(rules)),
+        plain(catalog::LIMIT_DELAYED_REQUESTS, Value::Counter(limits.delayed.get())),
+        plain(catalog::LIMIT_DELAY_MS, Value::Counter(limits.delay_us.get() / 1000)),
+        plain(catalog::LIMIT_REFUSED_REQUESTS, Value::Counter(limits.refused.get())),
+        plain(catalog::DISK_RESERVE_REACHED, Value::Integer(limits.is_disk_low().into())),
+        plain(catalog::DISK_RESERVE_REFUSED_REQUESTS, Value::Counter(limits.refused_for_disk.get())),
     ]
 }
 
@@ -266,23 +266,23 @@ fn archive(status: &ArchiveStatus) -> [Metric; 17] {
         Value::Integer(time.map_or(-1, |time| Clock::wall().millis().saturating_sub(time).max(0)))
     };
     [
-        ("archive_lag_ms", unsigned(status.lag_ms)),
-        ("archive_active", unsigned((status.state == ArchiveState::Archiving).into())),
-        ("archive_failing", unsigned((status.state.is_failure() || status.error.is_some()).into())),
-        ("archive_interval_ms", unsigned(status.interval_ms)),
-        ("archive_base_age_ms", age(status.last_base)),
-        ("archive_base_missing", unsigned(status.base_missing.into())),
-        ("archive_base_failing", unsigned(status.base_error.is_some().into())),
-        ("archive_cleanup_failing", unsigned(status.cleanup_error.is_some().into())),
-        ("archive_verify_failing", unsigned(status.verify_error.is_some().into())),
-        ("archive_verified_age_ms", age(status.verified.as_ref().map(|verified| verified.time))),
-        ("archive_damages", Value::Counter(status.damages)),
-        ("archive_kept_log_bytes", unsigned(status.kept_log_bytes)),
-        ("archive_pieces", Value::Counter(status.pieces)),
-        ("archive_bases", Value::Counter(status.bases)),
-        ("archive_uploaded_bytes", Value::Counter(status.bytes)),
-        ("archive_gaps", Value::Counter(status.gaps)),
-        ("archive_errors", Value::Counter(status.errors)),
+        (catalog::ARCHIVE_LAG_MS, unsigned(status.lag_ms)),
+        (catalog::ARCHIVE_ACTIVE, unsigned((status.state == ArchiveState::Archiving).into())),
+        (catalog::ARCHIVE_FAILING, unsigned((status.state.is_failure() || status.error.is_some()).into())),
+        (catalog::ARCHIVE_INTERVAL_MS, unsigned(status.interval_ms)),
+        (catalog::ARCHIVE_BASE_AGE_MS, age(status.last_base)),
+        (catalog::ARCHIVE_BASE_MISSING, unsigned(status.base_missing.into())),
+        (catalog::ARCHIVE_BASE_FAILING, unsigned(status.base_error.is_some().into())),
+        (catalog::ARCHIVE_CLEANUP_FAILING, unsigned(status.cleanup_error.is_some().into())),
+        (catalog::ARCHIVE_VERIFY_FAILING, unsigned(status.verify_error.is_some().into())),
+        (catalog::ARCHIVE_VERIFIED_AGE_MS, age(status.verified.as_ref().map(|verified| verified.time))),
+        (catalog::ARCHIVE_DAMAGES, Value::Counter(status.damages)),
+        (catalog::ARCHIVE_KEPT_LOG_BYTES, unsigned(status.kept_log_bytes)),
+        (catalog::ARCHIVE_PIECES, Value::Counter(status.pieces)),
+        (catalog::ARCHIVE_BASES, Value::Counter(status.bases)),
+        (catalog::ARCHIVE_UPLOADED_BYTES, Value::Counter(status.bytes)),
+        (catalog::ARCHIVE_GAPS, Value::Counter(status.gaps)),
+        (catalog::ARCHIVE_ERRORS, Value::Counter(status.errors)),
     ]
     .map(|(name, value)| plain(name, value))
 }
@@ -292,18 +292,18 @@ fn integrity(core: &Core) -> Vec<Metric> {
     let mut values = Vec::new();
     if let Some(status) = core.integrity() {
         values.extend([
-            ("data_differs", Value::Integer((status.agreement == Agreement::Differs).into())),
-            ("data_undecided", Value::Integer((status.agreement == Agreement::Undecided).into())),
-            ("data_quarantined", Value::Integer(status.is_quarantined.into())),
-            ("data_comparisons", Value::Counter(status.comparisons)),
-            ("data_repairs", Value::Counter(status.repairs)),
+            (catalog::DATA_DIFFERS, Value::Integer((status.agreement == Agreement::Differs).into())),
+            (catalog::DATA_UNDECIDED, Value::Integer((status.agreement == Agreement::Undecided).into())),
+            (catalog::DATA_QUARANTINED, Value::Integer(status.is_quarantined.into())),
+            (catalog::DATA_COMPARISONS, Value::Counter(status.comparisons)),
+            (catalog::DATA_REPAIRS, Value::Counter(status.repairs)),
         ]);
     }
     let scrub = &core.storage.integrity;
     let counts = [
-        ("scrub_passes", &scrub.scrubs),
-        ("scrub_memory_errors", &scrub.memory_errors),
-        ("scrub_file_errors", &scrub.file_errors),
+        (catalog::SCRUB_PASSES, &scrub.scrubs),
+        (catalog::SCRUB_MEMORY_ERRORS, &scrub.memory_errors),
+        (catalog::SCRUB_FILE_ERRORS, &scrub.file_errors),
     ]
     .map(|(name, count)| (name, count.load(Relaxed)));
     if counts.iter().any(|(_, count)| *count > 0) {

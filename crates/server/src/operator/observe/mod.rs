@@ -1,6 +1,7 @@
 //! Views of the running server's state, used by the four-letter words, the admin server and the metrics
 //! endpoint. This module changes nothing, except when an operator resets statistics.
 
+pub(crate) mod catalog;
 pub(crate) mod clients;
 pub(crate) mod configuration;
 pub(crate) mod date;
