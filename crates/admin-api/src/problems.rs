@@ -43,6 +43,7 @@ pub fn problems(
     if server.role != Role::Standalone {
         found.quorum(server, members, may_fail);
         found.laggards(members);
+        found.archivers(server, members);
     }
     found.server(server, samples);
     found.sorted()
@@ -220,6 +221,24 @@ impl ProblemList {
                     Severity::Warning,
                     format!("{} is {behind} transactions behind the leader.", name(member)),
                     "That server's disk or network cannot keep up with the write rate. Its clients read stale data until the server catches up.",
+                );
+            }
+        }
+    }
+
+    /// Reports the voters without an archive if other members have one. Joining servers do not inherit the
+    /// `archive.*` settings, so replacing servers could otherwise end the archiving unnoticed.
+    fn archivers(&mut self, server: &ServerStatus, members: &[Member]) {
+        let archives = |member: &Member| {
+            let status = if member.is_this { Some(server) } else { member.status.as_ref() };
+            status.map(|status| status.archive.is_some())
+        };
+        if members.iter().any(|member| archives(member) == Some(true)) {
+            for member in members.iter().filter(|member| member.votes && archives(member) == Some(false)) {
+                self.add(
+                    Severity::Warning,
+                    format!("{} has no archive.url, although other members have one.", name(member)),
+                    "The archive stops whenever those members are down. Copy their archive.* settings to this server, and restart it.",
                 );
             }
         }
@@ -569,6 +588,18 @@ mod tests {
         let members: Vec<_> = (1..).zip(members).map(|(id, role)| member(id, role)).collect();
         assert_eq!(problems(&server(Role::Follower), &members, Some(1), &vec![sample(5, 0); 60]), []);
         assert_eq!(problems(&server(Role::Standalone), &[member(0, Some(Role::Standalone))], None, &[]), []);
+    }
+
+    #[test]
+    fn voter_without_the_archive_of_the_others_is_reported() {
+        let mut members = [Role::Leader, Role::Follower, Role::Follower].map(|role| member(0, Some(role)));
+        (members[0].is_this, members[1].id, members[1].status) = (true, 2, Some(server(Role::Follower)));
+        let mut leader = server(Role::Leader);
+        assert_eq!(problems(&leader, &members, Some(1), &[]), []);
+        leader.archive = Some(ArchiveStatus::default());
+        let found = problems(&leader, &members, Some(1), &[]);
+        assert_eq!(found.len(), 1, "{}", describe(&found));
+        assert!(found[0].what.starts_with("Server 2 has no archive.url"), "{}", describe(&found));
     }
 
     #[test]
