@@ -144,7 +144,12 @@ fn create_beside(path: &Path) -> io::Result<NamedTempFile> {
     let created =
         tempfile::Builder::new().prefix(".zabra-backup-").tempfile_in(path.parent().unwrap_or(&path));
     // The message would name the temporary file.
-    created.map_err(|error| error.kind().into())
+    created.map_err(|error| match error.kind() {
+        io::ErrorKind::NotFound => {
+            io::Error::other("its directory does not exist; create the directory first")
+        }
+        kind => kind.into(),
+    })
 }
 
 fn is_backup(path: &Path) -> io::Result<bool> {

@@ -288,9 +288,14 @@ impl Source {
                     .map(|time| format!(". The oldest data is from {}", java_time::sortable(time.millis())));
                 (Code::Invocation, time.unwrap_or_default())
             }
-            ReplayError::ZxidTooEarly { .. } | ReplayError::NoSuchZxid { .. } => {
-                (Code::Invocation, String::new())
-            }
+            ReplayError::ZxidTooEarly { .. } => (Code::Invocation, String::new()),
+            ReplayError::NoSuchZxid { last, .. } if has_point => (
+                Code::Invocation,
+                format!(
+                    ". --zxid needs the transaction itself, and --before needs its predecessor. To use the last one, pass --zxid {last}"
+                ),
+            ),
+            ReplayError::NoSuchZxid { .. } => (Code::Invocation, String::new()),
             ReplayError::Interrupted { last, .. } if has_point => (
                 Code::Storage,
                 format!(

@@ -74,7 +74,12 @@ pub fn time_at(text: &str, now: &Zoned) -> Result<Timestamp, String> {
     }
     let (rest, zone) = split_zone(&reorder_date_output(&lower), now);
     let today = now.with_time_zone(zone.clone()).date();
-    let civil = civil(&rest, today).ok_or(EXAMPLES)?;
+    let civil = civil(&rest, today).ok_or_else(|| match rest.rsplit_once(' ') {
+        Some((time, zone)) if zone.starts_with(char::is_alphabetic) && civil(time, today).is_some() => {
+            format!("{} is not the local time zone; use a UTC offset, such as +01:00", zone.to_uppercase())
+        }
+        _ => EXAMPLES.to_owned(),
+    })?;
     zone.to_ambiguous_timestamp(civil).unambiguous().map_err(|_| {
         format!("{civil} is skipped or repeated by a change of daylight saving time; add a UTC offset, such as +01:00")
     })
@@ -233,10 +238,16 @@ mod tests {
 
     #[test]
     fn ambiguous_time_arguments_are_rejected() {
-        for text in ["", "10", "01/02/2026", "26-12-24", "soon", "+5m", "25:00", "14:30 PST"] {
+        for text in ["", "10", "01/02/2026", "26-12-24", "soon", "+5m", "25:00"] {
             assert_eq!(time_at(text, &now()), Err(EXAMPLES.to_owned()), "{text}");
         }
         assert!(time_at("2026-10-25 02:30", &now()).unwrap_err().contains("daylight"));
+        for text in ["14:30 PST", "Tue Dec 22 10:00:00 PST 2026"] {
+            assert!(
+                time_at(text, &now()).unwrap_err().starts_with("PST is not the local time zone"),
+                "{text}"
+            );
+        }
         assert!(time_at("1M ago", &now()).unwrap_err().contains("months or minutes"));
         assert!(time("2999-01-01").unwrap_err().contains("future"));
     }

@@ -64,7 +64,12 @@ impl Source {
     /// Opens `location`: a URL, a directory, a file, or `-` for standard input.
     pub(crate) fn open(location: &str, access: &AccessArguments) -> Result<Self, Failure> {
         let path = Path::new(location);
-        let unreadable = |error: io::Error| invalid(location, &format!("cannot be read: {error}"));
+        let unreadable = |error: io::Error| {
+            let is_url =
+                ["file:", "s3:"].iter().any(|scheme| location.to_ascii_lowercase().starts_with(scheme));
+            let advice = if is_url { ". An archive's URL starts with file:/// or s3://" } else { "" };
+            invalid(location, &format!("cannot be read: {error}{advice}"))
+        };
         if location.contains("://") || path.join("archive.json").exists() {
             let archived = Archived::open(access.open(location)?);
             let archived = archived.map_err(|error| Failure::new(Code::Storage, error.to_string()))?;

@@ -228,6 +228,14 @@ fn invalid_backup_sources_are_rejected_without_side_effects() {
 }
 
 #[test]
+fn errors_for_mistyped_paths_and_zxids_say_what_to_do() {
+    let rig = Rig::new();
+    rig.fail(&["backup", "missing/zk.backup"], "create the directory first");
+    rig.fail(&["restore", "file:/backups/zk", "-n"], "starts with file:///");
+    rig.fail(&["restore", &rig.config(), "--before", "0x999", "-n"], "pass --zxid 0x");
+}
+
+#[test]
 fn a_subtree_is_restored_without_touching_ephemerals_or_repeating_sequence_numbers() {
     let rig = Rig::new();
     let client = &rig.client;
