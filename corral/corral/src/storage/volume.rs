@@ -78,7 +78,7 @@ pub(crate) enum Command {
     Adopt {
         /// The volume's name or ID, or a VM's name for its root volume
         volume: String,
-        /// The disk's ID, as `corral why` prints it, or as in the name of its file or RBD image
+        /// The disk's ID, as `corral why` prints it, or the name of its file or RBD image
         disk: String,
         /// The storage pool or host that has the disk (default: the one that `corral why` names, or else the volume's)
         #[arg(long, value_name = "POOL-OR-HOST")]
@@ -154,7 +154,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Adopt { volume, disk, on } => {
             let volume = find_volume(client, &volume)?;
             let on = on.map(|on| pool::find_location(client, &on)).transpose()?;
-            let mut parameters = vec![("id", field(&volume, "id")), ("diskid", &disk)];
+            let mut parameters = vec![("id", field(&volume, "id")), ("diskid", disk_id(&disk))];
             parameters.extend(on.as_deref().map(|on| ("storageid", on)));
             let adopted = &client.wait("adoptVolumeDisk", &parameters)?["volume"];
             let [name, disk, storage] = ["name", "path", "storage"].map(|it| one_field(field(adopted, it)));
@@ -329,4 +329,26 @@ pub(super) fn find_volume(client: &Client, name: &str) -> Result<Value, Failure>
         }
     };
     Ok(rows.into_iter().find(|row| row["id"] == id).unwrap_or_default())
+}
+
+/// Returns the ID in the path of a disk's file or RBD image, or else `text` itself.
+fn disk_id(text: &str) -> &str {
+    let name = text.rsplit('/').next().unwrap_or(text);
+    let mut candidates =
+        (0..name.len()).filter_map(|start| name.get(start..start + uuid::fmt::Hyphenated::LENGTH));
+    candidates.find(|id| uuid::Uuid::try_parse(id).is_ok()).unwrap_or(text)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn disk_can_be_named_by_its_file_or_image() {
+        let (id, other) = ("0a1b2c3d-0000-4000-8000-00000000abcd", uuid::Uuid::nil());
+        for text in [id.to_owned(), format!("/srv/{other}/{id}.qcow2"), format!("rbd/corral-{id}")] {
+            assert_eq!(disk_id(&text), id);
+        }
+        assert_eq!(disk_id("wébserver"), "wébserver");
+    }
 }
