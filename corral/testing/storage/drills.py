@@ -108,6 +108,7 @@ class Drill:
         for _ in self.ledgers:
             if self.is_restored and (advice := ADVICE.search(self.rig.corral("why", VM))):
                 assert self.row()["state"] != "Running", "the VM was started before the operator chose a disk"
+                until(lambda: "disk-conflict" in self.rig.corral("alerts"), "an alert names the conflict", 60, 0.5)
                 self.rig.corral(*advice[1].split())
                 refusal = f"chose the newer disk; {self.run(Step('start'))}"
         if self.row().get("state") != "Running":
