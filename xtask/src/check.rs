@@ -34,6 +34,8 @@ enum Step {
     Links,
     /// Import cycles between the top-level modules of a crate
     Layers,
+    /// The tests of xtask, which also compare the table of long checks with the scripts
+    Xtask,
     /// Clippy on the whole workspace
     Clippy,
     /// rustdoc on the public libraries, including links in doc comments
@@ -109,6 +111,7 @@ impl Step {
             Self::Features => features::check(workspace),
             Self::Links => links::check(workspace),
             Self::Layers => layers::check(workspace),
+            Self::Xtask => workspace.run("cargo test --locked --quiet -p xtask"),
             Self::Clippy => workspace.run(CLIPPY),
             Self::Rustdoc => deny_doc_warnings(workspace).run(RUSTDOC),
             Self::Build => product::debug(workspace).map(drop),

@@ -69,10 +69,6 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
             &Inputs::read(workspace, &crates)?,
         );
     }
-    // Disable debug information, as `packaging/build` does, because it would make the binary depend on the
-    // path of the checkout.
-    let workspace =
-        &workspace.with_env("CARGO_PROFILE_RELEASE_DEBUG", "0").with_env("CARGO_PROFILE_DIST_DEBUG", "0");
     let supervisor = &Supervisor::with_signal_handlers()?;
     Runner { workspace, crates: &crates, record: &record, supervisor, budget: args.budget, force: args.force }
         .run(&pieces)
