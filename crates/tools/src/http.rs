@@ -26,7 +26,8 @@ pub(crate) fn request<B>(
 ) -> io::Result<Request<B>> {
     let mut request = Request::builder().method(method).uri(path).header(header::HOST, address);
     if let Some(authorization) = authorization {
-        request = request.header(header::AUTHORIZATION, authorization);
+        // Later versions of `http` accept only ASCII in a string, but a password may be any UTF-8 text.
+        request = request.header(header::AUTHORIZATION, authorization.as_bytes());
     }
     request.body(body).map_err(|_| {
         io::Error::other(

@@ -291,7 +291,7 @@ impl Remote {
             let advice = match error.kind() {
                 // A TLS port answers plaintext with an alert, which is not valid HTTP.
                 ErrorKind::InvalidData if self.configuration.tls_options().is_none() => {
-                    let text = "this port uses TLS; pass --client-configuration FILE, or --secure true with CLIENT_JVMFLAGS";
+                    let text = "this port uses TLS; pass --client-configuration FILE, or --secure with CLIENT_JVMFLAGS";
                     return (text.to_owned(), Value::Null);
                 }
                 ErrorKind::ConnectionAborted => {
