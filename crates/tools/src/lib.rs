@@ -19,6 +19,7 @@ pub mod data;
 mod diff;
 pub mod digest;
 pub mod ensemble;
+mod health;
 pub mod history;
 mod http;
 mod large_node;

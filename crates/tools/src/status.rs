@@ -10,11 +10,10 @@ use zabra_cli::quorum::Quorum;
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::table::aligned;
 use zabra_cli::target::Target;
-use zabra_client::Dial;
 use zabra_probe::{self as probe, ProbeResult};
 
-use crate::admin;
 use crate::ensemble::read_members;
+use crate::{admin, health};
 
 /// How long `zabra status` waits for the ensemble's member list. The list is optional: it is only used to get
 /// an accurate voter count for the quorum summary.
@@ -57,7 +56,7 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     }
     let named = named.join(",");
     let servers = Target::resolve(Some(named.as_str()).filter(|named| !named.is_empty()))?.hosts();
-    let (answers, quorum, problems) = runtime.block_on(async {
+    let (answers, quorum, reports) = runtime.block_on(async {
         let answers = probe::query_srvr_all(&dial, &servers).await;
         let mut quorum = Quorum::query(&*dial, &servers, &answers).await;
         if let Some(counted) = quorum.filter(|quorum| quorum.serving < quorum.voters)
@@ -65,9 +64,13 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
         {
             quorum = Some(counted.with_at_most(voters));
         }
-        let problems = query_problems(&*dial, &servers, &answers).await;
-        (answers, quorum, problems)
+        let mut reports = Vec::new();
+        for (server, answer) in servers.iter().zip(&answers) {
+            reports.push(health::query(&*dial, server, answer).await);
+        }
+        (answers, quorum, reports)
     });
+    let problems: Vec<_> = reports.iter().map(health::problems).collect();
     print(&if arguments.json {
         json_of(&servers, &answers, &problems).to_string()
     } else {
@@ -87,31 +90,17 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
             print_stderr(&format!("{server}: {problem}"));
         }
     }
+    let voters = servers.iter().zip(&answers).zip(reports).filter_map(|((server, answer), report)| {
+        matches!(answer.mode(), Some("leader" | "follower")).then_some((server.clone(), report.ok()?))
+    });
+    if let Some(warning) = health::archive_warning(&voters.collect::<Vec<_>>()) {
+        print_stderr(&warning);
+    }
     if silent.is_empty() {
         Ok(())
     } else {
         Err(Failure::new(Code::Unexpected, format!("not serving clients: {}", silent.join(", "))))
     }
-}
-
-/// Returns the problems that each server reports. Only Zabra is asked, because ZooKeeper has no such report.
-async fn query_problems(dial: &dyn Dial, servers: &[String], answers: &[ProbeResult]) -> Vec<Vec<String>> {
-    let mut problems = Vec::new();
-    for (server, answer) in servers.iter().zip(answers) {
-        let is_zabra = answer.srvr_fields().is_some_and(|facts| facts.version.contains("-zabra-"));
-        let text = match is_zabra {
-            true => probe::send_four_letter_word(dial, server, "srvr+").await,
-            false => Ok(String::new()),
-        };
-        problems.push(match text {
-            Ok(text) => {
-                let lines = text.lines().filter_map(|line| line.strip_prefix("Problem: "));
-                lines.map(|line| line.replace(char::is_control, " ")).collect()
-            }
-            Err(error) => vec![format!("Cannot get this server's health report: {error}.")],
-        });
-    }
-    problems
 }
 
 /// Returns the number of voters in the member list, or `None` if no server provides the list.

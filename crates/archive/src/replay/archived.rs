@@ -1,8 +1,6 @@
 //! An archive as a [`Source`]. Each timeline has higher zxids than the one before it, so the timelines form one
 //! history with a gap at each restore.
 
-use std::ops::ControlFlow;
-
 use zabra_proto::{FieldLimit, Txn, TxnType};
 use zabra_storage::{LoadedSnapshot, SnapshotFilter, read_snapshot_part};
 use zabra_tree::{Tree, TreeOptions};
@@ -50,23 +48,27 @@ impl Archived {
         self.base_at(zxid)?.members.as_deref()
     }
 
-    /// Returns the `server.N` lines as of the end of the archive, including the reconfigurations after the
-    /// last snapshot. Calls `progress` for each transaction.
+    /// Returns the `server.N` lines of the last reconfiguration after the zxid `after` in the newest timeline, if
+    /// there is one. Calls `progress` for each transaction.
     ///
     /// # Errors
-    /// Fails if the transactions after the last snapshot cannot be read, for example without the key.
-    pub fn last_members(&self, progress: &dyn Fn()) -> Result<Option<String>, ReplayError> {
-        let base = self.stored.last().ok_or(ReplayError::NoBase)?;
-        let mut members = base.members.clone();
-        self.read(base.zxid, &mut |entry| {
+    /// Fails if those transactions cannot be read, for example without the key.
+    pub fn last_reconfiguration(
+        &self,
+        after: Zxid,
+        progress: &dyn Fn(),
+    ) -> Result<Option<String>, ReplayError> {
+        let mut members = None;
+        for entry in self.archive.entries(self.newest_timeline()?, after, None).map_err(unreadable)? {
+            let entry = entry.map_err(unreadable)?;
             progress();
+            let entry = Entry { zxid: entry.zxid, payload: &entry.payload, actor: None };
             if let (header, Txn::SetData { data, .. }, _) = entry.decode()?
                 && header.kind == TxnType::Reconfig.code()
             {
                 members = Some(String::from_utf8_lossy(data.unwrap_or_default()).into_owned());
             }
-            Ok(ControlFlow::Continue(()))
-        })?;
+        }
         Ok(members)
     }
 
@@ -82,13 +84,11 @@ impl Archived {
     /// Fails if the archive does not contain the tree's last transaction, which may then be uncommitted.
     pub fn extend(&self, tree: Tree) -> Result<Replayed, ReplayError> {
         let zxid = tree.last_zxid();
-        let timelines = self.archive.timelines().map_err(unreadable)?;
-        let timeline =
-            timelines.iter().rfind(|timeline| timeline.last_zxid().is_some()).ok_or(ReplayError::NoBase)?;
+        let timeline = self.newest_timeline()?;
         let base = LoadedSnapshot { tree, zxid, last_zxid: Some(zxid), digest: None, nodes: 0, len: 0 };
         let mut replayer = Replayer::new(base);
         let mut adjoins = false;
-        for entry in self.archive.entries(timeline.epoch, zxid, None).map_err(unreadable)? {
+        for entry in self.archive.entries(timeline, zxid, None).map_err(unreadable)? {
             let entry = entry.map_err(unreadable)?;
             adjoins |= zxid.next() == Some(entry.zxid);
             if !adjoins {
@@ -98,6 +98,12 @@ impl Archived {
             replayer.apply(Entry { zxid: entry.zxid, payload: &entry.payload, actor: None })?;
         }
         replayer.finish()
+    }
+
+    fn newest_timeline(&self) -> Result<Epoch, ReplayError> {
+        let timelines = self.archive.timelines().map_err(unreadable)?;
+        let newest = timelines.iter().rfind(|timeline| timeline.last_zxid().is_some());
+        newest.map(|timeline| timeline.epoch).ok_or(ReplayError::NoBase)
     }
 
     fn base_at(&self, zxid: Zxid) -> Option<&crate::Base> {

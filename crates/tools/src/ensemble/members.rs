@@ -55,6 +55,9 @@ pub(super) async fn change(wish: &MembershipCommand) -> Result<(), Failure> {
         print_stderr(&view.table());
         print_stderr(&format_steps(&steps));
         print_stderr(&format!("afterwards: {}", view.with_goal_applied(&goal).quorum_summary()));
+        if let Some(warning) = ensemble.archive_warning(&view, &goal).await {
+            print_stderr(&warning);
+        }
         if !how.yes {
             confirm()?;
         }
@@ -137,6 +140,9 @@ pub(super) async fn plan(arguments: &PlanArguments) -> Result<(), Failure> {
     json["reconfiguration"] = json!(reconfiguration != Reconfiguration::Off);
     json["steps"] = json!(lines);
     show(&view, ask.json, json)?;
+    if let Some(warning) = ensemble.archive_warning(&view, &goal).await {
+        print_stderr(&warning);
+    }
     if !ask.json && arguments.wish.is_some() {
         print(&match reconfiguration {
             _ if lines.is_empty() => "the membership is already as requested: nothing to do".to_owned(),

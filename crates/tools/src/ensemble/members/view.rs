@@ -19,6 +19,7 @@ use super::ids::IdRecord;
 use super::plan::{Change, EnsembleState, Goal, SyncStatus, format_ids};
 use crate::credentials::Credentials;
 use crate::ensemble::resolve::is_this_machine;
+use crate::health;
 
 /// Timeout for finding a responsive server, both initially and after losing the connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -189,6 +190,22 @@ impl EnsembleSession {
             uses_tls: self.configuration.tls_options().is_some(),
             ..EnsembleView::new(members, answers)
         })
+    }
+
+    /// Returns a warning if only some of the voters and of `goal`'s new servers archive.
+    pub(super) async fn archive_warning(&self, view: &EnsembleView, goal: &Goal) -> Option<String> {
+        let (members, mut reports) = (&view.state.members, Vec::new());
+        for (id, (server, answer)) in &view.answers {
+            let is_wanted = members.is_voter(*id) || goal.wanted.iter().any(|wanted| wanted.id == *id);
+            if let (true, Some(address), Some(answer)) = (is_wanted, written_client_address(server), answer) {
+                // As in `query`, only a guessed address uses this session's transport.
+                let is_named = members.servers.get(id).is_none_or(|listed| client_address(listed).is_some());
+                let dial = if is_named { Arc::new(Tcp) } else { self.configuration.dial() };
+                let report = health::query(&*dial, &address, answer).await;
+                reports.extend(report.map(|report| (format!("server {id}"), report)));
+            }
+        }
+        health::archive_warning(&reports)
     }
 
     /// Guesses the client addresses that are missing from `server.N` lines, as they are in most static

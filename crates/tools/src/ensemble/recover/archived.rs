@@ -13,7 +13,7 @@ use zabra_types::{Epoch, Members, Zxid};
 
 use super::arguments::RecoverArguments;
 use super::files::ServerFiles;
-use super::survey::{DataChecks, Database, DirContents, Medium, Survivor};
+use super::survey::{self, DataChecks, Database, DirContents, Medium, Survivor};
 use crate::archive::failure;
 use crate::ensemble::super_user;
 use crate::progress;
@@ -120,11 +120,14 @@ fn members(archived: &Archived, last: Zxid, disks: &[Survivor]) -> Option<Member
         return None;
     }
     let bar = progress::counter("looking for membership changes in the archive");
-    match archived.last_members(&|| bar.inc(1)) {
-        Ok(members) => parse_members(&members?),
-        // An archive whose transactions cannot be read is never the source of the new ensemble.
-        Err(_) => parse_members(archived.members_at(last)?),
-    }
+    // These are the two points from which `rebuild` can replay the archive. If both fail, so does `rebuild`.
+    let base = archived.bases().last().map(|base| base.zxid);
+    let disk =
+        survey::best_disk(disks).and_then(|disk| disk.contents.database()).map(|database| database.last);
+    let mut changes =
+        base.into_iter().chain(disk).map(|after| archived.last_reconfiguration(after, &|| bar.inc(1)));
+    let changed = changes.find_map(Result::ok).flatten();
+    parse_members(changed.as_deref().or_else(|| archived.members_at(last))?)
 }
 
 fn list(archive: Archive) -> Result<Archived, String> {

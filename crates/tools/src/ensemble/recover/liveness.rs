@@ -13,6 +13,7 @@ use zabra_types::{Members, ServerSpec};
 
 use super::files::ServerFiles;
 use super::survey::{self, Medium, OldQuorum, Survivor};
+use crate::ensemble::format_ids;
 use crate::ensemble::members::client_address;
 use crate::ensemble::resolve::is_this_machine;
 
@@ -25,28 +26,60 @@ pub(super) async fn check_stopped(
     configured: &ServerFiles,
     connect: &ConnectArguments,
 ) -> Result<(), Failure> {
+    let mut lists: Vec<&Members> = Vec::new();
     for members in survey::possible_members(survivors) {
+        if !lists.iter().any(|known| known.servers == members.servers) {
+            lists.push(members);
+        }
+    }
+    for members in lists {
         check_not_serving(members, configured.client_port.unwrap_or(2181)).await?;
         if let Some(port) = configured.secure_port {
             check_not_serving_tls(members, port, connect).await?;
         }
+        check_no_quorum_runs(members).await?;
     }
     Ok(())
 }
 
+/// Fails if a quorum of `members` listens on its election ports. Unlike the client ports, these are in every
+/// member list and need no TLS settings.
+async fn check_no_quorum_runs(members: &Members) -> Result<(), Failure> {
+    let ports = members.servers.values().flat_map(|server| {
+        server.addresses.iter().map(|at| (server.id, format!("{}:{}", at.host, at.election_port)))
+    });
+    let mut running = listening(ports).await;
+    running.dedup();
+    if !members.is_quorum_of(|id| running.contains(&id)) {
+        return Ok(());
+    }
+    let text = format!(
+        "nothing was changed: a quorum of the old ensemble is running, so it may be serving clients. Stop these servers first: {}",
+        format_ids(running)
+    );
+    Err(Failure::new(Code::Unexpected, text))
+}
+
+/// Returns the names of the `host:port` addresses that accept a connection.
+async fn listening<T>(addresses: impl Iterator<Item = (T, String)>) -> Vec<T> {
+    let attempt = |address| tokio::spawn(timeout(CONNECT_TIMEOUT, TcpStream::connect(address)));
+    let attempts: Vec<_> = addresses.map(|(name, address)| (name, attempt(address))).collect();
+    let mut names = Vec::new();
+    for (name, attempt) in attempts {
+        names.extend(matches!(attempt.await, Ok(Ok(Ok(_)))).then_some(name));
+    }
+    names
+}
+
 /// Fails if any of the `host:port` addresses accepts a connection. This works without TLS settings.
 pub(super) async fn check_not_listening(addresses: Vec<String>) -> Result<(), Failure> {
-    let attempt = |address: String| async move {
-        matches!(timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await, Ok(Ok(_))).then_some(address)
-    };
-    let attempts: Vec<_> = addresses.into_iter().map(|address| tokio::spawn(attempt(address))).collect();
-    for attempt in attempts {
-        if let Ok(Some(address)) = attempt.await {
+    match listening(addresses.into_iter().map(|address| (address.clone(), address))).await.first() {
+        Some(address) => {
             let text = format!("nothing was changed: an old server is still listening at {address}");
-            return Err(Failure::new(Code::Unexpected, text));
+            Err(Failure::new(Code::Unexpected, text))
         }
+        None => Ok(()),
     }
-    Ok(())
 }
 
 async fn check_not_serving(members: &Members, client_port: u16) -> Result<(), Failure> {

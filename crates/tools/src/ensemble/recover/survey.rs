@@ -250,14 +250,12 @@ pub(super) fn configured<'a>(survivors: &'a [Survivor], best: &'a Survivor) -> &
 
 /// Returns the member list with the highest version among the surviving data directories.
 pub(super) fn members(survivors: &[Survivor]) -> Option<&Members> {
-    // In a tie, the last one wins. Prefer the servers to an archive, whose list may predate an edit of zoo.cfg.
-    let (archives, servers): (Vec<_>, Vec<_>) =
-        survivors.iter().partition(|survivor| survivor.medium == Medium::Archive);
-    archives
-        .into_iter()
-        .chain(servers)
-        .filter_map(|survivor| survivor.members.as_ref())
-        .max_by_key(|members| members.version)
+    // Edits of zoo.cfg do not raise the version, so the data decides a tie. An archive's list can predate its data.
+    let newest = survivors.iter().filter(|survivor| survivor.members.is_some()).max_by_key(|survivor| {
+        let version = survivor.members.as_ref().map(|members| members.version);
+        (version, survivor.recency(), survivor.medium != Medium::Archive)
+    });
+    newest?.members.as_ref()
 }
 
 /// Returns the zxid of the last reconfiguration if it is unclear whether it was committed. It is known to be
@@ -277,12 +275,17 @@ fn undecided_change(survivors: &[Survivor]) -> Option<Zxid> {
     (change.counter() > 0 && !survivors.iter().any(confirms)).then_some(change)
 }
 
-/// Returns the member lists that the old ensemble may have been using when it failed. These are the newest
-/// list and, if that may be uncommitted, the lists in the configuration files.
+/// Returns the member lists that the old ensemble may have been using when it failed. These are the lists
+/// with the highest version and, if that may be uncommitted, the lists in the configuration files.
 pub(super) fn possible_members(survivors: &[Survivor]) -> impl Iterator<Item = &Members> {
     let is_open = undecided_change(survivors).is_some();
     let filed = survivors.iter().filter_map(|survivor| survivor.files.members.as_ref());
-    members(survivors).into_iter().chain(filed.filter(move |_| is_open))
+    let version = members(survivors).map(|newest| newest.version);
+    let lists = survivors.iter().filter_map(|survivor| survivor.members.as_ref());
+    members(survivors)
+        .into_iter()
+        .chain(lists.filter(move |members| Some(members.version) == version))
+        .chain(filed.filter(move |_| is_open))
 }
 
 /// A subset of the old ensemble's voters that could commit writes without the remaining voters.
@@ -331,6 +334,10 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
                 && !survivor.is_ahead_of(best)
         })
     };
+    let is_ahead_of_all = || {
+        let mut others = survivors.iter().filter(|other| other.medium != Medium::Archive);
+        others.all(|other| other.contents.database().is_none_or(|theirs| theirs.last < database.last))
+    };
     let has_files = survivors.iter().any(|survivor| survivor.files.members.is_some());
     let who = match (quorum_among(survivors, |id| !is_here(id)), undecided_change(survivors)) {
         (Some(OldQuorum::Majority(absent)), _) => {
@@ -349,6 +356,11 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
         (None, Some(change)) if !has_files => format!(
             "A zoo.cfg is needed to determine whether reconfiguration {change} was committed. If it was not, the previous members"
         ),
+        // The archive holds only committed writes, so a majority without these directories has acknowledged some.
+        (None, _) if best.medium == Medium::Archive && is_ahead_of_all() => {
+            "The archive is ahead of every directory, so they are outdated copies or the members have changed. Other servers"
+                .to_owned()
+        }
         (None, _) => {
             return text
                 + NOTHING_MISSING
@@ -483,6 +495,25 @@ mod tests {
         assert!(missing_beside(&logged, 2, Some(&three)).starts_with("Nothing"));
         let alone = "server.1=a:1:2\nversion=100000009";
         assert!(missing_beside(alone, 1, None).contains("A zoo.cfg is needed"));
+    }
+
+    #[test]
+    fn lists_of_a_static_ensemble_are_all_possible_and_the_newest_data_names_the_members() {
+        let later = "server.2=b:1:2\nserver.3=c:1:2\nserver.4=d:1:2\n";
+        let archive = |members| Survivor {
+            medium: Medium::Archive,
+            files: ServerFiles::elsewhere("archive"),
+            ..survivor(9, members, 3, None)
+        };
+        let survivors = [survivor(1, PAIR, 1, Some(PAIR)), archive(later)];
+        assert!(members(&survivors).unwrap().contains(ServerId::new(4)));
+        let said = describe_missing_writes(&survivors, &survivors[1]);
+        assert!(said.contains("Servers 2, 3 and 4 were a majority"), "{said}");
+
+        // The archive's last snapshot predates the change.
+        let survivors = [survivor(1, PAIR, 1, Some(PAIR)), archive(PAIR)];
+        let said = describe_missing_writes(&survivors, &survivors[1]);
+        assert!(said.contains("The archive is ahead of every directory"), "{said}");
     }
 
     #[test]

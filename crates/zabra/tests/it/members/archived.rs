@@ -177,24 +177,39 @@ fn recover_follows_the_membership_changes_after_the_last_archived_snapshot() {
     wait_for_snapshot(&root, &one, "/start");
     one.kill();
     assert!(Command::new("cp").args(["-r", "first", "stale"]).current_dir(&root).status().unwrap().success());
+    let settings = fs::read_to_string(one.config()).unwrap().replace("/first", "/stale");
+    fs::write(root.path().join("stale/zoo.cfg"), settings).unwrap();
     one.run_zabra(&one.config());
     one.wait_serving();
 
     two.join(&one, &[]);
     eventually(&two, || two.dir.join("joined").exists());
+    let both = format!("{},{}", one.client_address(), two.client_address());
+    let warning = |words: &[&str]| output_text(&zabra(words).output().unwrap()).contains("no archive.url");
+    eventually(&two, || warning(&["status", &both]));
+    assert!(warning(&["ensemble", "plan", "remove", "1", "-s", &both]));
     two.kill();
     add_archive(&two);
     two.run_zabra(&two.config());
     two.write("/joined");
     wait_archived(&root, &two, "/joined");
+    assert!(!warning(&["status", &both]));
     change(&["remove", "1"], &two);
     one.kill();
     two.write("/replaced");
     wait_archived(&root, &two, "/replaced");
 
     // Only the archived transactions show that the ensemble lives on in server 2.
-    let stale = ["ensemble", "recover", "stale", "--archive", &archive_url(&root), "--to", "new"];
+    let stale = ["ensemble", "recover", "stale/zoo.cfg", "--to", "new"];
     refuse(&root, &stale, "server 2 is serving");
+    let copy = "cp -r archive baseless && rm baseless/*/base/*";
+    assert!(Command::new("sh").args(["-c", copy]).current_dir(&root).status().unwrap().success());
+    let baseless = format!("file://{}/baseless", root.path().display());
+    refuse(
+        &root,
+        &["ensemble", "recover", "stale", "--archive", &baseless, "--to", "new"],
+        "server 2 is serving",
+    );
     two.kill();
     refuse(&root, &stale, "zabra restore ARCHIVE");
 
@@ -203,4 +218,22 @@ fn recover_follows_the_membership_changes_after_the_last_archived_snapshot() {
     two.run_zabra(&two.config());
     wait_for_snapshot(&root, &two, "/recovered");
     assert!(two.has("/replaced"));
+}
+
+#[test]
+fn restore_into_a_directory_notices_old_members_whose_client_ports_are_unknown() {
+    let root = TempDir::new().unwrap();
+    let mut old = Server::new(&root, "old");
+    let line = format!("server.1=127.0.0.1:{}:{}", free_port().unwrap(), free_port().unwrap());
+    old.configure(1, &format!("standaloneEnabled=false\nclientPort={}\n{line}\n", old.client_port));
+    old.run_zabra(&old.config());
+    old.write("/data");
+    succeed(&root, &["backup", "zk.backup", "--from", "old/zoo.cfg"]);
+    // Without the client port, the member list is that of an ensemble that accepts only TLS.
+    let settings = fs::read_to_string(old.config()).unwrap().replace("clientPort=", "#");
+    fs::write(root.path().join("tls.cfg"), settings).unwrap();
+    let restore = ["restore", "zk.backup", "--to", "new", "--config", "tls.cfg", "--port", "1"];
+    refuse(&root, &restore, "a quorum of the old ensemble is running");
+    old.kill();
+    succeed(&root, &restore);
 }

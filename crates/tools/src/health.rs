@@ -1,0 +1,43 @@
+//! Reads the health reports with which Zabra servers answer `srvr+`.
+
+use std::io;
+
+use zabra_client::Dial;
+use zabra_probe::{self as probe, ProbeResult};
+
+/// Returns the report of the server that gave `answer` to `srvr`. It is empty for ZooKeeper, which has none.
+pub(crate) async fn query(dial: &dyn Dial, server: &str, answer: &ProbeResult) -> io::Result<String> {
+    match answer.srvr_fields().is_some_and(|facts| facts.version.contains("-zabra-")) {
+        true => probe::send_four_letter_word(dial, server, "srvr+").await,
+        false => Ok(String::new()),
+    }
+}
+
+/// Returns the problems that a report names, or else the reason why there is no report.
+pub(crate) fn problems(report: &io::Result<String>) -> Vec<String> {
+    match report {
+        Ok(text) => {
+            let lines = text.lines().filter_map(|line| line.strip_prefix("Problem: "));
+            lines.map(|line| line.replace(char::is_control, " ")).collect()
+        }
+        Err(error) => vec![format!("Cannot get this server's health report: {error}.")],
+    }
+}
+
+/// Returns a warning if only some voters archive. Each of `reports` is a voter's name and its report. Joining
+/// servers do not inherit the `archive.*` settings, so replacing servers could otherwise end the archive unnoticed.
+pub(crate) fn archive_warning(reports: &[(String, String)]) -> Option<String> {
+    let with = |line: &str| -> Vec<_> {
+        let matching = reports.iter().filter(|(_, text)| text.lines().any(|it| it == line));
+        matching.map(|(name, _)| name.as_str()).collect()
+    };
+    let (on, off) = (with("Archive: on"), with("Archive: off"));
+    (!on.is_empty() && !off.is_empty()).then(|| {
+        format!(
+            "warning: there is no archive.url on {}. The archive ends if you remove or lose {}. Copy the archive.* settings to \
+             all voters, and restart them",
+            off.join(", "),
+            on.join(" and ")
+        )
+    })
+}
