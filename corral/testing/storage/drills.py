@@ -262,6 +262,8 @@ class Drill:
                 self.restore()
             case ["heal"]:
                 self.heal()
+            case ["undelete"]:
+                self.undelete()
             case ["crash-daemon"]:
                 send_signal(rig.storage.storage_daemon(), signal.SIGKILL)
             case ["crash-controller"]:
@@ -312,6 +314,22 @@ class Drill:
         self.is_restored, self.transactions = True, TransactionCounter(self.records)
         self.heal()
         self.await_jobs()
+
+    def undelete(self) -> None:
+        """Deletes the stopped VM on Ceph, and brings it back from backups as the manual describes."""
+        rig, ledger = self.rig, self.ledgers["root"]
+        image, disk_id, file = str(ledger.named_disk()), rig.volume(VM)["path"], rig.work / "image.raw"
+        self.act("backup")
+        rig.ceph.admin("rbd", "export", image, str(file))
+        rig.corral("rm", VM)
+        until(lambda: image not in ledger.all_disks(), "the image is deleted", TIMEOUT_S, 1)
+        self.restore()
+        rig.ceph.admin("rbd", "import", str(file), image)
+        file.unlink()
+        rig.refuses("deleted", "start", VM)
+        rig.corral("volume", "adopt", VM, disk_id)
+        rig.corral("start", VM)
+        assert ledger.check(is_restored=False)
 
 
 class Driller:

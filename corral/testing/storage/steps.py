@@ -76,12 +76,12 @@ def spell(steps: list[Step]) -> str:
 
 
 def parse(text: str) -> list[Step]:
-    """The inverse of `spell`. Raises ValueError for a step that does not exist."""
+    """The inverse of `spell`. Commas separate steps too. Raises ValueError for a step that does not exist."""
     steps = []
-    for word in text.split():
+    for word in text.replace(",", " ").split():
         action, *parts = word.split("+")
         events = [re.fullmatch(r"(.+)@([0-9]+)", part) for part in parts]
-        if action not in (JOBS if events else {*JOBS, *EVENTS, "restore", "heal"}):
+        if action not in (JOBS if events else {*JOBS, *EVENTS, "restore", "heal", "undelete"}):
             raise ValueError(f"{word}: {action} is not {'a job' if events else 'a step'}; see steps.py")
         if not all(event and event[1] in EVENTS for event in events):
             raise ValueError(f"{word}: expected FAULT@NUMBER or backup@NUMBER after each +")

@@ -190,6 +190,8 @@ fn storage() -> Vec<Piece> {
         .paths(&SCRIPT_LIBRARY)
         .paths(&["corral/testing/storage", "corral/testing/networks"]);
     let mut pieces = grouped(&template, "storage", script, &STORAGE_SCENARIOS);
+    let undelete = format!("{script} drills --steps deploy:ceph,stop,undelete");
+    pieces.push(template.run("corral/drills/undelete", undelete).crates(&["zabra"]));
     // A seed takes up to five minutes, so each of the two clouds gets only one.
     for first in (1..=DRILL_SEEDS).step_by(2) {
         let name = format!("corral/drills/{first:02}-{:02}", first + 1);
