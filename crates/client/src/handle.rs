@@ -235,9 +235,10 @@ impl Shared {
         if status.state.is_over() {
             self.last_zxid.store(0, Ordering::Relaxed);
         }
+        // Locked first, so that a caller that reads the new state and then subscribes does not get it as a change.
+        let mut listeners = lock(&self.listeners);
         let before = std::mem::replace(&mut *lock(&self.status), status).state;
         if before != status.state {
-            let mut listeners = lock(&self.listeners);
             listeners.iter_mut().for_each(|all| all.retain(|listener| listener.send(status.state).is_ok()));
         }
     }
@@ -267,4 +268,24 @@ impl Shared {
 /// panic cannot corrupt them.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::tests::options;
+
+    #[tokio::test]
+    async fn new_state_is_not_visible_while_a_caller_can_still_subscribe_to_it() {
+        let (session, _commands, shared) = Session::new(&options(), 1, Handle::current());
+        let connected = Status { state: SessionState::Connected, ..*lock(&shared.status) };
+        std::thread::scope(|scope| {
+            let subscribing = lock(&shared.listeners);
+            scope.spawn(|| shared.publish_status(connected));
+            std::thread::sleep(Duration::from_millis(50));
+            assert_eq!(session.state(), SessionState::Disconnected);
+            drop(subscribing);
+        });
+        assert_eq!(session.state(), SessionState::Connected);
+    }
 }

@@ -113,12 +113,11 @@ impl ShellSession {
         let client = builder.start(server).map_err(|error| fault_of(&error, None))?;
         let mut states = client.states();
         let (seen, connected) = watch::channel(false);
-        // The client may have connected before we subscribed to its state changes.
+        // The client may have connected before the subscription.
         let first = Some(client.state()).filter(|state| state.is_connected());
-        let first = first.filter(|_| states.try_next().is_none_or(|told| told.is_connected()));
         let watches = self.watches.clone();
         self.state_reporter = Some(tokio::spawn(async move {
-            let mut next = first;
+            let (mut next, mut last) = (first, None);
             loop {
                 let state = match next.take() {
                     Some(first) => first,
@@ -127,6 +126,10 @@ impl ShellSession {
                         None => return,
                     },
                 };
+                // If the client connected just after the subscription, the stream repeats the first state.
+                if last.replace(state) == Some(state) {
+                    continue;
+                }
                 watches.report_session_state(state);
                 if state.is_connected() {
                     seen.send_replace(true);

@@ -30,7 +30,7 @@ mod io;
 mod link;
 mod session;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod watches;
 
 pub(crate) use call::{

@@ -5,3 +5,5 @@ mod model;
 mod random;
 mod scenarios;
 mod world;
+
+pub(crate) use world::options;

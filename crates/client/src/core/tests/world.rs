@@ -100,7 +100,7 @@ pub(super) struct World {
     pub(super) log: Vec<String>,
 }
 
-pub(super) fn options() -> CoreOptions {
+pub(crate) fn options() -> CoreOptions {
     CoreOptions {
         session_timeout: Duration::from_secs(6),
         connect_timeout: None,
