@@ -1,24 +1,20 @@
 //! Turns transactions into the body and the Merkle tree of one log piece.
 //!
-//! This code runs for every write, so it allocates nothing for a single transaction. It hashes and compresses
-//! the leaves in small groups, while they are still in the CPU's cache.
+//! This code runs for every write, so it allocates nothing for a single transaction.
 
 use zabra_proto::TXN_HEADER_LEN;
 use zabra_types::{WallTime, Zxid};
 
 use crate::codec::{Cursor, put_sized_with};
-use crate::compressor::Compressor;
 use crate::entry::{ActorRef, put_leaf, zxid_and_time};
 use crate::merkle::{Edge, Hash, sha256};
 
 /// A group of leaves ends when the tree's size is a multiple of this number, so most groups are complete
 /// subtrees.
 const GROUP_LEAVES: u64 = 128;
-/// A group also ends when it has this many bytes.
-const GROUP_BYTES: usize = 64 << 10;
 
 /// The transactions for the next log piece.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(crate) struct Batch {
     /// The uncompressed body, which consists of the length-prefixed leaves.
     body: Vec<u8>,
@@ -52,28 +48,22 @@ impl Batch {
         put_sized_with(&mut self.body, |out| put_leaf(out, payload, actor));
     }
 
-    /// Appends the transactions to the tree `edge`, and returns the compressed body. Calls `pause` after each
-    /// step of some tens of microseconds.
-    pub(crate) fn encode(&self, edge: &mut Edge, pause: fn()) -> Vec<u8> {
-        let (mut cursor, mut compressor) = (Cursor(&self.body), Compressor::new(self.body.len()));
-        let mut leaves = Vec::new();
-        while let rest @ [_, ..] = cursor.0 {
+    /// Appends the transactions to the tree `edge`.
+    pub(crate) fn extend(&self, edge: &mut Edge) {
+        let (mut cursor, mut leaves) = (Cursor(&self.body), Vec::new());
+        while !cursor.0.is_empty() {
             let room = (GROUP_LEAVES - edge.size() % GROUP_LEAVES) as usize;
             leaves.clear();
-            while leaves.len() < room && rest.len() - cursor.0.len() < GROUP_BYTES && !cursor.0.is_empty() {
+            while leaves.len() < room && !cursor.0.is_empty() {
                 leaves.push(cursor.sized().expect("the body should consist of whole leaves"));
             }
             edge.extend(&leaves);
-            pause();
-            compressor.push(&rest[..rest.len() - cursor.0.len()]);
-            pause();
         }
-        compressor.finish()
     }
 
-    /// Returns the uncompressed length of the body.
-    pub(crate) fn body_len(&self) -> usize {
-        self.body.len()
+    /// Returns the uncompressed body.
+    pub(crate) fn body(&self) -> &[u8] {
+        &self.body
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -115,7 +105,7 @@ mod tests {
     fn batches_give_the_same_tree_and_body_as_adding_the_transactions_one_by_one() {
         let mut rng = fastrand::Rng::with_seed(1);
         let (mut batch, mut edge) = (Batch::default(), Edge::default());
-        for (count, len_max) in [(1, 9), (2500, 200), (12, GROUP_BYTES / 2), (3, 9)] {
+        for (count, len_max) in [(1, 9), (2500, 200), (12, 32 << 10), (3, 9)] {
             batch.clear();
             let (mut body, mut found) = (Vec::new(), edge.clone());
             for _ in 0..count {
@@ -127,9 +117,9 @@ mod tests {
                 edge.push(&leaf);
                 put_sized(&mut body, &leaf);
             }
-            let compressed = batch.encode(&mut found, || ());
-            assert_eq!((&found, batch.count(), batch.body_len()), (&edge, count, body.len()));
-            assert!(snap::raw::Decoder::new().decompress_vec(&compressed).unwrap() == body);
+            batch.extend(&mut found);
+            assert_eq!((&found, batch.count()), (&edge, count));
+            assert!(batch.body() == body);
         }
     }
 

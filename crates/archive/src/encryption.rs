@@ -177,12 +177,6 @@ pub fn generate_identity() -> (String, Recipient) {
 /// # Errors
 /// Fails if there are no recipients, or if post-quantum and classic keys are mixed.
 pub fn seal(recipients: &[Recipient], plain: &[u8]) -> Result<Vec<u8>> {
-    seal_in_steps(recipients, plain, || ())
-}
-
-fn seal_in_steps(recipients: &[Recipient], plain: &[u8], pause: fn()) -> Result<Vec<u8>> {
-    /// The length of age's chunks.
-    const STEP_LEN: usize = 64 << 10;
     let is_hybrid = |recipient: &Recipient| matches!(recipient.0, Key::Hybrid(_));
     if recipients.iter().any(is_hybrid) && !recipients.iter().all(is_hybrid) {
         let text =
@@ -193,22 +187,15 @@ fn seal_in_steps(recipients: &[Recipient], plain: &[u8], pause: fn()) -> Result<
     let encryptor = Encryptor::with_recipients(recipients.iter().map(Recipient::as_age));
     let output = Vec::with_capacity(plain.len() + plain.len() / 1024 + 1024);
     let writer = encryptor.map_err(|error| failed(&error))?.wrap_output(output);
-    let sealed = writer.and_then(|mut writer| {
-        plain.chunks(STEP_LEN).inspect(|_| pause()).try_for_each(|step| writer.write_all(step))?;
-        writer.finish()
-    });
+    let sealed = writer.and_then(|mut writer| writer.write_all(plain).and_then(|()| writer.finish()));
     sealed.map_err(|error| failed(&error))
 }
 
 /// Compresses `plain`, and encrypts it if there are recipients.
 pub(crate) fn pack(plain: &[u8], recipients: &[Recipient]) -> Result<Vec<u8>> {
-    let compressed = snap::raw::Encoder::new().compress_vec(plain);
-    seal_if_needed(compressed.map_err(|error| Error::Source(error.into()))?, recipients, || ())
-}
-
-/// Encrypts `compressed` if there are recipients.
-pub(crate) fn seal_if_needed(compressed: Vec<u8>, recipients: &[Recipient], pause: fn()) -> Result<Vec<u8>> {
-    if recipients.is_empty() { Ok(compressed) } else { seal_in_steps(recipients, &compressed, pause) }
+    let compressed =
+        snap::raw::Encoder::new().compress_vec(plain).map_err(|error| Error::Source(error.into()))?;
+    if recipients.is_empty() { Ok(compressed) } else { seal(recipients, &compressed) }
 }
 
 /// Decrypts (if needed) and decompresses the output of [`pack`]. `object` is the name to use in error

@@ -12,7 +12,6 @@ mod base;
 mod batch;
 mod checkpoint;
 mod codec;
-mod compressor;
 mod encryption;
 mod entry;
 mod error;

@@ -20,12 +20,8 @@ const NODE_PREFIX: u8 = 1;
 pub type Hash = [u8; 32];
 
 pub(crate) fn sha256(parts: &[&[u8]]) -> Hash {
-    sha256_stream(parts.iter().copied())
-}
-
-pub(crate) fn sha256_stream<'a>(parts: impl Iterator<Item = &'a [u8]>) -> Hash {
     let mut context = Context::new(&SHA256);
-    parts.for_each(|part| context.update(part));
+    parts.iter().for_each(|part| context.update(part));
     context.finish().as_ref().try_into().expect("a SHA-256 hash should have 32 bytes")
 }
 

@@ -7,16 +7,14 @@ use zabra_types::{Epoch, WallTime, Zxid};
 use crate::batch::Batch;
 use crate::checkpoint::{Checkpoint, Statement};
 use crate::codec::{Cursor, put_sized};
-use crate::encryption::{Identities, Recipient, seal_if_needed, unpack};
+use crate::encryption::{Identities, Recipient, pack, unpack};
 use crate::entry::{Entry, LeafDecoder};
 use crate::error::{Error, Result};
-use crate::merkle::{Edge, Hash, sha256, sha256_stream};
+use crate::merkle::{Edge, Hash, sha256};
 use crate::note::{Signer, Verifier};
 
 const MAGIC: &[u8] = b"ZAP1";
 const ENCRYPTED: u32 = 1;
-/// The number of bytes of a body that are hashed between two pauses.
-const HASH_STEP_LEN: usize = 32 << 10;
 
 /// The maximum combined size in bytes of the header and checkpoint at the start of a log piece.
 pub(crate) const HEAD_LEN_MAX: u64 = 8192;
@@ -291,8 +289,8 @@ pub(crate) fn start_span(
     finish(header, &[], keys.signer)
 }
 
-/// Builds the piece after `previous`. `batch` must not be empty. Calls `pause` between short steps of the work.
-pub(crate) fn append(previous: &Head, batch: &Batch, keys: Keys<'_>, pause: fn()) -> Result<(Head, Bytes)> {
+/// Builds the piece after `previous`. `batch` must not be empty.
+pub(crate) fn append(previous: &Head, batch: &Batch, keys: Keys<'_>) -> Result<(Head, Bytes)> {
     let old = &previous.header;
     let (Some((first, first_time)), Some((last, last_time)), true) =
         (batch.first(), batch.last(), batch.follows(old.last))
@@ -301,7 +299,8 @@ pub(crate) fn append(previous: &Head, batch: &Batch, keys: Keys<'_>, pause: fn()
         return Err(Error::Source(std::io::Error::other(problem)));
     };
     let mut edge = old.edge.clone();
-    let body = seal_if_needed(batch.encode(&mut edge, pause), keys.recipients, pause)?;
+    batch.extend(&mut edge);
+    let body = pack(batch.body(), keys.recipients)?;
     let header = Header {
         archive: old.archive.clone(),
         timeline: old.timeline,
@@ -315,9 +314,9 @@ pub(crate) fn append(previous: &Head, batch: &Batch, keys: Keys<'_>, pause: fn()
         last_time,
         count: batch.count() as u32,
         fingerprint: Some(batch.fingerprint()),
-        log_len: old.log_len.saturating_add(batch.body_len() as u64),
+        log_len: old.log_len.saturating_add(batch.body().len() as u64),
         encrypted: !keys.recipients.is_empty(),
-        body_hash: sha256_stream(body.chunks(HASH_STEP_LEN).inspect(|_| pause())),
+        body_hash: sha256(&[&body]),
         edge,
         signer: keys.signer.verifier(),
     };

@@ -6,7 +6,6 @@
 
 mod ages;
 mod appender;
-mod idle_worker;
 mod keys;
 mod membership;
 mod options;

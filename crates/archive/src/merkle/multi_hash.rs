@@ -27,6 +27,11 @@ type Kernel = fn(&[Block]) -> [Hash; LANES];
 
 /// Returns the hash of `prefix` followed by the message, for each of `messages`.
 pub(crate) fn sha256_each(prefix: u8, messages: &[&[u8]]) -> Vec<Hash> {
+    // Without the CPU's SHA instructions, ring's assembly is several times faster than `sha2`.
+    #[cfg(target_arch = "x86_64")]
+    if !is_x86_feature_detected!("sha") {
+        return messages.iter().map(|message| sha256(&[&[prefix], message])).collect();
+    }
     sha256_each_with(hash_group, prefix, messages)
 }
 

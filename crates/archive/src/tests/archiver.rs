@@ -49,26 +49,21 @@ fn ranges_of_archived_transactions_can_be_read_back() {
 }
 
 #[test]
-fn large_pieces_are_intact_whether_or_not_the_idle_thread_finishes_them_in_time() {
-    // The interval also sets how long the archiver waits for the idle thread: 2 ms, which is too short for
-    // these pieces in a debug build, and 200 ms.
-    for (interval_ms, len) in [(1, 1_000_000), (1000, 70_000)] {
-        let mut site = Site::new();
-        let mut server = site.server("one");
-        encrypt(&mut site, &mut server);
-        server.options.interval = Duration::from_millis(interval_ms);
-        server.begin();
-        let write = |number: u32| {
-            let mut data = vec![0; len];
-            fastrand::Rng::with_seed(number.into()).fill(&mut data);
-            let entry = server.source.set(zxid(0, number), "/large", &data, None);
-            server.wait_archived();
-            entry
-        };
-        let written: Vec<_> = (1..=2).map(write).collect();
-        assert!(site.entries(0, Zxid::ZERO) == written);
-        site.assert_intact();
-    }
+fn encrypted_pieces_of_several_chunks_are_intact() {
+    let mut site = Site::new();
+    let mut server = site.server("one");
+    encrypt(&mut site, &mut server);
+    server.begin();
+    let write = |number: u32| {
+        let mut data = vec![0; 140_000];
+        fastrand::Rng::with_seed(number.into()).fill(&mut data);
+        let entry = server.source.set(zxid(0, number), "/large", &data, None);
+        server.wait_archived();
+        entry
+    };
+    let written: Vec<_> = (1..=2).map(write).collect();
+    assert!(site.entries(0, Zxid::ZERO) == written);
+    site.assert_intact();
 }
 
 #[test]

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use tracing::{error, info};
 use zabra_types::{Epoch, WallTime, Zxid};
 
-use super::idle_worker::IdleWorker;
 use super::keys::is_encrypted;
 use super::membership::{Comparison, Membership, compare, is_restored};
 use super::shared::{Phase, Shared, Task};
@@ -24,8 +23,6 @@ use crate::piece::{self, Head, Predecessor};
 /// The multiplier for the archive's poll interval while no transactions are waiting to be archived.
 const IDLE_POLL_FACTOR: u32 = 12;
 const CHECKPOINT_LOG_INTERVAL: Duration = Duration::from_secs(3600);
-/// A shorter body is too little work to pass to another thread.
-const IDLE_BODY_LEN_MIN: usize = 64 << 10;
 
 /// The newest timeline as this server last saw it.
 #[derive(Clone)]
@@ -71,8 +68,7 @@ pub(super) struct Appender {
     /// archive. Remembering it avoids reading the log again.
     idle_at: Option<Zxid>,
     /// The transactions of the newest piece that this server has built.
-    batch: Arc<Batch>,
-    idle_worker: IdleWorker,
+    batch: Batch,
     /// When this server last started an upload that left no transactions behind.
     last_write: Option<Instant>,
     checkpoint_logged: Option<Instant>,
@@ -91,8 +87,7 @@ impl Appender {
             stalled_since: None,
             lacking_since: None,
             idle_at: None,
-            batch: Arc::default(),
-            idle_worker: IdleWorker::default(),
+            batch: Batch::default(),
             last_write: None,
             checkpoint_logged: None,
         }
@@ -428,7 +423,7 @@ impl Appender {
         let count = if may_continue { self.collect(head, applied)? } else { None };
         match count {
             Some(1..) => {
-                let (next, bytes) = self.build_piece(head, applied, phase)?;
+                let (next, bytes) = piece::append(head, &self.batch, shared.options.keys())?;
                 let is_written = self.put(&view.place, next, bytes)?;
                 // After a full piece, an upload that was due stays due, so a backlog is written without pauses.
                 if is_written && self.batch.payload_len() >= shared.options.piece_len {
@@ -464,23 +459,6 @@ impl Appender {
         }
     }
 
-    /// Hashes, compresses and signs `self.batch`. The work is left to idle CPUs as long as the archive keeps up.
-    fn build_piece(&mut self, head: &Head, applied: Zxid, phase: Phase) -> Result<(Head, Bytes)> {
-        let options = &self.shared.options;
-        let has_backlog = self.batch.last().is_some_and(|(last, _)| self.is_piece_full(last, applied));
-        if phase == Phase::Running && !has_backlog && self.batch.body_len() >= IDLE_BODY_LEN_MIN {
-            let (head, batch, options) = (head.clone(), Arc::clone(&self.batch), options.clone());
-            let timeout = options.idle_timeout();
-            // The scheduler sometimes runs an idle thread although others are waiting, and then lets it keep the
-            // CPU for milliseconds unless it yields.
-            let job = move || piece::append(&head, &batch, options.keys(), std::thread::yield_now);
-            if let Some(piece) = self.idle_worker.run(timeout, job) {
-                return piece;
-            }
-        }
-        piece::append(head, &self.batch, options.keys(), || ())
-    }
-
     /// Estimates from the previous piece whether the transactions after `archived` fill a piece. Uploading
     /// them early keeps the server's queue short, so that the archiver need not read them from the log.
     fn is_piece_full(&self, archived: Zxid, applied: Zxid) -> bool {
@@ -496,8 +474,7 @@ impl Appender {
     fn collect(&mut self, head: &Head, applied: Zxid) -> Result<Option<usize>> {
         let after = head.header.last;
         let (piece_len, mut last) = (self.shared.options.piece_len.max(1), after);
-        // This copies the previous batch only if the idle worker has timed out on it.
-        let batch = Arc::make_mut(&mut self.batch);
+        let batch = &mut self.batch;
         batch.clear();
         while last < applied && batch.payload_len() < piece_len {
             let read =

@@ -85,11 +85,6 @@ impl ArchiverOptions {
         self.interval.saturating_add(self.takeover)
     }
 
-    /// Returns how long a piece may wait for an idle CPU. On a busy machine, this adds to the archive's lag.
-    pub(super) fn idle_timeout(&self) -> Duration {
-        2 * self.tick()
-    }
-
     /// Returns the interval at which the archiver polls the server's role and last zxid.
     pub(super) fn tick(&self) -> Duration {
         (self.interval / 10).clamp(Duration::from_millis(1), Duration::from_millis(100))

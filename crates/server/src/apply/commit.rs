@@ -55,12 +55,10 @@ pub(crate) fn apply<'a>(
     deferred: &mut DeferredWork,
 ) -> Result<(), String> {
     with_commit(core, serving_state, deferred, |step| {
-        let mut payloads = payloads.into_iter();
-        let mut unarchived = step.feed.is_some().then(|| Vec::with_capacity(payloads.size_hint().0));
-        let result = payloads.try_for_each(|payload| {
+        let result = payloads.into_iter().try_for_each(|payload| {
             let header = step.apply(payload)?;
-            if let Some(unarchived) = &mut unarchived {
-                unarchived.push((header, payload));
+            if let Some(queue) = &mut step.feed {
+                queue.push(&header, payload);
             }
             Ok::<_, String>(())
         });
@@ -69,13 +67,8 @@ pub(crate) fn apply<'a>(
             core.stats.request_commit_queued.add(step.applied);
         }
         result?;
-        if let (Some(queue), Some(unarchived)) = (&mut step.feed, unarchived) {
-            // The queue's memory is not in the CPU's cache. In one loop the cache misses overlap, whereas the
-            // next atomic operation in `Commit::apply` would wait for each of them.
-            unarchived.iter().for_each(|(header, payload)| queue.push(header, payload));
-            if core.is_established() {
-                queue.mark_committed();
-            }
+        if let Some(queue) = step.feed.as_mut().filter(|_| core.is_established()) {
+            queue.mark_committed();
         }
         Ok(())
     })
