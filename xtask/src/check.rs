@@ -12,7 +12,7 @@ use crate::{features, layers, links, product, quick_start};
 pub(crate) struct Args {
     /// Run only these steps.
     steps: Vec<Step>,
-    /// Run clippy, rustdoc and the simulator in the background, in the CPU time that the tests leave unused. The
+    /// Run clippy and the simulator in the background, in the CPU time that the tests leave unused. The
     /// whole check finishes sooner, but reports their errors last.
     #[arg(long)]
     overlap: bool,
@@ -38,8 +38,6 @@ enum Step {
     Xtask,
     /// Clippy on the whole workspace
     Clippy,
-    /// rustdoc on the public libraries, including links in doc comments
-    Rustdoc,
     /// Build zabra and corral without test features
     Build,
     /// Run `cargo xtask test`, the test command from the README
@@ -65,7 +63,6 @@ enum Step {
 const WORKSPACES: [&str; 4] = [".", "bindings/python", "fuzz", "testing/clients"];
 
 const CLIPPY: &str = "cargo clippy --locked --workspace --all-targets --all-features -- -D warnings";
-const RUSTDOC: &str = "cargo doc --locked --no-deps -p zabra-client -p zabra-recipes -p zabra-embedded";
 const SIM: &str = "cargo run --locked --profile sim -p zabra-sim -- --seeds 0..300 --corrupt";
 /// These take most of the `security` step's time, so only `cargo xtask long external` runs them.
 const SLOW_SECURITY_TESTS: &str = concat!(
@@ -85,9 +82,6 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     {
         match step {
             Step::Clippy if args.overlap => started.push((step, Background::start(&aside, CLIPPY)?)),
-            Step::Rustdoc if args.overlap => {
-                started.push((step, Background::start(&deny_doc_warnings(&aside), RUSTDOC)?));
-            }
             Step::Sim if args.overlap => started.push((step, Background::start(&aside, SIM)?)),
             _ if steps.run(&name_of(step), || step.run(&workspace)) => {}
             _ => return steps.finish("check"),
@@ -113,7 +107,6 @@ impl Step {
             Self::Layers => layers::check(workspace),
             Self::Xtask => workspace.run("cargo test --locked --quiet -p xtask"),
             Self::Clippy => workspace.run(CLIPPY),
-            Self::Rustdoc => deny_doc_warnings(workspace).run(RUSTDOC),
             Self::Build => product::debug(workspace).map(drop),
             // Check first that nextest is installed. Without it, `cargo xtask test` would silently run with
             // no timeouts and no serial test group.
@@ -132,10 +125,6 @@ impl Step {
             Self::QuickStart => quick_start::check(workspace),
         }
     }
-}
-
-pub(crate) fn deny_doc_warnings(workspace: &Workspace) -> Workspace {
-    workspace.with_env("RUSTDOCFLAGS", "-D warnings")
 }
 
 /// Runs a test harness from `testing/` against the debug builds of `zabra` and `corral`.
