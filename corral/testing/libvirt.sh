@@ -25,15 +25,15 @@ install_libvirt() {
     getent passwd libvirt-qemu >/dev/null || useradd -r -g libvirt-qemu -s /usr/sbin/nologin libvirt-qemu
 }
 
-# Installs the programs that the script `image` needs.
+# Installs the programs that the script `image` and `make_uefi_image` need.
 install_image_tools() {
+    install_missing /usr/lib/grub/x86_64-efi/linux.mod grub-efi-amd64-bin
     install_missing 'cpio mformat grub-mkimage /usr/lib/grub/i386-pc/boot.img' cpio mtools grub-common grub-pc-bin
 }
 
 # Turns an image from the script `image` into a raw one that only UEFI can boot.
 # Usage: make_uefi_image IMAGE RAW-FILE
 make_uefi_image() {
-    install_missing /usr/lib/grub/x86_64-efi/linux.mod grub-efi-amd64-bin
     qemu-img convert -O raw "$1" "$2"
     # The BIOS boot code becomes `int 18h`, which tells the BIOS that the disk cannot boot.
     printf '\xcd\x18' | dd "of=$2" conv=notrunc status=none

@@ -5,9 +5,10 @@ import threading
 import time
 from itertools import pairwise
 
-from node import exchange, spawn, until
-from rig import Rig, scenario
-from services import change_members_under_load, gateway_host, prepare_failover
+from networks.cloud import Rig
+from networks.services import change_members_under_load, gateway_host, prepare_failover
+from rig.node import exchange, spawn, until
+from rig.scenarios import registrar
 
 
 def report(what: str, seconds: list[float], target: float) -> None:
@@ -16,7 +17,7 @@ def report(what: str, seconds: list[float], target: float) -> None:
     print(f"   {what}: median {median:.2f} s, worst {worst:.2f} s of {len(seconds)}; target under {target} s {verdict}")
 
 
-@scenario
+@registrar(Rig, is_default=False)
 def migration_pause(rig: Rig) -> None:
     """The longest gap between answers on one TCP connection during each of nine migrations."""
     client, server = rig.deploy("client", rig.h1), rig.deploy("server", rig.h2)
@@ -46,14 +47,14 @@ def migration_pause(rig: Rig) -> None:
     report("pause of a TCP connection during a migration", pauses, 0.3)
 
 
-@scenario
+@registrar(Rig, is_default=False)
 def failed_requests(rig: Rig) -> None:
     """The requests that fail while load balancer members are added, drained, moved and stopped."""
     load = change_members_under_load(rig)
     print(f"   failed requests: {load.failed} of {len(load.results)}; target 0 {'MISSED' if load.failed else 'met'}")
 
 
-@scenario
+@registrar(Rig, is_default=False)
 def failover_time(rig: Rig) -> None:
     """The time from the controller's decision to the first answer through the new gateway."""
     network, public = prepare_failover(rig)

@@ -1,7 +1,7 @@
 """Scenarios for encryption between hosts.
 
 Simulated VMs have no disks and no memory, so small servers stand in for them on their ports.
-`corral/testing/hosts capture` repeats the capture with a real guest.
+`corral/testing/run vms.hosts.capture` repeats the capture with a real guest.
 """
 
 import contextlib
@@ -13,9 +13,9 @@ import struct
 import time
 from collections.abc import Iterator
 
-from guests import shared_bridge
-from node import Node, exchange, run, spawn, until
-from rig import WORK, Host, Rig, bare_scenario, scenario
+from networks.cloud import WORK, Host, Rig, bare_scenario, scenario
+from networks.guests import shared_bridge
+from rig.node import Node, exchange, run, spawn, until
 
 DISKS, MIGRATION, WIREGUARD = 8094, 8095, 8097
 ENSEMBLE = {8091, 8092, 8093}
@@ -197,7 +197,8 @@ def listed_host_with_a_wrong_key_gets_nothing(rig: Rig) -> None:
     assert rig.outside.pings(rig.s.address) and not rig.outside.ask(rig.s.address, DISKS)
     rig.h3.stop()
     (WORK / "wrong").write_text("a key of another cloud")
-    rig.h3.start(wait=False, key="wrong")
+    rig.h3.key = WORK / "wrong"
+    rig.h3.start(wait=False)
     assert rig.h3.process and rig.h3.process.wait(60) == 1 and "--key" in rig.h3.log.read_text()
 
     tunnel = interface(rig.h3)

@@ -9,8 +9,7 @@ import subprocess
 import time
 from pathlib import Path
 
-from node import Node, exchange, run, until
-from rig import (
+from networks.cloud import (
     CLIENT,
     CLOSED_EGRESS,
     OTHER_CLIENT,
@@ -23,7 +22,7 @@ from rig import (
     processes,
     scenario,
 )
-from services import (
+from networks.services import (
     await_members,
     balance,
     change_members_under_load,
@@ -34,6 +33,7 @@ from services import (
     prepare_failover,
     source_nat_address,
 )
+from rig.node import Node, exchange, run, until
 
 
 def gateways() -> list[Node]:

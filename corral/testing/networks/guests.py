@@ -12,8 +12,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from node import Node, exchange, run, until
-from rig import SERVER, Guest, Host, Rig, bare_scenario, mac, namespaces, scenario
+from networks.cloud import SERVER, Guest, Host, Rig, bare_scenario, mac, namespaces, scenario
+from rig.node import Node, exchange, run, until
 
 ROUTER = "10.77.0.1"
 

@@ -2,9 +2,9 @@
 
 import subprocess
 
-from node import until
-from rig import SERVER, Rig, scenario
-from services import gateway_host, prepare_failover
+from networks.cloud import SERVER, Rig, scenario
+from networks.services import gateway_host, prepare_failover
+from rig.node import until
 
 
 def await_reports(rig: Rig, cause: str, alert: str, *subjects: str) -> None:

@@ -4,9 +4,9 @@ import threading
 import time
 from collections import Counter
 
-from cloudstack import Json
-from node import Node, spawn, until
-from rig import Guest, Host, Rig
+from networks.cloud import Guest, Host, Rig
+from rig.cloudstack import Json
+from rig.node import Node, spawn, until
 
 
 def source_nat_address(rig: Rig, network: str) -> Json:

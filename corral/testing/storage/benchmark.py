@@ -4,10 +4,15 @@ import os
 import signal
 import statistics
 import time
+from typing import ClassVar
 
-from hosts import send_signal
-from node import until
-from rig import GIB, MIB, Rig, Vm, scenario
+from rig.node import send_signal, until
+from rig.scenarios import registrar
+from storage.cloud import GIB, MIB, Rig, Vm
+
+
+class DefaultRig(Rig):
+    up_options: ClassVar[list[str]] = []
 
 
 def report(what: str, seconds: list[float], target: float | None = None) -> None:
@@ -16,7 +21,7 @@ def report(what: str, seconds: list[float], target: float | None = None) -> None
     print(f"   {what}: median {median:.2f} s, worst {worst:.2f} s of {len(seconds)}{verdict}")
 
 
-@scenario
+@registrar(DefaultRig, is_default=False)
 def failover_time(rig: Rig) -> None:
     """The time from the controller's decision to the first write of the new guest, whose disk is on Ceph."""
     vm = rig.deploy("db", "ceph")
@@ -50,7 +55,7 @@ def time_new_disk(rig: Rig, image: str) -> float:
     return float(opened.split()[0]) - vm.requested
 
 
-@scenario
+@registrar(DefaultRig, is_default=False)
 def new_disk_time(rig: Rig) -> None:
     """The time that a new disk on Ceph takes, from a small and from a large template."""
     large = rig.work / "large.img"
@@ -79,7 +84,7 @@ def longest_gap(vms: list[Vm], writes: int) -> float:
     return max(gaps)
 
 
-@scenario
+@registrar(DefaultRig, is_default=False)
 def osd_failure(rig: Rig) -> None:
     """The longest pause in the writes of three guests, while each OSD in turn is killed."""
     vms = [rig.deploy(f"db{number}", "ceph") for number in range(3)]

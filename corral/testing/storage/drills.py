@@ -13,14 +13,16 @@ import struct
 import time
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import ClassVar
 
-import oracle
-from cloudstack import ApiError, Json
-from hosts import HERE, Host, send_signal
-from ledger import Ledger
-from node import Node, run, until
-from rig import CEPH_ADDRESS, MIB, RefusedError, Rig, Vm
-from steps import JOBS, POOLS, Event, Step, simplifications, spell
+from rig.cloudstack import ApiError, Json
+from rig.host import RefusedError
+from rig.node import Node, run, send_signal, until
+from rig.scenarios import registrar
+from storage import oracle
+from storage.cloud import CEPH_ADDRESS, HERE, MIB, Host, Rig, Vm
+from storage.ledger import Ledger
+from storage.steps import JOBS, POOLS, Event, Step, generate, parse, simplifications, spell
 
 VM = "db"
 # The names of the volumes in commands.
@@ -267,17 +269,17 @@ class Drill:
             case ["crash-daemon"]:
                 send_signal(rig.storage.storage_daemon(), signal.SIGKILL)
             case ["crash-controller"]:
-                rig.server.kill_agent()
-                rig.server.start_agent()
+                rig.server.kill()
+                rig.server.start()
             case ["reset-storage"] if rig.storage not in self.powered_off:
                 # The host's kernel accepts the guest's next request, and the daemon never answers it.
                 send_signal(rig.storage.storage_daemon(), signal.SIGSTOP)
                 time.sleep(2)
                 rig.storage.power_off()
                 rig.storage.boot()
-                rig.storage.start()
+                rig.storage.start(wait=False)
             case ["kill", name]:
-                hosts[name].kill_agent()
+                hosts[name].kill()
             case ["power-off", name] if hosts[name] not in self.powered_off:
                 hosts[name].power_off()
                 self.powered_off.add(hosts[name])
@@ -304,8 +306,8 @@ class Drill:
     def restore(self) -> None:
         """Restores the cluster state as the manual describes. Faults end while Corral is stopped."""
         with ThreadPoolExecutor() as threads:
-            list(threads.map(Host.stop_agent, self.rig.all_hosts[1:]))
-        self.rig.server.stop_agent()
+            list(threads.map(Host.stop, self.rig.all_hosts[1:]))
+        self.rig.server.stop()
         restored = self.rig.work / "restored"
         run(os.environ["ZABRA_BIN"], "restore", str(self.backup_file), "--to", str(restored), "--drill")
         shutil.rmtree(self.records)
@@ -374,5 +376,20 @@ class Driller:
             shorter = next(filter(None, attempts), None)
             failure, shrinks = shorter or failure, bool(shorter)
         if failure:
-            print(f"To reproduce {title}: corral/testing/storage/run drills --steps '{spell(failure)}'")
+            print(f"To reproduce {title}: corral/testing/run storage.drills --steps '{spell(failure)}'")
         return not failure
+
+
+class DrillRig(Rig):
+    up_options: ClassVar[list[str]] = ["--session-timeout", "4", "--no-encryption"]
+    is_for_drills = True
+
+
+@registrar(DrillRig, is_default=False, is_last=True)
+def sequences(rig: DrillRig) -> None:
+    """Random jobs, faults, backups and restores, chosen by --seed and --seeds, or given by --steps."""
+    options, driller = rig.options, Driller(rig)
+    given = {f"sequence {number}": parse(text) for number, text in enumerate(options.steps, 1)}
+    drills = given or {f"seed {seed}": generate(seed) for seed in range(options.seed, options.seed + options.seeds)}
+    failed = [title for title in drills if not driller.run(title, drills[title], shrinks=options.shrink)]
+    assert not failed, f"these drills failed: {', '.join(failed)}"

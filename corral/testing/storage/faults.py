@@ -10,12 +10,13 @@ import threading
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from typing import ClassVar
 
-import oracle
-from cloudstack import ApiError
-from hosts import Host, send_signal, stopped
-from node import until
-from rig import Rig, scenario
+from rig.cloudstack import ApiError
+from rig.node import send_signal, stopped, until
+from rig.scenarios import registrar
+from storage import oracle
+from storage.cloud import Host, Rig
 
 # The calls of Ceph's programs from a start's claim to the last read before the guest is resumed.
 START_STEPS = 6
@@ -23,6 +24,11 @@ START_STEPS = 6
 WATCH_TIMEOUT_S = 36
 # The pool needs two of its three OSDs.
 OSD_LOCK = threading.Lock()
+
+
+class FaultRig(Rig):
+    host_count = 4
+    up_options: ClassVar[list[str]] = ["--session-timeout", "3", "--no-encryption"]
 
 
 class Lane:
@@ -98,14 +104,14 @@ def host_killed(lane: Lane) -> None:
 
 
 def host_cut_from_ensemble(lane: Lane) -> None:
-    with lane.host.cut_from_ensemble():
+    with lane.host.without_ensemble():
         lane.await_failover()
         lane.tempt()
 
 
 def host_unplugged_and_returning(lane: Lane) -> None:
     # Ceph comes back first, so that the agent cannot end the old guest before it tries to write.
-    with lane.host.cut_from_ensemble():
+    with lane.host.without_ensemble():
         with lane.host.unplugged():
             lane.await_failover()
         lane.tempt()
@@ -128,18 +134,18 @@ def qemu_stopped_until_ceph_forgets_it(lane: Lane) -> None:
 
 def agent_killed_during_start(lane: Lane) -> None:
     lane.hold_start(lane.random.randint(1, START_STEPS + 1))
-    lane.host.kill_agent()
+    lane.host.kill()
     # The held program outlives its agent, and runs either at once or after the next start.
     if lane.random.random() < 0.5:
         lane.host.release_trap()
-    lane.host.start_agent()
+    lane.host.start()
     lane.vm.await_new_boot(lane.boots)
     lane.host.release_trap()
 
 
 def agent_stopped_during_start(lane: Lane) -> None:
     lane.hold_start(lane.random.randint(1, START_STEPS))
-    with lane.host.cut_from_ensemble():
+    with lane.host.without_ensemble():
         with stopped(lane.host.agent):
             if lane.random.random() < 0.5:
                 lane.host.release_trap()
@@ -152,14 +158,14 @@ def agent_stopped_during_start(lane: Lane) -> None:
 def agent_killed_during_migration(lane: Lane) -> None:
     victim = lane.random.choice([lane.host, lane.other])
     lane.begin_migration()
-    victim.kill_agent()
-    victim.start_agent()
+    victim.kill()
+    victim.start()
 
 
 def host_cut_during_migration(lane: Lane) -> None:
     victim = lane.random.choice([lane.host, lane.other])
     lane.begin_migration()
-    with victim.cut_from_ensemble():
+    with victim.without_ensemble():
         await_escape(lane, victim)
 
 
@@ -219,25 +225,25 @@ def schedule(seed: int, runs: int) -> list[Fault]:
     return faults[:runs]
 
 
-@scenario
+@registrar(FaultRig)
 def campaign(rig: Rig) -> None:
     """Fifty faults, or as many as --runs says. No disk may show a stale write or lose an acknowledged one."""
     lanes = [Lane(rig, "one", rig.hosts[:2]), Lane(rig, "two", rig.hosts[2:])]
-    runs, has_failed = iter(list(enumerate(schedule(rig.seed, rig.runs), 1))), threading.Event()
+    runs, has_failed = iter(list(enumerate(schedule(rig.options.seed, rig.options.runs), 1))), threading.Event()
 
     def work(lane: Lane) -> None:
         for number, fault in runs:
             if has_failed.is_set():
                 return
             began, title = time.monotonic(), f"run {number}, {fault.__name__} on {lane.host.name}"
-            lane.random.seed(f"{rig.seed} {number}")
+            lane.random.seed(f"{rig.options.seed} {number}")
             try:
                 fault(lane)
                 lane.settle()
                 lane.vm.check()
             except Exception as error:
                 has_failed.set()
-                error.add_note(f"in {title}, with --seed {rig.seed}")
+                error.add_note(f"in {title}, with --seed {rig.options.seed}")
                 with contextlib.suppress(ApiError):
                     error.add_note(rig.corral("why", lane.vm.name))
                 raise
@@ -247,10 +253,10 @@ def campaign(rig: Rig) -> None:
         list(threads.map(work, lanes))
     journal = [signature for lane in lanes for signature in lane.vm.check()]
     writes = sum(signature.writes for signature in journal)
-    print(f"   {rig.runs} runs, {len(journal)} boots, {writes} writes: none stale, none lost")
+    print(f"   {rig.options.runs} runs, {len(journal)} boots, {writes} writes: none stale, none lost")
 
 
-@scenario
+@registrar(FaultRig)
 def control(rig: Rig) -> None:
     """The hosts only pretend to blocklist, and the oracle must find stale writes."""
     lane = Lane(rig, "unfenced", rig.hosts[:2])

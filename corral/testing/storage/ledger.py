@@ -4,9 +4,9 @@ import os
 from dataclasses import dataclass, field
 from pathlib import Path
 
-import oracle
-from cloudstack import Json
-from rig import Rig, Vm
+from rig.cloudstack import Json
+from storage import oracle
+from storage.cloud import Rig, Vm
 
 Disk = Path | str
 

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 
-import oracle
-from hosts import Host, send_signal, stopped
-from node import run, spawn, until
-from rig import GIB, KINDS, MIB, RefusedError, Rig, Vm, scenario
+from rig.host import RefusedError
+from rig.node import run, send_signal, spawn, stopped, until
+from storage import oracle
+from storage.cloud import GIB, KINDS, MIB, Host, Rig, Vm, scenario
 
 NO_ROOM = "(?i)space|room|full|capacity"
 
@@ -273,7 +273,7 @@ def failover_with_volumes(rig: Rig) -> None:
         create(rig, f"on-{kind}", kind, vm)
         vm.write(f"on-{kind}", 0, 1)
     boots = vm.acknowledged()
-    with rig.h1.cut_from_ensemble():
+    with rig.h1.without_ensemble():
         vm.await_new_boot(boots)
         until(lambda: vm.row()["state"] == "Running", "the VM runs")
         assert vm.host is rig.h2
@@ -304,8 +304,8 @@ def interrupted_moves(rig: Rig) -> None:
                 return move.done() or vm.monitor("query-block-jobs")
 
             until(has_begun, "the copy begins", 120)
-            victim.kill_agent()
-            victim.start_agent()
+            victim.kill()
+            victim.start()
             with contextlib.suppress(RefusedError):
                 move.result()
             until(lambda: rig.volume("db")["state"] == "Ready", "the move ends", 180)

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::guest::GuestNic;
 
 /// Returns whether each simulated VM gets a network namespace that is connected to real kernel bridges. Only
-/// the tests in `corral/testing/network` enable this.
+/// the tests in `corral/testing/networks` enable this.
 pub fn has_namespace_guests() -> bool {
     std::env::var_os("CORRAL_TEST_NAMESPACE_GUESTS").is_some_and(|value| value == "1")
 }

@@ -1,4 +1,4 @@
-//! Consoles and SSH key resets with simulated VMs. `corral/testing/hosts consoles keys` tests them with a real guest.
+//! Consoles and SSH key resets with simulated VMs. `corral/testing/run vms.hosts` tests them with a real guest.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;

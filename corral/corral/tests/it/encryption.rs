@@ -1,4 +1,4 @@
-//! Tests of TLS for the ensemble, and of the switch to encryption. `corral/testing/network encryption` tests
+//! Tests of TLS for the ensemble, and of the switch to encryption. `corral/testing/run networks.encryption` tests
 //! the tunnel.
 
 use std::fs;

@@ -1,4 +1,4 @@
-//! The pieces that test Corral. Its scripts install QEMU, libvirt and Ceph themselves.
+//! The pieces that test Corral. Its rig installs QEMU, libvirt and Ceph itself.
 
 use crate::long::piece::{Build, Piece};
 
@@ -17,105 +17,91 @@ const KILLS: &str = "package(corral)&test(/^retries::/)";
 /// The tests that this area runs, and that the `external` area therefore leaves out.
 pub(super) const TEST_FILTERS: [&str; 4] = [UPGRADES, CLOUDSTACK_CLIENTS, CEPH, KILLS];
 
-/// The name of a piece, and the scenarios that it passes to a script.
-pub(super) type Group = (&'static str, &'static str);
+/// The name of a piece, a module of `corral/testing/run`, and the scenarios that the piece runs from that module.
+type Group = (&'static str, &'static str, &'static str);
 
-pub(super) const GUEST_ROUNDS: &str = "hello grub crashes files long_log firmware uefi hardware volumes \
-    many_volumes ceph_pause full_disk state_disk hang network spoofing overlay metrics cs";
-
-/// `control` ends the script, so it must be the last round of its group.
-pub(super) const HOSTS_ROUNDS: [Group; 5] = [
-    ("faults", "adopt move cut pause power"),
-    ("consoles", "consoles keys"),
-    ("disks", "disks"),
-    ("migration", "uefi capture"),
-    ("storage", "restore origin control"),
-];
-
-pub(super) const MOVES_ROUNDS: [Group; 6] = [
-    ("tour", "tour migrate"),
-    ("kills", "agent_dies libvirtd_dies target_dies"),
-    ("pauses", "target_full pause guest_dies"),
-    ("migration", "failover receiver_dies placements"),
-    ("ceph", "ceph"),
-    ("control", "control host_full"),
-];
-
-pub(super) const NETWORK_SCENARIOS: [Group; 12] = [
-    (
-        "guests/traffic",
-        "guests.shared_network guests.overlapping_networks guests.migration guests.stale_guest",
-    ),
-    ("guests/fences", "guests.spoofing guests.tunnel_ports guests.cluster_ports guests.exit_during_start"),
-    ("guests/groups", "guests.security_groups guests.address_reuse guests.migration_grace"),
-    ("guests/changes", "guests.hot_plug guests.outages guests.filter_swaps guests.removal"),
-    (
-        "gateways/services",
-        "gateways.dhcp_and_dns gateways.nat_and_firewall gateways.egress gateways.balancers \
-         gateways.metrics",
-    ),
+const NETWORKS: [Group; 12] = [
+    ("guests/traffic", "guests", "shared_network overlapping_networks migration stale_guest"),
+    ("guests/fences", "guests", "spoofing tunnel_ports cluster_ports exit_during_start"),
+    ("guests/groups", "guests", "security_groups address_reuse migration_grace"),
+    ("guests/changes", "guests", "hot_plug outages filter_swaps removal"),
+    ("gateways/services", "gateways", "dhcp_and_dns nat_and_firewall egress balancers metrics"),
     (
         "gateways/reloads",
-        "gateways.health_survives_reloads gateways.member_changes_fail_no_request gateways.draining \
-         gateways.reloads_are_bounded",
+        "gateways",
+        "health_survives_reloads member_changes_fail_no_request draining reloads_are_bounded",
     ),
     (
         "gateways/setup",
-        "gateways.addresses_of_the_shared_network gateways.single_host gateways.no_proxy_arp \
-         gateways.unusable_haproxy gateways.missing_uplink",
+        "gateways",
+        "addresses_of_the_shared_network single_host no_proxy_arp unusable_haproxy missing_uplink",
     ),
-    ("gateways/failover", "gateways.lifecycle gateways.failover gateways.gateway_cut_from_ensemble"),
-    (
-        "gateways/fences",
-        "gateways.yield_fence gateways.yield_fence_control gateways.silenced_gateway_is_replaced",
-    ),
-    ("health", "health.nat_is_restored health.lost_nat_is_reported health.dead_uplink health.silent_router"),
+    ("gateways/failover", "gateways", "lifecycle failover gateway_cut_from_ensemble"),
+    ("gateways/fences", "gateways", "yield_fence yield_fence_control silenced_gateway_is_replaced"),
+    ("health", "health", "nat_is_restored lost_nat_is_reported dead_uplink silent_router"),
     (
         "encryption/tunnel",
-        "encryption.new_cloud_sends_no_plaintext encryption.running_cloud_switches_over \
-         encryption.tunnel_outlives_corral_and_fails_closed encryption.failing_nft_opens_nothing",
+        "encryption",
+        "new_cloud_sends_no_plaintext running_cloud_switches_over \
+         tunnel_outlives_corral_and_fails_closed failing_nft_opens_nothing",
     ),
     (
         "encryption/hosts",
-        "encryption.listed_host_with_a_wrong_key_gets_nothing encryption.host_without_wireguard \
-         encryption.hosts_with_ipv6_addresses encryption.api_beyond_loopback",
+        "encryption",
+        "listed_host_with_a_wrong_key_gets_nothing host_without_wireguard hosts_with_ipv6_addresses \
+         api_beyond_loopback",
     ),
 ];
 
-pub(super) const STORAGE_SCENARIOS: [Group; 10] = [
-    (
-        "volumes/attach",
-        "volumes.attach_and_grow_local volumes.attach_and_grow_nbd volumes.attach_and_grow_ceph",
-    ),
-    ("volumes/snapshots", "volumes.snapshots_local volumes.snapshots_nbd volumes.snapshots_ceph"),
+const STORAGE: [Group; 9] = [
+    ("volumes/attach", "volumes", "attach_and_grow_local attach_and_grow_nbd attach_and_grow_ceph"),
+    ("volumes/snapshots", "volumes", "snapshots_local snapshots_nbd snapshots_ceph"),
     (
         "volumes/uploads",
-        "volumes.upload_and_download_local volumes.upload_and_download_nbd \
-         volumes.upload_and_download_ceph volumes.upload_from_file",
+        "volumes",
+        "upload_and_download_local upload_and_download_nbd upload_and_download_ceph upload_from_file",
     ),
-    ("volumes/moves", "volumes.live_moves volumes.moves_stay_thin volumes.offline_moves"),
-    (
-        "volumes/migration",
-        "volumes.migration_with_all_kinds volumes.failover_with_volumes volumes.interrupted_moves",
-    ),
-    ("volumes/hung", "volumes.hung_ceph volumes.hung_storage_host"),
-    ("volumes/full", "volumes.full_ceph volumes.full_file_system"),
-    (
-        "volumes/storage-host",
-        "volumes.storage_host_killed volumes.storage_host_reset volumes.storage_path_broken",
-    ),
-    ("faults/campaign", "faults.campaign"),
-    ("faults/control", "faults.control"),
+    ("volumes/moves", "volumes", "live_moves moves_stay_thin offline_moves"),
+    ("volumes/migration", "volumes", "migration_with_all_kinds failover_with_volumes interrupted_moves"),
+    ("volumes/hung", "volumes", "hung_ceph hung_storage_host"),
+    ("volumes/full", "volumes", "full_ceph full_file_system"),
+    ("volumes/storage-host", "volumes", "storage_host_killed storage_host_reset storage_path_broken"),
+    ("faults/control", "faults", "control"),
+];
+
+const VMS: [Group; 22] = [
+    ("guest/boot", "guest", "hello grub firmware hardware"),
+    ("guest/crashes", "guest", "crashes hang"),
+    ("guest/files", "guest", "files long_log"),
+    ("guest/uefi", "guest", "uefi"),
+    ("guest/clients", "guest", "metrics cs"),
+    ("guest/volumes", "guest_disks", "volumes many_volumes"),
+    ("guest/ceph", "guest_disks", "ceph_pause"),
+    ("guest/full", "guest_disks", "full_disk state_disk"),
+    ("guest/bridge", "guest_networks", "two_clouds spoofing"),
+    ("guest/overlay", "guest_networks", "overlay"),
+    ("hosts/switches", "hosts", "adopt move power encrypt capture"),
+    ("hosts/fences", "hosts", "cut pause power control"),
+    ("hosts/migration", "hosts", "sender_dies receiver_dies cut_while_moving drain"),
+    ("hosts/outages", "hosts", "outage storage libvirtd restore origin"),
+    ("hosts/consoles", "hosts", "consoles keys"),
+    ("hosts/disks", "hosts", "disks uefi capture"),
+    ("moves/tour", "moves", "tour migrate"),
+    ("moves/kills", "moves", "agent_dies libvirtd_dies target_dies"),
+    ("moves/pauses", "moves", "target_full pause guest_dies"),
+    ("moves/migration", "moves", "failover receiver_dies placements"),
+    ("moves/ceph", "moves", "ceph"),
+    ("moves/control", "moves", "control host_full"),
 ];
 
 const DRILL_SEEDS: usize = 20;
 
-/// The files that Corral's scripts share.
-const SCRIPT_LIBRARY: [&str; 3] =
-    ["corral/testing/libvirt.sh", "corral/testing/image", "corral/testing/ceph-rig"];
+/// The files that start Ceph.
+const CEPH_RIG: [&str; 2] = ["corral/testing/ceph-rig", "corral/testing/libvirt.sh"];
+pub(super) const RIG: &str = "corral/testing/run";
 
 pub(super) fn pieces() -> Vec<Piece> {
-    [tests(), networks(), guests(), storage(), clouds()].concat()
+    [tests(), networks(), vms(), storage(), clouds()].concat()
 }
 
 fn tests() -> Vec<Piece> {
@@ -137,7 +123,7 @@ fn tests() -> Vec<Piece> {
         .prepare("corral/testing/ceph-rig install")
         .nextest("")
         .tests(&["corral-agent"])
-        .paths(&SCRIPT_LIBRARY);
+        .paths(&CEPH_RIG);
     [
         upgrade("e200f0f", UPGRADES).partitions("count", 3),
         vec![upgrade("2d030332", RECENT_UPGRADES), template.run("corral/retries", nextest(KILLS))],
@@ -151,52 +137,65 @@ fn script_template() -> Piece {
     Piece::template().root().programs(&["ip", "python3"]).build(Build::Debug).crates(&["corral"])
 }
 
-fn grouped(template: &Piece, area: &str, script: &'static str, groups: &[Group]) -> Vec<Piece> {
-    let piece = |(name, scenarios): &Group| {
-        template.run(format!("corral/{area}/{name}"), format!("{script} {scenarios}")).paths(&[script])
+/// Returns a template for the scenarios in `directory`, which is a package of the rig.
+fn rig_template(directory: &'static str) -> Piece {
+    script_template()
+        .paths(&[RIG, "corral/testing/main.py", "corral/testing/rig", directory])
+        .paths(&CEPH_RIG)
+}
+
+/// Returns a piece that installs the packages for the scenarios in `arguments`, and then runs those scenarios.
+fn scenarios(template: &Piece, name: &str, arguments: &str) -> Piece {
+    template
+        .run(format!("corral/{name}"), format!("{RIG} {arguments}"))
+        .prepare(format!("{RIG} --install {arguments}"))
+}
+
+fn grouped(template: &Piece, area: &str, package: &str, groups: &[Group]) -> Vec<Piece> {
+    let piece = |(name, module, names): &Group| {
+        let names: Vec<_> =
+            names.split_whitespace().map(|name| format!("{package}.{module}.{name}")).collect();
+        scenarios(template, &format!("{area}{name}"), &names.join(" "))
     };
     groups.iter().map(piece).collect()
 }
 
 fn networks() -> Vec<Piece> {
-    let template = script_template()
-        .programs(&["arping", "busybox", "conntrack", "dnsmasq", "haproxy", "nft", "wg", "wireguard-go"])
-        .paths(&["corral/testing/networks"]);
-    grouped(&template, "network", "corral/testing/network", &NETWORK_SCENARIOS)
+    let template = rig_template("corral/testing/networks").programs(&[
+        "arping",
+        "busybox",
+        "conntrack",
+        "dnsmasq",
+        "haproxy",
+        "nft",
+        "wg",
+        "wireguard-go",
+    ]);
+    grouped(&template, "network/", "networks", &NETWORKS)
 }
 
-fn guests() -> Vec<Piece> {
-    let template = script_template().paths(&SCRIPT_LIBRARY).paths(&[
-        "corral/testing/cloud-init",
-        "corral/testing/console-user",
-        "corral/testing/talker",
-        "corral/testing/write-cache",
-        "corral/testing/writers",
-    ]);
-    let rounds: Vec<_> = GUEST_ROUNDS.split_whitespace().map(|round| (round, round)).collect();
-    let guest = template.clone().paths(&["corral/testing/cs", "corral/testing/clients.txt"]);
-    [
-        grouped(&guest, "guest", "corral/testing/guest", &rounds),
-        grouped(&template, "hosts", "corral/testing/hosts", &HOSTS_ROUNDS),
-        grouped(&template, "moves", "corral/testing/moves", &MOVES_ROUNDS),
-    ]
-    .concat()
+fn vms() -> Vec<Piece> {
+    let template =
+        rig_template("corral/testing/vms").paths(&["corral/testing/cs", "corral/testing/clients.txt"]);
+    let mut mixed = scenarios(&template, "hosts/mixed", "vms.hosts.mixed vms.hosts.adopt vms.hosts.encrypt")
+        .build(Build::Earlier { release: "e200f0f", name: "corral" });
+    mixed.command.insert_str(0, "env CORRAL_OLD_BIN={built}/e200f0f/corral ");
+    [grouped(&template, "", "vms", &VMS), vec![mixed]].concat()
 }
 
 fn storage() -> Vec<Piece> {
-    let script = "corral/testing/storage/run";
-    let template = script_template()
-        .prepare("corral/testing/ceph-rig install")
-        .paths(&SCRIPT_LIBRARY)
-        .paths(&["corral/testing/storage", "corral/testing/networks"]);
-    let mut pieces = grouped(&template, "storage", script, &STORAGE_SCENARIOS);
-    let undelete = format!("{script} drills --steps deploy:ceph,stop,undelete");
-    pieces.push(template.run("corral/drills/undelete", undelete).crates(&["zabra"]));
+    let template = rig_template("corral/testing/storage");
+    let mut pieces = grouped(&template, "storage/", "storage", &STORAGE);
+    for seed in [1, 2] {
+        let arguments = format!("storage.faults.campaign --seed {seed} --runs 25");
+        pieces.push(scenarios(&template, &format!("storage/faults/campaign/{seed}"), &arguments));
+    }
+    let template = template.crates(&["zabra"]);
+    pieces.push(scenarios(&template, "drills/undelete", "storage.drills --steps deploy:ceph,stop,undelete"));
     // A seed takes up to five minutes, so each of the two clouds gets only one.
     for first in (1..=DRILL_SEEDS).step_by(2) {
-        let name = format!("corral/drills/{first:02}-{:02}", first + 1);
-        let command = format!("{script} drills --seed {first} --seeds 2 --jobs 2");
-        pieces.push(template.run(name, command).crates(&["zabra"]));
+        let arguments = format!("storage.drills --seed {first} --seeds 2 --jobs 2");
+        pieces.push(scenarios(&template, &format!("drills/{first:02}-{:02}", first + 1), &arguments));
     }
     pieces
 }
@@ -205,8 +204,9 @@ fn clouds() -> Vec<Piece> {
     vec![
         script_template()
             .run("corral/fleet", "corral/testing/fleet")
+            .prepare("corral/testing/run --install vms.guest.hello")
             .paths(&["corral/testing/fleet", "corral/testing/many"]),
-        script_template().run("corral/tutorial", "corral/testing/tutorial").paths(&[
+        script_template().run("corral/tutorial", "corral/testing/tutorial").debian_system().paths(&[
             "corral/testing/tutorial",
             "docs/corral/tutorial.md",
             "packaging",

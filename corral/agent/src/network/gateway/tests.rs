@@ -1,4 +1,4 @@
-//! Tests of the gateway code that does no I/O. `corral/testing/network` tests the generated configuration
+//! Tests of the gateway code that does no I/O. `corral/testing/networks` tests the generated configuration
 //! with the real programs.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -11,15 +11,17 @@ Each host has the bridge `corral0` with DHCP and NAT, as libvirt would create it
 import json
 import os
 import secrets
-import signal
-import subprocess
-from collections.abc import Callable
+import shutil
+import sys
 from pathlib import Path
 
-from cloudstack import Client, Json
-from node import Node, run, until
+import rig.host
+from rig.cloudstack import Json
+from rig.node import Node, add_node, run, until
+from rig.scenarios import Cloud, Options, registrar
 
 WORK = Path("/run/rig")
+PROGRAMS = ["arping", "busybox", "conntrack", "dnsmasq", "haproxy", "ip", "nft", "wg", "wireguard-go"]
 
 # Addresses of `outside` that are beyond the uplink's router.
 SERVER, CLIENT, OTHER_CLIENT, RESOLVER = "203.0.113.10", "203.0.113.20", "203.0.113.21", "203.0.113.53"
@@ -37,21 +39,6 @@ ip address replace "$ip/$mask" dev "$interface"
 [ -z "$router" ] || ip route replace default via "$router" dev "$interface"
 env >"$LEASE_FILE"
 """
-
-Scenario = Callable[["Rig"], None]
-SCENARIOS: dict[str, tuple[Scenario, bool]] = {}
-
-
-def scenario(function: Scenario) -> Scenario:
-    """Registers a scenario that begins with a running cloud."""
-    SCENARIOS[f"{function.__module__}.{function.__name__}"] = (function, True)
-    return function
-
-
-def bare_scenario(function: Scenario) -> Scenario:
-    """Registers a scenario that starts the hosts itself."""
-    SCENARIOS[f"{function.__module__}.{function.__name__}"] = (function, False)
-    return function
 
 
 def mac(address: str) -> str:
@@ -75,25 +62,14 @@ def processes(program: str) -> list[int]:
     return found
 
 
-def add_node(name: str) -> Node:
-    run("ip", "netns", "add", name)
-    node = Node(name)
-    node.ip("link set lo up")
-    return node
+class Host(rig.host.Host):
+    """A host with a second interface for the uplink, whose guests are network namespaces."""
 
-
-class Host(Node):
     def __init__(self, name: str, number: int, wire: Node) -> None:
-        super().__init__(add_node(name).namespace)
-        self.address, self.wire = f"10.99.0.{number}", wire
-        self.data, self.log = WORK / name, WORK / f"{name}.log"
-        self.arguments: tuple[str, ...] = ()
-        self.process: subprocess.Popen[bytes] | None = None
-        wire.ip(
-            f"link add {name}e0 up master cluster type veth peer name e0 netns {name}",
-            f"link add {name}up0 up master uplink type veth peer name up0 netns {name}",
-        )
-        self.ip(f"address add {self.address}/24 dev e0", "link set e0 up", "link set up0 up")
+        super().__init__(name, number, wire, WORK)
+        self.key = WORK / "key"
+        wire.ip(f"link add {name}up0 up master uplink type veth peer name up0 netns {name}")
+        self.ip("link set up0 up")
         self.ip("route add default via 10.99.0.254")
 
     def add_libvirt_network(self) -> None:
@@ -107,57 +83,17 @@ class Host(Node):
         options = "--bind-dynamic --interface=corral0 --except-interface=lo --dhcp-range=10.77.0.0,static"
         self.run(*DNSMASQ, *options.split(), "--leasefile-ro", "--dhcp-authoritative", *reservations)
 
-    @property
-    def id(self) -> str:
-        return (self.data / "host.id").read_text().strip()
-
-    def start(self, *arguments: str, wait: bool = True, key: str = "key") -> None:
-        """Starts `corral up`. Without arguments, repeats those of the last start."""
-        self.arguments = arguments or self.arguments
-        up = [os.environ["CORRAL_BIN"], "up", "--pretend", "--key", str(WORK / key), *self.arguments]
-        named = ["unshare", "--uts", "sh", "-c", f'busybox hostname {self.name} && exec "$@"', "-"]
-        environment = os.environ | {"CORRAL_DATA": str(self.data), "CORRAL_TEST_NAMESPACE_GUESTS": "1"}
-        with self.log.open("a") as log:
-            self.log_start = log.tell()
-            self.process = subprocess.Popen(self.command(*named, *up), env=environment, stdout=log, stderr=log)
-        if wait:
-            self.await_ready()
-
-    def await_ready(self) -> None:
-        def is_ready() -> bool:
-            assert self.process and self.process.poll() is None, f"corral up has exited on {self.name}"
-            return b"Try: " in self.log.read_bytes()[self.log_start :]
-
-        until(is_ready, f"corral up is ready on {self.name}", timeout=120)
-
-    def send_signal(self, number: int) -> None:
-        assert self.process
-        self.process.send_signal(number)
-
-    def stop(self, number: int = signal.SIGTERM) -> None:
-        """Ends `corral up`. Guests, networks and gateways keep running."""
-        assert self.process
-        self.send_signal(number)
-        self.process.wait(60)
-
-    def corral(self, *arguments: str, check: bool = True) -> str:
-        """Runs a `corral` command on this host."""
-        return self.run("env", f"CORRAL_DATA={self.data}", os.environ["CORRAL_BIN"], *arguments, check=check)
+    def up_command(self) -> list[str]:
+        up = [*self.program, "up", "--pretend", "--key", str(self.key), *self.arguments]
+        return ["env", "CORRAL_TEST_NAMESPACE_GUESTS=1", *up]
 
     def set_cables(self, state: str, *interfaces: str) -> None:
-        """Sets the switch ports of the host's interfaces (by default both) to `up` or `down`."""
-        self.wire.ip(*(f"link set {self.name}{interface} {state}" for interface in interfaces or ("e0", "up0")))
+        super().set_cables(state, *interfaces or ("e0", "up0"))
 
     def power_off(self) -> None:
         """Makes the host disappear for all others. Its namespaces remain."""
         self.set_cables("down")
-        self.stop(signal.SIGKILL)
-
-    def cut_from_ensemble(self) -> None:
-        self.nft("table ip cut { chain out { type filter hook output priority 0; tcp dport 8091 drop; }; }")
-
-    def rejoin_ensemble(self) -> None:
-        self.nft("delete table ip cut")
+        self.kill()
 
 
 class Guest(Node):
@@ -195,15 +131,22 @@ class Guest(Node):
 DNSMASQ = ["dnsmasq", "--conf-file=/dev/null", "--pid-file=", "--no-hosts"]
 
 
-class Rig:
-    def __init__(self) -> None:
+class Rig(Cloud):
+    @classmethod
+    def install(cls, names: list[str]) -> None:
+        if missing := [program for program in PROGRAMS if not shutil.which(program)]:
+            sys.exit(f"{', '.join(missing)} not found; run .ci/install long")
+
+    def __init__(self, options: Options) -> None:
+        super().__init__(options)
+        self.work = WORK
         WORK.mkdir()
         (WORK / "key").write_text(secrets.token_hex(32))
         (WORK / "dhcp-script").write_text(DHCP_SCRIPT)
         (WORK / "dhcp-script").chmod(0o755)
         self._replace_resolv_conf()
-        self.wire = add_node("wire")
-        self.wire.ip("link add cluster up type bridge", "link add uplink up type bridge")
+        self.wire = rig.host.add_wire()
+        self.wire.ip("link add uplink up type bridge")
         self.outside = self._add_outside()
         self.s = Host("s", 9, self.wire)
         self.hosts = [Host(f"h{number}", number, self.wire) for number in (1, 2, 3)]
@@ -247,12 +190,8 @@ class Rig:
 
     def connect(self, host: Host) -> None:
         """Makes `api` use this host's API."""
-        self.api = Client(host, host.data)
+        self.api = host.api
         self.zone: str = self.api("listZones")[0]["id"]
-
-    def print_logs(self) -> None:
-        for log in sorted(WORK.glob("*.log")):
-            print(f"-- {log.name}", *log.read_text().splitlines()[-25:], sep="\n")
 
     def host(self, name: str) -> Host:
         return next(host for host in self.hosts if host.name == name)
@@ -283,3 +222,7 @@ class Rig:
 
     def migrate(self, guest: Guest, host: Host) -> None:
         self.api("migrateVirtualMachine", virtualmachineid=guest.id, hostid=host.id)
+
+
+scenario = registrar(Rig)
+bare_scenario = registrar(Rig, is_bare=True)

@@ -15,36 +15,47 @@ import json
 import os
 import re
 import secrets
-import subprocess
 import tempfile
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, ClassVar
 from urllib.parse import quote
 
-import oracle
-from cloudstack import Client, Json
-from hosts import HERE, Host, add_node, plug_in
-from node import run, spawn, until
+import rig.host
+from rig.ceph import Ceph, install_ceph
+from rig.cloudstack import Client, Json
+from rig.host import RefusedError, add_wire, install_wireguard, libvirt_function, plug_in
+from rig.node import Node, add_node, run, spawn, until
+from rig.scenarios import Cloud, Options, registrar
+from storage import oracle
 
 KINDS = ("local", "nbd", "ceph")
 CEPH_ADDRESS = "10.99.0.99"
 MIB, GIB = 1 << 20, 1 << 30
 ACKNOWLEDGEMENT = re.compile(rb"([0-9a-f]{20})?=([0-9A-F]{8}):([0-9A-F]{8})\n")
-BANNER = re.compile("corral: WARNING: (TRAFFIC|once all)|Corral is ready|Try: |  (VMs|hosts|API|console|data) ")
-
-Scenario = Callable[["Rig"], None]
-SCENARIOS: dict[str, Scenario] = {}
+HERE = Path(__file__).resolve().parent
 
 
-def scenario(function: Scenario) -> Scenario:
-    SCENARIOS[f"{function.__module__}.{function.__name__}"] = function
-    return function
+class Host(rig.host.Host):
+    """A host on which `ceph-program` records and delays the calls of Ceph's programs."""
 
+    def __init__(self, name: str, number: int, wire: Node, work: Path) -> None:
+        super().__init__(name, number, wire, work)
+        for program in ("ceph", "rados", "rbd"):
+            (self.bin / program).symlink_to(HERE / "ceph-program")
 
-class RefusedError(Exception):
-    """A `corral` command failed."""
+    def set_trap(self, step: int) -> None:
+        """Holds the program of this step of the next start."""
+        for name in ("steps", "trapped"):
+            (self.directory / name).unlink(missing_ok=True)
+        (self.directory / "trap").write_text(str(step))
+
+    def await_trap(self) -> None:
+        until((self.directory / "trapped").exists, f"a start on {self.name} reaches the trap", 120, 0.02)
+
+    def release_trap(self) -> None:
+        (self.directory / "trap").unlink(missing_ok=True)
 
 
 class RecordingClient(Client):
@@ -58,31 +69,6 @@ class RecordingClient(Client):
         answer = super().send(command, **parameters)
         self.answers.add(json.dumps(answer))
         return answer
-
-
-class Ceph:
-    def __init__(self, directory: Path, osds: int) -> None:
-        self.directory, self.osds, self.node = directory, osds, add_node("ceph")
-
-    def script(self, command: str, *arguments: str) -> list[str]:
-        return self.node.command(str(HERE.parent / "ceph-rig"), command, str(self.directory), *arguments)
-
-    def start(self, command: str, *arguments: str) -> None:
-        """Runs a command of ceph-rig that leaves daemons behind."""
-        with self.directory.with_suffix(".log").open("a") as log:
-            subprocess.run(self.script(command, *arguments), stdout=log, stderr=log, check=True)
-
-    def admin(self, *command: str) -> str:
-        return run(*self.script("admin", *command))
-
-    def process(self, daemon: str) -> int:
-        return int((self.directory / f"{daemon}.pid").read_text())
-
-    def await_osds(self) -> None:
-        def are_up() -> bool:
-            return bool(json.loads(self.admin("ceph", "osd", "stat", "--format=json"))["num_up_osds"] == self.osds)
-
-        until(are_up, "all OSDs are up", 180, 1)
 
 
 class Vm:
@@ -183,18 +169,31 @@ class Vm:
         return sorted(it["inserted"]["image"]["virtual-size"] for it in devices if not it["inserted"]["ro"])
 
 
-class Rig:
-    def __init__(self, work: Path, hosts: int, seed: int, runs: int, *, is_for_drills: bool = False) -> None:
-        self.work, self.seed, self.runs = work, seed, runs
+class Rig(Cloud):
+    is_shared = True
+    # The number of hosts that run VMs, and the additional options of every `corral up`.
+    host_count = 2
+    up_options: ClassVar[list[str]] = ["--session-timeout", "10"]
+    is_for_drills = False
+
+    @classmethod
+    def install(cls, names: list[str]) -> None:
+        libvirt_function("install_libvirt")
+        libvirt_function("install_missing", "as ld gcc", "binutils", "gcc")
+        install_wireguard()
+        install_ceph()
+
+    def __init__(self, options: Options) -> None:
+        super().__init__(options)
+        work = self.work
         # Everything that Corral has shown to users.
         self.answers: set[str] = set()
-        wire = add_node("wire")
-        wire.ip("link add switch up type bridge")
-        self.ceph = Ceph(work / "ceph", 1 if is_for_drills else 3)
+        wire = add_wire()
+        self.ceph = Ceph(work / "ceph", add_node("ceph"), 1 if self.is_for_drills else 3)
         plug_in(self.ceph.node, CEPH_ADDRESS, wire)
         self.storage = Host("nbd", 9, wire, work)
-        self.server = Host("control", 8, wire, work) if is_for_drills else self.storage
-        self.hosts = [Host(f"h{number}", number, wire, work) for number in range(1, hosts + 1)]
+        self.server = Host("control", 8, wire, work) if self.is_for_drills else self.storage
+        self.hosts = [Host(f"h{number}", number, wire, work) for number in range(1, self.host_count + 1)]
         self.h1, self.h2 = self.hosts[:2]
         self.image = work / "guest.img"
         # File systems of their own, which a scenario can fill.
@@ -203,14 +202,13 @@ class Rig:
             directory.mkdir()
             run("mount", "-t", "tmpfs", "-o", "size=64G,mode=711", "disks", str(directory))
 
-    def start(self, *options: str) -> None:
-        """Starts the cloud, with additional options for every `corral up`."""
+    def start(self) -> None:
         ceph = spawn(self.ceph.start, "up", CEPH_ADDRESS, str(self.ceph.osds))
         for host in self.hosts:
-            host.start_libvirt()
+            host.start_libvirt(wait=False)
         self._build_image()
         (self.work / "key").write_text(secrets.token_hex(32))
-        common = ["--key", str(self.work / "key"), *options, "--libvirt"]
+        common = ["--key", str(self.work / "key"), *self.up_options, "--libvirt"]
         # Without a libvirt, the storage host would simulate its disks. Its API can import an image from a file.
         self.storage.arguments = [*common, str(self.h1.socket), "--join", self.server.address, "--only", "api,storage"]
         roles = "api,controller,storage" if self.server is self.storage else "api,controller"
@@ -230,10 +228,10 @@ class Rig:
     def start_corral(self) -> None:
         """Starts Corral on the hosts where it does not run."""
         if not self.server.is_running:
-            self.server.start_agent()
+            self.server.start()
         hosts = [host for host in self.all_hosts if not host.is_running]
         for host in hosts:
-            host.start()
+            host.start(wait=False)
         for host in hosts:
             host.await_ready()
         self.api = RecordingClient(self.server, self.answers)
@@ -243,7 +241,7 @@ class Rig:
     def replace_cloud(self) -> None:
         """Starts an empty cloud in place of one in any state. libvirt and Ceph keep running, which saves time."""
         for host in self.all_hosts:
-            host.kill_agent()
+            host.kill()
         for host in self.all_hosts:
             host.erase()
         self.ceph.admin("rados", "purge", "corral", "--yes-i-really-really-mean-it")
@@ -260,7 +258,7 @@ class Rig:
     def _add_storage(self) -> None:
         (pool,) = until(lambda: self.api("listStoragePools"), "the storage host joins")
         self.api("updateStoragePool", id=pool["id"], tags="nbd")
-        self.ceph_key = run(*self.ceph.script("key")).strip()
+        self.ceph_key = self.ceph.key()
         url = f"rbd://corral@{CEPH_ADDRESS}:3300/corral"
         self.corral("pool", "add", "ceph", url, "--key-file", "-", "--tags", "ceph", stdin=self.ceph_key)
         for kind in KINDS:
@@ -275,9 +273,7 @@ class Rig:
 
     def corral(self, *arguments: str, stdin: str = "", host: Host | None = None) -> str:
         """Runs a `corral` command, and returns all that it printed."""
-        host = host or self.server
-        command = host.command(os.environ["CORRAL_BIN"], "--data", str(host.data), *arguments)
-        done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=300)
+        done = (host or self.server).attempt(*arguments, stdin=stdin)
         self.answers.add(output := done.stdout + done.stderr)
         if done.returncode != 0:
             raise RefusedError(f"corral {' '.join(arguments)}: {output}")
@@ -408,7 +404,10 @@ class Rig:
         leaks = [place for place, text in places.items() if any(form.encode() in text for form in forms)]
         assert not leaks, f"Ceph's key is in {leaks}"
 
-    def print_logs(self) -> None:
-        for log in [*sorted(self.work.glob("*/corral.log")), *self.work.glob("ceph.log")]:
-            lines = [line for line in log.read_text().splitlines() if not BANNER.match(line)]
-            print(f"-- {log.relative_to(self.work)}", *lines[-15:], sep="\n")
+    def check(self) -> None:
+        self.check_key_is_secret()
+        self.remove_everything()
+        self.check_no_leftovers()
+
+
+scenario = registrar(Rig)

@@ -1,20 +1,33 @@
 """A minimal client of the CloudStack API, for a server on a host's loopback interface."""
 
 import base64
+import contextlib
 import hmac
 import http.client
 import json
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 from urllib.parse import quote, urlsplit
 
-from node import Node, until
+from rig.node import Node, until
 
 Json = dict[str, Any]
 
 
 class ApiError(Exception):
     """The API refused a command, or its job failed."""
+
+
+def until_answer(condition: Callable[[], object], what: str, timeout: float = 300) -> None:
+    """Like `until`, for a condition that calls an API server which may be unavailable for a while."""
+
+    def attempt() -> object:
+        with contextlib.suppress(ApiError, OSError):
+            return condition()
+        return None
+
+    until(attempt, what, timeout, 0.3)
 
 
 class Client:
@@ -37,7 +50,7 @@ class Client:
             connection.close()
         if "errortext" in response:
             raise ApiError(f"{command}: {response['errortext']}")
-        return response
+        return dict(response)
 
     def console(self, route: str) -> str:
         """Returns the JSON text from which the web console renders a page."""

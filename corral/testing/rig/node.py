@@ -3,11 +3,13 @@
 import contextlib
 import ctypes
 import os
+import signal
 import socket
 import subprocess
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
 from typing import NamedTuple, TypeVar
 
 T = TypeVar("T")
@@ -18,7 +20,7 @@ LIBC = ctypes.CDLL(None, use_errno=True)
 
 def run(*command: str, stdin: str = "", check: bool = True) -> str:
     """Runs a program and returns its output."""
-    done = subprocess.run(command, input=stdin, capture_output=True, text=True, timeout=120)
+    done = subprocess.run(command, input=stdin, capture_output=True, errors="replace", timeout=120)
     if check and done.returncode != 0:
         raise RuntimeError(f"{' '.join(command)} failed: {done.stderr}{done.stdout}")
     return done.stdout
@@ -38,6 +40,46 @@ def spawn(function: Callable[..., object], *arguments: object) -> threading.Thre
     thread = threading.Thread(target=function, args=arguments, daemon=True)
     thread.start()
     return thread
+
+
+def send_signal(processes: Iterable[int], number: int) -> None:
+    for process in processes:
+        with contextlib.suppress(ProcessLookupError):
+            os.kill(process, number)
+
+
+@contextlib.contextmanager
+def stopped(*processes: int) -> Iterator[None]:
+    send_signal(processes, signal.SIGSTOP)
+    try:
+        yield
+    finally:
+        send_signal(processes, signal.SIGCONT)
+
+
+def end_process(process: int, number: int = signal.SIGKILL) -> None:
+    """Sends a signal, and waits until all threads of the process have ended."""
+
+    def has_ended() -> bool:
+        try:
+            return all("State:\tZ" in status.read_text() for status in Path(f"/proc/{process}/task").glob("*/status"))
+        except OSError:
+            return False
+
+    os.kill(process, number)
+    until(has_ended, f"process {process} ends")
+
+
+@contextlib.contextmanager
+def running(command: list[str], output: Path) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs a program in the background, and appends all that it prints to a file."""
+    with output.open("a") as file:
+        process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
+    try:
+        yield process
+    finally:
+        process.terminate()
+        process.wait()
 
 
 def set_namespace(descriptor: int) -> None:
@@ -173,3 +215,10 @@ class Node:
                     case ["sleep", seconds]:
                         time.sleep(float(seconds))
                 connection.sendall(f"{self.name} {client} {port}\n".encode())
+
+
+def add_node(name: str) -> Node:
+    run("ip", "netns", "add", name)
+    node = Node(name)
+    node.ip("link set lo up")
+    return node

@@ -1,0 +1,1 @@
+"""Networks, gateways and encryption, with real agents whose guests are network namespaces."""

@@ -1,0 +1,1 @@
+"""Emulated Linux guests: on one host, on several hosts, and while their disks move."""
