@@ -52,8 +52,7 @@ impl<'a> Inputs<'a> {
 
     /// Returns the files of a crate, and the files elsewhere that its source names.
     fn crate_files(&self, directory: &str, with_tests: bool) -> Vec<&str> {
-        let tests = format!("{directory}/tests");
-        let is_used = |file: &str| with_tests || !is_within(file, &tests);
+        let is_used = |file: &str| with_tests || !is_test(file);
         let mut files: Vec<_> = self.expand(directory).filter(|file| is_used(file)).collect();
         for (source, literal) in &self.path_literals {
             if !is_within(source, directory) || !is_used(source) {
@@ -79,6 +78,10 @@ impl<'a> Inputs<'a> {
         let below = below.filter(|file| !is_markdown(file) || is_within(file, "docs"));
         file.into_iter().chain(below).map(String::as_str)
     }
+}
+
+fn is_test(file: &str) -> bool {
+    file.contains("/tests/") || file.ends_with("/tests.rs")
 }
 
 fn is_markdown(file: &str) -> bool {

@@ -13,6 +13,10 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// the location of the checkout.
 const BUILT: &str = "{built}";
 
+/// These variables make a script test something else, which would be recorded as the same piece if it inherited them.
+const OVERRIDES: [&str; 6] =
+    ["CORRAL_BIN", "CORRAL_OLD_BIN", "INTEROP_RELEASE", "ZABRA", "ZABRA_BIN", "ZABRA_ENSEMBLE_BIN"];
+
 /// A command whose result is recorded on its own.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Piece {
@@ -122,8 +126,11 @@ pub(super) fn command(workspace: &Workspace, line: &str) -> Command {
     let mut command = workspace.command(words.next().unwrap_or_default());
     let built = product::directory(workspace);
     command.args(words.map(|word| word.replace(BUILT, &built.to_string_lossy())));
-    // This variable makes some of Corral's scripts test something else, which would be recorded as the same piece.
-    command.env_remove("CORRAL_OLD_BIN");
+    for name in OVERRIDES {
+        if command.get_envs().all(|(set, _)| set != name) {
+            command.env_remove(name);
+        }
+    }
     command
 }
 

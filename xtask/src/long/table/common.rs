@@ -21,7 +21,7 @@ impl Piece {
     /// Requires ZooKeeper, and its clients in all languages.
     pub(super) fn zookeeper_clients(self) -> Self {
         self.zookeeper()
-            .programs(&["python3", "go", "node", "cc"])
+            .programs(&["python3", "go", "node", "cc", "c++"])
             .installed("testing/interop/.cache/kazoo.stamp")
             .installed("testing/interop/.cache/node.stamp")
     }
@@ -34,6 +34,11 @@ impl Piece {
             "corral/testing/cs",
             "corral/testing/libcloud",
         ])
+    }
+
+    /// Creates the minimal Debian that the tests of Corral's packages boot.
+    pub(super) fn debian_system(self) -> Self {
+        self.prepare("packaging/corral/make-system")
     }
 
     /// Requires a file that `testing/interop/install` creates.

@@ -18,13 +18,7 @@ use crate::workspace::Workspace;
 pub(super) use project::SEPARATE_WORKSPACES;
 
 /// The only pieces that may take longer than ten minutes, with their timeouts in minutes.
-const LONGER_TIMEOUTS: [(&str, u64); 4] = [
-    // The README's command is the subject of this check, and `cargo test` has no partitions.
-    ("rust-only", 40),
-    // One script compiles the package and runs three test suites.
-    ("python", 30),
-    // The fifty faults take about eight minutes, and the script cannot start in the middle of their schedule.
-    ("corral/storage/faults/campaign", 20),
+const LONGER_TIMEOUTS: [(&str, u64); 1] = [
     // Each step needs the cloud that the previous steps have left.
     ("corral/tutorial", 40),
 ];

@@ -15,6 +15,10 @@ pub(super) const PRODUCTS_RUST: &str = "1.89";
 pub(super) const LIBRARIES_RUST: &str = "1.88";
 pub(super) const LIBRARIES: [&str; 3] = ["zabra-client", "zabra-recipes", "zabra-embedded"];
 
+/// Parts of the README's tests, each with a pattern for its packages.
+pub(super) const RUST_ONLY: [(&str, &str); 4] =
+    [("zabra", "zabra"), ("zabra-crates", "zabra-*"), ("corral", "corral"), ("corral-crates", "corral-*")];
+
 /// The files `testing/console/NAME.test.mjs`.
 pub(super) const CONSOLE_TESTS: [&str; 3] = ["corral", "tree", "zabra"];
 
@@ -34,11 +38,14 @@ pub(super) fn pieces(workspace: &Workspace) -> Vec<Piece> {
 fn tests(workspace: &Workspace) -> Vec<Piece> {
     let products = workspace.product_packages();
     // `cargo xtask test` falls back to this command when nextest is not installed.
-    let rust_only = Piece::template()
-        .run("rust-only", "cargo test --locked --no-fail-fast")
-        .build(Build::RustOnly)
-        .tests(&products)
-        .paths(&["bin", "xtask/src/rust_only.rs"]);
+    let rust_only = Piece::template().build(Build::RustOnly).tests(&products).paths(&[
+        "bin",
+        "testing/test-packages",
+        "xtask/src/rust_only.rs",
+    ]);
+    let rust_only = RUST_ONLY.map(|(name, pattern)| {
+        rust_only.run(format!("rust-only/{name}"), format!("testing/test-packages {pattern}"))
+    });
     let filter = format!("!({})", corral::TEST_FILTERS.join("|"));
     let external = debug_products()
         .run("external", format!("cargo nextest run --locked --run-ignored=only -E {filter}"))
@@ -49,7 +56,7 @@ fn tests(workspace: &Workspace) -> Vec<Piece> {
         .nextest("")
         .tests(&products)
         .paths(&["bin"]);
-    [vec![rust_only], external.partitions("hash", 12)].concat()
+    [rust_only.into(), external.partitions("hash", 12)].concat()
 }
 
 fn tools(workspace: &Workspace) -> Vec<Piece> {
@@ -57,14 +64,14 @@ fn tools(workspace: &Workspace) -> Vec<Piece> {
     let all = [workspace.product_packages(), harnesses.clone()].concat();
     harnesses.retain(|name| *name != "xtask");
     let options: String = harnesses.iter().map(|name| format!(" -p {name}")).collect();
-    let tests = debug_products().root().zookeeper().nextest(&options).tests(&harnesses);
+    let tests = debug_products().root().zookeeper().programs(&["go"]).nextest(&options).tests(&harnesses);
     let mut pieces = vec![
         Piece::template()
             .run("tools/xtask", "cargo test --locked -p xtask")
             .programs(&["python3"])
             .prepare("cargo test --locked -p xtask --no-run")
             .tests(&["xtask"])
-            .paths(&["README.md"]),
+            .paths(&["README.md", "corral/testing"]),
         compile(
             "tools/clients",
             "cargo clippy --locked --manifest-path testing/clients/Cargo.toml -- -D warnings",
@@ -129,7 +136,10 @@ fn compatibility() -> Vec<Piece> {
     vec![
         promises("compatibility/interfaces", "--except rust")
             .paths(&["bin", "docs/reference/configuration.md"]),
-        promises("compatibility/rust", "rust").crates(&LIBRARIES),
+        // The first run compiles the libraries in a directory of their own.
+        promises("compatibility/rust", "rust")
+            .prepare("cargo run --locked -p zabra-promises -- rust")
+            .crates(&LIBRARIES),
     ]
 }
 
@@ -170,12 +180,12 @@ fn packages(workspace: &Workspace) -> Vec<Piece> {
                 advice: "commit your changes, because the packages are compared with those of a clone".into(),
             },
         ),
-        built.run("packages/tarball", "packaging/tarball/test"),
+        built.run("packages/tarball", "packaging/tarball/test").programs(&["jps"]),
         built.run("packages/debian", "packaging/debian/test"),
         built.run("packages/image", "packaging/image/test").programs(&["skopeo"]),
         built.run("packages/kubernetes/rehearse", "packaging/kubernetes/rehearse"),
         built.run("packages/kubernetes/chart", "packaging/kubernetes/test").programs(&["promtool"]),
-        built.run("packages/corral-tarball", "packaging/corral-tarball/test"),
-        built.run("packages/corral-debian", "packaging/corral-debian/test"),
+        built.run("packages/corral-tarball", "packaging/corral-tarball/test").debian_system(),
+        built.run("packages/corral-debian", "packaging/corral-debian/test").debian_system(),
     ]
 }

@@ -2,16 +2,11 @@
 
 use std::fs;
 
-use super::corral::{self, Group};
-use super::{LONGER_TIMEOUTS, SEPARATE_WORKSPACES, pieces, project, zabra};
+use super::{LONGER_TIMEOUTS, SEPARATE_WORKSPACES, corral, pieces, project, zabra};
 use crate::long::crates::Crates;
 use crate::long::inputs::Inputs;
 use crate::long::piece::{TIMEOUT, is_within};
 use crate::workspace::Workspace;
-
-/// The rounds of `corral/testing/hosts` that its default run leaves out.
-const HOSTS_ROUNDS_RUN_BY_HAND: &str =
-    "sender_dies receiver_dies cut_while_moving outage storage libvirtd live drain encrypt mixed";
 
 fn workspace() -> Workspace {
     Workspace::open().unwrap()
@@ -21,7 +16,7 @@ fn read(path: &str) -> String {
     fs::read_to_string(workspace().root().join(path)).unwrap()
 }
 
-fn words(groups: &[Group]) -> impl Iterator<Item = &'static str> {
+fn words(groups: &[(&'static str, &'static str)]) -> impl Iterator<Item = &'static str> {
     groups.iter().flat_map(|(_, scenarios)| scenarios.split_whitespace())
 }
 
@@ -34,17 +29,6 @@ fn assert_same<'a, 'b>(
     in_table.sort_unstable();
     in_script.sort_unstable();
     assert_eq!(in_table, in_script, "the table (left) differs from the script (right); update the table");
-}
-
-/// Returns the NAME of each function `round_NAME` in a script.
-fn rounds(script: &str) -> impl Iterator<Item = &str> {
-    script.lines().filter_map(|line| Some(line.strip_prefix("round_")?.split_once("()")?.0))
-}
-
-/// Returns the scenarios in the output of `--list`, except for benchmarks and the steps of drills.
-fn listed_scenarios(listing: &str) -> impl Iterator<Item = &str> {
-    let names = listing.lines().filter_map(|line| Some(line.split_once(": ")?.0));
-    names.filter(|name| !name.contains(' ') && !name.starts_with("benchmark."))
 }
 
 #[test]
@@ -89,10 +73,10 @@ fn pieces_depend_only_on_the_files_that_they_use() {
         ("drills/000-019", "corral/model/src/lib.rs", false),
         ("corral/guest/uefi", "packaging/corral/corral.conf", true),
         ("corral/guest/uefi", "docs/corral/install.md", false),
-        ("rust-only", "docs/corral/install.md", true),
-        ("rust-only", "CONTRIBUTING.md", false),
+        ("rust-only/corral", "docs/corral/install.md", true),
+        ("rust-only/corral", "CONTRIBUTING.md", false),
         ("sim/prove", "testing/sim/README.md", false),
-        ("tools/xtask", "corral/testing/guest", true),
+        ("corral/fleet", "corral/testing/ceph-rig", false),
         ("tools/xtask", "corral/testing/networks/guests.py", true),
     ] {
         let piece = table.iter().find(|piece| piece.name == name).unwrap();
@@ -101,19 +85,26 @@ fn pieces_depend_only_on_the_files_that_they_use() {
 }
 
 #[test]
-fn table_has_every_round_of_corrals_shell_scripts() {
-    assert_same(corral::GUEST_ROUNDS.split_whitespace(), rounds(&read("corral/testing/guest")));
-    assert_same(words(&corral::MOVES_ROUNDS), rounds(&read("corral/testing/moves")));
-    let hosts = words(&corral::HOSTS_ROUNDS).chain(HOSTS_ROUNDS_RUN_BY_HAND.split_whitespace());
-    assert_same(hosts, rounds(&read("corral/testing/hosts")));
+fn table_has_every_default_scenario_of_corrals_rig() {
+    let (workspace, listing) = (workspace(), format!("{} --list", corral::RIG));
+    let (table, listing) = (pieces(&workspace), workspace.output(&listing).unwrap());
+    let names = listing.lines().filter_map(|line| Some(line.split_once(": ")?.0));
+    let defaults: Vec<_> = names.filter(|name| !name.ends_with("(on request)")).collect();
+    assert!(defaults.len() > 100, "{listing}");
+    for name in defaults {
+        let is_run = table.iter().any(|piece| piece.command.split(' ').any(|word| word == name));
+        assert!(is_run, "no piece runs {name}; add it to the table");
+    }
 }
 
 #[test]
-fn table_has_every_network_and_storage_scenario() {
-    let listing = workspace().output("corral/testing/network --list").unwrap();
-    assert_same(words(&corral::NETWORK_SCENARIOS), listed_scenarios(&listing));
-    let listing = workspace().output("corral/testing/storage/run --list").unwrap();
-    assert_same(words(&corral::STORAGE_SCENARIOS), listed_scenarios(&listing));
+fn every_product_package_is_in_one_part_of_the_rust_only_tests() {
+    for name in workspace().product_packages() {
+        let matches = |pattern: &str| {
+            pattern.strip_suffix('*').map_or(name == pattern, |start| name.starts_with(start))
+        };
+        assert_eq!(project::RUST_ONLY.iter().filter(|(_, pattern)| matches(pattern)).count(), 1, "{name}");
+    }
 }
 
 #[test]

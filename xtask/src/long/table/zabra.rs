@@ -22,9 +22,9 @@ pub(super) fn pieces() -> Vec<Piece> {
     [sim(), interop(), crash(), ensemble(), chaos(), drills(), recipes(), performance(), python()].concat()
 }
 
-/// Returns one piece for each name and its arguments, which run the release build of a harness.
+/// Returns one piece for each name and its arguments, which run a harness. A debug build suffices to drive servers.
 fn harness(template: &Piece, package: &str, runs: &[(&str, &str)]) -> Vec<Piece> {
-    runs.iter().map(|(name, arguments)| template.harness(name, package, "--release", arguments)).collect()
+    runs.iter().map(|(name, arguments)| template.harness(name, package, "", arguments)).collect()
 }
 
 fn sim() -> Vec<Piece> {
@@ -39,7 +39,7 @@ fn sim() -> Vec<Piece> {
         ("sim/no-compare", "--seeds 0..200 --no-compare"),
         ("sim/prove", "--prove"),
     ];
-    harness(&Piece::template(), "zabra-sim", &runs)
+    runs.map(|(name, arguments)| Piece::template().harness(name, "zabra-sim", "--release", arguments)).into()
 }
 
 fn interop() -> Vec<Piece> {
@@ -97,7 +97,9 @@ fn ensemble() -> Vec<Piece> {
         template
             .run("ensemble/zookeeper-3.5", "testing/ensemble/releases --quick 3.5.10")
             .prepare("testing/interop/install 3.5.10")
-            .prepare("cargo build --locked -p zabra-ensemble --release")
+            .prepare("cargo build --locked -p zabra-ensemble")
+            .programs(&["mvn", "javac"])
+            .paths(&["testing/interop"])
             .crates(&["zabra-ensemble"]),
     );
     pieces
@@ -135,7 +137,7 @@ fn recipes() -> Vec<Piece> {
 
 fn performance() -> Vec<Piece> {
     let server = Piece::template().build(Build::DistZabra).crates(&["zabra"]);
-    let compare = |name, arguments| server.harness(name, "zabra-compare", "--profile dist", arguments);
+    let compare = |name, arguments| server.harness(name, "zabra-compare", "", arguments);
     // memchr and the checksums use different code on different CPUs, so the default tolerance of 3% is too
     // strict here.
     let check = "--check --tolerance 10";
@@ -153,5 +155,7 @@ fn performance() -> Vec<Piece> {
 
 fn python() -> Vec<Piece> {
     let piece = Piece::template().run("python", "bindings/python/test").programs(&["python3", "kinit"]);
+    let piece =
+        piece.prepare("cargo build --locked --manifest-path bindings/python/Cargo.toml --target-dir target");
     vec![piece.tests(&["zabra-python"]).paths(&["bindings/python/README.md"])]
 }
