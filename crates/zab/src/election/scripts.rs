@@ -139,7 +139,9 @@ impl Ensemble {
         for gone in command.all::<i64>()?.into_iter().map(id) {
             self.servers.remove(&gone);
             self.in_flight.retain(|(from, to), _| *from != gone && *to != gone);
-            let peers: Vec<_> = self.connected.extract_if(.., |(a, b)| *a == gone || *b == gone).collect();
+            let peers: Vec<_> =
+                self.connected.iter().copied().filter(|&(a, b)| a == gone || b == gone).collect();
+            self.connected.retain(|pair| !peers.contains(pair));
             for (a, b) in peers {
                 let peer = if a == gone { b } else { a };
                 lines.extend(self.call(peer, |election, ctx| election.peer_down(ctx, gone)));
