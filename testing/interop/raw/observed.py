@@ -238,8 +238,8 @@ def seen_prometheus(t):
         t.connections.clear()
     kinds = dict(re.findall(r"^# TYPE (\S+) (\S+)$", page, re.M))
     samples = {re.sub(r",(?=})", "", sample) for sample in re.findall(r"^([^#\s].*) \S+$", page, re.M)}
-    # Zabra has more: its own, counters with _total as well, and a quantile that later versions have.
-    more = r"^(zabra_|jvm_)|quantile=\"0.95\""
+    # Zabra has more: its own, counters with _total as well, and the counters and a quantile of later versions.
+    more = r"^(zabra_|jvm_|op_count_|ttl_node_(created|deleted)_count)|quantile=\"0.95\""
     plain = {name for name, kind in kinds.items() if kind == "counter"}
     twins = {f"{name}_total" for name in plain}
     for name, kind in sorted(kinds.items()):
