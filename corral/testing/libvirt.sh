@@ -48,7 +48,8 @@ make_uefi_image() {
 # Usage: spawn_libvirt NETWORK-NAMESPACE DIRECTORY HOST-NAME
 spawn_libvirt() {
     local namespace=$1 directory=$2 name=$3
-    mkdir -p "$directory"/{etc,lib,run,log,cache}
+    # libvirt locks a guest's serial console in /run/lock, which the rig's empty /run lacks.
+    mkdir -p "$directory"/{etc,lib,run,log,cache} /run/lock
     # libvirt migrates only between hosts with different names and UUIDs.
     printf '%s\n' 'auth_unix_rw = "none"' 'unix_sock_group = "nogroup"' 'unix_sock_rw_perms = "0770"' \
         "host_uuid = \"00000000-0000-4000-8000-$(md5sum <<<"$name" | cut -c1-12)\"" >"$directory/etc/libvirtd.conf"

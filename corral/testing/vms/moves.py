@@ -210,6 +210,8 @@ def host_full(rig: Rig) -> None:
         rig.await_job("cancelled")
         rig.verify(rig.host.name)
     rig.move("t")
+    # This also waits until the old disk is deleted, which would otherwise make room for the copy.
+    rig.verify("t")
     with nearly_full(rig.host):
         rig.begin_move(rig.host.name)
         rig.await_job("copy|space")

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::product;
 use crate::workspace::Workspace;
 
-/// The timeout of every piece that the table does not list as an exception.
+/// The timeout of every piece.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// In a command line, this stands for [`product::directory`]. The real path would make the input hash depend on

@@ -201,15 +201,17 @@ fn storage() -> Vec<Piece> {
 }
 
 fn clouds() -> Vec<Piece> {
-    vec![
-        script_template()
-            .run("corral/fleet", "corral/testing/fleet")
-            .prepare("corral/testing/run --install vms.guest.hello")
-            .paths(&["corral/testing/fleet", "corral/testing/many"]),
-        script_template().run("corral/tutorial", "corral/testing/tutorial").debian_system().paths(&[
-            "corral/testing/tutorial",
-            "docs/corral/tutorial.md",
-            "packaging",
-        ]),
-    ]
+    let fleet = script_template()
+        .run("corral/fleet", "corral/testing/fleet")
+        .prepare("corral/testing/run --install vms.guest.hello")
+        .paths(&["corral/testing/fleet", "corral/testing/many"]);
+    let tutorial = script_template().debian_system().paths(&[
+        "corral/testing/tutorial",
+        "docs/corral/tutorial.md",
+        "packaging",
+    ]);
+    let part = |part| {
+        tutorial.run(format!("corral/tutorial/{part}"), format!("env PARTS={part} corral/testing/tutorial"))
+    };
+    [fleet].into_iter().chain(["restarts", "power", "reboots"].map(part)).collect()
 }

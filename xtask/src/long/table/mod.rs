@@ -10,26 +10,12 @@ mod project;
 mod tests;
 mod zabra;
 
-use std::time::Duration;
-
 use super::piece::Piece;
 use crate::workspace::Workspace;
 
 pub(super) use project::SEPARATE_WORKSPACES;
 
-/// The only pieces that may take longer than ten minutes, with their timeouts in minutes.
-const LONGER_TIMEOUTS: [(&str, u64); 1] = [
-    // Each step needs the cloud that the previous steps have left.
-    ("corral/tutorial", 40),
-];
-
 /// Returns all pieces, in the order of a plain run.
 pub(super) fn pieces(workspace: &Workspace) -> Vec<Piece> {
-    let mut pieces = [project::pieces(workspace), zabra::pieces(), corral::pieces()].concat();
-    for piece in &mut pieces {
-        if let Some((_, minutes)) = LONGER_TIMEOUTS.iter().find(|(name, _)| *name == piece.name) {
-            piece.timeout = Duration::from_secs(minutes * 60);
-        }
-    }
-    pieces
+    [project::pieces(workspace), zabra::pieces(), corral::pieces()].concat()
 }

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use super::{LONGER_TIMEOUTS, SEPARATE_WORKSPACES, corral, pieces, project, zabra};
+use super::{SEPARATE_WORKSPACES, corral, pieces, project, zabra};
 use crate::long::crates::Crates;
 use crate::long::inputs::Inputs;
 use crate::long::piece::{TIMEOUT, is_within};
@@ -42,10 +42,8 @@ fn every_name_selects_one_piece() {
 }
 
 #[test]
-fn only_listed_exceptions_exceed_ten_minutes() {
-    let table = pieces(&workspace());
-    let longer = table.iter().filter(|piece| piece.timeout > TIMEOUT).map(|piece| piece.name.as_str());
-    assert_same(LONGER_TIMEOUTS.map(|(name, _)| name), longer);
+fn no_piece_may_take_longer_than_ten_minutes() {
+    assert!(pieces(&workspace()).iter().all(|piece| piece.timeout <= TIMEOUT));
 }
 
 #[test]
