@@ -39,7 +39,7 @@ pub(super) fn status(out: &mut impl Write, pieces: &[&Piece], rows: &Rows, input
     let all = pieces.len();
     ensure!(
         due == 0,
-        "{due} of {all} pieces have not passed with their current inputs; run `cargo xtask long`"
+        "{due} of {all} pieces have not passed with their current inputs; repeat the command without --status to run them"
     );
     Ok(writeln!(out, "all {all} pieces have passed with their current inputs")?)
 }
