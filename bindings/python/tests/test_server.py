@@ -256,7 +256,9 @@ import time
 from zabra.server import ZooServer
 ZooServer(port=0).start()
 print("working", flush=True)
-time.sleep(300)
+# If a thread of the server gets the signal, Python raises KeyboardInterrupt only after the current sleep.
+for _ in range(3000):
+    time.sleep(0.1)
 """
     running = _start(program)
     assert running.stdout is not None
