@@ -137,6 +137,21 @@ impl Lab {
         Ok(!run("ip", &["-n", &self.namespace(from), "route", "get", &address])?.status.success())
     }
 
+    /// Makes `to` drop `percent` of the packets from `from`. Unlike with [`Lab::cut`], the sender gets no error.
+    ///
+    /// # Errors
+    /// The command fails, or nftables is not installed.
+    pub fn lose(&self, from: Host, to: Host, percent: u8) -> Result<(), LabError> {
+        let (chain, source) = (format!("ip loss from{from}"), self.address(from));
+        let mut script = format!(
+            "add table ip loss; add chain {chain} {{ type filter hook input priority 0; }}; flush chain {chain}"
+        );
+        if let Some(last) = percent.checked_sub(1) {
+            script += &format!("; add rule {chain} ip saddr {source} numgen random mod 100 le {last} drop");
+        }
+        ip(&["netns", "exec", &self.namespace(to), "nft", &script])
+    }
+
     /// Limits the outgoing traffic of `host` to 256 kbit/s, or lifts the limit if `slow` is false.
     ///
     /// # Errors

@@ -6,9 +6,11 @@
 use std::fmt;
 use std::io::{self, Read, Write};
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
+
+use crate::rng::Rng;
 
 #[cfg(test)]
 mod tests;
@@ -40,6 +42,7 @@ type Hook = Box<dyn FnMut(Direction, &[u8]) -> Verdict + Send>;
 pub struct ProxyBuilder {
     target: SocketAddr,
     connect_timeout: Duration,
+    delay_max: Duration,
     new_hook: Box<dyn Fn() -> Hook + Send + Sync>,
 }
 
@@ -49,6 +52,13 @@ impl ProxyBuilder {
     #[must_use]
     pub const fn wait_for_target(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
+        self
+    }
+
+    /// Delays each chunk of data by a random time of up to `delay`. The order and the bandwidth stay the same.
+    #[must_use]
+    pub const fn delay_up_to(mut self, delay: Duration) -> Self {
+        self.delay_max = delay;
         self
     }
 
@@ -99,7 +109,7 @@ impl Proxy {
     /// Returns a builder for a proxy to `target`.
     pub fn to(target: SocketAddr) -> ProxyBuilder {
         let new_hook = Box::new(|| Box::new(|_, _: &[u8]| Verdict::Forward) as Hook);
-        ProxyBuilder { target, connect_timeout: Duration::ZERO, new_hook }
+        ProxyBuilder { target, connect_timeout: Duration::ZERO, delay_max: Duration::ZERO, new_hook }
     }
 
     /// Returns the address that clients connect to.
@@ -249,10 +259,40 @@ impl Shared {
 
     fn pump(&self, connection: &ProxyConnection, direction: Direction, hook: &Mutex<Hook>) {
         let Sockets { client, server } = &*connection.0;
-        let (mut from, mut to) = match direction {
+        let (from, mut to) = match direction {
             Direction::ToServer => (client, server),
             Direction::ToClient => (server, client),
         };
+        let delay_max = self.options.delay_max;
+        if delay_max.is_zero() {
+            self.read_chunks(from, direction, hook, |chunk| to.write_all(chunk).is_ok());
+        } else {
+            let (queue, delayed) = mpsc::channel::<(Instant, Vec<u8>)>();
+            let mut rng = Rng::new(direction as u64);
+            thread::scope(|scope| {
+                scope.spawn(move || {
+                    delayed.into_iter().try_for_each(|(due, chunk)| {
+                        thread::sleep(due.saturating_duration_since(Instant::now()));
+                        to.write_all(&chunk)
+                    })
+                });
+                self.read_chunks(from, direction, hook, move |chunk| {
+                    let delay = delay_max * rng.below(1001) as u32 / 1000;
+                    queue.send((Instant::now() + delay, chunk.to_vec())).is_ok()
+                });
+            });
+        }
+        connection.cut();
+    }
+
+    /// Passes the data to `forward` until that returns false or the connection ends.
+    fn read_chunks(
+        &self,
+        mut from: &TcpStream,
+        direction: Direction,
+        hook: &Mutex<Hook>,
+        mut forward: impl FnMut(&[u8]) -> bool,
+    ) {
         let mut buffer = vec![0; CHUNK_LEN];
         loop {
             let chunk = match from.read(&mut buffer) {
@@ -264,11 +304,10 @@ impl Shared {
                 break;
             }
             let discarding = lock(&self.state).discarding;
-            if !discarding && to.write_all(chunk).is_err() {
+            if !discarding && !forward(chunk) {
                 break;
             }
         }
-        connection.cut();
     }
 }
 

@@ -145,3 +145,18 @@ fn proxy_waits_for_target_to_listen_only_if_configured() {
     let (server, _) = TcpListener::bind(target).unwrap().accept().unwrap();
     assert_passes(&server, &client);
 }
+
+#[test]
+fn proxy_with_a_delay_keeps_the_order_and_delivers_everything_before_it_closes() {
+    let (listener, builder) = listen();
+    let proxy = builder.delay_up_to(Duration::from_millis(20)).start().unwrap();
+    let (mut client, mut server) = connect(&proxy, &listener);
+    for byte in 0..50 {
+        server.write_all(&[byte]).unwrap();
+        thread::sleep(Duration::from_millis(1));
+    }
+    drop(server);
+    let mut received = Vec::new();
+    client.read_to_end(&mut received).unwrap();
+    assert_eq!(received, Vec::from_iter(0..50));
+}
