@@ -100,6 +100,7 @@ impl BenchServer {
             local_upgrading: false,
             eager_acl_check: false,
             read_only_after: None,
+            logs_moves: false,
         };
         let mut tree = Tree::new(TreeOptions::default());
         let (time, kind) = (WallTime::from_millis(1), TxnType::CreateSession.code());

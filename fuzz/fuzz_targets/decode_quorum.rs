@@ -1,8 +1,8 @@
 #![no_main]
 
 use zabra_proto::{
-    AckEpochData, FieldLimit, ForwardedRequest, LearnerInfo, QuorumPacket, ReceivedPacket, RevalidateReply,
-    RevalidateRequest, read_touches, split_packet,
+    AckEpochData, FieldLimit, ForwardedRequest, Heartbeat, LearnerInfo, QuorumPacket, ReceivedPacket,
+    RevalidateReply, RevalidateRequest, read_touches, split_packet,
 };
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
@@ -11,6 +11,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let received = QuorumPacket::decode(&bytes[..len].to_vec().into(), limit)
         .expect("a packet that was split off can be decoded");
     let ReceivedPacket::Known(packet) = received else { return };
+    let _ = Heartbeat::decode(&packet);
     let data = packet.data.as_deref();
     let _ = (LearnerInfo::decode(data), AckEpochData::decode(data), ForwardedRequest::decode(data));
     let _ = (RevalidateRequest::decode(data), RevalidateReply::decode(data), read_touches(data).count());

@@ -70,6 +70,14 @@ pub struct ReleasedLock {
     pub session: String,
 }
 
+/// A request to change the leader.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct TransferLeader {
+    /// The next leader. Defaults to the follower that is least behind.
+    pub server: Option<i64>,
+}
+
 /// A request to reload the configuration file.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]

@@ -26,7 +26,9 @@ mod sessions;
 mod traffic;
 mod tree;
 
-pub use actions::{Limit, Limits, Outcome, Outcomes, ReleasedLock, Reload, Reloaded, ServerReload, SetLimit};
+pub use actions::{
+    Limit, Limits, Outcome, Outcomes, ReleasedLock, Reload, Reloaded, ServerReload, SetLimit, TransferLeader,
+};
 pub use archive::{ArchiveState, ArchiveStatus, ArchiveVerification, VerifyMethod};
 pub use ensemble::{
     Election, ElectionReason, Ensemble, Health, HealthState, Member, MemberState, Problem, RoleChange,

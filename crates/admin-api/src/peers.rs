@@ -84,6 +84,8 @@ pub enum Action {
     },
     /// Removes the temporary limit rule with this name.
     RemoveLimit(String),
+    /// Makes the leader hand over to this voter, or to the best one.
+    TransferLeader(Option<i64>),
     /// Reloads the configuration file.
     Reload {
         /// Whether to only report what would change.

@@ -76,7 +76,13 @@ impl ProblemList {
             self.archive(archive);
             self.archive_contents(archive, server.time);
         }
-        if server.resources.disk_reserve_reached {
+        if let Some(why) = &server.sheds_because {
+            self.add(
+                Severity::Error,
+                format!("This server sends its clients to other members, because {why}."),
+                "Check this server's disk and network. It accepts clients again as soon as the cause is gone.",
+            );
+        } else if server.resources.disk_reserve_reached {
             self.add(
                 Severity::Error,
                 "This server refuses to create or enlarge znodes, because its disk has less free space than diskReserveBytes.",

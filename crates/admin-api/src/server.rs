@@ -55,6 +55,9 @@ pub struct ServerStatus {
     pub role: Role,
     /// Whether the server is serving clients.
     pub serves: bool,
+    /// The reason why the server sends its clients to other members; null if it does not.
+    #[serde(default)]
+    pub sheds_because: Option<String>,
     /// The address of the client port; null if there is none.
     pub client_address: Option<String>,
     /// The server's current time, in milliseconds since the Unix epoch.

@@ -1,6 +1,6 @@
 // Operators' actions. Each one needs a verified login and a confirmation.
 
-import { messageOf, post, remove, send } from "./api.js";
+import { messageOf, post, put, remove, send } from "./api.js";
 import { confirmAction, dialogFooter, openDialog } from "./dialog.js";
 import { h } from "./dom.js";
 import { currentEnsemble, serverName } from "./ensemble.js";
@@ -130,3 +130,13 @@ async function reload(server) {
 
 /** @param {number | null} server Null for all members. */
 export const reloadButton = (server) => !isReadOnly() && button("Reload configuration", () => asOperator(() => reload(server)), { icon: "reload" });
+
+/** @param {import("./ensemble.js").Member} member */
+export const makeLeaderButton = ({ id, role, votes }) => !isReadOnly() && role === "follower" && votes && button("Make leader", () => asOperator(() => confirmAction({
+  title: `Make ${serverName(id)} the leader?`, confirm: "Make leader",
+  text: "Writes pause for a moment, and clients keep their connections.",
+  run: async () => {
+    await put("leader", { server: id });
+    return `${serverName(id)} is the leader.`;
+  },
+})), { icon: "server" });

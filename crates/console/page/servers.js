@@ -1,6 +1,6 @@
 // The list of servers, and the page of one server.
 
-import { backUpButton, reloadButton } from "./actions.js";
+import { backUpButton, makeLeaderButton, reloadButton } from "./actions.js";
 import { get, live } from "./api.js";
 import { openCharts } from "./charts.js";
 import { h, show } from "./dom.js";
@@ -119,7 +119,7 @@ function showServer(main, id) {
     const why = member.silentBecause ?? member.limitedBecause;
     show(main,
       pageHeader({
-        title: serverName(id), back: BACK, badges: roleBadge(member), actions: member.status && reloadButton(id),
+        title: serverName(id), back: BACK, badges: roleBadge(member), actions: member.status && [makeLeaderButton(member), reloadButton(id)],
         subtitle: [member.address, member.isThis && "serves this console"].filter(Boolean).join(" · "),
       }),
       why && h("div", { key: "why" }, member.state === "down" ? notice("bad", `${downText(member)}.`, `${sentence(why)} Check whether the server is running, and read the end of its log.`)

@@ -48,8 +48,9 @@ pub use read::{
 pub use reaper::{Reaper, ReaperOptions};
 pub use request::ClientRequest;
 pub use serving::{
-    Applied, ConnectOutcome, ConnectingClient, Context, DeclineReason, Expired, FromLeader, Leading,
-    Learning, Revalidated, Serving, ServingOptions, ServingRole, SessionRefused, Waiters, WriteOutcome,
+    Applied, Clients, Closing, ConnectOutcome, ConnectingClient, Context, DeclineReason, Expired, FromLeader,
+    Leading, Learning, Resubmitted, Revalidated, Serving, ServingOptions, ServingRole, SessionRefused,
+    Waiters, WriteOutcome,
 };
 pub use session::{
     LiveSessions, Owner, Pending, PendingRequests, SessionKind, SessionTracker, TimeoutBounds,

@@ -6,6 +6,7 @@
 
 mod body;
 mod digest;
+mod heartbeat;
 mod hello;
 mod login;
 mod notification;
@@ -13,10 +14,11 @@ mod packet;
 
 pub use body::{
     AckEpochData, ForwardedRequest, LearnerInfo, PROTOCOL_VERSION, PROTOCOL_VERSION_EXTENDED,
-    PROTOCOL_VERSION_SNAPSHOT_REPLACES_LOG, RevalidateReply, RevalidateRequest, SessionTouch,
-    read_protocol_version, read_touches,
+    PROTOCOL_VERSION_HEARTBEATS, PROTOCOL_VERSION_SNAPSHOT_REPLACES_LOG, RevalidateReply, RevalidateRequest,
+    SessionTouch, read_protocol_version, read_touches,
 };
 pub use digest::{DigestMessage, DigestReport, DigestVerdict, StateDigest};
+pub use heartbeat::{Beat, BeatReply, Heartbeat, Signal};
 pub use hello::{ELECTION_HELLO_ADDRESSES_LEN_MAX, ElectionHello};
 pub use login::{LoginPacket, LoginStatus};
 pub use notification::{NOTIFICATION_LEN_MAX, Notification, ServerState, split_notification};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use zabra_auth::{AuthOptions, DigestAlgorithm, Providers, SaslOptions, X509Options};
-use zabra_config::{self as config, Config, Mode, ProviderClass, SnapshotCompression};
+use zabra_config::{self as config, Config, Failover, Mode, ProviderClass, SnapshotCompression};
 use zabra_node::{
     AdmissionWeights, ConnectionThrottle, NodeOptions, ReaperOptions, ServingOptions, ThrottleOptions,
     TimeoutBounds,
@@ -12,6 +12,7 @@ use zabra_proto::{FieldLimit, FrameLimits};
 use zabra_storage::{Compression, DataDirs, LogOptions, RecoverOptions, SnapshotOptions};
 use zabra_tree::TreeOptions;
 use zabra_types::{Now, OwnerRules};
+use zabra_zab::FailoverTimeout;
 
 /// Returns the longest time to poll for a request before sleeping.
 pub(crate) fn busy_poll(config: &Config) -> Duration {
@@ -50,6 +51,16 @@ pub(crate) fn serving(config: &Config) -> ServingOptions {
         local_upgrading: config.sessions.local_upgrading,
         eager_acl_check: config.access.eager_acl_check,
         read_only_after: config.read_only_mode.then(|| config.sessions.tick_time.max(READ_ONLY_AFTER_MIN)),
+        logs_moves: is_member && config.quorum.failover != Failover::Off && config.quorum.oracle.is_none(),
+    }
+}
+
+/// Returns the timeout after which a silent leader is suspected.
+pub(crate) fn failover(config: &Config) -> FailoverTimeout {
+    match config.quorum.failover {
+        Failover::Auto => FailoverTimeout::Adaptive,
+        Failover::After(timeout) => FailoverTimeout::Fixed(timeout),
+        Failover::Off => FailoverTimeout::Off,
     }
 }
 

@@ -32,6 +32,7 @@ use crate::disk::{completion, log_thread};
 use crate::feed::Feed;
 use crate::operator::inspect::Inspector;
 use crate::operator::{admin, prometheus};
+use crate::quorum::TransferFailure;
 use crate::quorum::files::BackUpError;
 use crate::quorum::founding::{Evidence, Founding};
 use crate::reload::{self, Reloader};
@@ -48,6 +49,9 @@ const STANDALONE_ID: ServerId = ServerId::new(1);
 const METRICS_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a stopping ensemble member waits for its in-flight requests to be committed.
 const IN_FLIGHT_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a stopping leader waits for its successor.
+const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// How long connections get to send their last replies during shutdown.
 const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a stopping standalone server waits for a snapshot in progress, which speeds up the next start.
@@ -445,6 +449,7 @@ impl Server {
             audit::log_stop();
         }
         if self.core.is_member() {
+            self.hand_over().await;
             // In-flight requests need the quorum, so finish them before closing the links to other servers.
             self.core.lifecycle.drain();
             let _ = tokio::time::timeout(IN_FLIGHT_TIMEOUT, drain::wait_for_requests(&self.core.stats)).await;
@@ -485,6 +490,19 @@ impl Server {
 }
 
 impl Server {
+    /// Lets another voter lead before this one stops, so that the requests of this server's clients complete.
+    async fn hand_over(&self) {
+        if let Some(member) = &mut self.core.serving_state.lock().member {
+            member.peer.mark_as_stopping();
+        }
+        if !self.core.lifecycle.has_failed() {
+            match quorum::transfer_leadership(&self.core, None, HAND_OVER_TIMEOUT).await {
+                Ok(_) | Err(TransferFailure::Refused(_)) => {}
+                Err(error) => warn!(%error, "stopping without a leader transfer"),
+            }
+        }
+    }
+
     /// Simulates a crash: stops abruptly, without notifying clients or finishing requests, and waits for the
     /// log thread. For tests that have already disconnected this server's disk and shut down its runtime.
     pub fn abandon(mut self) {

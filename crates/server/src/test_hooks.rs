@@ -79,7 +79,7 @@ impl Server {
 
     /// Returns whether the server is currently serving clients.
     pub fn is_serving(&self) -> bool {
-        self.core().lifecycle.is_running()
+        self.core().lifecycle.accepts_clients()
     }
 
     /// Returns the fatal error that stopped the server, if any.

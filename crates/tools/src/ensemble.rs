@@ -11,6 +11,7 @@ mod recover;
 mod report;
 mod resolve;
 mod super_user;
+mod transfer;
 mod up;
 
 pub(crate) use discover::read_members;
@@ -36,6 +37,7 @@ use zabra_client::Tcp;
 use zabra_probe as probe;
 
 use self::report::StatusRow;
+use self::transfer::TransferArguments;
 use self::up::UpArguments;
 
 /// The `zabra ensemble` subcommands.
@@ -51,6 +53,8 @@ pub enum EnsembleCommand {
     Change(MembershipCommand),
     /// Show the members of a running ensemble and preview a membership change
     Plan(PlanArguments),
+    /// Make another voter the leader, without disconnecting clients
+    TransferLeader(TransferArguments),
     /// Form a new ensemble from the surviving servers after a majority is permanently lost
     Recover(RecoverArguments),
     /// Permanently prevent a removed server from starting with its existing data
@@ -74,16 +78,15 @@ pub fn run(command: &EnsembleCommand) -> Result<(), Failure> {
         .enable_all()
         .build()
         .map_err(|error| Failure::new(Code::Unexpected, format!("cannot start: {error}")))?;
-    runtime.block_on(async {
-        match command {
-            EnsembleCommand::Up(arguments) => up::run(arguments).await,
-            EnsembleCommand::Status(arguments) => status(arguments).await,
-            EnsembleCommand::Plan(arguments) => members::plan(arguments).await,
-            EnsembleCommand::Change(wish) => members::change(wish).await,
-            EnsembleCommand::Recover(arguments) => recover::run(arguments).await,
-            EnsembleCommand::Retire(arguments) => recover::retire(arguments),
-        }
-    })
+    match command {
+        EnsembleCommand::Up(arguments) => runtime.block_on(up::run(arguments)),
+        EnsembleCommand::Status(arguments) => runtime.block_on(status(arguments)),
+        EnsembleCommand::Plan(arguments) => runtime.block_on(members::plan(arguments)),
+        EnsembleCommand::Change(wish) => runtime.block_on(members::change(wish)),
+        EnsembleCommand::TransferLeader(arguments) => transfer::run(arguments),
+        EnsembleCommand::Recover(arguments) => runtime.block_on(recover::run(arguments)),
+        EnsembleCommand::Retire(arguments) => recover::retire(arguments),
+    }
 }
 
 /// Prints the status of every server of a local ensemble. Fails if it is not serving clients, so that scripts

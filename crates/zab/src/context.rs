@@ -11,6 +11,7 @@ use zabra_proto::{DigestVerdict, PacketKind, QuorumPacket};
 use zabra_types::{Epoch, Members, Now, ServerId, Zxid};
 
 pub(crate) use self::oracle::Oracle;
+use crate::health::{Health, Pulse};
 use crate::history::History;
 use crate::integrity::{Integrity, Reaction};
 use crate::restore::is_restored;
@@ -58,6 +59,9 @@ pub(crate) struct State {
     /// Whether the current leader speaks the extended protocol. Set when this server begins to lead or
     /// receives LEADERINFO.
     pub(crate) leader_is_extended: bool,
+    /// Whether the leader that this learner has joined last exchanges heartbeats with it.
+    pub(crate) leader_has_heartbeats: bool,
+    pub(crate) health: Health,
     /// What this server knows about the correctness of its data.
     pub(crate) integrity: Integrity,
     /// The pending durable writes, oldest first.
@@ -97,6 +101,8 @@ impl State {
             restore_epoch: Epoch::default(),
             oracle: Oracle::default(),
             leader_is_extended: false,
+            leader_has_heartbeats: false,
+            health: Health::default(),
             integrity: Integrity::default(),
             stores: VecDeque::new(),
             tickets: 0,
@@ -322,6 +328,26 @@ impl Context<'_> {
         self.state.integrity.needs_snapshot(self.state.leader_is_extended, self.options.repair, self.now)
     }
 
+    /// Returns whether this server could serve clients well, or lead.
+    pub(crate) fn is_healthy(&self) -> bool {
+        let health = &self.state.health;
+        health.trouble().is_none() && !health.is_stopping && !self.state.integrity.is_quarantined()
+    }
+
+    /// Lets clients stay connected during the next election, unless this server's data is in doubt.
+    pub(crate) fn keep_clients(&mut self) {
+        self.state.health.keep_clients(!self.state.integrity.is_quarantined(), self.out);
+    }
+
+    /// Starts, continues or stops measuring the round-trip times to the other voters.
+    pub(crate) fn probe_if(&mut self, is_wanted: bool, pulse: Pulse) {
+        if !is_wanted {
+            return self.state.health.stop_probes();
+        }
+        let others = self.membership.voters().into_iter().filter(|voter| *voter != self.options.id);
+        self.state.health.probe(others, self.now, pulse, self.out);
+    }
+
     pub(crate) fn ticket(&mut self) -> Ticket {
         self.state.tickets += 1;
         Ticket(self.state.tickets)
@@ -355,7 +381,10 @@ impl Context<'_> {
         }
         state.applied = state.applied.max(upto.min(state.history.last()));
         let keep_after = state.applied.min(state.flushed);
-        state.history.trim(history_len, self.options.history_bytes, keep_after);
+        // A voter that needs a snapshot from the next leader has to disconnect its clients.
+        let unwanted = state.health.logged_by_all.map_or(keep_after, |logged| logged.min(keep_after));
+        state.history.trim(history_len, self.options.history_bytes, unwanted);
+        state.history.trim(usize::MAX, self.options.history_bytes, keep_after);
     }
 }
 

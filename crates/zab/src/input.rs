@@ -1,7 +1,7 @@
 //! The input events of a peer.
 
 use bytes::Bytes;
-use zabra_proto::{Notification, PacketRun, QuorumPacket, StateDigest};
+use zabra_proto::{Notification, PacketRun, QuorumPacket, Signal, StateDigest};
 use zabra_types::{ServerId, Zxid};
 
 use crate::{LinkId, ReloadOutcome, SyncToken, Ticket};
@@ -16,6 +16,13 @@ pub enum Input {
         from: ServerId,
         /// The notification received.
         notification: Notification,
+    },
+    /// A signal arrived on the election port.
+    Signaled {
+        /// The sender.
+        from: ServerId,
+        /// The signal received.
+        signal: Signal,
     },
     /// An election connection to the server was established. Earlier notifications may not have arrived.
     PeerUp(ServerId),
@@ -126,4 +133,8 @@ pub enum Input {
     },
     /// The leader must step down because it has run out of zxids or its disk has failed.
     StepDown,
+    /// The application has passed on its last proposal after [`crate::Output::HoldWrites`].
+    WritesHeld,
+    /// The disk has become nearly full, or has enough space again.
+    DiskFull(bool),
 }

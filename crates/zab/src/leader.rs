@@ -12,6 +12,7 @@
 //!
 //! Precondition: when the role starts, the whole history is flushed and no store operation is in flight.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use zabra_proto::{PacketKind, QuorumPacket};
@@ -27,6 +28,7 @@ mod broadcast;
 mod compare;
 mod confirm;
 mod discovery;
+mod heartbeat;
 mod learner;
 mod liveness;
 mod observer_master;
@@ -39,15 +41,18 @@ mod relay;
 mod scripts;
 mod sync;
 mod synchronization;
+mod transfer;
 
 use broadcast::Broadcast;
 use compare::Comparison;
 use confirm::Confirmation;
+use heartbeat::Heartbeats;
 use learner::{Learner, Phase};
 pub use learner::{LearnerData, LearnerPhase, LearnerStatus, SyncMode};
 use liveness::Beats;
 pub(crate) use observer_master::ObserverMaster;
 pub use relay::SESSION_MOVED;
+use transfer::Transfers;
 
 /// The state of a leader, from its election until it steps down.
 #[derive(Debug)]
@@ -61,7 +66,9 @@ pub(crate) struct Leader {
     confirmation: Confirmation,
     comparison: Comparison,
     beats: Beats,
-    /// Set when a reconfiguration hands leadership to another server.
+    heartbeats: Heartbeats,
+    transfers: Box<Transfers>,
+    /// Set when a reconfiguration or a transfer hands leadership to another server.
     retired: Option<Retired>,
 }
 
@@ -151,6 +158,8 @@ impl Leader {
             confirmation: Confirmation::default(),
             comparison: Comparison::default(),
             beats: Beats::from(ctx.now, ctx.options.tick),
+            heartbeats: Heartbeats::default(),
+            transfers: Box::default(),
             retired: None,
         };
         let promised = ctx.state.epoch_to_exceed();
@@ -233,6 +242,9 @@ impl Leader {
             }
             (Phase::Active(_), PacketKind::Digest) if learner.is_extended => {
                 self.handle_report(link, &packet)
+            }
+            (Phase::Active(_), PacketKind::Heartbeat) if learner.contact.is_some() => {
+                self.handle_heartbeat(ctx, link, &packet)
             }
             (_, kind) => Err(CloseReason::Unexpected(kind)),
         };

@@ -15,6 +15,7 @@ mod compare;
 mod connecting;
 mod continuity;
 mod discovery;
+mod heartbeat;
 mod proposals;
 mod reconfig;
 mod route;
@@ -25,17 +26,19 @@ mod synchronization;
 use core::time::Duration;
 
 use bytes::Bytes;
-use zabra_proto::{PacketRun, QuorumPacket, StateDigest};
+use zabra_proto::{PacketKind, PacketRun, QuorumPacket, StateDigest};
 use zabra_types::{Epoch, Now, ServerId};
 
 use crate::context::Context;
+use crate::health::Pulse;
 use crate::leader::{Leader, ObserverMaster};
 use crate::role::Verdict;
-use crate::{CloseReason, LinkId, Options, Output, Role, Ticket};
+use crate::{CloseReason, FailoverEvent, LinkId, Options, Output, Role, Ticket};
 
 use broadcast::Broadcast;
 use connecting::Connecting;
 use discovery::Discovery;
+use heartbeat::Heartbeats;
 pub(crate) use route::Route;
 use synchronization::Synchronization;
 
@@ -95,6 +98,8 @@ enum Transition {
     Reconnect(CloseReason),
     /// Switch to the leader designated by a reconfiguration, or to the same leader in a different role.
     SwitchTo(ServerId),
+    /// Become the leader, at the request of the current one.
+    TakeOver,
 }
 
 /// The result of a learner handling one input. On an error, the learner closes its connection to the leader
@@ -315,11 +320,62 @@ impl Learner {
             Phase::Connecting(_) | Phase::Discovery(_) => false,
         };
         if may_send && self.line_of(link).is_some() {
+            if let (PacketKind::Ping, Some((heartbeats, ..))) = (packet.kind, self.heartbeats()) {
+                heartbeats.note_ping_reply();
+            }
             match self.observer_master() {
                 Some(master) => master.send(ctx, packet),
                 None => ctx.send_packet(link, packet),
             }
         }
+    }
+
+    fn heartbeats(&mut self) -> Option<(&mut Heartbeats, &LeaderLink, Epoch)> {
+        let Phase::Broadcast(broadcast) = &mut self.phase else { return None };
+        let epoch = broadcast.epoch();
+        Some((broadcast.heartbeats.as_deref_mut()?, self.leader_link.as_ref()?, epoch))
+    }
+
+    pub(crate) fn handle_pulse(&mut self, ctx: &mut Context<'_>, pulse: Pulse) -> Verdict {
+        if let Some((heartbeats, line, epoch)) = self.heartbeats() {
+            heartbeats.handle_pulse(ctx, line, epoch, pulse);
+        }
+        self.leave_if_deposed(ctx)
+    }
+
+    pub(crate) fn review_health(&mut self, ctx: &mut Context<'_>) {
+        if let Some((heartbeats, ..)) = self.heartbeats() {
+            heartbeats.review_health(ctx);
+        }
+    }
+
+    pub(crate) fn suspects_leader(&self) -> bool {
+        matches!(&self.phase, Phase::Broadcast(it) if it.heartbeats.as_deref().is_some_and(Heartbeats::is_suspected))
+    }
+
+    /// Records that `voter` has no contact with the leader of `epoch`.
+    pub(crate) fn handle_agreement(
+        &mut self,
+        ctx: &mut Context<'_>,
+        voter: ServerId,
+        epoch: Epoch,
+    ) -> Verdict {
+        if let Some((heartbeats, ..)) = self.heartbeats().filter(|(.., own)| *own == epoch) {
+            heartbeats.note_agreement(voter);
+        }
+        self.leave_if_deposed(ctx)
+    }
+
+    fn leave_if_deposed(&mut self, ctx: &mut Context<'_>) -> Verdict {
+        let Some((_, line, _)) =
+            self.heartbeats().filter(|(heartbeats, line, _)| heartbeats.is_deposed(ctx, line))
+        else {
+            return Verdict::Stay;
+        };
+        ctx.state.health.deposed = Some((line.leader, line.last_received));
+        ctx.out.push(Output::Failover(FailoverEvent::Deposed));
+        self.close(ctx, CloseReason::Deposed);
+        Verdict::Leave { suspect: Some(self.leader) }
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Now> {
@@ -437,6 +493,10 @@ impl Learner {
             Ok(Transition::SwitchTo(leader)) => {
                 self.successor = Some(leader);
                 self.close(ctx, CloseReason::MembersChanged);
+                Verdict::LEAVE
+            }
+            Ok(Transition::TakeOver) => {
+                self.successor = Some(ctx.options.id);
                 Verdict::LEAVE
             }
             Err(why) => {

@@ -19,7 +19,10 @@ extern crate alloc;
 extern crate std;
 
 mod context;
+mod delay;
 mod election;
+mod failover;
+mod health;
 mod history;
 mod input;
 mod integrity;
@@ -39,6 +42,9 @@ mod sabotage;
 mod testing;
 
 pub use election::Vote;
+pub use failover::{
+    FailoverEvent, FailoverTimeout, Lease, SessionReport, TransferCause, TransferError, Trouble,
+};
 pub use input::Input;
 pub use integrity::{Agreement, IntegrityEvent, IntegrityStatus, ReloadOutcome, RepairMode};
 pub use leader::{LearnerData, LearnerPhase, LearnerStatus, SESSION_MOVED, SyncMode};

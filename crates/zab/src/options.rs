@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use zabra_types::{Epoch, ServerId, Zxid};
 
-use crate::RepairMode;
+use crate::{FailoverTimeout, RepairMode};
 
 /// The configuration of a peer. Durations are real times, not ticks as in the configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +70,21 @@ pub struct Options {
     pub diff_syncs_max: u32,
     /// Whether this server compares its data with the other members and repairs it (`repair.enabled`).
     pub repair: RepairMode,
+    /// How long a leader may be silent before it is suspected (`failover.timeout`).
+    pub failover: FailoverTimeout,
+}
+
+impl Options {
+    /// Returns whether this server exchanges heartbeats. With an oracle, a leader needs no follower, so
+    /// heartbeats could not show whether another leader exists.
+    pub fn has_heartbeats(&self) -> bool {
+        self.failover != FailoverTimeout::Off && !self.oracle
+    }
+
+    /// Returns the time between two heartbeats.
+    pub fn heartbeat_interval(&self) -> Duration {
+        self.failover.heartbeat_interval(self.tick)
+    }
 }
 
 /// The durable state that a server reads from disk at startup.

@@ -3,10 +3,10 @@
 use core::fmt;
 
 use bytes::Bytes;
-use zabra_proto::{Notification, QuorumPacket};
+use zabra_proto::{Notification, QuorumPacket, Signal};
 use zabra_types::{Epoch, ServerId, Zxid};
 
-use crate::{IntegrityEvent, Membership};
+use crate::{FailoverEvent, IntegrityEvent, Lease, Membership, SessionReport, Trouble};
 
 /// Identifies a quorum connection. Ids are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -32,6 +32,13 @@ pub enum Output {
         to: ServerId,
         /// The vote.
         notification: Notification,
+    },
+    /// Send a signal over the election port. The signal may be dropped if there is no connection.
+    Signal {
+        /// The recipient.
+        to: ServerId,
+        /// The signal.
+        signal: Signal,
     },
     /// Connect to the election port of each peer that has no connection or pending attempt.
     DialPeers,
@@ -165,6 +172,26 @@ pub enum Output {
     /// A learner has disconnected from the leader. The sessions of that learner's clients have no owning
     /// server until the clients reconnect.
     LearnerGone(LinkId),
+    /// This server's lease has changed. It is unlimited at first.
+    Lease(Lease),
+    /// Whether clients may stay connected when this server's role ends, which is not so at first. `false` also
+    /// disconnects the clients that are already waiting for a leader.
+    KeepClients(bool),
+    /// Disconnect the clients and accept no new ones for this reason, or accept them again.
+    Shed(Option<Trouble>),
+    /// A learner has answered a heartbeat. The leader must not expire a session that the learner may still be
+    /// vouching for.
+    Reported {
+        /// The learner's link.
+        link: LinkId,
+        /// How current the leader's knowledge of the learner's sessions is.
+        report: SessionReport,
+    },
+    /// This leader is handing over. Keep new writes for the next leader, and report
+    /// [`crate::Input::WritesHeld`] after the proposals that are already prepared.
+    HoldWrites,
+    /// Log an event.
+    Failover(FailoverEvent),
     /// This server must stop, because the data on disk contradicts the protocol state.
     Fatal(&'static str),
 }
@@ -269,6 +296,8 @@ pub enum CloseReason {
     Compared,
     /// The learner needs a snapshot, and this server's data is wrong.
     Quarantined,
+    /// A quorum has no contact with the leader.
+    Deposed,
 }
 
 impl fmt::Display for CloseReason {
@@ -310,6 +339,7 @@ impl fmt::Display for CloseReason {
             Self::Quarantined => {
                 f.write_str("the learner needs a snapshot, but this server's data is wrong; start another voter, or restart this server with repair.enabled=false to accept its data")
             }
+            Self::Deposed => f.write_str("a quorum has no contact with the leader (failover.timeout)"),
             Self::Throttled => f.write_str("too many observers are synchronizing at the same time"),
             Self::MembersChanged => f.write_str("a reconfiguration changed the leader or this server's role"),
         }

@@ -2,6 +2,7 @@
 
 #[cfg(test)]
 mod arbitrary_input;
+mod failover;
 mod inputs;
 #[cfg(test)]
 mod reconfig;
@@ -185,6 +186,7 @@ impl Peer {
 
     /// Starts the first election. Must be called once, before the first input.
     pub fn start(&mut self, now: Now, out: &mut Vec<Output>) {
+        self.data.state.health.start(&self.data.options, now);
         self.start_election(now, BTreeMap::new(), None, out);
         self.consult_oracle(now, out);
     }
@@ -198,7 +200,14 @@ impl Peer {
         let start = out.len();
         let verdict = match input {
             Input::Notified { from, notification } => self.handle_notified(now, from, notification, out),
+            Input::Signaled { from, signal } => self.handle_signal(now, from, signal, out),
+            Input::DiskFull(is_full) => {
+                self.handle_disk_space(now, is_full, out);
+                Verdict::Stay
+            }
             Input::PeerUp(server) => {
+                // A new connection may come from a restarted process.
+                self.data.state.health.deposed.take_if(|(leader, _)| *leader == server);
                 self.election.peer_up(&mut self.data.context(now, out), server);
                 Verdict::Stay
             }
@@ -261,9 +270,11 @@ impl Peer {
             | Input::NotConnected(_)
             | Input::SnapshotProgress(_)
             | Input::SnapshotReceived(_) => self.handle_as_learner(now, input, out),
-            Input::HistorySent(_) | Input::FoundInLog { .. } | Input::Propose { .. } | Input::Sync { .. } => {
-                self.handle_as_leader(now, input, out)
-            }
+            Input::HistorySent(_)
+            | Input::FoundInLog { .. }
+            | Input::Propose { .. }
+            | Input::Sync { .. }
+            | Input::WritesHeld => self.handle_as_leader(now, input, out),
             Input::Send { link, packet } => {
                 let ctx = &mut self.data.context(now, out);
                 match &mut self.role_state {
@@ -315,6 +326,7 @@ impl Peer {
     /// Panics unless [`Self::may_replace_history`] holds.
     pub fn replace_history(&mut self, now: Now, zxid: Zxid, out: &mut Vec<Output>) {
         assert!(self.may_replace_history(zxid), "this server cannot replace its history with {zxid}");
+        self.data.state.health.keep_clients(false, out);
         self.data.state.replace_history(zxid);
         self.data.state.note_flushed(zxid);
         self.leave(now, out);
@@ -332,7 +344,8 @@ impl Peer {
         let waiting = self.waiting.values().map(|waiting| waiting.until).min();
         let prospect = self.viability.next_deadline(&self.data);
         let oracle = self.data.state.oracle.next_deadline();
-        [self.election.next_deadline(), part, waiting, prospect, oracle].into_iter().flatten().min()
+        let pulse = self.data.state.health.next_pulse(&self.data.options);
+        [self.election.next_deadline(), part, waiting, prospect, oracle, pulse].into_iter().flatten().min()
     }
 
     /// Handles expired deadlines, if there are any.
@@ -353,6 +366,8 @@ impl Peer {
             RoleState::Leading(leader) => leader.handle_deadline(&mut self.data.context(now, out)),
             RoleState::Learning(learner) => learner.handle_deadline(&mut self.data.context(now, out)),
         };
+        self.apply_verdict(now, verdict, out);
+        let verdict = self.handle_pulse(now, out);
         self.apply_verdict(now, verdict, out);
         let elected = self.election.handle_deadline(&mut self.data.context(now, out));
         let verdict = self.assume_role(now, elected, out);

@@ -45,6 +45,7 @@ pub(crate) fn options(id: ServerId) -> Options {
         snap_syncs_max: 10,
         diff_syncs_max: 100,
         repair: crate::RepairMode::Off,
+        failover: crate::FailoverTimeout::Off,
     }
 }
 

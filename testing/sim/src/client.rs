@@ -19,6 +19,12 @@ use crate::violation::Violation;
 /// Number of shared znodes that all clients write to.
 const REGISTERS: usize = 3;
 
+/// A request that waits for this long on a working connection has been forgotten. Every fault ends much sooner.
+const STARVED_AFTER: Duration = Duration::from_secs(20);
+
+/// How long an impatient client waits for a reply.
+const PATIENCE: Duration = Duration::from_millis(100);
+
 /// The phase of a client's workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ClientPhase {
@@ -54,6 +60,9 @@ pub(crate) struct Client {
     pending: VecDeque<(Xid, Op)>,
     /// Time of the last received message or of the last connection attempt.
     last_received: Time,
+    last_sent: Time,
+    /// The time at which the oldest pending request became the oldest.
+    waiting_since: Time,
     turn: u64,
     written: u64,
     pub(crate) phase: ClientPhase,
@@ -77,6 +86,8 @@ impl Client {
             next_xid: 1,
             pending: VecDeque::new(),
             last_received: Time::ZERO,
+            last_sent: Time::ZERO,
+            waiting_since: Time::ZERO,
             turn: 0,
             written: 0,
             phase: ClientPhase::Busy,
@@ -98,7 +109,13 @@ impl Client {
         }
         let now = env.schedule.now();
         let read_timeout = env.scenario.session_timeout * 2 / 3;
-        let (from, to) = env.scenario.think;
+        let (from, to) = match env.scenario.think {
+            // The leader hears of a quiet client's session least often, so that session expires earliest.
+            (from, _) if env.chaos && env.scenario.has_quiet_clients && self.index % 2 == 1 => {
+                (from, env.scenario.session_timeout / 4)
+            }
+            think => think,
+        };
         let pause = env.schedule.between(from, to);
         if self.conn.is_some() && now.since(self.last_received) > read_timeout {
             env.trace(|| format!("c{} times out and drops its connection", self.index));
@@ -114,14 +131,34 @@ impl Client {
                 if self.phase == ClientPhase::Busy && env.chaos && env.schedule.rng.one_in(150) {
                     // Disconnect at random.
                     self.disconnect(env);
+                } else if self.phase == ClientPhase::Busy && env.chaos && self.loses_patience(env) {
+                    env.trace(|| format!("c{} abandons its connection without closing it", self.index));
+                    self.on_connection_lost(env);
                 } else if self.pending.len() < env.scenario.pipeline {
                     self.send_next_request(env, conn)?;
                 }
             }
             Some(_) => {}
         }
+        if let Some((conn, session)) =
+            self.conn.zip(self.session).filter(|_| self.attached && env.scenario.has_heartbeats())
+        {
+            if now.since(self.last_sent) >= env.scenario.session_timeout / 4 {
+                self.ping(env, conn);
+            }
+            if !self.pending.is_empty() && now.since(self.waiting_since) > STARVED_AFTER {
+                env.observe(&Observation::Starved { session })?;
+            }
+        }
         self.schedule_turn(env, pause);
         Ok(())
+    }
+
+    fn loses_patience(&self, env: &mut Env) -> bool {
+        env.scenario.has_impatient_clients
+            && !self.pending.is_empty()
+            && env.schedule.now().since(self.waiting_since) > PATIENCE
+            && env.schedule.rng.one_in(3)
     }
 
     fn dial(&mut self, env: &mut Env) {
@@ -139,12 +176,16 @@ impl Client {
         if let Some(conn) = self.conn.take() {
             env.network.close(&mut env.schedule, conn, Side::Dialler);
         }
-        self.on_connection_lost();
+        self.on_connection_lost(env);
     }
 
     /// Resets the client's state after its connection is lost. The client can no longer learn the outcome of
     /// its pending requests.
-    fn on_connection_lost(&mut self) {
+    fn on_connection_lost(&mut self, env: &mut Env) {
+        if let Some(session) = self.session {
+            // No property fails because a connection ends.
+            let _ = env.observe(&Observation::Disconnected { session });
+        }
         self.conn = None;
         self.attached = false;
         if std::mem::take(&mut self.read_only) || self.pending.iter().any(|(_, op)| *op == Op::Close) {
@@ -179,11 +220,16 @@ impl Client {
             }
             ClientPhase::Leaving if self.pending.is_empty() => self.send_request(env, conn, Op::Close),
             _ if self.pending.is_empty() => {
-                env.network.send(&mut env.schedule, conn, Side::Dialler, Wire::Ask(ClientMessage::Ping));
+                self.ping(env, conn);
                 Ok(())
             }
             _ => Ok(()),
         }
+    }
+
+    fn ping(&mut self, env: &mut Env, conn: ConnId) {
+        self.last_sent = env.schedule.now();
+        env.network.send(&mut env.schedule, conn, Side::Dialler, Wire::Ask(ClientMessage::Ping));
     }
 
     fn send_request(&mut self, env: &mut Env, conn: ConnId, op: Op) -> Result<(), Violation> {
@@ -200,6 +246,10 @@ impl Client {
             Side::Dialler,
             Wire::Ask(ClientMessage::Request { xid, op: op.clone() }),
         );
+        self.last_sent = env.schedule.now();
+        if self.pending.is_empty() {
+            self.waiting_since = self.last_sent;
+        }
         self.pending.push_back((xid, op));
         Ok(())
     }
@@ -260,8 +310,15 @@ impl Client {
                 };
                 env.network.send(&mut env.schedule, conn, Side::Dialler, Wire::Ask(ask));
             }
-            Arrival::Refused | Arrival::Closed => self.on_connection_lost(),
-            Arrival::Message(Wire::Tell(told)) => self.handle_message(env, told)?,
+            Arrival::Refused | Arrival::Closed => self.on_connection_lost(env),
+            Arrival::Message(Wire::Tell(told)) => {
+                self.handle_message(env, told)?;
+                let trusts = self.attached && !self.read_only && env.scenario.guarantees_sessions();
+                if let Some(session) = self.session.filter(|_| trusts) {
+                    let until = self.last_received + env.scenario.session_timeout * 2 / 3;
+                    env.observe(&Observation::Trusts { session, until })?;
+                }
+            }
             Arrival::Message(_) => {}
         }
         Ok(())
@@ -286,7 +343,11 @@ impl Client {
             }
             ServerMessage::Pong => {}
             ServerMessage::Reply(frame) => {
-                let Some((_, op)) = self.pending.front() else { return Ok(()) };
+                let Some((_, op)) = self.pending.front() else {
+                    let what =
+                        format!("c{} received a reply without a pending request: {frame:?}", self.index);
+                    return Err(Violation { property: "answered_once", what });
+                };
                 let decoded = Reply::decode(&frame, Shape::of(op.request().op)).ok().and_then(|reply| {
                     let (xid, zxid) = (Xid::from_raw(reply.xid), Zxid::from_raw(reply.zxid));
                     Some((xid, zxid, OpResult::of(op, reply)?))
@@ -310,6 +371,7 @@ impl Client {
     ) -> Result<(), Violation> {
         let Some(session) = self.session else { return Ok(()) };
         let Some((expected, op)) = self.pending.pop_front() else { return Ok(()) };
+        self.waiting_since = env.schedule.now();
         if expected != xid {
             let what =
                 format!("session {session} expected the reply to {expected} but received the reply to {xid}");

@@ -124,6 +124,14 @@ pub struct Counts {
     pub deposed: u64,
     /// Number of runs that ended with forged data, because too few servers could testify against it.
     pub undecidable: u64,
+    /// Number of times a learner left its leader because a quorum suspected it.
+    pub depositions: u64,
+    /// Number of leader transfers.
+    pub transfers: u64,
+    /// Number of client connections that survived a change of role.
+    pub kept: u64,
+    /// Number of replies that had to wait for a lease.
+    pub held: u64,
     /// The longest time that the ensemble needed to recover fully after fault injection ended.
     pub recovery: Duration,
 }
@@ -155,6 +163,10 @@ impl Counts {
             repairs,
             deposed,
             undecidable,
+            depositions,
+            transfers,
+            kept,
+            held,
             recovery,
         } = other;
         self.steps += steps;
@@ -175,6 +187,10 @@ impl Counts {
         self.repairs += repairs;
         self.deposed += deposed;
         self.undecidable += undecidable;
+        self.depositions += depositions;
+        self.transfers += transfers;
+        self.kept += kept;
+        self.held += held;
         self.recovery = self.recovery.max(*recovery);
     }
 }
@@ -200,6 +216,10 @@ impl fmt::Display for Counts {
             repairs,
             deposed,
             undecidable,
+            depositions,
+            transfers,
+            kept,
+            held,
             recovery,
         } = self;
         write!(
@@ -207,7 +227,8 @@ impl fmt::Display for Counts {
             "{steps} steps, {decided} transactions, {acknowledged} acknowledged, {reads} reads, {epochs} epochs, \
              {crashes} crashes, {snaps} SNAP, {truncs} TRUNC, {read_only} read-only sessions, {relayed} observers via followers, \
              {granted} oracle grants, {runs} packet runs, {corruptions} corruptions, {forgeries} forgeries, {reloads} reloads, \
-             {repairs} repairs by SNAP, {deposed} leaders deposed, {undecidable} undecidable, longest recovery {recovery:.1?}"
+             {repairs} repairs by SNAP, {deposed} leaders deposed, {undecidable} undecidable, {depositions} silent leaders left, \
+             {transfers} transfers, {kept} connections kept, {held} replies held, longest recovery {recovery:.1?}"
         )
     }
 }

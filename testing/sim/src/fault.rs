@@ -41,6 +41,12 @@ pub(crate) enum FaultKind {
     ReplaceDisk,
     /// The leader is forced to step down.
     StepDown,
+    /// The leader is asked to hand over.
+    Transfer,
+    /// The leader's machine loses packets, which TCP sends again after growing delays.
+    LossyLinks,
+    /// A disk becomes nearly full, or has space again.
+    FullDisk,
 }
 
 impl FaultKind {
@@ -67,6 +73,8 @@ impl FaultKind {
 /// A temporary fault that is healed later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
+    /// One machine loses packets.
+    LossyLinks,
     /// Blocked network links, as `(from, to)` pairs. They deliver nothing in that direction.
     Blocked(Vec<(Node, Node)>),
     /// Some network links are slow. Healing this fault restores the speed of all links.

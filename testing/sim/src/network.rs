@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use zabra_proto::{
-    DecodeError, FieldLimit, Notification, PacketDecoder, PacketRun, QuorumPacket, ReceivedPacket,
+    DecodeError, FieldLimit, Notification, PacketDecoder, PacketRun, QuorumPacket, ReceivedPacket, Signal,
     split_notification,
 };
 use zabra_testkit::Rng;
@@ -23,6 +23,10 @@ use crate::schedule::{Event, Schedule, between};
 
 /// The minimum and maximum time after which a connection attempt to an unreachable machine times out.
 const DIAL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(2000));
+
+/// The bounds of the time after which TCP sends a lost packet again.
+const RETRANSMISSION_MIN: Duration = Duration::from_millis(50);
+const RETRANSMISSION_MAX: Duration = Duration::from_millis(800);
 
 /// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +41,7 @@ pub(crate) enum ConnKind {
 #[derive(Clone, Debug)]
 pub(crate) enum Wire {
     Vote(Bytes),
+    Signal(Signal),
     Packet(Bytes),
     Database(Rc<Database>),
     Ask(ClientMessage),
@@ -145,6 +150,10 @@ pub(crate) struct Network {
     /// Whether the network may drop messages that are still in flight when their connection is closed or
     /// reset.
     lossy: bool,
+    /// The machine that loses packets on its links to other servers.
+    losing: Option<Node>,
+    /// Whether the latency spikes spare the clients.
+    pub(crate) spares_clients: bool,
 }
 
 impl Network {
@@ -158,6 +167,8 @@ impl Network {
             latency,
             spikes,
             lossy: true,
+            losing: None,
+            spares_clients: false,
         }
     }
 
@@ -178,6 +189,11 @@ impl Network {
     /// Delays messages from one machine to another by up to `extra`.
     pub(crate) fn slow(&mut self, from: Node, to: Node, extra: Duration) {
         self.slow.insert((from, to), extra);
+    }
+
+    /// Makes `node` lose 30 % of the packets that it exchanges with other servers.
+    pub(crate) fn lose_packets(&mut self, node: Option<Node>) {
+        self.losing = node;
     }
 
     /// Restores normal latency on all links.
@@ -271,8 +287,8 @@ impl Network {
         let to = from.other();
         let [sender, receiver] = [conn.ends[from as usize].node, conn.ends[to as usize].node];
         let lane = &mut conn.lanes[to as usize];
-        if conn.kind == ConnKind::Election && !lane.scheduled {
-            lane.items.retain(|(_, item)| !matches!(item, Arrival::Message(_)));
+        if matches!(wire, Wire::Vote(_)) && !lane.scheduled {
+            lane.items.retain(|(_, item)| !matches!(item, Arrival::Message(Wire::Vote(_))));
         }
         let delay = self.delay(&mut schedule.rng, sender, receiver);
         self.enqueue(schedule, id, to, Arrival::Message(wire), delay);
@@ -428,7 +444,13 @@ impl Network {
         if let Some(&extra) = self.slow.get(&(from, to)) {
             delay += between(rng, extra / 2, extra);
         }
-        if !self.spikes.1.is_zero() && rng.one_in(self.spikes.0) {
+        let is_client = matches!(from, Node::Client(_)) || matches!(to, Node::Client(_));
+        let mut retransmission = RETRANSMISSION_MIN;
+        while !is_client && self.losing.is_some_and(|node| node == from || node == to) && rng.below(10) < 3 {
+            delay += retransmission;
+            retransmission = RETRANSMISSION_MAX.min(retransmission * 2);
+        }
+        if !self.spikes.1.is_zero() && !(is_client && self.spares_clients) && rng.one_in(self.spikes.0) {
             delay += between(rng, Duration::ZERO, self.spikes.1);
         }
         delay

@@ -56,6 +56,12 @@ pub enum Sabotage {
     /// A server caches the quorum oracle's permission to continue without the other voter, instead of asking
     /// the oracle again.
     RememberOracle,
+    /// A server replies to its clients without a lease, as ZooKeeper does.
+    ReplyWithoutLease,
+    /// A server forgets the requests that it should submit to the next leader.
+    ForgetHeldRequests,
+    /// A leader does not log that a session has moved, so the session's old server submits abandoned writes.
+    ForgetMoves,
 }
 
 impl Sabotage {

@@ -1,12 +1,13 @@
 //! The scenario generated from a seed: servers and their settings, clients, timings and fault kinds. Enabling
 //! only a few fault kinds per run finds more bugs than always enabling all of them.
 
+use std::ops::Range;
 use std::time::Duration;
 
 use zabra_node::{NodeOptions, ServingOptions, TimeoutBounds};
 use zabra_testkit::Rng;
 use zabra_types::ServerId;
-use zabra_zab::{Options, RepairMode};
+use zabra_zab::{FailoverTimeout, Options, RepairMode};
 
 use crate::ensemble::{Ensemble, Groups};
 use crate::fault::FaultKind;
@@ -78,6 +79,12 @@ pub(crate) struct Scenario {
     /// Whether the ensemble has two voters and a quorum oracle, which lets one of them continue without the
     /// other.
     pub(crate) oracle: bool,
+    /// The servers that exchange heartbeats, as a range of their indexes. The others behave like an older release.
+    pub(crate) with_heartbeats: Range<usize>,
+    /// Whether every second client sends requests about as rarely as an idle client pings.
+    pub(crate) has_quiet_clients: bool,
+    /// Whether clients move away from a slow server without that server noticing.
+    pub(crate) has_impatient_clients: bool,
     /// The duration of the fault injection phase.
     pub(crate) chaos: Duration,
     /// The range of intervals between faults.
@@ -108,6 +115,9 @@ impl Scenario {
             observer_master_bytes: 0,
             observer_reconnect_delay: Duration::ZERO,
             oracle: false,
+            with_heartbeats: 0..0,
+            has_quiet_clients: false,
+            has_impatient_clients: false,
             ensemble: Ensemble { voters, observers, groups },
             clients: 2 + rng.below(3),
             tick,
@@ -148,8 +158,41 @@ impl Scenario {
         self.ensemble = Ensemble { voters: 2, observers: self.ensemble.observers, groups: None };
     }
 
-    /// Returns the options for serving clients.
-    pub(crate) fn serving(&self) -> ServingOptions {
+    /// Lets the servers in `servers` exchange heartbeats, and adds the faults that matter to fast failover.
+    pub(crate) fn add_heartbeats(&mut self, servers: Range<usize>, rng: &mut Rng) {
+        self.with_heartbeats = servers;
+        (self.has_quiet_clients, self.has_impatient_clients) = (rng.one_in(3), rng.one_in(4));
+        // With short ticks, `syncLimit` notices most faults before the heartbeats do.
+        if rng.one_in(3) {
+            self.session_timeout *= 2;
+            self.tick *= 2;
+        }
+        let kinds = [
+            FaultKind::Transfer,
+            FaultKind::LossyLinks,
+            FaultKind::FullDisk,
+            FaultKind::Stop,
+            FaultKind::Partition,
+        ];
+        self.fault_kinds.extend(kinds.into_iter().filter(|_| rng.one_in(2)).map(|kind| (1, kind)));
+    }
+
+    pub(crate) fn has_heartbeats(&self) -> bool {
+        !self.with_heartbeats.is_empty()
+    }
+
+    /// Returns whether the run meets the assumptions under which a server can vouch for a session: all members
+    /// exchange heartbeats, the clocks agree, and clients are heard and answered in time.
+    pub(crate) fn guarantees_sessions(&self) -> bool {
+        self.with_heartbeats.contains(&0)
+            && !self.oracle
+            && !self.observer_masters
+            && self.skew_ppm <= 1000
+            && self.think.1 + self.latency.1 <= self.session_timeout / 12
+    }
+
+    /// Returns a server's options for serving clients.
+    pub(crate) fn serving(&self, id: ServerId) -> ServingOptions {
         ServingOptions {
             node: NodeOptions {
                 reconfig_enabled: self.reconfig,
@@ -161,6 +204,7 @@ impl Scenario {
             local_upgrading: self.local_upgrading,
             eager_acl_check: self.eager_acl_check,
             read_only_after: self.read_only_after,
+            logs_moves: self.options(id).has_heartbeats(),
         }
     }
 
@@ -193,6 +237,14 @@ impl Scenario {
             observer_master_bytes: self.observer_master_bytes,
             oracle: self.oracle,
             repair: if self.compare { RepairMode::Repair } else { RepairMode::Off },
+            failover: match self
+                .ensemble
+                .server(id)
+                .is_some_and(|server| self.with_heartbeats.contains(&server))
+            {
+                true => FailoverTimeout::Adaptive,
+                false => FailoverTimeout::Off,
+            },
         }
     }
 }

@@ -61,6 +61,7 @@ fn simulator_reports_a_violation_for_each_injected_protocol_bug() {
         Sabotage::AckProposalBeforeNewLeader,
         Sabotage::ForgetAcceptedEpoch,
         Sabotage::AckNewLeaderBeforeLogging,
+        Sabotage::ForgetHeldRequests,
     ] {
         let settings = Settings { sabotage: Some(sabotage), ..Settings::default() };
         assert!((0..60).any(|seed| run(seed, settings).violation.is_some()), "{sabotage:?} was not detected");

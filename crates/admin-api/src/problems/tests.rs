@@ -9,6 +9,7 @@ fn server(role: Role) -> ServerStatus {
         id: Some(1),
         role,
         serves: role != Role::Looking,
+        sheds_because: None,
         client_address: None,
         time: 0,
         started: 0,

@@ -4,7 +4,7 @@ use super::Parse::{Bool, Choice, Family, Int, Long, Path, Port, Special, Text, U
 use super::{Bound, InvalidValue, Key, KeySupport};
 use crate::draft::{Draft, count, limit, limit_ms, millis};
 use crate::membership;
-use crate::settings::PeerRole;
+use crate::settings::{Failover, PeerRole};
 
 /// Defines an ensemble key that can be set only in the file.
 const fn named(name: &'static str, parse: super::Parse) -> Key {
@@ -21,6 +21,24 @@ fn election_algorithm(_: &mut Draft, value: &str) -> Result<(), InvalidValue> {
         Some(3) => Ok(()),
         _ => Err(InvalidValue::expected("expected 3: ZooKeeper 3.6 removed the other election algorithms")),
     }
+}
+
+/// Shorter timeouts would cause an election whenever the kernel delays a thread or sends a packet again.
+const FAILOVER_TIMEOUT_MIN: std::time::Duration = std::time::Duration::from_millis(50);
+
+fn failover_timeout(draft: &mut Draft, value: &str) -> Result<(), InvalidValue> {
+    draft.config.quorum.failover = match value.to_ascii_lowercase().as_str() {
+        "auto" => Failover::Auto,
+        "off" => Failover::Off,
+        time => super::archive::duration(time)
+            .ok()
+            .filter(|time| *time >= FAILOVER_TIMEOUT_MIN)
+            .map(Failover::After)
+            .ok_or_else(|| {
+                InvalidValue::expected("expected auto, off, or a time of at least 50ms, such as 500ms or 2s")
+            })?,
+    };
+    Ok(())
 }
 
 pub(super) static KEYS: &[Key] = &[
@@ -217,6 +235,11 @@ pub(super) static KEYS: &[Key] = &[
         .strict()
         .default("true")
         .about("Lets a member whose data differs from the quorum's stop serving and fetch the leader's data. If false, it only reports the difference."),
+    property("failover.timeout", Special(failover_timeout))
+        .strict()
+        .default("auto")
+        .unit("auto, duration, or off")
+        .about("How long the leader may be silent before it is replaced. `auto` starts at 500 ms and adapts. `off` on any voter gives the ensemble ZooKeeper's timing, and elections then disconnect all clients."),
     property("test.allowDiscontinuousProposals", Bool(|_, _| ()))
         .class(KeySupport::JavaOnly("this test-only key disables a safety check that Zabra always performs"))
         .default("false")

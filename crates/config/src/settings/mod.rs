@@ -26,7 +26,7 @@ pub use ensemble::{Ensemble, Mode};
 pub use limits::Limits;
 pub use listen::Listen;
 pub use observe::{Audit, LogLevel, MessageTracker, Metrics, MetricsProvider, PathStats};
-pub use quorum::{MultiAddress, QuorumAuth, QuorumSettings};
+pub use quorum::{Failover, MultiAddress, QuorumAuth, QuorumSettings};
 pub use requests::{ConnectionThrottle, LargeRequests, RequestThrottle, Requests};
 pub use session::Sessions;
 pub use storage::{Purge, SnapshotCompression, Storage};

@@ -53,6 +53,8 @@ pub struct QuorumSettings {
     pub force_snapshot_sync: bool,
     /// Whether a member whose data differs from the quorum's stops serving and replaces it (`repair.enabled`).
     pub repair: bool,
+    /// How long a leader may be silent before its followers suspect it (`failover.timeout`).
+    pub failover: Failover,
     /// Settings for servers with multiple addresses.
     pub multi_address: MultiAddress,
     /// The oracle file, which breaks ties in a two-server ensemble (`oraclePath`).
@@ -88,6 +90,7 @@ impl Default for QuorumSettings {
             snap_syncs_max: 10,
             diff_syncs_max: 100,
             repair: true,
+            failover: Failover::Auto,
             force_snapshot_sync: false,
             multi_address: MultiAddress::default(),
             oracle: None,
@@ -96,6 +99,17 @@ impl Default for QuorumSettings {
             auth: None,
         }
     }
+}
+
+/// The value of `failover.timeout`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Failover {
+    /// The timeout adapts to the network and to the load.
+    Auto,
+    /// The timeout is fixed.
+    After(Duration),
+    /// The ensemble uses ZooKeeper's timing.
+    Off,
 }
 
 /// Settings for servers with multiple addresses (`multiAddress.*`).

@@ -68,6 +68,7 @@ const STORAGE: &[Case] = &[
     ("snapshot.compression.method=GZ", |c| c.storage.snapshot_compression == SnapshotCompression::Gzip),
     ("snapshot.trust.empty=true", |c| c.storage.trust_empty_snapshot),
     ("serializeLastProcessedZxid.enabled=false", |c| !c.storage.serialize_last_zxid),
+    ("failover.timeout=off", |c| c.quorum.failover == zabra_config::Failover::Off),
     ("repair.enabled=false", |c| !c.quorum.repair),
     ("scrub.interval=off", |c| c.storage.scrub_interval.is_none()),
     ("digest.enabled=false", |c| !c.storage.digest),

@@ -8,6 +8,7 @@ use tokio::time::Instant;
 use zabra_admin_api::peers::{Action, Answer, Operator, Question};
 use zabra_admin_api::{
     ClosedSession, Outcome, Outcomes, ReleasedLock, Reload, Reloaded, ServerReload, SetLimit, SettingChange,
+    TransferLeader,
 };
 use zabra_archive::backup::{self, CopyLayout, Origin};
 use zabra_net::budget::{MIB, WAIT_MAX};
@@ -104,6 +105,18 @@ pub(super) async fn reload(console: &Console, call: &ApiRequest) -> ApiResult {
         }
     });
     to_json(&Reloaded { dry_run, servers: servers.collect() })
+}
+
+pub(super) async fn transfer_leader(console: &Console, call: &ApiRequest) -> ApiResult {
+    let TransferLeader { server } = call.body()?;
+    let leader = console.inspector.leader().ok_or_else(|| {
+        ApiError::new(StatusCode::CONFLICT, "Cannot change the leader, because this server has none.")
+    })?;
+    let replies = instruct(console, call, Some(leader), Action::TransferLeader(server)).await?;
+    if let Some(why) = replies.iter().find_map(error_of) {
+        return Err(ApiError::new(StatusCode::CONFLICT, format!("Cannot change the leader: {why}.")));
+    }
+    outcomes(console, "change the leader", &replies, error_of)
 }
 
 /// Deletes the znode of a holder or waiter.

@@ -197,6 +197,9 @@ static ROUTES: &[Route] = &[
         Box::pin(actions::release_lock(console, call))
     }),
     action_route(Method::POST, BACKUP, "backup", |console, call| Box::pin(actions::back_up(console, call))),
+    action_route(Method::PUT, "/api/v1/leader", "transferLeader", |console, call| {
+        Box::pin(actions::transfer_leader(console, call))
+    }),
     action_route(Method::POST, "/api/v1/reload", "reload", |console, call| {
         Box::pin(actions::reload(console, call))
     }),

@@ -9,7 +9,7 @@ use zabra_admin_api::{
     Imported, Login, LostConnections, Node, NodeHistory, Permissions, ProposedAcl, Queues, Restore,
     RestorePlan, Restored, ServerStatus, SessionDetails, Sessions, SetAcl, SetData, Traffic, Written,
 };
-use zabra_admin_api::{Limits, Outcomes, ReleasedLock, Reload, Reloaded, Series, SetLimit};
+use zabra_admin_api::{Limits, Outcomes, ReleasedLock, Reload, Reloaded, Series, SetLimit, TransferLeader};
 
 use super::ROUTES;
 
@@ -207,6 +207,8 @@ fn described(schemas: &mut SchemaGenerator) -> Vec<RouteDescription> {
         schema::<ReleasedLock>(schemas),
     );
     change("POST", "/api/v1/backup", "Returns a backup file for `zabra restore`", &[], None, openapi::file());
+    let (transfer, transferred) = (Some(schema::<TransferLeader>(schemas)), schema::<Outcomes>(schemas));
+    change("PUT", "/api/v1/leader", "Makes another voter the leader", &[], transfer, transferred);
     let (reload, reloaded) = (Some(schema::<Reload>(schemas)), schema::<Reloaded>(schemas));
     change(
         "POST",

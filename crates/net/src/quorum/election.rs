@@ -24,7 +24,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info, warn};
 use zabra_config::{Endpoint, Host};
-use zabra_proto::{DecodeError, ElectionHello, Notification, split_notification};
+use zabra_proto::{DecodeError, ElectionHello, Notification, Signal, split_notification};
 use zabra_types::ServerId;
 use zabra_zab::Input;
 
@@ -174,6 +174,13 @@ impl ElectionPort {
         let mut frame = Vec::new();
         notification.encode(&mut frame);
         if self.inner.slots.lock().queue_notification(to, frame) {
+            self.inner.dial(to);
+        }
+    }
+
+    /// Sends a signal to a server. If there is no connection, drops the signal and dials the server.
+    pub fn signal(&self, to: ServerId, signal: Signal) {
+        if !self.inner.slots.lock().queue_signal(to, signal) {
             self.inner.dial(to);
         }
     }
@@ -436,6 +443,16 @@ impl Inner {
                 match split_notification(&bytes) {
                     Ok(None) => break,
                     Err(error) => return error.into(),
+                    Ok(Some((frame, behind))) if Signal::is_in(frame) => {
+                        let used = bytes.len() - behind.len();
+                        match Signal::decode(frame) {
+                            Ok(signal) => {
+                                inputs.extend(signal.map(|signal| Input::Signaled { from, signal }))
+                            }
+                            Err(error) => return error.into(),
+                        }
+                        bytes.advance(used);
+                    }
                     Ok(Some((frame, behind))) => {
                         let used = bytes.len() - behind.len();
                         match Notification::decode(frame) {

@@ -1,9 +1,9 @@
 //! Handles connect requests, which create a session or resume an existing one.
 
 use super::{Context, Serving, ServingRole};
+use crate::SessionKind;
 use crate::session::negotiate_timeout;
 use crate::watch::ConnId;
-use crate::{Pending, SessionKind};
 use alloc::vec::Vec;
 use zabra_proto::{ConnectRequest, ConnectResponse, ForwardedRequest, OpCode};
 use zabra_types::{Now, SessionId, SessionPassword, Xid, Zxid};
@@ -139,8 +139,7 @@ impl<W> Serving<W> {
         if let ServingRole::Learning(learning) = &mut self.role {
             let (session, cxid, op) = (self.sessions.next_id(), Xid::default(), OpCode::CreateSession);
             let request = ForwardedRequest { session, cxid, op: op.code(), body: &timeout_ms.to_be_bytes() };
-            let pending = Pending { xid: cxid, op, origin: wait(newcomer) };
-            self.inputs.push(learning.forward(&request, None, pending));
+            self.inputs.push(learning.forward(&request, op, Zxid::ZERO, None, wait(newcomer)));
         } else {
             let session = self.sessions.create(timeout_ms, now);
             let at = at.with(&self.sessions);
@@ -177,6 +176,9 @@ impl<W> Serving<W> {
         }
         if !self.sessions.renew(session, newcomer.timeout_ms, now) {
             return self.refuse(&newcomer, SessionRefused::Unknown);
+        }
+        if matches!(self.role, ServingRole::Leading(_)) {
+            self.log_move(at, session);
         }
         let former = self.sessions.attach(session, newcomer.conn).filter(|&conn| conn != newcomer.conn);
         ConnectOutcome::Accepted { response: self.response(session, &newcomer), former }

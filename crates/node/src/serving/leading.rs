@@ -1,16 +1,17 @@
 //! The leader's handling of requests from learners, and of `sync` requests from its own clients.
 
+use super::held::{Forwarded, Held};
+use super::learning::{CLAIM_ANSWERED, bare_sync};
 use super::{Context, Serving, ServingRole, Waiters};
 use crate::watch::ConnId;
-use crate::{Owner, Prepared, Submitter};
+use crate::{ClientRequest, Owner, Prepared, Submitter};
 use alloc::collections::BTreeMap;
-use alloc::vec::Vec;
 use zabra_proto::{
     BodyPool, DecodeError, ForwardedRequest, OpClass, OpCode, PacketKind, QuorumPacket, Reader,
     RevalidateReply, RevalidateRequest, read_touches,
 };
-use zabra_types::{KeeperError, Now, SessionId};
-use zabra_zab::{Input, LinkId, SESSION_MOVED, SyncToken};
+use zabra_types::{KeeperError, Now, SessionId, Zxid};
+use zabra_zab::{Input, LinkId, SESSION_MOVED, SessionReport, SyncToken};
 
 /// The leader's state for the pending requests of the clients that are connected directly to it.
 #[derive(Debug)]
@@ -48,8 +49,15 @@ impl<W> Leading<W> {
         Input::Sync { learner: None, token }
     }
 
-    pub(super) fn into_waiters(self) -> Vec<W> {
-        self.waiters.into_all().chain(self.syncs.into_values()).collect()
+    /// Moves the unanswered requests to `held`, because this server has stopped leading.
+    pub(super) fn hand_over(self, held: &mut Held<W>) {
+        held.proposed = self.waiters;
+        let syncs = self.syncs.into_iter();
+        held.syncs.extend(syncs.map(|(SyncToken(order), waiter)| Forwarded {
+            order,
+            packet: bare_sync(),
+            waiter,
+        }));
     }
 }
 
@@ -96,9 +104,16 @@ impl<W> Serving<W> {
             }
             PacketKind::Revalidate => {
                 let RevalidateRequest { session, timeout_ms } = RevalidateRequest::decode(data)?;
-                let valid = self.sessions.revalidate(session, timeout_ms, Owner::Learner(link), now);
+                let owner = Owner::Learner(link);
+                let (valid, zxid) = if packet.zxid >= Zxid::ZERO {
+                    (self.sessions.reclaim(session, timeout_ms, owner, packet.zxid, now), CLAIM_ANSWERED)
+                } else if self.sessions.revalidate(session, timeout_ms, owner, now) {
+                    (true, self.log_move(at, session).unwrap_or(packet.zxid))
+                } else {
+                    (false, packet.zxid)
+                };
                 let former = if valid { self.sessions.take_conn(session) } else { None };
-                let packet = RevalidateReply { session, valid }.to_packet(packet.zxid);
+                let packet = RevalidateReply { session, valid }.to_packet(zxid);
                 self.inputs.push(Input::Send { link, packet });
                 return Ok(Some(Revalidated { session, valid, former }));
             }
@@ -143,20 +158,42 @@ impl<W> Serving<W> {
             }
             Some(op) if op.class() == OpClass::Write => {
                 self.sessions.claim(session, owner);
-                self.propose_own(at, |preparer, at| match preparer.prepare(at, &from, op, body)? {
-                    Prepared::Proposal(proposal) => Ok(proposal),
-                    Prepared::Refused(error) => preparer.refuse(at, &from, error),
-                });
-                if op == OpCode::CloseSession {
-                    self.sessions.set_closing(session);
-                }
-                return;
+                let request = ClientRequest { session, xid, op, body, identities };
+                return self.propose_write(at, &request, owner, || None);
             }
             // Reject all other opcodes. ZooKeeper would execute server-internal operations here without any
             // ACL check.
             _ => KeeperError::Unimplemented,
         };
         self.propose_own(at, |preparer, at| preparer.refuse(at, &from, refused));
+    }
+
+    /// Proposes a write that must produce a transaction even if it is rejected.
+    #[inline]
+    pub(super) fn propose_write(
+        &mut self,
+        at: &Context<'_>,
+        request: &ClientRequest<'_>,
+        owner: Owner,
+        wait: impl FnOnce() -> Option<W>,
+    ) {
+        let ClientRequest { session, xid, op, body, identities } = *request;
+        let (from, at) = (Submitter { session, xid, owner, identities }, at.with(&self.sessions));
+        let made = self.preparer.prepare(&at, &from, op, body).and_then(|prepared| match prepared {
+            Prepared::Proposal(proposal) => Ok(proposal),
+            Prepared::Refused(error) => self.preparer.refuse(&at, &from, error),
+        });
+        self.propose(made, |_| wait());
+        if op == OpCode::CloseSession {
+            self.sessions.set_closing(session);
+        }
+    }
+
+    /// Records a learner's answer to a heartbeat.
+    pub fn note_report(&mut self, link: LinkId, report: SessionReport) {
+        if matches!(self.role, ServingRole::Leading(_)) {
+            self.sessions.note_report(link, report);
+        }
     }
 
     /// Completes a `sync` request from a client connected to this leader, and returns the handle for replying

@@ -1,5 +1,6 @@
 //! A learner's forwarding of client requests to the leader, and its handling of the leader's replies.
 
+use super::held::{Closing, Forwarded, Held};
 use super::{ConnectingClient, Serving, ServingRole};
 use crate::watch::ConnId;
 use crate::{Pending, PendingRequests};
@@ -7,24 +8,37 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use zabra_proto::{
-    BodyPool, ConnectResponse, DecodeError, ForwardedRequest, PacketKind, QuorumPacket, RevalidateReply,
-    RevalidateRequest, SessionTouch, TxnHeader,
+    BodyPool, ConnectResponse, DecodeError, ForwardedRequest, OpCode, PacketKind, QuorumPacket,
+    RevalidateReply, RevalidateRequest, SessionTouch, TxnHeader,
 };
-use zabra_types::{Identity, Now, SessionId, Zxid};
+use zabra_types::{Identity, Now, SessionId, Xid, Zxid};
 use zabra_zab::{Input, LinkId};
 
 /// The maximum number of sessions in one PING reply. This keeps the packet within the default
 /// `jute.maxbuffer` of every ZooKeeper release.
 const TOUCHES_MAX: usize = 50_000;
 
+/// The zxid field of the answer to a claim. The answer to an ordinary REVALIDATE has -1 or the zxid of the move.
+pub(super) const CLAIM_ANSWERED: Zxid = Zxid::from_raw(-2);
+
+/// Returns a `sync` request without a path, which the leader does not need.
+pub(super) fn bare_sync() -> QuorumPacket {
+    ForwardedRequest { session: SessionId::NONE, cxid: Xid::default(), op: OpCode::Sync.code(), body: &[] }
+        .to_packet(None)
+}
+
 /// A learner's state for the client requests it has forwarded to the leader.
 #[derive(Debug)]
 pub struct Learning<W> {
     link: LinkId,
-    pending: PendingRequests<W>,
+    pending: PendingRequests<Forwarded<W>>,
     /// The handles for replying to clients whose `sync` requests were forwarded to the leader, oldest first.
     /// The leader's SYNC packets carry no xid, so each one is matched to the oldest request.
-    syncs: VecDeque<W>,
+    syncs: VecDeque<Forwarded<W>>,
+    /// Whether the next SYNC packet answers the `sync` that follows the claims.
+    awaits_barrier: bool,
+    /// The number of requests that have been forwarded.
+    forwarded: u64,
     renewals: Renewals,
     /// The identities in the last forwarded request. Consecutive requests usually come from the same client,
     /// so they can share the list.
@@ -69,6 +83,8 @@ impl<W> Learning<W> {
             link,
             pending,
             syncs,
+            awaits_barrier: false,
+            forwarded: 0,
             renewals: Renewals::default(),
             identities: Arc::default(),
             bodies: BodyPool::default(),
@@ -80,11 +96,14 @@ impl<W> Learning<W> {
     pub(super) fn forward(
         &mut self,
         request: &ForwardedRequest<'_>,
+        op: OpCode,
+        moved: Zxid,
         identities: Option<&[Identity]>,
-        pending: Pending<W>,
+        waiter: W,
     ) -> Input {
-        self.pending.push(request.session, pending);
-        self.send_request(request, identities)
+        let (origin, input) = self.prepare(request, identities, waiter);
+        self.pending.push(request.session, Pending { xid: request.cxid, op, moved, origin });
+        input
     }
 
     /// Forwards a `sync` to the leader.
@@ -94,8 +113,21 @@ impl<W> Learning<W> {
         identities: &[Identity],
         waiter: W,
     ) -> Input {
-        self.syncs.push_back(waiter);
-        self.send_request(request, Some(identities))
+        let (sync, input) = self.prepare(request, Some(identities), waiter);
+        self.syncs.push_back(sync);
+        input
+    }
+
+    /// Asks the leader for a session whose connection this server has kept. `applied` is this server's last zxid.
+    pub(super) fn claim(&self, session: SessionId, timeout_ms: i32, applied: Zxid) -> Input {
+        let packet = RevalidateRequest { session, timeout_ms }.to_packet();
+        Input::Send { link: self.link, packet: QuorumPacket { zxid: applied.max(Zxid::ZERO), ..packet } }
+    }
+
+    /// Sends the `sync` that follows the claims.
+    pub(super) fn send_barrier(&mut self) -> Input {
+        self.awaits_barrier = true;
+        Input::Send { link: self.link, packet: bare_sync() }
     }
 
     /// Asks the leader whether a reconnecting client's session is still valid. If an earlier connection was
@@ -111,30 +143,48 @@ impl<W> Learning<W> {
 
     /// Sends a request to the leader without tracking it as pending. No client gets a reply when the
     /// resulting transaction is applied.
-    pub(super) fn send_request(
+    pub(super) fn send_request(&self, request: &ForwardedRequest<'_>) -> Input {
+        Input::Send { link: self.link, packet: request.to_packet(None) }
+    }
+
+    /// Builds the packet for a client's request, and keeps it in case the leader fails.
+    #[inline]
+    fn prepare(
         &mut self,
         request: &ForwardedRequest<'_>,
         identities: Option<&[Identity]>,
-    ) -> Input {
+        waiter: W,
+    ) -> (Forwarded<W>, Input) {
         let identities = identities.map(|identities| {
             if *self.identities != *identities {
                 self.identities = identities.into();
             }
             Arc::clone(&self.identities)
         });
-        Input::Send { link: self.link, packet: request.to_packet_in(&mut self.bodies, identities) }
+        let packet = request.to_packet_in(&mut self.bodies, identities);
+        self.forwarded += 1;
+        (
+            Forwarded { order: self.forwarded, packet: packet.clone(), waiter },
+            Input::Send { link: self.link, packet },
+        )
     }
 
     pub(super) fn take_waiter(&mut self, txn: &TxnHeader) -> Option<W> {
-        self.pending.take(txn).map(|request| request.origin)
+        self.pending.take(txn).map(|request| request.origin.waiter)
     }
 
     pub(super) fn forget(&mut self, conn: ConnId) {
         self.renewals.forget(conn);
     }
 
-    pub(super) fn into_waiters(mut self) -> Vec<W> {
-        self.pending.drain().chain(self.syncs).collect()
+    /// Moves the unanswered requests to `held`, because the leader is lost. If `held` still has those for an
+    /// earlier leader, this one has been sent only requests for new sessions, which are returned instead.
+    pub(super) fn hand_over(mut self, held: &mut Held<W>) -> Vec<W> {
+        held.syncs.extend(self.syncs);
+        if held.sent.is_empty() {
+            core::mem::swap(&mut held.sent, &mut self.pending);
+        }
+        self.pending.drain().map(|request| request.waiter).collect()
     }
 }
 
@@ -147,6 +197,9 @@ pub enum FromLeader<W> {
     /// The leader has answered a client's `sync`, so the reply can now be sent. Contains the request's reply
     /// handle.
     Synced(W),
+    /// The leader has answered for the clients that this server has kept. The caller must close these
+    /// connections, and then call [`Serving::resubmit`].
+    Claimed(Closing<W>),
     /// The leader has accepted or rejected the session of a reconnecting client.
     Renewed {
         /// The client's connection.
@@ -184,14 +237,30 @@ impl<W> Serving<W> {
             }
             PacketKind::Revalidate => {
                 let reply = RevalidateReply::decode(packet.data.as_deref())?;
-                match learning.renewals.take(reply.session) {
-                    Some(newcomer) => self.handle_revalidate_reply(&reply, &newcomer),
-                    None => FromLeader::Nothing,
+                if packet.zxid == CLAIM_ANSWERED {
+                    let refused = self.sessions.conn(reply.session).filter(|_| !reply.valid);
+                    let closing = |conn| Closing { conns: [conn].into(), ..Closing::default() };
+                    return Ok(refused.map(closing).map_or(FromLeader::Nothing, FromLeader::Claimed));
                 }
+                let Some(newcomer) = learning.renewals.take(reply.session) else {
+                    return Ok(FromLeader::Nothing);
+                };
+                let renewed = self.handle_revalidate_reply(&reply, &newcomer);
+                if packet.zxid > Zxid::ZERO {
+                    self.sessions.expect_move(reply.session, packet.zxid);
+                }
+                renewed
+            }
+            PacketKind::Sync if core::mem::take(&mut learning.awaits_barrier) => {
+                let mut closing = Closing::default();
+                self.settle_held(&mut closing);
+                FromLeader::Claimed(closing)
             }
             // Ignore a SYNC packet when no `sync` request is pending. ZooKeeper treats this as an internal
             // bug.
-            PacketKind::Sync => learning.syncs.pop_front().map_or(FromLeader::Nothing, FromLeader::Synced),
+            PacketKind::Sync => {
+                learning.syncs.pop_front().map_or(FromLeader::Nothing, |sync| FromLeader::Synced(sync.waiter))
+            }
             _ => FromLeader::Nothing,
         })
     }

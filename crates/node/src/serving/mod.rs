@@ -7,24 +7,27 @@
 //!   leading          prepared, proposed     passed to the peer     here                        here
 //!   learning         REQUEST to the leader  REQUEST to the leader  REQUEST, REVALIDATE         here
 //!   read-only        rejected               rejected               local sessions only         here
-//!   looking          (there are no clients)
+//!   looking          held                   held                   declined                    here
 //! ```
 //!
 //! [`Serving`] performs no I/O. Proposals and packets are queued in it until the server takes them, and all
 //! other actions are returned to the caller. The simulator runs the same code.
 
 mod connect;
+mod held;
 mod leading;
 mod learning;
 #[cfg(test)]
 mod tests;
 mod write;
 
+use crate::session::MOVE_XID;
 use crate::watch::ConnId;
 use crate::{
     EpochExhausted, NodeOptions, Owner, PrepareContext, Preparer, Proposal, Quorum, SessionKind,
     SessionTracker, Submitter, TimeoutBounds,
 };
+use alloc::boxed::Box;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::fmt;
@@ -32,9 +35,11 @@ use core::time::Duration;
 use zabra_proto::{FieldLimit, Txn, TxnHeader};
 use zabra_tree::{Hint, Tree};
 use zabra_types::{AuthSchemes, KeeperError, Now, SessionId, WallTime, Xid, Zxid};
-use zabra_zab::{Input, Peer, Role};
+use zabra_zab::{Input, Lease, Peer, Role};
 
 pub use connect::{ConnectOutcome, ConnectingClient, DeclineReason, SessionRefused};
+use held::Held;
+pub use held::{Clients, Closing, Resubmitted};
 pub use leading::{Leading, Revalidated};
 pub use learning::{FromLeader, Learning};
 pub use write::WriteOutcome;
@@ -59,6 +64,9 @@ pub struct ServingOptions {
     /// How long the server must be without a leader before it enters read-only mode, or `None` if read-only
     /// mode is disabled (`readonlymode.enabled`).
     pub read_only_after: Option<Duration>,
+    /// Whether a leader logs each reconnection of a session, which members need in order to keep their clients
+    /// during elections.
+    pub logs_moves: bool,
 }
 
 /// The read-only server state needed to handle client requests, such as the data tree and the current time.
@@ -102,7 +110,7 @@ impl<'a> Context<'a> {
 pub enum ServingRole<W> {
     /// A standalone server.
     Standalone(Waiters<W>),
-    /// The server has no leader and serves no clients. Contains the time at which it entered this state.
+    /// The server has no leader and accepts no clients. Contains the time at which it entered this state.
     Looking(Now),
     /// The server has no leader and serves only read-only clients.
     ReadOnly,
@@ -170,6 +178,13 @@ pub struct Serving<W> {
     proposals: VecDeque<Proposal>,
     /// Set when a standalone server has run out of zxids.
     epoch_exhausted: Option<EpochExhausted>,
+    keeps_clients: bool,
+    /// Present while connected clients wait for a leader.
+    held: Option<Box<Held<W>>>,
+    /// The latest lease.
+    granted: Lease,
+    /// The lease at the time when the clients began to wait.
+    held_lease: Lease,
 }
 
 /// The effects of an applied transaction on this server's clients.
@@ -225,6 +240,10 @@ impl<W> Serving<W> {
             inputs: Vec::new(),
             proposals: VecDeque::new(),
             epoch_exhausted: None,
+            keeps_clients: false,
+            held: None,
+            granted: Lease::Unlimited,
+            held_lease: Lease::None,
         }
     }
 
@@ -267,41 +286,54 @@ impl<W> Serving<W> {
         self.epoch_exhausted
     }
 
-    /// Updates the client-serving state after this server's role in the ensemble has changed. If the server
-    /// was serving clients, returns the reply handles of their pending requests. The caller must then close
-    /// all client connections without replying, because the outcome of those requests is unknown.
-    #[must_use]
-    pub fn change_role(&mut self, role: Role, tree: &Tree, now: Now) -> Option<Vec<W>> {
-        let left = self.leave(now);
+    /// Updates the client-serving state after this server's role in the ensemble has changed. The caller must
+    /// close the returned connections, and then call [`Self::resubmit`].
+    pub fn change_role(&mut self, role: Role, tree: &Tree, now: Now) -> Closing<W> {
+        let mut closing = self.leave(now);
         self.election_began = (role == Role::Looking).then_some(now);
         match role {
             // Read-only mode ends as soon as there is a leader.
             Role::Looking | Role::PreparingToLead | Role::Synchronizing(_) => {}
             Role::Leading(epoch) => {
+                self.check_held_epoch(epoch, &mut closing);
                 self.epoch_begin = Zxid::new(epoch, 0);
+                let kept = self.sessions.take_remote();
                 self.start_from_tree(tree, self.epoch_begin, now);
                 self.role = ServingRole::Leading(Leading::default());
+                self.adopt_held(kept, now, &mut closing);
             }
             Role::Following { epoch, link, .. } | Role::Observing { epoch, link, .. } => {
+                self.check_held_epoch(epoch, &mut closing);
                 self.epoch_begin = Zxid::new(epoch, 0);
                 self.role = ServingRole::Learning(Learning::new(link));
+                self.claim_held(tree, &mut closing);
             }
         }
-        left
+        closing
     }
 
-    fn leave(&mut self, now: Now) -> Option<Vec<W>> {
+    fn leave(&mut self, now: Now) -> Closing<W> {
+        let mut closing = Closing::default();
         if matches!(self.role, ServingRole::Looking(_)) {
-            return None;
+            return closing;
         }
-        self.sessions.clear();
         self.inputs.clear();
-        Some(match core::mem::replace(&mut self.role, ServingRole::Looking(now)) {
-            ServingRole::Standalone(waiters) => waiters.into_all().collect(),
-            ServingRole::Leading(leading) => leading.into_waiters(),
-            ServingRole::Learning(learning) => learning.into_waiters(),
-            ServingRole::Looking(_) | ServingRole::ReadOnly => Vec::new(),
-        })
+        let keeps = self.keeps_clients && !matches!(self.role, ServingRole::ReadOnly);
+        let role = core::mem::replace(&mut self.role, ServingRole::Looking(now));
+        let held = self.begin_holding();
+        match role {
+            ServingRole::Standalone(waiters) => held.proposed = waiters,
+            ServingRole::Leading(leading) => leading.hand_over(held),
+            ServingRole::Learning(learning) => closing.waiters = learning.hand_over(held),
+            ServingRole::Looking(_) | ServingRole::ReadOnly => {}
+        }
+        if keeps {
+            self.sessions.keep_connected();
+            closing.group = Some(Clients::WithoutSession);
+        } else {
+            self.drop_held(&mut closing);
+        }
+        closing
     }
 
     /// Resets the state after a standalone server's database was replaced. No requests may be in flight.
@@ -320,13 +352,12 @@ impl<W> Serving<W> {
     }
 
     /// Enters read-only mode if this server has been without a leader for the configured time
-    /// (`ReadOnlyZooKeeperServer`). Returns whether the mode was entered.
-    pub fn read_only_if_due(&mut self, now: Now) -> bool {
-        let is_due = self.read_only_at().is_some_and(|due| due <= now);
-        if is_due {
-            self.role = ServingRole::ReadOnly;
-        }
-        is_due
+    /// (`ReadOnlyZooKeeperServer`). Returns the connections to close if the mode was entered.
+    pub fn read_only_if_due(&mut self, now: Now) -> Option<Closing<W>> {
+        self.read_only_at().filter(|due| *due <= now)?;
+        let closing = self.drop_clients();
+        self.role = ServingRole::ReadOnly;
+        Some(closing)
     }
 
     /// Returns the time at which [`Serving::read_only_if_due`] will enter read-only mode, or `None` if that
@@ -351,8 +382,17 @@ impl<W> Serving<W> {
         self.preparer.committed(header.zxid);
         let ended = match txn {
             Txn::CloseSession { .. } => self.sessions.remove(header.session),
+            Txn::Error { .. } if header.cxid == MOVE_XID => {
+                self.sessions.apply_move(header.session, header.zxid);
+                None
+            }
             _ => None,
         };
+        if let Some(held) = &mut self.held
+            && let Some(waiter) = held.take_waiter(header)
+        {
+            return Applied { waiter: Some(waiter), ended };
+        }
         let waiter = match &mut self.role {
             ServingRole::Standalone(waiters) => waiters.take(header.zxid),
             ServingRole::Leading(leading) => leading.waiters.take(header.zxid),
@@ -408,6 +448,17 @@ impl<W> Serving<W> {
         let from =
             Submitter { session: SessionId::NONE, xid: Xid::default(), owner: Owner::Here, identities: &[] };
         self.propose_own(at, |preparer, at| preparer.refuse(at, &from, KeeperError::RuntimeInconsistency));
+    }
+
+    /// Logs that a global session has reconnected, and returns the zxid of that transaction.
+    fn log_move(&mut self, at: &Context<'_>, session: SessionId) -> Option<Zxid> {
+        if !self.options.logs_moves || self.sessions.kind(session) != Some(SessionKind::Global) {
+            return None;
+        }
+        let from = Submitter { session, xid: MOVE_XID, owner: Owner::Here, identities: &[] };
+        self.propose_own(at, |preparer, at| preparer.refuse(at, &from, KeeperError::SessionMoved));
+        self.sessions.expect_move(session, self.last_zxid());
+        Some(self.last_zxid())
     }
 
     /// Updates a session after its client connection has closed. `last_activity` is the time at which that

@@ -17,6 +17,7 @@ fn options() -> ServingOptions {
         local_upgrading: false,
         eager_acl_check: false,
         read_only_after: Some(Duration::from_secs(2)),
+        logs_moves: true,
     }
 }
 
@@ -40,7 +41,7 @@ fn leader_steps_down_when_zxids_run_out_but_a_standalone_server_starts_a_new_epo
     let now = Now::default();
     let last = Zxid::new(EPOCH, u32::MAX);
     let mut leader = Serving::<()>::member(options(), sessions(), now);
-    assert!(leader.change_role(Role::Leading(EPOCH), &tree, now).is_none(), "there were no clients");
+    assert!(leader.change_role(Role::Leading(EPOCH), &tree, now).group.is_none(), "there were no clients");
     leader.preparer = Preparer::new(leader.options.node, last);
     leader.delete_container(&context(&tree), "/a");
     assert_eq!(leader.inputs, [Input::StepDown]);
@@ -77,8 +78,8 @@ fn applying_a_transaction_returns_the_handle_for_replying_to_its_request() {
 fn server_without_a_leader_enters_read_only_mode_after_a_delay() {
     let at = |secs| Now::new(Duration::from_secs(secs));
     let mut serving = Serving::<()>::member(options(), sessions(), at(1));
-    assert!(!serving.read_only_if_due(at(2)));
-    assert!(serving.read_only_if_due(at(3)));
+    assert!(serving.read_only_if_due(at(2)).is_none());
+    assert!(serving.read_only_if_due(at(3)).is_some());
     assert!(matches!(serving.role(), ServingRole::ReadOnly));
     assert_eq!(serving.read_only_at(), None);
 }
@@ -88,9 +89,9 @@ fn read_only_mode_never_starts_during_synchronization() {
     let (at, tree) = (|secs| Now::new(Duration::from_secs(secs)), Tree::new(TreeOptions::default()));
     for role in [Role::Synchronizing(ServerId::new(3)), Role::PreparingToLead] {
         let mut serving = Serving::<()>::member(options(), sessions(), at(1));
-        assert!(serving.change_role(role, &tree, at(2)).is_none());
-        assert!(!serving.read_only_if_due(at(3600)));
-        assert!(serving.change_role(Role::Looking, &tree, at(3600)).is_none());
+        assert!(serving.change_role(role, &tree, at(2)).group.is_none());
+        assert!(serving.read_only_if_due(at(3600)).is_none());
+        assert!(serving.change_role(Role::Looking, &tree, at(3600)).group.is_none());
         assert_eq!(serving.read_only_at(), Some(at(3602)));
     }
 }

@@ -3,8 +3,8 @@
 use super::{Context, Serving, ServingRole};
 use crate::watch::ConnId;
 use crate::{
-    ClientRequest, Owner, Pending, Prepared, Proposal, SessionKind, Submitter, check_eagerly,
-    makes_ephemeral, refuse_to_forward,
+    ClientRequest, Owner, Prepared, Proposal, SessionKind, Submitter, check_eagerly, makes_ephemeral,
+    refuse_to_forward,
 };
 use zabra_proto::{ForwardedRequest, OpCode};
 use zabra_types::{KeeperError, SessionId, Xid};
@@ -46,9 +46,19 @@ impl<W> Serving<W> {
             if let Some(decided) = self.before_write(at, request) {
                 return decided;
             }
+            if let Some(held) = &mut self.held {
+                held.push(request, wait(None));
+                return WriteOutcome::Waits;
+            }
             if let ServingRole::Learning(learning) = &mut self.role {
-                let pending = Pending { xid, op, origin: wait(None) };
-                self.inputs.push(learning.forward(&request.forwarded(), Some(identities), pending));
+                let moved = self.sessions.moved(session);
+                self.inputs.push(learning.forward(
+                    &request.forwarded(),
+                    op,
+                    moved,
+                    Some(identities),
+                    wait(None),
+                ));
                 return WriteOutcome::Waits;
             }
         }
@@ -79,14 +89,14 @@ impl<W> Serving<W> {
         let limit = at.field_limit;
         let is_local = self.sessions.kind(session) == Some(SessionKind::Local);
         let learns = match self.role {
-            ServingRole::Looking(_) => return Some(WriteOutcome::NoLeader),
+            ServingRole::Looking(_) if self.held.is_none() => return Some(WriteOutcome::NoLeader),
             _ if is_local && op == OpCode::CloseSession => {
                 self.sessions.remove(session);
                 return Some(WriteOutcome::Closed);
             }
             ServingRole::ReadOnly => return Some(WriteOutcome::Refused(KeeperError::NotReadOnly)),
-            ServingRole::Learning(_) => true,
-            ServingRole::Standalone(_) | ServingRole::Leading(_) => false,
+            ServingRole::Looking(_) | ServingRole::Learning(_) => true,
+            ServingRole::Standalone(_) | ServingRole::Leading(_) => self.held.is_some(),
         };
         if learns && let Some(error) = refuse_to_forward(op, body, limit) {
             return Some(WriteOutcome::Refused(error));
@@ -99,7 +109,10 @@ impl<W> Serving<W> {
         }
         if is_local && makes_ephemeral(op, body, limit) {
             if self.options.local_upgrading {
-                self.upgrade(at, session);
+                // A held request upgrades its session when it is submitted.
+                if self.held.is_none() {
+                    self.upgrade(at, session);
+                }
             } else if learns && !matches!(op, OpCode::Multi | OpCode::KeeperMulti) {
                 return Some(WriteOutcome::Refused(KeeperError::EphemeralOnLocalSession));
             }
@@ -117,21 +130,21 @@ impl<W> Serving<W> {
             // A leader lets any server close any session.
             let (cxid, op) = (Xid::default(), OpCode::CloseSession.code());
             let request = ForwardedRequest { session, cxid, op, body: &[] };
-            self.inputs.push(learning.send_request(&request, None));
+            self.inputs.push(learning.send_request(&request));
         }
         None
     }
 
     /// Upgrades a local session to a global one. The client gets no separate reply for the upgrade, only the
     /// reply to the request that triggered it, which is queued next.
-    fn upgrade(&mut self, at: &Context<'_>, session: SessionId) {
+    pub(super) fn upgrade(&mut self, at: &Context<'_>, session: SessionId) {
         let learns = matches!(self.role, ServingRole::Learning(_));
         let kind = if learns { SessionKind::Remote } else { SessionKind::Global };
         let Some(timeout_ms) = self.sessions.upgrade(session, kind) else { return };
         if let ServingRole::Learning(learning) = &mut self.role {
             let (cxid, op) = (Xid::default(), OpCode::CreateSession.code());
             let request = ForwardedRequest { session, cxid, op, body: &timeout_ms.to_be_bytes() };
-            self.inputs.push(learning.send_request(&request, None));
+            self.inputs.push(learning.send_request(&request));
         } else {
             self.propose_own(at, |preparer, at| {
                 preparer.create_session(at, session, Xid::default(), timeout_ms)
@@ -142,6 +155,10 @@ impl<W> Serving<W> {
     /// Handles a `sync` request from a client of this ensemble member. The client gets its reply once this
     /// server has applied every transaction that the leader proposed before the `sync`.
     pub fn sync(&mut self, request: &ClientRequest<'_>, wait: impl FnOnce() -> W) -> WriteOutcome {
+        if let Some(held) = &mut self.held {
+            held.push(request, wait());
+            return WriteOutcome::Waits;
+        }
         let input = match &mut self.role {
             ServingRole::Leading(leading) => leading.sync(wait()),
             ServingRole::Learning(learning) => {

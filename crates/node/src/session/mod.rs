@@ -1,7 +1,9 @@
 //! Session tracking: expiry deadlines, connections and owners.
 
 mod ended;
+mod moves;
 mod pending;
+mod reports;
 #[cfg(test)]
 mod tests;
 
@@ -10,11 +12,13 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 use hashbrown::HashTable;
-use zabra_types::{KeeperError, Now, ServerId, SessionId};
-use zabra_zab::LinkId;
+use zabra_types::{KeeperError, Now, ServerId, SessionId, Zxid};
+use zabra_zab::{LinkId, SessionReport};
 
 use ended::EndedSessions;
+pub(crate) use moves::{Kept, MOVE_XID};
 pub use pending::{Pending, PendingRequests};
+use reports::Reports;
 
 /// The range of session timeouts that a server grants, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +94,7 @@ pub struct SessionTracker {
     reported: Now,
     /// Recently closed global sessions. Only maintained if local sessions are enabled.
     ended: EndedSessions,
+    reports: Reports,
 }
 
 #[derive(Debug)]
@@ -106,6 +111,12 @@ struct Session {
     /// The tick at which the session's expiry is next checked, which is its key in `SessionTracker::buckets`.
     /// Never later than the deadline.
     bucket: Option<u64>,
+    /// The time at which the session was last renewed.
+    heard: Now,
+    /// The zxid of the session's latest [move](moves) that this server knows of, or zero.
+    moved: Zxid,
+    /// Whether that move is the last one that this server has applied.
+    is_current: bool,
 }
 
 impl SessionTracker {
@@ -122,6 +133,7 @@ impl SessionTracker {
             disconnected: BTreeMap::new(),
             reported: Now::default(),
             ended: EndedSessions::default(),
+            reports: Reports::default(),
         }
     }
 
@@ -136,8 +148,18 @@ impl SessionTracker {
     pub fn clear(&mut self) {
         self.sessions.clear();
         self.buckets.clear();
+        self.forget_role();
+    }
+
+    fn forget_role(&mut self) {
         self.disconnected.clear();
         self.ended.clear();
+        self.reports = Reports::default();
+    }
+
+    /// Records how current this leader's knowledge of a learner's sessions is.
+    pub(crate) fn note_report(&mut self, link: LinkId, report: SessionReport) {
+        self.reports.insert(link, report);
     }
 
     /// Allocates a unique id for a new session, without tracking the session yet.
@@ -184,6 +206,9 @@ impl SessionTracker {
             closing: false,
             deadline,
             bucket: Some(deadline),
+            heard: now,
+            moved: Zxid::ZERO,
+            is_current: true,
         });
         self.buckets.entry(deadline).or_default().push(id);
         true
@@ -205,6 +230,9 @@ impl SessionTracker {
             closing: false,
             deadline: u64::MAX,
             bucket: None,
+            heard: Now::default(),
+            moved: Zxid::ZERO,
+            is_current: true,
         });
         None
     }
@@ -410,6 +438,7 @@ impl SessionTracker {
             if let Some(heard) = conn.and_then(&mut last_activity) {
                 self.postpone_to_later(id, heard);
             }
+            self.wait_for_learner(id, tick, now);
             if self.requeue_or_expire(id, tick) && self.set_closing(id) {
                 expired.push(id);
             }
@@ -451,7 +480,7 @@ impl SessionTracker {
             if !expires_here {
                 return true;
             }
-            session.deadline = deadline;
+            (session.deadline, session.heard) = (deadline, from);
             // A later deadline is noticed at the session's next expiry check. An earlier deadline requires
             // moving the session to an earlier expiry bucket.
             if session.bucket.is_none_or(|bucket| deadline < bucket) {
@@ -467,6 +496,19 @@ impl SessionTracker {
         let deadline = self.deadline(session.timeout_ms, last_activity).max(session.deadline);
         if let Some(session) = self.find_mut(id) {
             session.deadline = deadline;
+        }
+    }
+
+    /// Postpones a session that is due at tick `due` to the next tick, if its learner may still be vouching for it.
+    fn wait_for_learner(&mut self, id: SessionId, due: u64, now: Now) {
+        let next_tick = self.deadline(0, now);
+        if let Some(&Session { owner: Some(Owner::Learner(link)), deadline, heard, timeout_ms, .. }) =
+            self.find(id)
+            && deadline <= due
+            && self.reports.may_be_connected(link, heard, timeout_ms, now)
+            && let Some(session) = self.find_mut(id)
+        {
+            session.deadline = next_tick;
         }
     }
 

@@ -2,7 +2,7 @@
 
 use alloc::collections::{BTreeMap, VecDeque};
 use zabra_proto::{OpCode, TxnHeader, TxnType};
-use zabra_types::{SessionId, Xid};
+use zabra_types::{SessionId, Xid, Zxid};
 
 /// A request that has been forwarded to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,6 +11,9 @@ pub struct Pending<T> {
     pub xid: Xid,
     /// The request's opcode.
     pub op: OpCode,
+    /// The zxid at which the session moved to the request's connection, or zero. An earlier transaction with the
+    /// same xid comes from another connection, because some clients restart their xids.
+    pub moved: Zxid,
     /// The handle through which the client's reply is sent.
     pub origin: T,
 }
@@ -45,7 +48,10 @@ impl<T> PendingRequests<T> {
     /// pending on this learner.
     pub fn take(&mut self, txn: &TxnHeader) -> Option<Pending<T>> {
         let waiting = self.by_session.get_mut(&txn.session)?;
-        if !waiting.front().is_some_and(|first| is_response_to(first.xid, first.op, txn)) {
+        if !waiting
+            .front()
+            .is_some_and(|first| first.moved < txn.zxid && is_response_to(first.xid, first.op, txn))
+        {
             return None;
         }
         let request = waiting.pop_front();
@@ -89,7 +95,7 @@ fn is_response_to(xid: Xid, op: OpCode, txn: &TxnHeader) -> bool {
 mod tests {
     use super::*;
     use alloc::vec::Vec;
-    use zabra_types::{WallTime, Zxid};
+    use zabra_types::WallTime;
 
     const SESSION: SessionId = SessionId::from_raw(0x0200_0000_0000_0001);
 
@@ -99,7 +105,16 @@ mod tests {
     }
 
     fn request(xid: i32, op: OpCode, origin: char) -> Pending<char> {
-        Pending { xid: Xid::from_raw(xid), op, origin }
+        Pending { xid: Xid::from_raw(xid), op, moved: Zxid::ZERO, origin }
+    }
+
+    #[test]
+    fn transaction_from_before_a_move_is_not_the_response_to_a_request_of_the_new_connection() {
+        let mut pending = PendingRequests::default();
+        pending.push(SESSION, Pending { moved: Zxid::from_raw(11), ..request(1, OpCode::Create, 'b') });
+        let at = |zxid| TxnHeader { zxid: Zxid::from_raw(zxid), ..txn(SESSION, 1, TxnType::Create) };
+        assert_eq!(pending.take(&at(10)), None);
+        assert_eq!(pending.take(&at(12)).map(|request| request.origin), Some('b'));
     }
 
     #[test]

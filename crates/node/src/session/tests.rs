@@ -53,6 +53,22 @@ fn session_expires_within_one_tick_after_its_timeout() {
 }
 
 #[test]
+fn session_outlives_the_lease_of_a_learner_that_has_stopped_reporting() {
+    let link = LinkId(1);
+    // The client was last heard of at 0, and may have been silent for up to 800 ms while connected.
+    for (reported_until, leased_at, expires) in [(400, 450, 1700), (850, 900, 1300)] {
+        let mut sessions = tracker();
+        let id = sessions.create(1200, at(0));
+        assert!(sessions.revalidate(id, 1200, Owner::Learner(link), at(0)));
+        sessions.note_report(
+            link,
+            SessionReport { complete_until: at(reported_until), leased_at: at(leased_at) },
+        );
+        assert_eq!((0..).find(|&ms| !sessions.expire(at(ms), 10, |_| None).is_empty()), Some(expires));
+    }
+}
+
+#[test]
 fn connection_activity_extends_the_session() {
     let mut sessions = tracker();
     let id = sessions.create(250, at(0));

@@ -24,6 +24,10 @@ pub const PROTOCOL_VERSION_SNAPSHOT_REPLACES_LOG: i32 = 0x1_0001;
 /// version only if the learner announced it, so other servers never see it in LEADERINFO.
 pub const PROTOCOL_VERSION_EXTENDED: i32 = 0x1_0002;
 
+/// The protocol version of servers that exchange HEARTBEAT packets and keep their clients during elections. It
+/// includes [`PROTOCOL_VERSION_EXTENDED`], and is negotiated in the same way.
+pub const PROTOCOL_VERSION_HEARTBEATS: i32 = 0x1_0003;
+
 /// The body of FOLLOWERINFO and OBSERVERINFO, with which a learner identifies itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LearnerInfo {

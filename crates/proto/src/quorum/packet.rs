@@ -8,7 +8,7 @@ use core::fmt;
 use bytes::{Buf, Bytes, BytesMut};
 use zabra_types::{Epoch, Identity, Zxid};
 
-use super::{AckEpochData, LearnerInfo, PROTOCOL_VERSION, PROTOCOL_VERSION_EXTENDED};
+use super::{AckEpochData, LearnerInfo, PROTOCOL_VERSION};
 use crate::{DecodeError, DecodeReason, FieldLimit, Put, Reader};
 
 /// The offset of a packet's body, after its type, its zxid and the body's length.
@@ -91,6 +91,8 @@ packet_kinds! {
     /// Compares the members' data. Only Zabra has this packet, and its code leaves room for ZooKeeper to add
     /// types.
     Digest = 0x5A01, "DIGEST";
+    /// Shows several times per second that the sender is alive. Only Zabra has this packet.
+    Heartbeat = 0x5A02, "HEARTBEAT";
 }
 
 /// A packet on the quorum port.
@@ -141,10 +143,13 @@ impl QuorumPacket {
         Self::with_data(PacketKind::LeaderInfo, Zxid::new(epoch, 0), Bytes::from_static(VERSION))
     }
 
-    /// Creates a LEADERINFO packet that proposes `epoch` and grants [`PROTOCOL_VERSION_EXTENDED`].
-    pub const fn extended_leader_info(epoch: Epoch) -> Self {
-        const VERSION: &[u8] = &PROTOCOL_VERSION_EXTENDED.to_be_bytes();
-        Self::with_data(PacketKind::LeaderInfo, Zxid::new(epoch, 0), Bytes::from_static(VERSION))
+    /// Creates a LEADERINFO packet that proposes `epoch` and grants one of Zabra's protocol versions.
+    pub fn extended_leader_info(epoch: Epoch, version: i32) -> Self {
+        Self::with_data(
+            PacketKind::LeaderInfo,
+            Zxid::new(epoch, 0),
+            Bytes::copy_from_slice(&version.to_be_bytes()),
+        )
     }
 
     /// Creates an ACKEPOCH packet with the learner's last zxid and its response to the proposed epoch.
@@ -428,7 +433,7 @@ mod tests {
         for &kind in PacketKind::ALL {
             assert_eq!(PacketKind::from_code(kind.code()), Some(kind));
         }
-        assert_eq!(PacketKind::ALL.len(), 20);
+        assert_eq!(PacketKind::ALL.len(), 21);
         assert_eq!((PacketKind::from_code(0), PacketKind::from_code(20)), (None, None));
         assert_eq!(alloc::format!("{}", PacketKind::InformAndActivate), "INFORMANDACTIVATE");
     }

@@ -283,6 +283,10 @@ impl Commit<'_> {
             let mut replies = Replies { core, tally, conn: &conn, outbox: &mut outbox, tree };
             replies.record_reply(start, op, xid, last_zxid, latency);
             replies.run_released(watches, latency);
+            conn.note_answer(tally.now, latency);
+        } else if outbox.gate.is_waiting() {
+            // An earlier `sync` lost its answer in an election, and can no longer be answered in order.
+            conn.abort();
         }
         drop(outbox);
         self.touched.add_reply(conn);

@@ -38,7 +38,7 @@ pub(super) fn connect(core: &Arc<Core>, conn: &Arc<Conn>, frame: &[u8]) -> Resul
     let mut reader = Reader::with_limit(frame, core.rules.field_limit());
     let request = ConnectRequest::decode(&mut reader)
         .map_err(|error| Closed::ProtocolError(format!("the connect request cannot be read: {error}")))?;
-    if !core.lifecycle.is_running() {
+    if !core.lifecycle.accepts_clients() {
         return Err(Closed::ByServer);
     }
     core.stats.connection_request_count.increment();

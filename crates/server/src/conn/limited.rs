@@ -92,7 +92,7 @@ impl Batch<'_> {
                 }
             }
         }
-        if !fits || demand.grows && limits.is_disk_low() {
+        if !fits || demand.grows && limits.is_disk_low() && !core.lifecycle.is_shedding() {
             match fits {
                 true => limits.refused_for_disk.increment(),
                 false => limits.note_refusal(conn, core.clock.now()),

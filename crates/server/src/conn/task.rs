@@ -204,6 +204,8 @@ struct Task<'a> {
     is_full: bool,
     /// Whether a request was in flight when the output buffer was last checked.
     is_waiting: bool,
+    /// Whether output is waiting for the server's lease.
+    awaits_lease: bool,
     pace: Pace,
 }
 
@@ -234,6 +236,7 @@ impl<'a> Task<'a> {
             wants_input: false,
             is_full: false,
             is_waiting: false,
+            awaits_lease: false,
             pace: Pace::new(core.rules.busy_poll),
         }
     }
@@ -249,7 +252,7 @@ impl<'a> Task<'a> {
                 if self.input_closed
                     || outbox.closing
                     || self.held_back.is_some()
-                    || !self.core.lifecycle.is_running() =>
+                    || self.core.lifecycle.is_stopping() =>
             {
                 false
             }
@@ -339,7 +342,15 @@ impl<'a> Task<'a> {
                 let is_over =
                     (outbox.closing || self.input_closed && !has_requests) && !outbox.gate.is_waiting();
                 if self.sending.is_empty() {
-                    if !outbox.bytes.is_empty() {
+                    // The last output needs no lease, because the client sees the close right after it.
+                    let has_output = !outbox.bytes.is_empty();
+                    if has_output && !is_over && !self.conn.may_send() {
+                        self.awaits_lease = true;
+                    } else if has_output {
+                        if std::mem::take(&mut self.awaits_lease) {
+                            // The C client sends no pings while it awaits replies.
+                            self.conn.record_activity(self.core.clock.now());
+                        }
                         let Outbox { bytes, inserts, .. } = &mut *outbox;
                         self.sending.swap_in(bytes, inserts);
                         outbox.events_len = 0;
@@ -361,6 +372,7 @@ impl<'a> Task<'a> {
                 outbox.task_is_idle = self.sending.is_empty()
                     && self.wants_input
                     && !self.is_paused
+                    && !self.awaits_lease
                     && !self.turns.has_reservation()
                     && self.stage == Stage::Serving;
                 is_over

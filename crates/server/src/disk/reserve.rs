@@ -10,10 +10,12 @@ use tokio::task::spawn_blocking;
 use tracing::{error, info, warn};
 use zabra_storage::{DiskSpace, space};
 use zabra_system::chain;
+use zabra_zab::Input;
 
 use super::purge::purge_now;
 use super::reclaim::{self, Goal, ReclaimError, room_for_snapshot};
 use super::snapshots::estimated_len;
+use crate::quorum;
 use crate::state::Core;
 
 /// The default reserve is this fraction of the disk, up to [`DEFAULT_MAX`].
@@ -101,7 +103,14 @@ fn update_limits(core: &Core, volumes: &[Volume<'_>]) {
     core.storage.disk_allowance.set(volumes.iter().map(Volume::allowance).min().unwrap_or(u64::MAX));
     let short = volumes.iter().find(|volume| volume.free < volume.needed);
     if short.is_some() != core.limits.is_disk_low() {
+        // If other members can serve the clients, they leave before the refusals start and return after they end.
+        let report = |is_full| {
+            let is_due = core.is_member() && is_full == short.is_some();
+            quorum::handle_inputs(core, is_due.then_some(Input::DiskFull(is_full)));
+        };
+        report(true);
         core.limits.change(&core.conns, |settings| settings.is_disk_low = short.is_some());
+        report(false);
         match short {
             Some(Volume { dir, free, needed, .. }) => error!(
                 "the disk is nearly full: {} has {} MiB free, less than the reserve of {} MiB (diskReserveBytes). Requests \

@@ -104,7 +104,7 @@ fn truncate(core: &Core, ensemble: &Ensemble, log: &mut TxnLog, zxid: Zxid) -> R
         }
         let mut serving_state = core.serving_state.lock();
         // The server may have been without a leader long enough to enter read-only mode.
-        requests::interrupt_read_only(core, &mut serving_state);
+        requests::disconnect_before_reload(core, &mut serving_state);
         quorum::replace_tree(core, reloaded.tree);
     }
     Ok(true)

@@ -182,7 +182,7 @@ impl MetricsPage {
         self.gauge(
             catalog::SERVING,
             None,
-            flag(core.lifecycle.is_running() && !core.lifecycle.is_read_only()),
+            flag(core.lifecycle.accepts_clients() && !core.lifecycle.is_read_only()),
         );
         self.gauge(catalog::CONFIG_FILE_INVALID, None, flag(core.live.is_file_invalid.load(Relaxed)));
         self.gauge(catalog::CONFIG_RESTART_PENDING, None, core.live.restart_pending.load(Relaxed) as f64);

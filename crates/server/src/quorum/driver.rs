@@ -17,10 +17,11 @@ use zabra_node::{Proposal, Serving, ServingRole};
 use zabra_proto::PacketKind;
 use zabra_system::Clock;
 use zabra_tree::Tree;
-use zabra_types::{Epoch, Now, WallTime, Zxid};
-use zabra_zab::{Input, LinkId, Output, Role, StoreOp};
+use zabra_types::{Epoch, Now, ServerId, WallTime, Zxid};
+use zabra_zab::{Input, LinkId, Output, Role, StoreOp, TransferError};
 
 use super::age::age_ms;
+use super::failover::{self, TransferFailure};
 use super::{integrity, members, requests};
 use crate::apply::commit::{self, DeferredWork};
 use crate::state::{
@@ -137,6 +138,18 @@ fn handle_peer_deadline(core: &Core) {
             member.peer.handle_deadline(now, outputs);
         }
     });
+}
+
+/// Hands the leadership to `to`, or to the best follower, and returns the new leader.
+pub(crate) async fn transfer_leadership(
+    core: &Core,
+    to: Option<ServerId>,
+    timeout: Duration,
+) -> Result<ServerId, TransferFailure> {
+    let mut started = Err(TransferError::NotLeader);
+    call_peer(core, |member, now, outputs| started = member.peer.transfer(now, to, outputs));
+    let to = started.map_err(TransferFailure::Refused)?;
+    failover::wait_for_successor(core, to, timeout).await.map(|()| to)
 }
 
 fn call_peer(core: &Core, call: impl FnOnce(&mut Member, Now, &mut Vec<Output>)) {
@@ -415,6 +428,17 @@ impl<'a> OutputExecutor<'a> {
                     election.notify(to, &notification);
                 }
             }
+            Output::Signal { to, signal } => {
+                if let Some(election) = ensemble.election() {
+                    election.signal(to, signal);
+                }
+            }
+            Output::Lease(lease) => {
+                serving_state.serving.set_lease(lease);
+                core.conns.set_lease(serving_state.serving.lease());
+            }
+            Output::Reported { link, report } => serving_state.serving.note_report(link, report),
+            Output::Failover(event) => failover::log_event(event),
             Output::AskOracle(ticket) => {
                 ensemble.oracle_question.send_replace(Some(ticket));
             }
@@ -446,6 +470,9 @@ impl<'a> OutputExecutor<'a> {
             }
             Output::Became(role) => self.change_role(serving_state, role),
             Output::FromLeader { link, packet } => requests::from_leader(core, serving_state, link, &packet),
+            Output::KeepClients(keeps) => requests::keep_clients(core, serving_state, keeps),
+            Output::Shed(trouble) => failover::shed(core, ensemble, trouble),
+            Output::HoldWrites => serving_state.serving.hold_writes(),
             Output::Synced(token) => requests::synced(core, serving_state, token),
             Output::ComputeDigest(ticket) => {
                 let digest = core.db.tree.read().state_digest();
@@ -538,7 +565,7 @@ fn log_role_change(before: Role, role: Role) {
         Role::Looking => match before {
             Role::Leading(_) | Role::Following { .. } | Role::Observing { .. } => {
                 warn!(
-                    "LOOKING: the leader or its quorum is lost; not serving clients until a leader is elected"
+                    "LOOKING: the leader or its quorum is lost; accepting no clients until a leader is elected"
                 );
             }
             Role::Looking | Role::PreparingToLead | Role::Synchronizing(_) => info!("LOOKING for a leader"),

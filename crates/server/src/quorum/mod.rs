@@ -8,6 +8,7 @@
 mod age;
 mod damage;
 mod driver;
+mod failover;
 pub(crate) mod files;
 pub(crate) mod founding;
 mod history;
@@ -20,6 +21,7 @@ mod start;
 
 pub(crate) use self::age::age_ms;
 pub(crate) use self::damage::{report_damage, report_if_damaged};
-pub(crate) use self::driver::{adopt_restored, handle_inputs, release_and_notify};
+pub(crate) use self::driver::{adopt_restored, handle_inputs, release_and_notify, transfer_leadership};
+pub(crate) use self::failover::TransferFailure;
 pub(crate) use self::members::{replace_tree, swap_tree};
 pub(crate) use self::start::{begin, member, recent_limits};

@@ -68,6 +68,7 @@ pub(super) fn peer(config: &Config, ensemble: &Ensemble) -> Options {
         snap_syncs_max: quorum.snap_syncs_max,
         diff_syncs_max: quorum.diff_syncs_max,
         repair: if quorum.repair { RepairMode::Repair } else { RepairMode::Report },
+        failover: options::failover(config),
     }
 }
 

@@ -17,7 +17,14 @@ use zabra_auth::ip_identity;
 use zabra_config::EnforcedAuth;
 use zabra_net::transport::WriteHalf;
 use zabra_node::{ConnId, Dialect, Gate, GateToken, QueuedRead, SharedDataInsert};
+use zabra_system::Clock;
 use zabra_types::{Identity, Now, SessionId};
+use zabra_zab::Lease;
+
+use super::lease::SharedLease;
+
+/// A faster reply makes no difference to a session's expiry.
+const SLOW_ANSWER_MS: u64 = 20;
 
 /// The maximum number of bytes that the thread producing replies writes to a client's socket itself. Longer
 /// output takes time to copy, so the connection's async task sends it instead.
@@ -102,6 +109,7 @@ pub(crate) struct Conn {
     required_auth: Option<Arc<EnforcedAuth>>,
     /// The dialect of the client protocol, which the first request decides.
     dialect: OnceLock<Dialect>,
+    lease: Arc<SharedLease>,
 }
 
 /// The outgoing queue of a client connection: frames that are ready to send, followed by requests that still
@@ -242,7 +250,7 @@ pub(crate) struct ConnStats {
 impl Default for ConnStats {
     fn default() -> Self {
         Self {
-            established_ms: zabra_system::Clock::wall().millis(),
+            established_ms: Clock::wall().millis(),
             received: 0,
             sent: 0,
             last_op: "NA",
@@ -345,9 +353,25 @@ impl Conn {
     /// connection's task to send it.
     pub(crate) fn send_or_wake(&self) {
         // An aborted connection sends nothing more.
-        if self.is_aborted() || !self.outbox().send_now() {
+        if self.is_aborted() || !self.lease.covers(self.timeout_ms()) || !self.outbox().send_now() {
             self.wake();
         }
+    }
+
+    /// Returns whether the server's lease allows sending to this client. If not, the next lease wakes the
+    /// connection's task.
+    #[inline]
+    pub(crate) fn may_send(&self) -> bool {
+        self.lease.covers_or_wait(self.id, self.timeout_ms())
+    }
+
+    /// Reads no more requests, and closes the connection once those in flight are answered.
+    pub(crate) fn close_when_answered(&self) {
+        if self.session() == SessionId::NONE {
+            return self.abort();
+        }
+        self.outbox().closing = true;
+        self.wake();
     }
 
     /// Closes the connection immediately, without sending anything.
@@ -364,6 +388,15 @@ impl Conn {
     /// Records activity from the client.
     pub(crate) fn record_activity(&self, now: Now) {
         self.last_activity_ms.store(now.millis(), Relaxed);
+    }
+
+    /// Counts a slow reply as activity. The C client sends no pings while it awaits a reply, and trusts its session
+    /// from the time of the reply.
+    #[inline]
+    pub(crate) fn note_answer(&self, now: Now, latency_ms: u64) {
+        if latency_ms >= SLOW_ANSWER_MS {
+            self.record_activity(now);
+        }
     }
 
     /// Returns the time of the client's last activity.
@@ -415,6 +448,7 @@ impl Conn {
 #[derive(Debug, Default)]
 pub(crate) struct Connections {
     slots: RwLock<Slots>,
+    lease: Arc<SharedLease>,
 }
 
 #[derive(Debug, Default)]
@@ -424,6 +458,15 @@ struct Slots {
 }
 
 impl Connections {
+    pub(super) fn new(clock: Clock, heartbeat_interval: Duration) -> Self {
+        Self { slots: RwLock::default(), lease: Arc::new(SharedLease::new(clock, heartbeat_interval)) }
+    }
+
+    /// Publishes the server's lease, and wakes the connections that were waiting for one.
+    pub(crate) fn set_lease(&self, lease: Lease) {
+        self.lease.set(lease).into_iter().filter_map(|id| self.get(id)).for_each(|conn| conn.wake());
+    }
+
     /// Registers a new connection.
     pub(crate) fn open(&self, client: Incoming, now: Now) -> Arc<Conn> {
         let Incoming { remote, port, identities, required_auth } = client;
@@ -447,6 +490,7 @@ impl Connections {
             identities: Mutex::new(identities.into()),
             required_auth,
             dialect: OnceLock::new(),
+            lease: Arc::clone(&self.lease),
         });
         slots.conns[number as usize] = Some(Arc::clone(&conn));
         conn

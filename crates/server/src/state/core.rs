@@ -18,7 +18,7 @@ use zabra_storage::Disk;
 use zabra_system::Clock;
 use zabra_tree::Tree;
 use zabra_types::Zxid;
-use zabra_zab::IntegrityStatus;
+use zabra_zab::{IntegrityStatus, Trouble};
 
 use super::admission::AdmissionControl;
 use super::conns::Connections;
@@ -37,6 +37,7 @@ use super::rules::Rules;
 use super::security::ServerSecurity;
 use super::storage::Storage;
 use super::waiter::Waiter;
+use crate::options;
 use crate::stats::ServerStats;
 
 /// The default trace mask (`ZooTrace`): requests, sessions, events and leader packets, but not pings.
@@ -130,11 +131,14 @@ impl Core {
             storage: Storage::new(&config, disk, unusable_snapshots),
             feed: config.archive.url.is_some().then(|| Arc::new(FeedState::new(tree.last_zxid()))),
             security: ServerSecurity::new(security, logins),
+            conns: Connections::new(
+                clock,
+                options::failover(&config).heartbeat_interval(config.sessions.tick_time),
+            ),
             config,
             clock,
             serving_state: Mutex::new(serving_state),
             db: Database::new(tree),
-            conns: Connections::default(),
             waker,
             ensemble,
             stats: ServerStats::default(),
@@ -171,6 +175,11 @@ impl Core {
     pub(crate) fn integrity(&self) -> Option<IntegrityStatus> {
         self.ensemble.as_ref()?;
         self.serving_state.lock().member.as_ref().map(|member| member.peer.integrity())
+    }
+
+    /// Returns the reason why this server sends its clients to other members.
+    pub(crate) fn trouble(&self) -> Option<Trouble> {
+        *self.ensemble.as_ref()?.trouble.lock()
     }
 
     /// Returns whether this server is an ensemble member.

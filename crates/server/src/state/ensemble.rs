@@ -14,7 +14,7 @@ use zabra_net::quorum::links::Links;
 use zabra_system::Clock;
 use zabra_tree::Tree;
 use zabra_types::{Members, Now, ServerId, ServerSpec, Zxid};
-use zabra_zab::{Input, Membership, Output, Peer, Role, Ticket};
+use zabra_zab::{Input, Membership, Output, Peer, Role, Ticket, Trouble};
 
 /// State shared by all parts of an ensemble member.
 #[derive(Debug)]
@@ -27,6 +27,8 @@ pub(crate) struct Ensemble {
     pub(crate) own: Mutex<Option<ServerSpec>>,
     /// This server's role and when it began, as last reported by the Zab state machine.
     pub(crate) role: Mutex<RoleSince>,
+    /// The reason why this server sends its clients to other members.
+    pub(crate) trouble: Mutex<Option<Trouble>>,
     pub(crate) ports: OnceLock<Ports>,
     pub(crate) timer: Timer,
     /// Signals that inputs are queued for the Zab state machine.
@@ -84,6 +86,7 @@ impl Ensemble {
             membership: watch::Sender::new(peer.membership().clone()),
             own: Mutex::new(peer.membership().committed().servers.get(&id).cloned()),
             role: Mutex::new(RoleSince { role: Role::Looking, since: now, leaderless_since: Some(now) }),
+            trouble: Mutex::default(),
             ports: OnceLock::new(),
             timer: Timer { armed: AtomicU64::new(u64::MAX), changed: Notify::new() },
             inputs_queued: Notify::new(),

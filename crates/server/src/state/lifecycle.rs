@@ -1,6 +1,6 @@
 //! Whether the server is serving clients, shutting down or has failed.
 
-use std::sync::atomic::{AtomicU8, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::SeqCst};
 
 use tokio::sync::watch;
 use zabra_config::Config;
@@ -12,7 +12,7 @@ use zabra_node::ServingRole;
 enum Availability {
     /// The server is serving clients.
     Serving,
-    /// The server rejects clients, either because the ensemble has no leader or because this server is the
+    /// The server rejects new clients, either because the ensemble has no leader or because this server is the
     /// leader and `leaderServes` is off.
     Closed,
     /// Only read-only clients are served, because there is no leader (`readonlymode.enabled`).
@@ -40,6 +40,8 @@ impl Availability {
 #[derive(Debug)]
 pub(crate) struct Lifecycle {
     availability: AtomicU8,
+    /// Whether the server sends its clients to other members.
+    sheds: AtomicBool,
     failure: watch::Sender<Option<String>>,
 }
 
@@ -47,11 +49,26 @@ impl Lifecycle {
     pub(super) fn new<W>(role: &ServingRole<W>, config: &Config) -> Self {
         Self {
             availability: AtomicU8::new(Availability::of(role, config) as u8),
+            sheds: AtomicBool::new(false),
             failure: watch::Sender::new(None),
         }
     }
 
-    /// Returns whether the server is serving clients, including in read-only mode.
+    /// Returns whether the server accepts clients, including in read-only mode.
+    pub(crate) fn accepts_clients(&self) -> bool {
+        self.is(Availability::ReadOnly) || self.is(Availability::Serving) && !self.is_shedding()
+    }
+
+    /// Returns whether the server sends its clients to other members.
+    pub(crate) fn is_shedding(&self) -> bool {
+        self.sheds.load(SeqCst)
+    }
+
+    pub(crate) fn set_shedding(&self, sheds: bool) {
+        self.sheds.store(sheds, SeqCst);
+    }
+
+    /// Returns whether the server has a role in which it can serve clients, including read-only mode.
     pub(crate) fn is_running(&self) -> bool {
         self.is(Availability::Serving) || self.is(Availability::ReadOnly)
     }
@@ -71,7 +88,7 @@ impl Lifecycle {
         self.availability.load(SeqCst) >= Availability::Draining as u8
     }
 
-    /// Whether the server is running but serves no clients, as during an election.
+    /// Whether the server is running but accepts no clients, as during an election.
     pub(crate) fn is_closed(&self) -> bool {
         self.is(Availability::Closed)
     }

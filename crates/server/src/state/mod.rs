@@ -21,6 +21,7 @@ mod flush;
 mod flushed;
 mod integrity;
 mod journal;
+mod lease;
 mod lifecycle;
 mod limiter;
 mod limits;

@@ -64,6 +64,13 @@ pub(crate) struct Waiter {
 }
 
 impl Waiter {
+    /// Returns the connection that sent the request.
+    pub(crate) fn conn(&self) -> &Arc<Conn> {
+        let (Origin::Request { conn, .. } | Origin::Connect { conn, .. } | Origin::Sync { conn, .. }) =
+            &self.origin;
+        conn
+    }
+
     /// Creates a waiter and counts the request as outstanding.
     pub(crate) fn enter(
         stats: &ServerStats,

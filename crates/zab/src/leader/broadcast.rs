@@ -313,6 +313,10 @@ impl Leader {
     /// Queues a `sync` request. The leader answers it after committing all proposals that were outstanding
     /// when it arrived, and after confirming that it was still the leader at that time.
     pub(crate) fn sync(&mut self, ctx: &mut Context<'_>, learner: Option<LinkId>, token: SyncToken) {
+        if self.retired.is_some() {
+            // The writes before this request have been dropped, so an answer would overtake theirs.
+            return;
+        }
         let syncer = learner.map_or(SyncOrigin::Own(token), SyncOrigin::Learner);
         let round = self.confirm(ctx);
         self.broadcast.syncs.push_back(PendingSync {

@@ -6,12 +6,12 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use zabra_proto::{
-    AckEpochData, LearnerInfo, PROTOCOL_VERSION, PROTOCOL_VERSION_EXTENDED,
+    AckEpochData, LearnerInfo, PROTOCOL_VERSION, PROTOCOL_VERSION_EXTENDED, PROTOCOL_VERSION_HEARTBEATS,
     PROTOCOL_VERSION_SNAPSHOT_REPLACES_LOG, PacketKind, QuorumPacket,
 };
 use zabra_types::{Epoch, Members, ServerId, Zxid};
 
-use super::learner::LearnerKind;
+use super::learner::{Contact, LearnerKind};
 use super::oracle::own_epoch;
 use super::{Leader, Phase, Stage, StateSummary};
 use crate::context::{Context, REMOTE_EPOCH_MAX};
@@ -63,6 +63,10 @@ impl Leader {
         // An observer master forwards requests, so it can grant only what its own leader has granted.
         learner.is_extended =
             info.protocol_version >= PROTOCOL_VERSION_EXTENDED && ctx.state.leader_is_extended;
+        let has_heartbeats = info.protocol_version >= PROTOCOL_VERSION_HEARTBEATS
+            && ctx.options.has_heartbeats()
+            && !matches!(self.stage, Stage::Relaying { .. });
+        learner.contact = has_heartbeats.then(|| Contact::new(ctx.now));
         learner.counts = kind == LearnerKind::Follower || ctx.state.has(Sabotage::CountNonVoters);
         learner.enter(Phase::Introduced, beat);
         let follower = learner.follower();
@@ -112,8 +116,10 @@ impl Leader {
         let beat = self.beats.count();
         let Some(learner) = self.learners.get_mut(&link) else { return };
         learner.enter(Phase::Offered, beat);
-        let packet = if learner.is_extended {
-            QuorumPacket::extended_leader_info(epoch)
+        let packet = if learner.contact.is_some() {
+            QuorumPacket::extended_leader_info(epoch, PROTOCOL_VERSION_HEARTBEATS)
+        } else if learner.is_extended {
+            QuorumPacket::extended_leader_info(epoch, PROTOCOL_VERSION_EXTENDED)
         } else {
             QuorumPacket::leader_info(epoch)
         };

@@ -1,7 +1,11 @@
 //! The leader's view of a learner.
 
-use zabra_types::{ServerId, Zxid};
+use core::time::Duration;
 
+use zabra_proto::BeatReply;
+use zabra_types::{Now, ServerId, Zxid};
+
+use crate::delay::Delay;
 use crate::{LinkId, Membership, Ticket};
 
 /// The leader's state for one learner link.
@@ -26,6 +30,31 @@ pub(super) struct Learner {
     /// The leader's heartbeat count at the learner's last packet or phase change, from which inactivity is
     /// measured.
     pub(super) last_activity: u64,
+    /// Whether a packet has arrived since the last HEARTBEAT was sent.
+    pub(super) is_heard: bool,
+    /// Present if the connection carries HEARTBEAT packets.
+    pub(super) contact: Option<Contact>,
+}
+
+/// The results of the heartbeats with one learner.
+#[derive(Debug)]
+pub(super) struct Contact {
+    /// The latest reply and the time of its arrival.
+    pub(super) reply: Option<(BeatReply, Now)>,
+    /// How long no packet has arrived.
+    pub(super) silence: Duration,
+    pub(super) delay: Delay,
+    pub(super) has_lease: bool,
+}
+
+impl Contact {
+    pub(super) fn new(now: Now) -> Self {
+        Self { reply: None, silence: Duration::ZERO, delay: Delay::new(now), has_lease: false }
+    }
+
+    pub(super) fn is_healthy(&self, timeout: Duration) -> bool {
+        self.silence < timeout && self.reply.is_none_or(|(reply, _)| reply.is_healthy)
+    }
 }
 
 /// The kind of learner, determined by whether it sends FOLLOWERINFO or OBSERVERINFO.
@@ -182,6 +211,8 @@ impl Learner {
             phase: Phase::Connected,
             connected_at: beat,
             last_activity: beat,
+            is_heard: false,
+            contact: None,
         }
     }
 
@@ -222,6 +253,7 @@ impl Learner {
     /// Resets the inactivity timer after a packet from the learner.
     pub(super) fn record_activity(&mut self, beat: u64) {
         self.last_activity = beat;
+        self.is_heard = true;
     }
 
     /// Moves the learner to `phase` and resets its inactivity timer.

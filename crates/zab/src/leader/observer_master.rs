@@ -4,6 +4,7 @@
 //! reused to synchronize, inform and ping observers, in a stage in which it makes no commit decisions. The
 //! follower supplies the commits, and observers' requests are forwarded through [`Relay`].
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 
 use zabra_proto::{PacketKind, QuorumPacket, StateDigest};
@@ -11,7 +12,7 @@ use zabra_types::{Epoch, ServerId, Zxid};
 
 use super::relay::{Relay, Requester};
 use super::sync::is_beginning_of_epoch;
-use super::{Beats, Broadcast, Comparison, Confirmation, Leader, Phase, Stage, StateSummary};
+use super::{Beats, Broadcast, Comparison, Confirmation, Heartbeats, Leader, Phase, Stage, StateSummary};
 use crate::context::Context;
 use crate::{CloseReason, LinkId, Ticket};
 
@@ -38,6 +39,8 @@ impl ObserverMaster {
             confirmation: Confirmation::default(),
             comparison: Comparison::default(),
             beats: Beats::from(ctx.now, ctx.options.tick),
+            heartbeats: Heartbeats::default(),
+            transfers: Box::default(),
             retired: None,
         };
         Self { observers, relay: Relay::over(link) }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use zabra_proto::{PacketKind, QuorumPacket};
 use zabra_types::{Epoch, Zxid};
 
-use super::learner::{BroadcastProgress, Syncing};
+use super::learner::{BroadcastProgress, Contact, Syncing};
 use super::sync::{SyncChoice, SyncStart, SyncView, is_beginning_of_epoch};
 use super::{Leader, Phase, Stage, SyncMode};
 use crate::context::Context;
@@ -294,6 +294,7 @@ impl Leader {
         ctx.apply_upto(self.broadcast.committed());
         self.enter(Stage::Leading { epoch });
         self.complete_change(ctx);
+        self.review_health(ctx);
         if self.retired.is_none() && !ctx.state.integrity.is_quarantined() {
             ctx.out.push(Output::Became(Role::Leading(epoch)));
         }
@@ -322,6 +323,11 @@ impl Leader {
         }
         let votes = learner.votes(ctx.membership);
         learner.enter(Phase::Active(flow), beat);
+        if let Some(contact) = &mut learner.contact {
+            // The time spent on synchronization is no sign of a slow link.
+            *contact = Contact::new(ctx.now);
+            self.send_beats(ctx, |other, _| other == link);
+        }
         if votes {
             self.send_confirmation_ping(ctx, link);
         }

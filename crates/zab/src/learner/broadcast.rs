@@ -1,6 +1,7 @@
 //! The learner's side of the broadcast phase (`Follower.processPacket`, `Observer.processPacket`).
 
 use alloc::boxed::Box;
+use core::time::Duration;
 
 use bytes::Bytes;
 use zabra_proto::{PacketKind, QuorumPacket};
@@ -8,13 +9,14 @@ use zabra_types::{Epoch, Zxid};
 
 use super::compare::Comparison;
 use super::continuity::{Continuity, check_continuity};
+use super::heartbeat::Heartbeats;
 use super::proposals::ProposalTracker;
 use super::reconfig::{activate, note_proposal};
 use super::{LeaderLink, LearnerKind, Transition, TransitionResult, body, body_after_leader_id};
 use crate::context::{Context, State};
 use crate::leader::ObserverMaster;
 use crate::membership_codec::designated_leader;
-use crate::{CloseReason, Output, Role};
+use crate::{CloseReason, Lease, Output, Role};
 
 /// The broadcast phase of a learner.
 #[derive(Debug)]
@@ -24,6 +26,8 @@ pub(super) struct Broadcast {
     /// master.
     pub(super) master: Option<Box<ObserverMaster>>,
     pub(super) comparison: Comparison,
+    /// Present if the link carries HEARTBEAT packets.
+    pub(super) heartbeats: Option<Box<Heartbeats>>,
     /// Whether this server only logs and acknowledges, because its data is damaged or differs. The role ends
     /// whenever that changes.
     is_quarantined: bool,
@@ -38,8 +42,20 @@ impl Broadcast {
             .then(|| {
                 Box::new(ObserverMaster::begin(ctx, line.link, decisions.epoch(), decisions.committed()))
             });
-        let mut broadcast =
-            Self { proposals: decisions, master, comparison: Comparison::default(), is_quarantined };
+        let heartbeats = ctx.state.leader_has_heartbeats.then(Box::default);
+        if heartbeats.is_some() {
+            ctx.state.health.set_lease(Lease::None, ctx.out);
+            ctx.state.health.review(ctx.options, Duration::ZERO, ctx.out);
+        } else {
+            ctx.state.health.fall_back(ctx.out);
+        }
+        let mut broadcast = Self {
+            proposals: decisions,
+            master,
+            comparison: Comparison::default(),
+            heartbeats,
+            is_quarantined,
+        };
         ctx.apply_upto(broadcast.proposals.committed());
         if !is_quarantined {
             ctx.out.push(Output::Became(broadcast.role(line)));
@@ -105,11 +121,18 @@ impl Broadcast {
                     &packet,
                 )?;
             }
+            (_, PacketKind::Heartbeat) => {
+                let heartbeats = self.heartbeats.as_mut().ok_or(CloseReason::Unexpected(kind))?;
+                return heartbeats.handle_packet(ctx, line, self.proposals.epoch(), &packet);
+            }
             // The application is not serving, so it has no sessions to report and would not answer.
             (_, PacketKind::Ping) if self.is_quarantined => {
                 ctx.send_data(line.link, kind, zxid, Bytes::new())
             }
             (_, PacketKind::Ping | PacketKind::Revalidate | PacketKind::Sync) => {
+                if let (PacketKind::Ping, Some(heartbeats)) = (kind, &mut self.heartbeats) {
+                    heartbeats.note_ping();
+                }
                 let own = match &mut self.master {
                     Some(master) => master.route_response(ctx, packet),
                     None => Some(packet),

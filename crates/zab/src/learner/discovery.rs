@@ -2,8 +2,8 @@
 //! (`Learner.registerWithLeader`).
 
 use zabra_proto::{
-    AckEpochData, LearnerInfo, PROTOCOL_VERSION, PROTOCOL_VERSION_EXTENDED, PacketKind, QuorumPacket,
-    read_protocol_version,
+    AckEpochData, LearnerInfo, PROTOCOL_VERSION, PROTOCOL_VERSION_EXTENDED, PROTOCOL_VERSION_HEARTBEATS,
+    PacketKind, QuorumPacket, read_protocol_version,
 };
 use zabra_types::{Epoch, Zxid};
 
@@ -31,7 +31,10 @@ impl Discovery {
     pub(super) fn begin(ctx: &mut Context<'_>, line: &LeaderLink) -> Self {
         let info = LearnerInfo {
             server: Some(ctx.options.id),
-            protocol_version: PROTOCOL_VERSION_EXTENDED,
+            protocol_version: match ctx.options.has_heartbeats() {
+                true => PROTOCOL_VERSION_HEARTBEATS,
+                false => PROTOCOL_VERSION_EXTENDED,
+            },
             config_version: ctx.membership.committed().version,
         };
         let kind = match line.kind {
@@ -57,6 +60,8 @@ impl Discovery {
                 check_sync_point(epoch, zxid)?;
                 // A leader with a quorum has accepted this server's history.
                 ctx.state.integrity.is_needed_as_leader = false;
+                // A snapshot triggers no watches, and does not show which forwarded writes it contains.
+                ctx.state.health.keep_clients(false, ctx.out);
                 *self = Self::ReceivingSnapshot { epoch, zxid };
                 Ok(Transition::Stay)
             }
@@ -92,6 +97,8 @@ impl Discovery {
             return Err(CloseReason::OldEpoch(epoch));
         }
         ctx.state.leader_is_extended = version >= PROTOCOL_VERSION_EXTENDED;
+        ctx.state.leader_has_heartbeats =
+            version >= PROTOCOL_VERSION_HEARTBEATS && ctx.options.has_heartbeats();
         *self = if epoch > accepted {
             Self::Promising { epoch, ticket: ctx.store(StoreOp::AcceptedEpoch(epoch)) }
         } else {

@@ -21,6 +21,7 @@ impl Peer {
         notification: Notification,
         out: &mut Vec<Output>,
     ) -> Verdict {
+        self.note_sign_of_life(now, from, out);
         if self.learn_members(now, &notification, out) {
             // The votes so far were cast under a different membership.
             self.leave(now, out);
@@ -174,6 +175,7 @@ impl Peer {
         if !self.data.state.integrity.note_damage(self.data.options.repair) {
             return Verdict::Stay;
         }
+        self.data.state.health.keep_clients(false, out);
         match self.role() {
             Role::Leading(_) => {
                 out.push(Output::Integrity(IntegrityEvent::LedUntil(self.data.state.history.last())));
@@ -230,6 +232,7 @@ impl Peer {
                 Verdict::Stay
             }
             Input::Propose { zxid, payload } => leader.propose(ctx, zxid, payload),
+            Input::WritesHeld => leader.hand_over(ctx),
             Input::Sync { learner, token } => {
                 leader.sync(ctx, learner, token);
                 Verdict::Stay

@@ -47,6 +47,7 @@ impl Peer {
         if let Some(epoch) = established.filter(|_| !self.settled) {
             self.election.settled(epoch);
             self.settled = true;
+            self.data.state.health.leaderless = Duration::ZERO;
             self.retry.reset();
             self.data.state.integrity.is_needed_as_leader = false;
         }
@@ -83,6 +84,10 @@ impl Peer {
         }
         self.election.leave();
         self.settled = false;
+        if ctx.state.integrity.is_quarantined() {
+            ctx.state.health.keep_clients(false, ctx.out);
+        }
+        ctx.state.health.end_role(ctx.out);
         if !was_looking {
             ctx.out.push(Output::Became(Role::Looking));
         }

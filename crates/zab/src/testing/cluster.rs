@@ -388,7 +388,15 @@ impl Cluster {
             Output::Append { .. } | Output::Store { .. } | Output::FindInLog { .. } => {
                 server.disk.enqueue(output, &server.tree);
             }
-            Output::ConnectToMaster { .. } | Output::AskOracle(_) => {
+            Output::ConnectToMaster { .. }
+            | Output::AskOracle(_)
+            | Output::Signal { .. }
+            | Output::Lease(_)
+            | Output::KeepClients(_)
+            | Output::Shed(_)
+            | Output::Reported { .. }
+            | Output::HoldWrites
+            | Output::Failover(_) => {
                 panic!("{id} is not set up for {output:?}")
             }
             Output::Fatal(why) => panic!("{id}: {why}"),

@@ -17,7 +17,11 @@ pub(crate) fn zxid(zxid: Zxid) -> String {
 /// Formats an output, or returns `None` for election traffic.
 pub(crate) fn output(output: &Output) -> Option<String> {
     Some(match output {
-        Output::Notify { .. } | Output::DialPeers => return None,
+        Output::Notify { .. } | Output::Signal { .. } | Output::DialPeers => return None,
+        Output::Lease(_) | Output::Reported { .. } => return None,
+        Output::KeepClients(_) | Output::Shed(_) | Output::HoldWrites | Output::Failover(_) => {
+            format!("{output:?}")
+        }
         Output::Connect { leader, .. } => format!("connects to {leader}"),
         Output::ConnectToMaster { master, .. } => format!("connects to follower {master}"),
         Output::AskOracle(_) => "asks the oracle".to_string(),
@@ -48,7 +52,10 @@ pub(crate) fn output(output: &Output) -> Option<String> {
 /// Formats an input, or returns `None` for election traffic.
 pub(crate) fn input(input: &Input) -> Option<String> {
     Some(match input {
-        Input::Notified { .. } | Input::PeerUp(_) | Input::PeerDown(_) => return None,
+        Input::Notified { .. } | Input::Signaled { .. } | Input::PeerUp(_) | Input::PeerDown(_) => {
+            return None;
+        }
+        Input::WritesHeld | Input::DiskFull(_) => format!("{input:?}"),
         Input::Packet { packet: said, .. } => format!("hears {}", packet(said)),
         Input::Packets { run, .. } => format!("hears {} up to {}", run.kind(), zxid(run.last())),
         Input::Accepted(_) => "accepts a learner".to_string(),

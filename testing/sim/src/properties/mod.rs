@@ -6,6 +6,7 @@
 
 mod acknowledged_writes;
 mod agreement;
+mod answered_once;
 mod at_most_once;
 mod cursors;
 mod durable_majority;
@@ -24,6 +25,7 @@ mod same_members;
 mod sequential_numbers;
 mod session_order;
 mod total_order;
+mod vouched_sessions;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -36,6 +38,7 @@ use zabra_zab::Durable;
 use crate::ensemble::Ensemble;
 use crate::messages::{Op, OpResult, TxnId};
 use crate::model::Model;
+use crate::time::Time;
 use crate::violation::Violation;
 
 /// An event in the simulation, reported to the invariant checks.
@@ -86,6 +89,15 @@ pub(crate) enum Observation<'a> {
     Response { session: SessionId, xid: Xid, op: &'a Op, zxid: Zxid, answer: &'a OpResult },
     /// A client was notified that its session expired.
     Expired { session: SessionId },
+    /// A client believes that its session is alive until `until`, unless it hears from its server again. Only
+    /// sent if the run meets the assumptions of the guarantee.
+    Trusts { session: SessionId, until: Time },
+    /// A client has lost or left its connection.
+    Disconnected { session: SessionId },
+    /// A client has been waiting for its oldest request on a working connection for too long.
+    Starved { session: SessionId },
+    /// The virtual time has advanced.
+    Time(Time),
 }
 
 /// The committed transaction history and the ensemble membership, which all invariant checks use as their
@@ -185,6 +197,8 @@ impl Properties {
             Box::new(replicas::Replicas::default()),
             Box::new(acknowledged_writes::AcknowledgedWrites),
             Box::new(at_most_once::AtMostOnce::default()),
+            Box::new(answered_once::AnsweredOnce::default()),
+            Box::new(vouched_sessions::VouchedSessions::default()),
             Box::new(session_order::SessionOrder::default()),
             Box::new(linearizable::Linearizable::default()),
             Box::new(exact_reads::ExactReads),

@@ -98,7 +98,7 @@ impl Conn {
             (LearnerPhase::Synchronized, PacketKind::Ping) => true,
             (
                 LearnerPhase::Synchronized,
-                PacketKind::Request | PacketKind::Revalidate | PacketKind::Digest,
+                PacketKind::Request | PacketKind::Revalidate | PacketKind::Digest | PacketKind::Heartbeat,
             ) => self.leader == LeaderPhase::Broadcasting,
             _ => false,
         }
@@ -142,9 +142,10 @@ impl Conn {
                         self.advance_to(zxid) && self.observer && self.uncommitted.is_empty()
                     }
                     PacketKind::Ping => self.leader > LeaderPhase::Synchronizing,
-                    PacketKind::Sync | PacketKind::Revalidate | PacketKind::Digest => {
-                        self.leader == LeaderPhase::Broadcasting
-                    }
+                    PacketKind::Sync
+                    | PacketKind::Revalidate
+                    | PacketKind::Digest
+                    | PacketKind::Heartbeat => self.leader == LeaderPhase::Broadcasting,
                     _ => false,
                 }
             }

@@ -9,8 +9,8 @@ use zabra_node::reply::AppliedTxn;
 use zabra_proto::decode_txn;
 use zabra_storage::write_snapshot;
 use zabra_tree::{DigestCheck, Scrub, Tree};
-use zabra_types::{Epoch, Zxid};
-use zabra_zab::{Input, LinkId, Membership, Output, Peer, Role, Ticket};
+use zabra_types::{Epoch, ServerId, Zxid};
+use zabra_zab::{FailoverEvent, Input, LinkId, Membership, Output, Peer, Role, Ticket};
 
 use super::app::App;
 use super::boot::{self, Loaded};
@@ -257,6 +257,19 @@ impl Process {
         self.run(machine, env)
     }
 
+    pub(super) fn transfer(
+        &mut self,
+        machine: &mut Machine,
+        env: &mut Env,
+        to: Option<ServerId>,
+    ) -> Result<(), StopReason> {
+        let mut out = Vec::new();
+        let started = self.peer.transfer(machine.clock.at(env.schedule.now()), to, &mut out);
+        env.trace(|| format!("s{} is asked to hand over: {started:?}", machine.id));
+        self.execute_outputs(machine, env, out)?;
+        self.run(machine, env)
+    }
+
     /// Feeds all queued inputs to the Zab state machine, and schedules the process's next timer wake-up.
     pub(super) fn run(&mut self, machine: &mut Machine, env: &mut Env) -> Result<(), StopReason> {
         let mut out = Vec::new();
@@ -275,6 +288,7 @@ impl Process {
             self.execute_outputs(machine, env, std::mem::take(&mut out))?;
         }
         self.peer.check();
+        self.app.send_unsent(env);
         self.schedule_wake(machine, env);
         Ok(())
     }
@@ -316,6 +330,16 @@ impl Process {
     ) -> Result<(), StopReason> {
         match output {
             Output::Notify { to, notification } => self.notify(machine, env, to, notification),
+            Output::Signal { to, signal } => self.signal(machine, env, to, signal),
+            Output::Lease(lease) => self.app.set_lease(lease),
+            Output::KeepClients(keeps) => self.keep_clients(machine, env, keeps),
+            Output::Shed(trouble) => self.shed(machine, env, trouble),
+            Output::Reported { link, report } => self.app.note_report(link, report),
+            Output::HoldWrites => {
+                env.counts.transfers += 1;
+                self.app.hold_writes();
+            }
+            Output::Failover(event) => env.counts.depositions += u64::from(event == FailoverEvent::Deposed),
             Output::DialPeers => self.dial_peers(machine, env),
             Output::Connect { link, leader } => self.connect(machine, env, link, leader, ConnKind::Quorum),
             Output::ConnectToMaster { link, master } => {
@@ -412,9 +436,13 @@ impl Process {
             );
             return Err(StopReason::violation("replicas", what));
         }
-        if self.serves().is_some() {
+        // Clients that wait for a leader can see the transaction too, so it must be committed.
+        if self.serves().is_some() || self.app.holds_clients() {
             let position = self.history.len() - 1;
+            env.observe(&Observation::Time(env.schedule.now()))?;
             env.observe(&Observation::Delivered { server: index, position, txn })?;
+        }
+        if self.serves().is_some() {
             self.report_tree(machine, env, zxid)?;
             self.report_membership(index, env, zxid)?;
         }
@@ -494,6 +522,7 @@ impl Process {
             if leads && env.scenario.reconfig {
                 env.observe(&Observation::LeaderEstablished { members: self.peer.membership().committed() })?;
             }
+            env.observe(&Observation::Time(env.schedule.now()))?;
             for (position, &txn) in self.history.iter().enumerate() {
                 env.observe(&Observation::Delivered { server: index, position, txn })?;
             }

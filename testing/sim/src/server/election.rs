@@ -1,7 +1,7 @@
 //! A simulated server's leader election connections. There is at most one connection per peer, and each keeps
 //! only the newest unsent vote.
 
-use zabra_proto::Notification;
+use zabra_proto::{Notification, Signal};
 use zabra_types::ServerId;
 use zabra_zab::Input;
 
@@ -35,6 +35,16 @@ impl Process {
         self.election_links.entry(server).or_default().unsent = Some(notification);
         self.dial(machine, env, server);
         self.send_unsent(env, server);
+    }
+
+    pub(super) fn signal(&mut self, machine: &Machine, env: &mut Env, to: ServerId, signal: Signal) {
+        let Some(server) = env.ensemble.server(to) else { return };
+        self.dial(machine, env, server);
+        if let Some((conn, side)) =
+            self.election_links.get(&server).filter(|line| line.open).and_then(|line| line.conn)
+        {
+            env.network.send(&mut env.schedule, conn, side, Wire::Signal(signal));
+        }
     }
 
     pub(super) fn dial_peers(&mut self, machine: &Machine, env: &mut Env) {
@@ -109,6 +119,9 @@ impl Process {
                     return Err(StopReason::violation("codec", format!("cannot decode vote: {bytes:?}")));
                 };
                 self.inputs.push_back(Input::Notified { from: Ensemble::id(from), notification });
+            }
+            Arrival::Message(Wire::Signal(signal)) => {
+                self.inputs.push_back(Input::Signaled { from: Ensemble::id(from), signal });
             }
             Arrival::Message(_) => {}
             Arrival::Refused | Arrival::Closed => {

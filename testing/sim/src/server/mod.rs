@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use zabra_storage::{Fault, FaultDisk, Loss};
 use zabra_types::{Epoch, Members, ServerId, Zxid};
-use zabra_zab::{Membership, Role};
+use zabra_zab::{Input, Membership, Role};
 
 use crate::endpoint::{ConnId, Node, Side};
 use crate::env::{Env, StopReason};
@@ -234,6 +234,19 @@ impl Server {
         }
         let Some(process) = &mut self.process else { return Ok(()) };
         process.reconfigure(&mut self.machine, env, members)
+    }
+
+    /// Asks this server to hand over, if it is the leader.
+    pub(crate) fn transfer(&mut self, env: &mut Env, to: Option<ServerId>) -> Result<(), StopReason> {
+        let Some(process) = self.process.as_mut().filter(|_| self.stopped.is_none()) else { return Ok(()) };
+        process.transfer(&mut self.machine, env, to)
+    }
+
+    /// Tells the server whether its disk is nearly full.
+    pub(crate) fn set_disk_full(&mut self, env: &mut Env, is_full: bool) -> Result<(), StopReason> {
+        let Some(process) = self.process.as_mut().filter(|_| self.stopped.is_none()) else { return Ok(()) };
+        process.inputs.push_back(Input::DiskFull(is_full));
+        process.run(&mut self.machine, env)
     }
 
     /// Forces this server to step down, if it is the leader.

@@ -7,6 +7,7 @@ use zabra_types::{Members, PeerRole};
 
 use super::World;
 use crate::endpoint::Node;
+use crate::ensemble::Ensemble;
 use crate::fault::{Crash, Fault, FaultKind};
 use crate::ledger::Ledger;
 use crate::nemesis::{self, Ambush};
@@ -129,6 +130,21 @@ impl World {
                     self.env.ledgers[server].replaced();
                 }
             }
+            FaultKind::Transfer => {
+                let to = rng.one_in(2).then(|| Ensemble::id(server));
+                if let Some(leader) = (0..count).find(|&server| self.leads(server)) {
+                    self.on_server(leader, |leader, env| leader.transfer(env, to))?;
+                }
+            }
+            FaultKind::LossyLinks => {
+                let leader = (0..count).find(|&server| self.leads(server)).unwrap_or(server);
+                self.env.network.lose_packets(Some(Node::Server(leader)));
+                self.env.schedule.after(lasts * 3, Event::End(Fault::LossyLinks));
+            }
+            FaultKind::FullDisk => {
+                let is_full = rng.one_in(2);
+                self.on_server(server, |server, env| server.set_disk_full(env, is_full))?;
+            }
             FaultKind::StepDown => {
                 if let Some(leader) = (0..count).find(|&server| self.leads(server)) {
                     self.on_server(leader, Server::step_down)?;
@@ -190,6 +206,7 @@ impl World {
         match fault {
             Fault::Blocked(directions) => self.env.network.unblock(&mut self.env.schedule, directions),
             Fault::SlowLinks => self.env.network.end_slowness(),
+            Fault::LossyLinks => self.env.network.lose_packets(None),
             Fault::SlowDisk(server) => self.servers[*server].machine.disk_delay = Duration::ZERO,
         }
     }

@@ -91,6 +91,11 @@ impl World {
         if settings.oracle {
             scenario.add_oracle();
         }
+        match seed % 16 {
+            0 | 8 => {}
+            7 => scenario.add_heartbeats(1..usize::MAX, &mut rng),
+            _ => scenario.add_heartbeats(0..usize::MAX, &mut rng),
+        }
         scenario.scrubs_during_faults = seed % 4 < 2;
         (scenario.compare, scenario.corrupt) = (!settings.no_compare, settings.corrupt);
         scenario.regroup = settings.regroup;
@@ -103,6 +108,7 @@ impl World {
         let phase_deadline = Time::ZERO + scenario.chaos;
         let mut env = Env::new(scenario, Schedule::new(rng), disks, settings.sabotage, settings.traced);
         let scenario = env.scenario.clone();
+        env.network.spares_clients = scenario.guarantees_sessions();
         env.trace(|| format!("{scenario:?}"));
         Self {
             env,

@@ -87,6 +87,7 @@ impl World {
         self.env.network.end_spikes();
         self.env.network.end_losses();
         self.env.network.end_slowness();
+        self.env.network.lose_packets(None);
         let all: Vec<usize> = (0..self.servers.len()).collect();
         self.env.network.unblock(&mut self.env.schedule, &nemesis::between(&all, &all));
         for server in all {
@@ -96,6 +97,7 @@ impl World {
             let boot = this.machine.boot;
             if this.is_up() {
                 self.on_server(server, Server::resume_now)?;
+                self.on_server(server, |server, env| server.set_disk_full(env, false))?;
             } else {
                 self.env.schedule.after(Duration::from_millis(1), Event::Start { server, boot });
             }

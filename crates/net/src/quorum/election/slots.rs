@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 use zabra_config::Endpoint;
+use zabra_proto::Signal;
 use zabra_types::ServerId;
 
 use crate::Directory;
@@ -24,6 +25,9 @@ const WARN_AFTER: Duration = Duration::from_secs(3);
 /// only if the connection fails.
 const NEW_CONNECTION_GRACE: Duration = Duration::from_millis(500);
 
+/// The number of bytes of unsent signals above which more are dropped. Signals are repeated or can be lost.
+const SIGNALS_LEN_MAX: usize = 4096;
+
 /// The election connection state of all servers.
 #[derive(Debug)]
 pub(super) struct Slots {
@@ -37,6 +41,8 @@ pub(super) struct Slots {
 struct Slot {
     /// The newest unsent notification, as a frame.
     unsent: Option<Vec<u8>>,
+    /// The frames of the unsent signals.
+    signals: Vec<u8>,
     connection: Option<ConnectionHandle>,
     /// Whether this server is currently trying to open an election connection to the remote server.
     attempt: bool,
@@ -96,11 +102,26 @@ impl Slots {
         }
     }
 
-    /// Removes and returns the election notification queued for server `to`. Returns `None` if there is none,
+    /// Queues a signal for server `to`. Returns false if that server is not connected.
+    pub(super) fn queue_signal(&mut self, to: ServerId, signal: Signal) -> bool {
+        let Some(Slot { connection: Some(line), signals, .. }) = self.slots.get_mut(&to) else {
+            return false;
+        };
+        if signals.len() < SIGNALS_LEN_MAX {
+            signal.encode(signals);
+            line.filled.notify_one();
+        }
+        true
+    }
+
+    /// Removes and returns the signals or else the election notification queued for server `to`. Returns `None` if there is none,
     /// or if the connection `line` has been replaced by a newer one.
     pub(super) fn take_notification(&mut self, to: ServerId, line: &ConnectionHandle) -> Option<Vec<u8>> {
         let slot = self.slots.get_mut(&to)?;
-        if slot.connection.as_ref()?.number == line.number { slot.unsent.take() } else { None }
+        slot.connection.as_ref().filter(|current| current.number == line.number)?;
+        Some(std::mem::take(&mut slot.signals))
+            .filter(|frames| !frames.is_empty())
+            .or_else(|| slot.unsent.take())
     }
 
     /// Records that a connection attempt to `to` is starting. Returns false if no attempt is needed now.
@@ -219,6 +240,7 @@ impl Slots {
             return false;
         }
         slot.connection = None;
+        slot.signals.clear();
         self.remove_if_idle(peer);
         true
     }

@@ -23,8 +23,17 @@ use crate::state::Core;
 /// ZooKeeper request, because their first four bytes are not a valid frame length.
 const REQUEST_STARTS: [&[u8]; 2] = [b"GET /commands/", b"POST /commands/"];
 
-const OFFERED: [&str; 8] =
-    ["backup", "close_session", "limits", "reload", "remove_limit", "restore", "set_limit", "survey"];
+const OFFERED: [&str; 9] = [
+    "backup",
+    "close_session",
+    "limits",
+    "reload",
+    "remove_limit",
+    "restore",
+    "set_limit",
+    "survey",
+    "transfer_leader",
+];
 
 const NOT_SUPER_USER: &str = "on the client port, this command needs the super user's credentials: send the header Authorization: digest \
      super:PASSWORD, or Authorization: x509 with the super user's certificate, or use the admin port";

@@ -1,4 +1,4 @@
-//! The admin commands that act on clients: closing a session, and setting temporary limits.
+//! The admin commands for administrators: closing a session, setting temporary limits and changing the leader.
 
 use std::time::Duration;
 
@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use tracing::info;
 use zabra_admin_api::Limit;
 use zabra_node::SessionKind;
-use zabra_types::{LimitRule, SessionId};
+use zabra_types::{LimitRule, ServerId, SessionId};
+use zabra_zab::Role;
 
 use super::Caller;
 use super::commands::fields;
@@ -23,6 +24,8 @@ const TEMPORARY_RULES_MAX: usize = 1000;
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(10);
+
 const NOT_ADMINISTRATOR: &str =
     "this command needs the super user, or a user to whom the ACL of / grants all permissions by name";
 
@@ -33,6 +36,7 @@ pub(crate) enum ClientCommand {
     ListLimits,
     SetLimit,
     RemoveLimit,
+    TransferLeader,
 }
 
 type Outcome = Result<Fields, (StatusCode, String)>;
@@ -55,12 +59,14 @@ pub(crate) async fn run(
         ClientCommand::ListLimits => Ok(list(core)),
         ClientCommand::SetLimit => set(core, get("name"), get("rule"), get("seconds")),
         ClientCommand::RemoveLimit => remove(core, get("name")),
+        ClientCommand::TransferLeader => transfer_leader(core, get("to")).await,
     };
     let (operation, target) = match command {
         ClientCommand::ListLimits => return outcome,
         ClientCommand::CloseSession => ("closeSession", get("session").to_owned()),
         ClientCommand::SetLimit => ("setLimit", format!("{}={}", get("name"), get("rule"))),
         ClientCommand::RemoveLimit => ("removeLimit", get("name").to_owned()),
+        ClientCommand::TransferLeader => ("transferLeader", get("to").to_owned()),
     };
     let user = caller.user.as_deref().unwrap_or_default();
     if outcome.is_ok() {
@@ -102,6 +108,23 @@ async fn close_session(core: &Core, text: &str) -> Outcome {
         (StatusCode::SERVICE_UNAVAILABLE, why)
     })?;
     Ok(fields([("session", session.to_string().into())]))
+}
+
+async fn transfer_leader(core: &Core, to: &str) -> Outcome {
+    let ensemble = core.ensemble.as_ref().ok_or_else(|| invalid("a standalone server has no leader"))?;
+    let to = (!to.is_empty()).then(|| to.parse().map(ServerId::new)).transpose();
+    let to = to.map_err(|_| invalid("the parameter to must be the id of a server, such as 2"))?;
+    let leader = match to.filter(|to| *to == ensemble.id()) {
+        Some(own) if matches!(ensemble.role(), Role::Leading(_)) => own,
+        _ => quorum::transfer_leadership(core, to, TRANSFER_TIMEOUT).await.map_err(|failure| {
+            let is_refused = matches!(failure, quorum::TransferFailure::Refused(_));
+            (
+                if is_refused { StatusCode::CONFLICT } else { StatusCode::SERVICE_UNAVAILABLE },
+                failure.to_string(),
+            )
+        })?,
+    };
+    Ok(fields([("leader_id", leader.get().into())]))
 }
 
 fn exists(core: &Core, session: SessionId) -> bool {

@@ -54,6 +54,8 @@ pub(super) enum Action {
     Restore,
     /// Reloads the configuration file. Requires authorization and the POST method.
     Reload,
+    /// Closes a share of the client connections. Requires authorization and the POST method.
+    Shed,
     /// Acts on clients. Requires an administrator, and the POST method for a change.
     Clients(ClientCommand),
 }
@@ -126,6 +128,7 @@ pub(super) static COMMANDS: &[Command] = &[
     while_serving(&["server_stats", "srvr"], |core, _| server_stats(core)),
     on_clients(&["set_limit"], ClientCommand::SetLimit),
     always(&["set_trace_mask", "stmk"], set_trace_mask),
+    Command { names: &["shed_connections", "shed"], needs_serving: true, action: Action::Shed },
     Command { names: &["snapshot", "snap"], needs_serving: true, action: Action::Snapshot },
     while_serving(&["stat_reset", "srst"], |core, _| {
         observe::reset_statistics(&core.config, &core.stats);
@@ -140,6 +143,7 @@ pub(super) static COMMANDS: &[Command] = &[
     }),
     always(&["survey"], survey::report),
     always(&["system_properties", "sysp"], system_properties),
+    on_clients(&["transfer_leader"], ClientCommand::TransferLeader),
     while_serving(&["voting_view"], members::voting_view),
     while_serving(&["watch_summary", "wchs"], |core, _| {
         let summary = core.db.watches.lock().summary();

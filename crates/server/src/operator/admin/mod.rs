@@ -15,6 +15,7 @@ mod members;
 pub(crate) mod origin;
 mod reload;
 mod request;
+mod shed;
 mod survey;
 
 use std::net::IpAddr;
@@ -77,6 +78,14 @@ pub(crate) fn router(core: Arc<Core>) -> Router {
     Router::new().fallback(handle).with_state(Admin::new(core))
 }
 
+/// The refusal of a caller on another machine who is authorized only by the open ACL that `/` has by default.
+/// Otherwise any host could disconnect all clients, or put settings into force that an operator has only prepared.
+const NOT_ADMINISTRATOR: (StatusCode, &str) = (
+    StatusCode::FORBIDDEN,
+    "from another machine, through a proxy or to a host name other than localhost, this command needs the super user, \
+     or a user to whom the ACL of / grants all permissions by name",
+);
+
 /// The supported HTTP methods.
 const METHODS: &str = "GET, HEAD, POST, OPTIONS";
 
@@ -133,7 +142,9 @@ async fn run(admin: &Arc<Admin>, peer: &Peer, name: &str, is_post: bool, request
     // A leader that serves no clients (`leaderServes=no`) can still restore its ensemble.
     let is_for_ensemble = matches!(command.action, Action::Restore)
         && backup::is_for_ensemble(&request::parameters(request.uri().query().unwrap_or_default()));
-    if command.needs_serving && !is_for_ensemble && !admin.core.lifecycle.is_running() {
+    // Readiness probes use `ruok`.
+    let is_unready = command.names[0] == "ruok" && !admin.core.lifecycle.accepts_clients();
+    if is_unready || command.needs_serving && !is_for_ensemble && !admin.core.lifecycle.is_running() {
         return CommandResponse::failure(name, StatusCode::OK, NOT_SERVING).into_response();
     }
     let core = &admin.core;
@@ -141,11 +152,12 @@ async fn run(admin: &Arc<Admin>, peer: &Peer, name: &str, is_post: bool, request
     let mut caller = Caller { user: None, ip, is_trusted: false };
     if !matches!(command.action, Action::Report(_)) {
         let is_reload = matches!(command.action, Action::Reload);
+        let is_guarded = matches!(command.action, Action::Reload | Action::Shed);
         let authorized = access::authorize(core, request.headers(), peer).await.and_then(|identities| {
             caller.user = audit::users(&core.rules.schemes, &identities);
             caller.is_trusted = access::is_administrator(&core.rules, &core.db, &identities);
             let is_stranger = !caller.is_trusted && !origin::is_local(request.headers(), peer);
-            if is_reload && is_stranger { Err(reload::NOT_ADMINISTRATOR) } else { Ok(()) }
+            if is_guarded && is_stranger { Err(NOT_ADMINISTRATOR) } else { Ok(()) }
         });
         if let Err((status, why)) = authorized {
             warn!(client = %peer.address(), command = name, why, "an admin command was refused");
@@ -192,7 +204,10 @@ async fn execute(
         (Action::Reload, true) => {
             reload::run(&admin.core, primary, &parameters, caller).await.into_response()
         }
-        (Action::Restore | Action::Reload | Action::Clients(_), false) => {
+        (Action::Shed, true) => {
+            shed::run(&admin.core, primary, &caller, request.into_body()).await.into_response()
+        }
+        (Action::Restore | Action::Reload | Action::Shed | Action::Clients(_), false) => {
             wrong_method(primary, "POST").into_response()
         }
         (Action::Report(_) | Action::Backup | Action::Snapshot, true) => {

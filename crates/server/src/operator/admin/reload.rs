@@ -10,14 +10,6 @@ use super::{Caller, CommandResponse};
 use crate::reload::{ReloadTrigger, Reloader};
 use crate::state::Core;
 
-/// The refusal of a caller on another machine who is authorized only by the open ACL that `/` has by default.
-/// Otherwise any host could put settings into force that an operator has only prepared.
-pub(super) const NOT_ADMINISTRATOR: (StatusCode, &str) = (
-    StatusCode::FORBIDDEN,
-    "a reload from another machine, through a proxy or to a host name other than localhost needs the super user, or a \
-     user to whom the ACL of / grants all permissions by name",
-);
-
 pub(super) async fn run(
     core: &Arc<Core>,
     name: &str,

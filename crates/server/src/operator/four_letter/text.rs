@@ -26,13 +26,20 @@ pub(super) fn response(core: &Core, word: FourLetterWord, rest: &[u8]) -> String
         FourLetterWord::Envi => environment(&mut out),
         // Close without a response.
         FourLetterWord::TelnetClose => {}
-        FourLetterWord::Isro if !core.lifecycle.is_running() => out.put("null"),
+        FourLetterWord::Isro if !core.lifecycle.accepts_clients() => out.put("null"),
         FourLetterWord::Isro => out.put(if core.lifecycle.is_read_only() { "ro" } else { "rw" }),
         FourLetterWord::Hash if !core.lifecycle.is_running() => out.put(NOT_SERVING),
         _ if !core.lifecycle.is_running() => {
             out.line(NOT_SERVING);
             if core.integrity().is_some_and(|status| status.is_quarantined) {
                 out.line("Quarantined: this server's data is damaged or differs from the quorum's");
+            }
+        }
+        // Readiness probes and load balancers use these words. The others still help to find the cause.
+        FourLetterWord::Srvr | FourLetterWord::Stat if !core.lifecycle.accepts_clients() => {
+            out.line(NOT_SERVING);
+            if let Some(trouble) = core.trouble() {
+                out.line(format_args!("This server sends its clients to other members, because {trouble}"));
             }
         }
         FourLetterWord::Hash => digests(&core.db, &mut out),

@@ -9,6 +9,7 @@ use tokio::net::{TcpListener, TcpStream};
 use zabra_admin_api::peers::{Action, Answer, Operator, Refusal};
 use zabra_storage::SpooledFile;
 use zabra_types::{EphemeralOwner, Identity, KeeperError, SessionId, Zxid, parent_of};
+use zabra_zab::Role;
 
 use super::{Inspector, queues};
 use crate::audit;
@@ -59,12 +60,23 @@ impl Inspector {
         }
     }
 
+    /// Returns the id of the established leader, if this server has one.
+    pub fn leader(&self) -> Option<i64> {
+        let ensemble = self.core.ensemble.as_ref()?;
+        match ensemble.role() {
+            Role::Leading(_) => Some(ensemble.id().get()),
+            Role::Following { leader, .. } | Role::Observing { leader, .. } => Some(leader.get()),
+            Role::Looking | Role::PreparingToLead | Role::Synchronizing(_) => None,
+        }
+    }
+
     /// Takes an action on this server, and audits it.
     pub(super) async fn act(&self, operator: Operator, action: Action) -> Result<Answer, Refusal> {
         if self.is_read_only() {
             let (operation, target) = match &action {
                 Action::SetLimit { name, .. } => ("setLimit", name.as_str()),
                 Action::RemoveLimit(name) => ("removeLimit", name.as_str()),
+                Action::TransferLeader(_) => ("transferLeader", ""),
                 Action::Reload { .. } => ("reload", ""),
             };
             self.audit(&operator, operation, target, false);
@@ -82,6 +94,9 @@ impl Inspector {
                 (ClientCommand::SetLimit, vec![("name", name), ("rule", rule), ("seconds", seconds)])
             }
             Action::RemoveLimit(name) => (ClientCommand::RemoveLimit, vec![("name", name)]),
+            Action::TransferLeader(to) => {
+                (ClientCommand::TransferLeader, to.map(|to| ("to", to.to_string())).into_iter().collect())
+            }
         };
         let parameters = parameters.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         let done =

@@ -6,8 +6,8 @@
 //! This module never calls the peer directly, so that the peer's outputs are executed with no other lock
 //! held.
 //!
-//! When a role ends, every connection is aborted and pending requests get no reply. Their outcome is unknown
-//! here, so clients have to find it out through another server.
+//! When a role ends, the clients either wait for the next leader, or their connections are aborted. The pending
+//! requests of an aborted connection get no reply, because their outcome is unknown here.
 
 #[cfg(test)]
 mod tests;
@@ -15,10 +15,10 @@ mod tests;
 use std::sync::atomic::Ordering::Relaxed;
 
 use tracing::{debug, info, warn};
-use zabra_node::{FromLeader, Revalidated, ServingRole};
+use zabra_node::{Clients, Closing, FromLeader, Resubmitted, Revalidated, ServingRole};
 use zabra_proto::{ForwardedRequest, QuorumPacket};
 use zabra_storage::is_restored_zxid;
-use zabra_types::{Now, WallTime, Zxid};
+use zabra_types::{Now, SessionId, WallTime, Zxid};
 use zabra_zab::{LinkId, Role, SyncToken};
 
 use crate::apply::reads::Replies;
@@ -28,7 +28,7 @@ use crate::stats::{Tally, millis};
 
 /// Handles a change of this server's role.
 pub(crate) fn on_role_change(core: &Core, serving_state: &mut ServingState, role: Role) {
-    let left = serving_state.serving.change_role(role, &core.db.tree.read(), core.clock.now());
+    let mut closing = serving_state.serving.change_role(role, &core.db.tree.read(), core.clock.now());
     if let Role::Leading(epoch) = role {
         info!(%epoch, sessions = serving_state.serving.sessions().len(), "this server is now the leader and tracks the expiry of all sessions");
         core.db.reported_zxid_min.store(Zxid::new(epoch, 0).raw(), Relaxed);
@@ -44,17 +44,13 @@ pub(crate) fn on_role_change(core: &Core, serving_state: &mut ServingState, role
         feed.queue.lock().mark_committed();
     }
     core.lifecycle.update_for_role(serving_state.serving.role(), &core.config);
-    // If the previous role served no clients, abort nothing, so that connections still waiting to connect
-    // stay open.
-    if let Some(waiters) = left {
-        for conn in core.conns.all() {
-            conn.abort();
-        }
-        for waiter in waiters {
-            drop(waiter.leave(&core.stats));
-        }
-        core.admission.throttler.free();
+    if matches!(role, Role::Leading(_))
+        && !core.config.quorum.leader_serves
+        && serving_state.serving.holds_clients()
+    {
+        closing.group = Some(Clients::All);
     }
+    close_and_resubmit(core, serving_state, closing);
     if !matches!(serving_state.serving.role(), ServingRole::Looking(_)) {
         // Wake the connections that were waiting for a leader.
         for conn in core.conns.all() {
@@ -63,19 +59,62 @@ pub(crate) fn on_role_change(core: &Core, serving_state: &mut ServingState, role
     }
 }
 
+/// Sets whether clients stay connected during elections.
+pub(crate) fn keep_clients(core: &Core, serving_state: &mut ServingState, keeps: bool) {
+    let closing = serving_state.serving.keep_clients(keeps);
+    close_and_resubmit(core, serving_state, closing);
+}
+
+/// Closes connections, and then lets the clients that were kept continue if they have a leader again.
+fn close_and_resubmit(core: &Core, serving_state: &mut ServingState, closing: Closing<Waiter>) {
+    let Closing { group, conns, mut waiters } = closing;
+    if let Some(group) = group {
+        let all = core.conns.all();
+        all.iter()
+            .filter(|conn| group == Clients::All || conn.session() == SessionId::NONE)
+            .for_each(|conn| conn.abort());
+    }
+    conns.into_iter().filter_map(|conn| core.conns.get(conn)).for_each(|conn| conn.abort());
+    waiters.iter().for_each(|waiter| waiter.conn().abort());
+
+    let ServingState { serving, member } = serving_state;
+    let tree = core.db.tree.read();
+    let at = core.rules.context(&tree).with_peer(member.as_ref().map(|member| &member.peer));
+    let is_open = |waiter: &Waiter| !waiter.conn().is_aborted() && core.conns.is_open(waiter.conn());
+    let resubmitted = serving.resubmit(&at, is_open);
+    drop(tree);
+    if let Some(Resubmitted { dropped, proposed }) = resubmitted {
+        dropped.iter().for_each(|waiter| waiter.conn().abort());
+        waiters.extend(dropped);
+        if let Some(feed) = &core.feed {
+            for (session, zxid, identities) in proposed {
+                feed.actors.lock().record(session, zxid, &identities, || core.security.callers.of(session));
+            }
+        }
+    }
+    if !waiters.is_empty() {
+        waiters.into_iter().for_each(|waiter| drop(waiter.leave(&core.stats)));
+        core.admission.throttler.free();
+    }
+    core.conns.set_lease(serving.lease());
+}
+
 /// Enters read-only mode once there has been no leader for long enough.
 pub(crate) fn read_only_if_due(core: &Core, serving_state: &mut ServingState) {
     let is_quarantined =
         serving_state.member.as_ref().is_some_and(|member| member.peer.integrity().is_quarantined);
-    if !is_quarantined && serving_state.serving.read_only_if_due(core.clock.now()) {
+    if !is_quarantined && let Some(closing) = serving_state.serving.read_only_if_due(core.clock.now()) {
+        close_and_resubmit(core, serving_state, closing);
         warn!("there is no leader: serving read-only clients (readonlymode.enabled)");
         core.lifecycle.update_for_role(serving_state.serving.role(), &core.config);
     }
 }
 
-/// Disconnects any read-only clients before the data tree is replaced. Replacing the tree triggers no
+/// Disconnects any read-only or waiting clients before the data tree is replaced. Replacing the tree triggers no
 /// watches, so those clients would otherwise miss changes.
-pub(crate) fn interrupt_read_only(core: &Core, serving_state: &mut ServingState) {
+pub(crate) fn disconnect_before_reload(core: &Core, serving_state: &mut ServingState) {
+    let closing = serving_state.serving.drop_clients();
+    close_and_resubmit(core, serving_state, closing);
     if matches!(serving_state.serving.role(), ServingRole::ReadOnly) {
         on_role_change(core, serving_state, Role::Looking);
     }
@@ -129,6 +168,7 @@ pub(crate) fn from_leader(
     let last_activity = |conn| core.conns.get(conn).map(|conn| conn.last_activity());
     match serving_state.serving.from_leader(core.clock.now(), link, packet, last_activity) {
         Ok(FromLeader::Nothing) => {}
+        Ok(FromLeader::Claimed(closing)) => close_and_resubmit(core, serving_state, closing),
         Ok(FromLeader::Synced(waiter)) => answer_sync(core, waiter),
         Ok(FromLeader::Renewed { conn, response, former }) => {
             let Some(conn) = core.conns.get(conn) else { return };
@@ -159,6 +199,10 @@ fn answer_sync(core: &Core, waiter: Waiter) {
         let mut replies = Replies { core, tally: &mut tally, conn: &conn, outbox: &mut outbox, tree: &tree };
         replies.reply_to_queued_read(&read, &mut watches, latency);
         replies.run_released(&mut watches, latency);
+        conn.note_answer(tally.now, latency);
+    } else if outbox.gate.is_waiting() {
+        // An earlier write is still unanswered, so the replies would be out of order.
+        conn.abort();
     }
     drop(outbox);
     conn.wake();

@@ -15,7 +15,8 @@ fn sessions_and_ephemerals_survive_leader_shutdown() {
     call(&mut follows, &RawRequest::create("/a", b"", 1));
     call(&mut leads, &RawRequest::create("/b", b"", 1));
     members.stop(leader);
-    assert!(closes(&mut follows) && closes(&mut leads), "clients are disconnected when the leader stops");
+    assert!(closes(&mut leads));
+    assert!(exists(&mut follows, "/b"), "the clients of the other members keep their connections");
 
     let (mut first, mut second) =
         (members.resume_session(there, &followed), members.resume_session(here, &led));

@@ -167,7 +167,7 @@ fn admin_index_page_and_http_status_codes_match_zookeeper() {
         assert_eq!(list.status, 200);
         let text = list.text();
         assert!(text.starts_with("<a href=\"/commands/configuration\">configuration</a>\n<br/>\n"), "{text}");
-        assert_eq!(text.matches("<br/>\n").count(), 28);
+        assert_eq!(text.matches("<br/>\n").count(), 29);
     }
     for (method, target, status) in [
         ("GET", "/", 302),

@@ -5,6 +5,7 @@ mod addresses;
 mod archived;
 mod clients;
 mod encoding;
+mod failover;
 mod growing;
 mod helpers;
 mod observers;

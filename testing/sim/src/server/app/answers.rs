@@ -7,7 +7,7 @@ use zabra_types::{NoSchemes, SessionId, Xid};
 
 use super::super::Machine;
 use super::super::driver::Process;
-use super::{Waiter, send};
+use super::Waiter;
 use crate::disk::LIMIT;
 use crate::endpoint::ConnId;
 use crate::env::{Env, StopReason};
@@ -52,9 +52,12 @@ impl Process {
                             return Ok(());
                         }
                     }
-                    send(env, conn, &frame);
+                    self.app.send(env, conn, &frame);
                     self.run_released(env, conn);
                     env.reach_crash_point(machine.index, CrashPoint::Answered)?;
+                } else {
+                    // An earlier `sync` lost its answer in an election, and can no longer be answered in order.
+                    self.drop_client(env, conn);
                 }
             }
             Some(Waiter::Newcomer { .. } | Waiter::Sync { .. } | Waiter::Operator) | None => {}
@@ -82,8 +85,8 @@ impl Process {
                 Some(Released::Read(read)) => self.answer_read(env, conn, &read),
                 Some(Released::Refusal(xid, _, error)) => self.refuse(env, conn, xid, error),
                 Some(Released::LocalSessionClose(xid)) => self.confirm_local_close(env, conn, xid),
-                Some(Released::Reply(frame)) => send(env, conn, &frame),
-                None if client.closing && !client.gate.is_waiting() => self.drop_client(env, conn),
+                Some(Released::Reply(frame)) => self.app.send(env, conn, &frame),
+                None if client.closing && !client.gate.is_waiting() => self.finish_client(env, conn),
                 None => return,
             }
         }
@@ -101,7 +104,7 @@ impl Process {
         let request = ClientRequest { session, xid, op, body, identities };
         let mut frame = Vec::new();
         reads.answer(client.number, &request, &mut self.app.watches, &mut frame);
-        send(env, conn, &frame);
+        self.app.send(env, conn, &frame);
     }
 
     /// Replies to a client's request to close its local session, then closes the connection.
@@ -110,7 +113,7 @@ impl Process {
         let begun = begin_frame(&mut frame);
         put_reply_header(&mut frame, xid, self.visible_zxid(), None);
         end_frame(&mut frame, begun);
-        send(env, conn, &frame);
-        self.drop_client(env, conn);
+        self.app.send(env, conn, &frame);
+        self.finish_client(env, conn);
     }
 }

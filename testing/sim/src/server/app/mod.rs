@@ -3,12 +3,12 @@
 //! `quorum::requests` modules.
 
 mod answers;
+mod failover;
 mod reconfig;
 mod requests;
 
 use std::collections::BTreeMap;
 
-use bytes::Bytes;
 use zabra_node::{
     ConnId as Number, ConnectOutcome, ConnectingClient, Context, Expired, Gate, GateToken, QueuedRead,
     Serving, SessionTracker, WatchTable,
@@ -25,6 +25,8 @@ use crate::endpoint::{ConnId, Side};
 use crate::env::{Env, StopReason};
 use crate::messages::{ClientMessage, ServerMessage};
 use crate::network::{Arrival, Wire};
+use crate::sabotage::Sabotage;
+use crate::time::Clock;
 
 /// The maximum number of sessions checked for expiry in one batch.
 const EXPIRE_MAX: usize = 100;
@@ -39,6 +41,9 @@ pub(super) struct App {
     conns_made: u32,
     /// Maps the request handler's connection ids to simulated network connections.
     numbers: BTreeMap<Number, ConnId>,
+    clock: Clock,
+    /// Whether new clients are turned away.
+    sheds: bool,
 }
 
 /// A client's connection.
@@ -50,6 +55,8 @@ struct Client {
     gate: Gate,
     /// Whether to close the connection once all requests are answered.
     closing: bool,
+    /// The messages that wait for a lease.
+    unsent: Vec<ServerMessage>,
 }
 
 /// A request that is waiting for its transaction or `sync` to complete, with the information needed to reply
@@ -70,7 +77,8 @@ impl App {
     pub(super) fn new(machine: &Machine, env: &Env) -> Self {
         // Session ids are derived from a clock that keeps increasing across restarts.
         let clock_ms = env.schedule.now().micros() / 1000 + machine.boot;
-        let options = env.scenario.serving();
+        let mut options = env.scenario.serving(machine.id);
+        options.logs_moves &= env.sabotage != Some(Sabotage::ForgetMoves);
         let sessions = SessionTracker::new(machine.id, clock_ms, env.scenario.tick)
             .with_local_sessions(options.local_sessions);
         Self {
@@ -79,6 +87,8 @@ impl App {
             conns: BTreeMap::new(),
             conns_made: 0,
             numbers: BTreeMap::new(),
+            clock: machine.clock,
+            sheds: false,
         }
     }
 
@@ -119,22 +129,19 @@ fn context<'a>(tree: &'a Tree, machine: &Machine, env: &Env) -> Context<'a> {
 }
 
 impl Process {
-    /// Handles a change of this server's Zab role. Drops all client connections if the server stops serving
-    /// clients or starts again in a new role.
+    /// Handles a change of this server's Zab role.
     pub(super) fn handle_role_change(&mut self, machine: &Machine, env: &mut Env, role: Role) {
-        let now = machine.clock.at(env.schedule.now());
-        if self.app.serving.change_role(role, &self.tree, now).is_some() {
-            let conns: Vec<ConnId> = self.app.conns.keys().copied().collect();
-            for conn in conns {
-                self.drop_client(env, conn);
-            }
-        }
+        let closing = self.app.serving.change_role(role, &self.tree, machine.clock.at(env.schedule.now()));
+        self.close_and_resubmit(machine, env, closing);
     }
 
     /// Handles expired timers: expires idle sessions and enters read-only mode.
     pub(in crate::server) fn handle_client_timers(&mut self, machine: &Machine, env: &mut Env) {
         let now = machine.clock.at(env.schedule.now());
-        if !self.is_quarantined() && self.app.serving.read_only_if_due(now) {
+        if !self.is_quarantined()
+            && let Some(closing) = self.app.serving.read_only_if_due(now)
+        {
+            self.close_and_resubmit(machine, env, closing);
             env.trace(|| format!("s{} enters read-only mode", machine.id));
         }
         while self.app.serving.sessions().next_deadline().is_some_and(|due| due <= now) {
@@ -153,9 +160,24 @@ impl Process {
         self.app.conns_made += 1;
         let number = Number::new(self.app.conns_made);
         let last_activity = machine.clock.at(env.schedule.now());
-        let client = Client { number, session: None, last_activity, gate: Gate::default(), closing: false };
+        let client = Client {
+            number,
+            session: None,
+            last_activity,
+            gate: Gate::default(),
+            closing: false,
+            unsent: Vec::new(),
+        };
         self.app.numbers.insert(number, conn);
         self.app.conns.insert(conn, client);
+    }
+
+    /// Closes a connection after its last messages. They need no lease, because the client sees the close.
+    fn finish_client(&mut self, env: &mut Env, conn: ConnId) {
+        if let Some(client) = self.app.conns.get_mut(&conn) {
+            client.send_unsent(env, conn);
+        }
+        self.drop_client(env, conn);
     }
 
     /// Closes a connection immediately.
@@ -208,7 +230,9 @@ impl Process {
             Arrival::Message(Wire::Ask(ClientMessage::Request { xid, op })) => {
                 return self.request(machine, env, conn, xid, &op);
             }
-            Arrival::Message(Wire::Ask(ClientMessage::Ping)) => send_message(env, conn, ServerMessage::Pong),
+            Arrival::Message(Wire::Ask(ClientMessage::Ping)) => {
+                self.app.send_message(env, conn, ServerMessage::Pong)
+            }
             Arrival::Closed => self.forget_client(conn),
             _ => {}
         }
@@ -222,6 +246,9 @@ impl Process {
         conn: ConnId,
         request: &ConnectRequest<'_>,
     ) {
+        if self.app.sheds {
+            return self.drop_client(env, conn);
+        }
         let App { serving, conns, .. } = &mut self.app;
         let Some(client) = conns.get(&conn) else { return };
         let now = machine.clock.at(env.schedule.now());
@@ -246,11 +273,11 @@ impl Process {
         let Some(client) = self.app.conns.get_mut(&conn) else { return };
         let session = response.session;
         if session == SessionId::NONE {
-            send_message(env, conn, ServerMessage::Expired);
-            self.drop_client(env, conn);
+            self.app.send_message(env, conn, ServerMessage::Expired);
+            self.finish_client(env, conn);
         } else {
             client.session = Some(session);
-            send_message(
+            self.app.send_message(
                 env,
                 conn,
                 ServerMessage::Connected { session, read_only: response.read_only == Some(true) },
@@ -263,13 +290,4 @@ impl Process {
     fn visible_zxid(&self) -> Zxid {
         self.history.last().map_or(Zxid::ZERO, |txn| txn.zxid)
     }
-}
-
-fn send_message(env: &mut Env, conn: ConnId, what: ServerMessage) {
-    env.network.send(&mut env.schedule, conn, Side::Acceptor, Wire::Tell(what));
-}
-
-/// Sends a frame encoded by the server, without its length prefix.
-fn send(env: &mut Env, conn: ConnId, frame: &[u8]) {
-    send_message(env, conn, ServerMessage::Reply(Bytes::copy_from_slice(&frame[4..])));
 }

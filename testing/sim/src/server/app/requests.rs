@@ -9,7 +9,7 @@ use zabra_zab::{LinkId, SyncToken};
 
 use super::super::Machine;
 use super::super::driver::Process;
-use super::{App, Waiter, context, send};
+use super::{App, Waiter, context};
 use crate::endpoint::ConnId;
 use crate::env::{Env, StopReason};
 use crate::messages::Op;
@@ -58,7 +58,7 @@ impl Process {
             WriteOutcome::RefusedEagerly(error) => {
                 let mut frame = Vec::new();
                 reply::put_refusal(&mut frame, xid, error, Zxid::ZERO);
-                if is_waiting { client.gate.push_reply(frame) } else { send(env, conn, &frame) }
+                if is_waiting { client.gate.push_reply(frame) } else { self.app.send(env, conn, &frame) }
             }
             WriteOutcome::Closed if is_waiting => {
                 client.gate.push_local_session_close(xid);
@@ -72,10 +72,10 @@ impl Process {
         Ok(())
     }
 
-    pub(super) fn refuse(&self, env: &mut Env, conn: ConnId, xid: Xid, error: KeeperError) {
+    pub(super) fn refuse(&mut self, env: &mut Env, conn: ConnId, xid: Xid, error: KeeperError) {
         let mut frame = Vec::new();
         reply::put_refusal(&mut frame, xid, error, self.visible_zxid());
-        send(env, conn, &frame);
+        self.app.send(env, conn, &frame);
     }
 
     /// Handles a packet from a learner that the Zab state machine leaves to the request layer, such as a
@@ -113,6 +113,7 @@ impl Process {
         let App { serving, numbers, conns, .. } = &mut self.app;
         match serving.from_leader(now, link, packet, |conn| App::last_activity(numbers, conns, conn)) {
             Ok(FromLeader::Nothing) => {}
+            Ok(FromLeader::Claimed(closing)) => self.close_and_resubmit(machine, env, closing),
             Ok(FromLeader::Synced(waiter)) => self.answer_sync(env, waiter),
             Ok(FromLeader::Renewed { conn, response, former }) => {
                 self.drop_client_by_number(env, former);

@@ -230,7 +230,7 @@ fn read_only_clients_are_served_without_a_leader() {
     let later = core.clock.now() + std::time::Duration::from_secs(3600);
     {
         let mut serving_state = core.serving_state.lock();
-        assert!(serving_state.serving.read_only_if_due(later));
+        assert!(serving_state.serving.read_only_if_due(later).is_some());
         core.lifecycle.update_for_role(serving_state.serving.role(), &core.config);
     }
     for read_only in [None, Some(false)] {
@@ -247,7 +247,7 @@ fn read_only_clients_are_served_without_a_leader() {
     assert_eq!((reply_codes(&client), closes(&client)), (vec![(5, 0)], true));
     assert!(core.serving_state.lock().serving.inputs.is_empty());
 
-    super::interrupt_read_only(core, &mut core.serving_state.lock());
+    super::disconnect_before_reload(core, &mut core.serving_state.lock());
     assert!(!core.lifecycle.is_running(), "read-only mode ends when the tree is replaced");
 }
 

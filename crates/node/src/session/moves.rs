@@ -1,0 +1,91 @@
+//! Tracks whether a session's connection to this server is still the session's latest one.
+//!
+//! A server cannot always see that a client has left, and a new leader does not know where a session was. The old
+//! server could then submit an abandoned write after the client's newer ones. The leader therefore logs each
+//! reconnection as a *move*, an error transaction that changes nothing. Any later write or `sync` of the session
+//! completes only after the move has been committed.
+
+use alloc::vec::Vec;
+
+use zabra_types::{Now, SessionId, Xid, Zxid};
+
+use super::{Owner, Session, SessionKind, SessionTracker};
+use crate::watch::ConnId;
+
+/// The xid of a move. Clients use no negative xids other than -1, -2, -4 and -8.
+pub(crate) const MOVE_XID: Xid = Xid::from_raw(-118);
+
+/// A global session whose client is connected to this server, which is not the leader.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Kept {
+    pub(crate) session: SessionId,
+    pub(crate) timeout_ms: i32,
+    pub(crate) conn: ConnId,
+    /// Whether the history shows this connection as the session's latest.
+    pub(crate) is_current: bool,
+}
+
+impl SessionTracker {
+    /// Records that the move `zxid` has been proposed for the session's new connection.
+    pub(crate) fn expect_move(&mut self, id: SessionId, zxid: Zxid) {
+        if let Some(session) = self.find_mut(id) {
+            (session.moved, session.is_current) = (zxid, false);
+        }
+    }
+
+    /// Returns the zxid of the move to the session's current connection, or zero.
+    pub(crate) fn moved(&self, id: SessionId) -> Zxid {
+        self.find(id).map_or(Zxid::ZERO, |session| session.moved)
+    }
+
+    /// Records that the move `zxid` has been applied.
+    #[cold]
+    pub(crate) fn apply_move(&mut self, id: SessionId, zxid: Zxid) {
+        if let Some(session) = self.find_mut(id).filter(|session| session.moved <= zxid) {
+            session.is_current = session.moved == zxid;
+        }
+    }
+
+    /// Gives a session to the learner that has kept its connection, unless the session has a move after
+    /// `applied`, the last transaction that the learner has seen.
+    pub(crate) fn reclaim(
+        &mut self,
+        id: SessionId,
+        timeout_ms: i32,
+        owner: Owner,
+        applied: Zxid,
+        now: Now,
+    ) -> bool {
+        self.find(id).is_some_and(|session| session.moved <= applied)
+            && self.revalidate(id, timeout_ms, owner, now)
+    }
+
+    /// Keeps only the local sessions and those with a connection, because this server's role has ended.
+    pub(crate) fn keep_connected(&mut self) {
+        self.sessions.retain(|session| session.kind == SessionKind::Local || session.conn.is_some());
+        for session in self.sessions.iter_mut().filter(|session| session.kind == SessionKind::Global) {
+            (session.kind, session.owner, session.closing) = (SessionKind::Remote, None, false);
+            (session.bucket, session.deadline) = (None, u64::MAX);
+        }
+        self.forget_role();
+    }
+
+    /// Returns the global sessions that another server expires, ordered by id.
+    pub(crate) fn remote(&self) -> Vec<Kept> {
+        let remote = self.sessions.iter().filter(|session| session.kind == SessionKind::Remote);
+        let kept = |&Session { id, timeout_ms, conn, is_current, .. }: &Session| {
+            Some(Kept { session: id, timeout_ms, conn: conn?, is_current })
+        };
+        let mut kept: Vec<_> = remote.filter_map(kept).collect();
+        kept.sort_unstable_by_key(|kept| kept.session);
+        kept
+    }
+
+    /// Removes and returns the sessions of [`Self::remote`].
+    pub(crate) fn take_remote(&mut self) -> Vec<Kept> {
+        let kept = self.remote();
+        self.sessions.retain(|session| session.kind != SessionKind::Remote);
+        self.disconnected.clear();
+        kept
+    }
+}

@@ -1,0 +1,266 @@
+//! The HEARTBEAT packet and the election port's signals, with which Zabra members detect failures quickly.
+//!
+//! Times are readings of one server's monotonic clock. The other server only echoes them, or moves them back by
+//! a duration, so the clocks need not be synchronized.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use zabra_types::{Epoch, Now, Zxid};
+
+use super::{PacketKind, QuorumPacket};
+use crate::{DecodeError, DecodeReason, Put, Reader, begin_frame, end_frame};
+
+/// A leader's heartbeat to one learner.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Beat {
+    /// The time of sending, on the leader's clock.
+    pub sent: Now,
+    /// A time on the learner's clock at which the leader had a quorum and was hearing from the learner.
+    pub lease: Option<Now>,
+    /// The smoothed round-trip time of the link.
+    pub round_trip: Duration,
+    /// The last transaction that every connected voter has logged.
+    pub logged_by_all: Zxid,
+    /// Whether a connected voter exchanges no heartbeats, so that the ensemble uses ZooKeeper's timing.
+    pub is_mixed: bool,
+    /// Whether the leader hears nothing from this learner, or from a quorum.
+    pub is_cut_off: bool,
+    /// Whether the voters should measure the round-trip times between them.
+    pub wants_probes: bool,
+    /// Whether the voters that can serve clients well form a quorum without this learner.
+    pub has_healthy_quorum: bool,
+}
+
+/// A learner's reply to a [`Beat`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BeatReply {
+    /// The time of sending, on the learner's clock.
+    pub sent: Now,
+    /// The `sent` of the heartbeat.
+    pub answers: Now,
+    /// A time on the leader's clock up to which the learner has reported its active sessions.
+    pub reported: Now,
+    /// The round-trip time from the learner to a quorum, if it was measured.
+    pub quorum_delay: Option<Duration>,
+    /// Whether the learner can serve clients well.
+    pub is_healthy: bool,
+}
+
+/// The body of a HEARTBEAT packet. It may be sent only on a connection that has negotiated
+/// [`PROTOCOL_VERSION_HEARTBEATS`](super::PROTOCOL_VERSION_HEARTBEATS).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Heartbeat {
+    /// The leader is alive.
+    Beat(Beat),
+    /// The learner is alive.
+    Reply(BeatReply),
+    /// The leader has sent its last proposal, and asks this follower to lead.
+    HandOver,
+}
+
+const BEAT: i32 = 1;
+const REPLY: i32 = 2;
+const HAND_OVER: i32 = 3;
+
+impl Heartbeat {
+    /// Encodes the message as a HEARTBEAT packet.
+    pub fn to_packet(self) -> QuorumPacket {
+        let (mut body, mut zxid) = (Vec::with_capacity(40), Zxid::ZERO);
+        match self {
+            Self::Beat(beat) => {
+                zxid = beat.logged_by_all;
+                body.put_i32(BEAT);
+                put_time(&mut body, beat.sent);
+                put_duration(&mut body, beat.lease.map(since_origin));
+                put_duration(&mut body, Some(beat.round_trip));
+                for flag in [beat.is_mixed, beat.is_cut_off, beat.wants_probes, beat.has_healthy_quorum] {
+                    body.put_bool(flag);
+                }
+            }
+            Self::Reply(reply) => {
+                body.put_i32(REPLY);
+                for time in [reply.sent, reply.answers, reply.reported] {
+                    put_time(&mut body, time);
+                }
+                put_duration(&mut body, reply.quorum_delay);
+                body.put_bool(reply.is_healthy);
+            }
+            Self::HandOver => body.put_i32(HAND_OVER),
+        }
+        QuorumPacket::with_data(PacketKind::Heartbeat, zxid, body.into())
+    }
+
+    /// Decodes a HEARTBEAT packet. Returns `None` for a message type of a later release, which the receiver
+    /// must ignore.
+    pub fn decode(packet: &QuorumPacket) -> Result<Option<Self>, DecodeError> {
+        let reader = &mut Reader::new(packet.data.as_deref().unwrap_or_default());
+        Ok(Some(match reader.i32("type")? {
+            BEAT => Self::Beat(Beat {
+                sent: read_time(reader)?,
+                lease: read_duration(reader)?.map(Now::new),
+                round_trip: read_duration(reader)?.unwrap_or_default(),
+                logged_by_all: packet.zxid,
+                is_mixed: reader.bool("mixed")?,
+                is_cut_off: reader.bool("cut off")?,
+                wants_probes: reader.bool("probes")?,
+                has_healthy_quorum: reader.bool("healthy quorum")?,
+            }),
+            REPLY => Self::Reply(BeatReply {
+                sent: read_time(reader)?,
+                answers: read_time(reader)?,
+                reported: read_time(reader)?,
+                quorum_delay: read_duration(reader)?,
+                is_healthy: reader.bool("healthy")?,
+            }),
+            HAND_OVER => Self::HandOver,
+            _ => return Ok(None),
+        }))
+    }
+}
+
+/// A message on the election port that is not a vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Signal {
+    /// The sender hears nothing from the leader of this epoch, and asks whether the receiver does.
+    Suspect(Epoch),
+    /// The sender has no contact with the leader of this epoch either.
+    Agree(Epoch),
+    /// The leader of this epoch has asked the sender to lead.
+    TakeOver(Epoch),
+    /// The sender measures the round-trip time.
+    Probe(Now),
+    /// The answer to a probe.
+    Echo(Now),
+}
+
+/// Marks a signal. In a vote this field is the sender's state, and all releases skip a vote with an unknown one.
+const SIGNAL: i32 = 0x5A02;
+
+/// The length of a vote in ZooKeeper 3.4's format. ZooKeeper logs an error for a frame that is too short to be a
+/// vote, and looks for a membership in a longer one.
+const SIGNAL_LEN: usize = 40;
+
+const SUSPECT: i32 = 1;
+const AGREE: i32 = 2;
+const TAKE_OVER: i32 = 3;
+const PROBE: i32 = 4;
+const ECHO: i32 = 5;
+
+impl Signal {
+    /// Returns whether an election port frame is a signal.
+    pub fn is_in(frame: &[u8]) -> bool {
+        frame.starts_with(&SIGNAL.to_be_bytes())
+    }
+
+    /// Appends the signal as a frame.
+    pub fn encode(self, out: &mut Vec<u8>) {
+        let frame = begin_frame(out);
+        let end = out.len() + SIGNAL_LEN;
+        let of_epoch = |epoch: Epoch| i64::from(epoch.get());
+        let (kind, value) = match self {
+            Self::Suspect(epoch) => (SUSPECT, of_epoch(epoch)),
+            Self::Agree(epoch) => (AGREE, of_epoch(epoch)),
+            Self::TakeOver(epoch) => (TAKE_OVER, of_epoch(epoch)),
+            Self::Probe(time) => (PROBE, nanos(since_origin(time))),
+            Self::Echo(time) => (ECHO, nanos(since_origin(time))),
+        };
+        out.put_i32(SIGNAL);
+        out.put_i32(kind);
+        out.put_i64(value);
+        out.resize(end, 0);
+        end_frame(out, frame);
+    }
+
+    /// Decodes a frame for which [`Self::is_in`] holds. Returns `None` for a signal of a later release.
+    pub fn decode(frame: &[u8]) -> Result<Option<Self>, DecodeError> {
+        let reader = &mut Reader::new(frame);
+        reader.i32("state")?;
+        let epoch = |reader: &mut Reader<'_>| {
+            let malformed = DecodeError { field: "epoch", reason: DecodeReason::Malformed };
+            u32::try_from(reader.i64("epoch")?).map(Epoch::new).map_err(|_| malformed)
+        };
+        Ok(Some(match reader.i32("type")? {
+            SUSPECT => Self::Suspect(epoch(reader)?),
+            AGREE => Self::Agree(epoch(reader)?),
+            TAKE_OVER => Self::TakeOver(epoch(reader)?),
+            PROBE => Self::Probe(read_time(reader)?),
+            ECHO => Self::Echo(read_time(reader)?),
+            _ => return Ok(None),
+        }))
+    }
+}
+
+fn since_origin(time: Now) -> Duration {
+    time.since(Now::default())
+}
+
+fn nanos(duration: Duration) -> i64 {
+    i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
+}
+
+fn put_duration(out: &mut Vec<u8>, duration: Option<Duration>) {
+    out.put_i64(duration.map_or(-1, nanos));
+}
+
+fn put_time(out: &mut Vec<u8>, time: Now) {
+    put_duration(out, Some(since_origin(time)));
+}
+
+fn read_duration(reader: &mut Reader<'_>) -> Result<Option<Duration>, DecodeError> {
+    Ok(u64::try_from(reader.i64("time")?).ok().map(Duration::from_nanos))
+}
+
+fn read_time(reader: &mut Reader<'_>) -> Result<Now, DecodeError> {
+    read_duration(reader)?.map(Now::new).ok_or(DecodeError { field: "time", reason: DecodeReason::Malformed })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Notification, split_notification};
+
+    fn at(nanos: u64) -> Now {
+        Now::new(Duration::from_nanos(nanos))
+    }
+
+    #[test]
+    fn heartbeats_survive_encoding_and_every_prefix_is_refused() {
+        let beat = Beat {
+            sent: at(7),
+            lease: Some(at(5)),
+            round_trip: Duration::from_micros(300),
+            logged_by_all: Zxid::from_raw(0x2_0000_0009),
+            is_cut_off: true,
+            has_healthy_quorum: true,
+            ..Beat::default()
+        };
+        let reply = BeatReply { sent: at(1), answers: at(2), reported: at(3), ..BeatReply::default() };
+        let measured = BeatReply { quorum_delay: Some(Duration::ZERO), is_healthy: true, ..reply };
+        let beats = [beat, Beat { is_mixed: true, ..Beat::default() }].map(Heartbeat::Beat);
+        let others = [Heartbeat::Reply(reply), Heartbeat::Reply(measured), Heartbeat::HandOver];
+        for message in beats.into_iter().chain(others) {
+            let packet = message.to_packet();
+            assert_eq!(Heartbeat::decode(&packet), Ok(Some(message)));
+            let body = packet.data.clone().unwrap();
+            for len in 0..body.len() {
+                let cut = QuorumPacket { data: Some(body.slice(..len)), ..packet.clone() };
+                assert!(Heartbeat::decode(&cut).is_err(), "{message:?} cut at {len}");
+            }
+        }
+    }
+
+    #[test]
+    fn signals_survive_encoding_and_are_never_read_as_votes() {
+        let epoch = Epoch::new(9);
+        let of_epoch = [Signal::Suspect(epoch), Signal::Agree(epoch), Signal::TakeOver(epoch)];
+        for signal in of_epoch.into_iter().chain([Signal::Probe(at(4)), Signal::Echo(at(4))]) {
+            let mut bytes = Vec::new();
+            signal.encode(&mut bytes);
+            let (frame, rest) = split_notification(&bytes).unwrap().unwrap();
+            assert!(rest.is_empty() && frame.len() == SIGNAL_LEN && Signal::is_in(frame));
+            assert_eq!(Signal::decode(frame), Ok(Some(signal)));
+            assert!(Notification::decode(frame).is_err());
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Leader transfers, and the log messages and actions for the other events of fast failover.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+use zabra_types::ServerId;
+use zabra_zab::{FailoverEvent, Role, TransferCause, TransferError, Trouble};
+
+use crate::state::{Core, Ensemble};
+use crate::stats::millis;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The reason why the chosen follower has not become the leader.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TransferFailure {
+    #[error("{0}")]
+    Refused(TransferError),
+    #[error(
+        "server {0} did not catch up, so this server remains the leader; check the disk and network of server {0}"
+    )]
+    Abandoned(ServerId),
+    #[error("server {0} was elected instead; try again")]
+    OtherLeader(ServerId),
+    #[error("the transfer has not finished in time; check the ensemble with zabra status")]
+    TimedOut,
+}
+
+/// Waits until this server follows `to`, to which it has started to hand over.
+pub(super) async fn wait_for_successor(
+    core: &Core,
+    to: ServerId,
+    timeout: Duration,
+) -> Result<(), TransferFailure> {
+    let deadline = Instant::now() + timeout;
+    while Instant::now() < deadline {
+        let state = core
+            .serving_state
+            .lock()
+            .member
+            .as_ref()
+            .map(|member| (member.peer.role(), member.peer.transfer_target()));
+        match state {
+            Some((Role::Following { leader, .. }, _)) if leader == to => return Ok(()),
+            Some((Role::Following { leader, .. }, _)) => return Err(TransferFailure::OtherLeader(leader)),
+            Some((Role::Leading(_), None)) => return Err(TransferFailure::Abandoned(to)),
+            _ => sleep(POLL_INTERVAL).await,
+        }
+    }
+    Err(TransferFailure::TimedOut)
+}
+
+/// Disconnects the clients and refuses new ones, or accepts clients again.
+pub(super) fn shed(core: &Core, ensemble: &Ensemble, trouble: Option<Trouble>) {
+    *ensemble.trouble.lock() = trouble;
+    core.lifecycle.set_shedding(trouble.is_some());
+    let Some(trouble) = trouble else {
+        return info!("this server no longer sends its clients to other members");
+    };
+    warn!(
+        connections = core.conns.len(),
+        "this server sends its clients to other members, because {trouble}"
+    );
+    for conn in core.conns.all() {
+        // Without a quorum, the requests in flight would never complete.
+        if trouble == Trouble::NoContact { conn.abort() } else { conn.close_when_answered() }
+    }
+}
+
+pub(super) fn log_event(event: FailoverEvent) {
+    match event {
+        FailoverEvent::Suspected(silence) => {
+            warn!(silent_ms = millis(silence), "no contact with the leader; asking the other voters")
+        }
+        FailoverEvent::Deposed => warn!("a quorum has no contact with the leader; starting an election"),
+        FailoverEvent::TimeoutRaised(timeout) => {
+            info!(timeout_ms = millis(timeout), "the leader was only slow; raising the failover timeout")
+        }
+        FailoverEvent::TransferStarted(to, TransferCause::Requested) => {
+            info!(%to, "transferring the leadership")
+        }
+        FailoverEvent::TransferStarted(to, TransferCause::Trouble(trouble)) => {
+            warn!(%to, "this server transfers the leadership, because {trouble}")
+        }
+        FailoverEvent::TransferStarted(to, TransferCause::Network { leader, follower }) => warn!(
+            %to, own_round_trip_ms = millis(leader), other_round_trip_ms = millis(follower),
+            "transferring the leadership to a voter that reaches a quorum much faster; check this server's network"
+        ),
+        FailoverEvent::TransferAbandoned(to) => {
+            warn!(%to, "the follower did not catch up, so this server remains the leader")
+        }
+    }
+}

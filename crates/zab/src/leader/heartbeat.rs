@@ -1,0 +1,206 @@
+//! The leader's side of the heartbeats, from which it derives its own lease and those of its learners.
+//!
+//! A voter that answers a heartbeat still followed this leader when the heartbeat was sent. Once a quorum has
+//! answered, no later leader can have been established before that time.
+
+use alloc::vec::Vec;
+use core::cmp::Reverse;
+use core::time::Duration;
+
+use zabra_proto::{Beat, BeatReply, Heartbeat, QuorumPacket};
+use zabra_types::{Now, ServerId, Zxid};
+
+use super::learner::Contact;
+use super::{Leader, Phase};
+use crate::context::Context;
+use crate::delay::least_for_quorum;
+use crate::health::Pulse;
+use crate::role::Verdict;
+use crate::{CloseReason, Lease, LinkId, Output, SessionReport};
+
+/// The voters start to measure their network when the leader's round trip to a quorum takes this long.
+const SLOW_ROUND_TRIP: Duration = Duration::from_millis(20);
+
+/// How long the voters keep measuring after the last slow round trip.
+const PROBING_TIME: Duration = Duration::from_secs(10);
+
+/// The leader's state for heartbeats.
+#[derive(Debug, Default)]
+pub(super) struct Heartbeats {
+    /// The time at which the latest heartbeat that a quorum has answered was sent.
+    confirmed: Option<Now>,
+    /// How long no quorum has been heard.
+    silence: Duration,
+    probes_until: Now,
+}
+
+impl Leader {
+    /// Returns the voters in the broadcast phase that exchange heartbeats.
+    pub(super) fn contacts<'a>(
+        &'a self,
+        ctx: &'a Context<'_>,
+    ) -> impl Iterator<Item = (ServerId, &'a Contact)> {
+        let voters =
+            self.learners.values().filter(|learner| learner.is_active() && learner.votes(ctx.membership));
+        voters.filter_map(|learner| learner.server.zip(learner.contact.as_ref()))
+    }
+
+    /// Returns whether a connected voter exchanges no heartbeats. The leader may depend on that voter, and would
+    /// not know whether it still has a quorum.
+    pub(super) fn is_mixed(&self, ctx: &Context<'_>) -> bool {
+        self.learners.values().any(|learner| learner.votes(ctx.membership) && learner.contact.is_none())
+    }
+
+    /// Sends the heartbeats, and draws the conclusions from missing answers.
+    pub(crate) fn handle_pulse(&mut self, ctx: &mut Context<'_>, pulse: Pulse) -> Verdict {
+        if self.established().is_none() {
+            return Verdict::Stay;
+        }
+        for learner in self.learners.values_mut().filter(|learner| learner.is_active()) {
+            let is_heard = core::mem::take(&mut learner.is_heard);
+            if let Some(contact) = &mut learner.contact {
+                contact.silence = if is_heard { Duration::ZERO } else { contact.silence + pulse.elapsed };
+                contact.delay.sample(pulse.previous);
+            }
+        }
+        let own = ctx.options.id;
+        let silences: Vec<_> = self.contacts(ctx).map(|(id, contact)| (id, contact.silence)).collect();
+        let delays: Vec<_> = self.contacts(ctx).map(|(id, contact)| (id, contact.delay.smoothed())).collect();
+        self.heartbeats.silence = match least_for_quorum(ctx.membership, own, &silences) {
+            _ if is_alone(ctx) || self.is_mixed(ctx) => Duration::ZERO,
+            Some(silence) => silence,
+            None => self.heartbeats.silence + pulse.elapsed,
+        };
+        let round_trip = least_for_quorum(ctx.membership, own, &delays).unwrap_or_default();
+        ctx.state.health.round_trip = round_trip;
+        if round_trip >= SLOW_ROUND_TRIP && !self.is_mixed(ctx) {
+            self.heartbeats.probes_until = ctx.now + PROBING_TIME;
+        }
+        ctx.probe_if(ctx.now < self.heartbeats.probes_until, pulse);
+        let has_healthy_quorum = is_quorum_without(ctx, &self.healthy_voters(ctx), Some(own));
+        ctx.state.health.watch_others(has_healthy_quorum, pulse);
+        self.review_health(ctx);
+        self.send_beats(ctx, |_, _| true);
+        self.continue_transfer(ctx, pulse)
+    }
+
+    /// Updates the lease and the treatment of this leader's own clients.
+    pub(crate) fn review_health(&mut self, ctx: &mut Context<'_>) {
+        if !ctx.options.has_heartbeats() || self.established().is_none() {
+            return;
+        }
+        if self.is_mixed(ctx) {
+            return ctx.state.health.fall_back(ctx.out);
+        }
+        let lease = self.heartbeats.confirmed.map_or(Lease::None, Lease::Since);
+        ctx.state.health.set_lease(if is_alone(ctx) { Lease::Unlimited } else { lease }, ctx.out);
+        ctx.state.health.logged_by_all = Some(self.logged_by_all(ctx));
+        ctx.keep_clients();
+        ctx.state.health.review(ctx.options, self.heartbeats.silence, ctx.out);
+    }
+
+    /// Returns the voters that can serve clients well.
+    fn healthy_voters(&self, ctx: &Context<'_>) -> Vec<ServerId> {
+        let timeout = ctx.state.health.timeout(ctx.options);
+        let followers = self.contacts(ctx).filter(|(_, contact)| contact.is_healthy(timeout));
+        followers.map(|(id, _)| id).chain(ctx.is_healthy().then_some(ctx.options.id)).collect()
+    }
+
+    fn logged_by_all(&self, ctx: &Context<'_>) -> Zxid {
+        let voters = self.learners.values().filter(|learner| learner.votes(ctx.membership));
+        let acked = voters.filter_map(|learner| match &learner.phase {
+            Phase::Active(flow) => Some(flow.acked),
+            _ => None,
+        });
+        acked.fold(ctx.state.flushed, Zxid::min)
+    }
+
+    /// Sends a heartbeat to each learner in the broadcast phase that `is_due` selects.
+    pub(super) fn send_beats(&mut self, ctx: &mut Context<'_>, is_due: impl Fn(LinkId, &Contact) -> bool) {
+        if self.established().is_none() || self.retired.is_some() {
+            return;
+        }
+        let timeout = ctx.state.health.timeout(ctx.options);
+        let confirmed = if is_alone(ctx) { Some(ctx.now) } else { self.heartbeats.confirmed };
+        let healthy = self.healthy_voters(ctx);
+        let common = Beat {
+            sent: ctx.now,
+            logged_by_all: self.logged_by_all(ctx),
+            is_mixed: self.is_mixed(ctx),
+            wants_probes: ctx.now < self.heartbeats.probes_until,
+            ..Beat::default()
+        };
+        for (link, learner) in self.learners.iter_mut().filter(|(_, learner)| learner.is_active()) {
+            let Some(contact) = learner.contact.as_mut().filter(|contact| is_due(*link, contact)) else {
+                continue;
+            };
+            // The reply was sent before it arrived, so this time is not later than either event.
+            let lease = contact.reply.zip(confirmed).map(|((reply, arrived), confirmed)| {
+                Now::new(reply.sent.since(Now::default()).saturating_sub(arrived.since(confirmed)))
+            });
+            contact.has_lease |= lease.is_some();
+            let is_cut_off = contact.silence.max(self.heartbeats.silence) >= timeout;
+            let has_healthy_quorum = is_quorum_without(ctx, &healthy, learner.server);
+            let beat = Beat {
+                lease,
+                round_trip: contact.delay.smoothed(),
+                is_cut_off,
+                has_healthy_quorum,
+                ..common
+            };
+            ctx.send_packet(*link, Heartbeat::Beat(beat).to_packet());
+        }
+    }
+
+    pub(super) fn handle_heartbeat(
+        &mut self,
+        ctx: &mut Context<'_>,
+        link: LinkId,
+        packet: &QuorumPacket,
+    ) -> Result<(), CloseReason> {
+        match Heartbeat::decode(packet) {
+            Ok(Some(Heartbeat::Reply(reply))) if reply.answers <= ctx.now => {
+                self.handle_beat_reply(ctx, link, reply)
+            }
+            Ok(None) => {}
+            _ => {
+                return Err(CloseReason::Malformed(
+                    "the learner's HEARTBEAT packet does not answer a heartbeat",
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    fn handle_beat_reply(&mut self, ctx: &mut Context<'_>, link: LinkId, reply: BeatReply) {
+        let Some(contact) = self.learners.get_mut(&link).and_then(|learner| learner.contact.as_mut()) else {
+            return;
+        };
+        contact.reply = Some((reply, ctx.now));
+        contact.delay.note_answer(reply.answers, ctx.now);
+        let answered: Vec<_> = self
+            .contacts(ctx)
+            .filter_map(|(id, contact)| Some((id, Reverse(contact.reply?.0.answers))))
+            .collect();
+        let confirmed = least_for_quorum(ctx.membership, ctx.options.id, &answered).map(|Reverse(time)| time);
+        self.heartbeats.confirmed = self.heartbeats.confirmed.max(confirmed);
+        self.review_health(ctx);
+        if !self.is_mixed(ctx) {
+            let report = SessionReport { complete_until: reply.reported.min(ctx.now), leased_at: ctx.now };
+            ctx.out.push(Output::Reported { link, report });
+        }
+        if self.heartbeats.confirmed.is_some() || is_alone(ctx) {
+            // After an election, clients are waiting for the first lease.
+            self.send_beats(ctx, |_, contact| !contact.has_lease && contact.reply.is_some());
+        }
+        self.hand_over_if_caught_up(ctx);
+    }
+}
+
+fn is_quorum_without(ctx: &Context<'_>, voters: &[ServerId], without: Option<ServerId>) -> bool {
+    ctx.membership.is_quorum_of(|voter| Some(voter) != without && voters.contains(&voter))
+}
+
+fn is_alone(ctx: &Context<'_>) -> bool {
+    ctx.membership.is_quorum_of(|voter| voter == ctx.options.id)
+}

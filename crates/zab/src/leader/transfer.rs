@@ -1,0 +1,194 @@
+//! Hands the leadership to a chosen follower.
+//!
+//! Writes continue while the follower catches up, and if it does not, nothing has changed. The leader then sends
+//! its last proposals and asks the follower to take over. That follower has the whole history, so it can lead
+//! without an election, and every proposal is committed in its epoch.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use zabra_proto::Heartbeat;
+use zabra_types::{Now, ServerId, Zxid};
+
+use super::{Leader, Phase, Retired};
+use crate::context::Context;
+use crate::health::Pulse;
+use crate::role::Verdict;
+use crate::{FailoverEvent, LinkId, Output, TransferCause, TransferError};
+
+/// A follower's network is much better if its delay times this factor, plus the margin, is below the leader's.
+const NETWORK_FACTOR: u32 = 4;
+const NETWORK_MARGIN: Duration = Duration::from_millis(20);
+
+/// How long a follower's network must have been much better.
+const NETWORK_EVIDENCE: Duration = Duration::from_secs(2);
+
+/// The minimum time between any transfer and one that is caused by the network.
+const NETWORK_TRANSFER_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A leader's state for transfers.
+#[derive(Debug, Default)]
+pub(super) struct Transfers {
+    current: Option<Transfer>,
+    /// Grows while a follower's network is much better, and shrinks otherwise.
+    evidence: Duration,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Transfer {
+    to: ServerId,
+    link: LinkId,
+    /// The follower must answer a heartbeat from this time, and acknowledge this transaction.
+    goal: (Now, Zxid),
+    waited: Duration,
+    step: Step,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    CatchingUp,
+    /// The application is passing on the proposals that it has already prepared.
+    Draining,
+    HandedOver,
+}
+
+/// A follower that could lead, ordered from worst to best.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    acked: Zxid,
+    server: ServerId,
+    link: LinkId,
+    quorum_delay: Option<Duration>,
+}
+
+impl Leader {
+    /// Returns the follower to which this leader is handing over.
+    pub(crate) fn transfer_target(&self) -> Option<ServerId> {
+        self.transfers.current.map(|transfer| transfer.to)
+    }
+
+    /// Starts a transfer to `to`, or to the follower that has logged the most. Returns the chosen follower.
+    pub(crate) fn transfer(
+        &mut self,
+        ctx: &mut Context<'_>,
+        to: Option<ServerId>,
+        cause: TransferCause,
+    ) -> Result<ServerId, TransferError> {
+        if self.established().is_none() {
+            return Err(TransferError::NotLeader);
+        }
+        if !ctx.options.has_heartbeats() || self.is_mixed(ctx) {
+            return Err(TransferError::Unsupported);
+        }
+        if self.transfers.current.is_some() || self.retired.is_some() || ctx.membership.proposed().is_some() {
+            return Err(TransferError::Busy);
+        }
+        let candidates = self.candidates(ctx);
+        let is_viable = !ctx.state.health.is_stopping
+            || ctx.membership.is_quorum_of(|voter| self.contacts(ctx).any(|(id, _)| id == voter));
+        let wanted = candidates.into_iter().filter(|it| is_viable && to.is_none_or(|to| to == it.server));
+        let Candidate { server, link, .. } =
+            wanted.max().ok_or(to.map_or(TransferError::NoCandidate, TransferError::Unfit))?;
+        let goal = (ctx.now, ctx.state.history.last());
+        self.transfers.current =
+            Some(Transfer { to: server, link, goal, waited: Duration::ZERO, step: Step::CatchingUp });
+        ctx.out.push(Output::Failover(FailoverEvent::TransferStarted(server, cause)));
+        self.send_beats(ctx, |other, _| other == link);
+        Ok(server)
+    }
+
+    fn candidates(&self, ctx: &Context<'_>) -> Vec<Candidate> {
+        let timeout = ctx.state.health.timeout(ctx.options);
+        let candidates = self.learners.iter().filter_map(|(link, learner)| {
+            let Phase::Active(flow) = &learner.phase else { return None };
+            let server = learner.follower().filter(|server| ctx.membership.is_electable(*server))?;
+            let contact = learner.contact.as_ref().filter(|contact| contact.is_healthy(timeout))?;
+            let quorum_delay = contact.reply.and_then(|(reply, _)| reply.quorum_delay);
+            Some(Candidate { acked: flow.acked, server, link: *link, quorum_delay })
+        });
+        candidates.collect()
+    }
+
+    pub(super) fn hand_over_if_caught_up(&mut self, ctx: &mut Context<'_>) {
+        let Some(transfer) = self.transfers.current.as_mut().filter(|it| it.step == Step::CatchingUp) else {
+            return;
+        };
+        let Some(learner) = self.learners.get(&transfer.link) else { return };
+        let (since, zxid) = transfer.goal;
+        let reply = learner.contact.as_ref().and_then(|contact| contact.reply);
+        if reply.is_some_and(|(reply, _)| reply.answers >= since && reply.is_healthy)
+            && matches!(&learner.phase, Phase::Active(flow) if flow.acked >= zxid)
+            && ctx.membership.proposed().is_none()
+            && self.retired.is_none()
+        {
+            (transfer.step, transfer.waited) = (Step::Draining, Duration::ZERO);
+            ctx.out.push(Output::HoldWrites);
+        }
+    }
+
+    /// Asks the follower to take over, now that no more proposals will come.
+    pub(crate) fn hand_over(&mut self, ctx: &mut Context<'_>) -> Verdict {
+        let Some(transfer) = self.transfers.current.as_mut().filter(|it| it.step == Step::Draining) else {
+            return Verdict::Stay;
+        };
+        if !self.learners.contains_key(&transfer.link) {
+            return Verdict::LEAVE;
+        }
+        transfer.step = Step::HandedOver;
+        ctx.send_packet(transfer.link, Heartbeat::HandOver.to_packet());
+        // The follower announces itself. If it fails first, an ordinary election follows.
+        self.retired = Some(Retired { since: self.beats.count(), successor: None });
+        Verdict::Stay
+    }
+
+    /// Ends a transfer that takes too long, or starts one if another voter would lead much better.
+    pub(super) fn continue_transfer(&mut self, ctx: &mut Context<'_>, pulse: Pulse) -> Verdict {
+        self.hand_over_if_caught_up(ctx);
+        let Some(transfer) = &mut self.transfers.current else {
+            self.consider_transfer(ctx, pulse);
+            return Verdict::Stay;
+        };
+        transfer.waited += pulse.elapsed;
+        let health = &ctx.state.health;
+        if transfer.step != Step::CatchingUp {
+            return if transfer.waited >= health.timeout(ctx.options) {
+                Verdict::LEAVE
+            } else {
+                Verdict::Stay
+            };
+        }
+        if transfer.waited >= health.hold_time(ctx.options) || !self.learners.contains_key(&transfer.link) {
+            ctx.out.push(Output::Failover(FailoverEvent::TransferAbandoned(transfer.to)));
+            self.transfers.current = None;
+        }
+        Verdict::Stay
+    }
+
+    fn consider_transfer(&mut self, ctx: &mut Context<'_>, pulse: Pulse) {
+        let health = &ctx.state.health;
+        if let Some(trouble) = health.trouble() {
+            // Without a candidate, this leader is no worse than the others.
+            let _ = self.transfer(ctx, None, TransferCause::Trouble(trouble));
+            return;
+        }
+        let better = health.quorum_delay(ctx.membership, ctx.options.id).and_then(|leader| {
+            let measured =
+                self.candidates(ctx).into_iter().filter_map(|it| Some((it.quorum_delay?, it.server)));
+            let (follower, to) = measured.min()?;
+            let is_much_better =
+                follower.saturating_mul(NETWORK_FACTOR).saturating_add(NETWORK_MARGIN) < leader;
+            is_much_better.then_some((to, TransferCause::Network { leader, follower }))
+        });
+        let evidence = &mut self.transfers.evidence;
+        *evidence = match better {
+            Some(_) => (*evidence + pulse.elapsed).min(NETWORK_EVIDENCE),
+            None => evidence.saturating_sub(pulse.elapsed),
+        };
+        let is_allowed =
+            health.transferred.is_none_or(|last| ctx.now.since(last) >= NETWORK_TRANSFER_INTERVAL);
+        if let Some((to, cause)) = better.filter(|_| is_allowed && *evidence >= NETWORK_EVIDENCE) {
+            // The next pulse tries again.
+            let _ = self.transfer(ctx, Some(to), cause);
+        }
+    }
+}

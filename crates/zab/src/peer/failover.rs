@@ -1,0 +1,143 @@
+//! Drives the heartbeat timer, and handles the signals that members exchange outside elections.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use zabra_proto::Signal;
+use zabra_types::{Epoch, Now, ServerId};
+
+use super::{Peer, RoleState};
+use crate::role::Verdict;
+use crate::{Output, TransferCause, TransferError};
+
+impl Peer {
+    /// Starts to hand the leadership to `to`, or to the best follower, and returns the chosen follower.
+    ///
+    /// # Errors
+    /// See [`TransferError`].
+    pub fn transfer(
+        &mut self,
+        now: Now,
+        to: Option<ServerId>,
+        out: &mut Vec<Output>,
+    ) -> Result<ServerId, TransferError> {
+        match &mut self.role_state {
+            RoleState::Leading(leader) => {
+                leader.transfer(&mut self.data.context(now, out), to, TransferCause::Requested)
+            }
+            _ => Err(TransferError::NotLeader),
+        }
+    }
+
+    /// Returns the follower to which this leader is handing over.
+    pub fn transfer_target(&self) -> Option<ServerId> {
+        match &self.role_state {
+            RoleState::Leading(leader) => leader.transfer_target(),
+            _ => None,
+        }
+    }
+
+    /// Declares that this server is about to stop, so that no leader hands over to it.
+    pub fn mark_as_stopping(&mut self) {
+        self.data.state.health.is_stopping = true;
+    }
+
+    pub(super) fn handle_pulse(&mut self, now: Now, out: &mut Vec<Output>) -> Verdict {
+        let ctx = &mut self.data.context(now, out);
+        let Some(pulse) = ctx.state.health.take_pulse(ctx.options, now) else { return Verdict::Stay };
+        let health = &mut ctx.state.health;
+        health.watch_disk(ctx.state.flushed, ctx.state.history.last(), pulse);
+        health.leaderless = if self.settled { Duration::ZERO } else { health.leaderless + pulse.elapsed };
+        if health.leaderless >= health.hold_time(ctx.options) {
+            health.keep_clients(false, ctx.out);
+        }
+        match &mut self.role_state {
+            RoleState::Leading(leader) => leader.handle_pulse(ctx, pulse),
+            RoleState::Learning(learner) => learner.handle_pulse(ctx, pulse),
+            RoleState::Looking | RoleState::Leaving(_) => Verdict::Stay,
+        }
+    }
+
+    pub(super) fn handle_disk_space(&mut self, now: Now, is_full: bool, out: &mut Vec<Output>) {
+        let ctx = &mut self.data.context(now, out);
+        ctx.state.health.is_disk_full = is_full;
+        match &mut self.role_state {
+            RoleState::Leading(leader) => leader.review_health(ctx),
+            RoleState::Learning(learner) => learner.review_health(ctx),
+            RoleState::Looking | RoleState::Leaving(_) => {}
+        }
+    }
+
+    /// Raises the timeout if a leader that this server has just left turns out to be alive.
+    pub(super) fn note_sign_of_life(&mut self, now: Now, from: ServerId, out: &mut Vec<Output>) {
+        let health = &mut self.data.state.health;
+        if let Some((_, since)) = health.deposed.take_if(|(leader, _)| *leader == from) {
+            health.note_alive(&self.data.options, now, now.since(since), out);
+        }
+    }
+
+    pub(super) fn handle_signal(
+        &mut self,
+        now: Now,
+        from: ServerId,
+        signal: Signal,
+        out: &mut Vec<Output>,
+    ) -> Verdict {
+        if !self.data.options.has_heartbeats()
+            || !self.data.membership.contains(from)
+            || from == self.data.options.id
+        {
+            return Verdict::Stay;
+        }
+        match signal {
+            Signal::Probe(sent) => out.push(Output::Signal { to: from, signal: Signal::Echo(sent) }),
+            Signal::Echo(sent) => self.data.state.health.note_echo(from, sent, now),
+            Signal::TakeOver(epoch) => self.follow_successor(now, from, epoch, out),
+            Signal::Suspect(epoch) | Signal::Agree(epoch) => {
+                if signal == Signal::Suspect(epoch) && !self.is_in_contact(epoch) {
+                    out.push(Output::Signal { to: from, signal: Signal::Agree(epoch) });
+                }
+                if let RoleState::Learning(learner) = &mut self.role_state {
+                    return learner.handle_agreement(&mut self.data.context(now, out), from, epoch);
+                }
+            }
+        }
+        Verdict::Stay
+    }
+
+    /// Returns whether this server is the leader of `epoch`, or hears from that leader.
+    fn is_in_contact(&self, epoch: Epoch) -> bool {
+        match &self.role_state {
+            RoleState::Leading(leader) => leader.established() == Some(epoch),
+            RoleState::Learning(learner) => {
+                learner.established() == Some(epoch) && !learner.suspects_leader()
+            }
+            RoleState::Looking | RoleState::Leaving(_) => false,
+        }
+    }
+
+    /// Joins the follower to which the leader of `epoch` has handed over. The old leader's link may have closed
+    /// before the signal arrived.
+    fn follow_successor(&mut self, now: Now, successor: ServerId, epoch: Epoch, out: &mut Vec<Output>) {
+        let state = &mut self.data.state;
+        if state.accepted_epoch != epoch
+            || state.current_epoch != epoch
+            || !self.data.membership.is_electable(successor)
+        {
+            return;
+        }
+        state.health.transferred = Some(now);
+        if self.settled {
+            self.leave(now, out);
+        }
+        match &mut self.role_state {
+            RoleState::Leaving(leaving) => {
+                (leaving.successor, leaving.not_before) = (Some(successor), now);
+                self.start_election_when_ready(now, out);
+            }
+            RoleState::Looking => self.start_election(now, BTreeMap::new(), Some(successor), out),
+            RoleState::Leading(_) | RoleState::Learning(_) => {}
+        }
+    }
+}
