@@ -81,7 +81,8 @@ impl<'a> Client<'a> {
                 continue;
             }
             match self.rng.below(20) {
-                0..9 => self.write(),
+                0 => self.create_and_delete(),
+                1..9 => self.write(),
                 9..13 => self.swap(),
                 13..18 => self.read(),
                 18 => self.read_without_sync(),
@@ -93,9 +94,10 @@ impl<'a> Client<'a> {
             self.close();
         }
         self.record_session_end(None);
-        let Connection { events, violations, .. } = self.connection;
+        let Connection { events, kept, violations, .. } = self.connection;
         self.shared.record.with(|record| {
             record.events += events;
+            record.kept += kept;
             record.violations.extend(violations);
         });
     }
@@ -172,6 +174,22 @@ impl<'a> Client<'a> {
         let key = self.rng.below(self.shared.keys);
         let (value, version) = (self.next_value(), self.versions[key]);
         self.set(key, Action::Swap { version, value }, value, version);
+    }
+
+    /// Creates a znode, which a server with a nearly full disk would refuse. The name is unique, so a request
+    /// that is executed twice fails too.
+    fn create_and_delete(&mut self) {
+        let path = format!("{ROOT}/n{}", self.next_value());
+        for request in [RawRequest::create(&path, b"", EPHEMERAL), RawRequest::delete(&path, -1)] {
+            match self.call(&request) {
+                Some(Reply { err: 0, .. }) => {}
+                Some(Reply { err, .. }) => {
+                    return self
+                        .record_violation(format!("request {} for {path} failed with {err}", request.op));
+                }
+                None => return,
+            }
+        }
     }
 
     /// Returns a value that is unique across all clients.

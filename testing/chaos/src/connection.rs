@@ -39,6 +39,10 @@ pub(crate) struct Connection {
     watched: HashMap<String, i64>,
     /// Number of watch events received.
     pub(crate) events: u64,
+    /// The epoch of the last reply on the current connection.
+    epoch: Option<i64>,
+    /// Number of times that a connection outlived an election.
+    pub(crate) kept: u64,
     /// Consistency violations that this session observed.
     pub(crate) violations: Vec<String>,
 }
@@ -75,6 +79,7 @@ impl Connection {
         if !connected.is_accepted() {
             *self = Self {
                 events: self.events,
+                kept: self.kept,
                 violations: std::mem::take(&mut self.violations),
                 ..Self::default()
             };
@@ -93,7 +98,7 @@ impl Connection {
 
     /// Drops the connection. The session can be resumed on another one.
     pub(crate) fn drop_connection(&mut self) {
-        self.client = None;
+        (self.client, self.epoch) = (None, None);
         // Watches belong to the connection, and this client does not re-register them.
         self.watched.clear();
     }
@@ -138,6 +143,8 @@ impl Connection {
                     self.session, reply.zxid, self.last_zxid
                 ));
             }
+            let epoch = reply.zxid >> 32;
+            self.kept += u64::from(self.epoch.replace(epoch).is_some_and(|before| before < epoch));
             self.last_zxid = self.last_zxid.max(reply.zxid);
             return Ok(reply);
         }

@@ -41,10 +41,12 @@ pub(crate) enum FaultKind {
     Slow,
     /// Fill the disk of one server.
     FullDisk,
+    /// Fill the disk of one server until it has less free space than its reserve.
+    LowDisk,
 }
 
 /// All fault kinds.
-pub(crate) const KINDS: [FaultKind; 10] = [
+pub(crate) const KINDS: [FaultKind; 11] = [
     FaultKind::Kill,
     FaultKind::KillMinority,
     FaultKind::KillAll,
@@ -55,6 +57,7 @@ pub(crate) const KINDS: [FaultKind; 10] = [
     FaultKind::Split,
     FaultKind::Slow,
     FaultKind::FullDisk,
+    FaultKind::LowDisk,
 ];
 
 /// An active fault.
@@ -64,6 +67,8 @@ pub(crate) struct Fault {
     victims: Vec<Host>,
     /// The network links between servers that this fault blocks, as `(from, to)` pairs.
     cuts: Vec<(Host, Host)>,
+    /// Whether the other servers must elect a leader among themselves.
+    pub(crate) removes_leader: bool,
 }
 
 impl fmt::Display for Fault {
@@ -85,6 +90,14 @@ impl Fault {
         rng: &mut Rng,
     ) -> Result<Self, FaultError> {
         let victims = choose(kind, members, rng);
+        let removes_leader = matches!(
+            kind,
+            FaultKind::Kill
+                | FaultKind::KillMinority
+                | FaultKind::Pause
+                | FaultKind::Isolate
+                | FaultKind::Split
+        ) && victims.iter().any(|host| members[host.0].leads());
         let others = || lab.hosts().filter(|host| !victims.contains(host));
         let outward: Vec<_> =
             victims.iter().flat_map(|&host| others().map(move |other| (host, other))).collect();
@@ -110,10 +123,11 @@ impl Fault {
                 FaultKind::Pause => member.pause(true)?,
                 FaultKind::Slow => lab.slow(host, true)?,
                 FaultKind::FullDisk => member.fill_disk(true)?,
+                FaultKind::LowDisk => member.fill_disk_nearly()?,
                 FaultKind::Isolate | FaultKind::Mute | FaultKind::Deafen | FaultKind::Split => {}
             }
         }
-        Ok(Self { kind, victims, cuts })
+        Ok(Self { kind, victims, cuts, removes_leader })
     }
 
     /// Removes the fault and restarts any servers that are down.
@@ -129,7 +143,7 @@ impl Fault {
             match self.kind {
                 FaultKind::Pause => member.pause(false)?,
                 FaultKind::Slow => lab.slow(host, false)?,
-                FaultKind::FullDisk => member.fill_disk(false)?,
+                FaultKind::FullDisk | FaultKind::LowDisk => member.fill_disk(false)?,
                 _ => {}
             }
         }
@@ -148,7 +162,7 @@ fn choose(kind: FaultKind, members: &[Member], rng: &mut Rng) -> Vec<Host> {
     for at in (1..hosts.len()).rev() {
         hosts.swap(at, rng.below(at + 1));
     }
-    let leads = |host: &Host| members[host.0].mode().is_some_and(|mode| mode == "leader");
+    let leads = |host: &Host| members[host.0].leads();
     if rng.one_in(2)
         && let Some(leader) = hosts.iter().position(leads)
     {

@@ -33,7 +33,7 @@ use zabra_types::chain;
 use client::{Client, ROOT, SESSIONS, Shared, register};
 use connection::{Connection, SESSION_TIMEOUT_MS};
 use fault::{Fault, FaultKind, KINDS};
-use member::Member;
+use member::{DISK_RESERVE, Member};
 use record::{History, HistoryRecorder, Outcome};
 
 /// Run a real ensemble under injected faults and check the clients' history.
@@ -104,6 +104,7 @@ struct Round {
     fault: String,
     lasted: Duration,
     longest_write_gap: Duration,
+    removed_leader: bool,
 }
 
 fn run(args: &Args) -> Result<bool, Box<dyn Error>> {
@@ -111,9 +112,11 @@ fn run(args: &Args) -> Result<bool, Box<dyn Error>> {
     let mut place = tempfile::Builder::new().prefix("zabra-chaos-").tempdir()?;
     place.disable_cleanup(args.keep);
     let mut members = Vec::new();
+    // Beside ZooKeeper, a server below its reserve keeps its clients and refuses their requests.
+    let reserve = if args.kind == EnsembleKind::Zabra { DISK_RESERVE } else { 0 };
     for host in lab.hosts() {
         let home = place.path().join(format!("server-{host}"));
-        members.push(Member::new(&lab, host, home, program(args.kind, host)?)?);
+        members.push(Member::new(&lab, host, home, program(args.kind, host)?, reserve)?);
     }
     for member in &mut members {
         member.start(&lab)?;
@@ -145,6 +148,10 @@ fn run(args: &Args) -> Result<bool, Box<dyn Error>> {
     let mut faults = quiesce(&shared);
     let record = shared.record.with(|record| record.clone());
     faults.extend(record.violations.iter().cloned());
+    if args.kind == EnsembleKind::Zabra && record.kept == 0 && rounds.iter().any(|round| round.removed_leader)
+    {
+        faults.push("no connection outlived an election".to_owned());
+    }
     faults.extend(checks::versions(&record));
     faults.extend(checks::ephemerals(&record));
     let checker = Path::new(env!("CARGO_MANIFEST_DIR")).join("check");
@@ -217,7 +224,7 @@ fn run_fault_rounds(
         std::thread::sleep(FAULT_INTERVAL);
         let begun = shared.record.now();
         let fault = Fault::begin(*rng.pick(&kinds), lab, members, &mut rng)?;
-        let name = fault.to_string();
+        let (name, removed_leader) = (fault.to_string(), fault.removes_leader);
         let (least, most) = FAULT_MS;
         let lasted = Duration::from_millis((least + rng.below(most - least)) as u64);
         std::thread::sleep(lasted);
@@ -231,7 +238,7 @@ fn run_fault_rounds(
             lasted.as_secs_f64(),
             silence.as_secs_f64()
         )?;
-        rounds.push(Round { fault: name, lasted, longest_write_gap: silence });
+        rounds.push(Round { fault: name, lasted, longest_write_gap: silence, removed_leader });
     }
     Ok(rounds)
 }
@@ -313,7 +320,7 @@ fn report(args: &Args, rounds: &[Round], record: &History, faults: &[String]) ->
     writeln!(
         out,
         "{} servers, {} faults, seed {}: {} operations, {done} done, {unknown} with unknown outcome; {} sessions, \
-         {} listings, {} events; longest time without an acknowledged write: median {:.1?}, most {:.1?}",
+         {} listings, {} events, {} connections kept in elections; longest time without an acknowledged write: median {:.1?}, most {:.1?}",
         args.servers,
         rounds.len(),
         args.seed,
@@ -321,6 +328,7 @@ fn report(args: &Args, rounds: &[Round], record: &History, faults: &[String]) ->
         record.sessions.len(),
         record.listings.len(),
         record.events,
+        record.kept,
         silences.get(silences.len() / 2).copied().unwrap_or_default(),
         silences.last().copied().unwrap_or_default(),
     )?;
@@ -343,6 +351,7 @@ fn report(args: &Args, rounds: &[Round], record: &History, faults: &[String]) ->
             "servers": args.servers, "seed": args.seed, "kind": format!("{:?}", args.kind),
             "operations": record.ops.len(), "done": done, "unknown": unknown,
             "sessions": record.sessions.len(), "listings": record.listings.len(), "events": record.events,
+            "kept": record.kept,
             "rounds": rounds, "wrong": faults,
         });
         std::fs::write(path, format!("{report:#}\n"))?;

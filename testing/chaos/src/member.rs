@@ -1,7 +1,7 @@
 //! An ensemble member: a server process in its own network namespace, with its data on a small private tmpfs.
 
 use std::fs::{self, File};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -15,6 +15,8 @@ const CLIENT_PORT: u16 = 2181;
 const QUORUM_PORT: u16 = 2888;
 /// Leader election port.
 const ELECTION_PORT: u16 = 3888;
+/// The value of `diskReserveBytes`, unless a server could not send its clients elsewhere.
+pub(crate) const DISK_RESERVE: u64 = 32 << 20;
 /// Size of each server's tmpfs.
 const DISK: &str = "256m";
 /// Maximum time for a signal to take effect.
@@ -39,17 +41,23 @@ impl Member {
     ///
     /// # Errors
     /// Fails if mounting or writing a file fails.
-    pub(crate) fn new(lab: &Lab, host: Host, home: PathBuf, program: Program) -> Result<Self, HarnessError> {
+    pub(crate) fn new(
+        lab: &Lab,
+        host: Host,
+        home: PathBuf,
+        program: Program,
+        reserve: u64,
+    ) -> Result<Self, HarnessError> {
         let address = lab.address(host).into();
         let mut member = Self { host, address, home, program, child: None, mounted: false };
-        member.prepare(lab).map_err(|source| HarnessError::Io {
+        member.prepare(lab, reserve).map_err(|source| HarnessError::Io {
             doing: format!("preparing server {host} in {}", member.home.display()),
             source,
         })?;
         Ok(member)
     }
 
-    fn prepare(&mut self, lab: &Lab) -> io::Result<()> {
+    fn prepare(&mut self, lab: &Lab, reserve: u64) -> io::Result<()> {
         let data = self.data();
         fs::create_dir_all(&data)?;
         let mounted = Command::new("mount")
@@ -66,8 +74,7 @@ impl Member {
             .with("clientPort", CLIENT_PORT)
             .with_ticks(TICK_MS, 20, 4)
             .with("maxClientCnxns", 0)
-            // A full disk must reach the log, instead of being averted by refusing requests.
-            .with("diskReserveBytes", 0)
+            .with("diskReserveBytes", reserve)
             .with("maxSessionTimeout", 60_000)
             .without_admin_server()
             .with_four_letter_words();
@@ -138,10 +145,10 @@ impl Member {
         all[all.len().saturating_sub(lines)..].join("\n")
     }
 
-    /// Returns the mode reported by `srvr` (leader or follower), or `None` if the server is not serving.
-    pub(crate) fn mode(&self) -> Option<String> {
-        let answer = four_letter(self.client_address(), "srvr", Duration::from_secs(1)).ok()?;
-        answer.lines().find_map(|line| line.strip_prefix("Mode: ").map(str::to_owned))
+    /// Returns whether `srvr` reports the server as the leader.
+    pub(crate) fn leads(&self) -> bool {
+        let answer = four_letter(self.client_address(), "srvr", Duration::from_secs(1));
+        answer.is_ok_and(|answer| answer.contains("Mode: leader"))
     }
 
     /// Returns whether the process exists, either running or stopped.
@@ -179,6 +186,22 @@ impl Member {
             std::thread::sleep(Duration::from_millis(5));
         }
         Err(LabError::NoEffect(format!("server {} did not react to SIG{}", self.host, &signal[1..])))
+    }
+
+    /// Fills the server's disk except for half of the reserve.
+    ///
+    /// # Errors
+    /// Fails if the disk cannot be filled.
+    pub(crate) fn fill_disk_nearly(&self) -> Result<(), LabError> {
+        let fill = || -> io::Result<()> {
+            let free = Command::new("df").args(["--output=avail", "-B1"]).arg(self.data()).output()?;
+            let free =
+                String::from_utf8_lossy(&free.stdout).lines().nth(1).and_then(|it| it.trim().parse().ok());
+            let free: u64 = free.ok_or_else(|| io::Error::other("df did not report the free space"))?;
+            let mut ballast = io::repeat(0xba).take(free.saturating_sub(DISK_RESERVE / 2));
+            io::copy(&mut ballast, &mut File::create(self.data().join("ballast"))?).map(drop)
+        };
+        fill().map_err(|error| LabError::NoEffect(format!("the disk of server {}: {error}", self.host)))
     }
 
     /// Fills the server's disk completely, or frees the space again.

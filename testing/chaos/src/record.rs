@@ -112,6 +112,8 @@ pub(crate) struct History {
     pub(crate) violations: Vec<String>,
     /// Number of watch events received.
     pub(crate) events: u64,
+    /// Number of times that a connection outlived an election.
+    pub(crate) kept: u64,
 }
 
 impl HistoryRecorder {
