@@ -37,6 +37,11 @@ impl Spinner {
         Ok(Self(idle_priority().arg(std::env::current_exe()?).arg("spin").stdin(Stdio::piped()).spawn()?))
     }
 
+    /// Starts a process that competes with the servers for every core.
+    pub(crate) fn at_normal_priority() -> Result<Self, Failure> {
+        Ok(Self(Command::new(std::env::current_exe()?).arg("spin").stdin(Stdio::piped()).spawn()?))
+    }
+
     pub(crate) fn process(&self) -> Process {
         Process::new(self.0.id())
     }

@@ -5,6 +5,7 @@
 //! compared to the server. See `README.md` for the checks to run before trusting a result.
 
 mod archive;
+mod availability;
 mod awake;
 mod contender;
 mod failover;
@@ -20,6 +21,7 @@ mod rows;
 mod scale;
 mod side;
 mod snapshots;
+mod steady;
 mod storm;
 mod table;
 mod tls;
@@ -57,6 +59,10 @@ enum Command {
     Snapshots(snapshots::Args),
     /// Kill ensemble leaders and measure how long writes are unavailable.
     Failover(failover::Args),
+    /// Measure what clients notice when a member loses power, freezes, restarts or loses packets.
+    Availability(availability::Args),
+    /// Count needless elections on saturated CPUs or with delayed links.
+    Steady(steady::Args),
     /// Measure how cost scales and where it stops being linear.
     Growth(growth::Args),
     /// Restart a follower with a large tree and measure the effect on write latency.
@@ -89,6 +95,8 @@ fn main() -> ExitCode {
         Command::Snapshots(args) => snapshots::snapshots(&args, &mut out),
         Command::Storm(args) => storm::run(&args, &mut out),
         Command::Failover(args) => failover::failover(&args, &mut out),
+        Command::Availability(args) => availability::run(&args, &mut out),
+        Command::Steady(args) => steady::run(&args, &mut out),
         Command::Growth(args) => growth::growth(&args, &mut out),
         Command::Rejoin(args) => rejoin::rejoin(&args, &mut out),
         Command::Fairness(args) => fairness::run(&args, &mut out),

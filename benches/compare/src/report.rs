@@ -3,7 +3,7 @@
 
 mod chart;
 mod disk;
-mod etcd;
+pub(crate) mod etcd;
 mod figures;
 mod idle;
 mod load;

@@ -3,6 +3,7 @@
 mod cluster;
 mod grpc;
 
+pub(crate) use cluster::command_line;
 pub(super) use cluster::{Cluster, version};
 
 use grpc::{Calls, Count};

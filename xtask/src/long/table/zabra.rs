@@ -111,6 +111,7 @@ fn chaos() -> Vec<Piece> {
     let runs = [
         ("chaos/three-servers", "--servers 3 --rounds 10 --seed 1"),
         ("chaos/five-servers", "--servers 5 --rounds 10 --seed 2"),
+        ("chaos/disks", "--servers 3 --rounds 8 --seed 3 --only full-disk,low-disk"),
     ];
     [vec![names], harness(&template.programs(&["go"]), "zabra-chaos", &runs)].concat()
 }
@@ -150,6 +151,11 @@ fn performance() -> Vec<Piece> {
             .zookeeper()
             .programs(&["etcd"]),
         compare("performance/table", "table --quick --rounds 1 --rows 1,2").zookeeper(),
+        compare("performance/availability", "availability --contenders zabra")
+            .root()
+            .programs(&["ip", "nft"]),
+        compare("performance/steady/busy", "steady busy --seconds 300"),
+        compare("performance/steady/delay", "steady delay --seconds 300"),
     ]
 }
 

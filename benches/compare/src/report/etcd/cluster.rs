@@ -2,6 +2,7 @@
 
 use crate::Failure;
 use crate::table::first_output_line;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -28,6 +29,23 @@ pub(crate) fn version() -> Result<String, Failure> {
     Ok(said.strip_prefix("etcd Version: ").ok_or(missing)?.to_owned())
 }
 
+/// Returns the command line of the member that serves clients at `addr` and has the address `peers[n]`.
+pub(crate) fn command_line(n: usize, addr: SocketAddr, peers: &[SocketAddr]) -> Vec<OsString> {
+    let members: Vec<_> = peers.iter().enumerate().map(|(n, peer)| format!("e{n}=http://{peer}")).collect();
+    let arguments = [
+        format!("--name=e{n}"),
+        format!("--listen-client-urls=http://{addr}"),
+        format!("--advertise-client-urls=http://{addr}"),
+        format!("--listen-peer-urls=http://{}", peers[n]),
+        format!("--initial-advertise-peer-urls=http://{}", peers[n]),
+        format!("--initial-cluster={}", members.join(",")),
+        // Under load, etcd would spend time on a warning for each request that takes over 100 ms.
+        "--logger=zap".to_owned(),
+        "--log-level=error".to_owned(),
+    ];
+    std::iter::once(program().into()).chain(arguments.map(OsString::from)).collect()
+}
+
 /// A cluster on loopback. Dropping it kills the servers and removes their data.
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -42,22 +60,14 @@ impl Cluster {
         let free_addr = |_| free_port().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let free_addrs = || (0..size).map(free_addr).collect::<io::Result<Vec<_>>>();
         let (addrs, peers) = (free_addrs()?, free_addrs()?);
-        let members: Vec<_> =
-            peers.iter().enumerate().map(|(n, peer)| format!("e{n}=http://{peer}")).collect();
         let home = tempfile::Builder::new().prefix("etcd-").tempdir_in(data_root)?;
         let log_path = home.path().join("log");
         let log = File::create(&log_path)?;
         let mut cluster = Self { addrs, children: Vec::new(), home };
-        for (n, (addr, peer)) in cluster.addrs.iter().zip(&peers).enumerate() {
-            let child = Command::new(program())
-                .arg(format!("--name=e{n}"))
-                .arg(format!("--listen-client-urls=http://{addr}"))
-                .arg(format!("--advertise-client-urls=http://{addr}"))
-                .arg(format!("--listen-peer-urls=http://{peer}"))
-                .arg(format!("--initial-advertise-peer-urls=http://{peer}"))
-                .arg(format!("--initial-cluster={}", members.join(",")))
-                // Under load, etcd would spend time on a warning for each request that takes over 100 ms.
-                .args(["--logger=zap", "--log-level=error"])
+        for (n, &addr) in cluster.addrs.iter().enumerate() {
+            let argv = command_line(n, addr, &peers);
+            let child = Command::new(&argv[0])
+                .args(&argv[1..])
                 .current_dir(cluster.home.path())
                 .stdin(Stdio::null())
                 .stdout(log.try_clone()?)
