@@ -286,6 +286,19 @@ async function failures(page, { server, servers, leader }) {
   await page.locator("#trouble").waitFor({ state: "hidden" });
 }
 
+async function makeLeader(page, { ensemble, servers }) {
+  const leader = await ensemble.leader();
+  const next = servers.findLast((each) => each !== leader);
+  await open(page, `servers/${next.id}`, `Server ${next.id}`);
+  await button(page, "Make leader").click();
+  await checkPage(page, "make-leader");
+  await button(dialog(page), "Make leader").click();
+  await sees(page, `Server ${next.id} is the leader.`);
+  assert.equal(await ensemble.leader(), next);
+  await isAudited(leader, "transferLeader");
+  await hasCount(button(page, "Make leader"), 0);
+}
+
 /** The scene's clients reconnect too quickly to be caught without a connection, so the response is edited. */
 async function warnsOfUnseenClients(page, leader) {
   const queues = /\/api\/v1\/queues/;
@@ -382,7 +395,7 @@ export async function test(browser) {
   await withEnsemble(browser, 3, async (page, rig) => {
     await populate(rig.ensemble, rig.servers);
     await page.goto(`${rig.server.url}/console/`);
-    for (const check of [overview, serverPages, clientPages, markup, login, releaseLock, limitClient, closeSession, backUp, reload, failures]) {
+    for (const check of [overview, serverPages, clientPages, markup, login, releaseLock, limitClient, closeSession, backUp, reload, failures, makeLeader]) {
       await check(page, rig);
       step(check.name);
     }

@@ -41,10 +41,7 @@ impl Quorum {
             voters,
             serving: count("leader") + count("follower"),
             answering: voters - silent,
-            waiting: answers
-                .iter()
-                .filter(|answer| matches!(answer, ProbeResult::NotServing | ProbeResult::Quarantined))
-                .count(),
+            waiting: answers.iter().filter(|answer| answer.refuses_clients()).count(),
             has_leader: count("leader") > 0,
             works: count("leader") + count("follower") + observers > 0,
         })

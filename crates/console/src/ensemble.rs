@@ -190,7 +190,7 @@ fn with_probe(shown: Member, why: &str, probe: Option<Probe>) -> Member {
                 ..limited
             };
         }
-        Some(Probe { srvr: ProbeResult::NotServing | ProbeResult::Quarantined, .. }) => {
+        Some(Probe { srvr, .. }) if srvr.refuses_clients() => {
             return Member { role: Some(Role::Looking), state: MemberState::Up, ..limited };
         }
         Some(Probe { srvr: ProbeResult::Unreachable(why), .. }) if why != NEEDS_TLS => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use zabra_client::{ConnectString, Dial, Host, Stream};
 
@@ -42,6 +43,8 @@ pub enum ProbeResult {
     NotServing,
     /// The server is running but not serving, because its data is damaged or differs from the quorum's.
     Quarantined,
+    /// The server is running but sends its clients to other members. Holds the reason.
+    Shedding(String),
     /// The server rejects `srvr`, because it is not in `4lw.commands.whitelist`.
     NotWhitelisted,
     /// The server could not be reached or sent an unrecognised response. Holds the reason.
@@ -82,8 +85,13 @@ impl ProbeResult {
     pub fn srvr_fields(&self) -> Option<&SrvrFields> {
         match self {
             Self::Serving(facts) => Some(facts),
-            Self::NotServing | Self::Quarantined | Self::NotWhitelisted | Self::Unreachable(_) => None,
+            _ => None,
         }
+    }
+
+    /// Returns whether the server is running but accepts no clients.
+    pub fn refuses_clients(&self) -> bool {
+        matches!(self, Self::NotServing | Self::Quarantined | Self::Shedding(_))
     }
 }
 
@@ -95,6 +103,7 @@ impl fmt::Display for ProbeResult {
             Self::Serving(facts) => &facts.mode,
             Self::NotServing => "not serving",
             Self::Quarantined => "not serving: its data is wrong and awaits repair",
+            Self::Shedding(why) => return write!(f, "not serving: {why}"),
             Self::NotWhitelisted => "srvr is not in its 4lw.commands.whitelist",
             Self::Unreachable(why) => why,
         })
@@ -127,6 +136,23 @@ pub async fn query_srvr_all(dial: &Arc<dyn Dial>, addresses: &[String]) -> Vec<P
         answers.push(answer.await.unwrap_or_else(|error| ProbeResult::Unreachable(error.to_string())));
     }
     answers
+}
+
+/// Returns the index of the first server that reports itself as the leader, without waiting for the others.
+pub async fn find_leader(dial: &Arc<dyn Dial>, addresses: &[String]) -> Option<usize> {
+    let mut asked = JoinSet::new();
+    for (index, address) in addresses.iter().cloned().enumerate() {
+        let dial = Arc::clone(dial);
+        asked.spawn(
+            async move { (query_srvr(&*dial, &address).await.mode() == Some("leader")).then_some(index) },
+        );
+    }
+    while let Some(answer) = asked.join_next().await {
+        if let Ok(Some(index)) = answer {
+            return Some(index);
+        }
+    }
+    None
 }
 
 /// Sends a four-letter word to the server at `address` (`host:port`) and returns the response. Mirrors
@@ -194,6 +220,8 @@ pub fn parse_srvr(text: &str) -> ProbeResult {
     }
     if text.contains("\nQuarantined: ") {
         ProbeResult::Quarantined
+    } else if let Some((_, why)) = text.split_once("sends its clients to other members, because ") {
+        ProbeResult::Shedding(why.trim().to_owned())
     } else if text.contains("not currently serving requests") {
         ProbeResult::NotServing
     } else if text.contains("not in the whitelist") || text.contains("not executed") {

@@ -336,6 +336,7 @@ impl Context<'_> {
 
     /// Lets clients stay connected during the next election, unless this server's data is in doubt.
     pub(crate) fn keep_clients(&mut self) {
+        self.state.health.switch(true, self.out);
         self.state.health.keep_clients(!self.state.integrity.is_quarantined(), self.out);
     }
 

@@ -100,6 +100,8 @@ pub enum TransferError {
     Unsupported,
     /// Another transfer or a reconfiguration is in progress.
     Busy,
+    /// The chosen server is an observer, a voter that may not lead, or no member.
+    NotElectable(ServerId),
     /// The chosen server cannot become the leader now.
     Unfit(ServerId),
     /// No follower can become the leader now.
@@ -114,8 +116,11 @@ impl fmt::Display for TransferError {
                 "a voter runs ZooKeeper or an older Zabra, or has failover.timeout=off or oraclePath; restart the leader instead",
             ),
             Self::Busy => f.write_str("another transfer or a reconfiguration is in progress; try again"),
+            Self::NotElectable(server) => {
+                write!(f, "server {server} is not a voter that can lead; zabra ensemble plan lists the members")
+            }
             Self::Unfit(server) => {
-                write!(f, "server {server} is not a healthy, connected voter; check it with zabra status")
+                write!(f, "server {server} is disconnected, lags, or has a disk problem; check it with zabra status")
             }
             Self::NoCandidate => f.write_str("no other voter is healthy and connected; check them with zabra status"),
         }
@@ -125,6 +130,8 @@ impl fmt::Display for TransferError {
 /// An event that operators should find in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailoverEvent {
+    /// Fast failover is now on or off for this server's clients, depending on the other voters.
+    Switched(bool),
     /// This server suspects its leader, which has been silent for this long.
     Suspected(Duration),
     /// A quorum suspects the leader, so this server leaves it.

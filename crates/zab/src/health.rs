@@ -46,6 +46,8 @@ pub(crate) struct Health {
     doublings_changed: Now,
     pub(crate) round_trip: Duration,
     lease: Lease,
+    /// Whether all voters exchanged heartbeats when this server last had a leader.
+    is_on: Option<bool>,
     keeps_clients: bool,
     sheds: Option<Trouble>,
     pub(crate) is_disk_full: bool,
@@ -75,6 +77,7 @@ impl Default for Health {
             doublings_changed: Now::default(),
             round_trip: Duration::ZERO,
             lease: Lease::Unlimited,
+            is_on: None,
             keeps_clients: false,
             sheds: None,
             is_disk_full: false,
@@ -113,10 +116,14 @@ impl Health {
 
     /// Returns how long another server may be silent before it is suspected.
     pub(crate) fn timeout(&self, options: &Options) -> Duration {
+        self.timeout_for(options, self.round_trip)
+    }
+
+    fn timeout_for(&self, options: &Options, round_trip: Duration) -> Duration {
         let timeout = match options.failover {
             FailoverTimeout::Fixed(timeout) => timeout,
             FailoverTimeout::Off | FailoverTimeout::Adaptive => {
-                TIMEOUT_MIN.saturating_mul(1 << self.doublings).max(self.round_trip.saturating_mul(2))
+                TIMEOUT_MIN.saturating_mul(1 << self.doublings).max(round_trip.saturating_mul(2))
             }
         };
         timeout.min(options.tick * options.sync_limit)
@@ -136,12 +143,15 @@ impl Health {
         silence: Duration,
         out: &mut Vec<Output>,
     ) {
-        let before = self.timeout(options);
+        // The silence has also inflated the measured round-trip time.
+        let before = self.timeout_for(options, Duration::ZERO);
         let may_grow =
             options.failover == FailoverTimeout::Adaptive && before < options.tick * options.sync_limit;
         if may_grow && silence < before * HOLD_FACTOR && self.doublings < u32::BITS - 1 {
             (self.doublings, self.doublings_changed) = (self.doublings + 1, now);
-            out.push(Output::Failover(FailoverEvent::TimeoutRaised(self.timeout(options))));
+            out.push(Output::Failover(FailoverEvent::TimeoutRaised(
+                self.timeout_for(options, Duration::ZERO),
+            )));
         }
     }
 
@@ -160,9 +170,16 @@ impl Health {
         }
     }
 
+    pub(crate) fn switch(&mut self, is_on: bool, out: &mut Vec<Output>) {
+        if self.is_on.replace(is_on) != Some(is_on) {
+            out.push(Output::Failover(FailoverEvent::Switched(is_on)));
+        }
+    }
+
     /// Returns to ZooKeeper's behaviour, because another member exchanges no heartbeats.
     pub(crate) fn fall_back(&mut self, out: &mut Vec<Output>) {
         self.logged_by_all = None;
+        self.switch(false, out);
         self.keep_clients(false, out);
         self.set_lease(Lease::Unlimited, out);
         self.shed(None, out);

@@ -184,6 +184,9 @@ impl MetricsPage {
             None,
             flag(core.lifecycle.accepts_clients() && !core.lifecycle.is_read_only()),
         );
+        if let Some(ensemble) = &core.ensemble {
+            self.gauge(catalog::FAST_FAILOVER, None, flag(ensemble.has_fast_failover.load(Relaxed)));
+        }
         self.gauge(catalog::CONFIG_FILE_INVALID, None, flag(core.live.is_file_invalid.load(Relaxed)));
         self.gauge(catalog::CONFIG_RESTART_PENDING, None, core.live.restart_pending.load(Relaxed) as f64);
         self.disks(core);

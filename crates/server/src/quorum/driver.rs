@@ -438,7 +438,7 @@ impl<'a> OutputExecutor<'a> {
                 core.conns.set_lease(serving_state.serving.lease());
             }
             Output::Reported { link, report } => serving_state.serving.note_report(link, report),
-            Output::Failover(event) => failover::log_event(event),
+            Output::Failover(event) => failover::report_event(ensemble, event),
             Output::AskOracle(ticket) => {
                 ensemble.oracle_question.send_replace(Some(ticket));
             }

@@ -1,5 +1,6 @@
 //! Leader transfers, and the log messages and actions for the other events of fast failover.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -68,14 +69,26 @@ pub(super) fn shed(core: &Core, ensemble: &Ensemble, trouble: Option<Trouble>) {
     }
 }
 
-pub(super) fn log_event(event: FailoverEvent) {
+pub(super) fn report_event(ensemble: &Ensemble, event: FailoverEvent) {
     match event {
+        FailoverEvent::Switched(is_on) => {
+            ensemble.has_fast_failover.store(is_on, Relaxed);
+            match is_on {
+                true => info!("fast failover is on"),
+                false => info!(
+                    "fast failover is off, because a voter runs ZooKeeper or an older Zabra, or has failover.timeout=off or oraclePath"
+                ),
+            }
+        }
         FailoverEvent::Suspected(silence) => {
             warn!(silent_ms = millis(silence), "no contact with the leader; asking the other voters")
         }
         FailoverEvent::Deposed => warn!("a quorum has no contact with the leader; starting an election"),
         FailoverEvent::TimeoutRaised(timeout) => {
-            info!(timeout_ms = millis(timeout), "the leader was only slow; raising the failover timeout")
+            info!(
+                timeout_ms = millis(timeout),
+                "the leader was silent but alive; raising the failover timeout"
+            )
         }
         FailoverEvent::TransferStarted(to, TransferCause::Requested) => {
             info!(%to, "transferring the leadership")

@@ -2,7 +2,7 @@
 //! [`crate::quorum`].
 
 use std::fmt::Debug;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -29,6 +29,8 @@ pub(crate) struct Ensemble {
     pub(crate) role: Mutex<RoleSince>,
     /// The reason why this server sends its clients to other members.
     pub(crate) trouble: Mutex<Option<Trouble>>,
+    /// Whether all voters exchange heartbeats.
+    pub(crate) has_fast_failover: AtomicBool,
     pub(crate) ports: OnceLock<Ports>,
     pub(crate) timer: Timer,
     /// Signals that inputs are queued for the Zab state machine.
@@ -87,6 +89,7 @@ impl Ensemble {
             own: Mutex::new(peer.membership().committed().servers.get(&id).cloned()),
             role: Mutex::new(RoleSince { role: Role::Looking, since: now, leaderless_since: Some(now) }),
             trouble: Mutex::default(),
+            has_fast_failover: AtomicBool::new(false),
             ports: OnceLock::new(),
             timer: Timer { armed: AtomicU64::new(u64::MAX), changed: Notify::new() },
             inputs_queued: Notify::new(),

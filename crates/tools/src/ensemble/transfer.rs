@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde_json::json;
-use zabra_cli::exit::{Code, Failure};
+use zabra_cli::exit::Failure;
 use zabra_cli::stdio::print;
 
 use crate::remote::{Remote, ServerArguments};
@@ -10,7 +10,7 @@ use crate::remote::{Remote, ServerArguments};
 /// Arguments of `zabra ensemble transfer-leader`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Clients keep their connections. Name all members with -s, because only the leader accepts the request.
+Clients keep their connections. The command finds the leader through any server in -s.
 
 Example: zabra ensemble transfer-leader 2 -s zk1:2181,zk2:2181,zk3:2181")]
 pub struct TransferArguments {
@@ -26,17 +26,11 @@ pub struct TransferArguments {
 
 pub(super) fn run(arguments: &TransferArguments) -> Result<(), Failure> {
     let query = arguments.to.map(|to| format!("?to={to}")).unwrap_or_default();
-    let mut problems = Vec::new();
-    for (server, answer) in
-        Remote::new(&arguments.remote)?.command_each(&format!("transfer_leader{query}"), true)
-    {
-        match answer {
-            Ok((_, answer)) if arguments.json => {
-                return print(&json!({ "leader": answer["leader_id"] }).to_string());
-            }
-            Ok((_, answer)) => return print(&format!("Server {} is the leader.", answer["leader_id"])),
-            Err(problem) => problems.push(format!("{server}: {problem}")),
-        }
-    }
-    Err(Failure::new(Code::Unexpected, problems.join("\n")))
+    let answer = Remote::new(&arguments.remote)?.command_leader(&format!("transfer_leader{query}"))?;
+    let leader = &answer["leader_id"];
+    print(&if arguments.json {
+        json!({ "leader": leader }).to_string()
+    } else {
+        format!("Server {leader} is the leader.")
+    })
 }

@@ -161,7 +161,7 @@ impl Server {
                 server.requests_per_second = reading.packet_rate;
                 server.latency_avg_ms = fields.latency.split('/').nth(1).and_then(|avg| avg.parse().ok());
             }
-            Some(ProbeResult::NotServing | ProbeResult::Quarantined) => server.role = Some(Role::Looking),
+            Some(probe) if probe.refuses_clients() => server.role = Some(Role::Looking),
             _ => {}
         }
         server.quarantined = reading.probe == Some(ProbeResult::Quarantined);

@@ -72,7 +72,10 @@ impl Leader {
             None => self.heartbeats.silence + pulse.elapsed,
         };
         let round_trip = least_for_quorum(ctx.membership, own, &delays).unwrap_or_default();
-        ctx.state.health.round_trip = round_trip;
+        // Missing answers count as delay. They must not extend the timeouts of a leader that is cut off.
+        if self.heartbeats.silence.is_zero() {
+            ctx.state.health.round_trip = round_trip;
+        }
         if round_trip >= SLOW_ROUND_TRIP && !self.is_mixed(ctx) {
             self.heartbeats.probes_until = ctx.now + PROBING_TIME;
         }

@@ -83,6 +83,9 @@ impl Leader {
         if self.transfers.current.is_some() || self.retired.is_some() || ctx.membership.proposed().is_some() {
             return Err(TransferError::Busy);
         }
+        if let Some(to) = to.filter(|to| !ctx.membership.is_electable(*to)) {
+            return Err(TransferError::NotElectable(to));
+        }
         let candidates = self.candidates(ctx);
         let is_viable = !ctx.state.health.is_stopping
             || ctx.membership.is_quorum_of(|voter| self.contacts(ctx).any(|(id, _)| id == voter));

@@ -10,7 +10,7 @@ use zabra_types::ServerId;
 use crate::testing;
 use crate::testing::cluster::{Cluster, Event};
 use crate::testing::disk::Disk;
-use crate::{Input, Options, Role};
+use crate::{FailoverTimeout, Input, Options, Role, SyncToken};
 
 fn cluster(voters: i64, observers: i64) -> Cluster {
     let members = testing::members(1..=voters, voters + 1..=voters + observers);
@@ -232,4 +232,70 @@ proptest! {
         }
         check_progress(&mut cluster);
     }
+}
+
+/// Returns a cluster with fast failover and the default tick, and its leader and followers.
+fn with_heartbeats() -> (Cluster, [ServerId; 3]) {
+    let options = |id| Options { failover: FailoverTimeout::Adaptive, ..testing::options(id) };
+    let mut cluster = Cluster::new(testing::members(1..=3, []), options);
+    heal(&mut cluster);
+    run_for(&mut cluster, Duration::from_secs(1));
+    let mut ids = cluster.running();
+    ids.sort_by_key(|id| !matches!(cluster.role(*id), Some(Role::Leading(_))));
+    (cluster, ids.try_into().unwrap())
+}
+
+fn run_for(cluster: &mut Cluster, duration: Duration) {
+    let end = cluster.now + duration;
+    while cluster.now < end {
+        cluster.pass_time();
+        settle(cluster);
+    }
+}
+
+fn has_traced(cluster: &Cluster, id: ServerId, text: &str) -> bool {
+    cluster.trace.iter().any(|line| line.starts_with(&alloc::format!("{id} ")) && line.contains(text))
+}
+
+#[test]
+fn leader_that_is_cut_off_sends_its_clients_away_after_two_seconds() {
+    let (mut cluster, [leader, one, other]) = with_heartbeats();
+    cluster.partitions.extend([[leader, one], [leader, other]]);
+    run_for(&mut cluster, Duration::from_millis(1800));
+    assert!(!has_traced(&cluster, leader, "Shed(Some(NoContact))"));
+    run_for(&mut cluster, Duration::from_millis(500));
+    assert!(has_traced(&cluster, leader, "Shed(Some(NoContact))"));
+}
+
+#[test]
+fn only_a_short_silence_raises_the_timeout() {
+    for (silence_ms, is_raised) in [(1000, true), (4000, false)] {
+        let (mut cluster, [leader, follower, _]) = with_heartbeats();
+        cluster.partitions.insert([leader, follower]);
+        run_for(&mut cluster, Duration::from_millis(silence_ms));
+        cluster.partitions.clear();
+        run_for(&mut cluster, Duration::from_secs(1));
+        assert_eq!(has_traced(&cluster, follower, "TimeoutRaised"), is_raised, "{silence_ms} ms");
+    }
+}
+
+/// Such a leader drops the writes that it still receives, and the answer to a later `sync` would overtake theirs.
+#[test]
+fn leader_that_has_handed_over_answers_no_sync() {
+    let (mut cluster, [leader, successor, _]) = with_heartbeats();
+    let sync = |cluster: &mut Cluster, token| {
+        cluster.input(leader, Input::Sync { learner: None, token: SyncToken(token) });
+        settle(cluster);
+    };
+    sync(&mut cluster, 1);
+
+    cluster
+        .call(leader, |peer, now, out| assert_eq!(peer.transfer(now, Some(successor), out), Ok(successor)));
+    // The successor answers a heartbeat, and the leader then hands over.
+    for _ in 0..2 {
+        cluster.run_event(cluster.events()[0]);
+    }
+    cluster.paused.insert(successor);
+    sync(&mut cluster, 2);
+    assert_eq!(cluster.synced, [SyncToken(1)]);
 }

@@ -13,7 +13,7 @@ use zabra_types::{Epoch, Members, Now, ServerId, Zxid};
 use super::disk::{Disk, Tree, replay};
 use super::trace;
 use crate::testing;
-use crate::{CloseReason, Input, LinkId, Options, Output, Peer, Role};
+use crate::{CloseReason, Input, LinkId, Options, Output, Peer, Role, SyncToken};
 
 /// The bit that is set in the `LinkId` of an incoming connection, to keep it distinct from the ids of
 /// outgoing connections.
@@ -37,6 +37,8 @@ pub(crate) struct Cluster {
     pub(crate) partitions: BTreeSet<[ServerId; 2]>,
     /// Servers that are currently paused and receive no events.
     pub(crate) paused: BTreeSet<ServerId>,
+    /// The `sync` requests that leaders have answered for their own clients.
+    pub(crate) synced: Vec<SyncToken>,
     /// A human-readable trace of all events.
     pub(crate) trace: Vec<String>,
 }
@@ -126,6 +128,7 @@ impl Cluster {
             proposed: 0,
             partitions: BTreeSet::new(),
             paused: BTreeSet::new(),
+            synced: Vec::new(),
             trace: Vec::new(),
         }
     }
@@ -314,7 +317,7 @@ impl Cluster {
         }
     }
 
-    fn call(&mut self, id: ServerId, call: impl FnOnce(&mut Peer, Now, &mut Vec<Output>)) {
+    pub(crate) fn call(&mut self, id: ServerId, call: impl FnOnce(&mut Peer, Now, &mut Vec<Output>)) {
         let Some(server) = self.servers.get_mut(&id) else { return };
         let Some(peer) = &mut server.peer else { return };
         let mut out = Vec::new();
@@ -388,15 +391,9 @@ impl Cluster {
             Output::Append { .. } | Output::Store { .. } | Output::FindInLog { .. } => {
                 server.disk.enqueue(output, &server.tree);
             }
-            Output::ConnectToMaster { .. }
-            | Output::AskOracle(_)
-            | Output::Signal { .. }
-            | Output::Lease(_)
-            | Output::KeepClients(_)
-            | Output::Shed(_)
-            | Output::Reported { .. }
-            | Output::HoldWrites
-            | Output::Failover(_) => {
+            Output::HoldWrites => server.answers.push_back(Input::WritesHeld),
+            Output::Synced(token) => self.synced.push(token),
+            Output::ConnectToMaster { .. } | Output::AskOracle(_) => {
                 panic!("{id} is not set up for {output:?}")
             }
             Output::Fatal(why) => panic!("{id}: {why}"),
@@ -406,7 +403,12 @@ impl Cluster {
             | Output::Became(_)
             | Output::FromLearner { .. }
             | Output::FromLeader { .. }
-            | Output::Synced(_)
+            | Output::Signal { .. }
+            | Output::Lease(_)
+            | Output::KeepClients(_)
+            | Output::Shed(_)
+            | Output::Reported { .. }
+            | Output::Failover(_)
             | Output::ComputeDigest(_)
             | Output::Integrity(_)
             | Output::LearnerGone(_) => {}

@@ -51,8 +51,12 @@ pub(super) async fn have_ensemble(
             probe::query_srvr_all(dial, &seat.later_members)
         );
         // A server beyond the initial members only runs after it has joined an ensemble, so any response from
-        // it proves that one exists, even without a quorum. A quarantined server has an ensemble's data too.
-        if founders.iter().any(|answer| answer.mode().is_some() || *answer == ProbeResult::Quarantined)
+        // it proves that one exists, even without a quorum. A server that is quarantined or sends its clients
+        // away has an ensemble's data too.
+        let has_data = |answer: &ProbeResult| {
+            matches!(answer, ProbeResult::Serving(_) | ProbeResult::Quarantined | ProbeResult::Shedding(_))
+        };
+        if founders.iter().any(has_data)
             || later.iter().any(|answer| !matches!(answer, ProbeResult::Unreachable(_)))
         {
             return true;

@@ -32,6 +32,8 @@ declare! {
         BUILD_INFO = "zabra_build_info";
         /// 1 while the server serves reads and writes.
         SERVING = "zabra_serving";
+        /// 1 while [fast failover](../operate/failover.md#when-it-is-off) is on. Only ensemble members have this metric.
+        FAST_FAILOVER = "zabra_fast_failover";
         /// The free space of the file system of `dataDir` or `dataLogDir` (label `key`).
         DISK_FREE_BYTES = "zabra_disk_free_bytes";
         /// The size of that file system.

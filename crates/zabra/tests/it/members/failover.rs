@@ -148,7 +148,9 @@ fn leader_hands_over_on_request_and_before_it_stops() {
     }
     let refused = transfer(&ensemble, &["9"]);
     assert!(!refused.status.success());
-    assert!(output_text(&refused).contains("server 9 is not a healthy"), "{}", output_text(&refused));
+    assert!(output_text(&refused).contains("server 9 is not a voter"), "{}", output_text(&refused));
+
+    assert!(ensemble.server(third).log_tail(500).contains("fast failover is on"));
 
     ensemble.server_mut(third).stop().unwrap();
     let log = ensemble.server(third).log_tail(200);
@@ -172,6 +174,7 @@ fn one_voter_without_heartbeats_gives_the_ensemble_the_old_behaviour() {
     // Each follower has had a heartbeat that reports the old voter by the time that its write completes.
     std::thread::sleep(Duration::from_millis(300));
     let mut clients = [one, other].map(|id| connect(&ensemble, id));
+    wait_until(|| ensemble.server(leader).log_tail(500).contains("fast failover is off"));
     ensemble.server_mut(leader).kill().unwrap();
     for client in &mut clients {
         assert_eq!(client.receive(TEST_TIMEOUT).unwrap(), Received::Closed);
@@ -197,7 +200,8 @@ fn member_with_a_full_disk_sends_its_clients_away_unless_the_others_are_full_too
     assert_eq!(create(&mut kept, "/a"), 0);
     let address = ensemble.server(leader).addr();
     wait_until(|| {
-        four_letter(address, "srvr", TEST_TIMEOUT).unwrap().contains("because its disk is nearly full")
+        let status = Command::new(crate::zabra_bin()).args(["status", &address.to_string()]).output();
+        output_text(&status.unwrap()).contains("not serving: its disk is nearly full")
     });
     assert!(RawClient::connect(address, SESSION_TIMEOUT_MS).is_err());
 

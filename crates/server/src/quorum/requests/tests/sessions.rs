@@ -262,3 +262,18 @@ fn dump_command_lists_sessions_according_to_the_servers_role() {
         ["leader", "follower", "follower"]
     );
 }
+
+/// The C client sends no pings while it awaits a reply, so its session would otherwise expire early.
+#[test]
+fn slow_reply_counts_as_activity_of_its_session() {
+    for request in [create(1, "/a", 0), super::world::sync(1)] {
+        let mut world = TestEnsemble::new();
+        let client = world.client(1);
+        client.send(&request);
+        let asked = client.conn.last_activity();
+        std::thread::sleep(std::time::Duration::from_millis(30));
+        world.deliver_all_messages();
+        assert_eq!(reply_codes(&client), [(1, 0)]);
+        assert!(client.conn.last_activity() > asked);
+    }
+}

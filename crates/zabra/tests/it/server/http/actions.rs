@@ -14,13 +14,14 @@ const UNVERIFIED: &str = "Authorization: digest eve:invented\r\n";
 const EPHEMERAL: i32 = 1;
 
 /// Each action's request line, body, and operation in the audit log.
-const ACTIONS: [(&str, &str, &str); 6] = [
+const ACTIONS: [(&str, &str, &str); 7] = [
     ("DELETE /api/v1/session?id=0x1", "", "closeSession"),
     ("PUT /api/v1/limit", r#"{"name":"slow","rule":"rate=5"}"#, "setLimit"),
     ("DELETE /api/v1/limit?name=slow", "", "removeLimit"),
     ("DELETE /api/v1/lock?path=/lock/x-1-0000000000", "", "releaseLock"),
     ("POST /api/v1/backup", "", "backup"),
     ("POST /api/v1/reload", "{}", "reload"),
+    ("PUT /api/v1/leader", "{}", "transferLeader"),
 ];
 
 #[test]

@@ -241,6 +241,28 @@ fn plain_ensemble() -> (zabra_testkit::Ensemble, [Console; 3]) {
 }
 
 #[test]
+fn console_of_a_follower_moves_the_leadership() {
+    let (mut ensemble, consoles) = plain_ensemble();
+    for member in ensemble.members_mut() {
+        // A busy machine must not cause an election.
+        member.server_mut().spec_mut().config.set("failover.timeout", "10s");
+        member.server_mut().spec_mut().config.set("syncLimit", 600);
+    }
+    ensemble.start().unwrap();
+    let leader = ensemble.wait_leader().unwrap();
+    let (own, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let console = consoles[usize::from(own - 1)];
+    console.wait_for("ensemble", "", |status| status["mayFail"] == 1);
+    let transfer = |to| console.request("PUT /api/v1/leader", ADMIN, &json!({ "server": to }).to_string());
+
+    let refused = transfer(9);
+    assert!(refused.status == 409 && refused.text.contains("server 9"), "{refused:?}");
+    let moved = transfer(other);
+    assert_eq!(moved.status, 200, "{moved:?}");
+    assert_eq!(ensemble.wait_leader().unwrap(), other);
+}
+
+#[test]
 #[ignore = "waits for timeouts"]
 fn console_follows_an_ensemble_through_the_loss_of_its_leader_and_its_quorum() {
     let (mut ensemble, consoles) = plain_ensemble();
