@@ -1,4 +1,4 @@
-//! Mirrors a CloudStack cloud into a ZooKeeper ensemble. `docs/corral/mirror.md` describes the znodes.
+//! Mirrors a CloudStack cloud into a ZooKeeper ensemble. `docs/corral/reference/mirror.md` describes the znodes.
 //!
 //! [`pure`] makes every decision: it turns API responses and the current znodes into writes. [`run`] is the
 //! driver, which joins the election, keeps time and commits those writes. The caller supplies the HTTP

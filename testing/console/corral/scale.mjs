@@ -1,4 +1,4 @@
-// Measures how quickly the pages of Corral's console open in a large simulated cloud. See docs/corral/console.md.
+// Measures how quickly the pages of Corral's console open in a large simulated cloud. See corral/testing/README.md.
 
 import { readFileSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";

@@ -38,5 +38,5 @@ pub(super) static KEYS: &[Key] = &[
         .bound(Bound::Min(0))
         .default("5 % of the disk, at most 256 MiB")
         .unit(super::SIZE)
-        .about("With less free space, the server [refuses to create or enlarge znodes](../operate/limits.md#a-filling-disk). 0 disables the reserve."),
+        .about("With less free space, the server [refuses to create or enlarge znodes](../operate/full-disk.md). 0 disables the reserve."),
 ];

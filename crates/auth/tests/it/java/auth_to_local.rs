@@ -101,7 +101,7 @@ fn case(rng: &mut Rng) -> Vec<String> {
 }
 
 /// Returns whether `rules` might contain a repeated regex group that can match the empty string. For such
-/// groups, Zabra is allowed to differ from Java (see `docs/operate/sasl.md`). May return false positives.
+/// groups, Zabra is allowed to differ from Java (see `docs/reference/sasl.md`). May return false positives.
 fn may_repeat_an_empty_group(rules: &str) -> bool {
     let rules = rules.replace(r"\Q\E", "").replace(' ', "");
     rules.match_indices(')').filter(|(end, _)| rules[end + 1..].starts_with(['*', '+', '{'])).any(
@@ -136,7 +136,7 @@ fn random_auth_to_local_rules_yield_same_user_names_as_java() {
                 }));
             }
             (Err(_), None) => {}
-            // Unsupported constructs, which are listed in `docs/operate/sasl.md`.
+            // Unsupported constructs, which are listed in `docs/reference/sasl.md`.
             (Err(error), Some(_)) if error.why.contains("is not supported") => {}
             (Err(error), Some(_)) => {
                 differences.push(format!("{rules}: only Java accepts it: {}", error.why))

@@ -67,7 +67,7 @@ declare! {
         /// The requests that were refused because the disk was nearly full.
         DISK_RESERVE_REFUSED_REQUESTS = "disk_reserve_refused_requests";
     }
-    /// This metric appears after the first [paced write](../operate/limits.md#paced-writes).
+    /// This metric appears after the first [paced write](../operate/fair-scheduling.md#paced-writes).
     "Paced writes" {
         /// The paced writes of greedy connections.
         PACED_WRITES = "paced_writes";

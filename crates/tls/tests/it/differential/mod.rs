@@ -1,5 +1,5 @@
 //! Generates keys, certificates and stores with openssl, keytool and Bouncy Castle, and compares Zabra's
-//! handshakes with those of ZooKeeper's key and trust managers on Java 17. `docs/operate/tls.md` also lists the known
+//! handshakes with those of ZooKeeper's key and trust managers on Java 17. `docs/reference/tls.md` also lists the known
 //! differences.
 
 mod lab;
