@@ -83,7 +83,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The server {{ $labels.instance }} has reached its disk reserve.
-          description: It refuses writes that add data. Free disk space, enlarge the disk, or set autopurge.purgeInterval and run zabra reload.
+          description: It sends its clients to other members if it can, and otherwise refuses writes that add data. Free disk space, enlarge the disk, or set autopurge.purgeInterval and run zabra reload.
       - alert: ZabraLimitRefusals
         expr: increase(limit_refused_requests_total{job=~"zabra.*"}[5m]) > 0
         for: 10m

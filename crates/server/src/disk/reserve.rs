@@ -113,8 +113,9 @@ fn update_limits(core: &Core, volumes: &[Volume<'_>]) {
         report(false);
         match short {
             Some(Volume { dir, free, needed, .. }) => error!(
-                "the disk is nearly full: {} has {} MiB free, less than the reserve of {} MiB (diskReserveBytes). Requests \
-                 that create znodes or enlarge their data fail with RuntimeInconsistency until you free space or enlarge the disk{}",
+                "the disk is nearly full: {} has {} MiB free, less than the reserve of {} MiB (diskReserveBytes). Unless \
+                 other members can take the clients, requests that create znodes or enlarge their data fail with \
+                 RuntimeInconsistency until you free space or enlarge the disk{}",
                 dir.display(),
                 free >> 20,
                 needed >> 20,
