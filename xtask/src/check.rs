@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use crate::background::Background;
 use crate::steps::{Steps, name_of};
 use crate::workspace::Workspace;
-use crate::{features, layers, links, product, quick_start};
+use crate::{book, features, layers, links, product, quick_start};
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -30,8 +30,10 @@ enum Step {
     Deny,
     /// Both products enable the same features in their common dependencies
     Features,
-    /// Links between Markdown files
+    /// Links between Markdown files, and the pages of the manual that other files name
     Links,
+    /// Build the manual with mdBook, and check the length of its guides
+    Book,
     /// Import cycles between the top-level modules of a crate
     Layers,
     /// The tests of xtask, which also compare the table of long checks with the scripts
@@ -55,7 +57,7 @@ enum Step {
     Chaos,
     /// A few random sequences of operator actions on a real ensemble (needs root)
     Drills,
-    /// The README's server command and Python example
+    /// The README's first session, and the examples in the index of use cases
     QuickStart,
 }
 
@@ -104,6 +106,7 @@ impl Step {
             }),
             Self::Features => features::check(workspace),
             Self::Links => links::check(workspace),
+            Self::Book => book::build(workspace, &book::Args::default()),
             Self::Layers => layers::check(workspace),
             Self::Xtask => workspace.run("cargo test --locked --quiet -p xtask"),
             Self::Clippy => workspace.run(CLIPPY),

@@ -1,4 +1,5 @@
-//! Checks the links between the Markdown files of the checkout. Links to the web are not followed.
+//! Checks the links between the Markdown files of the checkout, and the pages of the manual that messages, alert
+//! rules and comments name. Links to the web are not followed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -14,14 +15,26 @@ use crate::workspace::Workspace;
 /// are resolved from the repository root.
 const TARBALL_READMES: [&str; 2] = ["packaging/tarball/README.md", "packaging/corral-tarball/README.md"];
 
-pub(crate) fn check(workspace: &Workspace) -> Result<()> {
+/// The files that name invented pages, or those of earlier releases.
+const WITH_OTHER_PAGES: [&str; 2] = ["xtask/src/", "testing/promises/"];
+
+/// Returns the files of the checkout that git does not ignore.
+pub(crate) fn files(workspace: &Workspace) -> Result<Vec<String>> {
     let listed = workspace.output("git ls-files -z --cached --others --exclude-standard")?;
-    let mut site = Site::default();
     // Git also lists files whose deletion is not committed yet.
-    for file in listed.split_terminator('\0').filter(|file| workspace.root().join(file).exists()) {
-        let page = file.ends_with(".md").then(|| fs::read(workspace.root().join(file)));
-        let page = page.transpose().with_context(|| format!("cannot read {file}"))?;
-        site.add(file, page.as_deref().map(String::from_utf8_lossy).as_deref());
+    let files = listed.split_terminator('\0').filter(|file| workspace.root().join(file).is_file());
+    Ok(files.map(str::to_owned).collect())
+}
+
+pub(crate) fn check(workspace: &Workspace) -> Result<()> {
+    let mut site = Site::default();
+    for file in files(workspace)? {
+        let content = fs::read(workspace.root().join(&file)).with_context(|| format!("cannot read {file}"))?;
+        let text = String::from_utf8_lossy(&content);
+        site.add(&file, file.ends_with(".md").then_some(&*text));
+        if !file.ends_with(".md") && !WITH_OTHER_PAGES.iter().any(|prefix| file.starts_with(prefix)) {
+            site.mentions.extend(mentions(&text).map(|(line, page)| (file.clone(), line, page.to_owned())));
+        }
     }
     ensure!(!site.pages.is_empty(), "git lists no Markdown files in {}", workspace.root().display());
     let broken = site.broken_links();
@@ -30,26 +43,47 @@ pub(crate) fn check(workspace: &Workspace) -> Result<()> {
     Ok(())
 }
 
-/// The files and Markdown pages that links may point to. Paths are relative to the repository root.
+/// Returns the line numbers and the texts of paths such as `docs/operate/tls.md#keys`.
+fn mentions(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let is_boundary = |c: char| !c.is_ascii_alphanumeric() && !"/-_.#".contains(c);
+    text.lines().enumerate().filter(|(_, line)| line.contains("docs/")).flat_map(move |(number, line)| {
+        let words = line.split(is_boundary).map(|word| word.trim_matches(['.', '/']));
+        let pages = words.filter(|word| word.starts_with("docs/") && word.contains(".md"));
+        pages.map(move |page| (number + 1, page))
+    })
+}
+
+/// The files and pages that links may point to. Paths are relative to the repository root.
 #[derive(Debug, Default)]
-struct Site {
+pub(crate) struct Site {
     files_and_directories: BTreeSet<PathBuf>,
     pages: BTreeMap<PathBuf, Page>,
+    /// The file, line and text of each mention of a page outside Markdown.
+    mentions: Vec<(String, usize, String)>,
 }
 
 impl Site {
     fn add(&mut self, file: &str, markdown: Option<&str>) {
-        self.files_and_directories.extend(Path::new(file).ancestors().map(Path::to_owned));
-        self.pages.extend(markdown.map(|text| (file.into(), Page::parse(text))));
+        self.add_page(file.into(), markdown.map(Page::parse));
     }
 
-    fn broken_links(&self) -> Vec<String> {
+    pub(crate) fn add_page(&mut self, file: PathBuf, page: Option<Page>) {
+        self.files_and_directories.extend(file.ancestors().map(Path::to_owned));
+        self.pages.extend(page.map(|page| (file, page)));
+    }
+
+    pub(crate) fn broken_links(&self) -> Vec<String> {
         let mut broken = Vec::new();
         for (path, page) in &self.pages {
             for (line, url) in &page.links {
                 if let Err(fault) = self.follow(path, url) {
                     broken.push(format!("{}:{line}: {url}: {fault}", path.display()));
                 }
+            }
+        }
+        for (file, line, page) in &self.mentions {
+            if let Err(fault) = self.follow(Path::new("README.md"), page) {
+                broken.push(format!("{file}:{line}: {page}: {fault}"));
             }
         }
         broken
@@ -77,7 +111,7 @@ impl Site {
 
 /// Resolves the link target `file` relative to the page `from`. Returns `None` if it is outside the
 /// repository.
-fn resolve(from: &Path, file: &str) -> Option<PathBuf> {
+pub(crate) fn resolve(from: &Path, file: &str) -> Option<PathBuf> {
     if file.is_empty() {
         return Some(from.into());
     }
@@ -108,6 +142,18 @@ mod tests {
         );
         site.add("README.md", Some(page));
         site.broken_links()
+    }
+
+    #[test]
+    fn pages_that_messages_name_must_exist() {
+        let mut site = Site::default();
+        site.add("docs/tls.md", Some("## Keys\n"));
+        let text = "\"see docs/tls.md#keys.\" https://example.com/docs/a.md\n(../docs/tls.md#key), `docs/old.md`";
+        site.mentions.extend(mentions(text).map(|(line, page)| ("a.rs".to_owned(), line, page.to_owned())));
+        assert_eq!(
+            site.broken_links(),
+            ["a.rs:2: docs/tls.md#key: no such heading", "a.rs:2: docs/old.md: no such file in the repository"]
+        );
     }
 
     #[test]

@@ -4,6 +4,7 @@
 #![expect(clippy::print_stderr, reason = "progress and results are written to the terminal")]
 
 mod background;
+mod book;
 mod check;
 mod features;
 mod layers;
@@ -33,6 +34,8 @@ enum Task {
     Check(check::Args),
     /// Run the slow checks in pieces, and record each result. Needs `.ci/install long`.
     Long(long::Args),
+    /// Build the manual as a book with search, in `target/book`. Needs mdBook.
+    Book(book::Args),
 }
 
 fn main() -> ExitCode {
@@ -41,6 +44,7 @@ fn main() -> ExitCode {
         Task::Test(args) => test::run(&workspace, &args),
         Task::Check(args) => check::run(&workspace, &args),
         Task::Long(args) => long::run(&workspace, &args),
+        Task::Book(args) => book::build(&workspace, &args),
     });
     match result {
         Ok(()) => ExitCode::SUCCESS,

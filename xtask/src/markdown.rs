@@ -1,4 +1,4 @@
-//! Finds the links and anchors of a Markdown page, as GitHub renders it.
+//! Finds the links, anchors and code blocks of a Markdown page, as GitHub renders it.
 
 use std::collections::BTreeSet;
 
@@ -36,6 +36,18 @@ impl Page {
         page
     }
 
+    /// Parses a rendered page. A tag that spans several lines is ignored.
+    pub(crate) fn parse_html(html: &str) -> Self {
+        let mut page = Self::default();
+        for (number, line) in html.lines().enumerate() {
+            for tag in line.split('<').skip(1).filter_map(|rest| Some(rest.split_once('>')?.0)) {
+                page.links.extend(attributes(tag, ["href", "src"]).map(|url| (number + 1, url.to_owned())));
+                page.anchors.extend(attributes(tag, ["id", "name"]).map(str::to_lowercase));
+            }
+        }
+        page
+    }
+
     pub(crate) fn has_anchor(&self, anchor: &str) -> bool {
         let anchor = anchor.to_lowercase();
         // Browsers support `#top` on every page.
@@ -49,6 +61,11 @@ impl Page {
         let unused = [slug.clone()].into_iter().chain(repeated).find(|anchor| !self.anchors.contains(anchor));
         self.anchors.extend(unused);
     }
+}
+
+/// Returns the language and the contents of each fenced code block.
+pub(crate) fn code_blocks(text: &str) -> Vec<(&str, &str)> {
+    text.split("```").skip(1).step_by(2).filter_map(|block| block.split_once('\n')).collect()
 }
 
 /// Returns the values of the named attributes in a piece of HTML. Values must not contain spaces.

@@ -1,0 +1,44 @@
+# Publishes the manual on GitHub Pages. Set the repository's Pages source to "GitHub Actions" first.
+name: Book
+
+on:
+  push:
+    branches: [main]
+    paths: [docs/**, xtask/**, .github/workflows/book.yml]
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+concurrency: book
+
+jobs:
+  build:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - name: Install the version of mdBook that the gate uses
+        run: |
+          micromamba create -q -y -p .tools --override-channels -c conda-forge "$(grep -o 'mdbook=[0-9.]*' .ci/install)"
+      - run: cargo xtask book --source-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_SHA"
+      - uses: actions/upload-pages-artifact@v4
+        with:
+          path: target/book
+
+  publish:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      id-token: write
+      pages: write
+    environment:
+      name: github-pages
+      url: ${{ steps.deploy.outputs.page_url }}
+    steps:
+      - id: deploy
+        uses: actions/deploy-pages@v4
