@@ -7,7 +7,7 @@ use super::results::{Cell, Kind, Line, Results};
 /// The contenders that the documentation shows.
 pub(super) const PUBLISHED: [Contender; 4] = [Zabra, ZooKeeper, Etcd, Floor];
 /// The README shows these two rows, and the weakest of all.
-const HEADLINES: [&str; 2] = ["get-16x32", "set-32x32"];
+const HEADLINES: [&str; 3] = ["get-64x1", "get-16x32", "set-32x32"];
 const LEGEND: &str = "\n`16x32` means 16 connections with 32 requests in flight on each. The last row is the load with the lowest ratio.\n";
 const ABSENT: &str = "–";
 
@@ -109,16 +109,16 @@ pub(super) fn environment(results: &Results) -> String {
     )
 }
 
-/// Formats three rows for the README. One of them is the load with Zabra's smallest lead over ZooKeeper.
+/// Formats the rows for the README. The first is a typical load, and the last is the load with Zabra's smallest lead over ZooKeeper.
 pub(super) fn headlines(results: &Results) -> String {
     let ratio = |line: &Line| line.ratio(ZooKeeper).unwrap_or(f64::INFINITY);
-    let (mut lines, others): (Vec<&Line>, Vec<&Line>) =
-        results.of_kind(Kind::Throughput).partition(|line| HEADLINES.contains(&line.name.as_str()));
-    lines.extend(others.into_iter().min_by(|a, b| ratio(a).total_cmp(&ratio(b))));
-    lines.sort_by(|a, b| ratio(b).total_cmp(&ratio(a)));
+    let all = || results.of_kind(Kind::Throughput);
+    let weakest = all().min_by(|a, b| ratio(a).total_cmp(&ratio(b)));
+    let chosen = HEADLINES.iter().filter_map(|name| all().find(|line| line.name == *name));
+    let lines = chosen.filter(|line| weakest.is_some_and(|weakest| weakest.name != line.name)).chain(weakest);
     let first = format!("Operations per second on {} cores", results.environment.machine("cores"));
     let titles = [first.as_str(), "Zabra", &results.environment.title(ZooKeeper), "Ratio"];
-    table(&titles, lines.into_iter(), |line| {
+    table(&titles, lines, |line| {
         vec![value(line, Zabra), value(line, ZooKeeper), line.ratio(ZooKeeper).map(times)]
     }) + LEGEND
 }

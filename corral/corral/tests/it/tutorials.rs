@@ -1,9 +1,10 @@
-//! Runs the `sh` blocks of the tutorials in `docs/corral` with bash, against simulated VMs.
+//! Runs the `sh` blocks of the manual's tutorials for Corral with bash, against simulated VMs.
 
 use std::os::unix::fs::symlink;
 use std::process::Command;
 use std::{env, fs};
 
+use crate::clients;
 use crate::cloud::Cloud;
 
 const QUICK_START: &str = include_str!("../../../../docs/corral/quick-start.md");
@@ -43,6 +44,26 @@ fn commands_in_the_networking_docs_print_the_documented_output() {
 #[test]
 fn commands_in_the_storage_docs_print_the_documented_output() {
     check(&blocks(STORAGE, "sh"), &blocks(STORAGE, "text"));
+}
+
+#[test]
+#[ignore = "needs CloudStack's clients"]
+fn python_examples_in_the_use_cases_print_the_documented_output() {
+    let page = include_str!("../../../../docs/use-cases.md");
+    let (root, python) = (clients::root(), clients::installed("python"));
+    let zabra = zabra_embedded::blocking::Server::start().unwrap();
+    // kazoo and cs are installed in different virtual environments.
+    let setup = format!(
+        "trap 'kill $(jobs -p) || true' EXIT
+         ln -s '{root}/corral' corral
+         export PATH='{bin}':$PATH PYTHONPATH=$(echo '{root}'/testing/interop/.cache/venv/lib/python3*/site-packages)\n",
+        root = root.display(),
+        bin = python.parent().unwrap().display(),
+    );
+    let script = blocks(page, "sh").concat().replace("127.0.0.1:2181", &zabra.connect_string());
+    // The second VM may start before the first one's address is free again.
+    let samples: Vec<_> = blocks(page, "text").into_iter().map(|text| text.trim_end_matches("2\n")).collect();
+    check(&[&setup, &script], &samples);
 }
 
 /// Runs `commands` against a new cloud, and checks that their output contains `samples` in order.

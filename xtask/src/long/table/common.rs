@@ -29,6 +29,7 @@ impl Piece {
     /// Requires `cs`, Libcloud and Ansible.
     pub(super) fn cloudstack_clients(self) -> Self {
         self.installed("testing/interop/.cache/cs.stamp").paths(&[
+            "corral/examples",
             "corral/testing/ansible",
             "corral/testing/clients.txt",
             "corral/testing/cs",
