@@ -54,7 +54,11 @@ pub(crate) fn build(workspace: &Workspace, args: &Args) -> Result<()> {
 
     let words: usize = pages.values().map(|text| text.split_whitespace().count()).sum();
     let median = guides.get(guides.len() / 2).copied().unwrap_or_default();
-    eprintln!("{} pages and {words} words; the median of the {} guides has {median}", pages.len(), guides.len());
+    eprintln!(
+        "{} pages and {words} words; the median of the {} guides has {median}",
+        pages.len(),
+        guides.len()
+    );
     eprintln!("the book is in {}", html.join("index.html").display());
     Ok(())
 }
@@ -132,7 +136,8 @@ mod tests {
 
     #[test]
     fn links_that_leave_the_manual_or_name_a_readme_are_rewritten() {
-        let text = "[a](../../crates/zab) [b](../../README.md#limits) [c](../README.md) [d](tls.md#keys) [e](#top)";
+        let text =
+            "[a](../../crates/zab) [b](../../README.md#limits) [c](../README.md) [d](tls.md#keys) [e](#top)";
         assert_eq!(
             with_book_links(Path::new("docs/operate/sasl.md"), text, "https://host/main"),
             "[a](https://host/main/crates/zab) [b](https://host/main/README.md#limits) [c](../index.md) \

@@ -29,7 +29,8 @@ pub(crate) fn files(workspace: &Workspace) -> Result<Vec<String>> {
 pub(crate) fn check(workspace: &Workspace) -> Result<()> {
     let mut site = Site::default();
     for file in files(workspace)? {
-        let content = fs::read(workspace.root().join(&file)).with_context(|| format!("cannot read {file}"))?;
+        let content =
+            fs::read(workspace.root().join(&file)).with_context(|| format!("cannot read {file}"))?;
         let text = String::from_utf8_lossy(&content);
         site.add(&file, file.ends_with(".md").then_some(&*text));
         if !file.ends_with(".md") && !WITH_OTHER_PAGES.iter().any(|prefix| file.starts_with(prefix)) {
@@ -148,11 +149,15 @@ mod tests {
     fn pages_that_messages_name_must_exist() {
         let mut site = Site::default();
         site.add("docs/tls.md", Some("## Keys\n"));
-        let text = "\"see docs/tls.md#keys.\" https://example.com/docs/a.md\n(../docs/tls.md#key), `docs/old.md`";
+        let text =
+            "\"see docs/tls.md#keys.\" https://example.com/docs/a.md\n(../docs/tls.md#key), `docs/old.md`";
         site.mentions.extend(mentions(text).map(|(line, page)| ("a.rs".to_owned(), line, page.to_owned())));
         assert_eq!(
             site.broken_links(),
-            ["a.rs:2: docs/tls.md#key: no such heading", "a.rs:2: docs/old.md: no such file in the repository"]
+            [
+                "a.rs:2: docs/tls.md#key: no such heading",
+                "a.rs:2: docs/old.md: no such file in the repository"
+            ]
         );
     }
 
