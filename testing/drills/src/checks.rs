@@ -37,7 +37,9 @@ impl Drill {
             self.model.expect(&found)
         };
         for member in self.ensemble.started() {
-            compare(member.read_tree()?).with_context(|| format!("server {} has wrong data", member.id))?;
+            if let Some(tree) = member.read_tree()? {
+                compare(tree).with_context(|| format!("server {} has wrong data", member.id))?;
+            }
             // A member replies once any majority has logged a write, so its own log can be behind.
             let loaded = eventually(|| {
                 let loaded = member.read_files(&self.machine, "version-2")?;

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use zabra_testkit::ZooCfg;
 
 use crate::checks::rehearse;
-use crate::machine::run;
+use crate::machine::{eventually, run};
 use crate::model::{APP, Tree};
 use crate::state::Drill;
 
@@ -77,7 +77,12 @@ impl Drill {
     }
 
     fn read_leader(&self) -> Result<Tree> {
-        self.ensemble.members[self.ensemble.leader()?].read_tree()
+        // A leader with a nearly full disk soon hands over.
+        eventually(|| {
+            self.ensemble.members[self.ensemble.leader()?]
+                .read_tree()?
+                .context("the leader accepts no clients")
+        })
     }
 
     /// Makes the restored `state` the model, and requires that the leader has it.
@@ -165,6 +170,9 @@ impl Drill {
         for member in self.ensemble.members.iter_mut().filter(|member| member.is_disk_low) {
             member.free_disk()?;
             member.wait_for_metric("disk_reserve_reached", 0)?;
+            if member.is_started() {
+                eventually(|| member.mode())?;
+            }
         }
         Ok(())
     }

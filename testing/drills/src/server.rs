@@ -135,13 +135,20 @@ impl Server {
             .map(drop)
     }
 
-    /// Returns `leader`, `follower` or `observer`, or fails if the server is not serving.
+    /// Returns `leader`, `follower` or `observer`, or fails if the server is not serving. A server whose disk the
+    /// drill has filled may send its clients away, but must have a role.
     pub(crate) fn mode(&self) -> Result<String> {
-        self.report("srvr", "Mode: ").with_context(|| {
+        let role = || self.sheds_clients().then(|| self.report("mntr", "zk_server_state\t"))?;
+        self.report("srvr", "Mode: ").or_else(role).with_context(|| {
             let log = fs::read_to_string(self.home.join("log")).unwrap_or_default();
             let last = log.lines().next_back().unwrap_or_default();
             format!("server {} is not serving; its log ends with: {last}", self.id)
         })
+    }
+
+    fn sheds_clients(&self) -> bool {
+        let prefix = "This server sends its clients to other members, because its disk is nearly full";
+        self.is_disk_low && self.report("srvr", prefix).is_some()
     }
 
     /// Returns a metric, or 0 if the server does not report it.
@@ -167,8 +174,10 @@ impl Server {
         text.lines().find_map(|line| line.strip_prefix(prefix)).map(str::to_owned)
     }
 
-    pub(crate) fn read_tree(&self) -> Result<Tree> {
-        eventually(|| Session::open(self.address())?.read_tree())
+    /// Returns the server's znodes, or `None` if it sends its clients away.
+    pub(crate) fn read_tree(&self) -> Result<Option<Tree>> {
+        let read = || Session::open(self.address())?.read_tree();
+        eventually(|| if self.sheds_clients() { Ok(None) } else { read().map(Some) })
             .with_context(|| format!("cannot read from server {}", self.id))
     }
 

@@ -231,12 +231,8 @@ impl Drill {
         self.ensemble.spawn(index)?;
         self.is_disputed = eventually(|| {
             // A snapshot can already contain the right value, in which case the member does not replay the record.
-            if self.ensemble.members[index]
-                .read_tree()?
-                .0
-                .get(VICTIM)
-                .is_some_and(|found| found.data == right)
-            {
+            let tree = self.ensemble.members[index].read_tree()?.context("the member accepts no clients")?;
+            if tree.0.get(VICTIM).is_some_and(|found| found.data == right) {
                 return Ok(false);
             }
             let is_reported = self.ensemble.started().all(|member| member.metric("data_undecided") == 1);
