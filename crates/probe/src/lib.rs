@@ -76,6 +76,11 @@ impl ProbeResult {
         self.srvr_fields().map(|facts| facts.mode.as_str())
     }
 
+    /// Returns whether the server is serving clients as a member of an ensemble.
+    pub fn is_member(&self) -> bool {
+        matches!(self.mode(), Some("leader" | "follower" | "observer"))
+    }
+
     /// Returns whether the query timed out, in which case a server may or may not be running.
     pub fn is_timeout(&self) -> bool {
         matches!(self, Self::Unreachable(why) if why == CONNECT_TIMED_OUT || why == NO_ANSWER)

@@ -13,6 +13,11 @@ pub(crate) async fn query(dial: &dyn Dial, server: &str, answer: &ProbeResult) -
     }
 }
 
+/// Returns the id of the ensemble member that sent a report. Earlier releases do not report it.
+pub(crate) fn server_id(report: &io::Result<String>) -> Option<i64> {
+    report.as_ref().ok()?.lines().find_map(|line| line.strip_prefix("Server id: ")?.parse().ok())
+}
+
 /// Returns the problems that a report names, or else the reason why there is no report.
 pub(crate) fn problems(report: &io::Result<String>) -> Vec<String> {
     match report {

@@ -109,8 +109,7 @@ async fn count_voters(
     servers: &[String],
     answers: &[ProbeResult],
 ) -> Option<usize> {
-    let is_member = |answer: &ProbeResult| matches!(answer.mode(), Some("leader" | "follower" | "observer"));
-    let (address, _) = servers.iter().zip(answers).find(|(_, answer)| is_member(answer))?;
+    let (address, _) = servers.iter().zip(answers).find(|(_, answer)| answer.is_member())?;
     let configuration = connect.configuration().ok()?;
     let members =
         tokio::time::timeout(MEMBERS_TIMEOUT, read_members(address, &configuration)).await.ok()??;

@@ -21,9 +21,7 @@ pub fn only_member_here(members: &Members) -> Option<ServerId> {
 pub async fn members_at(addresses: &[String]) -> Option<Members> {
     let configuration = ConnectArguments::default().configuration().ok()?;
     let answers = probe::query_srvr_all(&configuration.dial(), addresses).await;
-    let is_member =
-        |answer: &probe::ProbeResult| matches!(answer.mode(), Some("leader" | "follower" | "observer"));
-    let (address, _) = addresses.iter().zip(&answers).find(|(_, answer)| is_member(answer))?;
+    let (address, _) = addresses.iter().zip(&answers).find(|(_, answer)| answer.is_member())?;
     read_members(address, &configuration).await
 }
 

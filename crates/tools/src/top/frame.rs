@@ -86,6 +86,7 @@ impl Frame {
         limit: usize,
     ) -> Self {
         let (mut servers, mut consoles, mut used) = (Vec::new(), Vec::new(), Vec::new());
+        let mut unlocated = Vec::new();
         for (&id, member) in &roster.members {
             let endpoints = roster.endpoints(member);
             let own = readings.iter().filter(|(endpoint, reading)| {
@@ -102,10 +103,25 @@ impl Frame {
                     ..Server::default()
                 },
             };
+            unlocated.extend(best.is_none().then_some(servers.len()));
             consoles.extend(best.and_then(|(_, reading)| reading.console.as_ref().ok()));
             let address = member.address.clone().or(server.address);
             servers.push(Server { id: Some(id), votes: Some(member.votes), address, ..server });
         }
+        let mut anonymous: Vec<(&Endpoint, Server)> = Vec::new();
+        for (seed, reading) in seeds.iter().filter_map(|seed| readings.get_key_value(seed)) {
+            // With the port of a located member, the address may be another name of that member.
+            let port = |address: &str| address.rsplit_once(':').map(|(_, port)| port.to_owned());
+            let mut located = servers.iter().filter_map(|server| server.address.as_deref());
+            if reading.id.is_none()
+                && !used.contains(&seed)
+                && !anonymous.iter().any(|(known, _)| *known == seed)
+                && !located.any(|address| port(address) == port(seed.address()))
+            {
+                anonymous.push((seed, Server::new(seed, reading)));
+            }
+        }
+        used.extend(fill_in(&mut servers, unlocated, anonymous));
         // A given server that matches no member is another name of one, unless a member is still missing.
         let is_complete = !servers.is_empty() && servers.iter().all(|server| server.role.is_some());
         for (seed, reading) in seeds.iter().filter_map(|seed| readings.get_key_value(seed)) {
@@ -201,6 +217,31 @@ impl Server {
     }
 }
 
+/// Puts the given servers that report no id, such as ZooKeeper servers and stopped ones, into the rows of the
+/// members whose address is unknown. `unlocated` has the indexes of those rows. Returns the endpoints that got a row.
+fn fill_in<'a>(
+    servers: &mut [Server],
+    mut unlocated: Vec<usize>,
+    mut anonymous: Vec<(&'a Endpoint, Server)>,
+) -> Vec<&'a Endpoint> {
+    // Only a server that serves reveals whether it votes, so those choose first.
+    anonymous.sort_by_key(|(_, server)| !server.serves());
+    let mut placed = Vec::new();
+    for (endpoint, server) in anonymous {
+        let votes = server.serves().then(|| server.role != Some(Role::Observer));
+        let fits = |row: &usize| votes.is_none() || servers[*row].votes == votes;
+        let rows: Vec<_> = unlocated.iter().copied().filter(fits).collect();
+        let Some(&row) = rows.first().filter(|_| server.role != Some(Role::Standalone)) else { continue };
+        if rows.len() > 1 {
+            rows.iter().for_each(|row| servers[*row].id = None);
+        }
+        servers[row] = Server { id: servers[row].id, votes: servers[row].votes, ..server };
+        unlocated.retain(|other| *other != row);
+        placed.push(endpoint);
+    }
+    placed
+}
+
 fn has_answered(reading: &Reading) -> bool {
     reading.console.is_ok() || !matches!(reading.probe, None | Some(ProbeResult::Unreachable(_)))
 }
@@ -279,7 +320,51 @@ fn merge_paths<'a>(reported: impl Iterator<Item = &'a BusyPath>, limit: usize) -
 
 #[cfg(test)]
 mod tests {
+    use zabra_probe::SrvrFields;
+    use zabra_types::Members;
+
     use super::*;
+
+    /// Returns the id, the port and the role in each row, for three voters that have no client port in the member
+    /// list. Each of `given` is the mode and the reported id of a server; the ports are 1, 2 and so on.
+    fn rows(given: &[(&str, Option<i64>)]) -> Vec<String> {
+        let seeds: Vec<_> = (1..=given.len()).map(|port| Endpoint::Client(format!("a:{port}"))).collect();
+        let mut roster = Roster::new(seeds.first().cloned(), false);
+        roster.learn_from_config(
+            &Members::parse("server.1=a:11:21\nserver.2=a:12:22\nserver.3=a:13:23\n").unwrap(),
+        );
+        let readings = given.iter().map(|&(mode, id)| {
+            let probe = Some(match mode {
+                "down" => ProbeResult::Unreachable(zabra_probe::REFUSED.to_owned()),
+                _ => ProbeResult::Serving(SrvrFields { mode: mode.to_owned(), ..SrvrFields::default() }),
+            });
+            Reading { id, probe, packet_rate: None, console: Err(String::new()), memory: Default::default() }
+        });
+        let frame = Frame::new(&roster, &seeds, &seeds.iter().cloned().zip(readings).collect(), 1);
+        let row = |server: &Server| {
+            assert_eq!(server.votes, Some(true));
+            let id = server.id.map_or_else(|| "-".to_owned(), |id| id.to_string());
+            format!(
+                "{id} {} {}",
+                server.address.as_deref().unwrap_or("-"),
+                server.role.map_or("-", Role::word)
+            )
+        };
+        frame.servers.iter().map(row).collect()
+    }
+
+    #[test]
+    fn servers_without_an_id_take_the_rows_of_members_without_an_address() {
+        assert_eq!(
+            rows(&[("follower", None), ("leader", None), ("follower", None)]),
+            ["- a:1 follower", "- a:2 leader", "- a:3 follower"]
+        );
+        assert_eq!(
+            rows(&[("down", None), ("leader", Some(1)), ("follower", Some(3))]),
+            ["1 a:2 leader", "2 a:1 -", "3 a:3 follower"]
+        );
+        assert_eq!(rows(&[("leader", None)]), ["- a:1 leader", "- - -", "- - -"]);
+    }
 
     #[test]
     fn reads_of_all_members_are_added_and_writes_are_counted_once() {

@@ -12,7 +12,7 @@ use zabra_admin_api::{Ensemble, Failure as Refusal, History, Sample, ServerStatu
 use zabra_client::Dial;
 use zabra_probe::{self as probe, ProbeResult};
 
-use crate::http;
+use crate::{health, http};
 
 /// The period that rates and latencies cover.
 pub(super) const WINDOW_SECONDS: i64 = 5;
@@ -52,7 +52,7 @@ pub(super) struct Access {
 /// What is known of the server at one endpoint.
 #[derive(Debug)]
 pub(super) struct Reading {
-    /// The server's id, if its console has reported one in this or an earlier reading.
+    /// The server's id, if the server has reported one in this or an earlier reading.
     pub(super) id: Option<i64>,
     /// The answer to `srvr`. `None` for an admin port.
     pub(super) probe: Option<ProbeResult>,
@@ -90,6 +90,10 @@ impl Access {
             Endpoint::Client(address) => {
                 let answer = self.srvr(address, &mut reading).await;
                 let console = self.console_behind(address, &answer, &mut reading.memory).await;
+                // The member list may have no client ports, and then only the id ties an address to a member.
+                if console.is_err() && reading.id.is_none() && answer.is_member() {
+                    reading.id = health::server_id(&health::query(&*self.dial, address, &answer).await);
+                }
                 reading.probe = Some(answer);
                 console
             }

@@ -176,7 +176,11 @@ fn notes(frame: &Frame) -> Vec<(Tone, String)> {
         }
     }
     for (why, names) in incomplete {
-        notes.push((Tone::Warning, format!("No clients or paths from server {}: {why}", names.join(", "))));
+        let servers = match names.iter().all(|name| name == "-") {
+            true => "the other servers".to_owned(),
+            false => format!("server {}", names.join(", ")),
+        };
+        notes.push((Tone::Warning, format!("No clients or paths from {servers}: {why}")));
     }
     for problem in &frame.problems {
         let tone = match problem.severity {

@@ -9,6 +9,7 @@ use zabra_cli::client_configuration::ClientConfiguration;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::target::Target;
 use zabra_client::Client;
+use zabra_probe::ProbeResult;
 use zabra_types::Members;
 
 use super::frame::Frame;
@@ -120,10 +121,8 @@ impl Source {
             .members
             .iter()
             .any(|(id, member)| member.address.is_none() && !self.is_seed(*id, fresh));
-        let member = fresh.iter().find(|(_, reading)| {
-            let mode = reading.probe.as_ref().and_then(|answer| answer.mode());
-            matches!(mode, Some("leader" | "follower" | "observer"))
-        });
+        let member =
+            fresh.iter().find(|(_, reading)| reading.probe.as_ref().is_some_and(ProbeResult::is_member));
         if (consoles.is_empty() || lacks_address)
             && self.config_read_at.is_none_or(|at| at.elapsed() > CONFIG_INTERVAL)
             && let Some((endpoint, _)) = member

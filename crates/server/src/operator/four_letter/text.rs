@@ -79,6 +79,9 @@ pub(super) fn response(core: &Core, word: FourLetterWord, rest: &[u8]) -> String
     }
     // Only `srvr+` gets these lines, because programs parse the response to `srvr`.
     if word == FourLetterWord::Srvr && rest.starts_with(b"+") {
+        if let Some(ensemble) = &core.ensemble {
+            out.line(format_args!("Server id: {}", ensemble.id()));
+        }
         out.line(format_args!("Archive: {}", if core.feed.is_some() { "on" } else { "off" }));
         for problem in public_problems(core) {
             out.line(format_args!("Problem: {problem}"));

@@ -2,6 +2,8 @@
 
 use std::time::Instant;
 
+use zabra_testkit::{EnsembleSpec, Program, ServerSpec};
+
 use super::*;
 
 /// Returns the first frame for which `wanted` is true, and whether the command succeeded.
@@ -61,4 +63,30 @@ fn top_shows_all_members_from_one_and_reports_their_loss() {
     up.stop();
     let output = zabra(&["top", address]).output().unwrap();
     assert!(output.status.code() == Some(1) && stdout(&output).starts_with("UNREACHABLE"), "{output:?}");
+}
+
+#[test]
+fn top_shows_each_member_once_if_the_member_list_has_no_client_ports() {
+    let program = Program::Native(vec![crate::zabra_bin().into(), "server".into()]);
+    let mut ensemble = EnsembleSpec::new(ServerSpec::new(program), 3).create().unwrap();
+    let lines: Vec<_> =
+        ensemble.members().map(|it| (it.id(), it.address(it.quorum_port(), it.election_port()))).collect();
+    for member in ensemble.members_mut() {
+        lines.iter().for_each(|(id, address)| member.set_address_of(*id, address));
+    }
+    ensemble.start().unwrap();
+    let addresses = [3, 1, 2].map(|id| ensemble.server(id).addr().to_string()).join(",");
+    let (frame, _) =
+        frame_where(&addresses, |frame| count_with(frame, "lag") == 3 && count_with(frame, "votes") == 3);
+    assert_eq!(servers(&frame).len(), 3, "{frame:#}");
+    for (id, row) in (1..).zip(servers(&frame)) {
+        assert!(row["id"] == id && row["address"] == ensemble.server(id).addr().to_string(), "{frame:#}");
+    }
+    let text = stdout(&zabra(&["top", &addresses]).output().unwrap());
+    assert!(text.starts_with("SERVING: 3 of 3 voters are up") && !text.contains("--server"), "{text}");
+}
+
+/// Returns the number of servers in a frame that have a value for `field`.
+fn count_with(frame: &Value, field: &str) -> usize {
+    servers(frame).iter().filter(|server| !server[field].is_null()).count()
 }
