@@ -22,7 +22,7 @@ const CONFIG_PATH_PROPERTY: &str = "zookeeper.client.config.path";
 const SECURE: &str = "zookeeper.client.secure";
 
 /// Connection options shared by the client commands.
-#[derive(Args, Clone, Debug, Default)]
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConnectArguments {
     /// Connect with TLS [default: -Dzookeeper.client.secure in CLIENT_JVMFLAGS]
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true", require_equals = true)]
@@ -44,7 +44,17 @@ impl ConnectArguments {
         Ok(dial_of(self.settings(flags)?.tls()?))
     }
 
-    /// Loads the client configuration with these options applied.
+    /// Returns the TLS options if TLS is enabled, without loading the key store and the trust store.
+    pub fn tls_options(&self) -> Result<Option<TlsOptions>, Failure> {
+        let settings = self.settings(&environment())?;
+        let options =
+            || TlsOptions::from_properties(|name| settings.get(name).map(|setting| setting.value.clone()));
+        let options = settings.get(SECURE).is_some_and(Setting::is_true).then(options);
+        options.transpose().map_err(|error| usage_error(error.to_string()))
+    }
+
+    /// Loads the JVM flags from the environment and, if given, the configuration file. Fails if a setting
+    /// that affects the connection cannot be honoured, and warns about unsupported keys in the file.
     pub fn configuration(&self) -> Result<ClientConfiguration, Failure> {
         ClientConfiguration::from_settings(&self.settings(&environment())?)
     }
@@ -65,18 +75,6 @@ fn dial_of(tls: Option<Tls>) -> Arc<dyn Dial> {
     }
 }
 
-/// Returns the client's TLS options, even if TLS is not enabled.
-pub fn tls_options(file: Option<&Path>) -> Result<TlsOptions, Failure> {
-    let settings = Settings::read(file, &environment())?;
-    let options = TlsOptions::from_properties(|name| settings.get(name).map(|setting| setting.value.clone()));
-    options.map_err(|error| usage_error(error.to_string()))
-}
-
-/// Returns whether the client's settings enable TLS.
-pub fn uses_tls(file: Option<&Path>) -> Result<bool, Failure> {
-    Ok(Settings::read(file, &environment())?.get(SECURE).is_some_and(Setting::is_true))
-}
-
 /// The supported subset of a Java client's settings.
 #[derive(Clone, Debug, Default)]
 pub struct ClientConfiguration {
@@ -88,12 +86,6 @@ pub struct ClientConfiguration {
 }
 
 impl ClientConfiguration {
-    /// Loads the JVM flags from the environment and, if given, the configuration file. Fails if a setting
-    /// that affects the connection cannot be honoured, and warns about unsupported keys in the file.
-    pub fn load(file: Option<&Path>) -> Result<Self, Failure> {
-        Self::from_settings(&Settings::read(file, &environment())?)
-    }
-
     fn from_settings(settings: &Settings) -> Result<Self, Failure> {
         let request_timeout = settings.number("zookeeper.request.timeout")?.map(u64::from);
         Ok(Self {

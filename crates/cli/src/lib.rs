@@ -1,6 +1,7 @@
 //! Code that the commands of `zabra` and `corral` share: exit codes, terminal output, client settings, and finding the servers to connect to.
 
 pub mod client_configuration;
+pub mod credentials;
 pub mod escape;
 pub mod exit;
 pub mod export;

@@ -14,10 +14,12 @@ pub struct Quorum {
     pub voters: usize,
     /// The number of voters that are serving clients.
     pub serving: usize,
-    /// The number of voters that respond to a status query, whether or not they are serving clients.
+    /// The number of voters that are not down, whether or not they are serving clients.
     pub answering: usize,
     /// The number of voters that report that they are not serving.
     pub waiting: usize,
+    /// The number of voters that may be healthy, but could not be queried with these connection settings.
+    pub unknown: usize,
     /// Whether one of the voters is the leader.
     pub has_leader: bool,
     /// Whether any server, including an observer, is serving clients. If so, the ensemble must have a leader,
@@ -36,12 +38,15 @@ impl Quorum {
         if voters < 2 || count("standalone") > 0 || count("leader") > 1 {
             return None;
         }
-        let silent = answers.iter().filter(|answer| matches!(answer, ProbeResult::Unreachable(_))).count();
+        let is_silent =
+            |answer: &&ProbeResult| matches!(answer, ProbeResult::Unreachable(_)) && !answer.is_unknown();
+        let silent = answers.iter().filter(is_silent).count();
         Some(Self {
             voters,
             serving: count("leader") + count("follower"),
             answering: voters - silent,
             waiting: answers.iter().filter(|answer| answer.refuses_clients()).count(),
+            unknown: answers.iter().filter(|answer| answer.is_unknown()).count(),
             has_leader: count("leader") > 0,
             works: count("leader") + count("follower") + observers > 0,
         })
@@ -112,7 +117,7 @@ impl Quorum {
 
     /// Returns a one-line summary of the ensemble's health.
     pub fn summary(&self) -> String {
-        let Self { voters, serving, answering, has_leader, works, .. } = *self;
+        let Self { voters, serving, answering, unknown, has_leader, works, .. } = *self;
         let majority = self.majority();
         if has_leader && serving >= majority {
             let spare = match serving - majority {
@@ -120,10 +125,20 @@ impl Quorum {
                 1 => "1 can fail without losing the quorum".to_owned(),
                 more => format!("{more} can fail without losing the quorum"),
             };
-            return format!("the ensemble is serving: {serving} of {voters} voters are up; {spare}");
+            return match unknown.min(voters.saturating_sub(serving)) {
+                0 => format!("the ensemble is serving: {serving} of {voters} voters are up; {spare}"),
+                more => format!(
+                    "the ensemble is serving: {serving} of {voters} voters are up, and the state of {more} is unknown"
+                ),
+            };
         }
         if works {
             return "the ensemble is serving, but too few servers responded to determine how many failures it tolerates".to_owned();
+        }
+        if unknown >= majority {
+            return format!(
+                "the state of the ensemble is unknown: {unknown} of {voters} servers could not be queried"
+            );
         }
         let answer = if answering == 1 { "responds" } else { "respond" };
         if answering < majority {
@@ -147,6 +162,7 @@ mod tests {
     fn answers(states: &[&str]) -> Vec<ProbeResult> {
         let answer = |state: &&str| match *state {
             "gone" => ProbeResult::Unreachable("nobody listens".to_owned()),
+            "tls" => ProbeResult::Unreachable(probe::NEEDS_TLS.to_owned()),
             "looking" => ProbeResult::NotServing,
             mode => ProbeResult::Serving(SrvrFields { mode: mode.to_owned(), ..SrvrFields::default() }),
         };
@@ -175,6 +191,18 @@ mod tests {
             (
                 &["looking", "looking", "gone"],
                 "the ensemble is down: 2 of 3 servers respond, but no leader has been elected yet",
+            ),
+            (
+                &["tls", "tls", "gone"],
+                "the state of the ensemble is unknown: 2 of 3 servers could not be queried",
+            ),
+            (
+                &["tls", "gone", "gone"],
+                "the ensemble is down: 1 of 3 servers responds, but a quorum needs 2; start 1 more",
+            ),
+            (
+                &["leader", "follower", "tls"],
+                "the ensemble is serving: 2 of 3 voters are up, and the state of 1 is unknown",
             ),
         ] {
             assert_eq!(Quorum::from_answers(&answers(states)).unwrap().summary(), expected, "{states:?}");

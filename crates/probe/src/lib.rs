@@ -25,6 +25,9 @@ const CONNECT_TIMED_OUT: &str = "timed out";
 /// The error message for a refused connection. Scripts match it in the output of `zabra status --json`.
 pub const REFUSED: &str = "nobody listens";
 
+/// The start of the operating system's message for a host on the local network that is off.
+const NO_ROUTE: &str = "No route to host";
+
 /// The error message for a server that does not respond in time.
 pub const NO_ANSWER: &str = "no answer";
 
@@ -84,6 +87,16 @@ impl ProbeResult {
     /// Returns whether the query timed out, in which case a server may or may not be running.
     pub fn is_timeout(&self) -> bool {
         matches!(self, Self::Unreachable(why) if why == CONNECT_TIMED_OUT || why == NO_ANSWER)
+    }
+
+    /// Returns whether the query failed for a reason that says nothing about the server's health, such as wrong TLS
+    /// settings or a host name that does not resolve.
+    pub fn is_unknown(&self) -> bool {
+        match self {
+            Self::Serving(_) | Self::NotServing | Self::Quarantined | Self::Shedding(_) => false,
+            Self::NotWhitelisted => true,
+            Self::Unreachable(why) => why != REFUSED && !why.starts_with(NO_ROUTE) && !self.is_timeout(),
+        }
     }
 
     /// Returns the `srvr` fields, if the server is serving.

@@ -1,8 +1,9 @@
 //! Startup options of `zabra shell`: zkCli's options plus a few extensions.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
+use zabra_cli::client_configuration::ConnectArguments;
+use zabra_cli::credentials::{CredentialArguments, Credentials};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::suggest::closest_match;
 use zabra_cli::target::{Target, TargetSource, looks_like_servers};
@@ -40,6 +41,8 @@ Options:
   -r, --read-only               Allow connecting to a read-only server
       -client-configuration FILE
                                 File with client properties, such as TLS settings
+      --secure[=true|false]     Connect with TLS [default: -Dzookeeper.client.secure in CLIENT_JVMFLAGS]
+      --auth SCHEME:AUTH        Credentials as for `addauth`, such as digest:super:PASSWORD
   -h, --help                    Print help
 
 Without -s, uses the first of: ZABRA_SERVER; the ensemble in ./zabra-ensemble, if it is running;
@@ -69,8 +72,10 @@ pub(crate) fn read(words: &[String]) -> Result<ShellAction, Failure> {
                 given.timeout = Some(milliseconds(value("a number of milliseconds")?).map_err(usage_error)?);
             }
             "-client-configuration" | "--client-configuration" => {
-                given.client_configuration = Some(value("a file")?.into());
+                given.connect.client_configuration = Some(value("a file")?.into());
             }
+            "--secure" => given.connect.secure = Some(secure(attached)?),
+            "--auth" => given.credentials = credentials(value("SCHEME:AUTH")?)?,
             _ if attached.is_some() => return Err(unknown_option_error(word)),
             "-r" | "--read-only" => given.read_only = true,
             "-waitforconnection" | "--waitforconnection" => given.wait_for_connection = true,
@@ -107,8 +112,12 @@ pub(crate) fn read_as_zkcli(words: &[String], mut warn: impl FnMut(String)) -> R
             "-server" | "--server" => given.server = Some(value()?.clone()),
             "-timeout" | "--timeout" => given.timeout = Some(milliseconds(value()?).map_err(usage_error)?),
             "-client-configuration" | "--client-configuration" => {
-                given.client_configuration = Some(value()?.into());
+                given.connect.client_configuration = Some(value()?.into());
             }
+            option if option.split('=').next() == Some("--secure") => {
+                given.connect.secure = Some(secure(option.strip_prefix("--secure="))?);
+            }
+            "--auth" => given.credentials = credentials(value()?)?,
             "-r" | "--read-only" => given.read_only = true,
             "-waitforconnection" | "--waitforconnection" => given.wait_for_connection = true,
             "--json" => given.json = true,
@@ -136,7 +145,8 @@ struct RawOptions {
     timeout: Option<Duration>,
     read_only: bool,
     wait_for_connection: bool,
-    client_configuration: Option<PathBuf>,
+    connect: ConnectArguments,
+    credentials: Option<Credentials>,
     json: bool,
     command: Option<Vec<String>>,
 }
@@ -149,7 +159,8 @@ impl RawOptions {
             timeout: self.timeout.unwrap_or(Duration::from_secs(30)),
             read_only: self.read_only,
             wait_for_connection: self.wait_for_connection,
-            client_configuration: self.client_configuration,
+            connect: self.connect,
+            credentials: self.credentials,
             json: self.json,
             command: self.command,
         }
@@ -167,6 +178,18 @@ fn unknown_option_error(word: &str) -> Failure {
         None => "`zabra shell --help` lists the options".to_owned(),
     };
     usage_error(format!("unknown option {name}; {near}"))
+}
+
+/// Parses the value of `--secure`, which is optional.
+fn secure(value: Option<&str>) -> Result<bool, Failure> {
+    let value = value.unwrap_or("true");
+    value.parse().map_err(|_| usage_error(format!("--secure must be true or false, not {value}")))
+}
+
+/// Parses the value of `--auth`. The shell ignores `ZABRA_AUTH`, because that variable usually holds the super
+/// user's password, and scripts that rely on ACLs would silently bypass them.
+fn credentials(value: &str) -> Result<Option<Credentials>, Failure> {
+    CredentialArguments { auth: Some(value.to_owned()) }.read()
 }
 
 fn milliseconds(text: &str) -> Result<Duration, String> {
@@ -204,7 +227,7 @@ mod tests {
         for all in [options(line).unwrap(), *as_zkcli] {
             assert_eq!((all.target.servers.as_str(), all.timeout), ("a:1,b:2/c", Duration::from_millis(500)));
             assert!(all.read_only && all.wait_for_connection && !all.json);
-            assert_eq!(all.client_configuration, Some("f".into()));
+            assert_eq!(all.connect.client_configuration, Some("f".into()));
             assert_eq!(all.command, Some(words("ls -R /")));
         }
     }
@@ -242,6 +265,8 @@ mod tests {
             ("--json=yes ls /", "unknown option --json"),
             ("-server", "-server needs HOST:PORT"),
             ("-timeout soon", "not soon"),
+            ("--secure=yes ls /", "--secure must be true or false"),
+            ("--auth secret ls /", "--auth must have the form SCHEME:AUTH"),
             ("-s http://a:1 ls /", "remove http://"),
             ("http://a:1 ls /", "remove http://"),
         ] {

@@ -1,8 +1,9 @@
 //! The options with which the shell was started. `command_line` parses them.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
+use zabra_cli::client_configuration::ConnectArguments;
+use zabra_cli::credentials::Credentials;
 use zabra_cli::target::Target;
 
 use super::mode::ShellMode;
@@ -20,8 +21,10 @@ pub(crate) struct Options {
     pub(crate) read_only: bool,
     /// Whether to wait for the connection before running anything, and fail if it times out.
     pub(crate) wait_for_connection: bool,
-    /// The client configuration file.
-    pub(crate) client_configuration: Option<PathBuf>,
+    /// The client configuration file, and whether to use TLS.
+    pub(crate) connect: ConnectArguments,
+    /// The credentials with which every session authenticates.
+    pub(crate) credentials: Option<Credentials>,
     /// Whether to print JSON.
     pub(crate) json: bool,
     /// A single command to run instead of reading commands from standard input.
@@ -29,7 +32,7 @@ pub(crate) struct Options {
 }
 
 /// The option names, used to suggest corrections for typos.
-pub(crate) const KNOWN_OPTIONS: [&str; 11] = [
+pub(crate) const KNOWN_OPTIONS: [&str; 13] = [
     "-server",
     "--server",
     "-timeout",
@@ -39,6 +42,8 @@ pub(crate) const KNOWN_OPTIONS: [&str; 11] = [
     "-waitforconnection",
     "--waitforconnection",
     "--read-only",
+    "--secure",
+    "--auth",
     "--json",
     "--help",
 ];

@@ -87,7 +87,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl ShellSession {
     /// Loads the client configuration without opening a session.
     pub(crate) fn new(options: Options, watches: Watches) -> Result<Self, Fault> {
-        let configuration = ClientConfiguration::load(options.client_configuration.as_deref())
+        let configuration = options
+            .connect
+            .configuration()
             .map_err(|failure| Fault { code: failure.code(), ..Fault::new(failure.text()) })?;
         let server = options.target.servers.clone();
         Ok(Self {
@@ -109,7 +111,10 @@ impl ShellSession {
             .session_timeout(self.options.timeout)
             .read_only(self.options.read_only)
             .renew_expired(false);
-        let builder = self.configuration.apply(builder);
+        let mut builder = self.configuration.apply(builder);
+        if let Some(credentials) = self.options.credentials.clone() {
+            builder = builder.auth(&credentials.scheme, credentials.auth);
+        }
         let client = builder.start(server).map_err(|error| fault_of(&error, None))?;
         let mut states = client.states();
         let (seen, connected) = watch::channel(false);

@@ -7,6 +7,7 @@ use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
 use zabra_admin_api::{Ensemble, Failure as Refusal, Member, Severity};
+use zabra_cli::credentials::CredentialArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::table::aligned;
@@ -34,8 +35,16 @@ pub(crate) fn is_url(server: &str) -> bool {
 
 /// Prints a table of the ensemble's servers and any problems, as reported by the admin server at `url`.
 /// Unless `json` is set, returns an error if the ensemble is not serving clients or its data is at risk.
-pub(crate) async fn status(dial: &dyn Dial, url: &str, json: bool) -> Result<(), Failure> {
-    let ensemble: Ensemble = AdminServer::from_url(url)?.get(dial, "/api/v1/ensemble").await?;
+pub(crate) async fn status(
+    dial: &dyn Dial,
+    url: &str,
+    credentials: &CredentialArguments,
+    json: bool,
+) -> Result<(), Failure> {
+    let mut server = AdminServer::from_url(url)?;
+    let digest = credentials.read()?.filter(|credentials| credentials.scheme == "digest");
+    server.login = server.login.or(digest.map(|credentials| credentials.auth));
+    let ensemble: Ensemble = server.get(dial, "/api/v1/ensemble").await?;
     if json {
         let text = serde_json::to_string(&ensemble);
         return print(&text.map_err(|error| Failure::new(Code::Unexpected, error.to_string()))?);

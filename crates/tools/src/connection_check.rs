@@ -13,7 +13,7 @@ use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
-use zabra_cli::client_configuration::{ClientConfiguration, tls_options, uses_tls};
+use zabra_cli::client_configuration::{ClientConfiguration, ConnectArguments};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print;
 use zabra_cli::target::validate_connect_string;
@@ -42,13 +42,15 @@ With --as-server, uses the server-to-server key and trust stores (ssl.quorum.* i
 election port. Exits with 0 if every step succeeds, otherwise 1.")]
 pub struct ConnectionCheckArguments {
     /// Server address, as host:port
-    #[arg(value_name = "SERVER")]
-    pub(crate) server: String,
-    /// File with client properties, such as zookeeper.ssl.trustStore.location
-    #[arg(long, value_name = "FILE", conflicts_with = "as_server")]
-    pub(crate) client_configuration: Option<PathBuf>,
+    #[arg(value_name = "SERVER", required_unless_present = "named")]
+    pub(crate) server: Option<String>,
+    /// Server address (alternative to the positional argument)
+    #[arg(long = "server", short = 's', value_name = "SERVER", conflicts_with = "server")]
+    pub(crate) named: Option<String>,
+    #[command(flatten)]
+    pub(crate) connect: ConnectArguments,
     /// Connect as a peer server, using this zoo.cfg
-    #[arg(long, value_name = "CONFIG")]
+    #[arg(long, value_name = "CONFIG", conflicts_with_all = ["client_configuration", "secure"])]
     pub(crate) as_server: Option<PathBuf>,
     /// Print a JSON array instead of text
     #[arg(long)]
@@ -66,21 +68,27 @@ pub enum Security {
 
 /// Runs the checks in order and prints each result. Fails if any check fails.
 pub fn run(arguments: &ConnectionCheckArguments, security: Security) -> Result<(), Failure> {
-    let servers: ConnectString = validate_connect_string(&arguments.server, "the command line")?
+    let server = arguments.server.as_deref().or(arguments.named.as_deref()).unwrap_or_default();
+    let servers: ConnectString = validate_connect_string(server, "the command line")?
         .parse()
-        .map_err(|error| Failure::new(Code::Invocation, format!("{}: {error}", arguments.server)))?;
+        .map_err(|error| Failure::new(Code::Invocation, format!("{server}: {error}")))?;
     let [host] = &servers.hosts[..] else {
         return Err(Failure::new(Code::Invocation, "specify one server at a time"));
     };
-    let file = arguments.client_configuration.as_deref();
+    let mut connect = arguments.connect.clone();
+    if security == Security::Tls && connect.secure.replace(true) == Some(false) {
+        return Err(Failure::new(
+            Code::Invocation,
+            "tls-check always uses TLS; use connection-check with --secure=false",
+        ));
+    }
     let tls = match &arguments.as_server {
         Some(config) => Some(quorum_options(config)?),
-        None if security == Security::Tls || uses_tls(file)? => Some(tls_options(file)?),
-        None => None,
+        None => connect.tls_options()?,
     };
     let client = match arguments.as_server {
         Some(_) => None,
-        None => Some(ClientConfiguration::load(file)?),
+        None => Some(arguments.connect.configuration()?),
     };
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

@@ -14,7 +14,6 @@ pub mod bench;
 pub mod clients;
 mod confirm;
 pub mod connection_check;
-mod credentials;
 pub mod data;
 mod diff;
 pub mod digest;

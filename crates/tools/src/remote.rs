@@ -18,6 +18,7 @@ use serde::Deserialize;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 use zabra_cli::client_configuration::{ClientConfiguration, ConnectArguments};
+use zabra_cli::credentials::{CredentialArguments, Credentials};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::target::{Target, chroot};
 use zabra_client::Client;
@@ -26,7 +27,6 @@ use zabra_types::Members;
 use self::http::Endpoint;
 pub(crate) use self::members::MemberCheck;
 use crate::admin::{AdminServer, is_url};
-use crate::credentials::{CredentialArguments, Credentials};
 use crate::source::parse_members;
 
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);

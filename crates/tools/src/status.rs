@@ -5,12 +5,14 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::{Value, json};
 use zabra_cli::client_configuration::ConnectArguments;
+use zabra_cli::credentials::CredentialArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::quorum::Quorum;
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::table::aligned;
 use zabra_cli::target::Target;
 use zabra_probe::{self as probe, ProbeResult};
+use zabra_types::Members;
 
 use crate::ensemble::read_members;
 use crate::{admin, health};
@@ -38,6 +40,8 @@ pub struct StatusArguments {
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
+    pub(crate) credentials: CredentialArguments,
+    #[command(flatten)]
     pub(crate) connect: ConnectArguments,
 }
 
@@ -52,7 +56,7 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     if let [url] = &named[..]
         && admin::is_url(url)
     {
-        return runtime.block_on(admin::status(&*dial, url, arguments.json));
+        return runtime.block_on(admin::status(&*dial, url, &arguments.credentials, arguments.json));
     }
     let named = named.join(",");
     let servers = Target::resolve(Some(named.as_str()).filter(|named| !named.is_empty()))?.hosts();
@@ -60,9 +64,9 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
         let answers = probe::query_srvr_all(&dial, &servers).await;
         let mut quorum = Quorum::query(&*dial, &servers, &answers).await;
         if let Some(counted) = quorum.filter(|quorum| quorum.serving < quorum.voters)
-            && let Some(voters) = count_voters(&arguments.connect, &servers, &answers).await
+            && let Some(members) = member_list(arguments, &servers, &answers).await
         {
-            quorum = Some(counted.with_at_most(voters));
+            quorum = Some(counted.with_at_most(members.voters().count()));
         }
         let mut reports = Vec::new();
         for (server, answer) in servers.iter().zip(&answers) {
@@ -76,12 +80,6 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     } else {
         table(&servers, &answers).trim_end().to_owned()
     })?;
-    let silent: Vec<_> = servers
-        .iter()
-        .zip(&answers)
-        .filter(|(_, answer)| answer.mode().is_none())
-        .map(|(at, _)| at.as_str())
-        .collect();
     if let Some(quorum) = quorum {
         print_stderr(&quorum.summary());
     }
@@ -96,24 +94,33 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     if let Some(warning) = health::archive_warning(&voters.collect::<Vec<_>>()) {
         print_stderr(&warning);
     }
-    if silent.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::new(Code::Unexpected, format!("not serving clients: {}", silent.join(", "))))
-    }
+    verdict(&servers, &answers)
 }
 
-/// Returns the number of voters in the member list, or `None` if no server provides the list.
-async fn count_voters(
-    connect: &ConnectArguments,
+/// Fails unless all servers are known to serve clients.
+fn verdict(servers: &[String], answers: &[ProbeResult]) -> Result<(), Failure> {
+    let failed = servers.iter().zip(answers).filter(|(_, answer)| answer.mode().is_none());
+    let list = |label: &str, is_unknown: bool| {
+        let servers = failed.clone().filter(|(_, answer)| answer.is_unknown() == is_unknown);
+        let servers: Vec<_> = servers.map(|(server, _)| server.as_str()).collect();
+        (!servers.is_empty()).then(|| format!("{label}: {}", servers.join(", ")))
+    };
+    let lists: Vec<_> =
+        list("not serving clients", false).into_iter().chain(list("state unknown", true)).collect();
+    if lists.is_empty() { Ok(()) } else { Err(Failure::new(Code::Unexpected, lists.join("; "))) }
+}
+
+/// Returns the ensemble's members, or `None` if no server provides the list.
+async fn member_list(
+    arguments: &StatusArguments,
     servers: &[String],
     answers: &[ProbeResult],
-) -> Option<usize> {
+) -> Option<Members> {
     let (address, _) = servers.iter().zip(answers).find(|(_, answer)| answer.is_member())?;
-    let configuration = connect.configuration().ok()?;
-    let members =
-        tokio::time::timeout(MEMBERS_TIMEOUT, read_members(address, &configuration)).await.ok()??;
-    Some(members.voters().count())
+    let configuration = arguments.connect.configuration().ok()?;
+    tokio::time::timeout(MEMBERS_TIMEOUT, read_members(address, &configuration, &arguments.credentials))
+        .await
+        .ok()?
 }
 
 fn table(servers: &[String], answers: &[ProbeResult]) -> String {

@@ -95,7 +95,7 @@ async fn print_once(mut source: Source, json: bool) -> Result<(), Failure> {
     match frame.state {
         State::Serving => Ok(()),
         State::NoQuorum => Err(Failure::new(Code::Unexpected, "the ensemble has no quorum")),
-        State::Unreachable => Err(Failure::new(Code::Unexpected, "no server answers")),
+        State::Unreachable => Err(Failure::new(Code::Unexpected, "no server reports its state")),
     }
 }
 

@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use tokio::time::sleep;
 use zabra_cli::client_configuration::{ClientConfiguration, ConnectArguments};
+use zabra_cli::credentials::{CredentialArguments, Credentials};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::target;
 use zabra_config::{Config, is_same_server_address};
@@ -28,7 +29,6 @@ pub use self::files::{JoinLocation, came_by_joining, choose_line, is_joining};
 use self::listing::Listing;
 use self::registration::{Registered, Registration};
 use super::members::{ApplyOutcome, EnsembleSession, Goal, PlanStep, Removal, apply_change, client_address};
-use crate::credentials::{CredentialArguments, Credentials};
 
 /// Interval at which a joining server checks whether an operator has added it, or another server has taken
 /// its id.

@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
 use zabra_auth::DigestAlgorithm;
+use zabra_cli::credentials::CredentialArguments;
 use zabra_cli::local_ensemble::LOGIN_FILE;
 use zabra_config::properties::escape;
 use zabra_config::{self as config, Config, Flags};
 
 use super::private_file;
-use crate::credentials::CredentialArguments;
 use crate::server_files::{MEMBER_KEYS, without_keys};
 
 /// The prefix of the super user's credentials, which is followed by the password.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinSet;
 use zabra_cli::client_configuration::ClientConfiguration;
+use zabra_cli::credentials::Credentials;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::target::Target;
 use zabra_client::Client;
@@ -16,7 +17,6 @@ use super::frame::Frame;
 use super::reading::{Access, Endpoint, Reading};
 use super::roster::Roster;
 use crate::admin::{AdminServer, is_url};
-use crate::credentials::Credentials;
 use crate::remote::ServerArguments;
 use crate::source::parse_members;
 

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use zabra_cli::client_configuration::ClientConfiguration;
+use zabra_cli::credentials::Credentials;
 use zabra_cli::exit::{Code, Failure};
 use zabra_client::Client;
 use zabra_system::chain;
 use zabra_types::KeeperError;
 
 use super::files::JoinFiles;
-use crate::credentials::Credentials;
 use crate::ensemble::members::{EnsembleSession, client_address};
 use crate::ensemble::super_user;
 

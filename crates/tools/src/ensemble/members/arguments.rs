@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use zabra_cli::client_configuration::ConnectArguments;
+use zabra_cli::credentials::CredentialArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_types::{Endpoint, Host, PeerRole, ServerId, ServerSpec};
 
 use super::plan::Goal;
-use crate::credentials::CredentialArguments;
 
 /// Options for connecting and authenticating to an ensemble.
 #[derive(Args, Clone, Debug, Default)]

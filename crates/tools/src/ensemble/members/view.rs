@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use zabra_cli::client_configuration::ClientConfiguration;
+use zabra_cli::credentials::Credentials;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::table::aligned;
 use zabra_cli::target::Target;
@@ -17,7 +18,6 @@ use zabra_types::{Endpoint, Host, KeeperError, Members, PeerRole, ServerId, Serv
 use super::arguments::{ClientPorts, EnsembleConnectArguments};
 use super::ids::IdRecord;
 use super::plan::{Change, EnsembleState, Goal, SyncStatus, format_ids};
-use crate::credentials::Credentials;
 use crate::ensemble::resolve::is_this_machine;
 use crate::health;
 

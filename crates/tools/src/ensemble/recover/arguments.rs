@@ -10,9 +10,9 @@ use std::path::PathBuf;
 
 use clap::Args;
 use zabra_cli::client_configuration::ConnectArguments;
+use zabra_cli::credentials::CredentialArguments;
 
 use crate::archive::AccessArguments;
-use crate::credentials::CredentialArguments;
 
 /// Arguments of `zabra ensemble recover`.
 #[derive(Args, Debug)]

@@ -185,8 +185,16 @@ fn check_tls_clients(port: u16) {
     let file = folder.path().join("client.cfg");
     std::fs::write(&file, properties.join("\n")).unwrap();
     let file = file.to_str().unwrap();
+    let stores = flags.replace("-Dzookeeper.client.secure=true", "");
     for (words, flags, expected) in [
-        (&["shell", "-s", &server, "getAcl", "/hers"][..], flags.as_str(), "'x509,'CN=client"),
+        (
+            &["shell", "--secure", "--auth", "digest:ann:x", "-s", &server, "whoami"][..],
+            stores.as_str(),
+            "digest: ann",
+        ),
+        (&["zkcli", "--secure=true", "-server", &server, "ls", "/"], &stores, "[hers, zookeeper]"),
+        (&["connection-check", "--secure", "-s", &server], &stores, "mode: standalone"),
+        (&["shell", "-s", &server, "getAcl", "/hers"], &flags, "'x509,'CN=client"),
         (&["shell", "-client-configuration", file, "-s", &server, "ls", "/"], "", "hers"),
         (&["zkcli", "-client-configuration", file, "-server", &server, "ls", "/"], "", "[hers, zookeeper]"),
         (&["status", &server], &flags, "standalone"),
@@ -207,6 +215,13 @@ fn check_tls_clients(port: u16) {
     assert_eq!(client.get(zabra_load::node(1)).wait().unwrap().0.len(), 100);
     let done = zabra(&["ask", "--secure=false", "--server", &server, "ruok"], &flags);
     assert!(!done.status.success() && done.stdout.is_empty(), "{done:?}");
+    let done = zabra(&["status", &server, &format!("localhost:{port}")], "");
+    let summary = text(&done.stderr);
+    assert!(
+        summary.starts_with("the state of the ensemble is unknown") && !summary.contains("not serving"),
+        "{done:?}"
+    );
+    assert_eq!(done.status.code(), Some(1));
 
     // `tls-check` reports each step of the connection.
     let check = |server: &str, flags: &str| {

@@ -38,6 +38,17 @@ fn console_explains_how_to_set_a_password_when_login_fails_and_treats_unknown_us
 }
 
 #[test]
+fn status_command_logs_in_with_the_auth_option() {
+    let server = Server::start("", "admin.consolePassword=s3cret");
+    for (auth, is_refused) in [("digest:admin:s3cret", false), ("digest:admin:guess", true)] {
+        let words = ["status", "--json", "--auth", auth, &format!("http://{}", server.admin)];
+        let done = std::process::Command::new(crate::zabra_bin()).args(words).output().unwrap();
+        let says_so = String::from_utf8_lossy(&done.stderr).contains("Wrong password");
+        assert_eq!((!done.status.success(), says_so), (is_refused, is_refused), "{done:?}");
+    }
+}
+
+#[test]
 fn console_password_can_be_set_in_the_config_file_or_in_an_environment_variable() {
     for (setup, lines) in [("", "admin.consolePassword=s3cret"), ("export ZABRA_CONSOLE_PASSWORD=s3cret", "")]
     {

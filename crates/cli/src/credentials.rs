@@ -3,7 +3,8 @@
 use std::fmt;
 
 use clap::Args;
-use zabra_cli::exit::{Code, Failure};
+
+use crate::exit::{Code, Failure};
 
 /// Environment variable for credentials. Unlike arguments, it is not visible to other users in the process
 /// list.
@@ -11,24 +12,24 @@ const AUTH_VARIABLE: &str = "ZABRA_AUTH";
 
 /// Authentication options.
 #[derive(Args, Clone, Debug, Default)]
-pub(crate) struct CredentialArguments {
+pub struct CredentialArguments {
     /// Credentials as for `addauth`, such as digest:super:PASSWORD [default: $ZABRA_AUTH]
     #[arg(long, value_name = "SCHEME:AUTH")]
-    pub(crate) auth: Option<String>,
+    pub auth: Option<String>,
 }
 
 /// An authentication scheme and its secret.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct Credentials {
+pub struct Credentials {
     /// The scheme, such as `digest`.
-    pub(crate) scheme: String,
+    pub scheme: String,
     /// The authentication data, such as `super:secret`.
-    pub(crate) auth: String,
+    pub auth: String,
 }
 
 impl CredentialArguments {
     /// Returns the credentials from `--auth` or `ZABRA_AUTH`, if any.
-    pub(crate) fn read(&self) -> Result<Option<Credentials>, Failure> {
+    pub fn read(&self) -> Result<Option<Credentials>, Failure> {
         let (text, place) = match (&self.auth, std::env::var(AUTH_VARIABLE)) {
             (Some(text), _) => (text.clone(), "--auth"),
             (None, Ok(text)) if !text.is_empty() => (text, AUTH_VARIABLE),
