@@ -128,6 +128,11 @@ impl fmt::Display for ProbeResult {
     }
 }
 
+/// Returns a server's state as tables show it. `state` is a formatted [`ProbeResult`], which JSON output has unchanged.
+pub fn table_state(state: &str) -> String {
+    if state == REFUSED { "down" } else { state }.to_owned()
+}
+
 /// Sends `srvr` to the server at `address` (`host:port`).
 pub async fn query_srvr(dial: &dyn Dial, address: &str) -> ProbeResult {
     match timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, send_word(dial, address, "srvr")).await {

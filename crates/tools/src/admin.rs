@@ -6,7 +6,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
-use zabra_admin_api::{Ensemble, Failure as Refusal, Member, Severity};
+use zabra_admin_api::{Ensemble, Failure as Refusal, Member, MemberState, Severity};
 use zabra_cli::credentials::CredentialArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{print, print_stderr};
@@ -14,7 +14,7 @@ use zabra_cli::table::aligned;
 use zabra_client::Dial;
 use zabra_probe as probe;
 
-use crate::http;
+use crate::{health, http};
 
 /// Request timeout. It is generous because the server first queries its peers, any of which may be slow.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
@@ -75,8 +75,9 @@ fn table(members: &[Member]) -> String {
         "nodes",
         "connections",
         "outstanding",
-        "latency ms",
+        "avg latency ms",
         "sync ms",
+        "version",
         "mode",
     ];
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
@@ -93,7 +94,12 @@ fn table(members: &[Member]) -> String {
             number(member.outstanding),
             time(member.latency_ms),
             time(member.sync_ms),
-            member.role.map_or_else(|| text(&member.silent_because), |role| role.word().to_owned()),
+            text(&member.version.as_deref().map(health::product)),
+            match member.role {
+                Some(role) => role.word().to_owned(),
+                None if member.state == MemberState::Down => "down".to_owned(),
+                None => text(&member.silent_because),
+            },
         ]
     });
     aligned(&[head.map(str::to_owned)].into_iter().chain(rows).collect::<Vec<_>>())

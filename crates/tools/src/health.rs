@@ -13,6 +13,16 @@ pub(crate) async fn query(dial: &dyn Dial, server: &str, answer: &ProbeResult) -
     }
 }
 
+/// Shortens a server's version string to its product and release, such as `Zabra 0.1.0` or `ZooKeeper 3.9.5`.
+pub(crate) fn product(version: &str) -> String {
+    let version = version.split(',').next().unwrap_or_default();
+    match version.split_once("-zabra-") {
+        Some((_, release)) => format!("Zabra {release}"),
+        None if version.is_empty() => String::new(),
+        None => format!("ZooKeeper {}", version.split('-').next().unwrap_or_default()),
+    }
+}
+
 /// Returns the id of the ensemble member that sent a report. Earlier releases do not report it.
 pub(crate) fn server_id(report: &io::Result<String>) -> Option<i64> {
     report.as_ref().ok()?.lines().find_map(|line| line.strip_prefix("Server id: ")?.parse().ok())

@@ -1,5 +1,6 @@
 //! `zabra status`: shows the status of any number of servers, like `zkServer.sh status`.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
@@ -11,14 +12,15 @@ use zabra_cli::quorum::Quorum;
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::table::aligned;
 use zabra_cli::target::Target;
+use zabra_client::Dial;
 use zabra_probe::{self as probe, ProbeResult};
 use zabra_types::Members;
 
 use crate::ensemble::read_members;
-use crate::{admin, health};
+use crate::{admin, health, top};
 
-/// How long `zabra status` waits for the ensemble's member list. The list is optional: it is only used to get
-/// an accurate voter count for the quorum summary.
+/// How long `zabra status` waits for the ensemble's member list. The list is optional: it is only used to find
+/// the other members, and to get an accurate voter count for the quorum summary.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Arguments of `zabra status`.
@@ -26,6 +28,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 #[command(after_help = "\
 The default servers are those that `zabra shell` would connect to. Given a console URL, http://HOST:PORT or
 http://USER:PASSWORD@HOST:PORT, shows that server's whole ensemble and any problems.
+On a terminal, the table for one member also shows the other members, which do not change the exit code.
 Exits with 0 if all servers are serving clients, otherwise 1. For an ensemble, also reports on standard error
 whether it has a quorum and how many more failures it tolerates. Problems that a server reports, such as a
 nearly full disk, go to standard error too, and do not change the exit code.")]
@@ -36,6 +39,9 @@ pub struct StatusArguments {
     /// Server addresses (alternative to the positional arguments)
     #[arg(long, short, value_name = "SERVER")]
     pub(crate) server: Vec<String>,
+    /// Find and check all members of the given server's ensemble
+    #[arg(long, short)]
+    pub(crate) all: bool,
     /// Print a JSON array instead of a table
     #[arg(long)]
     pub(crate) json: bool,
@@ -59,9 +65,19 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
         return runtime.block_on(admin::status(&*dial, url, &arguments.credentials, arguments.json));
     }
     let named = named.join(",");
-    let servers = Target::resolve(Some(named.as_str()).filter(|named| !named.is_empty()))?.hosts();
+    let mut servers = Target::resolve(Some(named.as_str()).filter(|named| !named.is_empty()))?.hosts();
+    let given = servers.len();
+    // Scripts expect one row for one server.
+    let finds_others = arguments.all || given == 1 && !arguments.json && std::io::stdout().is_terminal();
+    let mut omission = None;
     let (answers, quorum, reports) = runtime.block_on(async {
-        let answers = probe::query_srvr_all(&dial, &servers).await;
+        let mut answers = probe::query_srvr_all(&dial, &servers).await;
+        if finds_others {
+            let others;
+            (others, omission) = other_members(arguments, &*dial, &servers, &answers).await;
+            answers.extend(probe::query_srvr_all(&dial, &others).await);
+            servers.extend(others);
+        }
         let mut quorum = Quorum::query(&*dial, &servers, &answers).await;
         if let Some(counted) = quorum.filter(|quorum| quorum.serving < quorum.voters)
             && let Some(members) = member_list(arguments, &servers, &answers).await
@@ -80,8 +96,8 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     } else {
         table(&servers, &answers).trim_end().to_owned()
     })?;
-    if let Some(quorum) = quorum {
-        print_stderr(&quorum.summary());
+    if let Some(summary) = omission.clone().or(quorum.map(|quorum| quorum.summary())) {
+        print_stderr(&summary);
     }
     for (server, problems) in servers.iter().zip(&problems) {
         for problem in problems {
@@ -94,7 +110,64 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     if let Some(warning) = health::archive_warning(&voters.collect::<Vec<_>>()) {
         print_stderr(&warning);
     }
-    verdict(&servers, &answers)
+    verdict(if arguments.all { &servers } else { &servers[..given] }, &answers)?;
+    match omission.filter(|_| arguments.all) {
+        Some(_) => Err(Failure::new(Code::Unexpected, "not all members were checked")),
+        None => Ok(()),
+    }
+}
+
+/// Returns the addresses of the members that are not among `servers`, and an explanation if some are missing.
+async fn other_members(
+    arguments: &StatusArguments,
+    dial: &dyn Dial,
+    servers: &[String],
+    answers: &[ProbeResult],
+) -> (Vec<String>, Option<String>) {
+    let omission =
+        |why: &str| Some(format!("{why}; to see the whole ensemble, pass the addresses of all members"));
+    let Some(seed) = servers.iter().zip(answers).find(|(_, answer)| answer.is_member()) else {
+        return (Vec::new(), None);
+    };
+    let Some(members) = member_list(arguments, servers, answers).await else {
+        return (Vec::new(), omission("the member list cannot be read"));
+    };
+    let uses_tls = arguments.connect.tls_options().is_ok_and(|options| options.is_some());
+    let mut others = top::client_addresses(&members, seed.0, uses_tls);
+    let mut unmatched = 0;
+    for (server, answer) in servers.iter().zip(answers) {
+        let id = health::server_id(&health::query(dial, server, answer).await);
+        let mut found = others.iter().position(|(other, _)| id == Some(*other));
+        for (at, (_, address)) in others.iter().enumerate() {
+            if let Some(address) = address.as_ref().filter(|_| found.is_none())
+                && is_same_address(address, server).await
+            {
+                found = Some(at);
+            }
+        }
+        match found {
+            Some(at) => drop(others.remove(at)),
+            None => unmatched += 1,
+        }
+    }
+    if unmatched >= others.len() {
+        return (Vec::new(), None);
+    }
+    if unmatched > 0 {
+        return (Vec::new(), omission("the given addresses are not those in the member list"));
+    }
+    let is_complete = others.iter().all(|(_, address)| address.is_some());
+    let addresses = others.into_iter().filter_map(|(_, address)| address).collect();
+    (addresses, if is_complete { None } else { omission("the member list lacks client ports") })
+}
+
+async fn is_same_address(one: &str, other: &str) -> bool {
+    let resolve = async |address: &str| {
+        let found = tokio::time::timeout(MEMBERS_TIMEOUT, tokio::net::lookup_host(address)).await;
+        found.into_iter().flatten().flatten().collect::<Vec<_>>()
+    };
+    let ours = resolve(one).await;
+    one == other || resolve(other).await.iter().any(|address| ours.contains(address))
 }
 
 /// Fails unless all servers are known to serve clients.
@@ -124,8 +197,17 @@ async fn member_list(
 }
 
 fn table(servers: &[String], answers: &[ProbeResult]) -> String {
-    let head =
-        ["server", "zxid", "nodes", "connections", "outstanding", "latency ms", "mode"].map(str::to_owned);
+    let head = [
+        "server",
+        "zxid",
+        "nodes",
+        "connections",
+        "outstanding",
+        "latency ms (min/avg/max)",
+        "version",
+        "mode",
+    ]
+    .map(str::to_owned);
     let body = servers.iter().zip(answers).map(|(server, answer)| {
         let facts = answer.srvr_fields().cloned().unwrap_or_default();
         let filled = |text: String| if text.is_empty() { "-".to_owned() } else { text };
@@ -135,11 +217,22 @@ fn table(servers: &[String], answers: &[ProbeResult]) -> String {
             filled(facts.nodes),
             filled(facts.connections),
             filled(facts.outstanding),
-            filled(facts.latency),
-            answer.to_string(),
+            filled(rounded(&facts.latency)),
+            filled(health::product(&facts.version)),
+            probe::table_state(&answer.to_string()),
         ]
     });
     aligned(&[head].into_iter().chain(body).collect::<Vec<_>>())
+}
+
+/// Rounds the average in `min/avg/max` to one decimal place.
+fn rounded(latency: &str) -> String {
+    match latency.split('/').collect::<Vec<_>>()[..] {
+        [min, avg, max] => {
+            avg.parse::<f64>().map_or_else(|_| latency.to_owned(), |avg| format!("{min}/{avg:.1}/{max}"))
+        }
+        _ => latency.to_owned(),
+    }
 }
 
 fn json_of(servers: &[String], answers: &[ProbeResult], problems: &[Vec<String>]) -> Value {
@@ -175,20 +268,20 @@ mod tests {
     fn status_table_has_one_row_per_server() {
         let facts = SrvrFields {
             mode: "leader".to_owned(),
-            version: "3.9.5".to_owned(),
+            version: "3.9.5-1234abcd, built on 2025-01-01".to_owned(),
             zxid: "0x100000007".to_owned(),
             connections: "2".to_owned(),
             outstanding: "0".to_owned(),
-            latency: "0/0.5/12".to_owned(),
+            latency: "0/0.6667/12".to_owned(),
             nodes: "9".to_owned(),
         };
         let servers = ["a:2181".to_owned(), "b:2181".to_owned()];
         let answers = [ProbeResult::Serving(facts), ProbeResult::Unreachable("nobody listens".to_owned())];
         assert_eq!(
             table(&servers, &answers),
-            "server  zxid         nodes  connections  outstanding  latency ms  mode\n\
-             a:2181  0x100000007  9      2            0            0/0.5/12    leader\n\
-             b:2181  -            -      -            -            -           nobody listens\n"
+            "server  zxid         nodes  connections  outstanding  latency ms (min/avg/max)  version          mode\n\
+             a:2181  0x100000007  9      2            0            0/0.7/12                  ZooKeeper 3.9.5  leader\n\
+             b:2181  -            -      -            -            -                         -                down\n"
         );
         let json = json_of(&servers, &answers, &[Vec::new(), Vec::new()]);
         assert_eq!((&json[0]["nodes"], &json[0]["mode"]), (&json!(9), &json!("leader")));

@@ -21,6 +21,7 @@ use zabra_cli::stdio::print;
 
 use self::frame::{Frame, State};
 use self::render::{Layout, Line};
+pub(crate) use self::roster::client_addresses;
 use self::source::Source;
 use crate::remote::ServerArguments;
 

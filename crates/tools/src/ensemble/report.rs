@@ -41,7 +41,7 @@ pub(super) fn table(layout: &Layout, rows: &[StatusRow]) -> String {
     let head = ["server", "clients", "pid", "mode"].map(str::to_owned);
     let body = rows.iter().map(|row| {
         let pid = row.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
-        [row.member.id.to_string(), row.member.address(), pid, row.state.clone()]
+        [row.member.id.to_string(), row.member.address(), pid, zabra_probe::table_state(&row.state)]
     });
     let lines = aligned(&[head].into_iter().chain(body).collect::<Vec<_>>());
     // Any server's console shows the whole ensemble.
@@ -132,7 +132,7 @@ mod tests {
             "server  clients         pid  mode\n\
              1       127.0.0.1:2181  70   leader\n\
              2       127.0.0.1:2182  70   not serving\n\
-             3       127.0.0.1:2183  -    nobody listens\n\
+             3       127.0.0.1:2183  -    down\n\
              console: http://127.0.0.1:2481/console/\n\
              connect: 127.0.0.1:2181,127.0.0.1:2182,127.0.0.1:2183"
         );

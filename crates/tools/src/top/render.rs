@@ -166,6 +166,7 @@ fn notes(frame: &Frame) -> Vec<(Tone, String)> {
     let mut incomplete: Vec<(&String, Vec<String>)> = Vec::new();
     for server in &frame.servers {
         if let Some(why) = &server.unreachable {
+            let why = why.replace(zabra_probe::REFUSED, "connection refused");
             let only_here = if server.role.is_some() { " from here, but answers other members" } else { "" };
             notes.push((Tone::Error, format!("Server {} is unreachable{only_here}: {why}", name(server))));
         }
@@ -252,7 +253,9 @@ mod tests {
     fn lost_quorum_and_unreachable_members_stand_out() {
         let lines = lines(&frame(State::NoQuorum, &[Some(Role::Looking), None, None]), UNLIMITED);
         assert_eq!(lines[0].text, "NO QUORUM: there is no leader; 1 of 3 voters are running");
-        for expected in ["NO QUORUM", "NO LEADER", "UNREACHABLE", "Server 3 is unreachable: nobody listens"] {
+        for expected in
+            ["NO QUORUM", "NO LEADER", "UNREACHABLE", "Server 3 is unreachable: connection refused"]
+        {
             assert!(
                 lines.iter().any(|line| line.tone == Tone::Error && line.text.contains(expected)),
                 "{lines:#?}"

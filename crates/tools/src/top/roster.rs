@@ -73,6 +73,14 @@ impl Roster {
     }
 }
 
+/// Returns the id and, if it is known, the client address of each member. `seed` is the address of one of them.
+pub(crate) fn client_addresses(members: &Members, seed: &str, uses_tls: bool) -> Vec<(i64, Option<String>)> {
+    let mut roster = Roster::new(Some(Endpoint::Client(seed.to_owned())), uses_tls);
+    roster.learn_from_config(members);
+    let address = |member| roster.endpoints(member).first().map(|endpoint| endpoint.address().to_owned());
+    roster.members.iter().map(|(id, member)| (*id, address(member))).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -476,7 +476,13 @@ impl EnsembleView {
         let rows = self.state.members.servers.values().map(|server| {
             let addresses: Vec<_> = server.addresses.iter().map(ToString::to_string).collect();
             let (role, id) = (server.role.to_string(), server.id);
-            [id.to_string(), addresses.join(" "), role, self.client_address(id), self.state(id)]
+            [
+                id.to_string(),
+                addresses.join(" "),
+                role,
+                self.client_address(id),
+                probe::table_state(&self.state(id)),
+            ]
         });
         aligned(&[head].into_iter().chain(rows).collect::<Vec<_>>()).trim_end().to_owned()
     }
@@ -554,7 +560,7 @@ mod tests {
             view.table(),
             "server  address         role         clients        state\n\
              1       zoo1:2888:3888  participant  zoo1:2181      leader\n\
-             2       zoo2:2888:3888  participant  10.0.0.2:2182  nobody listens\n\
+             2       zoo2:2888:3888  participant  10.0.0.2:2182  down\n\
              3       zoo3:2888:3888  participant  -              no client port to query"
         );
         assert_eq!(
