@@ -52,6 +52,7 @@ pub(crate) enum Command {
     /// Creates a VM from a template and starts it
     Run(Box<run::Arguments>),
     /// Lists VMs
+    #[command(alias = "ps")]
     Ls {
         /// Includes the VMs of other accounts; refer to those by ID in other commands
         #[arg(long)]
@@ -70,6 +71,7 @@ pub(crate) enum Command {
         force: bool,
     },
     /// Stops and restarts a VM
+    #[command(alias = "restart")]
     Reboot {
         machine: String,
         /// Powers the VM off without a graceful shutdown
@@ -77,6 +79,7 @@ pub(crate) enum Command {
         force: bool,
     },
     /// Live-migrates a running VM to another host
+    #[command(alias = "migrate")]
     Move {
         machine: String,
         /// The destination host (default: the host that a new VM would be placed on)
@@ -132,7 +135,7 @@ pub(crate) enum Command {
     /// Shows the live migrations that would even out the load of the hosts, and asks whether to run them
     Rebalance(crate::rebalance::Arguments),
     /// Manages the disk images that VMs are created from
-    #[command(subcommand)]
+    #[command(subcommand, alias = "template")]
     Image(Image),
     /// Manages data volumes and the root volumes of VMs
     #[command(subcommand)]
@@ -144,7 +147,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Pool(pool::Command),
     /// Manages isolated networks and the NICs of VMs
-    #[command(subcommand)]
+    #[command(subcommand, alias = "network")]
     Net(net::Command),
     /// Manages public addresses and static NAT
     #[command(subcommand)]
@@ -186,6 +189,12 @@ pub(crate) enum Command {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Host {
+    /// Lists hosts, like `corral hosts`
+    Ls {
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
     /// Stops placing VMs on a host, and moves away those whose disks are in a storage pool
     Drain { host: String },
     /// Returns a drained host to service

@@ -97,7 +97,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Attach(arguments) => attach::run(client, &arguments)?,
         Command::Vnc(arguments) => vnc::run(client, &arguments)?,
         Command::ResetKey { machine, keys } => key_pair::reset(client, &machine, &keys)?,
-        Command::Hosts { json } => {
+        Command::Hosts { json } | Command::Host(Host::Ls { json }) => {
             let hosts = all(client, "listHosts", "host", &[])?;
             print_table(&hosts, json, &["name", "state", "resourcestate", "ipaddress", "capabilities"]);
             let pools = if json { Vec::new() } else { all(client, "listStoragePools", "storagepool", &[])? };

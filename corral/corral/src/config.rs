@@ -7,10 +7,12 @@ use std::path::{Path, PathBuf};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
 use clap::{Arg, Args as _, CommandFactory as _, FromArgMatches as _, Parser as _};
+use zabra_cli::aliases::with_synonyms;
 use zabra_cli::escape::escaped;
 use zabra_config::properties::{Entry, Properties};
 
 use crate::cli::{Cli, Command, Up};
+use crate::help;
 
 /// The configuration file of the systemd service.
 pub(crate) const INSTALLED: &str = "/etc/corral/corral.conf";
@@ -36,8 +38,8 @@ pub(crate) fn default_data(command: &Command, installed: Option<&Path>) -> PathB
 /// `corral up` reads `installed`.
 pub(crate) fn parse(mut arguments: Vec<OsString>, installed: Option<&Path>) -> Result<Cli, clap::Error> {
     // In error messages, the generated usage of `set` would put the value before the name.
-    let command =
-        Cli::command().mut_subcommand("set", |set| set.override_usage("corral set [OPTIONS] [NAME] [VALUE]"));
+    let command = with_synonyms(help::grouped(Cli::command()))
+        .mut_subcommand("set", |set| set.override_usage("corral set [OPTIONS] [NAME] [VALUE]"));
     let matches = command.try_get_matches_from(&arguments)?;
     let cli = Cli::from_arg_matches(&matches)?;
     let (Command::Up(options) | Command::Doctor { options, .. }, Some((name, given))) =
@@ -144,6 +146,25 @@ mod tests {
     #[test]
     fn usage_in_an_error_of_set_has_the_name_before_the_value() {
         assert!(parsed("set vm.restart.limit", "").err().unwrap().contains("[NAME] [VALUE]"));
+    }
+
+    #[test]
+    fn commands_have_the_names_that_other_programs_use() {
+        for (typed, meant) in [
+            ("list", "ls"),
+            ("ps", "ls"),
+            ("logs web", "log web"),
+            ("delete web", "rm web"),
+            ("restart web", "reboot web"),
+            ("migrate web", "move web"),
+            ("network list", "net ls"),
+            ("template remove a", "image rm a"),
+            ("lb remove front web", "lb drop front web"),
+            ("top --interval 1m", "top --interval 60"),
+        ] {
+            let [typed, meant] = [typed, meant].map(|words| format!("{:?}", parsed(words, "").unwrap().1));
+            assert_eq!(typed, meant);
+        }
     }
 
     #[test]

@@ -81,7 +81,7 @@ pub(crate) struct ClusterOptions {
     pub(crate) address: Option<String>,
     /// How many seconds this host may be unreachable before it is considered lost, from 2 to 20. Use the same
     /// value on all hosts
-    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u64).range(2..=20))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = zabra_cli::duration::seconds(2..=20_u64))]
     pub(crate) session_timeout: u64,
     /// The roles of this host (default: all except storage)
     #[arg(long, value_name = "PARTS", value_delimiter = ',')]

@@ -22,6 +22,7 @@ mod failure;
 mod files;
 mod guest_range;
 mod hello;
+mod help;
 mod http;
 mod https;
 mod hypervisor;

@@ -77,8 +77,9 @@ pub(crate) struct Arguments {
 }
 
 fn parse_seconds(text: &str) -> Result<Duration, &'static str> {
-    let seconds = text.parse::<f64>().ok().filter(|seconds| (0.01..=86_400.0).contains(seconds));
-    seconds.map(Duration::from_secs_f64).ok_or("expected a number of seconds from 0.01 to 86400")
+    let duration = zabra_cli::duration::parse(text).ok();
+    let duration = duration.filter(|duration| (0.01..=86_400.0).contains(&duration.as_secs_f64()));
+    duration.ok_or("expected a number of seconds from 0.01 to 86400, or a duration such as 10m")
 }
 
 fn parse_prefix(text: &str) -> Result<String, &'static str> {

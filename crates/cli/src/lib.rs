@@ -1,7 +1,9 @@
 //! Code that the commands of `zabra` and `corral` share: exit codes, terminal output, client settings, and finding the servers to connect to.
 
+pub mod aliases;
 pub mod client_configuration;
 pub mod credentials;
+pub mod duration;
 pub mod escape;
 pub mod exit;
 pub mod export;

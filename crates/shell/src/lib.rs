@@ -53,6 +53,7 @@ use self::session::{ShellSession, State};
 use self::watches::Watches;
 
 pub use self::arguments::{ShellArguments, clap_command};
+pub use self::commands::equivalent_command;
 pub use self::mode::ShellMode;
 
 /// A running shell.

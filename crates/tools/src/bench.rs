@@ -97,10 +97,10 @@ struct LoadArguments {
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
     batch: u32,
     /// Warm-up time in seconds, excluded from the results
-    #[arg(long, default_value = "2", value_parser = parse_seconds)]
+    #[arg(long, default_value = "2", value_parser = zabra_cli::duration::parse)]
     warm_up: Duration,
     /// Measurement time in seconds
-    #[arg(long, default_value = "5", value_parser = parse_seconds)]
+    #[arg(long, default_value = "5", value_parser = zabra_cli::duration::parse)]
     seconds: Duration,
     /// Print JSON instead of a table
     #[arg(long)]
@@ -256,19 +256,12 @@ fn parse_rate(text: &str) -> Result<f64, String> {
         .ok_or_else(|| "the request rate must be greater than 0".to_owned())
 }
 
-fn parse_seconds(text: &str) -> Result<Duration, String> {
-    text.parse()
-        .ok()
-        .and_then(|seconds: f64| Duration::try_from_secs_f64(seconds).ok())
-        .ok_or_else(|| "expected a number of seconds, such as 2.5".to_owned())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn invalid_load_rate_and_duration_are_rejected() {
+    fn invalid_load_and_rate_are_rejected() {
         assert_eq!(parse_load("16x32"), Ok((16, 32)));
         for bad in ["", "16", "0x1", "1x0", "x", "1x1x1"] {
             assert!(parse_load(bad).is_err(), "{bad}");
@@ -276,9 +269,6 @@ mod tests {
         assert_eq!(parse_rate("0.5"), Ok(0.5));
         for bad in ["0", "-1", "inf", "NaN", "x"] {
             assert!(parse_rate(bad).is_err(), "{bad}");
-        }
-        for bad in ["-1", "inf", "NaN", "x"] {
-            assert!(parse_seconds(bad).is_err(), "{bad}");
         }
     }
 }

@@ -28,8 +28,8 @@ Example: zabra limit set batch address=10.1.0.0/16 rate=500 -s zk1:2181,zk2:2181
         /// Selectors and limits
         #[arg(required = true, value_name = "KEY=VALUE")]
         rule: Vec<String>,
-        /// Lifetime of the rule
-        #[arg(long, default_value_t = 3600, value_parser = clap::value_parser!(u32).range(1..))]
+        /// Lifetime of the rule, in seconds or with a unit, such as 10m
+        #[arg(long, default_value_t = 3600, value_parser = zabra_cli::duration::seconds(1..=u32::MAX))]
         seconds: u32,
         #[command(flatten)]
         #[expect(missing_docs, reason = "a doc comment would replace the command's help text")]

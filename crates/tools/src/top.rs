@@ -42,7 +42,7 @@ pub struct TopArguments {
     #[arg(value_name = "SERVER", conflicts_with = "server")]
     address: Option<String>,
     /// The pause between two updates
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = zabra_cli::duration::seconds(1..=3600_u64))]
     interval: u64,
     /// The maximum number of clients and of paths to show [default: as many as fit, or 10 in one frame]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=200))]

@@ -9,7 +9,9 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use clap::{Args, Parser, Subcommand};
+use clap::error::{ContextKind, ContextValue};
+use clap::{Args, CommandFactory as _, FromArgMatches as _, Parser, Subcommand};
+use zabra_cli::aliases::with_synonyms;
 use zabra_shell::ShellArguments;
 use zabra_tools::archive::ArchiveCommand;
 use zabra_tools::ask::AskArguments;
@@ -47,8 +49,27 @@ impl Cli {
         if words.get(1).is_some_and(|command| command == "ask" || command == "status" || command == "bench") {
             words.iter_mut().filter(|word| *word == "-server").for_each(|word| *word = "--server".into());
         }
-        Self::parse_from(words)
+        Self::from_words(&words).unwrap_or_else(|error| error.exit())
     }
+
+    fn from_words(words: &[OsString]) -> Result<Self, clap::Error> {
+        let matches = with_synonyms(Self::command()).try_get_matches_from(words);
+        Self::from_arg_matches(&matches.map_err(|error| point_to_shell(error, words))?)
+    }
+}
+
+/// Replaces clap's suggestions if the unknown first word is a command of the shell, as in `zabra ls /`.
+fn point_to_shell(mut error: clap::Error, words: &[OsString]) -> clap::Error {
+    if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand)
+        && error.kind() == clap::error::ErrorKind::InvalidSubcommand
+        && words.get(1).is_some_and(|first| first == name.as_str())
+        && let Some(command) = zabra_shell::equivalent_command(name)
+    {
+        error.remove(ContextKind::SuggestedSubcommand);
+        let tip = format!("'{command}' is a command of the shell; run 'zabra shell {command} ...'");
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
+    error
 }
 
 /// Maps script names such as `zkCli.sh` to subcommands. In the container image, the scripts are links to this
@@ -143,4 +164,36 @@ pub(crate) struct CompletionsArguments {
     /// Shell to generate completions for
     #[arg(value_name = "SHELL")]
     pub(crate) shell: clap_complete::Shell,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(line: &str) -> Result<Command, String> {
+        let words: Vec<_> = line.split(' ').map(OsString::from).collect();
+        let cli = Cli::from_words(&words).inspect_err(|error| assert_eq!(error.exit_code(), 2));
+        cli.map(|cli| cli.command).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn shell_command_without_the_word_shell_gets_a_hint() {
+        for (line, hint) in
+            [("zabra ls /", "'zabra shell ls ...'"), ("zabra rm /a", "'zabra shell delete ...'")]
+        {
+            let error = parse(line).unwrap_err();
+            assert!(error.contains(hint) && !error.contains("close-session"), "{error}");
+        }
+        for line in ["zabra stauts", "zabra limit get"] {
+            assert!(!parse(line).unwrap_err().contains("zabra shell"), "{line}");
+        }
+    }
+
+    #[test]
+    fn limit_accepts_synonyms_and_durations_with_units() {
+        assert!(matches!(parse("zabra limit ls"), Ok(Command::Limit(LimitCommand::List(_)))));
+        assert!(matches!(parse("zabra limit rm a"), Ok(Command::Limit(LimitCommand::Remove { .. }))));
+        let set = parse("zabra limit set a rate=1 --seconds 10m");
+        assert!(matches!(set, Ok(Command::Limit(LimitCommand::Set { seconds: 600, .. }))), "{set:?}");
+    }
 }

@@ -35,6 +35,7 @@ pub(crate) enum Command {
     /// Adds VMs to a load balancer
     Add(Members),
     /// Removes VMs from a load balancer
+    #[command(alias = "remove")]
     Drop(Members),
     /// Deletes a load balancer. Its public IP address stays allocated until you run `corral ip rm`
     Rm {

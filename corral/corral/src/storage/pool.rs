@@ -69,7 +69,6 @@ pub(crate) enum Command {
         key_file: Option<PathBuf>,
     },
     /// Removes a pool that holds no volumes, snapshots or images
-    #[command(alias = "delete")]
     Rm {
         /// The pool's name or ID
         pool: String,

@@ -70,7 +70,6 @@ pub(crate) enum Command {
         name: String,
     },
     /// Permanently deletes a snapshot
-    #[command(alias = "delete")]
     Rm {
         /// The snapshot's name or ID
         snapshot: String,

@@ -104,7 +104,6 @@ pub(crate) enum Command {
         file: PathBuf,
     },
     /// Destroys a detached data volume. It keeps its data and can be recovered, unless you pass --expunge
-    #[command(alias = "delete")]
     Rm {
         /// The volume's name or ID
         volume: String,

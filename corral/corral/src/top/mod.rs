@@ -24,7 +24,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "NAME")]
     host: Option<String>,
     /// The pause between two updates
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3600))]
+    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = zabra_cli::duration::seconds(1..=3600_u64))]
     interval: u64,
     /// Prints one frame and exits, as when the output is not a terminal
     #[arg(long)]

@@ -32,7 +32,7 @@ pub(crate) struct Arguments {
     #[arg(long)]
     force: bool,
     /// After the end of piped input, exits once the VM has printed nothing for this long
-    #[arg(long, value_name = "SECONDS", default_value_t = 3)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = zabra_cli::duration::seconds(0..=u32::MAX))]
     linger: u32,
 }
 

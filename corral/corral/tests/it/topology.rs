@@ -20,6 +20,7 @@ fn pods_and_clusters_group_hosts_and_decide_where_vms_start() {
 
     cloud.line_ok("pod create rack");
     cloud.line_ok("cluster create fast --pod rack");
+    assert_eq!(cloud.line_ok("host list"), cloud.line_ok("hosts"));
     assert!(cloud.line_err("cluster create default").contains("already exists"));
     assert!(cloud.line_err("pod rm rack").contains("still has the cluster fast"));
     let fast = admin.send("listClusters name=fast")["cluster"][0].clone();

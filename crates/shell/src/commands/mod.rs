@@ -359,6 +359,12 @@ pub(crate) fn suggest_command(name: &str) -> Option<&'static str> {
     closest_match(name, &names)
 }
 
+/// Returns the shell command that a user means by `name`, if `name` is one or is known from other programs.
+pub fn equivalent_command(name: &str) -> Option<&'static str> {
+    let foreign = || FOREIGN_COMMANDS.iter().find(|(elsewhere, _)| *elsewhere == name)?.1.split(' ').next();
+    find(name).map(|command| command.name).or_else(foreign)
+}
+
 /// Returns the command list that zkCli prints for an unknown command.
 pub(crate) fn usage() -> String {
     let mut text = String::from("ZooKeeper -server host:port -client-configuration properties-file cmd args");

@@ -430,7 +430,7 @@ fn watch_streams_changes(world: &World) {
 #[test]
 fn watch_command_reports_connection_loss_and_session_expiry() {
     let world = World::new();
-    let mut following = WatchProcess::start(&world, &["watch", "/app", "--quiet", "--seconds", "60"]);
+    let mut following = WatchProcess::start(&world, &["watch", "/app", "--quiet", "--seconds", "1m"]);
     world.client.set("/app/config", "1").wait().unwrap();
     assert!(following.stdout_line().contains(" changed /app/config"));
     let others = world.json(&["sessions"]);

@@ -44,7 +44,7 @@ fn parse_help(entries: &mut Entries, command: &str, help: &str) -> Vec<String> {
         let term = line.trim();
         if !line.starts_with(' ') {
             section = term;
-        } else if section == "Commands:" {
+        } else if section == "Commands:" || section.ends_with(" commands:") {
             subcommands.extend((term != "help").then(|| term.to_owned()));
         } else if section == "Arguments:" {
             position += 1;
@@ -113,10 +113,11 @@ mod tests {
     #[test]
     fn help_page_is_parsed_into_commands_arguments_and_options() {
         let help = "About\n\nUsage: x [OPTIONS] --to <DIR> <FILE>...\n\nCommands:\n  up    Starts\n  help  Help\n\n\
+                    VM commands:\n  ls  Lists\n\n\
                     Arguments:\n  <FILE>...  Files\n\nOptions:\n  -p, --port <N>  Port\n                  [default: 80]\n      \
                     --to <DIR>  Target [default: any free one] [possible values: a, b]\n      --json  JSON\n";
         let mut entries = Entries::default();
-        assert_eq!(parse_help(&mut entries, "x", help), ["up"]);
+        assert_eq!(parse_help(&mut entries, "x", help), ["up", "ls"]);
         let expected = "x\nx argument 1\nx argument 1 repeats\nx requires argument 1\nx requires --to\nx -p VALUE\n\
                         x --port VALUE\nx --port defaults to 80\nx --to VALUE\nx --to accepts a\nx --to accepts b\nx --json";
         assert_eq!(entries, Entries::parse(expected));

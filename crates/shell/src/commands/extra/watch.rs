@@ -1,7 +1,5 @@
 //! `watch`: prints changes as they happen.
 
-use std::time::Duration;
-
 use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 use zabra_cli::java_time;
@@ -24,7 +22,7 @@ pub(super) const COMMANDS: &[Command] = &[Command {
         options: &[
             Opt::long("quiet", "Do not read the data of changed nodes"),
             Opt::long_valued("count", "N", "Stop after N changes"),
-            Opt::long_valued("seconds", "N", "Stop after N seconds"),
+            Opt::long_valued("seconds", "N", "Stop after N seconds, or after a duration such as 10m"),
         ],
         ..Grammar::NONE
     },
@@ -43,7 +41,8 @@ fn watch<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
         let path = call.optional(1).unwrap_or("/");
         path::check(path)?;
         let count = call.count("count")?.unwrap_or(usize::MAX);
-        let seconds = call.count("seconds")?.map(|seconds| Duration::from_secs(seconds as u64));
+        let seconds = call.parsed.value("seconds").map(zabra_cli::duration::parse).transpose();
+        let seconds = seconds.map_err(|why| call.bad_value("seconds", format!("--seconds: {why}")))?;
         let end = seconds.and_then(|seconds| Instant::now().checked_add(seconds));
         let client = shell.client()?;
         let mut states = client.states();

@@ -41,7 +41,7 @@ pub(crate) struct ApplyArguments {
     #[arg(long, short)]
     pub(crate) yes: bool,
     /// Seconds to wait for a new server to start and catch up
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = zabra_cli::duration::seconds(0..=u32::MAX))]
     pub(crate) wait: u32,
 }
 
