@@ -16,6 +16,7 @@ mod commands;
 mod confirm;
 mod fault;
 mod format;
+mod hints;
 mod history;
 mod interactive;
 mod mode;
@@ -39,9 +40,8 @@ use zabra_cli::escape::escaped;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::quorum::Quorum;
 use zabra_cli::stdio::{Lines, print_stderr};
-use zabra_cli::target::{TargetSource, chroot, hosts};
+use zabra_cli::target::{TargetSource, hosts};
 use zabra_client::Dial;
-use zabra_types::KeeperError;
 
 use self::command_line::{HELP, ShellAction};
 use self::commands::{Call, Command, SessionUse, find, suggest_command, usage};
@@ -91,6 +91,8 @@ enum InputSource {
 const INITIAL_CONNECT_WAIT: Duration = Duration::from_millis(500);
 /// How long a command waits for a server connection before the shell prints a notice explaining the wait.
 const WAIT_NOTICE_DELAY: Duration = Duration::from_secs(2);
+/// How long an error waits for the request that finds its cause. Ctrl-C does not interrupt that request.
+const HINT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs a shell in the given mode. `words` are the arguments after the subcommand name.
 pub fn run(manner: ShellMode, words: &[OsString]) -> Result<(), Failure> {
@@ -506,21 +508,12 @@ impl Shell {
         Ok(())
     }
 
-    /// Adds a hint to an error if the likely cause is a missing chroot znode or a mistake in an ACL. The
-    /// server's error does not mention these causes.
+    /// Adds a hint to a server error, if there is one for it.
     async fn add_cause_hint(&self, fault: Fault, call: &Call) -> Fault {
-        let root = chroot(self.server());
-        let cause = match (&fault.keeper, self.client()) {
-            (Some((KeeperError::NoNode, _)), Ok(client)) if !root.is_empty() => {
-                let missing = matches!(client.exists("/").await, Ok(None));
-                missing.then(|| format!("the chroot {root} of {} does not exist", self.server()))
-            }
-            (Some((KeeperError::InvalidAcl, _)), _) => commands::acl::invalid_acl_hint(call),
-            _ => None,
-        };
-        match cause {
-            Some(cause) => fault.hint(cause),
-            None => fault,
+        let Ok(client) = self.client() else { return fault };
+        match tokio::time::timeout(HINT_TIMEOUT, hints::explain(&fault, call, &client, self.server())).await {
+            Ok(Some(hint)) => fault.hint(hint),
+            _ => fault,
         }
     }
 

@@ -279,11 +279,13 @@ fn ask_command_fails_and_suggests_a_fix_if_the_server_refuses_the_four_letter_wo
     let state = up.wait_for(|state| state["serves"] == true);
     let server = servers(&state)[0]["clients"].as_str().unwrap();
     let ask = |word| zabra(&["ask", "--server", server, word]).output().unwrap();
-    assert!(ask("srvr").status.success());
-    let refused = ask("mntr");
+    assert_eq!(stdout(&ask("ruok")), "imok\n");
+    let sessions = zabra(&["shell", "-s", state["connect"].as_str().unwrap(), "sessions"]).output().unwrap();
+    assert!(stdout(&sessions).contains("  (127.0.0.1:") && sessions.stderr.is_empty(), "{sessions:?}");
+    let refused = ask("wchp");
     assert_eq!(refused.status.code(), Some(1));
-    assert_eq!(stdout(&refused), "mntr is not executed because it is not in the whitelist.\n");
-    for advice in ["4lw.commands.whitelist", "curl http://127.0.0.1:PORT/commands/mntr", "admin.serverPort"] {
+    assert_eq!(stdout(&refused), "wchp is not executed because it is not in the whitelist.\n");
+    for advice in ["4lw.commands.whitelist", "curl http://127.0.0.1:PORT/commands/wchp", "admin.serverPort"] {
         assert!(stderr(&refused).contains(advice), "{refused:?}");
     }
     assert!(

@@ -78,6 +78,28 @@ fn zkcli_prints_the_expected_stdout_and_stderr_and_returns_the_expected_exit_cod
 }
 
 #[test]
+fn server_errors_have_a_hint_in_the_native_shell_but_not_in_zkcli() {
+    let server = Server::start().unwrap();
+    let hosts = server.connect_string();
+    let setup = "create /a\nset /a 1\nset /a 2\ncreate /a/b\nsetAcl /a world:anyone:ra";
+    assert!(shell(&hosts, &[], setup).status.success());
+    assert!(shell(&hosts, &[], "create /c\ncreate /c/d").status.success());
+    for (line, message, hint) in [
+        ("delete -v 7 /a", "version No is not valid : /a", "the current version is 2"),
+        ("setAcl -v 7 /a world:anyone:r", "version No is not valid : /a", "the current ACL version is 1"),
+        ("delete /c", "Node not empty: /c", "`deleteall`"),
+        ("create /c", "Node already exists: /c", "`set`"),
+        ("set /a 3", "Insufficient permission : /a", "this needs the write permission on /a; `getAcl`"),
+        ("delete /a/b", "Insufficient permission : /a/b", "this needs the delete permission on /a;"),
+    ] {
+        let words: Vec<_> = line.split(' ').collect();
+        let native = shell(&hosts, &words, "");
+        assert!(text(&native.stderr).starts_with(&format!("{message}\n  {hint}")), "{native:?}");
+        assert_eq!(text(&zkcli(&hosts, &words, "").stderr), format!("{message}\n"));
+    }
+}
+
+#[test]
 fn watch_event_is_handled_before_the_next_command() {
     const ROUNDS: usize = 1000;
     let round = "printwatches off\nset /a x\nprintwatches on\nset /b y\n";
@@ -230,7 +252,10 @@ fn shell_dry_run_leaves_znodes_and_quotas_unchanged() {
         assert!(text(&done.stdout).starts_with("would "), "{words:?}: {}", text(&done.stdout));
     }
     let done = shell(&hosts, &["delete", "--dry-run", "/a"], "");
-    assert_eq!((text(&done.stderr), done.status.code()), ("Node not empty: /a\n", Some(1)));
+    assert_eq!(
+        (text(&done.stderr), done.status.code()),
+        ("Node not empty: /a\n  `deleteall` deletes a node together with its descendants\n", Some(1))
+    );
     assert_eq!(run_json(&server, &["get", "/a"]), before);
     assert_eq!(run_json(&server, &["listquota", "/a"])["quota"]["count"], 5);
 }

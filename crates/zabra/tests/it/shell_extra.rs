@@ -495,7 +495,10 @@ fn edit_does_not_overwrite_a_concurrent_change(world: &World) {
         let output = edit.join().unwrap();
         assert_eq!(output.status.code(), Some(1));
         let printed = String::from_utf8(output.stderr).unwrap();
-        assert!(printed.ends_with("\nversion No is not valid : /app/config\n"), "{printed}");
+        assert!(
+            printed.contains("\nversion No is not valid : /app/config\n  the current version is "),
+            "{printed}"
+        );
         // The edited text is kept in a file.
         let kept = printed.lines().next().unwrap().split("your text is in ").nth(1).unwrap();
         assert_eq!(fs::read_to_string(kept).unwrap(), "mine\n");

@@ -1,0 +1,62 @@
+//! Explains server errors, whose text is zkCli's and names neither the cause nor a remedy.
+
+use zabra_cli::target::chroot;
+use zabra_client::Client;
+use zabra_types::{KeeperError, parent_of};
+
+use super::commands::Call;
+use super::commands::acl::invalid_acl_hint;
+use super::fault::Fault;
+
+/// Returns the cause of a server error, or a way to avoid it. `server` is the connect string.
+pub(crate) async fn explain(fault: &Fault, call: &Call, client: &Client, server: &str) -> Option<String> {
+    let (error, path) = fault.keeper.as_ref()?;
+    let (command, path) = (call.command.name, path.as_deref());
+    match error {
+        KeeperError::NoNode if !chroot(server).is_empty() => {
+            let missing = matches!(client.exists("/").await, Ok(None));
+            missing.then(|| format!("the chroot {} of {server} does not exist", chroot(server)))
+        }
+        KeeperError::InvalidAcl => invalid_acl_hint(call),
+        // The command's own hint is more specific.
+        _ if fault.hint.is_some() => None,
+        KeeperError::BadVersion if command != "reconfig" => {
+            let stat = client.exists(path?).await.ok()??;
+            Some(match command {
+                "setAcl" => format!("the current ACL version is {}", stat.aversion),
+                _ => format!("the current version is {}", stat.version),
+            })
+        }
+        KeeperError::NotEmpty if command == "delete" => {
+            Some("`deleteall` deletes a node together with its descendants".to_owned())
+        }
+        KeeperError::NodeExists if command == "create" => Some("`set` changes the data of a node".to_owned()),
+        KeeperError::QuotaExceeded => {
+            Some("this node or an ancestor has a hard quota; `listquota` shows it".to_owned())
+        }
+        KeeperError::NoAuth => {
+            // With these options, the refused znode may be another one than the one in the message.
+            let is_single = !["p", "parents", "R"].into_iter().any(|option| call.has(option));
+            let cause = path.filter(|_| is_single).and_then(|path| needed_permission(command, path));
+            let cause =
+                cause.map(|(permission, path)| format!("this needs the {permission} permission on {path}; "));
+            Some(format!(
+                "{}`getAcl` shows who has access, and `addauth` or --auth logs in",
+                cause.unwrap_or_default()
+            ))
+        }
+        _ => None,
+    }
+}
+
+/// Returns the permission that a command on one znode needs, and the znode whose ACL must grant it.
+fn needed_permission<'a>(command: &str, path: &'a str) -> Option<(&'static str, &'a str)> {
+    match command {
+        "get" | "ls" | "stat" => Some(("read", path)),
+        "set" => Some(("write", path)),
+        "setAcl" => Some(("admin", path)),
+        "create" => Some(("create", parent_of(path)?)),
+        "delete" => Some(("delete", parent_of(path)?)),
+        _ => None,
+    }
+}
