@@ -222,6 +222,7 @@ async function backUp(page, { ensemble, server }) {
   await button(page, "Back up").click();
   await checkPage(page, "backup");
   const [download] = await Promise.all([page.waitForEvent("download"), button(dialog(page), "Download backup").click()]);
+  assert.match(download.suggestedFilename(), /^zabra-\d{4}-\d\d-\d\dT\d{6}Z\.backup$/);
   const file = join(ensemble.home, download.suggestedFilename());
   await download.saveAs(file);
   ensemble.tells("restore", file, "--path", "/config", "--as", "/restored", "--yes", "--server", server.address);
@@ -348,6 +349,13 @@ async function remote(page, { server }) {
   await page.locator(".needs-login main:empty").waitFor();
 }
 
+/** The history names the super user once, although the server gives that user two identities. */
+async function superUser(page, { server }) {
+  await server.change("POST", "node", { path: "/by-super", data: "" }, { Authorization: "digest super:secret" });
+  await page.goto(`${server.url}/console/#/tree/by-super?history`);
+  await sees(page, "by super from 127.0.0.1");
+}
+
 /** A read-only console offers no changes, before or after a login. */
 async function readOnly(page, { ensemble, server }) {
   ensemble.client(server, "create /app old", "create /gone", "delete /gone", "create /app/lock", "create -e -s /app/lock/lock-", "create -e /app/member");
@@ -404,6 +412,7 @@ export async function test(browser) {
     await standalone(page, rig);
     await remote(page, rig);
   });
+  await withEnsemble(browser, 1, superUser, ["DigestAuthenticationProvider.superDigest=super:lK75jTNcA+U9vtVEw5vB51mj/w4="]);
   await withEnsemble(browser, 1, readOnly, ["admin.console=read-only"]);
 }
 

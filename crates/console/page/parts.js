@@ -25,6 +25,16 @@ export const serverLink = (id) => (id === null ? "–" : h("a", { href: serverHr
 /** @type {(path: string, text?: string) => HTMLElement} */
 export const pathLink = (path, text = path) => h("a", { class: "mono", href: hrefOf(path) }, text);
 
+/**
+ * Returns the identities that a client has logged in with. The server adds `super` to a super user's own identity.
+ * @param {string[]} identities
+ */
+export function loginsOf(identities) {
+  const logins = identities.filter((identity) => !identity.startsWith("ip:"));
+  const own = logins.filter((identity) => !/^super(:|$)/.test(identity));
+  return own.length > 0 ? own : logins;
+}
+
 /** @param {string} text */
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 /** @param {string} text */

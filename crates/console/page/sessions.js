@@ -6,7 +6,7 @@ import { h, show } from "./dom.js";
 import { ago, count, counted, decode, milliseconds, rate, serverNow, span } from "./format.js";
 import { limitClient } from "./limits.js";
 import { menu } from "./menu.js";
-import { MAY_BE_CONNECTED, POLL, missingSources, pathLink, sentence, serverLink, sessionHref } from "./parts.js";
+import { MAY_BE_CONNECTED, POLL, loginsOf, missingSources, pathLink, sentence, serverLink, sessionHref } from "./parts.js";
 import { isReadOnly } from "./session.js";
 import { createTable } from "./table.js";
 import { badge, button, card, emptyState, facts, figures, named, pageHeader, searchField, section, tabs, timeAgo } from "./widgets.js";
@@ -31,11 +31,8 @@ const OPERATIONS = {
 /** @param {Connection} connection */
 const operationOf = ({ lastOperation }) => OPERATIONS[lastOperation] ?? lastOperation;
 
-/** @param {Connection} connection */
-const loginsOf = ({ identities }) => identities.filter((identity) => !identity.startsWith("ip:"));
-
 /** @param {Session} session */
-const clientOf = ({ id, ephemerals, connection }) => ({ id, ephemerals, address: connection?.address, identities: connection ? loginsOf(connection) : [] });
+const clientOf = ({ id, ephemerals, connection }) => ({ id, ephemerals, address: connection?.address, identities: loginsOf(connection?.identities ?? []) });
 
 /**
  * The menu of actions on a client.
@@ -55,7 +52,7 @@ export const createSessionTable = ({ withServer, onChange }) => createTable(/** 
       title: "Client", kind: "nowrap", value: ({ connection }) => connection?.address,
       cell: ({ id, connection }) => named(connection?.address ?? "No known connection", { href: sessionHref(id), detail: id }),
     },
-    { title: "Identity", value: ({ connection }) => connection?.identities.join(", ") || null },
+    { title: "Identity", value: ({ connection }) => loginsOf(connection?.identities ?? []).join(", ") || null },
     withServer && { title: "Server", kind: "nowrap", value: ({ server }) => server, cell: ({ server }) => serverLink(server), narrow: "line" },
     {
       title: "Requests / s", kind: "number", narrow: "aside", unit: "req/s",
@@ -136,7 +133,7 @@ const sessionFacts = ({ timeoutMs, ephemerals, connection, server }) => [
   card({ title: "Details" }, facts([
     ...connection ? [
       ["Server", serverLink(server)],
-      ["Identity", loginsOf(connection).join(", ") || "None"],
+      ["Identity", loginsOf(connection.identities).join(", ") || "None"],
       ["Connected", timeAgo(connection.since)],
       ["Last request", `${operationOf(connection)}, ${ago(0, connection.silentMs)}`],
       ["Packets", `${count(connection.received)} received, ${count(connection.sent)} sent`],

@@ -3,6 +3,7 @@
 import { get, messageOf } from "./api.js";
 import { h } from "./dom.js";
 import { count, counted, moment } from "./format.js";
+import { loginsOf } from "./parts.js";
 import { isReadOnly } from "./session.js";
 import { hrefOf } from "./tree-path.js";
 import { changeItem } from "./tree-restore.js";
@@ -23,7 +24,7 @@ const OPEN_CHANGES = 3;
 /** @param {Author} author */
 function who({ session, address, identities }) {
   if (session === null) return "by the server";
-  const names = identities.map((identity) => identity.replace(/^digest:/, "")).join(", ");
+  const names = loginsOf(identities).map((identity) => identity.replace(/^digest:/, "")).join(", ");
   if (address === null) return `by ${names || `session ${session}`}`;
   return names ? `by ${names} from ${address}` : `from ${address}`;
 }

@@ -9,7 +9,7 @@ use zabra_cli::exit::Failure;
 use zabra_cli::export::{acl_json, put_data};
 use zabra_cli::java_time;
 use zabra_cli::stdio::{BufferedStdout, print_stderr};
-use zabra_types::{EphemeralOwner, SessionId, WallTime, Zxid};
+use zabra_types::{EphemeralOwner, Identity, SessionId, WallTime, Zxid};
 
 use crate::archive::AccessArguments;
 use crate::source::{Source, default_location, znode_path};
@@ -161,7 +161,11 @@ fn who(change: &Change<'_>) -> String {
     let Some(actor) = change.actor else { return format!("by session {:#x}", session.raw()) };
     // The address already shows the `ip` identity.
     let identities = actor.identities.iter().filter(|id| actor.address.is_none() || !id.starts_with("ip:"));
-    let names: Vec<_> = identities.map(|id| id.escape_debug().to_string()).collect();
+    // The server adds `super` to a super user's own identity.
+    let is_marker = |id: &str| id.split(':').next() == Some(Identity::SUPER);
+    let has_own = actor.identities.iter().any(|id| !is_marker(id) && !id.starts_with("ip:"));
+    let names: Vec<_> =
+        identities.filter(|id| !has_own || !is_marker(id)).map(|id| id.escape_debug().to_string()).collect();
     let names = if names.is_empty() { "anonymous".to_owned() } else { names.join(",") };
     let address = actor.address.as_ref().map(|address| format!(" from {address}")).unwrap_or_default();
     format!("by {names}{address}, session {:#x}", session.raw())

@@ -238,10 +238,16 @@ pub(crate) async fn answer(console: Arc<Console>, peer: &Peer, request: Request)
     }
     let is_backup = request.uri().path() == BACKUP;
     match dispatch(console, peer, request).await {
-        Ok(body) if is_backup => download(&format!("zabra-{}.backup", Clock::wall().millis() / 1000), body),
+        Ok(body) if is_backup => download(&backup_name(Clock::wall().millis()), body),
         Ok(body) => json(StatusCode::OK, body),
         Err(refusal) => refusal.into_response(),
     }
+}
+
+/// Returns the name of a backup file. It has no colons, because some file systems do not allow them.
+fn backup_name(millis: i64) -> String {
+    let time = jiff::Timestamp::from_millisecond(millis).unwrap_or_default();
+    time.strftime("zabra-%Y-%m-%dT%H%M%SZ.backup").to_string()
 }
 
 async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiResult {
@@ -431,5 +437,13 @@ impl ApiRequest {
     fn body<T: DeserializeOwned>(&self) -> Result<T, ApiError> {
         serde_json::from_slice(&self.body.bytes)
             .map_err(|error| ApiError::bad_request(format!("Invalid request body: {error}.")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn backup_file_is_named_after_the_date_and_time_in_utc() {
+        assert_eq!(super::backup_name(1_798_563_602_999), "zabra-2026-12-29T170002Z.backup");
     }
 }
