@@ -123,6 +123,7 @@ async function clientPages(page, { servers }) {
 
   await open(page, "traffic", "Traffic");
   await rows(page, "Busiest clients").filter({ hasText: `Server ${servers[1].id}` }).getByRole("link", { name: "/services/checkout" }).waitFor();
+  await rows(page, "Busiest clients").getByRole("link", { name: "digest:worker-2" }).waitFor();
   await rows(page, "Busiest znodes").filter({ hasText: "/config/flags" }).waitFor();
   await rows(page, "Busiest parents").filter({ hasText: "/config/*" }).waitFor();
   await checkPage(page, "traffic");
@@ -207,9 +208,18 @@ async function limitClient(page, { server, servers }) {
 
 /** The session belongs to another member than the console. */
 async function closeSession(page, { server }) {
+  await open(page, "queues", "Locks");
+  await choose(page, tile(page, "/election/scheduler").locator("li", { hasText: "Leader" }), "Close session…");
+  await dialog(page).locator(".facts > div", { has: page.getByText("Releases", { exact: true }) }).getByText("/election/scheduler", { exact: true }).waitFor();
+  await button(dialog(page), "Cancel").click();
+
   const { id } = await sessionOf(server, "worker-3");
   await open(page, `sessions/${id}`, "127.0.0.1");
   await button(page, "Close session").click();
+  const fact = (label) => dialog(page).locator(".facts > div", { hasText: label });
+  await fact("Stops waiting for").getByText("/pool", { exact: true }).waitFor();
+  await fact("Deletes").getByText("/services/checkout/checkout-3").waitFor();
+  await fact("Identity").getByText("digest:worker-3").waitFor();
   await checkPage(page, "close-session");
   await button(dialog(page), "Close session").click();
   await sees(page, "This session does not exist");

@@ -40,6 +40,9 @@ pub struct BusyClient {
     pub address: String,
     /// The session id in hexadecimal.
     pub session: String,
+    /// The session's identities other than its address, such as `digest:ann`. Empty once the client has disconnected.
+    #[serde(default)]
+    pub identities: Vec<String>,
     /// Requests per second.
     pub requests: f64,
     /// The id of the server that received the requests, if known.

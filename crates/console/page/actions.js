@@ -1,19 +1,22 @@
 // Operators' actions. Each one needs a verified login and a confirmation.
 
-import { messageOf, post, put, remove, send } from "./api.js";
+import { get, messageOf, post, put, remove, send } from "./api.js";
 import { confirmAction, dialogFooter, openDialog } from "./dialog.js";
 import { h } from "./dom.js";
 import { currentEnsemble, serverName } from "./ensemble.js";
 import { bytes, count, counted, version } from "./format.js";
-import { sentence } from "./parts.js";
+import { loginsOf, sentence, waitingRoomOf } from "./parts.js";
 import { isReadOnly, withLogin } from "./session.js";
 import { toast } from "./toast.js";
+import { join } from "./tree-path.js";
 import { badge, button, notice } from "./widgets.js";
 
-/** @typedef {{id: string, address?: string | null, identities?: string[], ephemerals?: number}} Client `id` is the session's. */
+/** @typedef {{id: string, address?: string | null, identities?: string[]}} Client `id` is the session's. */
 /** @typedef {{server: number, error: string | null, applied: string[], needsRestart: string[], notices: string[]}} Reloaded */
 
 const BACKUP_TIMEOUT = 600_000;
+/** The number of paths in each list of a confirmation. */
+const LISTED_MAX = 5;
 
 /** @param {import("./session.js").LoginState} state */
 const whyNotAct = (state) => (state.mayAct ? null : state.whyNotAct ?? "This action needs a login.");
@@ -32,23 +35,60 @@ function mayBeRunning(address) {
 }
 
 /**
+ * Lists the first of `paths`.
+ * @param {string[]} paths
+ * @param {number} [total]
+ */
+const pathList = (paths, total = paths.length) => [
+  paths.slice(0, LISTED_MAX).map((path) => h("div", null, h("code", null, path))),
+  total > LISTED_MAX && h("div", { class: "hint" }, `and ${count(total - LISTED_MAX)} more`),
+];
+
+/**
+ * Returns the session's identities, and what the end of the session does, as rows of a dialog.
+ * @param {string} id
+ * @returns {Promise<{identities: string[], effects: Parameters<typeof import("./widgets.js").facts>[0]}>}
+ */
+async function describeSession(id) {
+  /** @type {[{session: import("./sessions.js").Session, ephemeralPaths: string[]}, {total: number, queues: import("./locks.js").Queue[]}]} */
+  const [{ session, ephemeralPaths }, { total, queues }] = await Promise.all([get("session", { id, server: "all" }), get("queues")]);
+  const byPath = new Map(queues.map((queue) => [queue.path, queue]));
+  // The holder of a semaphore's internal lock is still waiting for the semaphore.
+  const semaphoreOf = new Map(queues.map((queue) => [waitingRoomOf(queue, byPath), queue.path]));
+  const own = queues.flatMap((queue) => queue.contenders.filter((each) => each.session === id).map(({ node, holds }) => (
+    { lock: semaphoreOf.get(queue) ?? queue.path, holds: holds && !semaphoreOf.has(queue), path: join(queue.path, node) })));
+  const [held, awaited] = [true, false].map((holds) => [...new Set(own.filter((each) => each.holds === holds).map(({ lock }) => lock))].sort());
+  const others = ephemeralPaths.filter((path) => !own.some((each) => each.path === path));
+  const isCut = total > queues.length || queues.some(({ length, contenders }) => length > contenders.length);
+  return {
+    identities: loginsOf(session.connection?.identities ?? []),
+    effects: [
+      ["Releases", [pathList(held), isCut ? h("div", { class: "hint" }, "There are too many locks to check them all.") : held.length === 0 && "No locks"]],
+      awaited.length > 0 && ["Stops waiting for", pathList(awaited)],
+      others.length > 0 && ["Deletes", pathList(others, session.ephemerals - own.length)],
+    ],
+  };
+}
+
+/**
  * @param {Client} client
  * @param {() => unknown} done
  */
-export const closeSession = ({ id, address, identities, ephemerals }, done) => asOperator(() => confirmAction({
-  title: "Close this session?", confirm: "Close session", danger: true,
-  text: [h("p", null, "The session's ephemeral znodes are deleted, which releases its locks. The client sees an expired session, and can open a new one."),
-    mayBeRunning(address)],
-  details: [
-    ["Client", address ?? "No known connection"], identities?.length ? ["Identity", identities.join(", ")] : null, ["Session", h("code", null, id)],
-    ephemerals !== undefined && ["Ephemeral znodes", count(ephemerals)],
-  ],
-  run: async () => {
-    await remove("session", { id });
-    done();
-    return `Closed session ${id}.`;
-  },
-}));
+export const closeSession = ({ id, address, identities: known = [] }, done) => asOperator(async () => {
+  // A failed lookup must not keep an operator from closing the session.
+  const { identities, effects } = await describeSession(id).catch((error) => ({ identities: known, effects: [["Releases", `Unknown. ${messageOf(error)}`]] }));
+  return confirmAction({
+    title: "Close this session?", confirm: "Close session", danger: true,
+    text: [h("p", null, "The session's ephemeral znodes are deleted, which releases its locks. The client sees an expired session, and can open a new one."),
+      mayBeRunning(address)],
+    details: [identities.length > 0 && ["Identity", identities.join(", ")], ["Client", address ?? "No known connection"], ["Session", h("code", null, id)], ...effects],
+    run: async () => {
+      await remove("session", { id });
+      done();
+      return `Closed session ${id}.`;
+    },
+  });
+});
 
 /**
  * Deletes the znode of a lock's holder or waiter.

@@ -4,7 +4,7 @@ import { closeSession, releaseLock } from "./actions.js";
 import { h } from "./dom.js";
 import { ago, count, serverNow, span } from "./format.js";
 import { menu } from "./menu.js";
-import { capitalized, sessionHref } from "./parts.js";
+import { capitalized, sessionHref, waitingRoomOf } from "./parts.js";
 import { isReadOnly } from "./session.js";
 import { ownerRow, showTilePage, whereIs } from "./tile-page.js";
 import { hrefOf, join } from "./tree-path.js";
@@ -12,16 +12,6 @@ import { badge, tile } from "./widgets.js";
 
 /** @typedef {import("./tile-page.js").Owner & {holds: boolean}} Contender */
 /** @typedef {{path: string, kind: string, layout: string, length: number, contenders: Contender[]}} Queue */
-
-/**
- * Returns the lock in which a semaphore's waiters queue. Curator and kazoo keep it next to the leases.
- * @param {Queue} queue
- * @param {Map<string, Queue>} byPath
- */
-function waitingRoomOf({ kind, path }, byPath) {
-  if (kind !== "semaphore") return undefined;
-  return byPath.get(path.endsWith("/leases") ? path.replace(/leases$/, "locks") : "") ?? byPath.get(`${path}-__lock__`);
-}
 
 /**
  * @param {Queue} queue

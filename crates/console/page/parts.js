@@ -77,3 +77,13 @@ export function missingSources(sources, effect = "") {
   const lines = sources.flatMap(({ server, missingBecause }) => (missingBecause ? [`${serverName(server)} is not included: ${missingBecause.replace(/\.$/, "")}.`] : []));
   return lines.length > 0 && h("div", { key: "missing" }, notice("warn", "Incomplete data.", [...lines, effect].join(" ").trim()));
 }
+
+/**
+ * Returns the lock in which a semaphore's waiters queue. Curator and kazoo keep it next to the leases.
+ * @param {import("./locks.js").Queue} queue
+ * @param {Map<string, import("./locks.js").Queue>} byPath
+ */
+export function waitingRoomOf({ kind, path }, byPath) {
+  if (kind !== "semaphore") return undefined;
+  return byPath.get(path.endsWith("/leases") ? path.replace(/leases$/, "locks") : "") ?? byPath.get(`${path}-__lock__`);
+}

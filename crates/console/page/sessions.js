@@ -32,7 +32,7 @@ const OPERATIONS = {
 const operationOf = ({ lastOperation }) => OPERATIONS[lastOperation] ?? lastOperation;
 
 /** @param {Session} session */
-const clientOf = ({ id, ephemerals, connection }) => ({ id, ephemerals, address: connection?.address, identities: loginsOf(connection?.identities ?? []) });
+const clientOf = ({ id, connection }) => ({ id, address: connection?.address, identities: loginsOf(connection?.identities ?? []) });
 
 /**
  * The menu of actions on a client.

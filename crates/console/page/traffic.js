@@ -3,13 +3,13 @@
 import { get, live } from "./api.js";
 import { h, show } from "./dom.js";
 import { counted, rate, span } from "./format.js";
-import { POLL, missingSources, pathLink, serverLink, sessionHref } from "./parts.js";
+import { POLL, loginsOf, missingSources, pathLink, serverLink, sessionHref } from "./parts.js";
 import { clientMenu } from "./sessions.js";
 import { createTable } from "./table.js";
 import { button, emptyState, meter, named, pageHeader, section, sparkline } from "./widgets.js";
 
 /** @typedef {{path: string, reads: number, writes: number}} BusyPath */
-/** @typedef {{address: string, session: string, requests: number, server: number | null, paths: BusyPath[], recent: number[]}} BusyClient */
+/** @typedef {{address: string, session: string, identities: string[], requests: number, server: number | null, paths: BusyPath[], recent: number[]}} BusyClient */
 /** @typedef {{seconds: number, clients: BusyClient[], paths: BusyPath[], parents: BusyPath[], sources: import("./ensemble.js").Source[]}} Traffic */
 
 /** Rows below this many requests per second are hidden at first. A client that only pings stays below it. */
@@ -38,6 +38,16 @@ function bySession(clients) {
       recent: Array.from({ length }, (_, index) => own.reduce((sum, { recent }) => sum + (recent.at(index - length) ?? 0), 0)),
     };
   });
+}
+
+/** @param {BusyClient} client */
+const nameOf = ({ identities, address }) => loginsOf(identities).join(", ") || address;
+
+/** @param {BusyClient} client */
+function clientCell(client) {
+  const { address, session } = client;
+  const name = nameOf(client);
+  return named(name, { href: sessionHref(session), detail: name === address ? session : `${address} · ${session}` });
 }
 
 /** @param {BusyClient} client */
@@ -73,9 +83,9 @@ export function showTraffic(main) {
   let showsIdle = false;
   let most = 1;
   const clientTable = createTable(/** @type {import("./table.js").Options<BusyClient>} */ ({
-    label: "Busiest clients", key: ({ session }) => session, name: ({ address }) => address, sort: { by: "Requests / s", descending: true }, pageSize: 10,
+    label: "Busiest clients", key: ({ session }) => session, name: nameOf, sort: { by: "Requests / s", descending: true }, pageSize: 10,
     columns: [
-      { title: "Client", kind: "nowrap", value: ({ address }) => address, cell: ({ address, session }) => named(address, { href: sessionHref(session), detail: session }) },
+      { title: "Client", kind: "nowrap", value: nameOf, cell: clientCell },
       { title: "Server", kind: "nowrap", value: ({ server }) => server, cell: ({ server }) => serverLink(server), narrow: "line" },
       { title: "Top paths", cell: topPaths },
       { title: "Trend", cell: ({ recent }) => sparkline(recent) },
@@ -83,7 +93,7 @@ export function showTraffic(main) {
         title: "Requests / s", kind: "number", width: "10rem", narrow: "aside", unit: "req/s",
         value: ({ requests }) => requests, cell: ({ requests }) => meter(requests / most, rate(requests), "accent"),
       },
-      { title: "", kind: "actions", cell: ({ session, address }) => clientMenu({ id: session, address }, poll.again) },
+      { title: "", kind: "actions", cell: ({ session, address, identities }) => clientMenu({ id: session, address, identities: loginsOf(identities) }, poll.again) },
     ],
   }));
   const pathTable = createPathTable("Busiest znodes", (path) => path);

@@ -36,3 +36,15 @@ impl TestServer {
         stream
     }
 }
+
+#[test]
+fn traffic_names_the_identities_of_a_connected_client() {
+    let running = TestServer::start(zabra_config::ConsoleMode::Full);
+    let builder = zabra_client::Client::builder().auth("digest", "ann:secret");
+    let client = running.runtime.block_on(builder.connect(&running.clients().to_string())).unwrap();
+    running.runtime.block_on(async { client.exists("/").await }).unwrap();
+    assert_eq!(
+        running.get("traffic?server=all")["clients"][0]["identities"],
+        serde_json::json!(["digest:ann"])
+    );
+}

@@ -101,6 +101,7 @@ impl BusiestClients {
                 address: client.address.to_string(),
                 session: session_text(client.session),
                 requests: rate(count, began, now),
+                identities: Vec::new(),
                 server: None,
                 paths: Vec::new(),
                 recent: self.rates_of(client),

@@ -159,10 +159,16 @@ impl Inspector {
         let busy = self.recorder.busy.lock();
         let clients = busy.busiest(&busy::counts(&self.core), Instant::now(), BUSY_MAX);
         drop(busy);
+        let conns = self.core.conns.all();
+        let logins = |conn: &Arc<Conn>| -> Vec<_> {
+            conn.identities().iter().filter(|it| it.scheme != "ip").map(|it| self.name_of(it)).collect()
+        };
         let clients = clients.into_iter().map(|(session, client)| {
             let mut paths = busiest(self.core.stats.paths.of_session(session, Instant::now()), seconds);
             paths.truncate(CLIENT_PATHS_MAX);
-            BusyClient { server: Some(self.id()), paths, ..client }
+            let identities =
+                conns.iter().find(|conn| conn.session() == session).map(logins).unwrap_or_default();
+            BusyClient { server: Some(self.id()), identities, paths, ..client }
         });
         Traffic { seconds: span.as_secs(), paths, parents, clients: clients.collect(), sources: Vec::new() }
     }
