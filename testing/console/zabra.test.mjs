@@ -157,8 +157,7 @@ async function login(page, { server }) {
   await choose(page, tile(page, "/locks/orders").locator("li").first(), "Release…");
   await checkPage(page, "login");
   await logIn(page, "ann", "secret");
-  await sees(page, "This needs a verified login.");
-  await button(page, "Log in as another user").click();
+  await dialog(page).getByRole("alert").getByText("Wrong password, or this user is not an administrator.").waitFor();
   await logIn(page, "admin", PASSWORD);
   await sees(page, "Release this lock?");
   await button(dialog(page), "Cancel").click();
@@ -366,6 +365,27 @@ async function superUser(page, { server }) {
   await sees(page, "by super from 127.0.0.1");
 }
 
+/** The link from `zabra console` logs in once, and leaves no password in the browser. */
+async function loginLink(page, { ensemble, server }) {
+  const link = ensemble.tells("console", "--server", server.address, "--auth", "digest:super:secret").trim();
+  await page.goto(link);
+  await button(page, "super").waitFor();
+  assert.equal(page.url(), `${server.url}/console/#/`);
+  assert.match(await page.evaluate(() => sessionStorage.getItem("login")), /^Bearer /);
+  await button(page, "Back up").click();
+  await sees(page, "Download a backup?");
+  await button(dialog(page), "Cancel").click();
+  await button(page, "super").click();
+  await button(dialog(page), "Log out").click();
+  await page.goto(link);
+  await sees(page, "This login link has expired or has been used.");
+  await button(page, "Log in").click();
+  await logIn(page, "super", "wrong");
+  await sees(page, "Wrong password, or this user is not an administrator.");
+  await button(page, "super (unverified)").click();
+  await button(dialog(page), "Log out").click();
+}
+
 /** A read-only console offers no changes, before or after a login. */
 async function readOnly(page, { ensemble, server }) {
   ensemble.client(server, "create /app old", "create /gone", "delete /gone", "create /app/lock", "create -e -s /app/lock/lock-", "create -e /app/member");
@@ -422,7 +442,10 @@ export async function test(browser) {
     await standalone(page, rig);
     await remote(page, rig);
   });
-  await withEnsemble(browser, 1, superUser, ["DigestAuthenticationProvider.superDigest=super:lK75jTNcA+U9vtVEw5vB51mj/w4="]);
+  await withEnsemble(browser, 1, async (page, rig) => {
+    await loginLink(page, rig);
+    await superUser(page, rig);
+  }, ["DigestAuthenticationProvider.superDigest=super:lK75jTNcA+U9vtVEw5vB51mj/w4="]);
   await withEnsemble(browser, 1, readOnly, ["admin.console=read-only"]);
 }
 

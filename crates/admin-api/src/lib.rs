@@ -37,7 +37,7 @@ pub use ensemble::{
 pub use groups::{Group, GroupKind, GroupMember, Groups};
 pub use history::{History, Latency, Resolution, Sample, Series, ServerSeries};
 pub use integrity::{Agreement, Integrity};
-pub use login::{Failure, Login};
+pub use login::{Failure, Login, Token};
 pub use past::{
     Author, Coverage, DeletedNode, DeletedNodes, NodeChange, NodeHistory, NodeOperation, NodeVersion,
     PlannedChange, Restore, RestorePlan, Restored,

@@ -32,6 +32,16 @@ pub struct Login {
     pub is_read_only: bool,
 }
 
+/// A secret that stands for a verified login on the server that issued it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct Token {
+    /// The secret. Send it in the header `Authorization: Bearer TOKEN`.
+    pub token: String,
+    /// The time for which the server accepts the secret, unless it restarts.
+    pub lifetime_ms: u64,
+}
+
 /// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]

@@ -1,20 +1,47 @@
-// The login dialog. It takes a user name and a password, as `addauth digest` does.
+// Login links, and the login dialog. The dialog takes a user name and a password, as `addauth digest` does.
 
-import { get, login, messageOf } from "./api.js";
+import { get, login, messageOf, post, statusOf } from "./api.js";
 import { dialogFooter, openDialog } from "./dialog.js";
 import { h } from "./dom.js";
 import { field } from "./form.js";
+import { toast } from "./toast.js";
 import { button } from "./widgets.js";
 
+/** `zabra console` prints a link with a one-time ticket in the fragment, which the browser does not send to the server. */
+const ticketInAddress = () => /^#ticket=([\w-]+)$/.exec(location.hash)?.[1];
+
+/** Logs in with the ticket in the page's address, if there is one. */
+export async function enter() {
+  window.addEventListener("hashchange", () => ticketInAddress() && location.reload());
+  const ticket = ticketInAddress();
+  if (!ticket) return;
+  history.replaceState(null, "", "#/");
+  const previous = login.get();
+  login.set(`Bearer ${ticket}`);
+  try {
+    login.set(`Bearer ${(await post("enter")).token}`);
+  } catch (error) {
+    if (previous) login.set(previous);
+    else login.forget();
+    toast(messageOf(error), "bad");
+  }
+}
+
 const hint = () => [
-  h("p", null, "Log in as ", h("code", null, "admin"), " with the password in ", h("code", null, "admin.consolePassword"),
+  h("p", null, "If you started the servers with ", h("code", null, "zabra ensemble up"), ", run ", h("code", null, "zabra console"),
+    " for a login link, or log in as ", h("code", null, "super"), " with the password in the ensemble's file ", h("code", null, "zabra-auth"), "."),
+  h("p", null, "Otherwise log in as ", h("code", null, "admin"), " with the password in ", h("code", null, "admin.consolePassword"),
     ", as the super user, or as a user with all permissions on ", h("code", null, "/"), "."),
   h("p", { class: "hint" }, "The server cannot check the password of any other user. Such a user gets only what ACLs grant to that name and password."),
 ];
 
 /** @returns {Promise<import("./session.js").LoginState>} */
 export async function identify() {
-  const state = await get("login");
+  const state = await get("login").catch((error) => {
+    // An expired token would get every request refused, even those that need no login.
+    if (statusOf(error) === 401 && login.get()?.startsWith("Bearer ")) login.forget();
+    throw error;
+  });
   const name = state.identities.find((/** @type {string} */ identity) => identity.startsWith("digest:"))?.slice("digest:".length);
   return { ...state, user: name && (state.isVerified ? name : `${name} (unverified)`) };
 }
@@ -22,8 +49,9 @@ export async function identify() {
 /**
  * @param {() => unknown} done Called after a login or logout.
  * @param {import("./session.js").LoginState} state
+ * @param {(state: import("./session.js").LoginState) => string | null} [whyNot] Of the action that needs the login.
  */
-export function openLogin(done, state) {
+export function openLogin(done, state, whyNot) {
   const error = h("p", { class: "error", role: "alert" });
   const user = h("input", { name: "user", autocomplete: "username", autocapitalize: "none", required: true, autofocus: true });
   const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
@@ -42,7 +70,10 @@ export function openLogin(done, state) {
     }
     login.set(`digest ${user.value}:${password.value}`);
     try {
-      await get("login");
+      const next = await get("login");
+      const refusal = !next.isVerified && whyNot?.(next);
+      if (refusal) throw new Error(refusal);
+      if (!next.isVerified) toast("Wrong password, or this user is not an administrator. Only the permissions that ACLs grant to this login apply.", "warn");
       close();
       done();
     } catch (failure) {

@@ -4,7 +4,7 @@ import { forgetEnsemble, loadHealth } from "./ensemble.js";
 import { startFrame } from "./frame.js";
 import { showLimits } from "./limits.js";
 import { showLocks } from "./locks.js";
-import { identify, openLogin } from "./login.js";
+import { enter, identify, openLogin } from "./login.js";
 import { showOverview } from "./overview.js";
 import { POLL } from "./parts.js";
 import { showServers } from "./servers.js";
@@ -13,6 +13,7 @@ import { showSessions } from "./sessions.js";
 import { showTraffic } from "./traffic.js";
 import { showTree } from "./tree.js";
 
+await enter();
 await startFrame({
   product: "Zabra",
   pages: [

@@ -12,7 +12,7 @@
 //!
 //! If every client port requires a certificate, znodes and sessions are shown only after a verified login.
 //!
-//! A login is the same `Authorization` header that the admin commands use. There are no cookies, so a browser
+//! A login is the same `Authorization` header that the admin commands use, or a token that stands for one. There are no cookies, so a browser
 //! sends no credentials that another site could exploit, and cross-site requests are rejected as well. A
 //! request for a foreign host name that resolves to this machine (DNS rebinding) counts as remote, and its
 //! loopback address matches no `ip` ACL entry.
@@ -30,6 +30,10 @@ use crate::response::ApiError;
 
 /// The user whose password is `admin.consolePassword`.
 const CONSOLE_USER: &str = "admin";
+
+/// The explanation of an unverified login. It is the same for all user names, so that it does not reveal which
+/// administrators exist.
+const UNVERIFIED: &str = "Wrong password, or this user is not an administrator.";
 
 /// A caller that has been granted read access.
 #[derive(Clone, Debug)]
@@ -91,9 +95,8 @@ pub(crate) fn admit(
         Err(ApiError::new(status, format!("{problem} {}", how_to_log_in(inspector))))
     };
     if reveals == Sensitivity::Data && !is_verified && inspector.clients_need_certificates() {
-        return refuse(
-            "This server requires a certificate from every client, so its console shows data only after a verified login (credentials that the server has checked).",
-        );
+        let rule = "This server requires a certificate from every client, so its console shows data only after a verified login (credentials that the server has checked).";
+        return refuse(&if is_logged_in { format!("{UNVERIFIED} {rule}") } else { rule.to_owned() });
     }
     if !inspector.serves(&identities) {
         return Err(ApiError::new(
@@ -103,7 +106,7 @@ pub(crate) fn admit(
     }
     if !is_local && !is_verified && !inspector.is_administrator(&identities) {
         return refuse(if is_logged_in {
-            "The server cannot verify this user name and password."
+            UNVERIFIED
         } else {
             "Remote access to the console requires a login."
         });
@@ -138,13 +141,13 @@ fn verify(inspector: &Inspector, identities: &[Identity], proof: &str) -> Result
 }
 
 fn how_to_log_in(inspector: &Inspector) -> String {
-    let others = "The super user and users with every permission in the ACL of / can log in too.";
+    let others = "the super user or a user with every permission in the ACL of /";
     if inspector.config().admin.console_password.is_some() {
-        format!("Log in as {CONSOLE_USER} with the console password. {others}")
+        format!("Log in as {CONSOLE_USER} with the console password, or as {others}.")
     } else {
         format!(
-            "Set admin.consolePassword in zoo.cfg, or the environment variable ZABRA_CONSOLE_PASSWORD, restart the server, \
-             and log in as {CONSOLE_USER} with that password. {others}"
+            "Log in as {others}. For a local ensemble, zabra console prints a login link. If the server has no such \
+             user, start it with admin.consolePassword or ZABRA_CONSOLE_PASSWORD, and log in as {CONSOLE_USER}."
         )
     }
 }
@@ -156,7 +159,7 @@ pub(crate) fn why_not_change(inspector: &Inspector, caller: &Caller) -> Option<A
     } else if caller.login.is_none() {
         Some(ApiError::new(StatusCode::UNAUTHORIZED, "Changes need a login."))
     } else if !caller.is_verified && inspector.config().admin.console_password.is_some() {
-        let text = format!("Changes need a verified login. {}", how_to_log_in(inspector));
+        let text = format!("{UNVERIFIED} Changes need a verified login. {}", how_to_log_in(inspector));
         Some(ApiError::new(StatusCode::FORBIDDEN, text))
     } else {
         None
@@ -174,9 +177,11 @@ pub(crate) fn why_not_act(inspector: &Inspector, caller: &Caller) -> Option<ApiE
 
 /// Returns the reason the caller's login is not verified, or `None` if it is.
 pub(crate) fn why_not_verified(inspector: &Inspector, caller: &Caller) -> Option<ApiError> {
-    let status = if caller.login.is_some() { StatusCode::FORBIDDEN } else { StatusCode::UNAUTHORIZED };
-    (!caller.is_verified)
-        .then(|| ApiError::new(status, format!("This needs a verified login. {}", how_to_log_in(inspector))))
+    let (status, problem) = match caller.login {
+        Some(_) => (StatusCode::FORBIDDEN, UNVERIFIED),
+        None => (StatusCode::UNAUTHORIZED, "This needs a verified login."),
+    };
+    (!caller.is_verified).then(|| ApiError::new(status, format!("{problem} {}", how_to_log_in(inspector))))
 }
 
 /// Returns whether the caller has every permission on `/`, which the `backup` admin command requires too.

@@ -14,6 +14,7 @@ mod health;
 mod past;
 mod peers;
 mod response;
+mod tokens;
 
 use std::sync::Arc;
 
@@ -42,6 +43,7 @@ struct Console {
     monitor: EnsembleMonitor,
     budget: Budget,
     past: past::Past,
+    tokens: tokens::Tokens,
 }
 
 /// Returns the console's routes, for [`Server::start_with_pages`](zabra_server::Server::start_with_pages).
@@ -69,6 +71,7 @@ fn router(inspector: Inspector) -> Router {
         monitor: EnsembleMonitor::default(),
         budget: Budget::default(),
         past: past::Past::default(),
+        tokens: tokens::Tokens::default(),
     });
     let page =
         any(async |request: Request| zabra_web::answer(PAGE, &[files::OWN, zabra_web::SHARED], &request));

@@ -5,7 +5,7 @@ use std::error::Error;
 use std::future::poll_fn;
 use std::io;
 
-use http_body_util::{BodyExt as _, Empty, Limited};
+use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Body, Bytes, Incoming};
 use hyper::client::conn::http1;
 use hyper::{Method, Request, Response, StatusCode, header};
@@ -13,7 +13,7 @@ use hyper_util::rt::TokioIo;
 use zabra_client::Dial;
 use zabra_probe as probe;
 
-/// The maximum size in bytes of a response body that [`get`] reads.
+/// The maximum size in bytes of a response body that [`exchange`] reads.
 const BODY_LEN_MAX: usize = 64 << 20;
 
 /// Builds a request for the server at `address`.
@@ -68,7 +68,15 @@ pub(crate) async fn get(
     path: &str,
     authorization: Option<&str>,
 ) -> io::Result<Option<(StatusCode, Bytes)>> {
-    let request = request(Method::GET, address, path, authorization, Empty::new())?;
+    exchange(dial, address, request(Method::GET, address, path, authorization, Full::default())?).await
+}
+
+/// Sends a request and reads the whole response. Returns `None` if the server does not send a complete one.
+pub(crate) async fn exchange(
+    dial: &dyn Dial,
+    address: &str,
+    request: Request<Full<Bytes>>,
+) -> io::Result<Option<(StatusCode, Bytes)>> {
     let error: Box<dyn Error + Send + Sync> = match send(dial, address, request).await? {
         Ok(response) => {
             let (head, body) = response.into_parts();

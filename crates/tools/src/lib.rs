@@ -14,6 +14,7 @@ pub mod bench;
 pub mod clients;
 mod confirm;
 pub mod connection_check;
+pub mod console;
 pub mod data;
 mod diff;
 pub mod digest;

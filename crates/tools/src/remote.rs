@@ -3,6 +3,7 @@
 //! A server offers them on its client port to the super user, and on its admin port to anyone with all
 //! permissions on `/`. The client port is tried first, and its refusal names the admin port.
 
+mod console;
 mod each;
 mod http;
 mod members;
@@ -329,7 +330,8 @@ fn refusal(status: StatusCode, answer: &Value) -> String {
         // The server's advice about headers is meant for users of curl.
         (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(text)) if text.contains("needs the super user") => {
             "this command needs the super user. Set ZABRA_AUTH=digest:super:PASSWORD, or pass the super user's certificate \
-             with --client-configuration. If you did, the server did not accept these credentials"
+             with --client-configuration. If you did, the server did not accept these credentials. A local \
+             ensemble has the value for ZABRA_AUTH in its file zabra-auth"
                 .to_owned()
         }
         (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(text)) if text.contains("Authorization header") => {

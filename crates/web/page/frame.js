@@ -66,7 +66,7 @@ function links(pages, current) {
  * @param {string} options.product
  * @param {Page[]} options.pages
  * @param {() => Promise<LoginState>} options.identify Asks the server who is logged in.
- * @param {(done: () => unknown, state: any) => unknown} options.openLogin Opens the login dialog, and calls `done` after a login or logout.
+ * @param {(done: () => unknown, state: any, whyNot?: (state: LoginState) => string | null) => unknown} options.openLogin Opens the login dialog, and calls `done` after a login or logout.
  * @param {{interval: number, load: () => Promise<Health>}} [options.health]
  */
 export async function startFrame({ product, pages, identify, openLogin, health }) {
@@ -133,7 +133,7 @@ export async function startFrame({ product, pages, identify, openLogin, health }
     show(user, h("button", { id: "login", type: "button", onclick: () => session.logIn?.() }, icon("user"), h("span", null, isLoggedIn ? name ?? "Logged in" : "Log in")));
   };
 
-  session.logIn = (then) => openLogin(async () => {
+  session.logIn = (then, whyNot) => openLogin(async () => {
     await learnLogin();
     // Another user sees other data.
     shown.page = undefined;
@@ -141,7 +141,7 @@ export async function startFrame({ product, pages, identify, openLogin, health }
     route();
     healthPoll?.again();
     then?.();
-  }, session.state);
+  }, session.state, whyNot);
 
   listener.trouble = (error, since) => {
     Object.assign(known, { error, since });

@@ -8,7 +8,8 @@ import { button } from "./widgets.js";
 
 /**
  * Maintained by the frame. `logIn` opens the login dialog, and calls `then` once the login has changed.
- * @type {{state: LoginState, logIn?: (then?: () => void) => void}}
+ * `whyNot` belongs to the action that needs the login.
+ * @type {{state: LoginState, logIn?: (then?: () => void, whyNot?: (state: LoginState) => string | null) => void}}
  */
 export const session = { state: { isLoggedIn: false } };
 
@@ -26,7 +27,7 @@ const whyNotChange = (state) => (state.isLoggedIn && state.mayChange !== false ?
  * @param {(state: LoginState) => string | null} [whyNot] Returns null if the user may run the action.
  */
 export function withLogin(action, whyNot = whyNotChange) {
-  const retry = () => session.logIn?.(() => session.state.isLoggedIn && withLogin(action, whyNot));
+  const retry = () => session.logIn?.(() => session.state.isLoggedIn && withLogin(action, whyNot), whyNot);
   const reason = whyNot(session.state);
   if (reason === null) {
     action();

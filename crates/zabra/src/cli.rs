@@ -19,6 +19,7 @@ use zabra_tools::backup::BackupArguments;
 use zabra_tools::bench::BenchCommand;
 use zabra_tools::clients::{CloseSessionArguments, LimitCommand};
 use zabra_tools::connection_check::ConnectionCheckArguments;
+use zabra_tools::console::ConsoleArguments;
 use zabra_tools::data::DataCommand;
 use zabra_tools::digest::DigestArguments;
 use zabra_tools::ensemble::EnsembleCommand;
@@ -122,6 +123,8 @@ pub(crate) enum Command {
     Reload(ReloadArguments),
     /// Show the servers, busiest clients and busiest paths of an ensemble, live
     Top(TopArguments),
+    /// Print a one-time login link for the web console
+    Console(ConsoleArguments),
     /// Send a four-letter word, such as ruok, srvr or mntr, to a server
     Ask(AskArguments),
     /// Diagnose a connection to a server step by step

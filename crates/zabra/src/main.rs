@@ -58,6 +58,7 @@ fn run(command: cli::Command) -> Result<(), Failure> {
         cli::Command::Reload(arguments) => zabra_tools::reload::run(&arguments),
         cli::Command::History(arguments) => zabra_tools::history::run(&arguments),
         cli::Command::Status(arguments) => status::run(&arguments),
+        cli::Command::Console(arguments) => zabra_tools::console::run(&arguments),
         cli::Command::Top(arguments) => zabra_tools::top::run(&arguments),
         cli::Command::ConnectionCheck(arguments) => {
             connection_check::run(&arguments, connection_check::Security::AsConfigured)

@@ -5,6 +5,7 @@ mod actions;
 mod body;
 mod budget;
 mod change;
+mod links;
 #[cfg(test)]
 mod openapi;
 mod past;
@@ -97,6 +98,8 @@ type AsyncHandler = for<'a> fn(&'a Console, &'a ApiRequest) -> HandlerFuture<'a>
 #[derive(Debug)]
 struct ApiRequest {
     caller: Caller,
+    /// Whether the caller sent a token instead of a password.
+    has_token: bool,
     /// The query parameters.
     parameters: Vec<(String, String)>,
     body: RequestBody,
@@ -140,6 +143,8 @@ static ROUTES: &[Route] = &[
     read_route("/api/v1/server", read::server),
     read_route("/api/v1/history", read::history),
     read_route("/api/v1/login", read::login),
+    Route { method: Method::POST, path: "/api/v1/ticket", run: Handler::Read(links::ticket) },
+    Route { method: Method::POST, path: links::ENTER, run: Handler::Read(links::enter) },
     read_route("/api/v1/node", read::node),
     read_route("/api/v1/children", read::children),
     read_route("/api/v1/search", read::search),
@@ -251,9 +256,12 @@ fn backup_name(millis: i64) -> String {
 }
 
 async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiResult {
-    let (head, body) = request.into_parts();
+    let (mut head, body) = request.into_parts();
     let path = head.uri.path();
     let route = find(&head.method, path)?;
+    let has_token = links::resolve(&console, path, &mut head.headers).inspect_err(|refusal| {
+        warn!(client = %peer.address(), path, why = refusal.failure.error, "the web console refused a login");
+    })?;
     let caller =
         access::admit(&console.inspector, &head.headers, peer, route.reveals()).inspect_err(|refusal| {
             if head.headers.contains_key(header::AUTHORIZATION) {
@@ -279,7 +287,7 @@ async fn dispatch(console: Arc<Console>, peer: &Peer, request: Request) -> ApiRe
         Method::POST | Method::PUT => body::read(body, &budget.bodies).await?,
         _ => RequestBody::default(),
     };
-    let call = ApiRequest { caller, parameters, body };
+    let call = ApiRequest { caller, has_token, parameters, body };
     // Mark the connection as busy only after the body has arrived, so that a stalled upload still triggers
     // the idle timeout.
     let _working = peer.working();

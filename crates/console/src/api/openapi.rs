@@ -9,7 +9,9 @@ use zabra_admin_api::{
     Imported, Login, LostConnections, Node, NodeHistory, Permissions, ProposedAcl, Queues, Restore,
     RestorePlan, Restored, ServerStatus, SessionDetails, Sessions, SetAcl, SetData, Traffic, Written,
 };
-use zabra_admin_api::{Limits, Outcomes, ReleasedLock, Reload, Reloaded, Series, SetLimit, TransferLeader};
+use zabra_admin_api::{
+    Limits, Outcomes, ReleasedLock, Reload, Reloaded, Series, SetLimit, Token, TransferLeader,
+};
 
 use super::ROUTES;
 
@@ -152,6 +154,12 @@ fn described(schemas: &mut SchemaGenerator) -> Vec<RouteDescription> {
     let mut change = |method, path, summary, parameters, body, answer| {
         all.push(RouteDescription { method, path, summary, parameters, body, answer });
     };
+    let token = schema::<Token>(schemas);
+    let summary = "Returns the ticket for a login link; needs a verified login with a password";
+    change("POST", "/api/v1/ticket", summary, &[], None, token.clone());
+    let summary =
+        "Trades the ticket in the Authorization header, once, for a token that the other routes accept";
+    change("POST", "/api/v1/enter", summary, &[], None, token);
     let written = schema::<Written>(schemas);
     let create = Some(schema::<Create>(schemas));
     change("POST", "/api/v1/node", "Creates a znode", &[], create, written.clone());
@@ -238,7 +246,7 @@ fn document() -> Value {
         title: "Zabra's admin API",
         description: "The API behind a Zabra server's console. It is served on the admin server's port.",
         is_closed: false,
-        login: "`digest user:password`, as with the admin server's commands.",
+        login: "`digest user:password`, as with the admin server's commands, or `Bearer TOKEN`.",
     };
     openapi::document(about, described)
 }

@@ -79,3 +79,79 @@ fn closing_a_session_needs_a_verified_login() {
     let as_super = [("Authorization", "digest bob:secret")];
     assert_eq!([status(&[]), status(&[ANN]), status(&as_super), status(&as_super)], [401, 403, 200, 404]);
 }
+
+const SUPER_USER: (&str, &str) = ("Authorization", "digest bob:secret");
+
+fn start_with_super_user() -> TestServer {
+    TestServer::start_with(|config| {
+        config.access.digest.super_digest = Some(Secret::new("bob:fyVmFCwVbTJYrznoSu1koqYEYF0=".to_owned()));
+    })
+}
+
+impl TestServer {
+    /// Asks `route` for a token. Returns the `Authorization` header for that token, or the status of the refusal.
+    fn token(&self, route: &str, headers: &[(&str, &str)]) -> Result<String, u16> {
+        let (status, body) = self.request("POST", &format!("/api/v1/{route}"), headers, &Value::Null);
+        body["token"].as_str().map(|token| format!("Bearer {token}")).ok_or(status)
+    }
+
+    fn login(&self, header: &str) -> (u16, Value) {
+        self.request("GET", "/api/v1/login", &[("Authorization", header), REMOTE_CLIENT], &Value::Null)
+    }
+}
+
+#[test]
+fn login_link_needs_a_verified_password_and_works_once() {
+    let running = start_with_super_user();
+    assert_eq!([running.token("ticket", &[]), running.token("ticket", &[ANN])], [Err(401), Err(403)]);
+    assert_eq!(running.token("enter", &[SUPER_USER]), Err(401));
+    let ticket = running.token("ticket", &[SUPER_USER]).unwrap();
+    assert_eq!(running.login(&ticket).0, 401, "a ticket is not a login");
+    let with_ticket = ("Authorization", ticket.as_str());
+    assert_eq!(running.token("enter", &[with_ticket, ("Sec-Fetch-Site", "cross-site")]), Err(403));
+    let session = running.token("enter", &[with_ticket]).unwrap();
+    assert_eq!(running.token("enter", &[with_ticket]), Err(401));
+
+    assert_eq!(running.login(&session).1["mayBackUp"], true);
+    let with_session = [("Authorization", session.as_str())];
+    let private = json!({ "path": "/a", "data": "", "acl": [{ "scheme": "auth", "id": "", "perms": "r" }] });
+    assert_eq!(running.request("POST", "/api/v1/node", &with_session, &private).0, 200);
+    let renewed = ["ticket", "enter"].map(|route| running.token(route, &with_session));
+    assert_eq!(renewed, [Err(403), Err(401)]);
+    assert_eq!(running.login("Bearer ").0, 401);
+}
+
+#[test]
+fn token_ends_when_its_user_is_no_longer_an_administrator() {
+    let running = TestServer::start(ConsoleMode::Full);
+    let set_root = |scheme: &str, id: &str| {
+        let acl =
+            json!({ "path": "/", "acl": [{ "scheme": scheme, "id": id, "perms": "cdrwa" }], "version": -1 });
+        assert_eq!(running.change("PUT", "acl", acl).0, 200);
+    };
+    set_root("auth", "");
+    let ticket = running.token("ticket", &[ANN]).unwrap();
+    let session = running.token("enter", &[("Authorization", &ticket)]).unwrap();
+    assert_eq!(running.login(&session).0, 200);
+    set_root("world", "anyone");
+    assert_eq!(running.login(&session).0, 403);
+}
+
+#[test]
+fn wrong_password_gets_the_same_answer_whether_or_not_the_user_exists_and_is_throttled() {
+    let (with, without) = (start_with_super_user(), TestServer::start(ConsoleMode::Full));
+    for origin in [&[][..], &[REMOTE_CLIENT]] {
+        let ask = |running: &TestServer, login: &str| {
+            running.request(
+                "POST",
+                "/api/v1/ticket",
+                &[origin, &[("Authorization", login)]].concat(),
+                &Value::Null,
+            )
+        };
+        let refusal = ask(&with, "digest bob:wrong");
+        assert!(refusal.1["error"].as_str().unwrap().starts_with("Wrong password"), "{refusal:?}");
+        assert_eq!([&ask(&with, "digest eve:wrong"), &ask(&without, "digest bob:wrong")], [&refusal; 2]);
+        assert!((0..300).any(|guess| ask(&with, &format!("digest bob:{guess}")).0 == 429));
+    }
+}

@@ -1,6 +1,6 @@
 //! `zabra ensemble up`: creates a local ensemble and runs it until interrupted.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::Args;
@@ -65,6 +65,9 @@ pub(super) async fn run(arguments: &UpArguments) -> Result<(), Failure> {
     let own: Vec<_> = layout.members.iter().filter(|member| !member.is_external).collect();
     print_stderr(&format!("starting {} servers in {}", own.len(), layout.dir.display()));
     if let Some(file) = super_user::login_file(&layout.dir) {
+        let is_default = arguments.dir == Path::new(ENSEMBLE_DIR);
+        let option = if is_default { String::new() } else { format!(" --dir {}", quoted(&layout.dir)) };
+        print_stderr(&format!("to log in to the console, run in another terminal: zabra console{option}"));
         print_stderr(&format!(
             "to add a server, run in another terminal: ZABRA_AUTH=$(cat {}) zabra server --join {} --data NEW_DIR",
             quoted(&file),

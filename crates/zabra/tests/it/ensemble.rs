@@ -227,6 +227,41 @@ fn local_ensemble_serves_the_web_console_and_lets_a_new_server_join() {
 }
 
 #[test]
+fn console_command_prints_a_link_that_logs_in_as_the_super_user_of_the_local_ensemble() {
+    let temp = TempDir::new().unwrap();
+    let dir = temp.path().join("zabra-ensemble");
+    let up = Up::start(&dir, &["--servers", "2", "--port-base", "0"]);
+    let state = up.wait_for(|state| modes(state).len() == 2);
+    let console = |options: &[&str]| zabra(&["console"]).args(options).current_dir(&temp).output().unwrap();
+    let printed = stdout(&console(&[]));
+    let (page, ticket) = printed.trim_end().split_once("#ticket=").unwrap();
+    assert_eq!(page, servers(&state)[0]["console"]);
+    let address = page.strip_prefix("http://").unwrap().strip_suffix("/console/").unwrap().parse().unwrap();
+    let ask = |line: &str, token: &str| {
+        let head = http::head(line, &format!("Authorization: Bearer {token}\r\n"));
+        http::Response::read(http::send(address, &head)).json()
+    };
+    let entered = ask("POST /api/v1/enter", ticket);
+    let token = entered["token"].as_str().unwrap();
+    assert_eq!(ask("GET /api/v1/login", token)["mayBackUp"], true);
+
+    // A server that is named explicitly does not get the password from the file.
+    let named = console(&["-s", servers(&state)[0]["clients"].as_str().unwrap()]);
+    assert_eq!(stdout(&named), format!("{page}\n"));
+    let wrong = console(&["--auth", "digest:super:wrong"]);
+    assert!(wrong.status.code() == Some(1) && stderr(&wrong).contains("Wrong password"), "{wrong:?}");
+    assert!(up.stop().contains("zabra console --dir "));
+    assert!(stderr(&console(&["--dir", "zabra-ensemble"])).contains("is not running"));
+
+    let read = |file: &str| std::fs::read_to_string(dir.join(file)).unwrap();
+    let (log, auth) = (read("server.1/server.log"), read("zabra-auth"));
+    let password = auth.trim_end().rsplit(':').next().unwrap();
+    assert!(
+        !printed.contains(password) && [password, ticket, token].iter().all(|secret| !log.contains(secret))
+    );
+}
+
+#[test]
 fn failed_server_is_shown_with_its_error() {
     let temp = TempDir::new().unwrap();
     let dir = temp.path().join("ensemble");

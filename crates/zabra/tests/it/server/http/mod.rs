@@ -127,7 +127,7 @@ impl Response {
         Self { status: text.split(' ').nth(1).map_or(0, |status| status.parse().unwrap()), text }
     }
 
-    fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         serde_json::from_str(self.text.split_once("\r\n\r\n").unwrap().1).unwrap()
     }
 }
