@@ -140,6 +140,9 @@ pub struct PlannedChange {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, schemars::JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestorePlan {
+    /// The zxid of the state that would be restored. Pass it to the restore.
+    #[serde(default)]
+    pub zxid: String,
     /// The first writes, in the order in which they would be made.
     pub changes: Vec<PlannedChange>,
     /// The number of znodes that would be created.

@@ -9,6 +9,7 @@ use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::table::aligned;
 use zabra_types::{LimitRule, SessionId};
 
+use crate::http::encode;
 use crate::remote::{Remote, ServerArguments};
 
 /// Subcommands of `zabra limit`.
@@ -155,13 +156,4 @@ fn describe(servers: &[Value]) -> String {
     }
     let table = if rows.len() > 1 { aligned(&rows) } else { "No limit rules.".to_owned() };
     format!("{}{notes}", table.trim_end())
-}
-
-/// Percent-encodes the value of a query parameter.
-fn encode(value: &str) -> String {
-    let encoded = |byte: u8| match byte.is_ascii_alphanumeric() {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    value.bytes().map(encoded).collect()
 }

@@ -1,5 +1,7 @@
 //! `zabra history`: shows who changed a znode, how and when.
 
+mod remote;
+
 use std::ops::ControlFlow::{Break, Continue};
 
 use clap::Args;
@@ -12,7 +14,8 @@ use zabra_cli::stdio::{BufferedStdout, print_stderr};
 use zabra_types::{EphemeralOwner, Identity, SessionId, WallTime, Zxid};
 
 use crate::archive::AccessArguments;
-use crate::source::{Source, default_location, znode_path};
+use crate::remote::ServerArguments;
+use crate::source::{Source, choose_files, znode_path};
 use crate::{diff, when};
 
 /// Arguments of `zabra history`.
@@ -20,13 +23,15 @@ use crate::{diff, when};
 #[command(after_help = "\
 Prints one line per change, oldest first: time, zxid, operation, path, version and client. The znode need not exist any more.
 A server's own logs record only the client's session. An archive also has its address and identities.
-The history ignores ACLs, and --diff shows deleted data.")]
+The history in files ignores ACLs, and --diff shows deleted data.
+With -s, or if there are no local files, the history comes from a running server's console. It then covers one znode, as far
+as ACLs allow you to read it.")]
 pub struct HistoryArguments {
     /// Path of the znode
     #[arg(value_name = "PATH", value_parser = znode_path)]
     path: String,
-    /// Archive URL, zoo.cfg or dataDir [default: the server in this directory or on this machine]
-    #[arg(long, value_name = "SOURCE")]
+    /// Archive URL, zoo.cfg, dataDir or directory of a local ensemble [default: the server in this directory or on this machine]
+    #[arg(long, value_name = "SOURCE", conflicts_with = "server")]
     from: Option<String>,
     /// Include all descendants
     #[arg(long, short, short_alias = 'R')]
@@ -41,12 +46,16 @@ pub struct HistoryArguments {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
+    remote: ServerArguments,
+    #[command(flatten)]
     access: AccessArguments,
 }
 
 /// Runs `zabra history`.
 pub fn run(arguments: &HistoryArguments) -> Result<(), Failure> {
-    let location = arguments.from.clone().map_or_else(default_location, Ok)?;
+    let Some(location) = choose_files(arguments.from.as_deref(), arguments.remote.server.as_deref()) else {
+        return remote::run(arguments);
+    };
     let source = Source::open(&location, &arguments.access)?;
     let selection =
         Selection { path: &arguments.path, recursive: arguments.recursive, since: arguments.since };
@@ -70,10 +79,7 @@ pub fn run(arguments: &HistoryArguments) -> Result<(), Failure> {
             }
             Event::Change(change) => {
                 is_empty = false;
-                match arguments.json {
-                    true => vec![to_json(&change, arguments.diff).to_string()],
-                    false => to_text(&change, arguments.diff),
-                }
+                describe(&change, arguments)
             }
         };
         written = lines.iter().try_for_each(|line| out.escaped_line(line));
@@ -97,6 +103,13 @@ pub fn run(arguments: &HistoryArguments) -> Result<(), Failure> {
         print_stderr(&format!("the history in {} starts after {start}", source.name));
     }
     Ok(())
+}
+
+fn describe(change: &Change<'_>, arguments: &HistoryArguments) -> Vec<String> {
+    match arguments.json {
+        true => vec![to_json(change, arguments.diff).to_string()],
+        false => to_text(change, arguments.diff),
+    }
 }
 
 fn operation(kind: ChangeKind) -> &'static str {

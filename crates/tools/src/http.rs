@@ -92,3 +92,12 @@ pub(crate) async fn exchange(
         None => Ok(None),
     }
 }
+
+/// Percent-encodes the value of a query parameter.
+pub(crate) fn encode(value: &str) -> String {
+    let encoded = |byte: u8| match byte.is_ascii_alphanumeric() {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    value.bytes().map(encoded).collect()
+}

@@ -25,6 +25,7 @@ use zabra_cli::target::{Target, chroot};
 use zabra_client::Client;
 use zabra_types::Members;
 
+pub(crate) use self::console::state_of;
 use self::http::Endpoint;
 pub(crate) use self::members::MemberCheck;
 use crate::admin::{AdminServer, is_url};

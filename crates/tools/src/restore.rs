@@ -3,6 +3,7 @@
 mod live;
 mod online;
 mod origin;
+mod remote;
 mod subtree;
 
 use std::path::PathBuf;
@@ -19,25 +20,28 @@ use zabra_types::Epoch;
 use crate::archive::AccessArguments;
 use crate::ensemble::{NewServerOptions, PlacementArguments, load_old_settings, restore_into_directory};
 use crate::remote::{Remote, ServerArguments};
-use crate::source::{PointArguments, Source, State, znode_path};
+use crate::source::{PointArguments, Source, State, choose_files, znode_path};
 
 /// Arguments of `zabra restore`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
 By default, replaces all data of a running server or ensemble. All sessions expire, and ephemeral znodes are removed.
 With --path, shows how one subtree differs and writes only the difference, as a client. Sessions stay, and watches fire.
-Without -s or ZABRA_SERVER, a zoo.cfg as SOURCE also names the server to restore, by its clientPort.
+With --path and a point in time, SOURCE is optional and is found as by `zabra history`: the local server's files or, with -s,
+the logs of that server, through its console.
+Without -s or ZABRA_SERVER, a zoo.cfg or a local ensemble as SOURCE also names the server to restore.
 With --to, creates the directory of a new server, for when the old ones are lost. Without --drill, it takes over the archive.
 
 Examples:
   zabra restore zk.backup -s zoo1:2181
   zabra restore /etc/zookeeper/conf/zoo.cfg --time '10 minutes ago' --path /app
+  zabra restore --path /app --before 0x100000012 -s zoo1:2181
   zabra restore s3://backups/zk --to /var/lib/zabra-new
   zabra restore zk.backup --to ./drill --drill")]
 pub struct RestoreArguments {
-    /// Backup file (- for standard input), archive URL, zoo.cfg, dataDir or ZooKeeper snapshot
-    #[arg(value_name = "SOURCE")]
-    source: String,
+    /// Backup file (- for standard input), archive URL, zoo.cfg, dataDir, directory of a local ensemble or ZooKeeper snapshot
+    #[arg(value_name = "SOURCE", required_unless_present = "path")]
+    source: Option<String>,
     #[command(flatten)]
     point: PointArguments,
     /// Restore only this znode and its descendants
@@ -91,11 +95,18 @@ struct Report {
 
 /// Runs `zabra restore`.
 pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
+    if arguments.source.is_none() && arguments.point.until() == Until::End {
+        let text = "pass --time, --before or --zxid to choose an earlier state, or name a backup as SOURCE; `zabra history` lists the changes";
+        return Err(Failure::new(Code::Invocation, text));
+    }
+    let Some(location) = choose_files(arguments.source.as_deref(), arguments.remote.server.as_deref()) else {
+        return remote::restore(arguments, arguments.path.as_deref().unwrap_or_default());
+    };
     // An unusable --config file is reported when the new server is created.
     let config =
         arguments.config.as_deref().and_then(|file| load_old_settings(file, &std::fs::read(file).ok()?).ok());
     let access = arguments.access.or_configured(config.map(|config| config.archive));
-    let mut source = Source::open(&arguments.source, &access)?;
+    let mut source = Source::open(&location, &access)?;
     if source.is_quarantined && arguments.path.is_none() && !arguments.drill && !arguments.force {
         let text = "nothing was changed: the source is quarantined; to restore its data anyway, pass --force";
         return Err(Failure::new(Code::Invocation, text));
@@ -138,13 +149,14 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
 }
 
 /// Returns the options for reaching the server to restore. If the user has named none and the source is a
-/// `zoo.cfg`, that is the server which the file configures.
+/// `zoo.cfg` or a local ensemble, that is the server which the source configures.
 fn target(arguments: &RestoreArguments, source: &Source) -> ServerArguments {
     let mut remote = arguments.remote.clone();
     let is_guess = |target: Target| !matches!(target.origin, TargetSource::Variable | TargetSource::Named);
     if Target::resolve(None).is_ok_and(is_guess) && remote.server.is_none() {
         let file = source.config_file.as_ref().and_then(|file| file.to_str());
-        remote.server = file.and_then(|file| Target::resolve(Some(file)).ok()).map(|target| target.servers);
+        let configured = || Some(Target::resolve(Some(file?)).ok()?.servers);
+        remote.server = source.ensemble.clone().or_else(configured);
     }
     remote
 }

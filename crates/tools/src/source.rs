@@ -19,7 +19,7 @@ use zabra_storage::{
 use zabra_tree::{CONFIG_PATH, Tree, TreeOptions};
 use zabra_types::{EphemeralOwner, Epoch, Members, OwnerRules, SessionId, WallTime, Zxid};
 
-pub(crate) use self::locate::{USUAL_RULES, default_location, is_before_restore};
+pub(crate) use self::locate::{USUAL_RULES, choose_files, is_before_restore};
 use crate::{progress, when};
 
 /// The command-line options that select a point in the data's history, by zxid or by time.
@@ -53,6 +53,8 @@ pub(crate) struct Source {
     pub(crate) name: String,
     /// The path of the server's configuration file, if the user gave that file as the source.
     pub(crate) config_file: Option<std::path::PathBuf>,
+    /// The connect string of the local ensemble, if the source is the directory of one.
+    pub(crate) ensemble: Option<String>,
     /// When and from where a backup file was taken. Known once the file has been read.
     pub(crate) provenance: Option<String>,
     /// Whether these are the files of a server that has found its data to differ from the quorum's.

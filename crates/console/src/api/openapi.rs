@@ -111,7 +111,12 @@ fn described(schemas: &mut SchemaGenerator) -> Vec<RouteDescription> {
         "Previews the restore of a znode or subtree",
         &[
             PATH,
-            ("zxid", true, "The zxid of the state to restore, such as `0x100000012`."),
+            ("zxid", false, "The zxid of the state to restore, such as `0x100000012`."),
+            (
+                "time",
+                false,
+                "Instead of `zxid`, the time of that state, in milliseconds since the Unix epoch.",
+            ),
             ("recursive", false, "`true` to also restore all descendants."),
         ],
         schema::<RestorePlan>(schemas),

@@ -1,8 +1,9 @@
 //! Handlers for a znode's history, deleted znodes, and restores.
 
 use zabra_admin_api::{Restore, RestorePlan, Restored};
+use zabra_archive::replay::Until;
 use zabra_restore::{Stopped, apply};
-use zabra_types::{KeeperError, Zxid, validate_path};
+use zabra_types::{KeeperError, WallTime, Zxid, validate_path};
 
 use super::change::{connect, finish};
 use super::{ApiError, ApiRequest, ApiResult, to_json};
@@ -25,10 +26,15 @@ pub(super) async fn deleted(console: &Console, call: &ApiRequest) -> ApiResult {
 }
 
 pub(super) async fn preview(console: &Console, call: &ApiRequest) -> ApiResult {
-    let (path, zxid) = (valid(call.path())?, zxid_of(call.parameter("zxid").unwrap_or_default())?);
+    let path = valid(call.path())?;
+    let until = match (call.parameter("zxid"), call.parameter("time")) {
+        (zxid, None) => Until::Zxid(zxid_of(zxid.unwrap_or_default())?),
+        (None, Some(_)) => Until::Time(WallTime::from_millis(call.number("time", 0)?)),
+        (Some(_), Some(_)) => return Err(ApiError::bad_request("Pass either zxid or time, not both.")),
+    };
     let recursive = call.is_set("recursive");
     let search = console.past.search(&console.inspector, &call.caller.identities, move |search| {
-        to_json(&search.prepare(&path, zxid, recursive)?.plan()?.1)
+        to_json(&search.prepare(&path, until, recursive)?.plan()?.1)
     });
     Ok(search.await?.0)
 }
@@ -41,7 +47,7 @@ pub(super) async fn restore(console: &Console, call: &ApiRequest) -> ApiResult {
     // The search's thread also makes the writes, so that they are not abandoned halfway if the caller disconnects.
     let search = console.past.search(&console.inspector, &call.caller.identities, move |search| {
         let _attribution = attribution;
-        let prepared = search.prepare(&path, zxid, recursive)?;
+        let prepared = search.prepare(&path, Until::Zxid(zxid), recursive)?;
         let (plan, preview) = prepared.plan()?;
         check(&preview, &token)?;
         let RestorePlan { created, changed, deleted, mut warnings, .. } = preview;

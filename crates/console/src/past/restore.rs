@@ -41,8 +41,8 @@ pub(crate) struct Prepared {
 }
 
 impl Search {
-    /// Prepares restoring the znode at `path` to its state at `zxid`.
-    pub(crate) fn prepare(&self, path: &str, zxid: Zxid, recursive: bool) -> Result<Prepared, ApiError> {
+    /// Prepares restoring the znode at `path` to its state at `until`.
+    pub(crate) fn prepare(&self, path: &str, until: Until, recursive: bool) -> Result<Prepared, ApiError> {
         if is_within(path, ZOOKEEPER_PATH) {
             return Err(ApiError::bad_request(format!(
                 "The servers maintain the {ZOOKEEPER_PATH} subtree, so it cannot be restored."
@@ -50,8 +50,9 @@ impl Search {
         }
         let missing: Vec<_> = ancestors(path).skip_while(|ancestor| self.exists_now(ancestor)).collect();
         let includes = |other: &str| is_within(path, other) || recursive && is_within(other, path);
-        let rebuilt = rebuild(&self.window(0).excerpt(&includes, true), Until::Zxid(zxid), &|| ());
+        let rebuilt = rebuild(&self.window(0).excerpt(&includes, true), until, &|| ());
         let old = rebuilt.map_err(|error| failure(&error))?.tree;
+        let zxid = if let Until::Zxid(zxid) = until { zxid } else { old.last_zxid() };
         let closed_later = self.closed_after(zxid, &includes, &old)?;
         let is_visible = |path: &str, node: NodeRef<'_>| {
             self.may(Perms::READ, &acl_of(node)) && !closed_later.contains(path)
@@ -113,7 +114,7 @@ impl Search {
         read.map_err(|error| failure(&error))?;
         if has_gap {
             let text = format!(
-                "The history is interrupted after {zxid}, so the console cannot check your permissions. Use zabra restore."
+                "The history is interrupted after {zxid}, so the console cannot check your permissions. Use zabra restore with the server's files."
             );
             return Err(ApiError::new(StatusCode::CONFLICT, text));
         }
@@ -169,6 +170,7 @@ impl Prepared {
             plan.writes.iter().filter(|(_, write)| wanted.contains(&parts(write).0)).count() as u64
         };
         let preview = RestorePlan {
+            zxid: self.zxid.to_string(),
             changes: listed(&plan),
             created: count(&[NodeOperation::Create]),
             changed: count(&[NodeOperation::Set, NodeOperation::SetAcl]),

@@ -186,7 +186,9 @@ fn explain(error: &ReplayError) -> &'static str {
         ReplayError::MemoryLimit => {
             "These znodes need more memory than the console allows. Choose a smaller subtree."
         }
-        ReplayError::ZxidTooEarly { .. } => "This server no longer has the snapshots and logs of that time.",
+        ReplayError::ZxidTooEarly { .. } | ReplayError::TimeTooEarly { .. } => {
+            "This server no longer has the snapshots and logs of that time."
+        }
         ReplayError::NoSuchZxid { .. } => "There is no transaction with that zxid.",
         error => {
             warn!(%error, "the web console cannot read the history");
@@ -197,13 +199,15 @@ fn explain(error: &ReplayError) -> &'static str {
 
 pub(super) fn failure(error: &ReplayError) -> ApiError {
     let status = match error {
-        ReplayError::ZxidTooEarly { .. } | ReplayError::NoSuchZxid { .. } => StatusCode::NOT_FOUND,
+        ReplayError::ZxidTooEarly { .. }
+        | ReplayError::TimeTooEarly { .. }
+        | ReplayError::NoSuchZxid { .. } => StatusCode::NOT_FOUND,
         ReplayError::MemoryLimit => StatusCode::BAD_REQUEST,
         _ => StatusCode::SERVICE_UNAVAILABLE,
     };
     let advice = match error {
         ReplayError::TimeLimit | ReplayError::MemoryLimit => {
-            " zabra history and zabra restore have no such limit."
+            " zabra history and zabra restore have no such limit if they read the server's files."
         }
         _ => "",
     };

@@ -2,13 +2,17 @@
 
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use http_body_util::Full;
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
 use tokio::time::timeout;
-use zabra_admin_api::{CONSOLE_PATH, Failure as Refusal, ServerStatus};
+use zabra_admin_api::{AclEntry, CONSOLE_PATH, Failure as Refusal, NodeVersion, ServerStatus};
+use zabra_archive::replay::NodeState;
 use zabra_cli::exit::{Code, Failure};
 use zabra_probe as probe;
+use zabra_types::{Acl, Perms};
 
 use super::http::Endpoint;
 use super::{Remote, SURVEY_TIMEOUT};
@@ -44,6 +48,19 @@ impl Remote {
             }
         }
         idle.ok_or_else(|| Failure::new(Code::Unexpected, problems.join("\n")))
+    }
+
+    /// Returns the console that takes the place of a server's files as the source of a history. `is_named` is whether
+    /// the user has chosen the server.
+    pub(crate) fn find_history(&self, is_named: bool) -> Result<Console<'_>, Failure> {
+        self.find_console().map_err(|failure| match is_named {
+            true => failure,
+            false => {
+                let advice = "found no server files here, and no console. Name a zoo.cfg, a dataDir or an archive as the \
+                              source, or a running server with -s";
+                Failure::new(Code::Invocation, format!("{advice}\n{}", failure.text()))
+            }
+        })
     }
 
     /// Returns the console of the server at `address`, and whether that server is serving clients.
@@ -143,5 +160,24 @@ impl Console<'_> {
             }
             _ => refusal.error,
         })
+    }
+}
+
+/// Converts a version of a znode from the form that the console reports.
+pub(crate) fn state_of(version: &NodeVersion) -> NodeState {
+    let entry = |AclEntry { scheme, id, perms }: &AclEntry| {
+        let all = [Perms::CREATE, Perms::DELETE, Perms::READ, Perms::WRITE, Perms::ADMIN];
+        let granted = all.into_iter().filter(|permission| perms.contains(&permission.to_string()));
+        Acl::new(granted.fold(Perms::default(), |all, one| all | one), scheme, id)
+    };
+    let data = match &version.data.data_base64 {
+        Some(encoded) => STANDARD.decode(encoded).ok().map(Some),
+        None => Some(version.data.data.clone().map(String::into_bytes)),
+    };
+    NodeState {
+        data,
+        version: Some(version.version),
+        acl: Some(version.acl.iter().map(entry).collect()),
+        owner: None,
     }
 }

@@ -50,7 +50,7 @@ pub(super) fn is_safe_to_replace(
     let ends = surveys.filter_map(|survey| Some((survey.last_zxid, survey.last_write_ms?)));
     let marks: BTreeSet<_> = live.into_iter().flatten().map(|(_, mark)| mark).chain(ends).collect();
     // The files that a restore replaced belong to the server in whose directory they are.
-    let dir = Path::new(&arguments.source);
+    let dir = Path::new(&source.name);
     let owner = is_before_restore(dir)
         .then(|| Source::open(&dir.join("..").to_string_lossy(), &arguments.access).ok())
         .flatten();

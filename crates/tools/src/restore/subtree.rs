@@ -50,7 +50,16 @@ pub(super) fn restore(
     }
     let client = remote.connect()?;
     print_stderr(&format!("The target is {to} on {}.", remote.name()));
-    if origin::looks_foreign(remote, &client, source, old) {
+    let looks_foreign = origin::looks_foreign(remote, &client, source, old);
+    if looks_foreign && arguments.source.is_none() {
+        let _ = remote.runtime.block_on(client.close());
+        return invalid(format!(
+            "nothing was changed: {} seems to belong to another server than {}. Pass -s to use that server's own history, or name the SOURCE",
+            source.name,
+            remote.name()
+        ));
+    }
+    if looks_foreign {
         print_stderr(&format!(
             "warning: {} has no znode in common with the source, so the source may belong to another ensemble",
             remote.name()

@@ -8,7 +8,7 @@ use std::path::Path;
 use zabra_archive::backup;
 use zabra_archive::replay::{Archived, LocalFiles};
 use zabra_cli::exit::{Code, Failure};
-use zabra_cli::local_ensemble::{ENSEMBLE_DIR, Layout, members_of, running};
+use zabra_cli::local_ensemble::{ENSEMBLE_DIR, Layout, Member, members_of, running};
 use zabra_cli::stdio::print_stderr;
 use zabra_config::properties::Properties;
 use zabra_storage::{
@@ -41,23 +41,25 @@ pub(crate) fn is_before_restore(dir: &Path) -> bool {
     dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with("before-restore-"))
 }
 
-/// Returns the path of a local server's configuration file or data directory, for use when the user specifies
-/// no source.
-pub(crate) fn default_location() -> Result<String, Failure> {
-    let local = Layout::open(Path::new(ENSEMBLE_DIR)).ok().and_then(|layout| {
-        let running = running(&layout);
-        let members = || layout.members.iter().filter(|member| !member.is_external);
-        let member =
-            members().find(|member| running.contains_key(&member.id)).or_else(|| members().next())?;
-        Some(member.config_file().display().to_string())
-    });
-    let usual = || USUAL_PLACES.into_iter().find(|place| Path::new(place).exists()).map(str::to_owned);
-    local.or_else(usual).ok_or_else(|| {
-        Failure::new(
-            Code::Invocation,
-            "found no server files here; pass --from with a zoo.cfg, a dataDir or an archive",
-        )
-    })
+/// Returns the files from which `zabra history` and `zabra restore` read: the `named` source, or else those of a local
+/// server. Returns `None` if the command must ask a running server, because the user has named one or there are no files.
+pub(crate) fn choose_files(named: Option<&str>, server: Option<&str>) -> Option<String> {
+    let has_ensemble = || Layout::open(Path::new(ENSEMBLE_DIR)).is_ok().then_some(ENSEMBLE_DIR);
+    let local =
+        || has_ensemble().or_else(|| USUAL_PLACES.into_iter().find(|place| Path::new(place).exists()));
+    named.or_else(|| server.is_none().then(local)?).map(str::to_owned)
+}
+
+/// Returns the member of a local ensemble that has the newest data: a running one, or else the last one to write.
+fn newest_member(layout: &Layout) -> Option<&Member> {
+    let running = running(layout);
+    let members = || layout.members.iter().filter(|member| !member.is_external);
+    let last_write = |member: &&Member| {
+        let files = fs::read_dir(member.data_dir().join(VERSION_DIR)).ok()?.flatten();
+        let logs = files.filter(|file| file.file_name().to_string_lossy().starts_with("log."));
+        logs.filter_map(|file| file.metadata().ok()?.modified().ok()).max()
+    };
+    members().find(|member| running.contains_key(&member.id)).or_else(|| members().max_by_key(last_write))
 }
 
 impl Source {
@@ -78,6 +80,12 @@ impl Source {
             return Ok(Self::new(name, Kind::Archive(Box::new(archived))));
         }
         if path.is_dir() {
+            if let Ok(Some(layout)) = Layout::find(path)
+                && let Some(member) = newest_member(&layout)
+            {
+                let source = Self::open(&member.config_file().to_string_lossy(), access)?;
+                return Ok(Self { ensemble: Some(layout.connect_string()), ..source });
+            }
             return Self::directory(location);
         }
         let mut input: Box<dyn Input> = match location {
@@ -106,6 +114,7 @@ impl Source {
         Self {
             name,
             config_file: None,
+            ensemble: None,
             provenance: None,
             is_quarantined: false,
             owner_rules: USUAL_RULES,

@@ -262,6 +262,28 @@ fn console_command_prints_a_link_that_logs_in_as_the_super_user_of_the_local_ens
 }
 
 #[test]
+fn restore_finds_the_files_and_the_servers_of_a_local_ensemble() {
+    let temp = TempDir::new().unwrap();
+    let dir = temp.path().join("zabra-ensemble");
+    let up = Up::start(&dir, &["--servers", "2", "--port-base", "0"]);
+    let state = up.wait_for(|state| modes(state).len() == 2);
+    let run = |place: &Path, words: &[&str]| {
+        let done = zabra(words).current_dir(place).output().unwrap();
+        assert!(done.status.success(), "{done:?}");
+        stdout(&done)
+    };
+    write(&servers(&state)[0], "/app");
+    let history = run(temp.path(), &["history", "/app"]);
+    let restore = ["restore", "--path", "/app", "--yes", "--zxid", history.split("  ").nth(1).unwrap()];
+    for (place, source) in [(temp.path(), &[][..]), (Path::new("/"), &[dir.to_str().unwrap()])] {
+        run(temp.path(), &["shell", "delete", "/app"]);
+        run(place, &[&restore, source].concat());
+        assert_kept(&servers(&state)[1], "/app");
+    }
+    up.stop();
+}
+
+#[test]
 fn failed_server_is_shown_with_its_error() {
     let temp = TempDir::new().unwrap();
     let dir = temp.path().join("ensemble");

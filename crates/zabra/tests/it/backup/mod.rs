@@ -1,6 +1,7 @@
 //! `zabra backup`, `zabra restore` and `zabra history` with standalone servers.
 
 mod points;
+mod remote;
 mod restoring;
 mod subtrees;
 mod taking;
