@@ -8,6 +8,15 @@ use clap_markdown::MarkdownOptions;
 /// The environment variable that makes the check regenerate the reference page before comparing it.
 const REWRITE: &str = "ZABRA_REWRITE_DOCS";
 
+/// Escapes each `<` outside of code spans, because Markdown takes a placeholder such as `<zxid>` for an HTML tag.
+fn escape_tags(markdown: &str) -> String {
+    let parts = markdown.split('`').enumerate();
+    let parts = parts.map(
+        |(index, part)| if index.is_multiple_of(2) { part.replace('<', "&lt;") } else { part.to_owned() },
+    );
+    parts.collect::<Vec<_>>().join("`")
+}
+
 /// Compares the page at `path` with the reference generated from `command`.
 ///
 /// # Panics
@@ -20,7 +29,7 @@ pub fn check_command_reference(command: &clap::Command, path: &Path) {
     let (_title, commands) = generated.split_once("\n## ").expect("each command has a heading");
     // `clap_markdown` emits level-6 headings, which would add three entries per command to the page's
     // outline.
-    let commands = commands.replace("###### ", "");
+    let commands = escape_tags(&commands.replace("###### ", ""));
     let page = format!(
         "# The `{name}` command\n\nThis page is generated from the program's help. `{name} COMMAND --help` prints \
          the same text.\n\n## {}\n",
