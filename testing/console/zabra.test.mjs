@@ -271,10 +271,7 @@ async function failures(page, { server, servers, leader }) {
   await checkPage(page, "server-down");
   await open(page, "sessions", "Sessions");
   await sees(page, `Server ${leader.id} is not included`);
-  const { id } = await until("worker-1 has reconnected", () => sessionOf(server, "worker-1"));
-  await until("both connections are counted", async () => (await server.get("traffic")).clients.filter(({ session }) => session === id).length > 1);
-  await open(page, "traffic", "Traffic");
-  assert.equal(await rows(page, "Busiest clients").filter({ hasText: id }).count(), 1, "a session has one row");
+  await mergesConnections(page, server);
   await warnsOfUnseenClients(page, leader);
   step("the leader is killed");
 
@@ -320,6 +317,20 @@ async function warnsOfUnseenClients(page, leader) {
   await choose(page, page.locator("li", { hasText: "Holder" }).first(), "Close session…");
   await sees(page, `The console cannot see the clients of Server ${leader.id}.`);
   await button(dialog(page), "Cancel").click();
+  await page.unrouteAll({ behavior: "wait" });
+}
+
+/** Clients keep their connections during an election, so a second connection of each session is added to the response. */
+async function mergesConnections(page, server) {
+  const { id } = await until("worker-1 is connected", () => sessionOf(server, "worker-1"));
+  await page.route(/\/api\/v1\/traffic/, async (route) => {
+    const response = await route.fetch();
+    const json = await response.json();
+    json.clients.push(...json.clients.map((client) => ({ ...client, address: "127.0.0.1:1" })));
+    await route.fulfill({ response, json });
+  });
+  await open(page, "traffic", "Traffic");
+  assert.equal(await rows(page, "Busiest clients").filter({ hasText: id }).count(), 1, "a session has one row");
   await page.unrouteAll({ behavior: "wait" });
 }
 
