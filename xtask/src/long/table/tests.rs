@@ -120,6 +120,14 @@ fn table_has_every_clickhouse_check() {
 }
 
 #[test]
+fn table_has_every_application() {
+    let entries = fs::read_dir(workspace().root().join("testing/applications")).unwrap();
+    let tests = entries.map(Result::unwrap).filter(|entry| entry.path().join("scenario.py").exists());
+    let names: Vec<_> = tests.map(|entry| entry.file_name().into_string().unwrap()).collect();
+    assert_same(zabra::APPLICATIONS.map(|(name, _)| name), names.iter().map(String::as_str));
+}
+
+#[test]
 fn table_has_every_console_test() {
     let entries = fs::read_dir(workspace().root().join("testing/console")).unwrap();
     let files: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();

@@ -15,11 +15,28 @@ pub(super) const INTEROP_SUITES: [(&str, &str); 4] = [
 pub(super) const CLICKHOUSE_CHECKS: [(&str, &str); 3] =
     [("requests", "requests large"), ("failover", "failover"), ("mixed", "mixed")];
 
+/// The applications of `testing/applications/run`, each with its test and the guide that the test reads.
+pub(super) const APPLICATIONS: [(&str, [&str; 2]); 1] = [
+    ("openstack", ["testing/applications/openstack", "docs/applications/openstack.md"]),
+];
+
 const DRILL_SEEDS: usize = 200;
 const DRILL_SEEDS_PER_PIECE: usize = 20;
 
 pub(super) fn pieces() -> Vec<Piece> {
-    [sim(), interop(), crash(), ensemble(), chaos(), drills(), recipes(), performance(), python()].concat()
+    [
+        sim(),
+        interop(),
+        crash(),
+        ensemble(),
+        chaos(),
+        drills(),
+        recipes(),
+        applications(),
+        performance(),
+        python(),
+    ]
+    .concat()
 }
 
 /// Returns one piece for each name and its arguments, which run a harness. A debug build suffices to drive servers.
@@ -134,6 +151,32 @@ fn drills() -> Vec<Piece> {
 fn recipes() -> Vec<Piece> {
     let runs = [("recipes/contention", "--quick"), ("recipes/rehearse", "rehearse")];
     harness(&release_zabra().zookeeper_clients(), "zabra-contention", &runs)
+}
+
+fn applications() -> Vec<Piece> {
+    let shared = release_zabra().root().programs(&["python3", "ip", "mount", "unshare"]).paths(&[
+        "testing/applications/__init__.py",
+        "testing/applications/rig",
+        "testing/applications/run",
+        "testing/interop/harness.py",
+    ]);
+    let mut pieces = Vec::new();
+    for (name, paths) in APPLICATIONS {
+        let programs: &[&'static str] = match name {
+            "openstack" => &[],
+            "patroni" => &["micromamba"],
+            "storm" => &["java", "javac", "mvn", "nft"],
+            _ => &["java", "javac", "mvn"],
+        };
+        let command = format!("testing/applications/run {name}");
+        let template =
+            shared.clone().programs(programs).paths(&paths).prepare(format!("{command} --install"));
+        pieces.push(template.run(format!("applications/{name}"), &command));
+        let migration =
+            template.run(format!("applications/migrate/{name}"), format!("{command} --servers migrate"));
+        pieces.push(migration.zookeeper().paths(&["testing/interop/pom.xml"]));
+    }
+    pieces
 }
 
 fn performance() -> Vec<Piece> {

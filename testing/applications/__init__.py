@@ -1,0 +1,1 @@
+"""Tests of real applications on a three-server ensemble."""

@@ -1,0 +1,112 @@
+"""Assertions, waiting and background work."""
+
+import http.client
+import json
+import threading
+import time
+import urllib.request
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+
+TIMEOUT = 180
+STARTED = time.monotonic()
+# Each process adds a check that raises CheckError after a crash, so that `wait` fails at once.
+CRASH_CHECKS: list[Callable[[], None]] = []
+
+
+class CheckError(Exception):
+    """The test has failed."""
+
+
+class UnavailableError(Exception):
+    """The application has refused a request, which it may do while it starts or fails over."""
+
+
+def say(message: str) -> None:
+    print(f"{time.monotonic() - STARTED:5.0f} s  {message}", flush=True)
+
+
+def expect(what: str, actual: object, expected: object) -> None:
+    if actual != expected:
+        raise CheckError(f"{what}: expected {expected!r}, got {actual!r}")
+
+
+def wait(what: str, condition: Callable[[], T | None]) -> T:
+    """Polls `condition` until its result is true, and returns that result."""
+    deadline = time.monotonic() + TIMEOUT
+    while True:
+        for check in CRASH_CHECKS:
+            check()
+        reason = ""
+        try:
+            if result := condition():
+                return result
+        except UnavailableError as error:
+            reason = f": {error}"
+        if time.monotonic() > deadline:
+            raise CheckError(f"timed out after {TIMEOUT} s while waiting for {what}{reason}")
+        time.sleep(0.5)
+
+
+def fetch(
+    url: str, body: bytes | None = None, content_type: str = "application/json", method: str | None = None
+) -> Any:
+    """Returns the JSON response. The default method is GET, or POST if there is a body."""
+    request = urllib.request.Request(url, body, {"Content-Type": content_type}, method=method)
+    try:
+        with urllib.request.urlopen(request, timeout=60) as response:
+            return json.load(response)
+    except (OSError, http.client.HTTPException, json.JSONDecodeError) as error:
+        raise UnavailableError(f"{url}: {error}") from error
+
+
+class Workload:
+    """Calls `step` with 0, 1, 2 and so on in a thread. Repeats a step that the application refuses."""
+
+    def __init__(self, step: Callable[[int], object], pause: float = 0.2) -> None:
+        self.done = 0
+        self.refused = 0
+        self._step = step
+        self._pause = pause
+        self._error: Exception | None = None
+        self._stop = threading.Event()
+        self._thread = threading.Thread(target=self._run, daemon=True)
+        self._thread.start()
+        self.advance()
+
+    def _attempt(self) -> bool:
+        try:
+            self._step(self.done)
+        except UnavailableError:
+            self.refused += 1
+            raise
+        return True
+
+    def _run(self) -> None:
+        try:
+            # The pause limits the load, so that the application's timeouts do not depend on the machine.
+            while not self._stop.wait(self._pause):
+                wait(f"step {self.done} of the workload", self._attempt)
+                self.done += 1
+        except Exception as error:
+            self._error = error
+
+    def _check(self) -> int:
+        if self._error:
+            raise self._error
+        return self.done
+
+    def advance(self) -> None:
+        """Waits until several steps have both started and finished."""
+        target = self.done + 5
+        wait("the workload to advance", lambda: self._check() >= target)
+
+    def finish(self) -> int:
+        """Stops after the current step, and returns the number of steps."""
+        self.advance()
+        self._stop.set()
+        self._thread.join()
+        say(f"the workload finished {self.done} steps, and repeated {self.refused} attempts")
+        return self._check()

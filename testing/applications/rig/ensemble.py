@@ -1,0 +1,138 @@
+"""Three servers with the timeouts of ZooKeeper's sample configuration."""
+
+import base64
+import importlib
+import json
+import re
+import socket
+import subprocess
+from collections.abc import Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from .checks import CheckError, UnavailableError, expect, say, wait
+
+# The module has no type annotations.
+harness: Any = importlib.import_module("interop.harness")
+
+SERVERS = "zk1:2181,zk2:2181,zk3:2181"
+HOSTS = "127.0.0.1 localhost\n127.0.1.1 zk1\n127.0.1.2 zk2\n127.0.1.3 zk3\n"
+
+
+@dataclass(frozen=True)
+class Znode:
+    data: bytes
+    owner: str | None
+
+
+def srvr(n: int) -> str:
+    try:
+        with socket.create_connection((f"zk{n}", 2181), timeout=10) as connection:
+            connection.sendall(b"srvr")
+            return connection.makefile().read()
+    except OSError as error:
+        raise UnavailableError(f"zk{n}: {error}") from error
+
+
+class Ensemble:
+    def __init__(self, kind: str, home: Path, settings: dict[str, str]) -> None:
+        """`kind` is "zabra", "zookeeper", or "migrate" for ZooKeeper servers that `disrupt` replaces with Zabra."""
+        self._kind = kind
+        self._home = home
+        self._config: dict[str, str | None] = {
+            # None removes the harness's value, which leaves the server's default.
+            "maxClientCnxns": None,
+            "4lw.commands.whitelist": None,
+            "tickTime": "2000",
+            **{f"server.{n}": f"zk{n}:2888:3888" for n in (1, 2, 3)},
+            **settings,
+        }
+        self._seen: dict[str, Znode] = {}
+        self._members = {n: self._start(n, is_zabra=kind == "zabra") for n in (1, 2, 3)}
+        self._leader()
+
+    def _start(self, n: int, is_zabra: bool) -> Any:
+        data = self._home / f"server{n}"
+        data.mkdir(exist_ok=True)
+        (data / "myid").write_text(str(n))
+        config = {**self._config, "clientPortAddress": f"zk{n}"}
+        server = harness.server("zabra" if is_zabra else "genuine", data_dir=data, port=2181, config=config)
+        server.log_path = self._home / f"server{n}.log"
+        return server.start(wait=False)
+
+    def _leader(self) -> int:
+        """Waits until all members are serving, and returns the leader's id."""
+
+        def find() -> int | None:
+            for member in self._members.values():
+                if reason := member.died():
+                    raise CheckError(reason)
+            replies = {n: srvr(n) for n in self._members}
+            leaders = [n for n, reply in replies.items() if "Mode: leader" in reply]
+            return leaders[0] if leaders and all("Mode:" in reply for reply in replies.values()) else None
+
+        return wait("all three servers to serve", find)
+
+    def disrupt(self, advance: Callable[[], object], kept: str | None = None) -> None:
+        """Kills the leader and then each other member, so that every client loses its connection at least once.
+
+        `advance` waits for the application to make progress. It runs while each member is down.
+        The ephemeral znodes whose paths match the regular expression `kept` must keep their sessions.
+        """
+
+        def owners() -> dict[str, str]:
+            tree = self.tree()
+            return {path: node.owner for path, node in tree.items() if node.owner and kept and re.match(kept, path)}
+
+        before = owners()
+        expect(f"ephemeral znodes match {kept}", bool(before), bool(kept))
+        if self._kind == "migrate":
+            leader = self._leader()
+            for n in sorted(self._members, key=lambda n: n == leader):
+                self._members[n].stop()
+                self._members[n] = self._start(n, is_zabra=True)
+                self._leader()
+                advance()
+                say(f"replaced ZooKeeper with Zabra on server {n}")
+        leader = self._leader()
+        for n in sorted(self._members, key=lambda n: n != leader):
+            role = "the leader" if n == self._leader() else "a follower"
+            self._members[n].kill()
+            say(f"killed server {n}, {role}")
+            advance()
+            self._members[n] = self._start(n, is_zabra=self._kind != "zookeeper")
+        self._leader()
+        expect("ephemeral znodes and their sessions after the kills", owners(), before)
+
+    def tree(self, root: str = "/") -> dict[str, Znode]:
+        """Reads a subtree, and remembers its znodes for `check_guide`."""
+
+        def export() -> Any:
+            command = [harness.zabra_binary(), "shell", "-s", SERVERS, "export", root]
+            result = subprocess.run(command, capture_output=True, text=True, timeout=60)
+            if result.returncode:
+                raise UnavailableError(result.stderr)
+            return json.loads(result.stdout)
+
+        tree = {}
+        for node in wait(f"an export of {root}", export)["nodes"]:
+            data = base64.b64decode(node["dataBase64"]) if "dataBase64" in node else (node["data"] or "").encode()
+            tree[node["path"]] = Znode(data, node.get("ephemeralOwner"))
+        self._seen |= tree
+        return tree
+
+    def check_guide(self, guide: Path) -> None:
+        """Checks that each znode in the guide's table has existed, with the type that the table states."""
+        self.tree()
+        listing = (f"{path} {len(node.data)} bytes {node.owner or ''}\n" for path, node in self._seen.items())
+        (self._home / "znodes.txt").write_text("".join(sorted(listing)))
+        rows = re.findall(r"(?m)^\| `(/\S*)` \| (\w+) \|", guide.read_text())
+        if not rows:
+            raise CheckError(f"{guide} has no table of znodes")
+        for path, kind in rows:
+            pattern = re.sub(r"<\w+>", "[^/]+", re.escape(path))
+            found = [node for name, node in self._seen.items() if re.fullmatch(pattern, name)]
+            if {"ephemeral" if node.owner else "persistent" for node in found} != {kind}:
+                raise CheckError(f"{guide} lists {path} as {kind}, which does not match znodes.txt")
+        say(f"found the {len(rows)} znodes that the guide lists")
