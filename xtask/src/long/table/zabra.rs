@@ -16,10 +16,11 @@ pub(super) const CLICKHOUSE_CHECKS: [(&str, &str); 3] =
     [("requests", "requests large"), ("failover", "failover"), ("mixed", "mixed")];
 
 /// The applications of `testing/applications/run`, each with its test and the guide that the test reads.
-pub(super) const APPLICATIONS: [(&str, [&str; 2]); 3] = [
+pub(super) const APPLICATIONS: [(&str, [&str; 2]); 4] = [
     ("kafka", ["testing/applications/kafka", "docs/applications/kafka.md"]),
     ("openstack", ["testing/applications/openstack", "docs/applications/openstack.md"]),
     ("patroni", ["testing/applications/patroni", "docs/applications/patroni.md"]),
+    ("solr", ["testing/applications/solr", "docs/applications/solr.md"]),
 ];
 
 const DRILL_SEEDS: usize = 200;
