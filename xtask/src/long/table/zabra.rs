@@ -16,7 +16,8 @@ pub(super) const CLICKHOUSE_CHECKS: [(&str, &str); 3] =
     [("requests", "requests large"), ("failover", "failover"), ("mixed", "mixed")];
 
 /// The applications of `testing/applications/run`, each with its test and the guide that the test reads.
-pub(super) const APPLICATIONS: [(&str, [&str; 2]); 4] = [
+pub(super) const APPLICATIONS: [(&str, [&str; 2]); 5] = [
+    ("hadoop", ["testing/applications/hadoop", "docs/applications/hadoop.md"]),
     ("kafka", ["testing/applications/kafka", "docs/applications/kafka.md"]),
     ("openstack", ["testing/applications/openstack", "docs/applications/openstack.md"]),
     ("patroni", ["testing/applications/patroni", "docs/applications/patroni.md"]),
