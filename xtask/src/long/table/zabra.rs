@@ -16,8 +16,9 @@ pub(super) const CLICKHOUSE_CHECKS: [(&str, &str); 3] =
     [("requests", "requests large"), ("failover", "failover"), ("mixed", "mixed")];
 
 /// The applications of `testing/applications/run`, each with its test and the guide that the test reads.
-pub(super) const APPLICATIONS: [(&str, [&str; 2]); 5] = [
+pub(super) const APPLICATIONS: [(&str, [&str; 2]); 6] = [
     ("hadoop", ["testing/applications/hadoop", "docs/applications/hadoop.md"]),
+    ("hbase", ["testing/applications/hbase", "docs/applications/hbase.md"]),
     ("kafka", ["testing/applications/kafka", "docs/applications/kafka.md"]),
     ("openstack", ["testing/applications/openstack", "docs/applications/openstack.md"]),
     ("patroni", ["testing/applications/patroni", "docs/applications/patroni.md"]),
