@@ -16,7 +16,8 @@ pub(super) const CLICKHOUSE_CHECKS: [(&str, &str); 3] =
     [("requests", "requests large"), ("failover", "failover"), ("mixed", "mixed")];
 
 /// The applications of `testing/applications/run`, each with its test and the guide that the test reads.
-pub(super) const APPLICATIONS: [(&str, [&str; 2]); 7] = [
+pub(super) const APPLICATIONS: [(&str, [&str; 2]); 8] = [
+    ("dubbo", ["testing/applications/dubbo", "docs/applications/dubbo.md"]),
     ("flink", ["testing/applications/flink", "docs/applications/flink.md"]),
     ("hadoop", ["testing/applications/hadoop", "docs/applications/hadoop.md"]),
     ("hbase", ["testing/applications/hbase", "docs/applications/hbase.md"]),
