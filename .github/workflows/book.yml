@@ -24,8 +24,12 @@ jobs:
           init-shell: none
       - name: Install the version of mdBook that the gate uses
         run: |
-          micromamba create -q -y -p .tools --override-channels -c conda-forge "$(grep -o 'mdbook=[0-9.]*' .ci/install)"
+          package=$(grep -o 'mdbook=[0-9.]*' .ci/install)
+          micromamba create -q -y -p "$PWD/.tools" --override-channels -c conda-forge "$package"
       - run: cargo xtask book --source-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_SHA"
+        env:
+          # The page for missing addresses needs the site's path to find its styles.
+          MDBOOK_OUTPUT__HTML__SITE_URL: /${{ github.event.repository.name }}/
       - uses: actions/upload-pages-artifact@v4
         with:
           path: target/book

@@ -1,4 +1,4 @@
-"""Prints the CPU use of each running VM, and raises an alert for each VM that exceeds a limit.
+"""Prints the CPU use of each running VM, and raises an alert for each VM that reaches a limit.
 
 Usage: python3 cpu_alert.py PERCENT
 
@@ -24,8 +24,8 @@ def main() -> None:
         # A VM that has just started has no measurement yet.
         used = vm.get("cpuused")
         print(f"{vm['name']}: {used or 'not measured yet'}")
-        description = f"VM {vm['name']} uses more than {limit:g}% of its CPUs."
-        if used and float(used.rstrip("%")) > limit and description not in active:
+        description = f"VM {vm['name']} uses at least {limit:g}% of its CPUs."
+        if used and float(used.rstrip("%")) >= limit and description not in active:
             cloud.generateAlert(type=ALERT_TYPE, name=vm["name"], description=description)
 
 

@@ -6,10 +6,12 @@ Needs `pip install kazoo`.
 """
 
 import argparse
+import contextlib
 import json
 import threading
 
 from kazoo.client import KazooClient  # type: ignore[import-not-found]
+from kazoo.exceptions import NoNodeError  # type: ignore[import-not-found]
 
 
 def main() -> None:
@@ -26,11 +28,15 @@ def main() -> None:
     def notify(_event: object) -> None:
         changed.set()
 
-    while not (client.exists(path, watch=notify) and (vms := client.get_children(path, watch=notify))):
-        changed.wait()
+    while True:
         changed.clear()
-    for vm in vms:
-        instance = json.loads(client.get(f"{path}/{vm}")[0])
+        # The mirror may remove a znode between two reads. One of the watches then fires.
+        with contextlib.suppress(NoNodeError):
+            if client.exists(path, watch=notify) and (vms := client.get_children(path, watch=notify)):
+                instances = [json.loads(client.get(f"{path}/{vm}")[0]) for vm in vms]
+                break
+        changed.wait()
+    for instance in instances:
         print(instance["name"], instance["address"])
     client.stop()
 

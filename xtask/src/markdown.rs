@@ -40,7 +40,8 @@ impl Page {
     pub(crate) fn parse_html(html: &str) -> Self {
         let mut page = Self::default();
         for (number, line) in html.lines().enumerate() {
-            for tag in line.split('<').skip(1).filter_map(|rest| Some(rest.split_once('>')?.0)) {
+            let tags = line.split('<').skip(1).filter_map(|rest| Some(rest.split_once('>')?.0));
+            for tag in tags.filter(|tag| !tag.starts_with("base ")) {
                 page.links.extend(attributes(tag, ["href", "src"]).map(|url| (number + 1, url.to_owned())));
                 page.anchors.extend(attributes(tag, ["id", "name"]).map(str::to_lowercase));
             }
