@@ -26,7 +26,7 @@ fn table<'a>(
         noisy |= line.noisy();
     }
     if noisy {
-        text += "\n† Other processes or the hypervisor took over 0.1 cores in too many rounds, so these figures are less reliable.\n";
+        text += "\n† Other processes or the hypervisor used more than 0.1 cores in too many rounds, so these figures are less reliable.\n";
     }
     text
 }
