@@ -2,7 +2,7 @@
 
 use std::ffi::OsString;
 
-use clap::{Arg, Args, Command};
+use clap::{Arg, ArgAction, Args, Command};
 
 use crate::command_line::HELP;
 use crate::commands::all;
@@ -22,13 +22,19 @@ pub fn clap_command() -> Command {
     let commands = all().into_iter().map(|command| {
         let dry_run = command.grammar.destructive.then_some(&DRY_RUN);
         let options = command.grammar.options.iter().chain([&JSON]).chain(dry_run).map(|option| {
-            let arg = Arg::new(option.name).help(option.help).num_args(usize::from(option.value.is_some()));
+            let arg = Arg::new(option.name).help(option.help);
+            let arg = if option.value.is_some() { arg } else { arg.action(ArgAction::SetTrue) };
             match option.name.chars().next() {
                 Some(letter) if option.name.len() == 1 => arg.short(letter),
                 _ => arg.long(option.name),
             }
         });
-        Command::new(command.name).about(command.about).args(options).disable_help_flag(true)
+        let usage = format!("zabra shell {} {}", command.name, command.usage).trim_end().to_owned();
+        Command::new(command.name)
+            .about(command.about)
+            .override_usage(usage)
+            .args(options)
+            .disable_help_flag(true)
     });
     Command::new("shell")
         .about("Run client commands against a server")
@@ -39,7 +45,7 @@ pub fn clap_command() -> Command {
                 .value_name("SERVER")
                 .help("Server addresses, as host:port"),
         )
-        .arg(Arg::new("json").long("json").num_args(0).help("Print results as JSON"))
+        .arg(Arg::new("json").long("json").action(ArgAction::SetTrue).help("Print results as JSON"))
         .subcommands(commands)
         .disable_help_subcommand(true)
 }

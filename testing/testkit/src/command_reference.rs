@@ -30,6 +30,12 @@ pub fn check_command_reference(command: &clap::Command, path: &Path) {
     // `clap_markdown` emits level-6 headings, which would add three entries per command to the page's
     // outline.
     let commands = escape_tags(&commands.replace("###### ", ""));
+    // `clap_markdown` also puts the parent commands before a usage text that already names them.
+    let lines = commands.lines().map(|line| match line.rfind(&format!(" {name} ")) {
+        Some(at) if line.starts_with("**Usage:**") => format!("**Usage:** `{}\n", &line[at + 1..]),
+        _ => format!("{line}\n"),
+    });
+    let commands: String = lines.collect();
     let page = format!(
         "# The `{name}` command\n\nThis page is generated from the program's help. `{name} COMMAND --help` prints \
          the same text.\n\n## {}\n",
