@@ -16,7 +16,7 @@ pub(super) const CLICKHOUSE_CHECKS: [(&str, &str); 3] =
     [("requests", "requests large"), ("failover", "failover"), ("mixed", "mixed")];
 
 /// The applications of `testing/applications/run`, each with its test and the guide that the test reads.
-pub(super) const APPLICATIONS: [(&str, [&str; 2]); 9] = [
+pub(super) const APPLICATIONS: [(&str, [&str; 2]); 10] = [
     ("dubbo", ["testing/applications/dubbo", "docs/applications/dubbo.md"]),
     ("flink", ["testing/applications/flink", "docs/applications/flink.md"]),
     ("hadoop", ["testing/applications/hadoop", "docs/applications/hadoop.md"]),
@@ -26,6 +26,7 @@ pub(super) const APPLICATIONS: [(&str, [&str; 2]); 9] = [
     ("patroni", ["testing/applications/patroni", "docs/applications/patroni.md"]),
     ("solr", ["testing/applications/solr", "docs/applications/solr.md"]),
     ("spark", ["testing/applications/spark", "docs/applications/spark.md"]),
+    ("storm", ["testing/applications/storm", "docs/applications/storm.md"]),
 ];
 
 const DRILL_SEEDS: usize = 200;
