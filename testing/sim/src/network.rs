@@ -450,7 +450,8 @@ impl Network {
             delay += retransmission;
             retransmission = RETRANSMISSION_MAX.min(retransmission * 2);
         }
-        if !self.spikes.1.is_zero() && !(is_client && self.spares_clients) && rng.one_in(self.spikes.0) {
+        let is_spared = is_client && self.spares_clients;
+        if !self.spikes.1.is_zero() && !is_spared && rng.one_in(self.spikes.0) {
             delay += between(rng, Duration::ZERO, self.spikes.1);
         }
         delay
