@@ -26,10 +26,10 @@ class Znode:
     owner: str | None
 
 
-def srvr(n: int) -> str:
+def ask(n: int, word: str) -> str:
     try:
         with socket.create_connection((f"zk{n}", 2181), timeout=10) as connection:
-            connection.sendall(b"srvr")
+            connection.sendall(word.encode())
             return connection.makefile().read()
     except OSError as error:
         raise UnavailableError(f"zk{n}: {error}") from error
@@ -43,10 +43,10 @@ class Ensemble:
         self._config: dict[str, str | None] = {
             # None removes the harness's value, which leaves the server's default.
             "maxClientCnxns": None,
-            "4lw.commands.whitelist": None,
             "tickTime": "2000",
             **{f"server.{n}": f"zk{n}:2888:3888" for n in (1, 2, 3)},
             **settings,
+            "4lw.commands.whitelist": f"cons,{settings.get('4lw.commands.whitelist', 'srvr')}",
         }
         self._seen: dict[str, Znode] = {}
         self._members = {n: self._start(n, is_zabra=kind == "zabra") for n in (1, 2, 3)}
@@ -68,7 +68,7 @@ class Ensemble:
             for member in self._members.values():
                 if reason := member.died():
                     raise CheckError(reason)
-            replies = {n: srvr(n) for n in self._members}
+            replies = {n: ask(n, "srvr") for n in self._members}
             leaders = [n for n, reply in replies.items() if "Mode: leader" in reply]
             return leaders[0] if leaders and all("Mode:" in reply for reply in replies.values()) else None
 
@@ -103,6 +103,13 @@ class Ensemble:
             advance()
             self._members[n] = self._start(n, is_zabra=self._kind != "zookeeper")
         self._leader()
+
+        # The znodes of a client that never reconnects would also remain, for a whole session timeout.
+        def have_reconnected() -> bool:
+            connections = "".join(ask(n, "cons") for n in self._members)
+            return all(f"sid={session}," in connections for session in before.values())
+
+        wait("the sessions that own these znodes to reconnect", have_reconnected)
         expect("ephemeral znodes and their sessions after the kills", owners(), before)
 
     def tree(self, root: str = "/") -> dict[str, Znode]:
