@@ -123,6 +123,7 @@ async function clientPages(page, { servers }) {
 
   await open(page, "traffic", "Traffic");
   await rows(page, "Busiest clients").filter({ hasText: `Server ${servers[1].id}` }).getByRole("link", { name: "/services/checkout" }).waitFor();
+  await rows(page, "Busiest clients").getByRole("link", { name: "digest:worker-2" }).waitFor();
   await rows(page, "Busiest znodes").filter({ hasText: "/config/flags" }).waitFor();
   await rows(page, "Busiest parents").filter({ hasText: "/config/*" }).waitFor();
   await checkPage(page, "traffic");
@@ -156,8 +157,7 @@ async function login(page, { server }) {
   await choose(page, tile(page, "/locks/orders").locator("li").first(), "Release…");
   await checkPage(page, "login");
   await logIn(page, "ann", "secret");
-  await sees(page, "This needs a verified login.");
-  await button(page, "Log in as another user").click();
+  await dialog(page).getByRole("alert").getByText("Wrong password, or this user is not an administrator.").waitFor();
   await logIn(page, "admin", PASSWORD);
   await sees(page, "Release this lock?");
   await button(dialog(page), "Cancel").click();
@@ -207,9 +207,18 @@ async function limitClient(page, { server, servers }) {
 
 /** The session belongs to another member than the console. */
 async function closeSession(page, { server }) {
+  await open(page, "queues", "Locks");
+  await choose(page, tile(page, "/election/scheduler").locator("li", { hasText: "Leader" }), "Close session…");
+  await dialog(page).locator(".facts > div", { has: page.getByText("Releases", { exact: true }) }).getByText("/election/scheduler", { exact: true }).waitFor();
+  await button(dialog(page), "Cancel").click();
+
   const { id } = await sessionOf(server, "worker-3");
   await open(page, `sessions/${id}`, "127.0.0.1");
   await button(page, "Close session").click();
+  const fact = (label) => dialog(page).locator(".facts > div", { hasText: label });
+  await fact("Stops waiting for").getByText("/pool", { exact: true }).waitFor();
+  await fact("Deletes").getByText("/services/checkout/checkout-3").waitFor();
+  await fact("Identity").getByText("digest:worker-3").waitFor();
   await checkPage(page, "close-session");
   await button(dialog(page), "Close session").click();
   await sees(page, "This session does not exist");
@@ -222,6 +231,7 @@ async function backUp(page, { ensemble, server }) {
   await button(page, "Back up").click();
   await checkPage(page, "backup");
   const [download] = await Promise.all([page.waitForEvent("download"), button(dialog(page), "Download backup").click()]);
+  assert.match(download.suggestedFilename(), /^zabra-\d{4}-\d\d-\d\dT\d{6}Z\.backup$/);
   const file = join(ensemble.home, download.suggestedFilename());
   await download.saveAs(file);
   ensemble.tells("restore", file, "--path", "/config", "--as", "/restored", "--yes", "--server", server.address);
@@ -261,10 +271,7 @@ async function failures(page, { server, servers, leader }) {
   await checkPage(page, "server-down");
   await open(page, "sessions", "Sessions");
   await sees(page, `Server ${leader.id} is not included`);
-  const { id } = await until("worker-1 has reconnected", () => sessionOf(server, "worker-1"));
-  await until("both connections are counted", async () => (await server.get("traffic")).clients.filter(({ session }) => session === id).length > 1);
-  await open(page, "traffic", "Traffic");
-  assert.equal(await rows(page, "Busiest clients").filter({ hasText: id }).count(), 1, "a session has one row");
+  await mergesConnections(page, server);
   await warnsOfUnseenClients(page, leader);
   step("the leader is killed");
 
@@ -313,6 +320,20 @@ async function warnsOfUnseenClients(page, leader) {
   await page.unrouteAll({ behavior: "wait" });
 }
 
+/** Clients keep their connections during an election, so a second connection of each session is added to the response. */
+async function mergesConnections(page, server) {
+  const { id } = await until("worker-1 is connected", () => sessionOf(server, "worker-1"));
+  await page.route(/\/api\/v1\/traffic/, async (route) => {
+    const response = await route.fetch();
+    const json = await response.json();
+    json.clients.push(...json.clients.map((client) => ({ ...client, address: "127.0.0.1:1" })));
+    await route.fulfill({ response, json });
+  });
+  await open(page, "traffic", "Traffic");
+  assert.equal(await rows(page, "Busiest clients").filter({ hasText: id }).count(), 1, "a session has one row");
+  await page.unrouteAll({ behavior: "wait" });
+}
+
 /** A new standalone server, whose pages are all empty. */
 async function standalone(page, { server }) {
   await page.goto(`${server.url}/console/`);
@@ -346,6 +367,34 @@ async function remote(page, { server }) {
   await button(page, "admin").click();
   await button(dialog(page), "Log out").click();
   await page.locator(".needs-login main:empty").waitFor();
+}
+
+/** The history names the super user once, although the server gives that user two identities. */
+async function superUser(page, { server }) {
+  await server.change("POST", "node", { path: "/by-super", data: "" }, { Authorization: "digest super:secret" });
+  await page.goto(`${server.url}/console/#/tree/by-super?history`);
+  await sees(page, "by super from 127.0.0.1");
+}
+
+/** The link from `zabra console` logs in once, and leaves no password in the browser. */
+async function loginLink(page, { ensemble, server }) {
+  const link = ensemble.tells("console", "--server", server.address, "--auth", "digest:super:secret").trim();
+  await page.goto(link);
+  await button(page, "super").waitFor();
+  assert.equal(page.url(), `${server.url}/console/#/`);
+  assert.match(await page.evaluate(() => sessionStorage.getItem("login")), /^Bearer /);
+  await button(page, "Back up").click();
+  await sees(page, "Download a backup?");
+  await button(dialog(page), "Cancel").click();
+  await button(page, "super").click();
+  await button(dialog(page), "Log out").click();
+  await page.goto(link);
+  await sees(page, "This login link has expired or has been used.");
+  await button(page, "Log in").click();
+  await logIn(page, "super", "wrong");
+  await sees(page, "Wrong password, or this user is not an administrator.");
+  await button(page, "super (unverified)").click();
+  await button(dialog(page), "Log out").click();
 }
 
 /** A read-only console offers no changes, before or after a login. */
@@ -404,6 +453,10 @@ export async function test(browser) {
     await standalone(page, rig);
     await remote(page, rig);
   });
+  await withEnsemble(browser, 1, async (page, rig) => {
+    await loginLink(page, rig);
+    await superUser(page, rig);
+  }, ["DigestAuthenticationProvider.superDigest=super:lK75jTNcA+U9vtVEw5vB51mj/w4="]);
   await withEnsemble(browser, 1, readOnly, ["admin.console=read-only"]);
 }
 

@@ -25,6 +25,16 @@ export const serverLink = (id) => (id === null ? "–" : h("a", { href: serverHr
 /** @type {(path: string, text?: string) => HTMLElement} */
 export const pathLink = (path, text = path) => h("a", { class: "mono", href: hrefOf(path) }, text);
 
+/**
+ * Returns the identities that a client has logged in with. The server adds `super` to a super user's own identity.
+ * @param {string[]} identities
+ */
+export function loginsOf(identities) {
+  const logins = identities.filter((identity) => !identity.startsWith("ip:"));
+  const own = logins.filter((identity) => !/^super(:|$)/.test(identity));
+  return own.length > 0 ? own : logins;
+}
+
 /** @param {string} text */
 export const capitalized = (text) => text.charAt(0).toUpperCase() + text.slice(1);
 /** @param {string} text */
@@ -66,4 +76,14 @@ export const MAY_BE_CONNECTED = "A client marked “No known connection” may b
 export function missingSources(sources, effect = "") {
   const lines = sources.flatMap(({ server, missingBecause }) => (missingBecause ? [`${serverName(server)} is not included: ${missingBecause.replace(/\.$/, "")}.`] : []));
   return lines.length > 0 && h("div", { key: "missing" }, notice("warn", "Incomplete data.", [...lines, effect].join(" ").trim()));
+}
+
+/**
+ * Returns the lock in which a semaphore's waiters queue. Curator and kazoo keep it next to the leases.
+ * @param {import("./locks.js").Queue} queue
+ * @param {Map<string, import("./locks.js").Queue>} byPath
+ */
+export function waitingRoomOf({ kind, path }, byPath) {
+  if (kind !== "semaphore") return undefined;
+  return byPath.get(path.endsWith("/leases") ? path.replace(/leases$/, "locks") : "") ?? byPath.get(`${path}-__lock__`);
 }

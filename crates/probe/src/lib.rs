@@ -25,6 +25,9 @@ const CONNECT_TIMED_OUT: &str = "timed out";
 /// The error message for a refused connection. Scripts match it in the output of `zabra status --json`.
 pub const REFUSED: &str = "nobody listens";
 
+/// The start of the operating system's message for a host on the local network that is off.
+const NO_ROUTE: &str = "No route to host";
+
 /// The error message for a server that does not respond in time.
 pub const NO_ANSWER: &str = "no answer";
 
@@ -76,9 +79,24 @@ impl ProbeResult {
         self.srvr_fields().map(|facts| facts.mode.as_str())
     }
 
+    /// Returns whether the server is serving clients as a member of an ensemble.
+    pub fn is_member(&self) -> bool {
+        matches!(self.mode(), Some("leader" | "follower" | "observer"))
+    }
+
     /// Returns whether the query timed out, in which case a server may or may not be running.
     pub fn is_timeout(&self) -> bool {
         matches!(self, Self::Unreachable(why) if why == CONNECT_TIMED_OUT || why == NO_ANSWER)
+    }
+
+    /// Returns whether the query failed for a reason that says nothing about the server's health, such as wrong TLS
+    /// settings or a host name that does not resolve.
+    pub fn is_unknown(&self) -> bool {
+        match self {
+            Self::Serving(_) | Self::NotServing | Self::Quarantined | Self::Shedding(_) => false,
+            Self::NotWhitelisted => true,
+            Self::Unreachable(why) => why != REFUSED && !why.starts_with(NO_ROUTE) && !self.is_timeout(),
+        }
     }
 
     /// Returns the `srvr` fields, if the server is serving.
@@ -108,6 +126,11 @@ impl fmt::Display for ProbeResult {
             Self::Unreachable(why) => why,
         })
     }
+}
+
+/// Returns a server's state as tables show it. `state` is a formatted [`ProbeResult`], which JSON output has unchanged.
+pub fn table_state(state: &str) -> String {
+    if state == REFUSED { "down" } else { state }.to_owned()
 }
 
 /// Sends `srvr` to the server at `address` (`host:port`).

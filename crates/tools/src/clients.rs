@@ -9,6 +9,7 @@ use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::table::aligned;
 use zabra_types::{LimitRule, SessionId};
 
+use crate::http::encode;
 use crate::remote::{Remote, ServerArguments};
 
 /// Subcommands of `zabra limit`.
@@ -28,8 +29,8 @@ Example: zabra limit set batch address=10.1.0.0/16 rate=500 -s zk1:2181,zk2:2181
         /// Selectors and limits
         #[arg(required = true, value_name = "KEY=VALUE")]
         rule: Vec<String>,
-        /// Lifetime of the rule
-        #[arg(long, default_value_t = 3600, value_parser = clap::value_parser!(u32).range(1..))]
+        /// Lifetime of the rule, in seconds or with a unit, such as 10m
+        #[arg(long, default_value_t = 3600, value_parser = zabra_cli::duration::seconds(1..=u32::MAX))]
         seconds: u32,
         #[command(flatten)]
         #[expect(missing_docs, reason = "a doc comment would replace the command's help text")]
@@ -155,13 +156,4 @@ fn describe(servers: &[Value]) -> String {
     }
     let table = if rows.len() > 1 { aligned(&rows) } else { "No limit rules.".to_owned() };
     format!("{}{notes}", table.trim_end())
-}
-
-/// Percent-encodes the value of a query parameter.
-fn encode(value: &str) -> String {
-    let encoded = |byte: u8| match byte.is_ascii_alphanumeric() {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    value.bytes().map(encoded).collect()
 }

@@ -14,7 +14,7 @@ pub mod bench;
 pub mod clients;
 mod confirm;
 pub mod connection_check;
-mod credentials;
+pub mod console;
 pub mod data;
 mod diff;
 pub mod digest;

@@ -181,7 +181,7 @@ fn five_servers_survive_two_failures_and_a_restart() {
     assert!(left.iter().all(|pid| !Path::new(&format!("/proc/{pid}")).exists()), "{left:?}");
     let status = zabra(&["ensemble", "status", "--dir"]).arg(&dir).output().unwrap();
     assert_eq!(status.status.code(), Some(1));
-    assert_eq!(stdout(&status).matches("nobody listens").count(), 6);
+    assert_eq!(stdout(&status).matches("  down\n").count(), 6);
 
     let up = Up::start(&dir, &[]);
     let again = up.wait_for(|state| count(state, "follower") == 4 && count(state, "observer") == 1);
@@ -224,6 +224,63 @@ fn local_ensemble_serves_the_web_console_and_lets_a_new_server_join() {
     assert_eq!((servers(&again).len(), pids(&again).len()), (3, 2));
     up.stop();
     assert!(!dir.join("server.3").exists());
+}
+
+#[test]
+fn console_command_prints_a_link_that_logs_in_as_the_super_user_of_the_local_ensemble() {
+    let temp = TempDir::new().unwrap();
+    let dir = temp.path().join("zabra-ensemble");
+    let up = Up::start(&dir, &["--servers", "2", "--port-base", "0"]);
+    let state = up.wait_for(|state| modes(state).len() == 2);
+    let console = |options: &[&str]| zabra(&["console"]).args(options).current_dir(&temp).output().unwrap();
+    let printed = stdout(&console(&[]));
+    let (page, ticket) = printed.trim_end().split_once("#ticket=").unwrap();
+    assert_eq!(page, servers(&state)[0]["console"]);
+    let address = page.strip_prefix("http://").unwrap().strip_suffix("/console/").unwrap().parse().unwrap();
+    let ask = |line: &str, token: &str| {
+        let head = http::head(line, &format!("Authorization: Bearer {token}\r\n"));
+        http::Response::read(http::send(address, &head)).json()
+    };
+    let entered = ask("POST /api/v1/enter", ticket);
+    let token = entered["token"].as_str().unwrap();
+    assert_eq!(ask("GET /api/v1/login", token)["mayBackUp"], true);
+
+    // A server that is named explicitly does not get the password from the file.
+    let named = console(&["-s", servers(&state)[0]["clients"].as_str().unwrap()]);
+    assert_eq!(stdout(&named), format!("{page}\n"));
+    let wrong = console(&["--auth", "digest:super:wrong"]);
+    assert!(wrong.status.code() == Some(1) && stderr(&wrong).contains("Wrong password"), "{wrong:?}");
+    assert!(up.stop().contains("zabra console --dir "));
+    assert!(stderr(&console(&["--dir", "zabra-ensemble"])).contains("is not running"));
+
+    let read = |file: &str| std::fs::read_to_string(dir.join(file)).unwrap();
+    let (log, auth) = (read("server.1/server.log"), read("zabra-auth"));
+    let password = auth.trim_end().rsplit(':').next().unwrap();
+    assert!(
+        !printed.contains(password) && [password, ticket, token].iter().all(|secret| !log.contains(secret))
+    );
+}
+
+#[test]
+fn restore_finds_the_files_and_the_servers_of_a_local_ensemble() {
+    let temp = TempDir::new().unwrap();
+    let dir = temp.path().join("zabra-ensemble");
+    let up = Up::start(&dir, &["--servers", "2", "--port-base", "0"]);
+    let state = up.wait_for(|state| modes(state).len() == 2);
+    let run = |place: &Path, words: &[&str]| {
+        let done = zabra(words).current_dir(place).output().unwrap();
+        assert!(done.status.success(), "{done:?}");
+        stdout(&done)
+    };
+    write(&servers(&state)[0], "/app");
+    let history = run(temp.path(), &["history", "/app"]);
+    let restore = ["restore", "--path", "/app", "--yes", "--zxid", history.split("  ").nth(1).unwrap()];
+    for (place, source) in [(temp.path(), &[][..]), (Path::new("/"), &[dir.to_str().unwrap()])] {
+        run(temp.path(), &["shell", "delete", "/app"]);
+        run(place, &[&restore, source].concat());
+        assert_kept(&servers(&state)[1], "/app");
+    }
+    up.stop();
 }
 
 #[test]
@@ -279,16 +336,39 @@ fn ask_command_fails_and_suggests_a_fix_if_the_server_refuses_the_four_letter_wo
     let state = up.wait_for(|state| state["serves"] == true);
     let server = servers(&state)[0]["clients"].as_str().unwrap();
     let ask = |word| zabra(&["ask", "--server", server, word]).output().unwrap();
-    assert!(ask("srvr").status.success());
-    let refused = ask("mntr");
+    assert_eq!(stdout(&ask("ruok")), "imok\n");
+    let sessions = zabra(&["shell", "-s", state["connect"].as_str().unwrap(), "sessions"]).output().unwrap();
+    assert!(stdout(&sessions).contains("  (127.0.0.1:") && sessions.stderr.is_empty(), "{sessions:?}");
+    let refused = ask("wchp");
     assert_eq!(refused.status.code(), Some(1));
-    assert_eq!(stdout(&refused), "mntr is not executed because it is not in the whitelist.\n");
-    for advice in ["4lw.commands.whitelist", "curl http://127.0.0.1:PORT/commands/mntr", "admin.serverPort"] {
+    assert_eq!(stdout(&refused), "wchp is not executed because it is not in the whitelist.\n");
+    for advice in ["4lw.commands.whitelist", "curl http://127.0.0.1:PORT/commands/wchp", "admin.serverPort"] {
         assert!(stderr(&refused).contains(advice), "{refused:?}");
     }
     assert!(
         stderr(&ask("svrr")).contains("does not recognize the four-letter word svrr; did you mean srvr?")
     );
+    up.stop();
+}
+
+#[test]
+fn status_finds_the_other_members_from_one_address() {
+    let temp = TempDir::new().unwrap();
+    let up = Up::start(&temp.path().join("ensemble"), &["--servers", "3", "--port-base", "0"]);
+    let state = up.wait_for(|state| modes(state).len() == 3);
+    let with_mode = |mode: &str| servers(&state).iter().find(|server| server["mode"] == mode).unwrap();
+    let leader = with_mode("leader")["clients"].as_str().unwrap().replace("127.0.0.1", "localhost");
+    let status = |options: &[&str]| zabra(&["status", &leader]).args(options).output().unwrap();
+    let all = status(&["--all"]);
+    assert_eq!(stdout(&all).matches(concat!("  Zabra ", env!("CARGO_PKG_VERSION"))).count(), 3, "{all:?}");
+    assert!(all.status.success() && stderr(&all).contains("3 of 3 voters are up"), "{all:?}");
+
+    kill("KILL", with_mode("follower")["pid"].as_u64().unwrap());
+    up.wait_for(|state| pids(state).len() == 2);
+    let all = status(&["--all"]);
+    assert!(all.status.code() == Some(1) && stdout(&all).contains("  down\n"), "{all:?}");
+    let one = status(&[]);
+    assert!(one.status.success() && stdout(&one).lines().count() == 2, "{one:?}");
     up.stop();
 }
 

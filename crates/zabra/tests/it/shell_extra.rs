@@ -430,7 +430,7 @@ fn watch_streams_changes(world: &World) {
 #[test]
 fn watch_command_reports_connection_loss_and_session_expiry() {
     let world = World::new();
-    let mut following = WatchProcess::start(&world, &["watch", "/app", "--quiet", "--seconds", "60"]);
+    let mut following = WatchProcess::start(&world, &["watch", "/app", "--quiet", "--seconds", "1m"]);
     world.client.set("/app/config", "1").wait().unwrap();
     assert!(following.stdout_line().contains(" changed /app/config"));
     let others = world.json(&["sessions"]);
@@ -495,7 +495,10 @@ fn edit_does_not_overwrite_a_concurrent_change(world: &World) {
         let output = edit.join().unwrap();
         assert_eq!(output.status.code(), Some(1));
         let printed = String::from_utf8(output.stderr).unwrap();
-        assert!(printed.ends_with("\nversion No is not valid : /app/config\n"), "{printed}");
+        assert!(
+            printed.contains("\nversion No is not valid : /app/config\n  the current version is "),
+            "{printed}"
+        );
         // The edited text is kept in a file.
         let kept = printed.lines().next().unwrap().split("your text is in ").nth(1).unwrap();
         assert_eq!(fs::read_to_string(kept).unwrap(), "mine\n");

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use zabra_cli::client_configuration::ConnectArguments;
+use zabra_cli::credentials::CredentialArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_types::{Endpoint, Host, PeerRole, ServerId, ServerSpec};
 
 use super::plan::Goal;
-use crate::credentials::CredentialArguments;
 
 /// Options for connecting and authenticating to an ensemble.
 #[derive(Args, Clone, Debug, Default)]
@@ -41,7 +41,7 @@ pub(crate) struct ApplyArguments {
     #[arg(long, short)]
     pub(crate) yes: bool,
     /// Seconds to wait for a new server to start and catch up
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    #[arg(long, value_name = "SECONDS", default_value_t = 600, value_parser = zabra_cli::duration::seconds(0..=u32::MAX))]
     pub(crate) wait: u32,
 }
 
