@@ -349,8 +349,11 @@ impl Learner {
         }
     }
 
-    pub(crate) fn suspects_leader(&self) -> bool {
-        matches!(&self.phase, Phase::Broadcast(it) if it.heartbeats.as_deref().is_some_and(Heartbeats::is_suspected))
+    pub(crate) fn suspects_leader(&self, now: Now) -> bool {
+        let (Phase::Broadcast(broadcast), Some(line)) = (&self.phase, &self.leader_link) else {
+            return false;
+        };
+        broadcast.heartbeats.as_deref().is_some_and(|heartbeats| heartbeats.is_suspected(now, line))
     }
 
     /// Records that `voter` has no contact with the leader of `epoch`.

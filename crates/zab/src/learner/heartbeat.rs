@@ -106,7 +106,11 @@ impl Heartbeats {
             false => before + pulse.elapsed,
         };
         match (core::mem::replace(&mut self.is_suspected, self.silence >= timeout), self.is_suspected) {
-            (false, true) => ctx.out.push(Output::Failover(FailoverEvent::Suspected(self.silence))),
+            (false, true) => {
+                // The voters that suspected the leader earlier may have heard from it since, and would stay.
+                self.agreeing = Default::default();
+                ctx.out.push(Output::Failover(FailoverEvent::Suspected(self.silence)));
+            }
             (true, false) if self.silence < before => {
                 ctx.state.health.note_alive(ctx.options, ctx.now, before, ctx.out)
             }
@@ -133,8 +137,11 @@ impl Heartbeats {
         }
     }
 
-    pub(super) fn is_suspected(&self) -> bool {
+    /// Returns whether the leader is suspected, and has sent nothing since the last pulse that would clear it.
+    pub(super) fn is_suspected(&self, now: Now, line: &LeaderLink) -> bool {
         self.is_suspected
+            && (self.last.is_some_and(|beat| beat.is_cut_off)
+                || now.since(line.last_received) >= self.silence)
     }
 
     pub(super) fn note_agreement(&mut self, voter: ServerId) {
@@ -143,10 +150,8 @@ impl Heartbeats {
 
     /// Returns whether this learner and a quorum have no contact with the leader.
     pub(super) fn is_deposed(&self, ctx: &Context<'_>, line: &LeaderLink) -> bool {
-        let is_silent = self.last.is_some_and(|beat| beat.is_cut_off)
-            || ctx.now.since(line.last_received) >= self.silence;
         let agrees =
             |voter| voter == ctx.options.id || self.agreeing.iter().any(|voters| voters.contains(&voter));
-        self.is_suspected && is_silent && ctx.membership.is_quorum_of(agrees)
+        self.is_suspected(ctx.now, line) && ctx.membership.is_quorum_of(agrees)
     }
 }

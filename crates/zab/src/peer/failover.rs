@@ -95,7 +95,7 @@ impl Peer {
             Signal::Echo(sent) => self.data.state.health.note_echo(from, sent, now),
             Signal::TakeOver(epoch) => self.follow_successor(now, from, epoch, out),
             Signal::Suspect(epoch) | Signal::Agree(epoch) => {
-                if signal == Signal::Suspect(epoch) && !self.is_in_contact(epoch) {
+                if signal == Signal::Suspect(epoch) && !self.is_in_contact(now, epoch) {
                     out.push(Output::Signal { to: from, signal: Signal::Agree(epoch) });
                 }
                 if let RoleState::Learning(learner) = &mut self.role_state {
@@ -107,11 +107,11 @@ impl Peer {
     }
 
     /// Returns whether this server is the leader of `epoch`, or hears from that leader.
-    fn is_in_contact(&self, epoch: Epoch) -> bool {
+    fn is_in_contact(&self, now: Now, epoch: Epoch) -> bool {
         match &self.role_state {
             RoleState::Leading(leader) => leader.established() == Some(epoch),
             RoleState::Learning(learner) => {
-                learner.established() == Some(epoch) && !learner.suspects_leader()
+                learner.established() == Some(epoch) && !learner.suspects_leader(now)
             }
             RoleState::Looking | RoleState::Leaving(_) => false,
         }

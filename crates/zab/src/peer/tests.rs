@@ -279,6 +279,27 @@ fn only_a_short_silence_raises_the_timeout() {
     }
 }
 
+/// The follower that left alone would have to join again over its bad link, while its clients wait.
+#[test]
+fn followers_leave_a_silent_leader_together_or_not_at_all() {
+    let mut outcomes = Vec::new();
+    // The first link recovers after 700 ms, and the second one fails at various times before that.
+    for delay in (0..700).step_by(100).map(Duration::from_millis) {
+        let (mut cluster, [leader, one, other]) = with_heartbeats();
+        cluster.partitions.insert([leader, one]);
+        run_for(&mut cluster, delay);
+        cluster.partitions.insert([leader, other]);
+        run_for(&mut cluster, Duration::from_millis(700) - delay);
+        cluster.partitions.remove(&[leader, one]);
+        settle(&mut cluster);
+        run_for(&mut cluster, Duration::from_secs(1));
+        let [first, second] = [one, other].map(|id| has_traced(&cluster, id, "Deposed"));
+        assert_eq!(first, second, "{delay:?}");
+        outcomes.push(first);
+    }
+    assert!(outcomes.contains(&true) && outcomes.contains(&false), "{outcomes:?}");
+}
+
 /// Such a leader drops the writes that it still receives, and the answer to a later `sync` would overtake theirs.
 #[test]
 fn leader_that_has_handed_over_answers_no_sync() {

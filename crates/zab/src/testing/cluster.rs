@@ -133,13 +133,15 @@ impl Cluster {
         }
     }
 
+    fn reaches(&self, from: ServerId, to: ServerId) -> bool {
+        !self.paused.contains(&to)
+            && !self.partitions.contains(&[from, to])
+            && !self.partitions.contains(&[to, from])
+    }
+
     /// Returns all events that can run now, excluding faults.
     pub(crate) fn events(&self) -> Vec<Event> {
-        let reaches = |from, to| {
-            !self.paused.contains(&to)
-                && !self.partitions.contains(&[from, to])
-                && !self.partitions.contains(&[to, from])
-        };
+        let reaches = |from, to| self.reaches(from, to);
         let votes = self.votes.iter().filter(|((from, to), queue)| !queue.is_empty() && reaches(*from, *to));
         let votes = votes.map(|((from, to), _)| Event::Vote { from: *from, to: *to });
         let arrivals = self.wires.iter().enumerate().flat_map(|(wire, state)| {
@@ -334,6 +336,11 @@ impl Cluster {
     }
 
     fn execute(&mut self, id: ServerId, output: Output) {
+        if let Output::Signal { to, signal } = output
+            && self.reaches(id, to)
+        {
+            return self.input(to, Input::Signaled { from: id, signal });
+        }
         let running = self.running();
         let server = self.servers.get_mut(&id).expect("the server that produced the output exists");
         match output {
