@@ -19,6 +19,7 @@ pub(crate) fn output(output: &Output) -> Option<String> {
     Some(match output {
         Output::Notify { .. } | Output::Signal { .. } | Output::DialPeers => return None,
         Output::Lease(_) | Output::Reported { .. } => return None,
+        Output::Failover(crate::FailoverEvent::Switched(_)) => return None,
         Output::KeepClients(_) | Output::Shed(_) | Output::HoldWrites | Output::Failover(_) => {
             format!("{output:?}")
         }
