@@ -144,7 +144,7 @@ pub enum FailoverEvent {
     TransferAbandoned(ServerId),
 }
 
-/// What a leader knows about the sessions of one learner's clients.
+/// The times up to which a learner has reported session activity and may have received a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionReport {
     /// The learner has reported all session activity up to this time.
