@@ -5,21 +5,20 @@ use std::sync::atomic::Ordering;
 
 use corral_model::{Transaction, World};
 
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::audit;
-use crate::caller::Caller;
-use crate::change::now_ms;
-use crate::command::{Action, COUNT_ONLY, Command, text};
-use crate::discovery::CommandAnswer;
+use crate::auth::caller::Caller;
+use crate::change::audit;
+use crate::command::discovery::CommandAnswer;
+use crate::command::retry;
+use crate::command::summary;
+use crate::command::{self, Action, COUNT_ONLY, Command, text};
+use crate::context::api::Api;
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::limits;
+use crate::output::answer::Answer;
+use crate::output::redaction::redact;
 use crate::parameters::Parameters;
-use crate::redaction::redact;
-use crate::request::Request;
 use crate::resources::TABLES;
-use crate::retry;
-use crate::summary;
+use crate::time::now_ms;
 
 const LIST_APIS: &[Command] =
     &[Command::read("listApis", "Lists the available commands", apis).takes(&[text("name")])];
@@ -38,26 +37,16 @@ pub(crate) async fn run(
 ) -> Result<Answer, ApiError> {
     let command = available(caller).find(|command| command.name == name);
     let command = command.ok_or_else(|| ApiError::unknown_command(name))?;
-    for parameter in command.parameters.iter().filter(|parameter| parameter.is_required) {
-        parameters.require(parameter.name)?;
-    }
-    limits::check(name, parameters)?;
+    command::check(command, parameters)?;
     let may_change = matches!(command.action, Action::Change(_) | Action::Wait(_));
     let acting = may_change.then(|| Arc::new(summary::acting(command, caller, parameters)));
     let api = &Api { acting: acting.clone(), ..api.clone() };
-    retry::check(command, parameters)?;
     let mut answer = match command.action {
-        Action::Read(read) => read(&Request {
-            host: api.host,
-            sealer: api.store.sealer(),
-            world: &api.cache.world(),
-            caller,
-            parameters,
-        }),
+        Action::Read(read) => read(&Request::new(api, &api.cache.world(), caller, parameters)),
         Action::Change(plan) => {
             let _turn = if command.is_serialized { Some(api.wait_for_turn().await?) } else { None };
             retry::change_once(api, caller, name, parameters, |world| {
-                plan(&Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters })
+                plan(&Request::new(api, world, caller, parameters))
             })
             .await
         }
@@ -99,7 +88,6 @@ mod tests {
     use uuid::Uuid;
 
     use super::*;
-    use crate::audit::kinds::KINDS;
 
     fn admin(is_read_only: bool) -> Caller {
         let id = Uuid::nil();
@@ -114,10 +102,9 @@ mod tests {
 
     #[test]
     fn every_command_that_changes_something_has_an_event_type() {
-        let changing =
-            available(admin(false)).filter(|command| !command.is_reading).map(|command| command.name);
-        let missing: Vec<_> = changing.filter(|name| KINDS.iter().all(|row| row.0 != *name)).collect();
-        assert!(missing.is_empty(), "add rows to audit/kinds.rs for {missing:?}");
+        let changing = available(admin(false)).filter(|command| !command.is_reading);
+        let missing: Vec<_> = changing.filter(|it| it.event.name.is_empty()).map(|it| it.name).collect();
+        assert!(missing.is_empty(), "declare the event of {missing:?}");
     }
 
     #[test]

@@ -10,15 +10,15 @@ use corral_planner::quota::written_by;
 use serde_json::json;
 use uuid::Uuid;
 
-use crate::answer::Answer;
-use crate::caller::Caller;
-use crate::command::{Action, Command};
+use crate::auth::caller::Caller;
+use crate::change::audit;
+use crate::command::summary;
+use crate::command::{self, Action, Command, Kind};
+use crate::context::request::Request;
 use crate::dispatch::available;
-use crate::limits;
+use crate::output::answer::Answer;
+use crate::output::response::{ResponseFormat, respond};
 use crate::parameters::Parameters;
-use crate::request::Request;
-use crate::response::{ResponseFormat, respond};
-use crate::{audit, summary};
 
 /// The id shared by all resources in the fuzz target's initial cluster state.
 const ID: Uuid = Uuid::from_bytes([1; 16]);
@@ -138,6 +138,7 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
     for parameter in command.all_parameters() {
         let value = match values.next().unwrap_or_default() {
             [b'@', number] => ids[usize::from(*number) % ids.len()].clone(),
+            [] if parameter.is_required && parameter.kind == Kind::Flag => "true".into(),
             [] if parameter.is_required => ID.to_string(),
             [] => continue,
             value => String::from_utf8_lossy(value).into_owned(),
@@ -151,7 +152,7 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
     let sealer = &corral_store::Sealer::new("key");
     let request = Request { host: None, sealer, world, caller: caller(role), parameters: &parameters };
     let mut transaction = Transaction::default();
-    let answer = limits::check(command.name, &parameters).and_then(|()| match command.action {
+    let answer = command::check(command, &parameters).and_then(|()| match command.action {
         Action::Read(read) => read(&request),
         Action::Change(plan) => plan(&request).map(|change| {
             let (acting, written) =

@@ -12,20 +12,20 @@ use super::domain;
 use super::role::{ROLES, role_id, role_name, role_number};
 use super::user;
 use super::user::{UserAnswer, state_name};
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, HandlerFuture, PAGE, flag, id, number, text};
+use crate::auth::caller::Caller;
+use crate::auth::password;
+use crate::change::Change;
+use crate::command::{Command, HandlerFuture, PAGE, Unsupported, flag, id, number, text};
+use crate::context::api::Api;
+use crate::context::networks::{NetworkView, is_held, security_groups};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::{domain_name, domain_path};
-use crate::networks::{NetworkView, is_held, security_groups};
+use crate::output::answer::Answer;
+use crate::output::fields::{domain_name, domain_path};
+use crate::output::quota_fields::quota_fields;
+use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
-use crate::password;
-use crate::quota_fields::quota_fields;
-use crate::request::Request;
-use crate::rows::{filtered, keep, to_rows};
-use crate::time::time;
+use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listAccounts", "Lists accounts", list)
@@ -34,7 +34,7 @@ pub(super) const COMMANDS: &[Command] = &[
             text("name"),
             number("accounttype"),
             text("state"),
-            flag("iscleanuprequired").always("false"),
+            flag("iscleanuprequired").about("Whether the account awaits a cleanup").always("false"),
             text("apikeyaccess").always("Inherit"),
             id("domainid"),
             flag("isrecursive"),
@@ -51,24 +51,34 @@ pub(super) const COMMANDS: &[Command] = &[
             text("timezone"),
             text("account"),
             number("accounttype"),
-            id("roleid"),
+            id("roleid").about("The ID of a role (see listRoles)"),
             id("domainid"),
         ])
-        .only_for(Role::DomainAdmin),
+        .only_for(Role::DomainAdmin)
+        .restricts(&[Unsupported(&["accountdetails", "accountid", "networkdomain", "userid"])])
+        .event("ACCOUNT.CREATE", "Account"),
     Command::change("enableAccount", "Enables an account so that its users can log in again", enable)
         .takes(&[id("id"), text("account"), id("domainid")])
-        .only_for(Role::DomainAdmin),
+        .only_for(Role::DomainAdmin)
+        .event("ACCOUNT.ENABLE", "Account"),
     Command::change("lockAccount", "Locks an account's users out; its VMs keep running", lock)
         .takes(&[id("id"), text("account"), id("domainid")])
-        .only_for(Role::DomainAdmin),
+        .only_for(Role::DomainAdmin)
+        .event("ACCOUNT.DISABLE", "Account"),
     Command::change(
         "disableAccount",
         "Locks an account's users out; with lock=false, also stops the account's VMs",
         disable,
     )
-    .takes(&[id("id"), text("account"), id("domainid"), flag("lock").required()])
+    .takes(&[
+        id("id"),
+        text("account"),
+        id("domainid"),
+        flag("lock").about("true locks the account, and false also stops its VMs").required(),
+    ])
     .only_for(Role::DomainAdmin)
-    .asynchronous(),
+    .asynchronous()
+    .event("ACCOUNT.DISABLE", "Account"),
     Command::change(
         "deleteAccount",
         "Deletes an account together with its users; the account must own no resources",
@@ -76,7 +86,8 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required()])
     .only_for(Role::DomainAdmin)
-    .asynchronous(),
+    .asynchronous()
+    .event("ACCOUNT.DELETE", "Account"),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -115,13 +126,7 @@ fn chosen_role(request: &Request<'_>) -> Result<(Role, bool), ApiError> {
 fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let password = password::hash(parameters.required("password")?).await;
-        api.change(|world| {
-            plan_create(
-                &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
-                &password,
-            )
-        })
-        .await
+        api.change(|world| plan_create(&Request::new(api, world, caller, parameters), &password)).await
     })
 }
 

@@ -9,13 +9,13 @@ use corral_planner::controller::alerts::{MANUAL, Outbox, type_name};
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, PAGE, Parameter, id, list, parameter, text};
+use crate::change::Change;
+use crate::command::{Command, Kind, PAGE, Parameter, date, id, list, parameter, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
-use crate::rows::{Page, id_filter, period};
-use crate::time::time;
+use crate::output::answer::Answer;
+use crate::output::rows::{Page, id_filter, period};
+use crate::time::{now_ms, time};
 
 /// The maximum number of alerts that one command rewrites, which keeps its transaction small enough.
 const CHANGED_MAX: usize = 300;
@@ -27,8 +27,7 @@ const MANUAL_MAX: usize = 200;
 const DESCRIPTION_MAX: usize = 999;
 
 const FILTERS: &[Parameter] = &[id("id"), text("name"), text("type")];
-const SELECTION: &[Parameter] =
-    &[list("ids"), text("type"), parameter("startdate", "date"), parameter("enddate", "date")];
+const SELECTION: &[Parameter] = &[list("ids"), text("type"), date("startdate"), date("enddate")];
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listAlerts", "Lists the current alerts", |request| {
@@ -45,8 +44,12 @@ pub(super) const COMMANDS: &[Command] = &[
     .only_for(Role::Admin),
     Command::change("archiveAlerts", "Hides alerts from listAlerts", archive)
         .takes(SELECTION)
-        .only_for(Role::Admin),
-    Command::change("deleteAlerts", "Deletes alerts", delete).takes(SELECTION).only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("ALERT.ARCHIVE", ""),
+    Command::change("deleteAlerts", "Deletes alerts", delete)
+        .takes(SELECTION)
+        .only_for(Role::Admin)
+        .event("ALERT.DELETE", ""),
     Command::change(
         "generateAlert",
         "Raises an alert, which lasts for a day or until it is archived",
@@ -54,13 +57,14 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[
         text("name").required(),
-        parameter("type", "short").required(),
+        parameter("type", Kind::Short).about("CloudStack's number for the type of the alert").required(),
         text("description").required(),
         id("zoneid"),
         id("podid"),
     ])
     .asynchronous()
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("ALERT.GENERATE", ""),
 ];
 
 /// Returns whether an alert matches the `type` parameter, which may be CloudStack's number or name, or Corral's kind.

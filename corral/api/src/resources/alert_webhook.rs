@@ -11,14 +11,15 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::alert::manual;
-use crate::answer::Answer;
-use crate::change::{Change, derived_id, now_ms};
+use crate::change::Change;
 use crate::command::{Command, PAGE, flag, id, text};
+use crate::context::request::Request;
+use crate::derived_id::derived_id;
 use crate::error::ApiError;
-use crate::request::Request;
-use crate::rows::{CommonFilter, Page, field_filter, filtered, to_rows};
-use crate::time::time;
-use crate::webhook_input::{origin, webhook_key};
+use crate::output::answer::Answer;
+use crate::output::rows::{CommonFilter, Page, field_filter, filtered, to_rows};
+use crate::parameters::webhook_input::{origin, webhook_key};
+use crate::time::{now_ms, time};
 
 /// The maximum number of webhooks. Each alert is copied for each of them.
 const WEBHOOKS_MAX: usize = 8;
@@ -28,21 +29,36 @@ const URL_MAX: usize = 2048;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::change("createAlertWebhook", "Adds a webhook that receives alerts", create)
-        .takes(&[text("name").required(), text("url").required(), text("secret").required(), flag("replace")])
+        .takes(&[
+            text("name").required(),
+            text("url").about("The http or https URL that receives the alerts").required(),
+            text("secret")
+                .about("The signing secret: whsec_ followed by 24 to 64 bytes in base64")
+                .required(),
+            flag("replace")
+                .about("Whether to change the URL and the secret of an existing webhook with this name"),
+        ])
         .serialized()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("ALERT.WEBHOOK.CREATE", "AlertWebhook"),
     Command::read("listAlertWebhooks", "Lists the webhooks that receive alerts", webhooks)
         .takes(&[id("id"), text("name")])
         .shares(&[PAGE])
         .only_for(Role::Admin),
     Command::change("deleteAlertWebhook", "Removes a webhook and its waiting messages", delete)
         .takes(&[id("id").required()])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("ALERT.WEBHOOK.DELETE", "AlertWebhook"),
     Command::change("testAlertWebhook", "Queues a test message for a webhook", test)
         .takes(&[id("id").required()])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("ALERT.WEBHOOK.TEST", "AlertWebhook"),
     Command::read("listAlertDeliveries", "Lists the waiting and recent messages to webhooks", deliveries)
-        .takes(&[id("id"), id("webhookid"), text("state")])
+        .takes(&[
+            id("id"),
+            id("webhookid").about("The ID of a webhook (see listAlertWebhooks)"),
+            text("state"),
+        ])
         .shares(&[PAGE])
         .only_for(Role::Admin),
 ];

@@ -13,17 +13,19 @@ use uuid::Uuid;
 use super::rule::{ACTIVE, Address, Found, new_rule, public_ip};
 use super::tag::TagAnswer;
 use super::vm::VmAnswer;
-use crate::addressing::{self, join_ranges, required_port};
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, OWNER, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
+use crate::change::operation::Operation;
+use crate::command::{
+    Command, Fixed, OWNER, OWNERS, PAGE, Parameter, Unsupported, flag, id, list, map, number, text,
+};
+use crate::context::networks::{NetworkView, address_in, has_overlay};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::Owner;
-use crate::networks::{NetworkView, address_in, has_overlay};
-use crate::operation::Operation;
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::rows::{Page, filtered, keep, to_rows};
 use crate::parameters::Parameters;
-use crate::request::Request;
-use crate::rows::{Page, filtered, keep, to_rows};
+use crate::parameters::addressing::{self, join_ranges, required_port};
 
 /// The maximum number of members of one load balancer.
 const MEMBERS_MAX: usize = 500;
@@ -43,7 +45,11 @@ const PROTOCOLS: [(&str, BalancerProtocol); 3] = [
     ("udp", BalancerProtocol::Udp),
 ];
 
-const MEMBERS: &[Parameter] = &[id("id").required(), list("virtualmachineids"), map("vmidipmap")];
+const MEMBERS: &[Parameter] = &[
+    id("id").required(),
+    list("virtualmachineids").about("The IDs of VMs (see listVirtualMachines)"),
+    map("vmidipmap").about("VMs and their addresses, as vmidipmap[0].vmid and vmidipmap[0].vmip"),
+];
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listLoadBalancerRules", "Lists load balancers", list_balancers)
@@ -74,7 +80,9 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .shares(&[OWNER])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[Fixed(&["fordisplay"], "true")])
+        .event("LB.CREATE", "LoadBalancerRule"),
     Command::change("updateLoadBalancerRule", "Changes the settings of a load balancer", update)
         .takes(&[
             id("id").required(),
@@ -85,21 +93,31 @@ pub(super) const COMMANDS: &[Command] = &[
             list("cidrlist"),
         ])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[Unsupported(&["customid"]), Fixed(&["fordisplay"], "true")])
+        .event("LB.UPDATE", "LoadBalancerRule"),
     Command::change("deleteLoadBalancerRule", "Deletes a load balancer", delete)
         .takes(&[id("id").required()])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .event("LB.DELETE", "LoadBalancerRule"),
     Command::change("assignToLoadBalancerRule", "Adds VMs to a load balancer", assign)
         .takes(MEMBERS)
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .event("LB.ASSIGN.TO.RULE", "LoadBalancerRule"),
     Command::change("removeFromLoadBalancerRule", "Removes VMs from a load balancer", remove)
         .takes(MEMBERS)
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .event("LB.REMOVE.FROM.RULE", "LoadBalancerRule"),
     Command::read("listLoadBalancerRuleInstances", "Lists the members of a load balancer", list_members)
-        .takes(&[id("id").required(), flag("applied"), flag("lbvmips")])
+        .takes(&[
+            id("id").required(),
+            flag("applied")
+                .about("true lists the members, and false lists the VMs that could become members"),
+            flag("lbvmips").about("Whether to include the address of each member"),
+        ])
         .shares(&[PAGE]),
 ];
 

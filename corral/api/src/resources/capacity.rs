@@ -6,20 +6,20 @@ use corral_planner::{StorageUsage, storage_capacity_mib};
 use serde::Serialize;
 
 use super::topology::area_filter;
-use crate::answer::Answer;
 use crate::command::{Command, PAGE, flag, id, number, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
-use crate::rows::{Page, keep, search, to_rows};
+use crate::output::answer::Answer;
+use crate::output::rows::{Page, keep, search, to_rows};
 
 pub(super) const COMMANDS: &[Command] =
     &[Command::read("listCapacity", "Lists the total and allocated memory, CPU and storage", list)
         .takes(&[
-            number("type"),
+            number("type").about("0 for memory, 1 for CPU, 3 for storage pools, 9 for local storage"),
             id("zoneid"),
-            text("sortby"),
+            text("sortby").about("usage lists the most used resource first"),
             // The figures are always current.
-            flag("fetchlatest"),
+            flag("fetchlatest").about("Has no effect, because the figures are always current"),
             id("clusterid"),
             id("podid"),
             text("tag"),

@@ -4,13 +4,13 @@
 use corral_model::World;
 use serde::Serialize;
 
-use crate::answer::Answer;
 use crate::command::{Command, PAGE, flag, id, list, text};
+use crate::context::networks::has_overlay;
+use crate::context::request::Request;
+use crate::context::volumes::{SIZE_MAX_GIB, has_volumes};
 use crate::error::ApiError;
-use crate::networks::has_overlay;
-use crate::request::Request;
-use crate::rows::{filtered, keep, to_rows};
-use crate::volumes::{SIZE_MAX_GIB, has_volumes};
+use crate::output::answer::Answer;
+use crate::output::rows::{filtered, keep, to_rows};
 
 /// The id of the only OS type. Corral treats all guest systems alike.
 pub(super) const OS_TYPE: &str = "00000000-0000-4000-8000-000000000002";

@@ -10,16 +10,18 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::recorded;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, OWNERS, PAGE, Parameter, flag, id, list, long, number, text};
+use crate::change::Change;
+use crate::command::{
+    Command, Fixed, NO_THROTTLING, OWNERS, PAGE, Parameter, Unsupported, flag, id, list, long, number, text,
+};
+use crate::context::request::Request;
+use crate::context::volumes::size_mib;
 use crate::error::ApiError;
-use crate::fields::{Settings, comma_list, labels};
+use crate::output::answer::Answer;
+use crate::output::fields::{Settings, comma_list, labels};
+use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
-use crate::request::Request;
-use crate::rows::{filtered, keep, to_rows};
-use crate::time::time;
-use crate::volumes::size_mib;
+use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listDiskOfferings", "Lists disk offerings (sizes of data volumes)", offerings)
@@ -32,21 +34,29 @@ pub(super) const COMMANDS: &[Command] = &[
             id("virtualmachineid"),
             id("volumeid"),
             id("zoneid"),
-            flag("encrypt").always("false"),
+            flag("encrypt").about("Whether the offering's volumes are encrypted").always("false"),
         ])
         .shares(&[OWNERS, PAGE]),
     Command::change("createDiskOffering", "Creates a disk offering", create)
         .takes(&[
             text("name").required(),
             text("displaytext"),
-            long("disksize"),
-            flag("customized"),
+            long("disksize").about("The size of the offering's volumes in GiB"),
+            flag("customized").about("Whether users choose the size of each volume"),
             text("storagetype"),
             text("tags"),
             list("zoneid"),
         ])
         .shares(&[RECORDED, RECORDED_ON_CREATE])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[
+            NO_THROTTLING,
+            Unsupported(&["details", "domainid", "storagepolicy"]),
+            Fixed(&["customizediops", "encrypt"], "false"),
+            Fixed(&["maxiops", "miniops"], "0"),
+            Fixed(&["displayoffering"], "true"),
+        ])
+        .event("DISK.OFFERING.CREATE", "DiskOffering"),
     Command::change(
         "updateDiskOffering",
         "Updates a disk offering; existing volumes stay where they are",
@@ -61,20 +71,31 @@ pub(super) const COMMANDS: &[Command] = &[
         text("zoneid"),
     ])
     .shares(&[RECORDED, SORT_KEY])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .restricts(&[
+        NO_THROTTLING,
+        Fixed(&["customizediops"], "false"),
+        Fixed(&["displayoffering"], "true"),
+        Fixed(&["domainid"], "public"),
+    ])
+    .event("DISK.OFFERING.EDIT", "DiskOffering"),
     Command::change(
         "deleteDiskOffering",
         "Deletes a disk offering; volumes that use it keep their size",
         delete,
     )
     .takes(&[id("id").required()])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("DISK.OFFERING.DELETE", "DiskOffering"),
 ];
 
 const RECORDED: &[Parameter] = &[text("cachemode")];
 /// Settings that the API stores and returns. Only `disksizestrictness` has an effect: it forbids resizing.
-const RECORDED_ON_CREATE: &[Parameter] =
-    &[flag("disksizestrictness"), number("hypervisorsnapshotreserve"), text("provisioningtype")];
+const RECORDED_ON_CREATE: &[Parameter] = &[
+    flag("disksizestrictness").about("Whether to refuse resizing the offering's volumes"),
+    number("hypervisorsnapshotreserve"),
+    text("provisioningtype"),
+];
 const SORT_KEY: &[Parameter] = &[number("sortkey")];
 
 /// The disk offerings of a new cloud: name, and size in GiB.

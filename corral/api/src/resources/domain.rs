@@ -5,31 +5,39 @@ use corral_planner::quota::{Holder, Usage};
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::answer::Answer;
-use crate::caller::is_within;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, PAGE, flag, id, number, text};
+use crate::auth::caller::is_within;
+use crate::change::Change;
+use crate::command::{Command, PAGE, Unsupported, flag, id, number, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::{domain_name, domain_path};
-use crate::quota_fields::quota_fields;
-use crate::request::Request;
-use crate::rows::{filtered, keep, to_rows};
-use crate::time::time;
+use crate::output::answer::Answer;
+use crate::output::fields::{domain_name, domain_path};
+use crate::output::quota_fields::quota_fields;
+use crate::output::rows::{filtered, keep, to_rows};
+use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listDomains", "Lists domains", list)
         .takes(&[id("id"), text("name"), number("level"), flag("listall")])
         .shares(&[PAGE]),
     Command::change("createDomain", "Creates a domain", create)
-        .takes(&[text("name").required(), id("parentdomainid")])
-        .only_for(Role::DomainAdmin),
+        .takes(&[
+            text("name").required(),
+            id("parentdomainid").about("The ID of the parent domain (see listDomains)"),
+        ])
+        .only_for(Role::DomainAdmin)
+        .restricts(&[Unsupported(&["domainid", "networkdomain"])])
+        .event("DOMAIN.CREATE", "Domain"),
     Command::change("updateDomain", "Renames a domain", update)
         .takes(&[id("id").required(), text("name")])
-        .only_for(Role::DomainAdmin),
+        .only_for(Role::DomainAdmin)
+        .restricts(&[Unsupported(&["networkdomain"])])
+        .event("DOMAIN.UPDATE", "Domain"),
     Command::change("deleteDomain", "Deletes an empty domain", delete)
         .takes(&[id("id").required()])
         .only_for(Role::DomainAdmin)
-        .asynchronous(),
+        .asynchronous()
+        .event("DOMAIN.DELETE", "Domain"),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {

@@ -17,45 +17,48 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::job::is_vm_type;
-use crate::answer::Answer;
-use crate::audit::{entries, kinds};
-use crate::change::{Change, now_ms};
-use crate::command::{Command, OWNERS, PAGE, Parameter, flag, id, list, number, parameter, text};
+use crate::change::Change;
+use crate::change::audit::entries;
+use crate::command::{Command, OWNERS, PAGE, Parameter, date, flag, id, list, number, text};
+use crate::context::networks::failure_text;
+use crate::context::request::Request;
+use crate::context::volumes::VolumeView;
 use crate::error::ApiError;
-use crate::fields::Owner;
-use crate::host_names::hide_host_names;
-use crate::networks::failure_text;
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::host_names::hide_host_names;
+use crate::output::rows::{Page, period};
 use crate::parameters::Parameters;
-use crate::request::Request;
-use crate::rows::{Page, period};
-use crate::time::time;
-use crate::volumes::VolumeView;
+use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listEvents", "Lists events, newest first", events)
         .takes(&[
             id("id"),
-            id("startid"),
+            id("startid").about("The ID of the event that began an operation (see listEvents)"),
             text("type"),
             text("level"),
             text("state"),
             text("resourceid"),
             text("resourcetype"),
-            parameter("startdate", "date"),
-            parameter("enddate", "date"),
-            number("duration"),
-            number("entrytime"),
-            flag("archived"),
+            date("startdate"),
+            date("enddate"),
+            number("duration").about("A period in seconds"),
+            number("entrytime").about("A period in seconds"),
+            flag("archived").about("Whether to list archived entries"),
         ])
         .shares(&[OWNERS, PAGE]),
     Command::read("listEventTypes", "Lists the types of events", types),
     Command::change("archiveEvents", "Hides events from listEvents, unless it has archived=true", archive)
-        .takes(SELECTION),
-    Command::change("deleteEvents", "Deletes events", delete).takes(SELECTION).only_for(Role::Admin),
+        .takes(SELECTION)
+        .event("EVENT.ARCHIVE", ""),
+    Command::change("deleteEvents", "Deletes events", delete)
+        .takes(SELECTION)
+        .only_for(Role::Admin)
+        .event("EVENT.DELETE", ""),
 ];
 
-const SELECTION: &[Parameter] =
-    &[list("ids"), text("type"), parameter("startdate", "date"), parameter("enddate", "date")];
+const SELECTION: &[Parameter] = &[list("ids"), text("type"), date("startdate"), date("enddate")];
 
 /// The maximum number of events that one command archives or deletes. It keeps the transaction small.
 const SELECTED_MAX: usize = 500;
@@ -200,8 +203,12 @@ fn progress<'a>(world: &World, role: Role, entry: &'a LogEntry) -> (&'static str
     }
 }
 
+/// The event types that are not the usual one of a command.
+const OTHER_TYPES: &[&str] = &["DISABLE.PS", "ENABLE.PS", "NIC.UPDATE", "USER.LOGIN", "USER.LOGOUT"];
+
 fn types(_: &Request<'_>) -> Result<Answer, ApiError> {
-    let all: BTreeSet<_> = kinds::KINDS.iter().map(|(_, kind, _)| kind).chain(kinds::OTHER_TYPES).collect();
+    let declared = super::TABLES.iter().copied().flatten().filter(|command| !command.is_reading);
+    let all: BTreeSet<_> = declared.map(|command| &command.event.name).chain(OTHER_TYPES).collect();
     let rows: Vec<_> = all.into_iter().map(|kind| Answer::named("name", kind)).collect();
     Ok(Answer::list("eventtype", rows.len(), &rows))
 }
@@ -305,7 +312,7 @@ impl EventAnswer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::host_names::tests::world_with_hosts;
+    use crate::output::host_names::tests::world_with_hosts;
 
     #[test]
     fn only_root_administrators_see_the_host_in_a_failure() {

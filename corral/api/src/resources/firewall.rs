@@ -11,15 +11,16 @@ use uuid::Uuid;
 
 use super::rule::{ACTIVE, Address, Found, check_rule_count, new_rule, public_ip};
 use super::tag::TagAnswer;
-use crate::addressing::{self, TrafficAnswer, describe, join_ranges, ports_overlap};
-use crate::answer::Answer;
-use crate::change::{Change, derived_id};
-use crate::command::{Command, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
+use crate::change::Change;
+use crate::change::operation::Operation;
+use crate::command::{Command, Fixed, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
+use crate::context::networks::{NetworkView, has_overlay};
+use crate::context::request::Request;
+use crate::derived_id::derived_id;
 use crate::error::ApiError;
-use crate::networks::{NetworkView, has_overlay};
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::rows::{Page, keep, search, to_rows};
+use crate::output::answer::Answer;
+use crate::output::rows::{Page, keep, search, to_rows};
+use crate::parameters::addressing::{self, TrafficAnswer, describe, join_ranges, ports_overlap};
 
 const FILTERS: &[Parameter] =
     &[id("id"), id("ipaddressid"), id("networkid"), map("tags"), flag("fordisplay").always("true")];
@@ -35,11 +36,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[id("ipaddressid").required(), text("protocol").required()])
         .shares(&[MATCH])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+.restricts(&[Fixed(&["fordisplay"], "true"), Fixed(&["type"], "User")])
+.event("FIREWALL.OPEN", "FirewallRule"),
     Command::change("deleteFirewallRule", "Deletes a firewall rule", delete_ingress)
         .takes(&[id("id").required()])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+.event("FIREWALL.CLOSE", "FirewallRule"),
     Command::read("listEgressFirewallRules", "Lists the egress rules of isolated networks", list_egress)
         .takes(FILTERS)
         .shares(&[OWNERS, PAGE]),
@@ -48,13 +52,16 @@ pub(super) const COMMANDS: &[Command] = &[
         "Creates an egress rule: an exception to the network's default policy that allows or blocks outgoing connections",
         create_egress,
     )
-    .takes(&[id("networkid").required(), text("protocol").required(), list("destcidrlist")])
+    .takes(&[id("networkid").required(), text("protocol").required(), list("destcidrlist").about("Destination address ranges in CIDR notation")])
     .shares(&[MATCH])
     .serialized()
-    .asynchronous(),
+    .asynchronous()
+.restricts(&[Fixed(&["fordisplay"], "true"), Fixed(&["type"], "User")])
+.event("FIREWALL.EGRESS.OPEN", "FirewallRule"),
     Command::change("deleteEgressFirewallRule", "Deletes an egress rule", delete_egress)
         .takes(&[id("id").required()])
-        .asynchronous(),
+        .asynchronous()
+.event("FIREWALL.EGRESS.CLOSE", "FirewallRule"),
 ];
 
 const fn ingress(action: &RuleAction) -> Option<&FirewallRule> {

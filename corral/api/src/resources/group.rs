@@ -4,13 +4,14 @@ use corral_model::{AccountId, Affinity, Group, GroupId, Transaction, Vm, VmId, W
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, OWNER, OWNERS, PAGE, id, text};
+use crate::change::Change;
+use crate::command::{Command, NO_PROJECT, OWNER, OWNERS, PAGE, id, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::Owner;
-use crate::request::Request;
-use crate::rows::{Page, filtered, keep, search, to_rows};
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::rows::{Page, filtered, keep, search, to_rows};
+use crate::time::now_ms;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listAffinityGroups", "Lists affinity groups", list)
@@ -18,9 +19,17 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[OWNERS, PAGE]),
     Command::read("listAffinityGroupTypes", "Lists affinity group types", types).shares(&[PAGE]),
     Command::change("createAffinityGroup", "Creates an affinity group", create)
-        .takes(&[text("name").required(), text("type").required(), text("description")])
+        .takes(&[
+            text("name").required(),
+            text("type")
+                .about("The placement rule, such as host anti-affinity (see listAffinityGroupTypes)")
+                .required(),
+            text("description"),
+        ])
         .shares(&[OWNER])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[NO_PROJECT])
+        .event("AG.CREATE", "AffinityGroup"),
     Command::change(
         "deleteAffinityGroup",
         "Deletes an affinity group; the group's VMs stay on their current hosts",
@@ -28,7 +37,9 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id"), text("name")])
     .shares(&[OWNER])
-    .asynchronous(),
+    .asynchronous()
+    .restricts(&[NO_PROJECT])
+    .event("AG.DELETE", "AffinityGroup"),
 ];
 
 /// The affinity group types: API name, affinity, and whether it is strict.

@@ -6,15 +6,15 @@ use uuid::Uuid;
 
 use super::balancer::{balancer, check_supported, operation};
 use super::rule::{ACTIVE, Found};
-use crate::addressing::bounded;
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, PAGE, flag, id, number, text};
+use crate::command::{Command, Fixed, PAGE, flag, id, number, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::Owner;
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::rows::Page;
 use crate::parameters::Parameters;
-use crate::request::Request;
-use crate::rows::Page;
+use crate::parameters::addressing::bounded;
 
 /// The punctuation characters allowed in a health check's URL path, in addition to letters and digits. None
 /// of them has a special meaning in HAProxy's configuration.
@@ -28,18 +28,21 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[
             id("lbruleid").required(),
             text("description"),
-            text("pingpath"),
-            number("intervaltime"),
-            number("responsetimeout"),
-            number("healthythreshold"),
-            number("unhealthythreshold"),
+            text("pingpath").about("The URL path that the health check requests"),
+            number("intervaltime").about("The time between two checks in seconds"),
+            number("responsetimeout").about("How long a check waits for a response, in seconds"),
+            number("healthythreshold").about("The number of successful checks after which a VM is up"),
+            number("unhealthythreshold").about("The number of failed checks after which a VM is down"),
         ])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[Fixed(&["fordisplay"], "true")])
+        .event("LB.HEALTHCHECKPOLICY.CREATE", "LoadBalancerRule"),
     Command::change("deleteLBHealthCheckPolicy", "Deletes the health check of a load balancer", delete)
         .takes(&[id("id").required()])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .event("LB.HEALTHCHECKPOLICY.DELETE", "LoadBalancerRule"),
 ];
 
 /// Looks up the load balancer that has the health check given by the `id` parameter.

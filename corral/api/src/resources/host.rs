@@ -12,31 +12,32 @@ use super::host_ha::HaAnswer;
 use super::power::{self, PowerAnswer};
 use super::topology::{Location, is_disabled};
 use super::vm::migration;
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, PAGE, flag, id, list, text};
+use crate::command::{Command, Fixed, Ignored, PAGE, Unsupported, flag, id, list, text};
+use crate::context::request::Request;
+use crate::context::stored;
 use crate::error::ApiError;
-use crate::fields::{comma_list, labels};
-use crate::request::Request;
-use crate::rows::{filtered, id_filter, keep, to_rows};
-use crate::stored;
+use crate::output::answer::Answer;
+use crate::output::fields::{comma_list, labels};
+use crate::output::rows::{filtered, id_filter, keep, to_rows};
 
 pub(super) const LIST: &[Command] = &[Command::read("listHosts", "Lists hosts", hosts)
     .takes(&[
         id("id"),
         text("name"),
         text("state"),
-        text("resourcestate"),
+        text("resourcestate")
+            .about("The host's administrative state, such as Enabled, Disabled or Maintenance"),
         text("type"),
         id("zoneid"),
         id("virtualmachineid"),
         text("arch").always("x86_64"),
-        flag("hahost").always("false"),
+        flag("hahost").about("Whether the host is reserved for failovers").always("false"),
         text("hypervisor").always("KVM"),
-        flag("outofbandmanagementenabled"),
+        flag("outofbandmanagementenabled").about("Whether the host's power controller is enabled"),
         id("clusterid"),
         id("managementserverid"),
-        text("outofbandmanagementpowerstate"),
+        text("outofbandmanagementpowerstate").about("On, Off or Unknown"),
         id("podid"),
         text("storageaccessgroup").never(),
         text("version"),
@@ -46,8 +47,18 @@ pub(super) const LIST: &[Command] = &[Command::read("listHosts", "Lists hosts", 
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::change("updateHost", "Changes the tags of a host, or enables or disables the host", update)
-        .takes(&[id("id").required(), list("hosttags"), text("allocationstate")])
-        .only_for(Role::Admin),
+        .takes(&[
+            id("id").required(),
+            list("hosttags"),
+            text("allocationstate").about("Enable, or Disable to allow no new VMs"),
+        ])
+        .only_for(Role::Admin)
+        .restricts(&[
+            Unsupported(&["annotation", "externaldetails", "name", "oscategoryid", "url"]),
+            Fixed(&["istagarule"], "false"),
+            Ignored(&["cleanupexternaldetails"]),
+        ])
+        .event("HOST.UPDATE", "Host"),
     Command::change(
         "prepareHostForMaintenance",
         "Stops placing VMs on a host, and moves away those whose disks are in a storage pool",
@@ -55,7 +66,8 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required()])
     .asynchronous()
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("MAINT.PREPARE", "Host"),
     Command::change(
         "cancelHostMaintenance",
         "Ends a host's maintenance mode so that the host accepts VMs again",
@@ -63,10 +75,13 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required()])
     .asynchronous()
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("MAINT.CANCEL", "Host"),
     Command::change("deleteHost", "Removes a host that is permanently gone", delete)
         .takes(&[id("id").required(), flag("forced")])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[Fixed(&["forcedestroylocalstorage"], "true")])
+        .event("HOST.DELETE", "Host"),
 ];
 
 /// Applies `change` to the host given by the `id` parameter. Returns the transaction and a response with the

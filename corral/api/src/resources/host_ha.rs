@@ -7,11 +7,12 @@ use serde::Serialize;
 
 use super::host::HostAnswer;
 use super::power::Edit;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
+use crate::change::Change;
 use crate::command::{Command, id, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::output::answer::Answer;
+use crate::time::now_ms;
 
 const PROVIDER: &str = "kvmhaprovider";
 
@@ -23,25 +24,33 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[id("hostid")])
         .only_for(Role::Admin),
     Command::change("configureHAForHost", "Sets the HA provider of a host", configure)
-        .takes(&[id("hostid").required(), text("provider").required()])
+        .takes(&[
+            id("hostid").required(),
+            text("provider").about("The provider of host HA (see listHostHAProviders)").required(),
+        ])
         .asynchronous()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("HA.RESOURCE.CONFIGURE", "Host"),
     Command::change("enableHAForHost", "Makes Corral power a host off when it falls silent", enable)
         .takes(&[id("hostid").required()])
         .asynchronous()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("HA.RESOURCE.ENABLE", "Host"),
     Command::change("disableHAForHost", "Stops Corral from powering off a silent host", disable)
         .takes(&[id("hostid").required()])
         .asynchronous()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("HA.RESOURCE.DISABLE", "Host"),
     Command::change("declareHostAsDegraded", "Declares that a disconnected host has no power", declare)
         .takes(&[id("id").required()])
         .asynchronous()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("HOST.DECLARE.DEGRADED", "Host"),
     Command::change("cancelHostAsDegraded", "Withdraws the declaration that a host has no power", cancel)
         .takes(&[id("id").required()])
         .asynchronous()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("HOST.CANCEL.DEGRADED", "Host"),
 ];
 
 fn providers(_: &Request<'_>) -> Result<Answer, ApiError> {

@@ -15,17 +15,17 @@ use uuid::Uuid;
 use super::vm::VmAnswer;
 use super::vm::volumes::follow_ups;
 use super::{power, public_address, storage_job};
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
+use crate::auth::caller::Caller;
 use crate::change::WRITE_TIMEOUT;
-use crate::command::{Command, HandlerFuture, PAGE, flag, id, parameter, text};
+use crate::command::{Command, HandlerFuture, Kind, PAGE, flag, id, parameter, text};
+use crate::context::api::Api;
+use crate::context::networks::failure_text;
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::host_names::hide_host_names;
-use crate::networks::failure_text;
+use crate::output::answer::Answer;
+use crate::output::host_names::hide_host_names;
+use crate::output::rows::{Page, period};
 use crate::parameters::Parameters;
-use crate::request::Request;
-use crate::rows::{Page, period};
 use crate::time::time;
 
 /// How long `queryAsyncJobResult` waits for the job to finish before responding. Clients poll at intervals of
@@ -33,14 +33,18 @@ use crate::time::time;
 const JOB_WAIT: Duration = Duration::from_millis(300);
 
 pub(super) const COMMANDS: &[Command] = &[
-    Command::wait("queryAsyncJobResult", "Returns the status and result of a job", query)
-        .only_reads()
-        .takes(&[id("jobid").required(), id("resourceid"), text("resourcetype")]),
+    Command::wait("queryAsyncJobResult", "Returns the status and result of a job", query).only_reads().takes(
+        &[
+            id("jobid").about("The ID of an asynchronous job (see listAsyncJobs)").required(),
+            id("resourceid"),
+            text("resourcetype"),
+        ],
+    ),
     Command::read("listAsyncJobs", "Lists the jobs of the last day", jobs)
         .takes(&[
             id("resourceid"),
             text("resourcetype"),
-            parameter("startdate", "tzdate"),
+            parameter("startdate", Kind::DateWithZone),
             id("managementserverid"),
             text("account"),
             id("domainid"),
@@ -60,7 +64,7 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
         };
         let _ = timeout(JOB_WAIT, api.cache.until(|world| !is_going_on(world))).await;
         let world = &api.cache.world();
-        let request = Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters };
+        let request = Request::new(api, world, caller, parameters);
         if !resource_filter(world, parameters)?(id) {
             return Err(ApiError::parameter(format_args!(
                 "there is no job {id} with this resourceid and resourcetype"

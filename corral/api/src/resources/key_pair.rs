@@ -7,36 +7,46 @@ use ssh_key::LineEnding;
 use ssh_key::private::{Ed25519Keypair, PrivateKey};
 use uuid::Uuid;
 
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, OWNER, OWNERS, PAGE, id, text};
+use crate::change::Change;
+use crate::command::{Command, NO_PROJECT, OWNER, OWNERS, PAGE, id, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::Owner;
-use crate::public_key::{PublicKey, is_unprintable};
-use crate::request::Request;
-use crate::rows::{filtered, keep, to_rows};
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::rows::{filtered, keep, to_rows};
+use crate::parameters::public_key::{PublicKey, is_unprintable};
+use crate::time::now_ms;
 
 /// The longest public key, in characters, as in CloudStack. An RSA key of 16,384 bits fits.
 const KEY_MAX: usize = 5120;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listSSHKeyPairs", "Lists key pairs", list)
-        .takes(&[id("id"), text("name"), text("fingerprint")])
+        .takes(&[id("id"), text("name"), text("fingerprint").about("The MD5 fingerprint of a public key")])
         .shares(&[OWNERS, PAGE]),
     Command::change("createSSHKeyPair", "Creates a key pair; the private key is returned only once", create)
         .takes(&[text("name").required()])
         .grants_access()
-        .shares(&[OWNER]),
+        .shares(&[OWNER])
+        .restricts(&[NO_PROJECT])
+        .event("REGISTER.SSH.KEYPAIR", "SSHKeyPair"),
     Command::change("registerSSHKeyPair", "Registers a public key", register)
-        .takes(&[text("name").required(), text("publickey").required()])
-        .shares(&[OWNER]),
+        .takes(&[
+            text("name").required(),
+            text("publickey").about("A public key, as one line of an authorized_keys file").required(),
+        ])
+        .shares(&[OWNER])
+        .restricts(&[NO_PROJECT])
+        .event("REGISTER.SSH.KEYPAIR", "SSHKeyPair"),
     Command::change(
         "deleteSSHKeyPair",
         "Deletes an SSH key pair; the key is not removed from VMs that already have it",
         delete,
     )
     .takes(&[text("name").required()])
-    .shares(&[OWNER]),
+    .shares(&[OWNER])
+    .restricts(&[NO_PROJECT])
+    .event("SSH.KEYPAIR.DELETE", "SSHKeyPair"),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {

@@ -6,17 +6,22 @@ use serde::Serialize;
 
 use super::catalog::RELEASE;
 use super::metrics::gb;
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
+use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture, PAGE, Parameter, flag, id, text};
+use crate::context::api::Api;
+use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::output::answer::Answer;
+use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
-use crate::request::Request;
-use crate::rows::{filtered, keep, to_rows};
 use crate::time::time;
 
-const FILTERS: &[Parameter] = &[id("id"), text("name"), text("version"), flag("peers")];
+const FILTERS: &[Parameter] = &[
+    id("id"),
+    text("name"),
+    text("version"),
+    flag("peers").about("Whether to include the other management servers"),
+];
 
 /// The API commands for management servers. Every role may call them, because CloudStack's Kubernetes
 /// provider needs them to read the server version at startup.

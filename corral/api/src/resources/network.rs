@@ -14,17 +14,20 @@ use super::catalog::PHYSICAL_NETWORK;
 use super::network_offering::{NetworkOffering, Service};
 use super::public_address;
 use super::tag::{TagAnswer, TagFilter};
-use crate::addressing;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::command::{COUNT_ONLY, Command, OWNER, OWNERS, PAGE, flag, id, list, map, text};
+use crate::change::Change;
+use crate::change::operation::Operation;
+use crate::command::{
+    COUNT_ONLY, Command, Fixed, Ignored, NO_PROJECT, OWNER, OWNERS, PAGE, Unsupported, flag, id, list, map,
+    text,
+};
+use crate::context::networks::{NetworkView, has_overlay, is_attached};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::Owner;
-use crate::networks::{NetworkView, has_overlay, is_attached};
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::rows::{filtered, id_filter, keep, to_rows};
-use crate::time::time;
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::rows::{filtered, id_filter, keep, to_rows};
+use crate::parameters::addressing;
+use crate::time::{now_ms, time};
 
 /// The DNS suffix of a network that was created without one.
 const DEFAULT_DOMAIN: &str = "corral.internal";
@@ -41,17 +44,17 @@ pub(super) const COMMANDS: &[Command] = &[
             id("zoneid"),
             text("type"),
             text("traffictype"),
-            text("networkfilter"),
+            text("networkfilter").about("account, domain, accountdomain, shared or all"),
             COUNT_ONLY,
-            text("acltype"),
-            flag("canusefordeploy").always("true"),
+            text("acltype").about("Account for isolated networks, Domain for the shared network"),
+            flag("canusefordeploy").about("Whether VMs can be deployed in the network").always("true"),
             id("networkofferingid"),
             list("supportedservices"),
             map("tags"),
-            flag("displaynetwork").always("true"),
+            flag("displaynetwork").about("Whether the network is shown to users").always("true"),
             flag("forvpc").always("false"),
             flag("issystem").always("false"),
-            flag("restartrequired").always("false"),
+            flag("restartrequired").about("Whether the network must be restarted").always("false"),
             flag("specifyipranges").always("false"),
             id("associatednetworkid").never(),
             id("physicalnetworkid").always(PHYSICAL_NETWORK),
@@ -70,10 +73,43 @@ pub(super) const COMMANDS: &[Command] = &[
             text("startip"),
             text("endip"),
             text("networkdomain"),
-            text("sourcenatipaddress"),
+            text("sourcenatipaddress").about("The public address for the network's outgoing connections"),
         ])
         .shares(&[OWNER])
-        .serialized(),
+        .serialized()
+        .restricts(&[
+            NO_PROJECT,
+            Unsupported(&[
+                "aclid",
+                "asnumber",
+                "associatednetworkid",
+                "bgppeerids",
+                "cidrsize",
+                "dns1",
+                "dns2",
+                "endipv6",
+                "externalid",
+                "ip6cidr",
+                "ip6dns1",
+                "ip6dns2",
+                "ip6gateway",
+                "isolatedpvlan",
+                "isolatedpvlantype",
+                "physicalnetworkid",
+                "publicmtu",
+                "routerip",
+                "routeripv6",
+                "startipv6",
+                "tungstenvirtualrouteruuid",
+                "vlan",
+                "vpcid",
+            ]),
+            Fixed(&["displaynetwork"], "true"),
+            Fixed(&["bypassvlanoverlapcheck", "hideipaddressusage", "subdomainaccess"], "false"),
+            Fixed(&["privatemtu"], "1370"),
+            Fixed(&["acltype"], "Account"),
+        ])
+        .event("NETWORK.CREATE", "Network"),
     Command::change("updateNetwork", "Changes the name, DNS suffix or offering of a network", update)
         .takes(&[
             id("id").required(),
@@ -83,14 +119,33 @@ pub(super) const COMMANDS: &[Command] = &[
             id("networkofferingid"),
         ])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[
+            Unsupported(&[
+                "customid",
+                "dns1",
+                "dns2",
+                "guestvmcidr",
+                "ip6dns1",
+                "ip6dns2",
+                "publicmtu",
+                "sourcenatipaddress",
+            ]),
+            Fixed(&["displaynetwork"], "true"),
+            Fixed(&["changecidr", "hideipaddressusage", "updateinsequence"], "false"),
+            Fixed(&["privatemtu"], "1370"),
+            Ignored(&["forced"]),
+        ])
+        .event("NETWORK.UPDATE", "Network"),
     Command::change(
         "restartNetwork",
         "Replaces a network's gateway, which breaks the connections that pass through it",
         restart,
     )
     .takes(&[id("id").required()])
-    .asynchronous(),
+    .asynchronous()
+    .restricts(&[Fixed(&["livepatch", "makeredundant"], "false"), Ignored(&["cleanup"])])
+    .event("NETWORK.RESTART", "Network"),
     Command::change(
         "deleteNetwork",
         "Deletes a network without VMs, together with the network's addresses and rules",
@@ -98,7 +153,9 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required()])
     .serialized()
-    .asynchronous(),
+    .asynchronous()
+    .restricts(&[Ignored(&["forced"])])
+    .event("NETWORK.DELETE", "Network"),
 ];
 
 fn networks(request: &Request<'_>) -> Result<Answer, ApiError> {

@@ -3,14 +3,14 @@
 use corral_model::NetworkId;
 use serde::Serialize;
 
-use crate::answer::Answer;
 use crate::command::{Command, PAGE, flag, id, list, text};
+use crate::context::networks::{NetworkView, has_overlay};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::EmptyList;
-use crate::networks::{NetworkView, has_overlay};
+use crate::output::answer::Answer;
+use crate::output::fields::EmptyList;
+use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
-use crate::request::Request;
-use crate::rows::{filtered, keep, to_rows};
 use crate::time::time;
 
 pub(super) const COMMANDS: &[Command] =
@@ -22,15 +22,15 @@ pub(super) const COMMANDS: &[Command] =
             id("domainid"),
             id("networkid"),
             id("zoneid"),
-            text("availability"),
-            text("guestiptype"),
-            flag("isdefault"),
-            flag("sourcenatsupported"),
+            text("availability").about("Required or Optional"),
+            text("guestiptype").about("Shared or Isolated"),
+            flag("isdefault").about("Whether the offering is a default one"),
+            flag("sourcenatsupported").about("Whether the offering has source NAT"),
             list("supportedservices"),
             flag("forvpc").always("false"),
-            flag("istagged").always("false"),
+            flag("istagged").about("Whether the offering has tags").always("false"),
             flag("specifyipranges").always("false"),
-            flag("specifyvlan").always("false"),
+            flag("specifyvlan").about("Whether networks are created with a VLAN").always("false"),
             text("state").always("Enabled"),
             text("traffictype").always("Guest"),
             text("routingmode").never(),

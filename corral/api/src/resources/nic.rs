@@ -9,16 +9,16 @@ use corral_model::{
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::addressing;
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, PAGE, flag, id, text};
+use crate::change::operation::Operation;
+use crate::command::{Command, PAGE, Unsupported, flag, id, text};
+use crate::context::networks::NetworkView;
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::EmptyList;
-use crate::networks::NetworkView;
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::rows::{Page, keep, search, to_rows};
+use crate::output::answer::Answer;
+use crate::output::fields::EmptyList;
+use crate::output::rows::{Page, keep, search, to_rows};
+use crate::parameters::addressing;
 
 /// The maximum number of NICs of one VM.
 const NICS_MAX: usize = 8;
@@ -35,11 +35,14 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::change("addNicToVirtualMachine", "Attaches a VM to another network", add)
         .takes(&[id("virtualmachineid").required(), id("networkid").required(), text("ipaddress")])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[Unsupported(&["dhcpoptions", "macaddress"])])
+        .event("NIC.CREATE", "VirtualMachine"),
     Command::change("removeNicFromVirtualMachine", "Removes a NIC other than the default NIC", remove)
         .takes(&[id("virtualmachineid").required(), id("nicid").required()])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .event("NIC.DELETE", "VirtualMachine"),
 ];
 
 fn nics(request: &Request<'_>) -> Result<Answer, ApiError> {

@@ -10,30 +10,33 @@ use uuid::Uuid;
 use super::disk_offering::storage_needs;
 use super::recorded;
 use super::tombstone;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, OWNERS, PAGE, Parameter, flag, id, long, number, parameter, text};
+use crate::change::Change;
+use crate::command::{
+    Command, Fixed, Ignored, Kind, NO_THROTTLING, OWNERS, PAGE, Parameter, Unsupported, flag, id, long,
+    number, parameter, text,
+};
+use crate::context::request::Request;
+use crate::context::volumes::has_volumes;
 use crate::error::ApiError;
-use crate::fields::{Settings, comma_list, labels};
-use crate::request::Request;
-use crate::rows::{filtered, keep, to_rows};
-use crate::time::time;
-use crate::volumes::has_volumes;
+use crate::output::answer::Answer;
+use crate::output::fields::{Settings, comma_list, labels};
+use crate::output::rows::{filtered, keep, to_rows};
+use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listServiceOfferings", "Lists service offerings (VM sizes)", list)
         .takes(&[
             id("id"),
             text("name"),
-            number("cpunumber"),
-            number("cpuspeed"),
-            number("memory"),
+            number("cpunumber").about("The minimum number of CPUs"),
+            number("cpuspeed").about("The minimum speed of each CPU in MHz"),
+            number("memory").about("The minimum memory in MiB"),
             text("state"),
             text("storagetype"),
             id("templateid"),
             id("virtualmachineid"),
             id("zoneid"),
-            flag("encryptroot").always("false"),
+            flag("encryptroot").about("Whether the offering's root volumes are encrypted").always("false"),
             flag("gpuenabled").always("false"),
             flag("issystem").always("false"),
             text("systemvmtype").never(),
@@ -48,12 +51,46 @@ pub(super) const COMMANDS: &[Command] = &[
             number("cpuspeed").required(),
             number("memory").required(),
             long("rootdisksize"),
-            flag("offerha"),
+            flag("offerha")
+                .about("Whether the offering's VMs are restarted after a crash or the loss of their host"),
             text("hosttags"),
             text("tags"),
         ])
         .shares(&[RECORDED])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[
+            NO_THROTTLING,
+            Unsupported(&[
+                "diskofferingid",
+                "domainid",
+                "externaldetails",
+                "leaseexpiryaction",
+                "maxcpunumber",
+                "maxmemory",
+                "mincpunumber",
+                "minmemory",
+                "serviceofferingdetails",
+                "storagepolicy",
+                "systemvmtype",
+                "vgpuprofileid",
+            ]),
+            Fixed(
+                &[
+                    "customized",
+                    "customizediops",
+                    "encryptroot",
+                    "gpudisplay",
+                    "issystem",
+                    "isvolatile",
+                    "limitcpuuse",
+                ],
+                "false",
+            ),
+            Fixed(&["gpucount", "maxiops", "miniops", "networkrate"], "0"),
+            Fixed(&["deploymentplanner"], "FirstFitPlanner"),
+            Fixed(&["leaseduration"], "-1"),
+        ])
+        .event("SERVICE.OFFERING.CREATE", "ServiceOffering"),
     Command::change(
         "updateServiceOffering",
         "Changes the name, tags or state of a service offering; VMs that use it are not changed",
@@ -64,19 +101,26 @@ pub(super) const COMMANDS: &[Command] = &[
         text("name"),
         text("displaytext"),
         text("hosttags"),
-        text("storagetags"),
+        text("storagetags").about("The tags that the storage of root volumes must have, separated by commas"),
         text("state"),
         text("zoneid"),
     ])
     .shares(&[RECORDED_ON_UPDATE])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .restricts(&[
+        Unsupported(&["externaldetails"]),
+        Fixed(&["domainid"], "public"),
+        Ignored(&["cleanupexternaldetails"]),
+    ])
+    .event("SERVICE.OFFERING.EDIT", "ServiceOffering"),
     Command::change(
         "deleteServiceOffering",
         "Deletes a service offering; VMs that use it keep their size",
         delete,
     )
     .takes(&[id("id").required()])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("SERVICE.OFFERING.DELETE", "ServiceOffering"),
 ];
 
 /// The minimum memory of an offering in MiB, as in CloudStack.
@@ -86,13 +130,13 @@ const MEMORY_MIN: u32 = 32;
 /// no effect: they only tune CloudStack features, so a VM still gets the resources it was promised.
 const RECORDED: &[Parameter] = &[
     text("cachemode"),
-    flag("diskofferingstrictness"),
-    flag("dynamicscalingenabled"),
+    flag("diskofferingstrictness").about("Stored without effect"),
+    flag("dynamicscalingenabled").about("Stored without effect"),
     number("hypervisorsnapshotreserve"),
     text("provisioningtype"),
     flag("purgeresources"),
     text("storagetype"),
-    parameter("zoneid", "list"),
+    parameter("zoneid", Kind::List),
 ];
 
 const RECORDED_ON_UPDATE: &[Parameter] = &[flag("purgeresources"), number("sortkey")];

@@ -11,16 +11,16 @@ use uuid::Uuid;
 
 use super::rule::{ACTIVE, Address, Found, new_rule, public_ip};
 use super::tag::TagAnswer;
-use crate::addressing::{self, describe, transport_name};
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, OWNERS, PAGE, flag, id, map, number, text};
+use crate::change::operation::Operation;
+use crate::command::{Command, Fixed, OWNERS, PAGE, Unsupported, flag, id, map, number, text};
+use crate::context::networks::{address_in, has_overlay};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::networks::{address_in, has_overlay};
-use crate::operation::Operation;
+use crate::output::answer::Answer;
+use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::Parameters;
-use crate::request::Request;
-use crate::rows::{Page, keep, search, to_rows};
+use crate::parameters::addressing::{self, describe, transport_name};
 
 /// The maximum number of ports, per account and network, that port range rules may forward to different port
 /// numbers. The limit exists because the gateway needs a table entry for each such port, and all accounts use
@@ -44,14 +44,16 @@ pub(super) const COMMANDS: &[Command] = &[
             number("publicport").required(),
             number("privateport").required(),
             id("virtualmachineid").required(),
-            number("publicendport"),
+            number("publicendport").about("The last port on the public address"),
             number("privateendport"),
             text("vmguestip"),
             id("networkid"),
             flag("openfirewall"),
         ])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[Fixed(&["fordisplay"], "true"), Fixed(&["cidrlist"], "0.0.0.0/0")])
+        .event("NET.RULEADD", "FirewallRule"),
     Command::change(
         "updatePortForwardingRule",
         "Changes the target VM or the private ports of a port forwarding rule",
@@ -65,11 +67,18 @@ pub(super) const COMMANDS: &[Command] = &[
         text("vmguestip"),
     ])
     .serialized()
-    .asynchronous(),
+    .asynchronous()
+    .restricts(&[
+        Unsupported(&["customid"]),
+        Fixed(&["fordisplay"], "true"),
+        Fixed(&["cidrlist"], "0.0.0.0/0"),
+    ])
+    .event("NET.RULEMODIFY", "FirewallRule"),
     Command::change("deletePortForwardingRule", "Deletes a port forwarding rule", delete)
         .takes(&[id("id").required()])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .event("NET.RULEDELETE", "FirewallRule"),
 ];
 
 const fn forward(action: &RuleAction) -> Option<&ForwardRule> {

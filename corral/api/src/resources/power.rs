@@ -10,12 +10,12 @@ use corral_planner::power::is_needed_for_quorum;
 use serde::Serialize;
 use serde_json::Value;
 
-use crate::answer::Answer;
 use crate::change::Change;
+use crate::change::operation::Operation;
 use crate::command::{Command, id, long, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::operation::Operation;
-use crate::request::Request;
+use crate::output::answer::Answer;
 
 const KEY: &str = "outofbandmanagement";
 const DRIVER: &str = "ipmitool";
@@ -35,29 +35,37 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[
         id("hostid").required(),
-        text("driver").required(),
-        text("address").required(),
-        text("port").required(),
+        text("driver").about("ipmitool").required(),
+        text("address").about("The address or host name of the BMC").required(),
+        text("port").about("The UDP port of the BMC, usually 623").required(),
         text("username").required(),
         text("password").required(),
     ])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("HOST.OOBM.CONFIGURE", "Host"),
     Command::change("enableOutOfBandManagementForHost", "Lets Corral use a host's BMC", enable)
         .takes(&[id("hostid").required()])
         .asynchronous()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("HOST.OOBM.ENABLE", "Host"),
     Command::change("disableOutOfBandManagementForHost", "Stops Corral from using a host's BMC", disable)
         .takes(&[id("hostid").required()])
         .asynchronous()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("HOST.OOBM.DISABLE", "Host"),
     Command::change(
         "issueOutOfBandManagementPowerAction",
         "Switches or reads a host's power through its BMC",
         issue,
     )
-    .takes(&[id("hostid").required(), text("action").required(), long("timeout")])
+    .takes(&[
+        id("hostid").required(),
+        text("action").about("ON, OFF, CYCLE, RESET, SOFT or STATUS").required(),
+        long("timeout").about("How long to wait, in seconds"),
+    ])
     .asynchronous()
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("HOST.OOBM.ACTION", "Host"),
 ];
 
 /// A change to the power management of one host.

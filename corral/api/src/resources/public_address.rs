@@ -14,17 +14,20 @@ use uuid::Uuid;
 use super::catalog::PHYSICAL_NETWORK;
 use super::rule::{Address, public_ports};
 use super::tag::{TagAnswer, TagFilter};
-use crate::addressing;
-use crate::answer::Answer;
-use crate::change::{Change, derived_id, now_ms};
-use crate::command::{COUNT_ONLY, Command, OWNER, OWNERS, PAGE, flag, id, map, text};
+use crate::change::Change;
+use crate::change::operation::Operation;
+use crate::command::{
+    COUNT_ONLY, Command, Fixed, NO_PROJECT, OWNER, OWNERS, PAGE, Unsupported, flag, id, map, text,
+};
+use crate::context::networks::{NetworkView, address_in, has_overlay, is_held};
+use crate::context::request::Request;
+use crate::derived_id::derived_id;
 use crate::error::ApiError;
-use crate::fields::Owner;
-use crate::networks::{NetworkView, address_in, has_overlay, is_held};
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::rows::{Page, id_filter, keep, search, to_rows};
-use crate::time::time;
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::rows::{Page, id_filter, keep, search, to_rows};
+use crate::parameters::addressing;
+use crate::time::{now_ms, time};
 
 /// The maximum number of public IP addresses of an account without a quota on them. It does not apply to root
 /// administrators. The value is CloudStack's default.
@@ -42,20 +45,23 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[
             id("id"),
             text("ipaddress"),
-            flag("allocatedonly"),
+            flag("allocatedonly").about("Whether to omit free addresses; the default is true"),
             id("associatednetworkid"),
             id("networkid"),
-            flag("forloadbalancing"),
-            flag("issourcenat"),
-            flag("isstaticnat"),
+            flag("forloadbalancing").about("Whether to list only addresses that a load balancer can use"),
+            flag("issourcenat")
+                .about("Whether the address is the source of a network's outgoing connections"),
+            flag("isstaticnat").about("Whether the address is used for static NAT"),
             text("state"),
             map("tags"),
-            id("vlanid"),
+            id("vlanid").about("The ID of a range of public addresses (see listVlanIpRanges)"),
             id("zoneid"),
             COUNT_ONLY,
             flag("fordisplay").always("true"),
-            flag("forprovider").always("false"),
-            flag("forsystemvms").always("false"),
+            flag("forprovider")
+                .about("Whether the address is reserved for a network provider")
+                .always("false"),
+            flag("forsystemvms").about("Whether the address is reserved for system VMs").always("false"),
             flag("forvirtualnetwork"),
             id("physicalnetworkid").always(PHYSICAL_NETWORK),
             id("vpcid").never(),
@@ -65,11 +71,19 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[id("networkid"), id("zoneid"), text("ipaddress")])
         .shares(&[OWNER])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[
+            NO_PROJECT,
+            Unsupported(&["regionid", "vpcid"]),
+            Fixed(&["isportable"], "false"),
+            Fixed(&["fordisplay"], "true"),
+        ])
+        .event("NET.IPASSIGN", "IpAddress"),
     Command::change("disassociateIpAddress", "Releases a public address and deletes its rules", disassociate)
         .takes(&[id("id"), text("ipaddress")])
         .serialized()
-        .asynchronous(),
+        .asynchronous()
+        .event("NET.IPRELEASE", "IpAddress"),
     Command::change(
         "enableStaticNat",
         "Enables static NAT, which forwards traffic on all open ports of a public address to one VM",
@@ -81,7 +95,8 @@ pub(super) const COMMANDS: &[Command] = &[
         text("vmguestip"),
         id("networkid"),
     ])
-    .serialized(),
+    .serialized()
+    .event("STATICNAT.ENABLE", "IpAddress"),
     Command::change(
         "disableStaticNat",
         "Disables static NAT on a public address and deletes the address's firewall rules",
@@ -89,7 +104,8 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("ipaddressid").required()])
     .serialized()
-    .asynchronous(),
+    .asynchronous()
+    .event("STATICNAT.DISABLE", "IpAddress"),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {

@@ -7,15 +7,15 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::catalog::PHYSICAL_NETWORK;
-use crate::addressing;
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, PAGE, flag, id, text};
+use crate::change::operation::Operation;
+use crate::command::{Command, Fixed, NO_PROJECT, PAGE, Unsupported, flag, id, text};
+use crate::context::networks::NetworkView;
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::networks::NetworkView;
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::rows::{Page, keep, search, to_rows};
+use crate::output::answer::Answer;
+use crate::output::rows::{Page, keep, search, to_rows};
+use crate::parameters::addressing;
 
 /// The maximum number of public address ranges. The limit exists because every Corral process caches all
 /// ranges.
@@ -40,11 +40,35 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::change("createVlanIpRange", "Adds a range of public addresses on the hosts' uplink", create)
         .takes(&[text("gateway"), text("netmask"), text("startip"), text("endip"), id("zoneid")])
         .only_for(Role::Admin)
-        .serialized(),
+        .serialized()
+        .restricts(&[
+            NO_PROJECT,
+            Unsupported(&[
+                "account",
+                "domainid",
+                "endipv6",
+                "ip6cidr",
+                "ip6gateway",
+                "networkid",
+                "physicalnetworkid",
+                "podid",
+                "provider",
+                "startipv6",
+            ]),
+            Fixed(&["forsystemvms"], "false"),
+            Fixed(&["forvirtualnetwork"], "true"),
+            Fixed(&["vlan"], "untagged"),
+        ])
+        .event("VLAN.IP.RANGE.CREATE", "VlanIpRange"),
     Command::change("updateVlanIpRange", "Changes a range of public addresses", update)
         .takes(&[id("id").required(), text("gateway"), text("netmask"), text("startip"), text("endip")])
         .only_for(Role::Admin)
-        .serialized(),
+        .serialized()
+        .restricts(&[
+            Unsupported(&["endipv6", "ip6cidr", "ip6gateway", "startipv6"]),
+            Fixed(&["forsystemvms"], "false"),
+        ])
+        .event("VLAN.IP.RANGE.UPDATE", "VlanIpRange"),
     Command::change(
         "deleteVlanIpRange",
         "Deletes a public address range; none of its addresses may be allocated",
@@ -52,7 +76,8 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required()])
     .only_for(Role::Admin)
-    .serialized(),
+    .serialized()
+    .event("VLAN.IP.RANGE.DELETE", "VlanIpRange"),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {

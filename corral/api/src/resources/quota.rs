@@ -5,19 +5,20 @@ use corral_planner::quota::{Holder, ResourceType, Usage};
 use serde::Serialize;
 
 use super::domain::managed_domain;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, OWNER, PAGE, flag, id, long, number, text};
+use crate::change::Change;
+use crate::command::{Command, NO_PROJECT, OWNER, PAGE, Unsupported, flag, id, long, number, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::{domain_name, domain_path};
-use crate::request::Request;
-use crate::rows::Page;
+use crate::output::answer::Answer;
+use crate::output::fields::{domain_name, domain_path};
+use crate::output::rows::Page;
+use crate::time::now_ms;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listResourceLimits", "Lists the quotas of an account or a domain", list)
         .takes(&[
-            number("resourcetype"),
-            text("resourcetypename"),
+            number("resourcetype").about("0 VMs, 1 public addresses, 2 volumes, 3 snapshots, 4 templates, 6 networks, 8 CPUs, 9 memory, 10 primary storage or 11 secondary storage"),
+            text("resourcetypename").about("The name of a resource type, such as user_vm or primary_storage"),
             long("id").never(),
             text("tag").never(),
             id("projectid").never(),
@@ -26,13 +27,16 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .shares(&[OWNER, PAGE]),
     Command::change("updateResourceLimit", "Sets a quota of an account or a domain", update)
-        .takes(&[number("resourcetype").required(), long("max"), flag("corralreset")])
+        .takes(&[number("resourcetype").about("0 VMs, 1 public addresses, 2 volumes, 3 snapshots, 4 templates, 6 networks, 8 CPUs, 9 memory, 10 primary storage or 11 secondary storage").required(), long("max").about("The limit, or -1 for none; memory is in MiB and storage in GiB"), flag("corralreset").about("Whether to restore the default limit")])
         .shares(&[OWNER])
-        .only_for(Role::DomainAdmin),
+        .only_for(Role::DomainAdmin)
+.restricts(&[NO_PROJECT, Unsupported(&["tag"])])
+.event("RESOURCE.LIMIT.UPDATE", "Account"),
     // Usage is computed from the records, so there is nothing to update.
     Command::read("updateResourceCount", "Returns the usage of an account or a domain", count)
-        .takes(&[id("domainid").required(), text("account"), number("resourcetype")])
-        .only_for(Role::DomainAdmin),
+        .takes(&[id("domainid").required(), text("account"), number("resourcetype").about("0 VMs, 1 public addresses, 2 volumes, 3 snapshots, 4 templates, 6 networks, 8 CPUs, 9 memory, 10 primary storage or 11 secondary storage")])
+        .only_for(Role::DomainAdmin)
+.restricts(&[NO_PROJECT, Unsupported(&["tag"])]),
 ];
 
 /// Returns the account or domain that the parameters name, and checks that the caller may see it.

@@ -11,14 +11,14 @@ use corral_planner::controller::propose_rebalance;
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
+use crate::change::Change;
+use crate::change::operation::Operation;
 use crate::command::{Command, PAGE, id, map, number};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::rows::{Page, keep, search, to_rows};
-use crate::time::time;
+use crate::output::answer::Answer;
+use crate::output::rows::{Page, keep, search, to_rows};
+use crate::time::{now_ms, time};
 
 /// The number of migrations that a plan may have unless the caller gives a limit.
 const STEPS_DEFAULT: usize = 50;
@@ -30,17 +30,24 @@ pub(super) const COMMANDS: &[Command] = &[
         "Proposes migrations that even out the load of a cluster",
         generate,
     )
-    .takes(&[id("id").required(), number("migrations")])
+    .takes(&[
+        id("id").about("The ID of the cluster (see listClusters)").required(),
+        number("migrations").about("The maximum number of migrations; the default is 50"),
+    ])
     .only_for(Role::Admin),
     Command::change(
         "executeClusterDrsPlan",
         "Begins a list of migrations, which run one after another",
         execute,
     )
-    .takes(&[id("id").required(), map("migrateto")])
+    .takes(&[
+        id("id").about("The ID of the cluster (see listClusters)").required(),
+        map("migrateto").about("The migrations, as migrateto[0].vm and migrateto[0].host"),
+    ])
     .asynchronous()
     .serialized()
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("CLUSTER.DRS", "Cluster"),
     Command::read("listClusterDrsPlan", "Lists the running and recent rebalancing plans", list)
         .takes(&[id("id"), id("clusterid")])
         .shares(&[PAGE])

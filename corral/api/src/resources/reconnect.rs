@@ -7,14 +7,14 @@ use corral_planner::StorageUsage;
 use tokio::time::timeout;
 
 use super::host::HostAnswer;
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
+use crate::auth::caller::Caller;
 use crate::change::Change;
 use crate::command::{Command, HandlerFuture, id};
+use crate::context::api::Api;
+use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::output::answer::Answer;
 use crate::parameters::Parameters;
-use crate::request::Request;
 
 /// How long the command waits for the restarted agent.
 const RESTART_TIMEOUT: Duration = Duration::from_secs(30);
@@ -26,7 +26,8 @@ pub(super) const COMMANDS: &[Command] = &[Command::wait(
 )
 .takes(&[id("id").required()])
 .asynchronous()
-.only_for(Role::Admin)];
+.only_for(Role::Admin)
+.event("HOST.RECONNECT", "Host")];
 
 fn reconnect<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
@@ -34,11 +35,7 @@ fn reconnect<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Ha
         // An agent publishes the host's facts whenever it starts.
         let published = |world: &World| Some(world.hosts.get(&id)?.facts.as_ref()?.version);
         let before = published(&api.cache.world());
-        let answer = api
-            .change(|world| {
-                plan(&Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters }, id)
-            })
-            .await?;
+        let answer = api.change(|world| plan(&Request::new(api, world, caller, parameters), id)).await?;
         timeout(RESTART_TIMEOUT, api.cache.until(|world| published(world) != before)).await.map_err(|_| {
             ApiError::internal(format_args!(
                 "the host's agent has not restarted within {} seconds, and restarts when its current libvirt \

@@ -4,7 +4,7 @@
 use corral_model::Notes;
 use serde_json::Value;
 
-use crate::command::Parameter;
+use crate::command::{Kind, Parameter};
 use crate::error::ApiError;
 use crate::parameters::Parameters;
 
@@ -37,8 +37,8 @@ pub(super) fn store(
             )));
         }
         let value = match kind {
-            "boolean" => Value::from(parameters.flag(name, false)),
-            "integer" => Value::from(parameters.read::<i32>(name)?),
+            Kind::Flag => Value::from(parameters.flag(name, false)),
+            Kind::Integer => Value::from(parameters.read::<i32>(name)?),
             _ => Value::from(text),
         };
         notes.settings.insert(field.into(), value);

@@ -3,11 +3,11 @@
 use corral_model::Role;
 use serde::Serialize;
 
-use crate::answer::Answer;
 use crate::command::{Command, PAGE, id, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
-use crate::rows::{filtered, keep, to_rows};
+use crate::output::answer::Answer;
+use crate::output::rows::{filtered, keep, to_rows};
 
 pub(super) const COMMANDS: &[Command] = &[Command::read("listRoles", "Lists roles", roles)
     .takes(&[id("id"), text("name"), text("type"), text("state").always("enabled")])

@@ -9,14 +9,14 @@ use uuid::Uuid;
 
 use super::catalog::PHYSICAL_NETWORK;
 use super::topology::Location;
-use crate::answer::Answer;
-use crate::change::derived_id;
 use crate::command::{Command, OWNERS, PAGE, flag, id, text};
+use crate::context::networks::NetworkView;
+use crate::context::request::Request;
+use crate::derived_id::derived_id;
 use crate::error::ApiError;
-use crate::fields::Owner;
-use crate::networks::NetworkView;
-use crate::request::Request;
-use crate::rows::{field_filter, filtered, keep, to_rows};
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::rows::{field_filter, filtered, keep, to_rows};
 use crate::time::time;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[Command] = &[
             id("clusterid"),
             text("arch").always("x86_64"),
             flag("forvpc").always("false"),
-            flag("healthchecksfailed").always("false"),
+            flag("healthchecksfailed").about("Whether the router fails its health checks").always("false"),
             text("version").never(),
             id("vpcid").never(),
         ])

@@ -15,13 +15,13 @@ use corral_model::{
 use uuid::Uuid;
 
 use super::tag::TagFilter;
-use crate::addressing::{self, describe, ports_overlap};
-use crate::change::now_ms;
+use crate::change::operation::pending_resources;
+use crate::context::networks::{NetworkView, address_in, is_held};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::networks::{NetworkView, address_in, is_held};
-use crate::operation::pending_resources;
-use crate::request::Request;
-use crate::rows::id_filter;
+use crate::output::rows::id_filter;
+use crate::parameters::addressing::{self, describe, ports_overlap};
+use crate::time::now_ms;
 
 /// The maximum number of rules that one account can have in one network.
 const RULES_MAX: usize = 500;

@@ -10,16 +10,16 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::tag::{TagAnswer, TagFilter};
-use crate::addressing::{self, TrafficAnswer, describe};
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, OWNER, OWNERS, PAGE, Parameter, id, list, map, number, text};
+use crate::change::operation::Operation;
+use crate::command::{Command, NO_PROJECT, OWNER, OWNERS, PAGE, Parameter, id, list, map, number, text};
+use crate::context::networks::{NetworkView, has_overlay, security_groups};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::{EmptyList, Owner};
-use crate::networks::{NetworkView, has_overlay, security_groups};
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::rows::Page;
+use crate::output::answer::Answer;
+use crate::output::fields::{EmptyList, Owner};
+use crate::output::rows::Page;
+use crate::parameters::addressing::{self, TrafficAnswer, describe};
 
 /// The maximum number of groups of one account.
 const GROUPS_MAX: usize = 100;
@@ -40,7 +40,8 @@ const RULE: &[Parameter] = &[
     number("icmptype"),
     number("icmpcode"),
     list("cidrlist"),
-    map("usersecuritygrouplist"),
+    map("usersecuritygrouplist")
+        .about("Security groups, as usersecuritygrouplist[0].group and usersecuritygrouplist[0].account"),
 ];
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -50,11 +51,15 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::change("createSecurityGroup", "Creates a security group without rules", create)
         .takes(&[text("name").required(), text("description")])
         .shares(&[OWNER])
-        .serialized(),
+        .serialized()
+        .restricts(&[NO_PROJECT])
+        .event("SG.CREATE", "SecurityGroup"),
     Command::change("deleteSecurityGroup", "Deletes a security group that is not in use", delete)
         .takes(&[id("id"), text("name")])
         .shares(&[OWNER])
-        .serialized(),
+        .serialized()
+        .restricts(&[NO_PROJECT])
+        .event("SG.DELETE", "SecurityGroup"),
     Command::change(
         "authorizeSecurityGroupIngress",
         "Allows incoming connections to a group's VMs",
@@ -63,7 +68,9 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(RULE)
     .shares(&[OWNER])
     .serialized()
-    .asynchronous(),
+    .asynchronous()
+    .restricts(&[NO_PROJECT])
+    .event("SG.AUTH.INGRESS", "SecurityGroup"),
     Command::change(
         "authorizeSecurityGroupEgress",
         "Allows outgoing connections from a group's VMs",
@@ -72,19 +79,23 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(RULE)
     .shares(&[OWNER])
     .serialized()
-    .asynchronous(),
+    .asynchronous()
+    .restricts(&[NO_PROJECT])
+    .event("SG.AUTH.EGRESS", "SecurityGroup"),
     Command::change("revokeSecurityGroupIngress", "Deletes an ingress rule of a security group", |request| {
         revoke(request, Direction::Ingress)
     })
     .takes(&[id("id").required()])
     .serialized()
-    .asynchronous(),
+    .asynchronous()
+    .event("SG.REVOKE.INGRESS", "SecurityGroup"),
     Command::change("revokeSecurityGroupEgress", "Deletes an egress rule of a security group", |request| {
         revoke(request, Direction::Egress)
     })
     .takes(&[id("id").required()])
     .serialized()
-    .asynchronous(),
+    .asynchronous()
+    .event("SG.REVOKE.EGRESS", "SecurityGroup"),
 ];
 
 #[derive(Clone, Copy)]

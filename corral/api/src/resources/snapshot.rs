@@ -14,17 +14,17 @@ use uuid::Uuid;
 use super::catalog::{OS_NAME, OS_TYPE};
 use super::tag::{TagAnswer, TagFilter, initial_notes};
 use super::volume;
-use crate::answer::Answer;
-use crate::caller::Caller;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, OWNER, OWNERS, PAGE, flag, id, list, map, text};
+use crate::auth::caller::Caller;
+use crate::change::Change;
+use crate::change::operation::Operation;
+use crate::command::{Command, Fixed, OWNER, OWNERS, PAGE, Unsupported, flag, id, list, map, text};
+use crate::context::request::Request;
+use crate::context::volumes::{VolumeView, describe_location, source_api_id};
 use crate::error::ApiError;
-use crate::fields::Owner;
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::rows::{CommonFilter, Page, field_filter};
-use crate::time::time;
-use crate::volumes::{VolumeView, describe_location, source_api_id};
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::rows::{CommonFilter, Page, field_filter};
+use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listSnapshots", "Lists snapshots of volumes", snapshots)
@@ -33,30 +33,44 @@ pub(super) const COMMANDS: &[Command] = &[
             list("ids"),
             text("name"),
             text("intervaltype"),
-            text("snapshottype"),
+            text("snapshottype").about("MANUAL or RECURRING"),
             id("storageid"),
             map("tags"),
             id("volumeid"),
             id("zoneid"),
-            text("locationtype").always("primary"),
+            text("locationtype").about("primary").always("primary"),
             id("imagestoreid").never(),
         ])
         .shares(&[OWNERS, PAGE]),
     Command::change("createSnapshot", "Takes a crash-consistent snapshot of a volume", create)
         // A snapshot has no separate backup step, so `asyncbackup` changes nothing.
-        .takes(&[id("volumeid").required(), text("name"), map("tags"), list("zoneids"), flag("asyncbackup")])
+        .takes(&[
+            id("volumeid").required(),
+            text("name"),
+            map("tags"),
+            list("zoneids"),
+            flag("asyncbackup").about("Has no effect, because snapshots stay in the storage of their volume"),
+        ])
         .shares(&[OWNER])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[
+            Unsupported(&["policyid", "storageids"]),
+            Fixed(&["quiescevm", "usestoragereplication"], "false"),
+            Fixed(&["locationtype"], "primary"),
+        ])
+        .event("SNAPSHOT.CREATE", "Snapshot"),
     Command::change(
         "revertSnapshot",
         "Replaces a volume's contents with one of its snapshots; the volume's VM must be stopped",
         revert,
     )
     .takes(&[id("id").required()])
-    .asynchronous(),
+    .asynchronous()
+    .event("SNAPSHOT.REVERT", "Snapshot"),
     Command::change("deleteSnapshot", "Deletes a snapshot", delete)
         .takes(&[id("id").required(), id("zoneid")])
-        .asynchronous(),
+        .asynchronous()
+        .event("SNAPSHOT.DELETE", "Snapshot"),
 ];
 
 fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {

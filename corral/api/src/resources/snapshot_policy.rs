@@ -11,14 +11,15 @@ use uuid::Uuid;
 use super::snapshot::interval_name;
 use super::tag::{TagAnswer, initial_notes};
 use super::volume;
-use crate::answer::Answer;
-use crate::change::{Change, derived_id, now_ms};
-use crate::command::{Command, OWNERS, PAGE, flag, id, list, map, number, text};
+use crate::change::Change;
+use crate::command::{Command, Fixed, OWNERS, PAGE, Unsupported, flag, id, list, map, number, text};
+use crate::context::request::Request;
+use crate::context::volumes::VolumeView;
+use crate::derived_id::derived_id;
 use crate::error::ApiError;
-use crate::request::Request;
-use crate::rows::{Page, id_filter};
-use crate::time::time;
-use crate::volumes::VolumeView;
+use crate::output::answer::Answer;
+use crate::output::rows::{Page, id_filter};
+use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listSnapshotPolicies", "Lists snapshot policies", policies)
@@ -32,18 +33,27 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[
         id("volumeid").required(),
         text("intervaltype").required(),
-        text("schedule").required(),
-        number("maxsnaps").required(),
+        text("schedule").about("MM, MM:HH or MM:HH:DD, depending on intervaltype").required(),
+        number("maxsnaps").about("The number of snapshots to keep").required(),
         text("timezone").required(),
         map("tags"),
         list("zoneids"),
-    ]),
+    ])
+    .restricts(&[
+        Unsupported(&["storageids"]),
+        Fixed(&["usestoragereplication"], "false"),
+        Fixed(&["fordisplay"], "true"),
+    ])
+    .event("SNAPSHOTPOLICY.CREATE", "SnapshotPolicy"),
     // Terraform calls this command before it changes a policy's tags.
     Command::change("updateSnapshotPolicy", "Returns a snapshot policy unchanged", update)
         .takes(&[id("id").required()])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[Unsupported(&["customid"]), Fixed(&["fordisplay"], "true")])
+        .event("SNAPSHOTPOLICY.UPDATE", "SnapshotPolicy"),
     Command::change("deleteSnapshotPolicies", "Deletes snapshot policies, but not their snapshots", delete)
-        .takes(&[id("id"), list("ids")]),
+        .takes(&[id("id"), list("ids")])
+        .event("SNAPSHOTPOLICY.DELETE", "SnapshotPolicy"),
 ];
 
 /// The intervals, in the order of CloudStack's numbers for them.

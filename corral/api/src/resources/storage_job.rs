@@ -5,8 +5,8 @@ use corral_model::{Job, JobId, SnapshotCommand, VmSnapshotCommand, VolumeCommand
 use super::vm::VmAnswer;
 use super::volume::{VolumeAnswer, transfer};
 use super::{snapshot, template, vm_snapshot};
-use crate::answer::Answer;
-use crate::request::Request;
+use crate::context::request::Request;
+use crate::output::answer::Answer;
 
 /// Returns the result of a successful storage job, or `None` for a job of another kind. The result shows the
 /// resource as it is now. If the resource is gone, it is the result that was stored with the job.

@@ -9,23 +9,29 @@ use corral_model::{
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::answer::Answer;
 use crate::change::Change;
 use crate::command::{Command, OWNERS, PAGE, list, map, text};
+use crate::context::networks::{NetworkView, is_held, security_groups};
+use crate::context::request::Request;
+use crate::context::volumes::{VolumeRecord, VolumeView};
 use crate::error::ApiError;
-use crate::fields::Owner;
-use crate::networks::{NetworkView, is_held, security_groups};
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::Parameters;
-use crate::request::Request;
-use crate::rows::{Page, keep, search, to_rows};
-use crate::volumes::{VolumeRecord, VolumeView};
 
 /// The maximum number of tags on one resource.
 const TAGS_MAX: usize = 50;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listTags", "Lists tags", tags)
-        .takes(&[text("key"), text("value"), text("resourceid"), text("resourcetype"), text("customer")])
+        .takes(&[
+            text("key").about("The key of a tag"),
+            text("value"),
+            text("resourceid"),
+            text("resourcetype"),
+            text("customer"),
+        ])
         .shares(&[OWNERS, PAGE]),
     Command::change("createTags", "Adds tags to resources", create)
         .takes(&[
@@ -34,10 +40,12 @@ pub(super) const COMMANDS: &[Command] = &[
             map("tags").required(),
             text("customer"),
         ])
-        .asynchronous(),
+        .asynchronous()
+        .event("CREATE_TAGS", ""),
     Command::change("deleteTags", "Removes tags", delete)
         .takes(&[list("resourceids").required(), text("resourcetype").required(), map("tags")])
-        .asynchronous(),
+        .asynchronous()
+        .event("DELETE_TAGS", ""),
 ];
 
 fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {

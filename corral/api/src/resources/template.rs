@@ -15,19 +15,22 @@ use super::recorded;
 use super::role::role_number;
 use super::tag::TagAnswer;
 use super::{tombstone, volume};
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::checksum;
-use crate::command::{Command, OWNER, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
+use crate::change::Change;
+use crate::change::operation::Operation;
+use crate::command::{
+    Command, Fixed, Ignored, NO_PROJECT, OWNER, OWNERS, PAGE, Parameter, Unsupported, flag, id, list, map,
+    number, text,
+};
+use crate::context::image_source::{image_format, image_url};
+use crate::context::request::Request;
+use crate::context::stored;
+use crate::context::volumes::extractable_only_by;
 use crate::error::ApiError;
-use crate::fields::{Owner, Settings};
-use crate::image_source::{image_format, image_url};
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::rows::{Row, filtered, keep};
-use crate::stored;
-use crate::time::time;
-use crate::volumes::extractable_only_by;
+use crate::output::answer::Answer;
+use crate::output::fields::{Owner, Settings};
+use crate::output::rows::{Row, filtered, keep};
+use crate::parameters::checksum;
+use crate::time::{now_ms, time};
 
 /// The `zoneid` value that means all zones.
 const ALL_ZONES: &str = "-1";
@@ -35,24 +38,27 @@ const ALL_ZONES: &str = "-1";
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listTemplates", "Lists templates", templates)
         .takes(&[
-            text("templatefilter").required(),
+            text("templatefilter")
+                .about("featured, self, selfexecutable, sharedexecutable, executable, community or all")
+                .required(),
             id("id"),
             list("ids"),
             text("name"),
-            flag("isready"),
+            flag("isready").about("Whether VMs can be created from the template"),
             id("zoneid"),
             map("tags"),
             flag("forcks"),
             text("arch").always("x86_64"),
             text("hypervisor").always("KVM"),
             flag("isvnf").always("false"),
-            text("templatetype").always("USER"),
+            text("templatetype").about("USER").always("USER"),
             id("extensionid").never(),
             id("imagestoreid").never(),
             id("oscategoryid").never(),
             id("parenttemplateid").never(),
         ])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .restricts(&[Unsupported(&["storageid"]), Fixed(&["showremoved"], "false")]),
     Command::change("registerTemplate", "Registers and downloads a disk image to create VMs from", register)
         .takes(&[
             text("name").required(),
@@ -68,7 +74,16 @@ pub(super) const COMMANDS: &[Command] = &[
             list("zoneids"),
             map("details"),
         ])
-        .shares(&[OWNER, RECORDED, RECORDED_ON_REGISTER, EXTRACTABLE]),
+        .shares(&[OWNER, RECORDED, RECORDED_ON_REGISTER, EXTRACTABLE])
+        .restricts(&[
+            NO_PROJECT,
+            Unsupported(&["extensionid", "externaldetails"]),
+            Fixed(&["arch"], "x86_64"),
+            Fixed(&["bootable"], "true"),
+            Fixed(&["deployasis", "isdynamicallyscalable", "isrouting", "passwordenabled"], "false"),
+            Fixed(&["templatetype"], "USER"),
+        ])
+        .event("TEMPLATE.CREATE", "Template"),
     Command::change(
         "createTemplate",
         "Creates a template from a snapshot, or from a volume that is not in use",
@@ -86,7 +101,14 @@ pub(super) const COMMANDS: &[Command] = &[
         map("details"),
     ])
     .shares(&[OWNER, RECORDED_ON_CREATE])
-    .asynchronous(),
+    .asynchronous()
+    .restricts(&[
+        NO_PROJECT,
+        Unsupported(&["url", "virtualmachineid"]),
+        Fixed(&["arch"], "x86_64"),
+        Fixed(&["isdynamicallyscalable", "passwordenabled"], "false"),
+    ])
+    .event("TEMPLATE.CREATE", "Template"),
     Command::change("updateTemplate", "Updates the name and settings of a template", update)
         .takes(&[
             id("id").required(),
@@ -95,25 +117,40 @@ pub(super) const COMMANDS: &[Command] = &[
             text("format"),
             id("ostypeid"),
             map("details"),
-            flag("cleanupdetails"),
+            flag("cleanupdetails").about("Whether to remove all details"),
         ])
-        .shares(&[RECORDED, SORT_KEY]),
+        .shares(&[RECORDED, SORT_KEY])
+        .restricts(&[
+            Unsupported(&["extensionid", "externaldetails"]),
+            Fixed(&["arch"], "x86_64"),
+            Fixed(&["bootable"], "true"),
+            Fixed(&["deployasis", "isdynamicallyscalable", "isrouting", "passwordenabled"], "false"),
+            Fixed(&["templatetype"], "USER"),
+            Ignored(&["forceupdateostype"]),
+        ])
+        .event("TEMPLATE.UPDATE", "Template"),
     Command::change("updateTemplatePermissions", "Changes who may use a template", update_permissions)
         .takes(&[id("id").required(), flag("ispublic"), flag("isfeatured")])
-        .shares(&[EXTRACTABLE]),
+        .shares(&[EXTRACTABLE])
+        .restricts(&[Unsupported(&["accounts", "op", "projectids"])])
+        .event("TEMPLATE.UPDATE", "Template"),
     Command::change("deleteTemplate", "Deletes a template; VMs created from it keep running", delete)
         .takes(&[id("id").required(), flag("forced"), id("zoneid")])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[Ignored(&["issystem"])])
+        .event("TEMPLATE.DELETE", "Template"),
 ];
 
 /// Template settings that the API stores and returns. Only `templatetag` affects VMs: they must run on a host
 /// that has this tag.
 const RECORDED: &[Parameter] =
     &[flag("forcks"), flag("requireshvm"), flag("sshkeyenabled"), text("templatetag")];
-const RECORDED_ON_REGISTER: &[Parameter] = &[number("bits"), flag("directdownload")];
+const RECORDED_ON_REGISTER: &[Parameter] =
+    &[number("bits"), flag("directdownload").about("Stored without effect")];
 const RECORDED_ON_CREATE: &[Parameter] =
     &[number("bits"), flag("requireshvm"), flag("sshkeyenabled"), text("templatetag")];
-const EXTRACTABLE: &[Parameter] = &[flag("isextractable")];
+const EXTRACTABLE: &[Parameter] = &[flag("isextractable")
+    .about("Whether other accounts may download root volumes that were created from the template")];
 const SORT_KEY: &[Parameter] = &[number("sortkey")];
 
 const FILTERS: [&str; 7] =

@@ -10,19 +10,19 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::role::{role_id, role_name, role_number};
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, HandlerFuture, PAGE, flag, id, number, text};
+use crate::auth::caller::Caller;
+use crate::auth::password;
+use crate::auth::throttle::Limits;
+use crate::change::Change;
+use crate::command::{Command, Fixed, HandlerFuture, PAGE, Unsupported, flag, id, number, text};
+use crate::context::api::Api;
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::domain_name;
+use crate::output::answer::Answer;
+use crate::output::fields::domain_name;
+use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::Parameters;
-use crate::password;
-use crate::request::Request;
-use crate::rows::{Page, keep, search, to_rows};
-use crate::throttle::Limits;
-use crate::time::time;
+use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listUsers", "Lists users", list)
@@ -32,7 +32,7 @@ pub(super) const COMMANDS: &[Command] = &[
             text("state"),
             number("accounttype"),
             text("apikeyaccess").always("Inherit"),
-            text("usersource").always("native"),
+            text("usersource").about("native").always("native"),
             text("account"),
             id("domainid"),
             flag("isrecursive"),
@@ -50,37 +50,51 @@ pub(super) const COMMANDS: &[Command] = &[
             text("timezone"),
             id("domainid"),
         ])
-        .only_for(Role::DomainAdmin),
-    Command::wait("updateUser", "Changes a user's name, email address or password", update).takes(&[
-        id("id").required(),
-        text("username"),
-        text("firstname"),
-        text("lastname"),
-        text("email"),
-        text("timezone"),
-        text("password"),
-        text("currentpassword"),
-    ]),
+        .only_for(Role::DomainAdmin)
+        .restricts(&[Unsupported(&["userid"])])
+        .event("USER.CREATE", "User"),
+    Command::wait("updateUser", "Changes a user's name, email address or password", update)
+        .takes(&[
+            id("id").required(),
+            text("username"),
+            text("firstname"),
+            text("lastname"),
+            text("email"),
+            text("timezone"),
+            text("password"),
+            text("currentpassword").about("The user's current password"),
+        ])
+        .restricts(&[
+            Unsupported(&["userapikey", "usersecretkey"]),
+            Fixed(&["apikeyaccess"], "Inherit"),
+            Fixed(&["mandate2fa"], "false"),
+        ])
+        .event("USER.UPDATE", "User"),
     Command::change("enableUser", "Enables a user", enable)
         .takes(&[id("id").required()])
-        .only_for(Role::DomainAdmin),
+        .only_for(Role::DomainAdmin)
+        .event("USER.ENABLE", "User"),
     Command::change("lockUser", "Locks a user out", lock)
         .takes(&[id("id").required()])
-        .only_for(Role::DomainAdmin),
+        .only_for(Role::DomainAdmin)
+        .event("USER.LOCK", "User"),
     Command::change("disableUser", "Disables a user", disable)
         .takes(&[id("id").required()])
         .only_for(Role::DomainAdmin)
-        .asynchronous(),
+        .asynchronous()
+        .event("USER.DISABLE", "User"),
     Command::change("deleteUser", "Deletes a user", delete)
         .takes(&[id("id").required()])
-        .only_for(Role::DomainAdmin),
+        .only_for(Role::DomainAdmin)
+        .event("USER.DELETE", "User"),
     Command::change(
         "registerUserKeys",
         "Generates new API keys for a user; the old keys stop working",
         register_keys,
     )
     .grants_access()
-    .takes(&[id("id").required()]),
+    .takes(&[id("id").required()])
+    .event("REGISTER.USER.KEY", "User"),
     Command::read("getUserKeys", "Returns the API keys of a user", keys)
         .grants_access()
         .takes(&[id("id").required()]),
@@ -150,13 +164,7 @@ fn check_name(request: &Request<'_>, domain: DomainId, name: &str) -> Result<(),
 fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let password = password::hash(parameters.required("password")?).await;
-        api.change(|world| {
-            plan_create(
-                &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
-                &password,
-            )
-        })
-        .await
+        api.change(|world| plan_create(&Request::new(api, world, caller, parameters), &password)).await
     })
 }
 
@@ -210,13 +218,7 @@ fn update<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
     Box::pin(async move {
         let known = {
             let world = api.cache.world();
-            let (id, user) = target_user(&Request {
-                host: api.host,
-                sealer: api.store.sealer(),
-                world: &world,
-                caller,
-                parameters,
-            })?;
+            let (id, user) = target_user(&Request::new(api, &world, caller, parameters))?;
             (id, user.password.clone())
         };
         let password = match parameters.text("password")? {
@@ -236,13 +238,8 @@ fn update<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
             }
             None => None,
         };
-        api.change(|world| {
-            plan_update(
-                &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
-                password.as_ref(),
-            )
-        })
-        .await
+        api.change(|world| plan_update(&Request::new(api, world, caller, parameters), password.as_ref()))
+            .await
     })
 }
 

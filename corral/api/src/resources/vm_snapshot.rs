@@ -10,22 +10,22 @@ use uuid::Uuid;
 use super::snapshot::default_name;
 use super::tag::{TagAnswer, TagFilter};
 use super::volume;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, OWNERS, PAGE, flag, id, list, map, text};
+use crate::change::Change;
+use crate::change::operation::Operation;
+use crate::command::{Command, Fixed, OWNERS, PAGE, flag, id, list, map, text};
+use crate::context::request::Request;
+use crate::context::volumes::VolumeView;
 use crate::error::ApiError;
-use crate::fields::Owner;
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::rows::{CommonFilter, Page, field_filter};
-use crate::time::time;
-use crate::volumes::VolumeView;
+use crate::output::answer::Answer;
+use crate::output::fields::Owner;
+use crate::output::rows::{CommonFilter, Page, field_filter};
+use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listVMSnapshot", "Lists VM snapshots", snapshots)
         .takes(&[
             id("vmsnapshotid"),
-            list("vmsnapshotids"),
+            list("vmsnapshotids").about("The IDs of VM snapshots (see listVMSnapshot)"),
             text("name"),
             text("state"),
             id("virtualmachineid"),
@@ -37,19 +37,23 @@ pub(super) const COMMANDS: &[Command] = &[
             id("virtualmachineid").required(),
             text("name"),
             text("description"),
-            flag("snapshotmemory"),
+            flag("snapshotmemory").about("Must be false, because snapshots do not include memory"),
         ])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[Fixed(&["quiescevm"], "false")])
+        .event("VMSNAPSHOT.CREATE", "VmSnapshot"),
     Command::change(
         "revertToVMSnapshot",
         "Replaces the contents of a stopped VM's volumes with a VM snapshot",
         revert,
     )
     .takes(&[id("vmsnapshotid").required()])
-    .asynchronous(),
+    .asynchronous()
+    .event("VMSNAPSHOT.REVERTTO", "VmSnapshot"),
     Command::change("deleteVMSnapshot", "Deletes a VM snapshot", delete)
         .takes(&[id("vmsnapshotid").required()])
-        .asynchronous(),
+        .asynchronous()
+        .event("VMSNAPSHOT.DELETE", "VmSnapshot"),
 ];
 
 /// The maximum number of IDs in `vmsnapshotids`.

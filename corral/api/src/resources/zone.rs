@@ -7,13 +7,13 @@ use serde::Serialize;
 
 use super::capacity::{Capacity, of_area};
 use super::topology::{allocation_state, is_disabled};
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, PAGE, Parameter, flag, id, list, map, text};
+use crate::command::{Command, Fixed, PAGE, Parameter, Unsupported, flag, id, list, map, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::EmptyList;
-use crate::request::Request;
-use crate::rows::{filtered, to_rows};
+use crate::output::answer::Answer;
+use crate::output::fields::EmptyList;
+use crate::output::rows::{filtered, to_rows};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listZones", "Lists zones", zones)
@@ -21,33 +21,49 @@ pub(super) const COMMANDS: &[Command] = &[
             id("id"),
             list("ids"),
             text("name"),
-            flag("available"),
+            flag("available").about("false lists only zones in which the caller has a VM"),
             id("domainid"),
             flag("showcapacities"),
-            text("networktype").always("Advanced"),
+            text("networktype").about("Advanced").always("Advanced"),
             text("storageaccessgroup").never(),
             map("tags").never(),
         ])
         .shares(&[PAGE]),
     Command::change("createZone", "Always fails, because a Corral cloud has exactly one zone", create)
         .takes(&[text("name")])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("ZONE.CREATE", "Zone"),
     Command::change("updateZone", "Renames, enables or disables the zone", update)
         .takes(&[id("id").required(), text("name"), text("allocationstate")])
         .shares(&[FIXED])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[
+            Unsupported(&[
+                "details",
+                "dns2",
+                "dnssearchorder",
+                "domain",
+                "internaldns2",
+                "ip6dns1",
+                "ip6dns2",
+            ]),
+            Fixed(&["ispublic"], "true"),
+            Fixed(&["sortkey"], "0"),
+        ])
+        .event("ZONE.EDIT", "Zone"),
     Command::change("deleteZone", "Always fails, because a Corral cloud has exactly one zone", delete)
         .takes(&[id("id").required()])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("ZONE.DELETE", "Zone"),
 ];
 
 /// The parameters of `updateZone` that may only repeat the zone's value, as Terraform and Ansible do.
 const FIXED: &[Parameter] = &[
-    text("dns1"),
-    text("internaldns1"),
-    text("guestcidraddress"),
-    text("dhcpprovider"),
-    flag("localstorageenabled"),
+    text("dns1").about("The address of the guests' DNS server; cannot be changed"),
+    text("internaldns1").about("The same as dns1; cannot be changed"),
+    text("guestcidraddress").about("The range of the shared network; cannot be changed"),
+    text("dhcpprovider").about("VirtualRouter; cannot be changed"),
+    flag("localstorageenabled").about("true; cannot be changed"),
 ];
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -6,17 +6,16 @@ use std::str::FromStr;
 use corral_model::{Activity, HostId, Role, UsageQuery, VmId, VmState};
 use serde::Serialize;
 
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
-use crate::command::{Command, HandlerFuture, PAGE, Parameter, id, list, parameter, text};
+use crate::auth::caller::Caller;
+use crate::command::{Command, HandlerFuture, PAGE, Parameter, date, id, list, text};
+use crate::context::api::Api;
 use crate::error::ApiError;
+use crate::output::answer::Answer;
+use crate::output::rows::{Page, period};
 use crate::parameters::Parameters;
-use crate::rows::{Page, period};
 use crate::time::time;
 
-const FILTERS: &[Parameter] =
-    &[id("id"), list("ids"), text("name"), parameter("startdate", "date"), parameter("enddate", "date")];
+const FILTERS: &[Parameter] = &[id("id"), list("ids"), text("name"), date("startdate"), date("enddate")];
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::wait("listVirtualMachinesUsageHistory", "Lists the recent resource usage of VMs", vms)

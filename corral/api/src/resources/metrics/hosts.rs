@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use corral_model::{ClusterId, CurrentUsage, DirectoryUse, GuestState, HostId, Role, World};
 
 use super::{Listed, Row, gb, id_in, set};
-use crate::api::Api;
-use crate::caller::Caller;
+use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture};
+use crate::context::api::Api;
+use crate::context::request::Request;
 use crate::parameters::Parameters;
-use crate::request::Request;
 use crate::resources::{host, topology, zone};
 
 const HOSTS: &Command = Command::named(host::LIST, "listHosts");

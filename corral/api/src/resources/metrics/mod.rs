@@ -8,10 +8,10 @@ use std::str::FromStr;
 
 use serde_json::{Map, Value};
 
-use crate::answer::Answer;
 use crate::command::{Action, Command};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::output::answer::Answer;
 
 /// A row of a list response.
 type Row = Map<String, Value>;

@@ -6,14 +6,14 @@ use corral_model::{DirectoryUse, HostId, VmId};
 use uuid::Uuid;
 
 use super::{Listed, gb, id_in, number_in, set};
-use crate::api::Api;
-use crate::caller::Caller;
+use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture};
+use crate::context::api::Api;
+use crate::context::request::Request;
+use crate::context::volumes::local_pool_id;
 use crate::parameters::Parameters;
-use crate::request::Request;
 use crate::resources::vm::metrics::measuring_host;
 use crate::resources::{pool, volume};
-use crate::volumes::local_pool_id;
 
 const POOLS: &Command = Command::named(pool::list::COMMANDS, "listStoragePools");
 const VOLUMES: &Command = Command::named(volume::list::COMMANDS, "listVolumes");

@@ -7,8 +7,8 @@ use corral_planner::{StorageUsage, storage_size_mib};
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::fields::comma_list;
-use crate::volumes::local_pool_id;
+use crate::context::volumes::local_pool_id;
+use crate::output::fields::comma_list;
 
 /// The only storage provider.
 pub(super) const PROVIDER: &str = "DefaultPrimary";

@@ -6,12 +6,12 @@ use corral_planner::controller::volume_destinations;
 use serde::Serialize;
 
 use super::answer::{PROVIDER, PoolAnswer};
-use crate::answer::Answer;
 use crate::command::{Command, PAGE, id, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::output::answer::Answer;
+use crate::output::rows::{Page, filtered, keep, search, to_rows};
 use crate::resources::topology::chosen_area;
-use crate::rows::{Page, filtered, keep, search, to_rows};
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::read(
@@ -25,10 +25,10 @@ pub(crate) const COMMANDS: &[Command] = &[
         id("zoneid"),
         id("hostid"),
         text("ipaddress"),
-        text("status"),
-        text("scope"),
+        text("status").about("The state of the pool"),
+        text("scope").about("The scope of the resources"),
         id("clusterid"),
-        text("path"),
+        text("path").about("The name of the pool in Ceph"),
         id("podid"),
         text("storageaccessgroup").never(),
     ])

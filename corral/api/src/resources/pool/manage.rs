@@ -12,18 +12,18 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use super::answer::{PoolAnswer, monitor_hosts};
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
+use crate::auth::caller::Caller;
 use crate::change::Change;
-use crate::command::{Command, HandlerFuture, flag, id, list, long, text};
+use crate::change::operation::Operation;
+use crate::command::{Command, Fixed, HandlerFuture, Unsupported, flag, id, list, long, text};
+use crate::context::api::Api;
+use crate::context::request::Request;
+use crate::context::stored;
 use crate::error::ApiError;
-use crate::fields::labels;
-use crate::operation::Operation;
+use crate::output::answer::Answer;
+use crate::output::fields::labels;
 use crate::parameters::Parameters;
-use crate::rbd_url;
-use crate::request::Request;
-use crate::stored;
+use crate::parameters::rbd_url;
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::wait("createStoragePool", "Adds a Ceph pool", create)
@@ -34,32 +34,50 @@ pub(crate) const COMMANDS: &[Command] = &[
             long("capacitybytes"),
             text("tags"),
         ])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[
+            Unsupported(&["clusterid", "details", "podid", "storageaccessgroups"]),
+            Fixed(&["hypervisor"], "KVM"),
+            Fixed(&["istagarule", "managed"], "false"),
+            Fixed(&["provider"], "DefaultPrimary"),
+            Fixed(&["scope"], "zone"),
+            Fixed(&["capacityiops"], "0"),
+        ])
+        .event("CREATE.PS", "StoragePool"),
     Command::change("updateStoragePool", "Updates the settings of a storage pool", update)
         .takes(&[
             id("id").required(),
             text("name"),
             long("capacitybytes"),
-            flag("enabled"),
+            flag("enabled").about("Whether the resource is enabled"),
             list("tags"),
             text("url"),
         ])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[
+            Unsupported(&["details"]),
+            Fixed(&["capacityiops"], "0"),
+            Fixed(&["istagarule"], "false"),
+        ])
+        .event("UPDATE.PS", "StoragePool"),
     Command::change("enableStorageMaintenance", "Stops placing new volumes in a storage pool", |request| {
         set_maintenance(request, true)
     })
     .takes(&[id("id").required()])
     .asynchronous()
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("MAINT.PREPARE.PS", "StoragePool"),
     Command::change("cancelStorageMaintenance", "Ends the maintenance of a storage pool", |request| {
         set_maintenance(request, false)
     })
     .takes(&[id("id").required()])
     .asynchronous()
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("MAINT.CANCEL.PS", "StoragePool"),
     Command::change("deleteStoragePool", "Removes an empty storage pool that is in maintenance", delete)
         .takes(&[id("id").required(), flag("forced")])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("DELETE.PS", "StoragePool"),
 ];
 
 /// The maximum length of a pool's URL, in characters.
@@ -71,14 +89,8 @@ const PROBE_WAIT: Duration = Duration::from_secs(7);
 fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let id: PoolId = Uuid::new_v4().into();
-        let stored = api
-            .change(|world| {
-                plan_create(
-                    &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
-                    id,
-                )
-            })
-            .await?;
+        let stored =
+            api.change(|world| plan_create(&Request::new(api, world, caller, parameters), id)).await?;
         let is_probed = |world: &World| !matches!(pool_state(world, id), PoolState::Unprobed);
         let _ = timeout(PROBE_WAIT, api.cache.until(is_probed)).await;
         let world = &api.cache.world();

@@ -14,11 +14,12 @@ use corral_planner::{encryption, hardware};
 
 use super::answer::SettingAnswer;
 use super::scope;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
+use crate::change::Change;
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::output::answer::Answer;
 use crate::resources::disk_offering::with_default_disk_offerings;
+use crate::time::now_ms;
 
 // The names of the settings whose value for the cloud is part of the zone's or the cloud's record.
 const CPU_FACTOR: &str = CPU_OVERPROVISIONING_FACTOR.definition.name;

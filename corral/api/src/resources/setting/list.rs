@@ -8,11 +8,11 @@ use corral_planner::encryption;
 
 use super::answer::{ChangeAnswer, SettingAnswer};
 use super::scope;
-use crate::answer::Answer;
-use crate::change::now_ms;
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
-use crate::rows::Page;
+use crate::output::answer::Answer;
+use crate::output::rows::Page;
+use crate::time::now_ms;
 
 pub(super) fn settings(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (scope, parameters) = (scope::requested(request)?.unwrap_or(Scope::Cloud), request.parameters);

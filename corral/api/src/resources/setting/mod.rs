@@ -7,23 +7,30 @@ mod scope;
 
 use corral_model::Role;
 
-use crate::command::{Command, PAGE, Parameter, id, text};
+use crate::command::{Command, PAGE, Parameter, Unsupported, id, text};
 
 /// The parameters that select a scope. CloudStack has no `hostid`.
-const SCOPE: &[Parameter] =
-    &[id("zoneid"), id("clusterid"), id("hostid"), id("storageid"), id("domainid"), id("accountid")];
+const SCOPE: &[Parameter] = &[
+    id("zoneid"),
+    id("clusterid"),
+    id("hostid"),
+    id("storageid"),
+    id("domainid"),
+    id("accountid").about("The ID of an account (see listAccounts)"),
+];
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listConfigurations", "Lists settings", list::settings)
         .takes(&[
             text("name"),
-            text("category"),
+            text("category").about("The category of the settings"),
             text("group").always(answer::GROUP),
-            text("subgroup").always(answer::SUBGROUP),
+            text("subgroup").about("A subgroup of settings").always(answer::SUBGROUP),
             text("parent").never(),
         ])
         .shares(&[SCOPE, PAGE])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[Unsupported(&["imagestoreuuid", "managementserverid"])]),
     Command::read(
         "listConfigurationHistory",
         "Lists recent changes to settings, newest first",
@@ -36,7 +43,9 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[text("name").required(), text("value")])
         .shares(&[SCOPE])
         .serialized()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[Unsupported(&["imagestoreuuid", "managementserverid"])])
+        .event("CONFIGURATION.VALUE.EDIT", ""),
     Command::change(
         "resetConfiguration",
         "Returns a setting to its inherited or default value",
@@ -45,5 +54,7 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[text("name").required()])
     .shares(&[SCOPE])
     .serialized()
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .restricts(&[Unsupported(&["imagestoreid", "managementserverid"])])
+    .event("CONFIGURATION.VALUE.EDIT", ""),
 ];

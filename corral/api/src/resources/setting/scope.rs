@@ -3,8 +3,8 @@
 use corral_model::{Scope, ScopeKind};
 use uuid::Uuid;
 
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
 
 /// Returns the scope that the request names, if any. The only zone stands for the cloud.
 pub(super) fn requested(request: &Request<'_>) -> Result<Option<Scope>, ApiError> {

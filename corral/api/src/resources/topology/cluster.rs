@@ -8,13 +8,13 @@ use uuid::Uuid;
 use super::{
     allocation_state, check_count, check_name, is_disabled, name_path, require_format, reserve_name,
 };
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, PAGE, flag, id, text};
+use crate::command::{Command, Fixed, PAGE, Unsupported, flag, id, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::output::answer::Answer;
+use crate::output::rows::{filtered, id_filter, keep, to_rows};
 use crate::resources::capacity::{Capacity, of_area};
-use crate::rows::{filtered, id_filter, keep, to_rows};
 
 const KIND: &str = "clusters";
 
@@ -30,7 +30,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             text("arch").always("x86_64"),
             text("clustertype").always("CloudManaged"),
             text("hypervisor").always("KVM"),
-            text("managedstate").always("Managed"),
+            text("managedstate").about("Managed").always("Managed"),
             text("storageaccessgroup").never(),
         ])
         .shares(&[PAGE]),
@@ -43,13 +43,46 @@ pub(crate) const COMMANDS: &[Command] = &[
             text("clustertype"),
             text("hypervisor"),
         ])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[
+            Unsupported(&[
+                "extensionid",
+                "externaldetails",
+                "guestvswitchname",
+                "guestvswitchtype",
+                "ovm3cluster",
+                "ovm3pool",
+                "ovm3vip",
+                "password",
+                "publicvswitchname",
+                "publicvswitchtype",
+                "storageaccessgroups",
+                "url",
+                "username",
+                "vsmipaddress",
+                "vsmpassword",
+                "vsmusername",
+            ]),
+            Fixed(&["hypervisor"], "KVM"),
+            Fixed(&["arch"], "x86_64"),
+            Fixed(&["clustertype"], "CloudManaged"),
+        ])
+        .event("CLUSTER.ADD", "Cluster"),
     Command::change("updateCluster", "Renames, enables or disables a cluster", update)
         .takes(&[id("id").required(), text("clustername"), text("allocationstate")])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[
+            Unsupported(&["externaldetails"]),
+            Fixed(&["hypervisor"], "KVM"),
+            Fixed(&["arch"], "x86_64"),
+            Fixed(&["clustertype"], "CloudManaged"),
+            Fixed(&["managedstate"], "Managed"),
+        ])
+        .event("CLUSTER.UPDATE", "Cluster"),
     Command::change("deleteCluster", "Deletes a cluster that has no hosts", delete)
         .takes(&[id("id").required()])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("CLUSTER.DELETE", "Cluster"),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {

@@ -4,18 +4,20 @@ use corral_model::{Cluster, ClusterId, Host, HostId, PodId, Resource as _, Role,
 use corral_planner::StorageUsage;
 
 use super::{Location, chosen_area, cluster, is_disabled, require_format};
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, id, list, text};
+use crate::command::{Command, Fixed, Ignored, Unsupported, id, list, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::fields::labels;
-use crate::request::Request;
+use crate::output::answer::Answer;
+use crate::output::fields::labels;
 use crate::resources::host::HostAnswer;
 
 pub(crate) const COMMANDS: &[Command] =
     &[Command::change("addHost", "Puts a host that has joined with `corral up` into a cluster", add)
         .takes(&[
-            text("url").required(),
+            text("url")
+                .about("The address, name or ID of a host that runs `corral up`, such as http://10.0.0.5")
+                .required(),
             id("podid").required(),
             id("zoneid").required(),
             id("clusterid"),
@@ -24,7 +26,13 @@ pub(crate) const COMMANDS: &[Command] =
             list("hosttags"),
             text("allocationstate"),
         ])
-        .only_for(Role::Admin)];
+        .only_for(Role::Admin)
+        .restricts(&[
+            Unsupported(&["externaldetails", "storageaccessgroups"]),
+            Fixed(&["hypervisor"], "KVM"),
+            Ignored(&["password", "username"]),
+        ])
+        .event("HOST.ADD", "Host")];
 
 fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);

@@ -7,9 +7,9 @@ pub(super) mod pod;
 use corral_model::{Area, ClusterId, Host, HostId, PodId, Role, Transaction, World, path};
 use serde::Serialize;
 
+use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::parameters::Parameters;
-use crate::request::Request;
 
 /// The maximum number of pods, and of clusters.
 const GROUPS_MAX: usize = 1000;

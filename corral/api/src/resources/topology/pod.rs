@@ -9,15 +9,15 @@ use uuid::Uuid;
 use super::{
     allocation_state, check_count, check_name, is_disabled, name_path, require_format, reserve_name,
 };
-use crate::addressing;
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, PAGE, Parameter, flag, id, text};
+use crate::command::{Command, PAGE, Parameter, Unsupported, flag, id, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
+use crate::output::answer::Answer;
+use crate::output::rows::{filtered, id_filter, keep, to_rows};
 use crate::parameters::Parameters;
-use crate::request::Request;
+use crate::parameters::addressing;
 use crate::resources::capacity::{Capacity, of_area};
-use crate::rows::{filtered, id_filter, keep, to_rows};
 
 const KIND: &str = "pods";
 
@@ -37,14 +37,18 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command::change("createPod", "Creates a pod, which is a group of clusters", create)
         .takes(&[text("name").required(), id("zoneid").required(), text("allocationstate")])
         .shares(&[RANGE])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[Unsupported(&["storageaccessgroups"])])
+        .event("POD.CREATE", "Pod"),
     Command::change("updatePod", "Renames, enables or disables a pod", update)
         .takes(&[id("id").required(), text("name"), text("allocationstate")])
         .shares(&[RANGE])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("POD.EDIT", "Pod"),
     Command::change("deletePod", "Deletes a pod that has no clusters", delete)
         .takes(&[id("id").required()])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("POD.DELETE", "Pod"),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {

@@ -7,11 +7,11 @@ use corral_planner::controller::impairment;
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::caller::Caller;
-use crate::change::derived_id;
-use crate::fields::{Owner, Settings};
-use crate::host_names::hide_host_names;
-use crate::request::Request;
+use crate::auth::caller::Caller;
+use crate::context::request::Request;
+use crate::derived_id::derived_id;
+use crate::output::fields::{Owner, Settings};
+use crate::output::host_names::hide_host_names;
 use crate::resources::catalog::{OS_NAME, OS_TYPE};
 use crate::resources::group::GroupAnswer;
 use crate::resources::nic::NicAnswer;

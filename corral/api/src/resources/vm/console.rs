@@ -7,26 +7,33 @@ use corral_model::{ConsoleKind, ConsoleTicket, Hypervisor, Transaction, VmId, Vm
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, HandlerFuture, flag, id, text};
-use crate::console_access::{CONSOLE_PATH, sign};
+use crate::auth::caller::Caller;
+use crate::change::Change;
+use crate::change::operation::Operation;
+use crate::command::{Command, HandlerFuture, Unsupported, flag, id, text};
+use crate::context::api::Api;
+use crate::context::console_access::{CONSOLE_PATH, sign};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::operation::Operation;
+use crate::output::answer::Answer;
 use crate::parameters::Parameters;
-use crate::request::Request;
+use crate::time::now_ms;
 
 const NAME: &str = "createConsoleEndpoint";
 
 pub(crate) const COMMANDS: &[Command] = &[Command::wait(
-    NAME,
+    "createConsoleEndpoint",
     "Returns a single-use WebSocket URL for a VM's screen, serial console or serial log",
     create,
 )
-.takes(&[id("virtualmachineid").required(), text("type"), flag("forced")])
-.grants_access()];
+.takes(&[
+    id("virtualmachineid").required(),
+    text("type").about("vnc, serial or log; the default is vnc"),
+    flag("forced").about("Whether to disconnect another user of the serial console"),
+])
+.grants_access()
+.restricts(&[Unsupported(&["token"])])
+.event("VM.CONSOLE.OPEN", "VirtualMachine")];
 
 /// How long a ticket is valid, in milliseconds.
 const TICKET_LIFETIME_MS: i64 = 60_000;

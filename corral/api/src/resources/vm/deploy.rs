@@ -12,14 +12,15 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::volumes::add_data_volume;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
+use crate::change::Change;
+use crate::context::request::Request;
+use crate::context::user_data;
 use crate::error::ApiError;
-use crate::fields::Settings;
+use crate::output::answer::Answer;
+use crate::output::fields::Settings;
 use crate::parameters::Parameters;
-use crate::request::Request;
 use crate::resources::{nic, security_group, template, topology, zone};
-use crate::user_data;
+use crate::time::now_ms;
 
 /// The validated template, offering and size for a new VM. Host placement happens later.
 struct DeployOptions {
@@ -164,7 +165,7 @@ pub(super) fn host_tags(world: &World, offering: &Offering, template: TemplateId
 /// Returns the host tags required by a template's `templatetag` setting.
 pub(super) fn template_tags(world: &World, template: TemplateId) -> BTreeSet<String> {
     let tag = world.templates.get(&template).and_then(|template| template.notes.settings.get("templatetag"));
-    crate::fields::labels(tag.and_then(Value::as_str))
+    crate::output::fields::labels(tag.and_then(Value::as_str))
 }
 
 /// Returns the requested root disk size in GiB, from the `rootdisksize` key of the `details` map or else the

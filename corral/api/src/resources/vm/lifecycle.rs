@@ -7,17 +7,20 @@ use serde_json::Value;
 use super::VmAnswer;
 use super::deploy;
 use super::volumes::destroy_data_volumes;
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, HandlerFuture, OWNER, flag, id, list, long, map, text};
+use crate::auth::caller::Caller;
+use crate::change::Change;
+use crate::command::{
+    Command, Fixed, HandlerFuture, Ignored, NO_PROJECT, OWNER, Unsupported, flag, id, list, long, map, text,
+};
+use crate::context::api::Api;
+use crate::context::request::Request;
+use crate::context::volumes::VolumeView;
 use crate::error::ApiError;
-use crate::host_names::hide_host_names;
+use crate::output::answer::Answer;
+use crate::output::host_names::hide_host_names;
 use crate::parameters::Parameters;
-use crate::request::Request;
 use crate::resources::template::needs_uefi;
-use crate::volumes::VolumeView;
+use crate::time::now_ms;
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::change("deployVirtualMachine", "Creates a VM and starts it", deploy::deploy)
@@ -33,33 +36,89 @@ pub(crate) const COMMANDS: &[Command] = &[
             text("userdata"),
             list("affinitygroupids"),
             list("affinitygroupnames"),
-            flag("startvm"),
+            flag("startvm").about("Whether to start the VM; the default is true"),
             long("rootdisksize"),
             id("diskofferingid"),
             long("size"),
-            text("boottype"),
+            text("boottype").about("BIOS or UEFI"),
             map("details"),
-            flag("copyimagetags"),
+            flag("copyimagetags").about("Whether the VM gets the tags of its template"),
             id("hostid"),
             id("podid"),
             id("clusterid"),
-            list("networkids"),
+            list("networkids")
+                .about("The IDs of the VM's networks, the default network first (see listNetworks)"),
             text("ipaddress"),
-            map("iptonetworklist"),
+            map("iptonetworklist").about(
+                "The VM's networks and addresses, as iptonetworklist[0].networkid and iptonetworklist[0].ip",
+            ),
             list("securitygroupids"),
             list("securitygroupnames"),
         ])
         .shares(&[OWNER])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[
+            NO_PROJECT,
+            Unsupported(&[
+                "customid",
+                "datadiskofferinglist",
+                "datadisksdetails",
+                "dhcpoptionsnetworklist",
+                "externaldetails",
+                "extraconfig",
+                "ip6address",
+                "leaseexpiryaction",
+                "macaddress",
+                "nicnetworklist",
+                "overridediskofferingid",
+                "password",
+                "properties",
+                "snapshotid",
+                "userdatadetails",
+                "userdataid",
+                "vgpuprofileid",
+                "volumeid",
+            ]),
+            Fixed(&["bootmode"], "Legacy"),
+            Fixed(&["hypervisor"], "KVM"),
+            Fixed(&["displayvm"], "true"),
+            Fixed(&["leaseduration"], "-1"),
+            Fixed(&["deploymentplanner"], "FirstFitPlanner"),
+            Fixed(&["bootintosetup"], "false"),
+            Ignored(&[
+                "dynamicscalingenabled",
+                "iodriverpolicy",
+                "iothreadsenabled",
+                "keyboard",
+                "nicmultiqueuenumber",
+                "nicpackedvirtqueuesenabled",
+            ]),
+        ])
+        .event("VM.CREATE", "VirtualMachine"),
     Command::change("startVirtualMachine", "Starts a VM", start)
         .takes(&[id("id").required(), id("hostid"), id("podid"), id("clusterid")])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[
+            Fixed(&["deploymentplanner"], "FirstFitPlanner"),
+            Fixed(&["bootintosetup"], "false"),
+            Ignored(&["considerlasthost"]),
+        ])
+        .event("VM.START", "VirtualMachine"),
     Command::change("stopVirtualMachine", "Stops a VM", stop)
-        .takes(&[id("id").required(), flag("forced")])
-        .asynchronous(),
+        .takes(&[
+            id("id").required(),
+            flag("forced").about("Whether to power the VM off without a graceful shutdown"),
+        ])
+        .asynchronous()
+        .event("VM.STOP", "VirtualMachine"),
     Command::change("rebootVirtualMachine", "Reboots a VM by stopping and starting it", reboot)
-        .takes(&[id("id").required(), flag("forced")])
-        .asynchronous(),
+        .takes(&[
+            id("id").required(),
+            flag("forced").about("Whether to power the VM off without a graceful shutdown"),
+        ])
+        .asynchronous()
+        .restricts(&[Fixed(&["bootintosetup"], "false")])
+        .event("VM.REBOOT", "VirtualMachine"),
     Command::change(
         "restoreVirtualMachine",
         "Replaces a VM's root disk with a new one; all data on the old disk is lost",
@@ -72,23 +131,32 @@ pub(crate) const COMMANDS: &[Command] = &[
         map("details"),
         flag("expunge"),
     ])
-    .asynchronous(),
+    .asynchronous()
+    .restricts(&[Unsupported(&["diskofferingid"]), Fixed(&["expunge"], "true")])
+    .event("VM.RESTORE", "VirtualMachine"),
     Command::change(
         "destroyVirtualMachine",
         "Destroys a VM; if the expunge parameter is true, the VM cannot be recovered",
         destroy,
     )
-    .takes(&[id("id").required(), flag("expunge"), list("volumeids")])
-    .asynchronous(),
+    .takes(&[
+        id("id").required(),
+        flag("expunge"),
+        list("volumeids").about("The IDs of volumes (see listVolumes)"),
+    ])
+    .asynchronous()
+    .event("VM.DESTROY", "VirtualMachine"),
     Command::wait(
         "recoverVirtualMachine",
         "Recovers a destroyed VM and leaves it in the Stopped state",
         recover,
     )
-    .takes(&[id("id").required()]),
+    .takes(&[id("id").required()])
+    .event("VM.RECOVER", "VirtualMachine"),
     Command::change("expungeVirtualMachine", "Permanently deletes a destroyed VM", expunge)
         .takes(&[id("id").required()])
-        .asynchronous(),
+        .asynchronous()
+        .event("VM.EXPUNGE", "VirtualMachine"),
     Command::read("getVirtualMachineUserData", "Returns the user data of a VM", user_data)
         .grants_access()
         .takes(&[id("virtualmachineid").required()]),
@@ -193,12 +261,7 @@ fn expunge(request: &Request<'_>) -> Result<Change, ApiError> {
 /// instead of a job ID.
 fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let plan = |world: &World| {
-            job(
-                &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
-                VmCommand::Recover,
-            )
-        };
+        let plan = |world: &World| job(&Request::new(api, world, caller, parameters), VmCommand::Recover);
         let begun = api.change(plan).await?;
         let id: Option<JobId> = begun.field("jobid").as_str().and_then(|id| id.parse().ok());
         let id = id.expect("the response should contain a job ID");

@@ -6,15 +6,15 @@ use corral_model::{
 use corral_planner::controller::obstacle;
 
 use super::VmAnswer;
-use crate::answer::Answer;
-use crate::change::now_ms;
 use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, Parameter, flag, id, list, map, text};
+use crate::context::networks::is_attached;
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::networks::is_attached;
+use crate::output::answer::Answer;
+use crate::output::rows::Page;
 use crate::parameters::Parameters;
-use crate::request::Request;
 use crate::resources::topology::area_filter;
-use crate::rows::Page;
+use crate::time::now_ms;
 
 /// The filter parameters accepted by the commands that list VMs.
 pub(super) const FILTERS: &[Parameter] = &[
@@ -24,31 +24,31 @@ pub(super) const FILTERS: &[Parameter] = &[
     text("state"),
     id("hostid"),
     id("storageid"),
-    id("userid"),
+    id("userid").about("The ID of a user (see listUsers)"),
     id("zoneid"),
     id("templateid"),
     id("serviceofferingid"),
-    id("affinitygroupid"),
+    id("affinitygroupid").about("The ID of an affinity group (see listAffinityGroups)"),
     text("keypair"),
     map("tags"),
     flag("haenable"),
     id("networkid"),
     id("securitygroupid"),
-    flag("userdata"),
+    flag("userdata").about("Whether to include each VM's user data"),
     COUNT_ONLY,
     text("arch").always("x86_64"),
-    flag("displayvm").always("true"),
+    flag("displayvm").about("Whether the VM is shown to users").always("true"),
     // CloudStack declares this parameter and ignores it.
     flag("forvirtualnetwork"),
     flag("gpuenabled").always("false"),
     text("hypervisor").always("KVM"),
     flag("isvnf").always("false"),
-    flag("leased").always("false"),
+    flag("leased").about("Whether the VM has a lease").always("false"),
     id("autoscalevmgroupid").never(),
     id("backupofferingid").never(),
     id("clusterid"),
     id("extensionid").never(),
-    id("groupid"),
+    id("groupid").about("The ID of a group of VMs, from the field groupid (see listVirtualMachines)"),
     id("isoid").never(),
     id("podid"),
     id("userdataid").never(),

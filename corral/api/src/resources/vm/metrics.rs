@@ -11,12 +11,12 @@ use uuid::Uuid;
 
 use super::VmAnswer;
 use super::list;
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
+use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture, OWNERS, PAGE};
+use crate::context::api::Api;
+use crate::context::request::Request;
+use crate::output::answer::Answer;
 use crate::parameters::Parameters;
-use crate::request::Request;
 
 pub(crate) const COMMANDS: &[Command] =
     &[Command::wait("listVirtualMachinesMetrics", "Lists VMs with their resource usage", metrics)

@@ -8,20 +8,23 @@ use uuid::Uuid;
 
 use super::deploy::chosen_host;
 use super::lifecycle::job;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, PAGE, flag, id, map};
+use crate::change::Change;
+use crate::command::{Command, PAGE, Unsupported, flag, id, map};
+use crate::context::request::Request;
+use crate::context::volumes::{has_unfinished_job, has_volumes};
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::output::answer::Answer;
+use crate::output::rows::{Row, filtered, to_rows};
 use crate::resources::host::HostAnswer;
-use crate::rows::{Row, filtered, to_rows};
-use crate::volumes::{has_unfinished_job, has_volumes};
+use crate::time::now_ms;
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::change("migrateVirtualMachine", "Live-migrates a VM to another host", migrate)
         .takes(&[id("virtualmachineid").required(), id("hostid"), flag("autoselect")])
         .asynchronous()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .restricts(&[Unsupported(&["storageid"])])
+        .event("VM.MIGRATE", "VirtualMachine"),
     Command::change(
         "migrateVirtualMachineWithVolume",
         "Live-migrates a VM together with its local volumes, and optionally moves volumes to other pools",
@@ -29,7 +32,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("virtualmachineid").required(), id("hostid"), flag("autoselect"), map("migrateto")])
     .asynchronous()
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("VM.MIGRATE", "VirtualMachine"),
     Command::read(
         "findHostsForMigration",
         "Lists the hosts other than a VM's current one, and whether the VM can migrate to each",

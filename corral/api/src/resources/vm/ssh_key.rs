@@ -3,20 +3,22 @@
 use super::VmAnswer;
 use super::deploy;
 use super::update::replace_stopped;
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, OWNER, id, list, text};
+use crate::change::operation::Operation;
+use crate::command::{Command, NO_PROJECT, OWNER, id, list, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::operation::Operation;
-use crate::request::Request;
+use crate::output::answer::Answer;
 
 const NAME: &str = "resetSSHKeyForVirtualMachine";
 
 pub(crate) const COMMANDS: &[Command] =
-    &[Command::change(NAME, "Replaces the SSH keys of a stopped VM", reset)
+    &[Command::change("resetSSHKeyForVirtualMachine", "Replaces the SSH keys of a stopped VM", reset)
         .takes(&[id("id").required(), text("keypair"), list("keypairs")])
         .shares(&[OWNER])
-        .asynchronous()];
+        .asynchronous()
+        .restricts(&[NO_PROJECT])
+        .event("VM.RESETSSHKEY", "VirtualMachine")];
 
 fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = request.vm("id")?;

@@ -7,14 +7,15 @@ use corral_planner::controller::check_resize;
 
 use super::VmAnswer;
 use super::deploy;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::command::{Command, Parameter, flag, id, list, text};
+use crate::change::Change;
+use crate::command::{Command, Fixed, Ignored, Parameter, Unsupported, flag, id, list, text};
+use crate::context::request::Request;
+use crate::context::user_data;
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::output::answer::Answer;
 use crate::resources::catalog::OS_TYPE;
 use crate::resources::{recorded, security_group};
-use crate::user_data;
+use crate::time::now_ms;
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::change("updateVirtualMachine", "Updates the name and settings of a VM", update)
@@ -29,19 +30,41 @@ pub(crate) const COMMANDS: &[Command] = &[
             list("securitygroupids"),
             list("securitygroupnames"),
         ])
-        .shares(&[RECORDED]),
+        .shares(&[RECORDED])
+        .restricts(&[
+            Unsupported(&[
+                "customid",
+                "details",
+                "dhcpoptionsnetworklist",
+                "extraconfig",
+                "instancename",
+                "leaseexpiryaction",
+                "userdatadetails",
+                "userdataid",
+            ]),
+            Fixed(&["displayvm"], "true"),
+            Fixed(&["leaseduration"], "-1"),
+            Fixed(&["isdynamicallyscalable"], "false"),
+            Ignored(&["cleanupdetails"]),
+        ])
+        .event("VM.UPDATE", "VirtualMachine"),
     Command::change(
         "changeServiceForVirtualMachine",
         "Changes the service offering of a stopped VM",
         change_service,
     )
-    .takes(&[id("id").required(), id("serviceofferingid").required()]),
+    .takes(&[id("id").required(), id("serviceofferingid").required()])
+    .restricts(&[Unsupported(&["details", "maxiops", "miniops"]), Ignored(&["automigrate", "shrinkok"])])
+    .event("VM.UPGRADE", "VirtualMachine"),
     Command::change("scaleVirtualMachine", "Changes the service offering of a stopped VM", scale)
         .takes(&[id("id").required(), id("serviceofferingid").required()])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[Unsupported(&["details", "maxiops", "miniops"]), Ignored(&["automigrate", "shrinkok"])])
+        .event("VM.UPGRADE", "VirtualMachine"),
     Command::change("updateVMAffinityGroup", "Changes the affinity groups of a stopped VM", regroup)
         .takes(&[id("id").required(), list("affinitygroupids"), list("affinitygroupnames")])
-        .asynchronous(),
+        .asynchronous()
+        .event("VM.AG.UPDATE", "VirtualMachine"),
 ];
 
 const RECORDED: &[Parameter] = &[flag("deleteprotection")];

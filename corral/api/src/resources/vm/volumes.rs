@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use corral_model::{Job, JobId, Transaction, Vm, VmId, VolumeCommand, World};
 use uuid::Uuid;
 
-use crate::answer::Answer;
-use crate::change::derived_id;
+use crate::context::request::Request;
+use crate::context::volumes::size_mib;
+use crate::derived_id::derived_id;
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::output::answer::Answer;
 use crate::resources::volume::{self, create};
-use crate::volumes::size_mib;
 
 /// The maximum number of IDs in `volumeids`.
 const VOLUMES_MAX: usize = 32;

@@ -9,11 +9,11 @@ use corral_model::{
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::caller::Caller;
-use crate::fields::Owner;
+use crate::auth::caller::Caller;
+use crate::context::volumes::{VolumeRecord, VolumeView, describe_location, has_volumes};
+use crate::output::fields::Owner;
 use crate::resources::tag::TagAnswer;
 use crate::time::time;
-use crate::volumes::{VolumeRecord, VolumeView, describe_location, has_volumes};
 
 /// Returns the oldest unfinished job of each volume.
 pub(super) fn current_jobs(world: &World) -> BTreeMap<VolumeId, (JobId, &Job)> {

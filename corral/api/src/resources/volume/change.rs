@@ -7,45 +7,60 @@ use serde_json::Value;
 use super::answer::{self, VolumeAnswer};
 use super::create::check_same_account;
 use super::job::{operation, queue};
-use crate::answer::Answer;
-use crate::api::Api;
-use crate::caller::Caller;
+use crate::auth::caller::Caller;
 use crate::change::Change;
-use crate::command::{Command, HandlerFuture, flag, id, long, text};
+use crate::command::{Command, Fixed, HandlerFuture, Ignored, Unsupported, flag, id, long, text};
+use crate::context::api::Api;
+use crate::context::request::Request;
+use crate::context::volumes::{VolumeRecord, VolumeView, size_mib};
 use crate::error::ApiError;
+use crate::output::answer::Answer;
 use crate::parameters::Parameters;
-use crate::request::Request;
 use crate::resources::disk_offering;
-use crate::volumes::{VolumeRecord, VolumeView, size_mib};
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::change("attachVolume", "Attaches a data volume to a running or stopped VM", attach)
         .takes(&[id("id").required(), id("virtualmachineid").required(), long("deviceid")])
-        .asynchronous(),
+        .asynchronous()
+        .event("VOLUME.ATTACH", "Volume"),
     Command::change("detachVolume", "Detaches a data volume from its VM", detach)
         .takes(&[id("id"), id("virtualmachineid"), long("deviceid")])
-        .asynchronous(),
+        .asynchronous()
+        .event("VOLUME.DETACH", "Volume"),
     Command::change("resizeVolume", "Grows a volume", |request| resize(request, "resizeVolume"))
         .takes(&[id("id").required(), id("diskofferingid"), long("size")])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[Fixed(&["maxiops", "miniops"], "0"), Ignored(&["automigrate", "shrinkok"])])
+        .event("VOLUME.RESIZE", "Volume"),
     Command::change("changeOfferingForVolume", "Changes the disk offering of a data volume", |request| {
         resize(request, "changeOfferingForVolume")
     })
     .takes(&[id("id").required(), id("diskofferingid").required(), long("size")])
-    .asynchronous(),
+    .asynchronous()
+    .restricts(&[Fixed(&["maxiops", "miniops"], "0"), Ignored(&["automigrate", "shrinkok"])])
+    .event("VOLUME.CHANGE.DISK.OFFERING", "Volume"),
     Command::change("updateVolume", "Updates the name and delete protection of a volume", update)
         .takes(&[id("id").required(), text("name"), flag("deleteprotection")])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[
+            Unsupported(&["chaininfo", "customid", "path", "state", "storageid"]),
+            Fixed(&["displayvolume"], "true"),
+        ])
+        .event("VOLUME.UPDATE", "Volume"),
     Command::change(
         "destroyVolume",
         "Destroys a detached volume; if the expunge parameter is true, the volume cannot be recovered",
         |request| destroy(request, "destroyVolume", request.parameters.flag("expunge", false)),
     )
     .takes(&[id("id").required(), flag("expunge")])
-    .asynchronous(),
-    Command::wait("recoverVolume", "Recovers a destroyed volume", recover).takes(&[id("id").required()]),
+    .asynchronous()
+    .event("VOLUME.DESTROY", "Volume"),
+    Command::wait("recoverVolume", "Recovers a destroyed volume", recover)
+        .takes(&[id("id").required()])
+        .event("VOLUME.RECOVER", "Volume"),
     Command::wait("deleteVolume", "Permanently deletes a detached volume", delete)
-        .takes(&[id("id").required()]),
+        .takes(&[id("id").required()])
+        .event("VOLUME.DELETE", "Volume"),
 ];
 
 fn attach(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -180,14 +195,8 @@ fn destroy(request: &Request<'_>, command: &'static str, expunge: bool) -> Resul
 
 fn delete<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
-        api.run_job(|world| {
-            destroy(
-                &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters },
-                "deleteVolume",
-                true,
-            )
-        })
-        .await?;
+        api.run_job(|world| destroy(&Request::new(api, world, caller, parameters), "deleteVolume", true))
+            .await?;
         Ok(Answer::success())
     })
 }
@@ -195,15 +204,14 @@ fn delete<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
 fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
         let plan = |world: &World| {
-            let request = &Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters };
+            let request = &Request::new(api, world, caller, parameters);
             let view = request.volume("id")?;
             let operation = operation(&view, "recoverVolume", "VOLUME.RECOVER", "recovering");
             queue(request, &view, operation, &VolumeCommand::Recover)
         };
         api.run_job(plan).await?;
         let world = &api.cache.world();
-        let view =
-            Request { host: api.host, sealer: api.store.sealer(), world, caller, parameters }.volume("id")?;
+        let view = Request::new(api, world, caller, parameters).volume("id")?;
         Ok(Answer::named("volume", &VolumeAnswer::new(world, caller, &view, None)))
     })
 }

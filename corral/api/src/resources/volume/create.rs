@@ -10,15 +10,16 @@ use uuid::Uuid;
 
 use super::answer::VolumeAnswer;
 use super::job::operation;
-use crate::answer::Answer;
-use crate::change::{Change, now_ms};
-use crate::checksum;
-use crate::command::{Command, OWNER, id, long, text};
+use crate::change::Change;
+use crate::command::{Command, Fixed, NO_PROJECT, OWNER, Unsupported, id, long, text};
+use crate::context::image_source::{image_format, image_url};
+use crate::context::request::Request;
+use crate::context::volumes::{VolumeView, size_mib};
 use crate::error::ApiError;
-use crate::image_source::{image_format, image_url};
-use crate::request::Request;
+use crate::output::answer::Answer;
+use crate::parameters::checksum;
 use crate::resources::disk_offering;
-use crate::volumes::{VolumeView, size_mib};
+use crate::time::now_ms;
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::change("createVolume", "Creates an empty data volume, or one from a snapshot", create)
@@ -32,7 +33,14 @@ pub(crate) const COMMANDS: &[Command] = &[
             id("zoneid"),
         ])
         .shares(&[OWNER])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[
+            NO_PROJECT,
+            Unsupported(&["customid"]),
+            Fixed(&["maxiops", "miniops"], "0"),
+            Fixed(&["displayvolume"], "true"),
+        ])
+        .event("VOLUME.CREATE", "Volume"),
     Command::change("uploadVolume", "Creates a data volume from the disk image at a URL", upload)
         .takes(&[
             text("name").required(),
@@ -43,7 +51,9 @@ pub(crate) const COMMANDS: &[Command] = &[
             id("diskofferingid"),
         ])
         .shares(&[OWNER])
-        .asynchronous(),
+        .asynchronous()
+        .restricts(&[NO_PROJECT, Unsupported(&["imagestoreuuid"])])
+        .event("VOLUME.UPLOAD", "Volume"),
 ];
 
 type ChosenOffering<'a> = Option<(DiskOfferingId, &'a DiskOffering)>;

@@ -4,12 +4,12 @@ use corral_model::{Transaction, VolumeCommand, World};
 use corral_planner::controller::{check_volume_command, copies};
 
 use super::answer::VolumeAnswer;
-use crate::answer::Answer;
 use crate::change::Change;
+use crate::change::operation::Operation;
+use crate::context::request::Request;
+use crate::context::volumes::{VolumeView, has_unfinished_job};
 use crate::error::ApiError;
-use crate::operation::Operation;
-use crate::request::Request;
-use crate::volumes::{VolumeView, has_unfinished_job};
+use crate::output::answer::Answer;
 
 /// Refuses a command that the controller would refuse. A command that has to wait for earlier jobs is left to
 /// the controller, because those jobs may change the answer.

@@ -5,20 +5,20 @@ use corral_planner::controller::volume_obstacle;
 use uuid::Uuid;
 
 use super::answer::{VolumeAnswer, current_jobs, kind, state};
-use crate::answer::Answer;
 use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, Parameter, flag, id, list, map, text};
+use crate::context::request::Request;
+use crate::context::volumes::{VolumeRecord, VolumeView, describe_location};
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::output::answer::Answer;
+use crate::output::rows::{CommonFilter, Page, field_filter};
 use crate::resources::tag::TagFilter;
 use crate::resources::topology::area_filter;
-use crate::rows::{CommonFilter, Page, field_filter};
-use crate::volumes::{VolumeRecord, VolumeView, describe_location};
 
 const FILTERS: &[Parameter] = &[
     id("id"),
     list("ids"),
     text("name"),
-    text("type"),
+    text("type").about("ROOT or DATADISK"),
     text("state"),
     id("virtualmachineid"),
     id("zoneid"),
@@ -26,8 +26,8 @@ const FILTERS: &[Parameter] = &[
     text("storageid"),
     id("serviceofferingid"),
     COUNT_ONLY,
-    flag("displayvolume").always("true"),
-    flag("isencrypted").always("false"),
+    flag("displayvolume").about("Whether the volume is shown to users").always("true"),
+    flag("isencrypted").about("Whether the volume is encrypted").always("false"),
     id("clusterid"),
     id("diskofferingid"),
     id("podid"),

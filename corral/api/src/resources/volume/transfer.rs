@@ -9,11 +9,11 @@ use uuid::Uuid;
 
 use super::change::check_offering_applies;
 use super::job::{check, operation, queue};
-use crate::answer::Answer;
 use crate::change::Change;
-use crate::command::{Command, flag, id, text};
+use crate::command::{Command, Fixed, Unsupported, flag, id, text};
+use crate::context::request::Request;
 use crate::error::ApiError;
-use crate::request::Request;
+use crate::output::answer::Answer;
 use crate::resources::disk_offering;
 use crate::time::time;
 
@@ -22,26 +22,34 @@ pub(crate) const COMMANDS: &[Command] = &[
         .takes(&[
             id("volumeid").required(),
             id("storageid").required(),
-            flag("livemigrate"),
-            id("newdiskofferingid"),
+            flag("livemigrate").about("Whether the volume may be moved while its VM runs"),
+            id("newdiskofferingid").about("The ID of the volume's new disk offering (see listDiskOfferings)"),
         ])
         .asynchronous()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .event("VOLUME.MIGRATE", "Volume"),
     Command::change(
         "adoptVolumeDisk",
         "Makes an existing disk the disk of a volume, and deletes the volume's other disk",
         adopt,
     )
-    .takes(&[id("id").required(), id("diskid").required(), id("storageid")])
+    .takes(&[
+        id("id").required(),
+        id("diskid").about("The ID of a disk, which is part of the name of its file or RBD image").required(),
+        id("storageid"),
+    ])
     .asynchronous()
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .event("VOLUME.ADOPT", "Volume"),
     Command::change(
         "extractVolume",
         "Copies a volume to a qcow2 file, and returns a URL to download it",
         extract,
     )
-    .takes(&[id("id").required(), text("mode").required(), id("zoneid").required()])
-    .asynchronous(),
+    .takes(&[id("id").required(), text("mode").about("HTTP_DOWNLOAD").required(), id("zoneid").required()])
+    .asynchronous()
+    .restricts(&[Unsupported(&["url"]), Fixed(&["mode"], "HTTP_DOWNLOAD")])
+    .event("VOLUME.EXTRACT", "Volume"),
 ];
 
 fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -1,0 +1,6 @@
+//! Identifies the caller: signatures, passwords, roles, and the limit on failed attempts.
+
+pub(crate) mod caller;
+pub(crate) mod password;
+pub(crate) mod signature;
+pub(crate) mod throttle;

@@ -1,0 +1,242 @@
+//! Commits the transactions of commands that change the cluster state.
+
+pub(crate) mod audit;
+pub(crate) mod operation;
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use corral_model::{DomainId, JobId, LogEntry, Receipt, Transaction, World, path};
+use corral_planner::quota::{self, Refusal};
+use serde::Serialize;
+use tokio::sync::{Mutex, MutexGuard};
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use crate::context::api::Api;
+use crate::context::request::Request;
+use crate::error::ApiError;
+use crate::output::answer::Answer;
+use crate::time::now_ms;
+
+/// Timeout for each step of a write: reaching the ensemble, committing, and seeing the write in the state
+/// cache.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a synchronous command waits for its job.
+const JOB_TIMEOUT: Duration = Duration::from_secs(50);
+
+/// How long to wait for a conflicting write to reach the state cache before retrying.
+const CONFLICT_WAIT: Duration = Duration::from_millis(200);
+
+/// Maximum number of attempts for a command that conflicts with concurrent writes.
+const ATTEMPTS: u32 = 10;
+
+/// How long a change under a quota waits for the earlier ones of its tenant.
+const QUOTA_WAIT: Duration = Duration::from_secs(40);
+
+/// Maximum number of attempts for a change under a quota, which conflicts with every other such change.
+const QUOTA_ATTEMPTS: u32 = 100;
+
+/// The error text for an unreachable ensemble.
+pub(crate) const ENSEMBLE_UNREACHABLE: &str =
+    "the cluster state cannot be reached; a majority of the hosts that store it must be running";
+
+/// A command's transaction, and the response to send once it is committed.
+#[derive(Debug)]
+pub(crate) struct Change {
+    pub(crate) transaction: Transaction,
+    pub(crate) answer: Answer,
+}
+
+/// A change with its events.
+enum Planned {
+    /// No quota applies to the change.
+    Free(Change),
+    /// The change has been admitted under a quota.
+    Limited(Change),
+    /// A quota applies, but the state cache lacks an earlier change under it.
+    Stale,
+}
+
+#[derive(Serialize)]
+struct WithId {
+    #[serde(flatten)]
+    job: Answer,
+    id: Uuid,
+}
+
+impl Change {
+    /// Builds the transaction and response for a command that is asynchronous in CloudStack but completes
+    /// immediately in Corral. The response contains a new job ID. The transaction stores `result` in a znode,
+    /// so that clients that poll the job receive it.
+    pub(crate) fn with_receipt(
+        request: &Request<'_>,
+        command: &str,
+        transaction: Transaction,
+        result: Answer,
+    ) -> Result<Self, ApiError> {
+        let (zone, _) = request.zone()?;
+        let (id, command, account): (JobId, _, _) =
+            (Uuid::new_v4().into(), command.into(), request.caller.account);
+        let receipt = Receipt {
+            command,
+            account,
+            at_ms: now_ms(),
+            result: result.into_fields().into(),
+            has_job: false,
+            event: None,
+        };
+        let transaction = transaction.create(path::receipt(zone, id), &request.protect(receipt));
+        Ok(Self { transaction, answer: Answer::named("jobid", &id) })
+    }
+
+    /// Adds the ID of the created resource to the response, next to the job ID.
+    pub(crate) fn with_id(mut self, id: impl Into<Uuid>) -> Self {
+        self.answer = Answer::new(&WithId { job: self.answer, id: id.into() });
+        self
+    }
+}
+
+impl Api {
+    /// Acquires the lock that makes this server run commands marked as serialized one at a time.
+    pub(crate) async fn wait_for_turn(&self) -> Result<MutexGuard<'_, ()>, ApiError> {
+        self.acquire(&self.serial, WRITE_TIMEOUT).await
+    }
+
+    /// Returns the lock of the caller's domain or, in the root domain, of the caller's account. The choice affects
+    /// only how often changes conflict.
+    fn quota_lock(&self) -> &Mutex<()> {
+        let byte = self.acting.as_ref().map_or(0, |acting| match acting.caller.domain {
+            DomainId::ROOT => acting.caller.account.as_bytes()[0],
+            domain => domain.as_bytes()[0],
+        });
+        &self.quota_locks[usize::from(byte) % self.quota_locks.len()]
+    }
+
+    async fn acquire<'a>(
+        &self,
+        lock: &'a Mutex<()>,
+        limit: Duration,
+    ) -> Result<MutexGuard<'a, ()>, ApiError> {
+        timeout(limit, lock.lock()).await.map_err(|_| {
+            let reason = if self.cache.is_disconnected() {
+                ENSEMBLE_UNREACHABLE
+            } else {
+                "the server is busy; try again"
+            };
+            ApiError::internal(format_args!("nothing was changed: {reason}"))
+        })
+    }
+
+    /// Commits a change that queues a job, and waits for the job. Used for commands that are synchronous in
+    /// CloudStack.
+    pub(crate) async fn run_job(
+        &self,
+        plan: impl FnMut(&World) -> Result<Change, ApiError>,
+    ) -> Result<(), ApiError> {
+        let queued = self.change(plan).await?;
+        let id: Option<JobId> = queued.field("jobid").as_str().and_then(|id| id.parse().ok());
+        let id = id.expect("the response should contain a job ID");
+        let outcome = |world: &World| world.jobs.get(&id).and_then(|job| job.outcome.clone());
+        timeout(JOB_TIMEOUT, self.cache.until(|world| outcome(world).is_some())).await.map_err(|_| {
+            ApiError::internal(format_args!(
+                "the command is still running as job {id}; call queryAsyncJobResult for its result"
+            ))
+        })??;
+        outcome(&self.cache.world())
+            .and_then(|outcome| outcome.failure)
+            .map_or(Ok(()), |failure| Err((&failure).into()))
+    }
+
+    /// Adds the events of the running command to its change, and checks the change against the quotas.
+    fn complete(&self, world: &World, change: Change) -> Result<Planned, ApiError> {
+        let Some(acting) = &self.acting else { return Ok(Planned::Free(change)) };
+        // This guards against a command that is wrongly declared to only read.
+        if acting.caller.is_read_only {
+            return Err(ApiError::denied("your account is read-only"));
+        }
+        acting.has_planned.store(true, Ordering::Relaxed);
+        let (Change { transaction, answer }, now_ms) = (change, now_ms());
+        let written = quota::written_by(&transaction);
+        let claims = match quota::admit(world, &written, now_ms) {
+            Ok(claims) => claims.writes,
+            Err(Refusal::Exceeded(text)) => return Err(ApiError::over_quota(text)),
+            Err(Refusal::Stale) => return Ok(Planned::Stale),
+        };
+        let events = audit::events(acting, (world, &written), (&transaction, &answer), now_ms);
+        let mut transaction = audit::with_events(world, transaction, events);
+        let planned = if claims.is_empty() { Planned::Free } else { Planned::Limited };
+        transaction.writes.extend(claims);
+        Ok(planned(Change { transaction, answer }))
+    }
+
+    /// Writes an event that belongs to no change of the cluster state. A failure is only logged.
+    pub(crate) async fn record(&self, describe: impl Fn(&World) -> Option<LogEntry>) {
+        if describe(&self.cache.world()).is_none() {
+            return;
+        }
+        let plan = |world: &World| {
+            let transaction = audit::with_events(world, Transaction::default(), describe(world));
+            Ok(Change { transaction, answer: Answer::default() })
+        };
+        if let Err(error) = (Self { acting: None, ..self.clone() }).change(plan).await {
+            tracing::warn!(why = error.text, "an event could not be written");
+        }
+    }
+
+    /// Builds a transaction by calling `plan` on the cached cluster state, commits it, and retries on
+    /// conflict. Waits for the write to reach the state cache, so that later commands to this server see it.
+    pub(crate) async fn change(
+        &self,
+        mut plan: impl FnMut(&World) -> Result<Change, ApiError>,
+    ) -> Result<Answer, ApiError> {
+        let (mut cache, mut quota_turn) = (self.cache.clone(), None);
+        for attempt in 0.. {
+            if attempt == if quota_turn.is_some() { QUOTA_ATTEMPTS } else { ATTEMPTS } {
+                break;
+            }
+            if timeout(WRITE_TIMEOUT, cache.wait_until_connected()).await.is_err() {
+                return Err(ApiError::internal(format_args!("nothing was changed: {ENSEMBLE_UNREACHABLE}")));
+            }
+            let planned = {
+                let world = cache.world_and_mark_seen();
+                self.complete(&world, plan(&world)?)?
+            };
+            let Change { transaction, answer } = match planned {
+                Planned::Free(change) => change,
+                // Without the lock, parallel requests to this server would keep conflicting.
+                _ if quota_turn.is_none() => {
+                    quota_turn = Some(self.acquire(self.quota_lock(), QUOTA_WAIT).await?);
+                    continue;
+                }
+                Planned::Limited(change) => change,
+                Planned::Stale => {
+                    let _ = timeout(CONFLICT_WAIT, cache.changed()).await;
+                    continue;
+                }
+            };
+            let is_written = match timeout(WRITE_TIMEOUT, self.store.commit(&transaction)).await {
+                Ok(Ok(())) => true,
+                Ok(Err(corral_store::Error::Changed(_))) => {
+                    // Wait for the conflicting write to reach the cache, unless it already has.
+                    let _ = timeout(CONFLICT_WAIT, cache.changed()).await;
+                    continue;
+                }
+                // The outcome is unknown. The cache will show whether the write was committed.
+                Err(_) => false,
+                Ok(Err(error)) if error.may_have_happened() => false,
+                Ok(Err(error)) => return Err(error.into()),
+            };
+            return match timeout(WRITE_TIMEOUT, self.cache.until(|world| world.reflects(&transaction))).await
+            {
+                Ok(known) => known.map(|()| answer).map_err(ApiError::from),
+                Err(_) if is_written => Ok(answer),
+                Err(_) => Err(ApiError::internal(
+                    "the ensemble does not respond; before you retry, check whether the change was applied",
+                )),
+            };
+        }
+        Err(ApiError::internal("the change repeatedly conflicted with concurrent changes; try again"))
+    }
+}

@@ -1,0 +1,170 @@
+//! The declaration of a command's parameter.
+
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+
+use crate::parameters::Parameters;
+
+/// The descriptions of the parameters that have the same meaning in many commands.
+static COMMON_DESCRIPTIONS: LazyLock<BTreeMap<&str, &str>> = LazyLock::new(|| {
+    let lines = include_str!("descriptions.txt").lines().filter(|line| !line.starts_with('#'));
+    lines.filter_map(|line| line.split_once(": ")).collect()
+});
+
+/// The type of a parameter's value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Text,
+    Id,
+    Flag,
+    Short,
+    Integer,
+    Long,
+    Date,
+    DateWithZone,
+    /// Items that are separated by commas.
+    List,
+    /// Rows that are sent as `NAME[0].FIELD=VALUE`.
+    Map,
+}
+
+impl Kind {
+    /// Returns CloudStack's name for the type.
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Text => "string",
+            Self::Id => "uuid",
+            Self::Flag => "boolean",
+            Self::Short => "short",
+            Self::Integer => "integer",
+            Self::Long => "long",
+            Self::Date => "date",
+            Self::DateWithZone => "tzdate",
+            Self::List => "list",
+            Self::Map => "map",
+        }
+    }
+}
+
+/// A command parameter, as reported by `listApis`.
+pub(crate) struct Parameter {
+    pub(crate) name: &'static str,
+    pub(crate) kind: Kind,
+    pub(crate) is_required: bool,
+    /// Whether a request without the parameter changes more resources, or leaves them more exposed.
+    pub(crate) is_narrowing: bool,
+    description: Option<&'static str>,
+    rows: Rows,
+}
+
+/// How a filter parameter of a list command is evaluated. Some CloudStack filters refer to properties that
+/// have the same value for all Corral resources, or that no Corral resource has.
+#[derive(Clone, Copy)]
+enum Rows {
+    /// The command's handler applies the filter itself, or the parameter is not a filter.
+    Vary,
+    /// Every listed resource has this value for the filtered property, so filtering by any other value gives
+    /// an empty list.
+    AllHave(&'static str),
+    /// No listed resource has the filtered property, so filtering by any value gives an empty list.
+    NoneHas,
+}
+
+impl Parameter {
+    pub(crate) const fn required(mut self) -> Self {
+        self.is_required = true;
+        self
+    }
+
+    /// Declares that omitting the parameter widens a change, as omitting a rule's ports opens all of them. An empty
+    /// value is then refused, because it usually comes from an unset variable in a script.
+    pub(crate) const fn narrows(mut self) -> Self {
+        self.is_narrowing = true;
+        self
+    }
+
+    /// Describes the parameter, instead of the line for its name in `descriptions.txt`. A description that ends with
+    /// `(see listX)` names the command that lists the possible values.
+    pub(crate) const fn about(mut self, description: &'static str) -> Self {
+        self.description = Some(description);
+        self
+    }
+
+    /// Declares that every Corral resource has `value` for the property that this list parameter filters on.
+    /// Filtering by another value gives an empty list.
+    pub(crate) const fn always(mut self, value: &'static str) -> Self {
+        self.rows = Rows::AllHave(value);
+        self
+    }
+
+    /// Declares that no Corral resource has the property that this list parameter filters on. Filtering by
+    /// any value gives an empty list.
+    pub(crate) const fn never(mut self) -> Self {
+        self.rows = Rows::NoneHas;
+        self
+    }
+
+    pub(crate) fn description(&self) -> Option<&'static str> {
+        if matches!(self.rows, Rows::NoneHas) {
+            return Some("Corral has nothing of this kind, so any value gives an empty list");
+        }
+        self.description.or_else(|| COMMON_DESCRIPTIONS.get(self.name).copied())
+    }
+
+    pub(crate) fn excludes_all_rows(&self, parameters: &Parameters) -> bool {
+        match self.rows {
+            Rows::Vary => false,
+            Rows::AllHave(value) => !parameters.allows(self.name, value),
+            Rows::NoneHas => parameters.is_set(self.name),
+        }
+    }
+}
+
+pub(crate) const fn parameter(name: &'static str, kind: Kind) -> Parameter {
+    Parameter { name, kind, is_required: false, is_narrowing: false, description: None, rows: Rows::Vary }
+}
+
+pub(crate) const fn text(name: &'static str) -> Parameter {
+    parameter(name, Kind::Text)
+}
+
+pub(crate) const fn id(name: &'static str) -> Parameter {
+    parameter(name, Kind::Id)
+}
+
+pub(crate) const fn flag(name: &'static str) -> Parameter {
+    parameter(name, Kind::Flag)
+}
+
+pub(crate) const fn number(name: &'static str) -> Parameter {
+    parameter(name, Kind::Integer)
+}
+
+pub(crate) const fn long(name: &'static str) -> Parameter {
+    parameter(name, Kind::Long)
+}
+
+pub(crate) const fn list(name: &'static str) -> Parameter {
+    parameter(name, Kind::List)
+}
+
+pub(crate) const fn map(name: &'static str) -> Parameter {
+    parameter(name, Kind::Map)
+}
+
+pub(crate) const fn date(name: &'static str) -> Parameter {
+    parameter(name, Kind::Date)
+}
+
+/// The search and pagination parameters of list commands.
+pub(crate) const PAGE: &[Parameter] = &[text("keyword"), number("page"), number("pagesize")];
+
+/// The parameters that filter a list by owner.
+pub(crate) const OWNERS: &[Parameter] =
+    &[text("account"), id("domainid"), flag("isrecursive"), flag("listall"), id("projectid")];
+
+/// The list parameter that requests only the number of matching rows, without the rows.
+pub(crate) const COUNT_ONLY: Parameter = flag("retrieveonlyresourcecount");
+
+/// The parameters that select the owner of a new resource.
+pub(crate) const OWNER: &[Parameter] = &[text("account"), id("domainid")];

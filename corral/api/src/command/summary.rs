@@ -1,0 +1,98 @@
+//! Selects the parameters of a command that its event may show. Only known kinds of values pass, so a new parameter
+//! cannot leak a secret.
+
+use corral_model::settings;
+use uuid::Uuid;
+
+use super::declaration::Command;
+use super::parameter::{Kind, Parameter};
+use crate::auth::caller::Caller;
+use crate::context::acting::Acting;
+use crate::parameters::Parameters;
+
+/// The text parameters that never hold a secret.
+const HARMLESS: &[&str] = &[
+    "account",
+    "action",
+    "allocationstate",
+    "enddate",
+    "hosttags",
+    "name",
+    "provider",
+    "resourceids",
+    "resourcetype",
+    "startdate",
+    "type",
+    "username",
+];
+
+/// The parameters that can name the changed resource, in order of preference.
+const SUBJECTS: &[&str] = &["id", "virtualmachineid", "hostid", "resourceids"];
+
+/// Describes a request for the event log.
+pub(crate) fn acting(command: &Command, caller: Caller, parameters: &Parameters) -> Acting {
+    let declares = |name: &&&str| command.all_parameters().any(|parameter| parameter.name == **name);
+    let subject =
+        SUBJECTS.iter().filter(declares).find_map(|name| parameters.list(name).first()?.parse().ok());
+    let details =
+        command.all_parameters().filter(|parameter| parameter.name != "id").filter_map(|parameter| {
+            let value = parameters.text(parameter.name).ok()??;
+            match parameter.name {
+                "password" => Some("password=(hidden)".into()),
+                "value" if !is_safe(parameter, value, parameters) => Some("value=(hidden)".into()),
+                name => is_safe(parameter, value, parameters).then(|| format!("{name}={value}")),
+            }
+        });
+    Acting {
+        command: command.name,
+        event: command.event,
+        caller,
+        subject,
+        details: details.collect(),
+        has_planned: false.into(),
+    }
+}
+
+fn is_safe(parameter: &Parameter, value: &str, parameters: &Parameters) -> bool {
+    match (parameter.kind, parameter.name) {
+        (_, name) if HARMLESS.contains(&name) => true,
+        (Kind::Id, _) => Uuid::try_parse(value).is_ok(),
+        (Kind::Flag, _) => value.to_ascii_lowercase().parse::<bool>().is_ok(),
+        (Kind::Integer | Kind::Long | Kind::Short, _) => value.parse::<i64>().is_ok(),
+        // Free text such as a URL can hold a secret even if the setting is not declared as one.
+        (_, "value") => {
+            let setting = parameters.text("name").ok().flatten().and_then(settings::find);
+            setting.is_some_and(|setting| !setting.is_secret)
+                && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte))
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use corral_model::{DomainId, Role};
+
+    use super::*;
+    use crate::resources::TABLES;
+
+    #[test]
+    fn no_command_shows_a_parameter_that_can_hold_a_secret() {
+        let id = Uuid::nil();
+        let caller = Caller {
+            user: id.into(),
+            account: id.into(),
+            domain: DomainId::ROOT,
+            role: Role::Admin,
+            is_read_only: false,
+        };
+        for command in TABLES.iter().copied().flatten() {
+            let value = |name| if name == "name" { "settings.reader.password" } else { "s3cret" };
+            let pairs = command.all_parameters().map(|it| (it.name.into(), value(it.name).into()));
+            let acting = acting(command, caller, &Parameters::new(&pairs.collect::<Vec<_>>()));
+            for shown in acting.details.iter().filter_map(|detail| detail.strip_suffix("=s3cret")) {
+                assert!(HARMLESS.contains(&shown), "{} shows {shown}", command.name);
+            }
+        }
+    }
+}

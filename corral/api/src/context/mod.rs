@@ -1,0 +1,11 @@
+//! The state that a handler works with, and lookups in it that check the caller's access.
+
+pub(crate) mod acting;
+pub(crate) mod api;
+pub(crate) mod console_access;
+pub(crate) mod image_source;
+pub(crate) mod networks;
+pub(crate) mod request;
+pub(crate) mod stored;
+pub(crate) mod user_data;
+pub(crate) mod volumes;

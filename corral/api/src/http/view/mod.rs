@@ -1,0 +1,245 @@
+//! The typed JSON API for Corral's console, under `/client/v1`.
+//!
+//! Responses are built from the same cluster state as the CloudStack API, with the same access rules. Only VM
+//! moves and history come from this process's [`Journal`]. Changes are made through CloudStack API commands.
+
+mod journal;
+mod listing;
+mod lists;
+#[cfg(test)]
+mod openapi;
+mod problems;
+mod responses;
+mod summary;
+mod tickets;
+mod types;
+
+use std::time::Instant;
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{RawQuery, State};
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{get, post};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use corral_model::VmId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use subtle::ConstantTimeEq as _;
+use tracing::warn;
+use zabra_admin_api::Failure;
+
+use crate::auth::caller::Caller;
+use crate::auth::throttle::Source;
+use crate::context::api::Api;
+use crate::dispatch;
+use crate::error::ApiError;
+use crate::http::session::Cookies;
+use crate::parameters::{PARAMETERS_MAX, Parameters};
+use journal::Journal;
+use listing::Listing;
+use tickets::Tickets;
+use types::{Command, CommandAnswer, Ticket};
+
+/// The OpenAPI document for these endpoints. A test keeps it up to date.
+static OPENAPI: &[u8] = include_bytes!("../../../openapi.json");
+
+#[derive(Clone, Debug)]
+struct View {
+    api: Api,
+    journal: Journal,
+    tickets: Tickets,
+}
+
+/// Returns the value of a query parameter, or an empty string if it is missing.
+fn query_parameter(query: Option<String>, name: &str) -> String {
+    let query = query.unwrap_or_default();
+    let found = form_urlencoded::parse(query.as_bytes()).find(|(have, _)| have == name);
+    found.map(|(_, value)| value.into_owned()).unwrap_or_default()
+}
+
+/// Parses a JSON body. Going through `Value` applies `serde_json`'s nesting limit to unknown fields too.
+fn parse<T: DeserializeOwned>(body: &[u8]) -> serde_json::Result<T> {
+    serde_json::from_value(serde_json::from_slice(body)?)
+}
+
+/// Returns the console's routes, and starts the journal of VM changes.
+pub(crate) fn router(api: Api) -> Router {
+    let journal = Journal::start(api.cache.clone());
+    Router::new()
+        .route("/client/openapi.json", get(async || json(StatusCode::OK, Bytes::from_static(OPENAPI))))
+        .route("/client/v1/cloud", get(cloud))
+        .route("/client/v1/session", get(session))
+        .route("/client/v1/summary", get(summary))
+        .route("/client/v1/hosts", get(hosts))
+        .route("/client/v1/machines", get(machines))
+        .route("/client/v1/machine", get(machine))
+        .route("/client/v1/jobs", get(jobs))
+        .route("/client/v1/command", post(command))
+        .route("/client/v1/ticket", post(ticket))
+        .route("/client/v1/enter", post(enter))
+        .with_state(View { api, journal, tickets: Tickets::default() })
+}
+
+async fn cloud(State(view): State<View>, headers: HeaderMap) -> Response {
+    view.respond_authenticated(&headers, |view, caller| {
+        let mut cloud = responses::cloud(&view.api.cache.world(), caller, &view.journal);
+        if view.api.cache.is_disconnected() {
+            cloud.problems.insert(0, problems::ensemble_unreachable());
+        }
+        Ok(cloud)
+    })
+}
+
+async fn session(State(view): State<View>, headers: HeaderMap) -> Response {
+    view.respond_authenticated(&headers, |view, caller| Ok(summary::session(&view.api.cache.world(), caller)))
+}
+
+async fn summary(State(view): State<View>, headers: HeaderMap) -> Response {
+    view.respond_authenticated(&headers, |view, caller| {
+        let is_stale = view.api.cache.is_disconnected();
+        Ok(summary::summary(&view.api.cache.world(), caller, &view.journal, is_stale))
+    })
+}
+
+async fn hosts(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
+    view.respond_authenticated(&headers, |view, caller| {
+        lists::hosts(&view.api.cache.world(), caller, &Listing::parse(query.as_deref())?)
+    })
+}
+
+async fn machines(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
+    view.respond_authenticated(&headers, |view, caller| {
+        lists::machines(&view.api.cache.world(), caller, &Listing::parse(query.as_deref())?)
+    })
+}
+
+async fn machine(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
+    view.respond_authenticated(&headers, |view, caller| {
+        let none = || ApiError {
+            code: 404,
+            text: "The VM does not exist, or you do not have permission to see it.".into(),
+        };
+        let id: VmId = query_parameter(query, "id").parse().map_err(|_| none())?;
+        responses::details(&view.api.cache.world(), caller, id, &view.journal).ok_or_else(none)
+    })
+}
+
+async fn jobs(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
+    view.respond_authenticated(&headers, |view, caller| {
+        Ok(responses::jobs(&view.api.cache.world(), caller, &Listing::parse(query.as_deref())?))
+    })
+}
+
+async fn command(State(view): State<View>, headers: HeaderMap, body: Bytes) -> Response {
+    let answer = async {
+        let caller = view.api.authenticate(&headers)?;
+        let bad = |error| ApiError { code: 400, text: format!("Invalid request body: {error}.") };
+        let Command { command, parameters } = parse(&body).map_err(bad)?;
+        if parameters.len() > PARAMETERS_MAX {
+            return Err(ApiError::too_many_parameters(PARAMETERS_MAX));
+        }
+        let pairs: Vec<_> = parameters.into_iter().collect();
+        let answer = dispatch::run(&view.api, caller, &command, &Parameters::new(&pairs)).await?;
+        Ok(CommandAnswer(answer.into_fields()))
+    };
+    respond(answer.await)
+}
+
+async fn ticket(State(view): State<View>, headers: HeaderMap) -> Response {
+    view.respond_authenticated(&headers, |view, caller| {
+        Ok(Ticket { ticket: view.tickets.issue(caller.user, Instant::now()) })
+    })
+}
+
+async fn enter(State(view): State<View>, body: Bytes) -> Response {
+    let shown = parse(&body).unwrap_or(Ticket { ticket: String::new() });
+    let Some(user) = view.tickets.redeem(&shown.ticket, Instant::now()) else {
+        warn!("a login ticket for the web console was refused");
+        let text =
+            "This login ticket was already used or has expired. Run `corral console` to get a new one.";
+        return respond::<CommandAnswer>(Err(ApiError { code: 401, text: text.into() }));
+    };
+    match view.api.open_session(user, |_| true).await {
+        Ok((session, answer)) => {
+            let mut response = respond(Ok(CommandAnswer(answer.into_fields())));
+            Cookies::set(Some(&session), response.headers_mut());
+            response
+        }
+        Err(error) => respond::<CommandAnswer>(Err(error)),
+    }
+}
+
+impl View {
+    fn respond_authenticated<T: Serialize>(
+        &self,
+        headers: &HeaderMap,
+        answer: impl FnOnce(&Self, Caller) -> Result<T, ApiError>,
+    ) -> Response {
+        respond(self.api.authenticate(headers).and_then(|caller| answer(self, caller)))
+    }
+}
+
+impl Api {
+    /// Returns whether the API keys in a request's `Authorization` header belong to a root administrator, who
+    /// may be read-only. Returns `None` if the keys are missing or invalid.
+    pub fn is_root_administrator(&self, headers: &HeaderMap) -> Option<bool> {
+        headers.get(header::AUTHORIZATION)?;
+        Some(self.authenticate(headers).ok()?.role == corral_model::Role::Admin)
+    }
+
+    /// Authenticates a request by its session cookies, or by a user's API key and secret in the
+    /// `Authorization` header, as sent by `curl -u KEY:SECRET`.
+    fn authenticate(&self, headers: &HeaderMap) -> Result<Caller, ApiError> {
+        let world = self.cache.world();
+        let Some(shown) = headers.get(header::AUTHORIZATION) else {
+            let session = Cookies::new(headers).caller(&world, &Parameters::default())?;
+            return session.ok_or_else(ApiError::unauthorized);
+        };
+        let shown = shown.to_str().ok().and_then(|shown| shown.strip_prefix("Basic "));
+        let shown = shown.and_then(|shown| STANDARD.decode(shown.trim()).ok());
+        let shown = shown.and_then(|shown| String::from_utf8(shown).ok());
+        let (key, secret) =
+            shown.as_deref().and_then(|shown| shown.split_once(':')).ok_or_else(ApiError::unauthorized)?;
+        let keys = |user: &corral_model::User| user.keys.as_ref().is_some_and(|keys| keys.api_key == key);
+        let is_right = |user: &corral_model::User| {
+            self.secret_key(user).is_some_and(|known| secret.as_bytes().ct_eq(known.as_bytes()).into())
+        };
+        let checked = world.users.iter().find(|(_, user)| keys(user)).ok_or_else(ApiError::unauthorized);
+        let checked = checked.and_then(|(&id, user)| {
+            self.throttle.check_key(&world, key, Source::of(headers), || is_right(user)).map(|()| id)
+        });
+        if checked.as_ref().is_err_and(|error| error.code == 401) {
+            warn!("a login to the console was refused: the API key or secret is invalid");
+        }
+        Caller::new(&world, checked?)
+    }
+}
+
+pub(crate) fn respond<T: Serialize>(answer: Result<T, ApiError>) -> Response {
+    let (status, body) = match answer {
+        Ok(answer) => (200, serde_json::to_vec(&answer)),
+        Err(ApiError { code, text }) => (code, serde_json::to_vec(&Failure { error: text, code: None })),
+    };
+    match body {
+        // Convert to a boxed slice to release spare capacity, because the server's memory budget counts only
+        // the body's length.
+        Ok(body) => json(
+            StatusCode::from_u16(status).unwrap_or(StatusCode::BAD_REQUEST),
+            body.into_boxed_slice().into(),
+        ),
+        Err(_) => StatusCode::INTERNAL_SERVER_ERROR.into_response(),
+    }
+}
+
+fn json(status: StatusCode, body: Bytes) -> Response {
+    let headers = [
+        (header::CONTENT_TYPE, "application/json"),
+        (header::CACHE_CONTROL, "no-store"),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
+    ];
+    (status, headers, body).into_response()
+}

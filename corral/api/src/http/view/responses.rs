@@ -1,0 +1,353 @@
+//! Builds the console's responses from the cluster state.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use corral_model::settings::{CPU_OVERPROVISIONING_FACTOR, Hundredths, MEM_OVERPROVISIONING_FACTOR};
+use corral_model::{
+    AccountId, DesiredState, GuestState, HostEntry, HostId, Hypervisor, Job as JobRecord, JobId, PoolEntry,
+    Resources, TargetState, Versioned, Vm, VmAllocation, VmCommand, VmId, VmState, World,
+};
+use corral_planner::controller::{PoolState, impairment, pool_state};
+
+use super::journal::Journal;
+use super::listing::{Listing, ROWS_MAX};
+use super::problems::problems;
+use super::types::{
+    Amount, Cloud, Host, Job, Jobs, Machine, MachineDetails, Presence, Progress, StateCount, Step,
+    StorageHost,
+};
+use crate::auth::caller::Caller;
+use crate::output::host_names::hide_host_names;
+
+/// The maximum number of recent VM moves between hosts that the console's overview lists.
+const MOVES_MAX: usize = 20;
+/// The maximum number of history entries returned for a VM.
+const STEPS_MAX: usize = 200;
+
+pub(super) fn cloud(world: &World, caller: Caller, journal: &Journal) -> Cloud {
+    let is_administrator = caller.role == corral_model::Role::Admin;
+    let names = HostNames::new(world);
+    let open: Vec<_> = vm_jobs(world, caller).filter(|(_, job)| job.outcome.is_none()).collect();
+    let mut open: Vec<_> = open.into_iter().filter_map(|(id, known)| job(world, caller, id, known)).collect();
+    open.sort_by_key(|job| job.asked);
+    open.truncate(ROWS_MAX);
+    let user = world.users.get(&caller.user).map_or("", |user| &user.name);
+    let hosts = world.hosts.iter().filter(|_| is_administrator);
+    let pools = world.pools.values().filter(|_| is_administrator);
+    Cloud {
+        name: world.zone().map(|(_, zone)| zone.name.clone()).unwrap_or_default(),
+        user: format!("{user} ({})", account_name(world, caller.account).unwrap_or_default()),
+        is_administrator,
+        problems: problems(world, caller),
+        hosts: hosts.filter_map(|(&id, entry)| host(world, &names, id, entry)).collect(),
+        storage_hosts: pools.filter_map(storage_host).collect(),
+        machines: state_counts(world, caller),
+        jobs: open,
+        moves: moves(world, caller, journal),
+    }
+}
+
+pub(super) fn state_counts(world: &World, caller: Caller) -> Vec<StateCount> {
+    let mut counts: BTreeMap<VmState, usize> = BTreeMap::new();
+    for (id, _) in visible(world, caller) {
+        *counts.entry(VmState::of(world, id)).or_default() += 1;
+    }
+    counts.into_iter().map(|(state, count)| StateCount { state: state.to_string(), count }).collect()
+}
+
+pub(super) fn moves(world: &World, caller: Caller, journal: &Journal) -> Vec<Step> {
+    let names_hosts = caller.role == corral_model::Role::Admin;
+    journal.steps(names_hosts, |noted| noted.is_move && caller.may_use(world, noted.account), MOVES_MAX)
+}
+
+/// Returns a VM with its history, or `None` if it does not exist or the caller may not see it.
+pub(super) fn details(world: &World, caller: Caller, id: VmId, journal: &Journal) -> Option<MachineDetails> {
+    let vm = world.vms.spec(id).filter(|vm| caller.may_use(world, vm.account))?;
+    let mut life = journal.steps(caller.role == corral_model::Role::Admin, |noted| noted.vm == id, STEPS_MAX);
+    let step = |time, what| Step { time, machine: id.to_string(), name: vm.name.clone(), state: None, what };
+    for known in world.jobs.values().filter(|job| job.target.id() == Some(id)) {
+        let Some((_, command)) = known.decode::<VmCommand>() else { continue };
+        let who = account_name(world, known.account).unwrap_or_else(|| "A deleted account".to_owned());
+        // Scripts may compare the verbs in the list of jobs, so only these sentences use the common terms.
+        let verb = match command_verb(command) {
+            "make" => "create",
+            "move" => "migrate",
+            "remove" => "expunge",
+            verb => verb,
+        };
+        life.push(step(known.created_ms, format!("{who} asked to {verb} the VM.")));
+        let outcome = known.outcome.as_ref();
+        let failed = outcome.and_then(|outcome| Some((outcome.at_ms, outcome.failure.as_ref()?)));
+        // As in the event log: the reason for a failed migration describes hosts and pools.
+        let hides_reason = caller.role != corral_model::Role::Admin
+            && matches!(command, VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. });
+        life.extend(failed.map(|(at_ms, failure)| {
+            let what = if hides_reason {
+                format!("Failed to {verb} the VM. A root administrator can see the reason.")
+            } else {
+                let reason = hide_host_names(world, caller.role, failure.text.trim_end_matches('.'));
+                format!("Failed to {verb} the VM: {reason}.")
+            };
+            step(at_ms, what)
+        }));
+    }
+    life.sort_by_key(|step| Reverse(step.time));
+    life.truncate(STEPS_MAX);
+    Some(MachineDetails { machine: machine(world, caller, &HostNames::new(world), id, vm), life })
+}
+
+pub(super) fn jobs(world: &World, caller: Caller, listing: &Listing) -> Jobs {
+    let jobs: Vec<_> = vm_jobs(world, caller).collect();
+    let total = jobs.len();
+    let page = listing.page(jobs, |(a_id, a), (b_id, b)| (b.created_ms, b_id).cmp(&(a.created_ms, a_id)));
+    Jobs { total, jobs: page.into_iter().filter_map(|(id, known)| job(world, caller, id, known)).collect() }
+}
+
+/// Returns the VMs that the caller may see.
+pub(super) fn visible(world: &World, caller: Caller) -> impl Iterator<Item = (VmId, &Vm)> {
+    let vms = world.vms.iter().filter_map(|(&id, entry)| Some((id, &entry.spec.as_ref()?.record)));
+    vms.filter(move |(_, vm)| caller.may_use(world, vm.account))
+}
+
+/// Returns the jobs on VMs that the caller may see.
+pub(super) fn vm_jobs(world: &World, caller: Caller) -> impl Iterator<Item = (JobId, &Versioned<JobRecord>)> {
+    let jobs = world.jobs.iter().map(|(&id, job)| (id, job));
+    let jobs = jobs.filter(|(_, job)| job.target.id::<VmId>().is_some());
+    jobs.filter(move |(_, job)| caller.may_read_jobs(world, job.account))
+}
+
+fn account_name(world: &World, id: AccountId) -> Option<String> {
+    world.accounts.get(&id).map(|account| account.name.clone())
+}
+
+/// Returns a host's display name. Appends the start of its ID if the name is not unique, and returns only the
+/// ID if the host was removed.
+pub(super) fn host_name(world: &World, id: HostId) -> String {
+    let name = |entry: &HostEntry| entry.host.as_ref().map(|host| host.name.clone());
+    let Some(own) = world.hosts.get(&id).and_then(name) else { return id.to_string() };
+    let namesakes = world.hosts.values().filter(|entry| name(entry).as_ref() == Some(&own)).count();
+    distinct_name(&own, id, namesakes)
+}
+
+fn distinct_name(name: &str, id: HostId, namesakes: usize) -> String {
+    if namesakes > 1 { format!("{name}-{}", &id.to_string()[..4]) } else { name.to_owned() }
+}
+
+/// The [`host_name`] of every host, for responses that name many hosts.
+pub(super) struct HostNames(BTreeMap<HostId, String>);
+
+impl HostNames {
+    pub(super) fn new(world: &World) -> Self {
+        let mut namesakes: BTreeMap<&str, usize> = BTreeMap::new();
+        for (_, host) in world.hosts.specs() {
+            *namesakes.entry(&host.name).or_default() += 1;
+        }
+        let hosts = world.hosts.specs();
+        Self(hosts.map(|(id, host)| (id, distinct_name(&host.name, id, namesakes[&*host.name]))).collect())
+    }
+
+    /// Returns `None` if the host was removed.
+    pub(super) fn get(&self, id: HostId) -> Option<&str> {
+        self.0.get(&id).map(String::as_str)
+    }
+}
+
+pub(super) fn presence(alive: bool, away_ms: Option<i64>) -> Presence {
+    match (alive, away_ms) {
+        (true, _) => Presence::Up,
+        (false, Some(_)) => Presence::Resting,
+        (false, None) => Presence::Silent,
+    }
+}
+
+/// Returns the capacity that a host may allocate to VMs.
+pub(super) fn room(world: &World, id: HostId, entry: &HostEntry) -> Option<Resources> {
+    let factor = |setting| world.setting::<Hundredths>(setting, corral_model::Scope::Host(id));
+    entry.facts.as_ref().map(|facts| Resources {
+        mhz: factor(&CPU_OVERPROVISIONING_FACTOR).times(u64::from(facts.cpus) * u64::from(facts.mhz)),
+        memory_mib: factor(&MEM_OVERPROVISIONING_FACTOR).times(facts.memory_mib),
+        disk_mib: facts.disk_mib,
+    })
+}
+
+pub(super) fn host(world: &World, names: &HostNames, id: HostId, entry: &HostEntry) -> Option<Host> {
+    let host = entry.host.as_ref()?;
+    let plan = entry.plan.as_deref();
+    let facts = entry.facts.as_deref();
+    let guests = plan.into_iter().flat_map(|plan| &plan.guests);
+    let runs: Vec<VmId> = guests
+        .filter(|(_, guest)| matches!(guest.wish, DesiredState::Run { .. }))
+        .map(|(vm, _)| *vm)
+        .collect();
+    let sizes = runs.iter().filter_map(|vm| Some(world.vms.get(vm)?.spec.as_ref()?.size.running()));
+    Some(Host {
+        id: id.to_string(),
+        name: names.get(id)?.to_owned(),
+        presence: presence(entry.alive, entry.report.as_ref().and_then(|report| report.away_ms)),
+        maintenance: host.maintenance,
+        address: facts.map(|facts| facts.address.clone()),
+        hypervisor: facts.map(|facts| {
+            match facts.hypervisor {
+                Hypervisor::Kvm => "QEMU with KVM",
+                Hypervisor::Qemu => "QEMU, emulated",
+                Hypervisor::Pretended => "pretended",
+            }
+            .to_owned()
+        }),
+        labels: host.labels.iter().cloned().collect(),
+        machines: runs.len(),
+        room: room(world, id, entry).map(Amount::from),
+        asked: sizes.fold(Resources::default(), |sum, size| sum + size).into(),
+        allocated: plan.map(|plan| plan.granted()).unwrap_or_default().into(),
+    })
+}
+
+fn storage_host(entry: &PoolEntry) -> Option<StorageHost> {
+    let pool = entry.pool.as_ref().filter(|pool| pool.ceph.is_none())?;
+    let plan = entry.plan.as_ref();
+    Some(StorageHost {
+        name: pool.name.clone(),
+        presence: presence(entry.alive, None),
+        address: pool.address.clone(),
+        machines: plan.map_or(0, |plan| plan.volumes.len()),
+        disk_mib: pool.disk_mib,
+        allocated_mib: plan.map_or(0, |plan| plan.granted_mib()),
+    })
+}
+
+pub(super) fn machine(world: &World, caller: Caller, names: &HostNames, id: VmId, vm: &Vm) -> Machine {
+    let place = world.vms.get(&id).and_then(|entry| entry.status.as_deref());
+    let is_administrator = caller.role == corral_model::Role::Admin;
+    let seen = place.filter(|_| is_administrator);
+    let pool = seen.and_then(|place| world.pools.get(&place.pool?)?.pool.as_ref());
+    let host = seen.and_then(|place| place.host);
+    Machine {
+        id: id.to_string(),
+        name: vm.name.clone(),
+        state: VmState::of(world, id).to_string(),
+        why: place.and_then(|place| explain_state(world, caller, id, place)),
+        host: host.map(|host| names.get(host).map_or_else(|| host.to_string(), str::to_owned)),
+        host_id: host.map(|host| host.to_string()),
+        storage_host: pool.map(|pool| pool.name.clone()),
+        address: place.map(|place| place.lease.0.to_string()),
+        cpus: vm.size.cpus,
+        asked: vm.size.running().into(),
+        image: world.template_name(vm.template).map(str::to_owned),
+        account: account_name(world, vm.account),
+        created: vm.created_ms,
+        starts: place.map_or(0, |place| place.epoch.0),
+    }
+}
+
+/// Explains a VM's state in a sentence. Returns `None` if it needs no explanation.
+fn explain_state(world: &World, caller: Caller, id: VmId, place: &VmAllocation) -> Option<String> {
+    let remark = place.remark.as_ref().map(|remark| hide_host_names(world, caller.role, remark));
+    let remark = remark.as_deref().map(|remark| remark.trim_end_matches('.'));
+    let host = place.host.and_then(|host| world.hosts.get(&host));
+    let is_down = |pool: &_| matches!(pool_state(world, *pool), PoolState::Down(_));
+    let silent_pool = place.pool.filter(is_down).and_then(|pool| world.pools.spec(pool));
+    let is_host_silent = host.is_some_and(|host| !host.alive);
+    let failed = world.guest_report(id).filter(|told| told.epoch == place.epoch).and_then(|told| match &told
+        .state
+    {
+        GuestState::Failed(reason) => Some(hide_host_names(world, caller.role, reason.trim_end_matches('.'))),
+        _ => None,
+    });
+    if matches!(place.wanted, TargetState::Running) {
+        if let Some(pool) = silent_pool {
+            let name = if caller.role == corral_model::Role::Admin {
+                format!(" {}", pool.name)
+            } else {
+                String::new()
+            };
+            return Some(format!(
+                "The VM's storage pool{name} is not responding. The VM resumes when the pool is back."
+            ));
+        }
+        if is_host_silent && place.is_tied_to_host() {
+            return Some(
+                "The VM's host, which holds the VM's disk, is not responding. The VM resumes when the host is back."
+                    .to_owned(),
+            );
+        }
+        if is_host_silent {
+            return Some(
+                "The VM's host is not responding. The VM will restart on another host with free capacity."
+                    .to_owned(),
+            );
+        }
+    }
+    if let Some((_, reason)) = impairment(world, id) {
+        return Some(reason.to_owned());
+    }
+    match VmState::of(world, id) {
+        VmState::Running => remark.map(|remark| format!("Restarted: {remark}.")),
+        VmState::Starting => {
+            failed.as_deref().or(remark).map(|reason| format!("Restarting after a failure: {reason}."))
+        }
+        VmState::Migrating => Some("Live-migrating to another host.".to_owned()),
+        VmState::Stopping => {
+            Some("Shutting down. The VM is powered off if the shutdown takes more than a minute.".to_owned())
+        }
+        VmState::Stopped => Some(remark.map_or_else(
+            || "Stopped by a user, or never started.".to_owned(),
+            |remark| format!("Stopped unexpectedly: {remark}."),
+        )),
+        VmState::Destroyed => Some("Destroyed. The VM can be recovered until it is expunged.".to_owned()),
+        VmState::Expunging => None,
+        VmState::Error => remark.map(|remark| format!("Cannot run: {remark}.")),
+    }
+}
+
+/// Returns the verb that names a command in the VM's history, such as "start".
+fn command_verb(command: VmCommand) -> &'static str {
+    match command {
+        VmCommand::Deploy { .. } => "make",
+        VmCommand::Start { .. } => "start",
+        VmCommand::Stop { .. } => "stop",
+        VmCommand::Reboot { .. } => "reboot",
+        VmCommand::Restore { .. } => "restore",
+        VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. } => "move",
+        VmCommand::Destroy { .. } => "destroy",
+        VmCommand::UpdateNics => "update",
+        VmCommand::Recover => "recover",
+        VmCommand::Expunge => "remove",
+    }
+}
+
+/// Converts a job to its console API representation. Returns `None` if the job does not act on a VM.
+fn job(world: &World, caller: Caller, id: JobId, job: &JobRecord) -> Option<Job> {
+    let (vm, command) = job.decode::<VmCommand>()?;
+    let outcome = job.outcome.as_ref();
+    let failure = outcome.and_then(|outcome| outcome.failure.as_ref());
+    let progress = match (outcome, failure, job.begun) {
+        (None, _, None) => Progress::Waiting,
+        (None, _, Some(_)) => Progress::UnderWay,
+        (Some(_), None, _) => Progress::Done,
+        (Some(_), Some(_), _) => Progress::Failed,
+    };
+    let entry = world.vms.get(&vm);
+    let known = entry.and_then(|entry| entry.spec.as_ref()).map(|vm| vm.name.clone());
+    let remains = || Some(outcome?.remains.as_ref()?.vm.name.clone());
+    let place = entry.and_then(|entry| entry.status.as_deref());
+    Some(Job {
+        id: id.to_string(),
+        what: command_verb(command).to_owned(),
+        machine: vm.to_string(),
+        name: known.or_else(remains).unwrap_or_else(|| vm.to_string()),
+        account: account_name(world, job.account),
+        progress,
+        why: match progress {
+            Progress::Waiting => Some("Waiting for earlier jobs on this VM.".to_owned()),
+            Progress::UnderWay => place.and_then(|place| explain_state(world, caller, vm, place)),
+            Progress::Done => None,
+            Progress::Failed => failure.map(|failure| hide_host_names(world, caller.role, &failure.text)),
+        },
+        asked: job.created_ms,
+        ended: outcome.map(|outcome| outcome.at_ms),
+    })
+}
+
+#[cfg(test)]
+mod tests;

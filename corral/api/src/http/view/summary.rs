@@ -1,0 +1,64 @@
+//! The data for the console's page header: the logged-in user, and the cloud's health and totals.
+
+use corral_model::{Hypervisor, Resources, Role, World};
+
+use super::journal::Journal;
+use super::problems::{ensemble_unreachable, problems};
+use super::responses::{moves, room, state_counts, vm_jobs};
+use super::types::{HostTotals, Session, Summary};
+use crate::auth::caller::Caller;
+use crate::dispatch;
+
+/// The maximum number of problems in a summary.
+const PROBLEMS_MAX: usize = 20;
+
+pub(super) fn session(world: &World, caller: Caller) -> Session {
+    Session {
+        user: world.users.get(&caller.user).map(|user| user.name.clone()).unwrap_or_default(),
+        user_id: caller.user.to_string(),
+        account: world.accounts.get(&caller.account).map(|account| account.name.clone()).unwrap_or_default(),
+        account_id: caller.account.to_string(),
+        domain_id: caller.domain.to_string(),
+        zone_id: world.zone().map(|(id, _)| id.to_string()),
+        is_administrator: caller.role == Role::Admin,
+        is_read_only: caller.is_read_only,
+        commands: dispatch::available(caller).map(|command| command.name).collect(),
+    }
+}
+
+pub(super) fn summary(world: &World, caller: Caller, journal: &Journal, is_stale: bool) -> Summary {
+    let mut problems = problems(world, caller);
+    if is_stale {
+        problems.insert(0, ensemble_unreachable());
+    }
+    let problem_count = problems.len();
+    problems.truncate(PROBLEMS_MAX);
+    let mut facts = world.hosts.values().filter_map(|entry| entry.facts.as_ref());
+    Summary {
+        name: world.zone().map(|(_, zone)| zone.name.clone()).unwrap_or_default(),
+        is_simulated: facts.any(|facts| facts.hypervisor == Hypervisor::Pretended),
+        is_stale,
+        problems,
+        problem_count,
+        machines: state_counts(world, caller),
+        hosts: (caller.role == Role::Admin).then(|| host_totals(world)),
+        open_jobs: vm_jobs(world, caller).filter(|(_, job)| job.outcome.is_none()).count(),
+        moves: moves(world, caller, journal),
+    }
+}
+
+fn host_totals(world: &World) -> HostTotals {
+    let mut totals = HostTotals::default();
+    let (mut capacity, mut allocated) = (Resources::default(), Resources::default());
+    for (&id, entry) in world.hosts.iter() {
+        let Some(host) = &entry.host else { continue };
+        totals.total += 1;
+        totals.maintenance += usize::from(host.maintenance);
+        if entry.alive {
+            totals.up += 1;
+            capacity += room(world, id, entry).unwrap_or_default();
+            allocated += entry.plan.as_ref().map(|plan| plan.granted()).unwrap_or_default();
+        }
+    }
+    HostTotals { room: capacity.into(), allocated: allocated.into(), ..totals }
+}

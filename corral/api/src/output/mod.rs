@@ -1,0 +1,9 @@
+//! Builds, filters and encodes responses.
+
+pub(crate) mod answer;
+pub(crate) mod fields;
+pub(crate) mod host_names;
+pub(crate) mod quota_fields;
+pub(crate) mod redaction;
+pub(crate) mod response;
+pub(crate) mod rows;

@@ -1,0 +1,256 @@
+//! Filtering and pagination for list commands.
+
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+
+use serde::Serialize;
+use serde_json::Value;
+use uuid::Uuid;
+
+use crate::error::ApiError;
+use crate::output::answer::Answer;
+use crate::parameters::Parameters;
+use crate::time::parse_timestamp;
+
+/// Applies the common filters (`id`, `ids`, `name` and `keyword`) and returns the requested page.
+pub(crate) fn filtered(key: &str, mut rows: Vec<Row>, parameters: &Parameters) -> Result<Answer, ApiError> {
+    let page = Page::from_parameters(parameters)?;
+    let (id, ids, name) = (parameters.text("id")?, parameters.list("ids"), parameters.text("name")?);
+    search(&mut rows, parameters, &["name", "displayname", "displaytext", "state"])?;
+    let fits = |row: &Row| {
+        let has = |field: &str, wanted: Option<&str>| {
+            wanted.is_none_or(|wanted| row.field(field).as_str() == Some(wanted))
+        };
+        has("id", id)
+            && (ids.is_empty() || row.field("id").as_str().is_some_and(|id| ids.contains(&id)))
+            && has("name", name)
+    };
+    Ok(page.of(key, rows.into_iter().filter(fits).collect()))
+}
+
+/// Returns a predicate that checks a resource's ID against the `id` parameter. Clients often list a single
+/// resource by ID, so list commands apply this predicate before they do the costly work of building each row.
+pub(crate) fn id_filter(parameters: &Parameters) -> Result<impl Fn(Uuid) -> bool + use<>, ApiError> {
+    let wanted = parameters.text("id")?.map(|text| Uuid::try_parse(text).ok());
+    Ok(move |id: Uuid| wanted.is_none_or(|wanted| wanted == Some(id)))
+}
+
+/// The filters of [`filtered`], for a long list that builds only the rows on the requested page.
+pub(crate) struct CommonFilter<'a> {
+    id: Option<&'a str>,
+    ids: Vec<&'a str>,
+    name: Option<&'a str>,
+    keyword: Option<String>,
+    state: Option<&'a str>,
+}
+
+impl<'a> CommonFilter<'a> {
+    pub(crate) fn new(parameters: &'a Parameters) -> Result<Self, ApiError> {
+        Ok(Self {
+            id: parameters.text("id")?,
+            ids: parameters.list("ids"),
+            name: parameters.text("name")?,
+            keyword: parameters.text("keyword")?.map(str::to_lowercase),
+            state: None,
+        })
+    }
+
+    /// Also requires this state, ignoring case.
+    pub(crate) fn with_state(self, state: Option<&'a str>) -> Self {
+        Self { state, ..self }
+    }
+
+    /// Returns whether a resource matches. `describe` returns its name and state, and is called only if needed.
+    pub(crate) fn matches<N: AsRef<str>>(
+        &self,
+        id: Uuid,
+        describe: impl FnOnce() -> (N, &'static str),
+    ) -> bool {
+        if self.id.is_some() || !self.ids.is_empty() {
+            let mut buffer = Uuid::encode_buffer();
+            let id = &*id.hyphenated().encode_lower(&mut buffer);
+            if self.id.is_some_and(|wanted| wanted != id) || !(self.ids.is_empty() || self.ids.contains(&id))
+            {
+                return false;
+            }
+        }
+        if self.name.is_none() && self.keyword.is_none() && self.state.is_none() {
+            return true;
+        }
+        let (name, state) = describe();
+        let name = name.as_ref();
+        let mentions =
+            |keyword: &String| [name, state].iter().any(|text| text.to_lowercase().contains(keyword));
+        self.name.is_none_or(|wanted| wanted == name)
+            && self.state.is_none_or(|wanted| wanted.eq_ignore_ascii_case(state))
+            && self.keyword.as_ref().is_none_or(mentions)
+    }
+}
+
+/// Like [`keep`] for one field, before the rows are built. Returns a predicate that compares the field's value with
+/// the parameter `name`.
+pub(crate) fn field_filter<'a, T: Display>(
+    parameters: &'a Parameters,
+    name: &str,
+) -> Result<impl Fn(Option<T>) -> bool + use<'a, T>, ApiError> {
+    let wanted = parameters.text(name)?;
+    Ok(move |value: Option<T>| {
+        wanted.is_none_or(|wanted| value.is_some_and(|value| wanted.eq_ignore_ascii_case(&value.to_string())))
+    })
+}
+
+/// Keeps the rows in which one of `fields` contains the `keyword` parameter, ignoring case.
+pub(crate) fn search(rows: &mut Vec<Row>, parameters: &Parameters, fields: &[&str]) -> Result<(), ApiError> {
+    if let Some(keyword) = parameters.text("keyword")?.map(str::to_lowercase) {
+        let matches =
+            |value: &Value| value.as_str().is_some_and(|text| text.to_lowercase().contains(&keyword));
+        rows.retain(|row| fields.iter().any(|field| matches(row.field(field))));
+    }
+    Ok(())
+}
+
+/// Filters `rows` by request parameters. For each parameter in `names` that the client sent, keeps only the
+/// rows whose field of the same name equals the parameter's value.
+pub(crate) fn keep(rows: &mut Vec<Row>, parameters: &Parameters, names: &[&str]) -> Result<(), ApiError> {
+    for name in names {
+        if let Some(wanted) = parameters.text(name)? {
+            rows.retain(|row| match row.field(name) {
+                Value::String(text) => text.eq_ignore_ascii_case(wanted),
+                Value::Bool(flag) => parameters.maybe_flag(name) == Some(*flag),
+                Value::Null => false,
+                other => wanted.eq_ignore_ascii_case(&other.to_string()),
+            });
+        }
+    }
+    Ok(())
+}
+
+/// Returns the range from `startdate` to `enddate` in Unix milliseconds. A date without a time covers the
+/// whole day, and a time without seconds the whole minute. A time without an offset is in UTC.
+pub(crate) fn period(parameters: &Parameters) -> Result<RangeInclusive<i64>, ApiError> {
+    let bound = |name, [time_of_day, seconds]: [&str; 2], open| {
+        let Some(text) = parameters.text(name)?.map(str::trim) else { return Ok(open) };
+        let joined = text.replace(' ', "T");
+        let forms = [
+            text.to_owned(),
+            format!("{joined}Z"),
+            format!("{joined}:{seconds}Z"),
+            format!("{text}T{time_of_day}Z"),
+        ];
+        // 30-12-26 would be read as a day in the year 30, and select events that the caller did not mean.
+        let has_year = text.bytes().take_while(u8::is_ascii_digit).count() == 4;
+        let found = forms.iter().filter(|_| has_year).find_map(|form| parse_timestamp(form));
+        let found = found.map(|at| at.as_millisecond());
+        found.ok_or_else(|| {
+            ApiError::parameter(format_args!(
+                "{name}={text} is not a date like 2026-01-31 or 2026-01-31 12:00:00"
+            ))
+        })
+    };
+    Ok(bound("startdate", ["00:00:00", "00"], i64::MIN)?
+        ..=bound("enddate", ["23:59:59.999", "59.999"], i64::MAX)?)
+}
+
+/// A serialized row of a list. Filters read its fields by name, so they see exactly the values that clients see.
+pub(crate) type Row = Answer;
+
+pub(crate) fn to_rows(items: impl IntoIterator<Item = impl Serialize>) -> Vec<Row> {
+    items.into_iter().map(|item| Row::new(&item)).collect()
+}
+
+/// The range of rows that a list command returns, as selected by the `page` and `pagesize` parameters.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Page {
+    first: usize,
+    size: usize,
+}
+
+/// The maximum page size, in rows.
+const PAGE_MAX: i64 = 500;
+
+impl Page {
+    /// Reads `page` and `pagesize`. The default is the first page.
+    pub(crate) fn from_parameters(parameters: &Parameters) -> Result<Self, ApiError> {
+        let (page, size) = (parameters.read::<i64>("page")?, parameters.read::<i64>("pagesize")?);
+        match (page, size) {
+            (None, None) => Ok(Self { first: 0, size: PAGE_MAX as usize }),
+            (None, Some(-1)) => Ok(Self { first: 0, size: usize::MAX }),
+            (Some(page @ 1..), Some(size @ 1..=PAGE_MAX)) => {
+                Ok(Self { first: (page as usize - 1).saturating_mul(size as usize), size: size as usize })
+            }
+            (Some(_), Some(_)) => Err(ApiError::parameter(format_args!(
+                "page must be at least 1, and pagesize must be at most {PAGE_MAX}"
+            ))),
+            _ => Err(ApiError::parameter("page and pagesize must be passed together")),
+        }
+    }
+
+    /// Builds a list response that contains only those `rows` that fall on this page.
+    pub(crate) fn of(self, key: &str, rows: Vec<impl Serialize>) -> Answer {
+        self.render(key, rows, |row| row)
+    }
+
+    /// Builds a list response from the items of `matches` that fall on this page. `describe` converts an item
+    /// to a response row, and is not called for items on other pages.
+    pub(crate) fn render<T, R: Serialize>(
+        self,
+        key: &str,
+        matches: Vec<T>,
+        describe: impl FnMut(T) -> R,
+    ) -> Answer {
+        Answer::list(key, matches.len(), &self.select(matches).map(describe).collect::<Vec<_>>())
+    }
+
+    /// Returns the items of `matches` that fall on this page.
+    pub(crate) fn select<T>(self, matches: Vec<T>) -> impl Iterator<Item = T> {
+        matches.into_iter().skip(self.first).take(self.size)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn period_covers_whole_days_and_minutes_and_needs_a_year_of_four_digits() {
+        let of = |text: &str| {
+            period(&Parameters::new(&["startdate", "enddate"].map(|name| (name.into(), text.into()))))
+        };
+        for (text, first, length) in [
+            ("1970-01-02", 86_400_000, 86_400_000),
+            (" 1970-01-01 00:02 ", 120_000, 60_000),
+            ("1970-01-01 00:00:03", 3000, 1),
+            ("1970-01-01T01:00:03+0100", 3000, 1),
+        ] {
+            assert_eq!(of(text).unwrap(), first..=first + length - 1, "{text}");
+        }
+        for text in ["30-12-26", "1-2-3 10:00:00", "026-12-30", "-2026-12-30", "30-12-2026", "2026-12-30 10"]
+        {
+            assert!(of(text).is_err(), "{text}");
+        }
+    }
+
+    fn page(pairs: &[(&str, &str)]) -> Result<Page, ApiError> {
+        let pairs: Vec<_> = pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+        Page::from_parameters(&Parameters::new(&pairs))
+    }
+
+    #[test]
+    fn list_returns_only_the_requested_page_and_rejects_invalid_page_parameters() {
+        let listed = |pairs: &[_], count: u8| {
+            Value::Object(page(pairs).unwrap().of("x", (0..count).collect()).into_fields())
+        };
+        assert_eq!(listed(&[], 0), json!({}));
+        assert_eq!(listed(&[], 5), json!({ "count": 5, "x": [0, 1, 2, 3, 4] }));
+        assert_eq!(listed(&[("page", "3"), ("PageSize", "2")], 5), json!({ "count": 5, "x": [4] }));
+        assert_eq!(listed(&[("page", "4"), ("pagesize", "2")], 5), json!({ "count": 5 }));
+        assert_eq!(listed(&[("pagesize", "-1")], 5)["count"], 5);
+        for refused in [&[("page", "1")][..], &[("pagesize", "5")], &[("page", "0"), ("pagesize", "5")]] {
+            assert_eq!(page(refused).unwrap_err().code, 431, "{refused:?}");
+        }
+        assert_eq!(page(&[("page", "1"), ("pagesize", "501")]).unwrap_err().code, 431);
+        assert_eq!(page(&[("page", "x"), ("pagesize", "5")]).unwrap_err().code, 431);
+    }
+}

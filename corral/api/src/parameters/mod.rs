@@ -1,0 +1,265 @@
+//! Reads the parameters of a request, and parses their values.
+
+pub(crate) mod addressing;
+pub(crate) mod byte_range;
+pub(crate) mod checksum;
+pub(crate) mod lenient_base64;
+pub(crate) mod public_key;
+pub(crate) mod rbd_url;
+pub(crate) mod webhook_input;
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+
+use crate::error::ApiError;
+
+/// The default maximum length of a text parameter, in characters.
+const TEXT_MAX: usize = 255;
+
+/// The maximum number of parameters in a request.
+pub(crate) const PARAMETERS_MAX: usize = 1000;
+
+/// The parameters of a request. Names are case-insensitive.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Parameters {
+    /// The parameter values, keyed by lower-case parameter name.
+    values: BTreeMap<String, RawParameter>,
+    /// The scheme and host at which the client reached the API, such as `http://127.0.0.1:8090`.
+    origin: String,
+}
+
+#[derive(Clone, Debug)]
+struct RawParameter {
+    /// The parameter name in its original case, which is needed because the keys in map parameters such as
+    /// `details[0].cpuNumber` are case-sensitive.
+    name: String,
+    value: String,
+}
+
+impl Parameters {
+    /// Collects name-value pairs. If a name is repeated, the last value wins.
+    pub(crate) fn new(pairs: &[(String, String)]) -> Self {
+        let given = |(name, value): &(String, String)| {
+            (name.to_ascii_lowercase(), RawParameter { name: name.clone(), value: value.clone() })
+        };
+        Self { values: pairs.iter().map(given).collect(), origin: String::new() }
+    }
+
+    pub(crate) fn with_origin(self, origin: String) -> Self {
+        Self { origin, ..self }
+    }
+
+    /// Returns the start of the URLs in a response. It is empty if the request did not name a host.
+    pub(crate) fn origin(&self) -> &str {
+        &self.origin
+    }
+
+    /// Iterates over the lower-case names and the values, in the order of the names.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.values.iter().map(|(name, given)| (name.as_str(), given.value.as_str()))
+    }
+
+    /// Returns whether the request contains the parameter, even with an empty value.
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.values.contains_key(name)
+    }
+
+    /// Returns a text parameter, or `None` if it is missing or empty.
+    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, ApiError> {
+        self.long_text(name, TEXT_MAX)
+    }
+
+    /// Returns a text parameter, or `None` if it is missing or empty. Fails if it is longer than `max`
+    /// characters.
+    pub(crate) fn long_text(&self, name: &str, max: usize) -> Result<Option<&str>, ApiError> {
+        match self.values.get(name).map(|given| given.value.as_str()).filter(|value| !value.is_empty()) {
+            Some(value) if value.chars().count() > max => {
+                let len = value.chars().count();
+                Err(ApiError::parameter(format_args!(
+                    "{name} has {len} characters; at most {max} are allowed"
+                )))
+            }
+            value => Ok(value),
+        }
+    }
+
+    pub(crate) fn required(&self, name: &str) -> Result<&str, ApiError> {
+        self.text(name)?.ok_or_else(|| missing(name))
+    }
+
+    /// Fails if the parameter is missing or empty. Its length is checked later, when it is read.
+    pub(crate) fn require(&self, name: &str) -> Result<(), ApiError> {
+        let is_map = |key: &String| key.strip_prefix(name).is_some_and(|rest| rest.starts_with('['));
+        let has_text = self.values.get(name).is_some_and(|given| !given.value.is_empty());
+        if has_text || self.values.keys().any(is_map) { Ok(()) } else { Err(missing(name)) }
+    }
+
+    /// Parses a parameter, such as a number or a date.
+    pub(crate) fn read<T: FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
+        let value = self.text(name)?;
+        let read = value.map(|value| {
+            value.trim().parse().map_err(|_| ApiError::parameter(format_args!("{name}={value} is not valid")))
+        });
+        read.transpose()
+    }
+
+    /// Parses an ID. A malformed ID gives the same error as an unknown one.
+    pub(crate) fn id<T: FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
+        let value = self.text(name)?;
+        value.map(|value| value.parse().map_err(|_| ApiError::no_such(name, value))).transpose()
+    }
+
+    pub(crate) fn required_id<T: FromStr>(&self, name: &str) -> Result<T, ApiError> {
+        let value = self.required(name)?;
+        value.parse().map_err(|_| ApiError::no_such(name, value))
+    }
+
+    /// Splits a comma-separated parameter. Returns an empty list if it is missing.
+    pub(crate) fn list(&self, name: &str) -> Vec<&str> {
+        let value = self.values.get(name).map(|given| given.value.as_str()).unwrap_or_default();
+        value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
+    }
+
+    /// Reads a boolean parameter. Any value other than `true` (case-insensitive) is false.
+    pub(crate) fn flag(&self, name: &str, default: bool) -> bool {
+        self.maybe_flag(name).unwrap_or(default)
+    }
+
+    /// Like [`flag`](Self::flag), but returns `None` if the parameter is missing or empty.
+    pub(crate) fn maybe_flag(&self, name: &str) -> Option<bool> {
+        let value = self.values.get(name).map(|given| given.value.trim()).filter(|value| !value.is_empty());
+        value.map(|value| value.eq_ignore_ascii_case("true"))
+    }
+
+    /// Reads a map parameter, which clients send in one of two forms: `x[0].key=a&x[0].value=1` or
+    /// `x[0].a=1`.
+    pub(crate) fn pairs(&self, name: &str) -> Result<BTreeMap<String, String>, ApiError> {
+        let rows = self.raw_rows(name)?;
+        let mut pairs = BTreeMap::new();
+        for row in rows.values() {
+            match row.get("key") {
+                Some(key) => {
+                    pairs.insert((*key).into(), row.get("value").copied().unwrap_or_default().into());
+                }
+                None => pairs.extend(row.iter().map(|(key, value)| ((*key).into(), (*value).into()))),
+            }
+        }
+        Ok(pairs)
+    }
+
+    /// Reads a map parameter whose rows have fixed fields, such as `x[0].networkid=a&x[0].ip=b`. Returns the rows in the
+    /// order of their indexes, with lower-case field names and without empty values.
+    pub(crate) fn rows(&self, name: &str) -> Result<Vec<BTreeMap<String, &str>>, ApiError> {
+        let rows = self.raw_rows(name)?.into_values().map(|row| {
+            let fields = row.into_iter().filter(|(_, value)| !value.is_empty());
+            fields.map(|(field, value)| (field.to_lowercase(), value)).collect()
+        });
+        Ok(rows.collect())
+    }
+
+    fn raw_rows(&self, name: &str) -> Result<BTreeMap<u32, BTreeMap<&str, &str>>, ApiError> {
+        let mut rows: BTreeMap<u32, BTreeMap<&str, &str>> = BTreeMap::new();
+        for (key, given) in &self.values {
+            if !key.strip_prefix(name).is_some_and(|rest| rest.starts_with('[')) {
+                continue;
+            }
+            let rest = &given.name[name.len()..];
+            let field =
+                rest[1..].split_once("].").and_then(|(index, field)| Some((index.parse().ok()?, field)));
+            let Some((index, field)) = field.filter(|(_, field)| !field.is_empty()) else {
+                let text = format_args!("{} is malformed; use {name}[0].key and {name}[0].value", given.name);
+                return Err(ApiError::map(text));
+            };
+            if field.chars().count().max(given.value.chars().count()) > TEXT_MAX {
+                return Err(ApiError::parameter(format_args!(
+                    "{name} has a key or value longer than {TEXT_MAX} characters"
+                )));
+            }
+            rows.entry(index).or_default().insert(field, &given.value);
+        }
+        Ok(rows)
+    }
+
+    /// Parses a comma-separated list of at most `max` IDs.
+    pub(crate) fn ids<T: FromStr>(&self, name: &str, max: usize) -> Result<Vec<T>, ApiError> {
+        let ids = self.list(name);
+        if ids.len() > max {
+            return Err(ApiError::parameter(format_args!("{name} can have at most {max} items")));
+        }
+        ids.into_iter().map(|id| id.parse().map_err(|_| ApiError::no_such(name, id))).collect()
+    }
+
+    /// Returns whether the parameter was sent with a non-empty value, as text or as a map.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        let is_it =
+            |key: &str| key.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with('['));
+        self.values.iter().any(|(key, given)| is_it(key) && !given.value.is_empty())
+    }
+
+    /// Returns whether the parameter is missing or equals `value`, ignoring case. If `value` is `true` or
+    /// `false`, the parameter is read as a flag.
+    pub(crate) fn allows(&self, name: &str, value: &str) -> bool {
+        match value.parse::<bool>() {
+            Ok(flag) => self.flag(name, flag) == flag,
+            Err(_) => self.list(name).iter().all(|given| given.eq_ignore_ascii_case(value)),
+        }
+    }
+
+    /// Rejects parameters that are present but empty. Use this where omitting a parameter widens a change, because an
+    /// empty value usually comes from an unset variable in a script.
+    pub(crate) fn reject_empty(&self, names: &[&str]) -> Result<(), ApiError> {
+        let is_empty = |name: &str| match self.values.get(name) {
+            Some(given) => given.value.chars().all(|it| it == ',' || it.is_whitespace()),
+            None => false,
+        };
+        match names.iter().find(|name| is_empty(name)) {
+            Some(name) => Err(ApiError::parameter(format_args!("{name} is empty; pass a value or omit it"))),
+            None => Ok(()),
+        }
+    }
+}
+
+fn missing(name: &str) -> ApiError {
+    ApiError::parameter(format_args!("the parameter {name} is missing"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parameters(pairs: &[(&str, &str)]) -> Parameters {
+        let pairs: Vec<_> = pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();
+        Parameters::new(&pairs)
+    }
+
+    #[test]
+    fn map_parameters_accept_key_value_entries_and_directly_named_entries() {
+        let sent = [
+            ("Tags[7].key", "a"),
+            ("tags[7].value", "1"),
+            ("tags[0].cpuNumber", "2"),
+            ("tags[0].b", ""),
+            ("TAGS[1].İ", "4"),
+            ("tagsoup[0].c", "3"),
+        ];
+        let pairs = parameters(&sent).pairs("tags").unwrap();
+        let expected = [("a", "1"), ("b", ""), ("cpuNumber", "2"), ("İ", "4")];
+        assert_eq!(pairs, expected.map(|(name, value)| (name.into(), value.into())).into());
+        for wrong in ["tags[x].key", "tags[0]key", "tags[0].", "tags[", "tags[0"] {
+            assert_eq!(parameters(&[(wrong, "a")]).pairs("tags").unwrap_err().code, 430, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn blank_value_and_list_without_items_count_as_empty() {
+        let sent = parameters(&[("a", ""), ("B", " "), ("c", ", ,"), ("d", "x,")]);
+        let is_empty = ["a", "b", "c", "d", "e"].map(|name| sent.reject_empty(&[name]).is_err());
+        assert_eq!(is_empty, [true, true, true, false, false]);
+    }
+
+    #[test]
+    fn boolean_parameter_is_enabled_only_by_the_word_true() {
+        let sent = parameters(&[("a", "True"), ("b", "yes"), ("c", "")]);
+        assert_eq!([sent.flag("a", false), sent.flag("b", true), sent.flag("c", true)], [true, false, true]);
+    }
+}
