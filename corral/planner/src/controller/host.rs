@@ -1,22 +1,11 @@
-//! The host planner: decides when a host counts as lost, and cleans up VM instances left on hosts where they
-//! no longer belong.
+//! Decides when a host counts as lost.
 
 use alloc::collections::BTreeMap;
 use alloc::string::{String, ToString as _};
-use alloc::vec::Vec;
 
-use corral_model::{
-    Assignment, DesiredState, DiskId, GuestState, HostId, Resources, Scope, TemplateId, Transaction, VmId,
-    World, path, settings,
-};
+use corral_model::{HostId, Scope, World, settings};
 
 use super::round::Round;
-use super::volume;
-
-pub(super) fn plan(round: &mut Round<'_>) {
-    remove_departed_guests(round);
-    stop_fenced_strays(round);
-}
 
 /// Whether a host's agent has a session.
 pub(super) fn is_alive(world: &World, host: HostId) -> bool {
@@ -67,66 +56,4 @@ pub(super) fn is_in_maintenance(world: &World, host: HostId) -> bool {
 /// Returns a host's name, or its id if the host was removed.
 pub(super) fn name(world: &World, host: HostId) -> String {
     world.hosts.spec(host).map_or_else(|| host.to_string(), |host| host.name.clone())
-}
-
-/// Removes a VM's assignment to a host once the host reports that the VM is gone. This frees the capacity
-/// allocated to it.
-fn remove_departed_guests(round: &mut Round<'_>) {
-    let world = round.world;
-    for (&host, entry) in world.hosts.iter().filter(|(_, entry)| !entry.is_quiet()) {
-        let (Some(plan), Some(report)) = (&entry.plan, &entry.report) else { continue };
-        let has_left = |vm: VmId, assignment: &Assignment| {
-            let reported = report.guests.get(&vm).filter(|guest| guest.epoch == assignment.epoch);
-            reported.is_some_and(|guest| guest.state == GuestState::Erased)
-                && world.vms.status(vm).is_none_or(|allocation| allocation.host != Some(host))
-        };
-        // A planner that ran earlier in this planning round may have assigned the VM to the host again.
-        let is_unchanged = |vm: VmId, assignment: &Assignment| {
-            round.ledger.host_plan(host).is_some_and(|plan| plan.guests.get(&vm) == Some(assignment))
-        };
-        let departed = plan.guests.iter().filter(|&(&vm, assignment)| {
-            assignment.wish == DesiredState::Leave && has_left(vm, assignment) && is_unchanged(vm, assignment)
-        });
-        let departed: Vec<_> = departed.map(|(&vm, _)| vm).collect();
-        if departed.is_empty() {
-            continue;
-        }
-        let transaction = round.change_host(Transaction::default(), host, |plan| {
-            plan.guests.retain(|vm, _| !departed.contains(vm));
-        });
-        round.push(transaction);
-        round.end_decision();
-    }
-}
-
-/// Stops running VM instances that the cluster state does not list, but only if the storage pool has given
-/// their volume to a newer instance. Other unlisted instances are left running, because the cluster state may
-/// have been restored from an older backup.
-fn stop_fenced_strays(round: &mut Round<'_>) {
-    let world = round.world;
-    for (&host, entry) in world.hosts.iter().filter(|(_, entry)| entry.alive && !entry.is_quiet()) {
-        let Some(report) = &entry.report else { continue };
-        for (&vm, &epoch) in report.strays.iter().filter(|(vm, _)| !world.vms.contains_key(vm)) {
-            let pool = volume::pool_that_fenced(world, DiskId::root_of(vm), epoch);
-            if pool.is_none() || round.ledger.host_plan(host).is_none_or(|plan| plan.guests.contains_key(&vm))
-            {
-                continue;
-            }
-            let leave = Assignment {
-                epoch,
-                wish: DesiredState::Leave,
-                granted: Resources::default(),
-                // The template id is a placeholder. It is never used, because no volume is created for a VM
-                // that is being removed from the host.
-                template: TemplateId::from_bytes([0; 16]),
-                pool,
-                duty: None,
-                restoration: None,
-            };
-            let unchanged = Transaction::default().check(path::report(round.zone, host), report);
-            let transaction = round.change_host(unchanged, host, |plan| plan.guests.extend([(vm, leave)]));
-            round.push(transaction);
-            round.end_decision();
-        }
-    }
 }

@@ -9,16 +9,20 @@
 //! | `volume` | the pool of a volume, and which epoch may write to it |
 //! | `storage` | volume jobs, in the order that `queue` gives them |
 //! | `copies` | snapshots, their policies, and the jobs that copy disks which are not in use |
+//! | `operation` | the locks and record changes of one volume job, for `storage` and `copies` |
+//! | `volume_checks` | whether a volume command is allowed, and whether a location suits a volume |
 //! | `work`, `task` | the storage tasks and new disks of a job, and the agents that run the tasks |
 //! | `rebalance` | the next migration of an approved rebalancing plan |
 //! | `garbage` | the deletion of disks |
-//! | `switches` | the records of replaced disks that agents keep, and the volumes that contradict them |
+//! | `switches` | the records of replaced disks that agents keep |
+//! | `conflict` | which volumes contradict those records |
 //! | `ceph` | the hosts that probe each Ceph pool |
 //! | `paths` | when a host counts as cut off from a storage host |
 //! | `nic` | the addresses of VMs, and their entries in pages and host plans |
 //! | `network` | gateways, public addresses, network jobs and deletion |
 //! | `peer` | the list of hosts that exchange guest traffic, and their addresses in the shared network |
-//! | `host` | when a host counts as lost, and which leftover guests it must stop |
+//! | `host` | when a host counts as lost |
+//! | `leftovers` | which leftover VM instances a host must stop or forget |
 //! | `job` | the order of jobs, and their expiry |
 //! | `quota` | whether scheduled snapshots, uploads and downloaded templates fit their quotas |
 //! | `event_log` | the deletion of old events |
@@ -29,13 +33,16 @@
 
 pub mod alerts;
 mod ceph;
+mod conflict;
 pub mod copies;
 mod event_log;
 mod garbage;
 mod host;
 mod job;
+mod leftovers;
 mod network;
 mod nic;
+mod operation;
 mod paths;
 mod peer;
 mod queue;
@@ -48,6 +55,7 @@ mod switches;
 mod task;
 mod vm;
 mod volume;
+mod volume_checks;
 mod work;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -55,13 +63,14 @@ use alloc::vec::Vec;
 
 use corral_model::{HostId, Lease, Target, Transaction, World};
 
+pub use conflict::{Conflict, conflicts};
 pub use event_log::event_cutoff_ms;
 pub use network::network_obstacle;
 use round::Round;
-pub use storage::{check_needs, check_volume_command, progress, volume_destinations, volume_obstacle};
-pub use switches::{Conflict, conflicts};
+pub use storage::{progress, volume_destinations, volume_obstacle};
 pub use vm::{Impairment, Proposal, check_resize, impairment, propose_rebalance};
 pub use vm::{check_migration_with_volumes, destinations, destinations_with_volumes, obstacle};
+pub use volume_checks::{check_needs, check_volume_command};
 
 pub use crate::health::{PoolState, pool_state};
 pub use crate::time_zone::UtcOffset;
@@ -77,7 +86,7 @@ const PASSES: &[fn(&mut Round<'_>)] = &[
     switches::plan,
     ceph::plan,
     paths::plan,
-    host::plan,
+    leftovers::plan,
     network::plan,
     peer::plan,
     nic::plan,

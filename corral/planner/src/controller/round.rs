@@ -16,7 +16,7 @@ use corral_model::{
     World, Write, ZoneId, path,
 };
 
-use super::switches::{Conflict, conflicts};
+use super::conflict::{Conflict, conflicts};
 use crate::address_book::{AddressBook, PageKey};
 use crate::ledger::Ledger;
 use crate::quota::Usage;

@@ -1,113 +1,20 @@
-//! Tells agents which [switches](corral_model::Switch) to keep, and finds the volumes whose records contradict them.
+//! Tells agents which [switches](corral_model::Switch) to keep.
 //!
 //! The transaction that gives a volume a new disk also orders the deletion of the old disk, and adds the switch to the
 //! plans of the VM's host and of the new disk's storage. The switch is forgotten once that deletion has ended.
 
-use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Agent, Disk, DiskId, Garbage, HostId, Resource as _, Switch, SwitchPlan, Switches, Transaction, VmId,
-    VolumeId, World,
+    Agent, Disk, DiskId, Garbage, HostId, Resource as _, Switch, Transaction, VolumeId, World,
 };
 
+use super::conflict::{keepers, known};
 use super::round::Round;
 use super::task;
-use crate::health;
 
 /// How long a new controller waits for connected agents to report their switches, in milliseconds.
 const REPORT_TIMEOUT_MS: i64 = 15_000;
-
-/// A volume whose recorded disk has been replaced according to an agent. The cluster state then comes from a backup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Conflict {
-    /// The volume.
-    pub volume: VolumeId,
-    /// The VM that the volume is attached to.
-    pub vm: Option<VmId>,
-    /// The disk that the cluster state names.
-    pub old: Disk,
-    /// The volume's latest known disk.
-    pub new: Disk,
-}
-
-impl Conflict {
-    /// Returns a clause that names both disks.
-    pub(super) fn describe(&self, world: &World) -> String {
-        let volume = match (world.data_volumes.spec(self.volume), self.vm.and_then(|vm| world.vms.spec(vm))) {
-            (Some(spec), _) => format!("the volume {}", spec.name),
-            (None, Some(vm)) => format!("the root volume of {}", vm.name),
-            (None, None) => format!("the volume {}", self.volume),
-        };
-        let [old, new] =
-            [self.old, self.new].map(|it| format!("{} on {}", it.id, health::describe(world, it.location)));
-        format!(
-            "the cluster state is older than {volume}: it names the disk {old}, but the disk {new} has replaced that disk"
-        )
-    }
-
-    /// Returns the sentences that tell the operator how to decide.
-    pub(super) fn advice(&self, world: &World) -> String {
-        let id = world.volume(self.volume).map(|volume| volume.api_id).unwrap_or_default();
-        format!(
-            "Corral keeps both disks until an administrator chooses one, and then deletes the other. For the newer disk, \
-             stop the VM and run `corral volume adopt {id} {}`. For the older disk, run `corral volume adopt {id} {}`.",
-            self.new.id, self.old.id
-        )
-    }
-
-    /// Explains the conflict and its remedy in full sentences.
-    pub(super) fn explain(&self, world: &World) -> String {
-        format!("A volume has two disks, because {}. {}", self.describe(world), self.advice(world))
-    }
-
-    /// Returns the error message for a command that the conflict prevents.
-    pub(super) fn refusal(&self, world: &World) -> String {
-        format!("{}. {}", self.describe(world), self.advice(world).trim_end_matches('.'))
-    }
-}
-
-/// Iterates over the agents that have switches in their plan or report.
-fn keepers(world: &World) -> impl Iterator<Item = (Agent, &SwitchPlan, &Switches)> {
-    let hosts = world.hosts.iter().filter_map(|(&id, host)| {
-        Some((
-            Agent::Host(id),
-            &host.plan.as_ref()?.storage.switches,
-            &host.report.as_ref()?.storage.switches,
-        ))
-    });
-    let pools = world.pools.iter().filter_map(|(&id, pool)| {
-        Some((Agent::Pool(id), &pool.plan.as_ref()?.switches, &pool.report.as_ref()?.switches))
-    });
-    hosts.chain(pools).filter(|(_, plan, reported)| !plan.is_empty() || !reported.is_empty())
-}
-
-/// Returns the newest switch from each old disk that an agent keeps or is about to keep.
-fn known(world: &World) -> Switches {
-    let mut all = Switches::new();
-    for (_, plan, reported) in keepers(world) {
-        for (&old, switch) in
-            reported.iter().chain(&plan.record).filter(|(old, _)| !plan.forget.contains(old))
-        {
-            switch.add_to(&mut all, old);
-        }
-    }
-    all
-}
-
-/// Returns the volumes whose recorded disk is outdated.
-///
-/// A cache can show a conflict for a moment, so a decision that depends on one must check the volume's record.
-pub fn conflicts(world: &World) -> BTreeMap<VolumeId, Conflict> {
-    let conflict = |(old, switch): (DiskId, Switch)| {
-        let volume = world.volume(switch.volume)?;
-        let (vm, old) = (volume.attached.map(|(vm, _)| vm), volume.disk.filter(|disk| disk.id == old)?);
-        Some((volume.id, Conflict { volume: volume.id, vm, old, new: switch.disk }))
-    };
-    known(world).into_iter().filter_map(conflict).collect()
-}
 
 /// Returns whether a connected agent may still report switches. A restore from a backup always causes an election, so
 /// only a controller that has just been elected waits.

@@ -10,8 +10,8 @@ use corral_model::{
 use super::checks::{SnapshotsInUse, check_snapshot};
 use super::records;
 use crate::controller::job::CurrentJob;
+use crate::controller::operation::Operation;
 use crate::controller::round::Round;
-use crate::controller::storage::operation::Operation;
 use crate::controller::work::{Halt, Step, check_reachable};
 use crate::usage::snapshot_mib;
 

@@ -10,8 +10,8 @@ use corral_model::{
 use super::checks::check_offline_copy;
 use super::copy::{copy_to_file, host_of};
 use super::records;
+use crate::controller::operation::Operation;
 use crate::controller::round::Round;
-use crate::controller::storage::operation::Operation;
 use crate::controller::work::{Halt, Step, Work};
 
 pub(in crate::controller) fn template_from_volume(op: &mut Operation<'_, '_>, id: TemplateId) -> Step {

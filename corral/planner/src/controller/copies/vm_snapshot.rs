@@ -15,8 +15,8 @@ use super::records;
 use super::snapshot::{Order, await_task, complete, is_unused};
 use super::volume::quiesce_for_copy;
 use crate::controller::job::current_jobs;
+use crate::controller::operation::Operation;
 use crate::controller::round::Round;
-use crate::controller::storage::operation::Operation;
 use crate::controller::work::{Halt, Step};
 
 pub(in crate::controller) fn take_vm_snapshot(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {

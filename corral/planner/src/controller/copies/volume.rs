@@ -9,8 +9,8 @@ use corral_model::{
 use super::checks::check_revert;
 use super::copy::copy;
 use super::records;
+use crate::controller::operation::Operation;
 use crate::controller::quota;
-use crate::controller::storage::operation::Operation;
 use crate::controller::work::{Halt, Step};
 use crate::quota::{Amounts, Refusal, ResourceType};
 

@@ -6,35 +6,11 @@ use alloc::string::String;
 
 use corral_model::{
     Failure, FailureKind, GatewayAddress, Lease, NetworkAllocation, NetworkCommand, PublicAddress,
-    PublicAddressId, PublicAllocation, PublicRange, Resource as _, Transaction, Versioned, World, ZoneId,
-    path,
+    PublicAddressId, PublicAllocation, PublicRange, Resource as _, Transaction, path,
 };
 
-use super::planner::{NetworkPlanner, StoredNetwork, current_report};
+use super::planner::{NetworkPlanner, Request, StoredNetwork, current_report};
 use crate::controller::nic;
-
-/// The records of one public address.
-#[derive(Clone, Copy)]
-pub(super) struct Request<'a> {
-    pub(super) id: PublicAddressId,
-    pub(super) spec: &'a Versioned<PublicAddress>,
-    pub(super) allocation: Option<&'a Versioned<PublicAllocation>>,
-}
-
-impl<'a> Request<'a> {
-    pub(super) fn new(world: &'a World, id: PublicAddressId, spec: &'a Versioned<PublicAddress>) -> Self {
-        Self { id, spec, allocation: world.public_addresses.status(id) }
-    }
-
-    /// Starts a transaction that fails if the request for the public address has changed since it was read.
-    pub(super) fn check(&self, zone: ZoneId) -> Transaction {
-        Transaction::default().check(PublicAddress::path(zone, self.id), self.spec)
-    }
-
-    pub(super) fn is_wanted(&self, network: &StoredNetwork<'_>) -> bool {
-        !self.spec.released && !network.spec.deleted
-    }
-}
 
 /// Converts a public IP address that was taken from the shared network to a `Lease`. Returns `None` if the
 /// address belongs to the hosts' external network instead.

@@ -9,10 +9,9 @@ use corral_model::{
     Resource as _, Transaction,
 };
 
-use super::addresses::Request;
 use super::cleanup::users;
 use super::explain::network_obstacle;
-use super::planner::{NetworkJob, NetworkPlanner, StoredNetwork, current_report};
+use super::planner::{NetworkJob, NetworkPlanner, Request, StoredNetwork, current_report};
 use crate::controller::host;
 
 enum Progress {

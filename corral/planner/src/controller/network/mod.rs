@@ -21,7 +21,7 @@ use corral_model::{
 pub use self::explain::network_obstacle;
 pub(super) use self::explain::{nat_problem, obstacle_of_nic, uplink_obstacle};
 pub(super) use self::planner::gateway_report;
-use self::planner::{NetworkPlanner, StoredNetwork};
+use self::planner::{NetworkPlanner, Request, StoredNetwork};
 use super::job;
 use super::round::Round;
 
@@ -62,7 +62,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
     let mut work: BTreeMap<NetworkId, (Vec<_>, Vec<_>)> =
         world.nets.keys().map(|&id| (id, Default::default())).collect();
     for (id, spec) in world.public_addresses.specs() {
-        work.entry(spec.network).or_default().0.push(addresses::Request::new(world, id, spec));
+        work.entry(spec.network).or_default().0.push(Request::new(world, id, spec));
     }
     for job in job::unfinished_jobs::<NetworkCommand>(world) {
         work.entry(job.target).or_default().1.push(job);

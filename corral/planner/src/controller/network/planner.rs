@@ -5,10 +5,10 @@ use alloc::vec::Vec;
 
 use corral_model::{
     Epoch, GatewayReport, HostId, Lease, NetworkCommand, NetworkCounters, NetworkEntry, NetworkId,
-    NetworkSpec, Resource as _, Transaction, Versioned, World,
+    NetworkSpec, PublicAddress, PublicAddressId, PublicAllocation, Resource as _, Transaction, Versioned,
+    World, ZoneId,
 };
 
-use super::addresses::Request;
 use crate::controller::job::CurrentJob;
 use crate::controller::round::Round;
 
@@ -24,6 +24,29 @@ pub(super) struct StoredNetwork<'a> {
     pub(super) spec: &'a Versioned<NetworkSpec>,
     pub(super) requests: Vec<Request<'a>>,
     pub(super) jobs: Vec<NetworkJob<'a>>,
+}
+
+/// The records of one public address.
+#[derive(Clone, Copy)]
+pub(super) struct Request<'a> {
+    pub(super) id: PublicAddressId,
+    pub(super) spec: &'a Versioned<PublicAddress>,
+    pub(super) allocation: Option<&'a Versioned<PublicAllocation>>,
+}
+
+impl<'a> Request<'a> {
+    pub(super) fn new(world: &'a World, id: PublicAddressId, spec: &'a Versioned<PublicAddress>) -> Self {
+        Self { id, spec, allocation: world.public_addresses.status(id) }
+    }
+
+    /// Starts a transaction that fails if the request for the public address has changed since it was read.
+    pub(super) fn check(&self, zone: ZoneId) -> Transaction {
+        Transaction::default().check(PublicAddress::path(zone, self.id), self.spec)
+    }
+
+    pub(super) fn is_wanted(&self, network: &StoredNetwork<'_>) -> bool {
+        !self.spec.released && !network.spec.deleted
+    }
 }
 
 pub(super) struct NetworkPlanner<'r, 'w> {

@@ -4,7 +4,7 @@ use alloc::format;
 
 use corral_model::{Disk, DiskSource, Epoch, Task, Transaction, World};
 
-use super::operation::Operation;
+use crate::controller::operation::Operation;
 use crate::controller::work::{Halt, Step};
 use crate::controller::{garbage, switches, volume};
 use crate::health;

@@ -11,10 +11,9 @@ use corral_model::{
     VmState, VolumeLocation, VolumeState,
 };
 
-use super::checks;
-use super::operation::{CLOSE_STEPS, Operation};
+use crate::controller::operation::{CLOSE_STEPS, Operation};
 use crate::controller::work::{self, Halt, Step};
-use crate::controller::{host, volume};
+use crate::controller::{host, volume, volume_checks};
 use crate::health;
 
 /// How long a host may take to plug a disk in or out, in milliseconds. This includes a restart of the VM.
@@ -32,7 +31,7 @@ pub(super) fn attach(
     prepare: impl FnOnce(&mut Operation<'_, '_>) -> Step,
 ) -> Step {
     if op.job.record.begun.is_none() {
-        let device = checks::check_attach(op.round.world, &op.volume, vm, device)?;
+        let device = volume_checks::check_attach(op.round.world, &op.volume, vm, device)?;
         let since_ms = op.round.now_ms;
         op.edit(|record| record.attachment = Some(Attachment { vm, device, since_ms }));
     }
@@ -80,7 +79,7 @@ fn plug(op: &mut Operation<'_, '_>, prepare: impl FnOnce(&mut Operation<'_, '_>)
     let Some(host) = draft.allocation.host else {
         return Err(Halt::refused("the VM has lost its root disk"));
     };
-    checks::check_attachable(world, vm, &draft.allocation, id, disk.location)?;
+    volume_checks::check_attachable(world, vm, &draft.allocation, id, disk.location)?;
     let is_running = draft.allocation.wanted == TargetState::Running;
     if is_running && host::is_lost(op.round, host) {
         return Err(Halt::unavailable(format!("the VM's host {} is unreachable", host::name(world, host))));

@@ -6,9 +6,9 @@ use alloc::string::String;
 
 use corral_model::{JobId, Task, TaskReport, VolumeCommand, VolumeId, VolumeLocation, World};
 
-use super::checks::{check_location, check_needs};
 use crate::controller::vm::live_move_progress;
-use crate::controller::{job, switches, task, volume};
+use crate::controller::volume_checks::{check_location, check_needs};
+use crate::controller::{conflict, job, task, volume};
 use crate::health;
 use crate::ledger::Ledger;
 use crate::usage::StorageUsage;
@@ -44,7 +44,7 @@ pub fn volume_obstacle(world: &World, id: VolumeId) -> Option<String> {
     if let Some(reason) = world.data_volumes.status(id).and_then(|record| record.failure.as_ref()) {
         return Some(format!("The volume is unusable: {reason}. Delete it and create it again."));
     }
-    if let Some(conflict) = switches::conflicts(world).get(&id) {
+    if let Some(conflict) = conflict::conflicts(world).get(&id) {
         return Some(conflict.explain(world));
     }
     if let Some(outage) = volume.location().and_then(|location| health::outage(world, location)) {

@@ -3,8 +3,8 @@
 use corral_model::{Transaction, VmId, VolumeCommand, VolumeOrigin};
 
 use super::attach;
-use super::operation::Operation;
 use crate::controller::garbage;
+use crate::controller::operation::Operation;
 use crate::controller::work::{Halt, Step};
 
 /// Returns whether the job asks for a state that an earlier job has already brought about. Expunging a VM, for

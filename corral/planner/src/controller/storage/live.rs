@@ -2,7 +2,7 @@
 
 use corral_model::{DiskOfferingId, VolumeLocation};
 
-use super::operation::Operation;
+use crate::controller::operation::Operation;
 use crate::controller::vm::{begin_live_move, live_move_outcome};
 use crate::controller::work::{Halt, Step};
 

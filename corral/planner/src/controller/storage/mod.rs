@@ -3,11 +3,9 @@
 
 mod adopt;
 mod attach;
-pub(super) mod checks;
 mod explain;
 mod lifecycle;
 mod live;
-pub(super) mod operation;
 mod resize;
 
 use corral_model::{
@@ -15,11 +13,11 @@ use corral_model::{
     VolumeSpec, path,
 };
 
-pub use self::checks::{check_needs, check_volume_command};
 pub use self::explain::{progress, volume_destinations, volume_obstacle};
-use self::operation::Operation;
+use super::operation::Operation;
 use super::queue::{self, Queue, VolumeJob};
 use super::round::Round;
+use super::volume_checks::{self, check_volume_command};
 use super::work::{Halt, Step};
 use super::{copies, job, quota};
 
@@ -57,7 +55,7 @@ fn dispatch(op: &mut Operation<'_, '_>) -> Step {
         job.command,
         VolumeCommand::Move { .. } | VolumeCommand::Revert(_) | VolumeCommand::RevertVm(_)
     ) && live::outcome(op).is_none()
-        && let Some(conflict) = checks::conflict(&op.round.conflicts, &op.volume)
+        && let Some(conflict) = volume_checks::conflict(&op.round.conflicts, &op.volume)
     {
         return Err(Halt::refused(conflict.refusal(op.round.world)));
     }

@@ -2,8 +2,8 @@
 
 use corral_model::{DiskOfferingId, Task};
 
-use super::checks::GROWS_ONLY_UNUSED;
-use super::operation::Operation;
+use crate::controller::operation::Operation;
+use crate::controller::volume_checks::GROWS_ONLY_UNUSED;
 use crate::controller::work::{Halt, Step};
 
 const GROW_STEP: u8 = 0;

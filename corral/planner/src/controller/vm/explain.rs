@@ -12,7 +12,7 @@ use corral_model::{
 use super::live_move::missing_witness;
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::round::Round;
-use crate::controller::{host, network, paths, switches, volume};
+use crate::controller::{conflict, host, network, paths, volume};
 use crate::health;
 use crate::host::{PAUSED_BY_FULL_DISK, PAUSED_BY_FULL_POOL};
 use crate::ledger::Ledger;
@@ -84,7 +84,7 @@ fn volume_obstacle(world: &World, vm: VmId) -> Option<String> {
 }
 
 fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
-    if let Some(conflict) = switches::conflicts(world).values().find(|conflict| conflict.vm == Some(vm)) {
+    if let Some(conflict) = conflict::conflicts(world).values().find(|conflict| conflict.vm == Some(vm)) {
         return Some(conflict.explain(world));
     }
     if let Some(problem) = broken_path(world, vm, now_ms) {

@@ -16,7 +16,7 @@ use corral_model::{
 use super::disks::VmDraft;
 use super::live_move::{ABANDONED, begin_live_move, is_power_off_pending, live_move_outcome};
 use super::planner::{DeployedVm, VmJob, VmPlanner};
-use crate::controller::storage::checks::{check_location, check_needs};
+use crate::controller::volume_checks::{check_location, check_needs};
 use crate::controller::work::{Halt, Step, Work};
 use crate::health;
 use crate::ledger::Ledger;

@@ -13,12 +13,11 @@ use corral_model::{
     VolumeId, VolumeLocation, VolumeSpec, VolumeState, WriteGrant, path,
 };
 
-use super::checks;
-use crate::controller::queue::{self, VolumeJob};
-use crate::controller::round::Round;
-use crate::controller::vm::VmDraft;
-use crate::controller::work::{self, Halt, Step, Work};
-use crate::controller::{garbage, host, nic, switches, volume};
+use super::queue::{self, VolumeJob};
+use super::round::Round;
+use super::vm::VmDraft;
+use super::work::{self, Halt, Step, Work};
+use super::{garbage, host, nic, switches, volume, volume_checks};
 use crate::schedule::{self, PoolSearch};
 
 /// The step that creates a root disk which may not exist yet. Handlers use the steps below this one.
@@ -29,23 +28,23 @@ pub(super) const CLOSE_STEPS: u8 = 200;
 
 /// The way in which a task reaches a volume's disk.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::controller) struct Access {
-    pub(in crate::controller) disk: Disk,
-    pub(in crate::controller) agent: Agent,
+pub(super) struct Access {
+    pub(super) disk: Disk,
+    pub(super) agent: Agent,
     /// The instance through which the agent must work on the disk.
-    pub(in crate::controller) guest: Option<Instance>,
+    pub(super) guest: Option<Instance>,
     /// Whether a running VM has the disk. A storage host works on such a disk without `guest`.
-    pub(in crate::controller) is_in_use: bool,
+    pub(super) is_in_use: bool,
 }
 
-pub(in crate::controller) struct Operation<'r, 'w> {
-    pub(in crate::controller) round: &'r mut Round<'w>,
-    pub(in crate::controller) job: &'r VolumeJob<'w>,
-    pub(in crate::controller) work: Work,
+pub(super) struct Operation<'r, 'w> {
+    pub(super) round: &'r mut Round<'w>,
+    pub(super) job: &'r VolumeJob<'w>,
+    pub(super) work: Work,
     /// The job's volume, with the changes of this round.
-    pub(in crate::controller) volume: Volume,
+    pub(super) volume: Volume,
     /// The VM that the volume is attached to, or is about to be.
-    pub(in crate::controller) draft: Option<VmDraft<'w>>,
+    pub(super) draft: Option<VmDraft<'w>>,
     /// The host that the user chose for a VM that is still being deployed.
     pub(super) required_host: Option<HostId>,
     /// The pod and cluster that the user chose for that VM.
@@ -119,12 +118,12 @@ impl<'r, 'w> Operation<'r, 'w> {
     }
 
     /// Returns the volume's VM.
-    pub(in crate::controller) fn vm(&self) -> Option<(VmId, &Vm, &VmAllocation)> {
+    pub(super) fn vm(&self) -> Option<(VmId, &Vm, &VmAllocation)> {
         self.draft.as_ref().map(|draft| (draft.id, &draft.spec, &draft.allocation))
     }
 
     /// Returns the record of a data volume for editing, or `None` for a root volume.
-    pub(in crate::controller) fn record(&mut self, id: VolumeId) -> Option<&mut VolumeAllocation> {
+    pub(super) fn record(&mut self, id: VolumeId) -> Option<&mut VolumeAllocation> {
         let table = &self.round.world.data_volumes;
         let size_mib = table.spec(id)?.size_mib;
         let stored = || table.status(id).map(|stored| stored.record.clone());
@@ -141,8 +140,8 @@ impl<'r, 'w> Operation<'r, 'w> {
     }
 
     /// Returns the volume's disk, or fails the job if there is none.
-    pub(in crate::controller) fn disk(&self) -> Step<Disk> {
-        self.volume.disk.ok_or_else(|| Halt::refused(checks::no_disk(&self.volume)))
+    pub(super) fn disk(&self) -> Step<Disk> {
+        self.volume.disk.ok_or_else(|| Halt::refused(volume_checks::no_disk(&self.volume)))
     }
 
     /// Makes this round's decision depend on the cached report of the VM's host being current.
@@ -156,7 +155,7 @@ impl<'r, 'w> Operation<'r, 'w> {
 
     /// Returns the VM instance that uses the volume, with its host. Returns `None` if the volume is detached or its
     /// VM is off. Waits while the VM starts or stops.
-    pub(in crate::controller) fn instance(&self) -> Step<Option<(HostId, Instance)>> {
+    pub(super) fn instance(&self) -> Step<Option<(HostId, Instance)>> {
         let Some(draft) = self.draft.as_ref().filter(|it| it.disk(self.volume.id).is_some()) else {
             return Ok(None);
         };
@@ -184,7 +183,7 @@ impl<'r, 'w> Operation<'r, 'w> {
     }
 
     /// Returns how a task that also works under a running VM reaches the volume's disk.
-    pub(in crate::controller) fn access(&mut self) -> Step<Access> {
+    pub(super) fn access(&mut self) -> Step<Access> {
         let disk = self.disk()?;
         let Some((host, instance)) = self.instance()? else {
             self.quiesce()?;
@@ -198,12 +197,12 @@ impl<'r, 'w> Operation<'r, 'w> {
     }
 
     /// Makes sure that the volume's disk exists and that nothing can write to it. Fails if its VM runs.
-    pub(in crate::controller) fn quiesce(&mut self) -> Step<Disk> {
+    pub(super) fn quiesce(&mut self) -> Step<Disk> {
         self.quiesce_volume(self.volume.id)
     }
 
     /// Like [`quiesce`](Self::quiesce), for the job's volume or any other volume of its VM.
-    pub(in crate::controller) fn quiesce_volume(&mut self, id: VolumeId) -> Step<Disk> {
+    pub(super) fn quiesce_volume(&mut self, id: VolumeId) -> Step<Disk> {
         if self.instance()?.is_some() {
             return Err(Halt::refused("the volume's VM is running; stop the VM first"));
         }
@@ -306,13 +305,13 @@ impl<'r, 'w> Operation<'r, 'w> {
     }
 
     /// Returns the storage that the volume may use.
-    pub(in crate::controller) fn needs(&self) -> StorageNeeds {
+    pub(super) fn needs(&self) -> StorageNeeds {
         let of_root = || self.draft.as_ref().map(|draft| draft.spec.storage.clone());
         self.spec.as_ref().map(|spec| spec.storage.clone()).or_else(of_root).unwrap_or_default()
     }
 
     /// Makes [`choose_location`](Self::choose_location) return `location`, if that suits the volume and has room.
-    pub(in crate::controller) fn prefer_location(&mut self, location: VolumeLocation, size_mib: u64) {
+    pub(super) fn prefer_location(&mut self, location: VolumeLocation, size_mib: u64) {
         if self.work.state.location.is_some() {
             return;
         }
@@ -322,32 +321,28 @@ impl<'r, 'w> Operation<'r, 'w> {
         let search = PoolSearch { size_mib, needs: &needs, host, subject: "the volume" };
         let is_suitable = search.run(world, ledger) == Ok(location.pool())
             && (location.pool().is_some() || self.draft.is_none())
-            && checks::check_needs(world, location, &needs).is_ok()
+            && volume_checks::check_needs(world, location, &needs).is_ok()
             && ledger.check_accepts_disks(location).and(ledger.check_room(location, size_mib)).is_ok();
         self.work.state.location = is_suitable.then_some(location);
     }
 
     /// Fails the job unless `location` has the kind of storage and the tags that `offering` requires, or else
     /// that the volume requires now.
-    pub(in crate::controller) fn check_offering(
-        &self,
-        location: VolumeLocation,
-        offering: Option<DiskOfferingId>,
-    ) -> Step {
+    pub(super) fn check_offering(&self, location: VolumeLocation, offering: Option<DiskOfferingId>) -> Step {
         let world = self.round.world;
         let offered = offering.and_then(|id| world.disk_offerings.get(&id));
         let needs = offered.map_or_else(|| self.needs(), |offered| offered.storage.clone());
-        Ok(checks::check_needs(world, location, &needs)?)
+        Ok(volume_checks::check_needs(world, location, &needs)?)
     }
 
     /// Chooses the location for the volume's first disk. The choice is kept for as long as it suits the VM.
-    pub(in crate::controller) fn choose_location(&mut self, size_mib: u64) -> Step<VolumeLocation> {
+    pub(super) fn choose_location(&mut self, size_mib: u64) -> Step<VolumeLocation> {
         if let Some(location) = self.work.state.location.filter(|&it| self.check_location(it).is_ok()) {
             return Ok(location);
         }
         let (world, needs) = (self.round.world, self.needs());
         let host = self.draft.as_ref().and_then(|draft| draft.allocation.host);
-        let bound = self.draft.as_ref().and_then(|draft| checks::bound_host(&draft.allocation));
+        let bound = self.draft.as_ref().and_then(|draft| volume_checks::bound_host(&draft.allocation));
         let search = PoolSearch { size_mib, needs: &needs, host: bound, subject: "the volume" };
         let location = match (search.run(world, &self.round.ledger).map_err(Halt::no_room)?, host) {
             (Some(pool), _) => VolumeLocation::Pool(pool),
@@ -357,27 +352,27 @@ impl<'r, 'w> Operation<'r, 'w> {
                 VolumeLocation::Host(host.map_err(Halt::no_room)?)
             }
         };
-        checks::check_needs(world, location, &needs)?;
+        volume_checks::check_needs(world, location, &needs)?;
         self.check_location(location)?;
         self.work.state.location = Some(location);
         Ok(location)
     }
 
     /// Fails the job unless the volume's VM could use the volume in `location`.
-    pub(in crate::controller) fn check_location(&self, location: VolumeLocation) -> Step {
+    pub(super) fn check_location(&self, location: VolumeLocation) -> Step {
         let Some(draft) = &self.draft else { return Ok(()) };
-        Ok(checks::check_location(self.round.world, draft.id, &draft.allocation, self.volume.id, location)?)
+        Ok(volume_checks::check_location(
+            self.round.world,
+            draft.id,
+            &draft.allocation,
+            self.volume.id,
+            location,
+        )?)
     }
 
     /// Makes `disk` the disk of the job's volume or of another volume of its VM, and orders the deletion of the old
     /// disk. `epoch` is the new disk's epoch if the running VM has already opened it.
-    pub(in crate::controller) fn switch_disk(
-        &mut self,
-        id: VolumeId,
-        disk: Disk,
-        size_mib: u64,
-        epoch: Option<Epoch>,
-    ) {
+    pub(super) fn switch_disk(&mut self, id: VolumeId, disk: Disk, size_mib: u64, epoch: Option<Epoch>) {
         self.work.keep_disk(disk.id);
         let highest = self.draft.as_ref().map(|draft| draft.allocation.highest_epoch()).unwrap_or_default();
         let host = |draft: &Option<VmDraft<'_>>| draft.as_ref().and_then(|draft| draft.allocation.host);
@@ -400,7 +395,7 @@ impl<'r, 'w> Operation<'r, 'w> {
     }
 
     /// Gives a data volume another disk offering, and with it the offering's requirements.
-    pub(in crate::controller) fn set_offering(&mut self, offering: Option<DiskOfferingId>) {
+    pub(super) fn set_offering(&mut self, offering: Option<DiskOfferingId>) {
         let (Some(spec), Some(id)) = (&mut self.spec, offering) else { return };
         spec.offering = Some(id);
         if let Some(offering) = self.round.world.disk_offerings.get(&id) {
@@ -409,7 +404,7 @@ impl<'r, 'w> Operation<'r, 'w> {
     }
 
     /// Marks the job's data volume as unusable.
-    pub(in crate::controller) fn fail_volume(&mut self, reason: String) {
+    pub(super) fn fail_volume(&mut self, reason: String) {
         self.edit(|record| record.failure = Some(reason));
     }
 

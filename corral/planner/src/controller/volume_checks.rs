@@ -10,8 +10,8 @@ use corral_model::{
     Volume, VolumeCommand, VolumeId, VolumeLocation, VolumeOrigin, World,
 };
 
-use crate::controller::switches::{Conflict, conflicts};
-use crate::controller::{host, volume};
+use super::conflict::{Conflict, conflicts};
+use super::{host, volume};
 use crate::health;
 use crate::mib::Mib;
 
@@ -146,7 +146,7 @@ pub(super) fn bound_host(allocation: &VmAllocation) -> Option<HostId> {
 
 /// Checks that a VM could use all its disks if `volume` were in `location`. A stopped VM can follow its only
 /// local disk to another host.
-pub(in crate::controller) fn check_location(
+pub(super) fn check_location(
     world: &World,
     vm: VmId,
     allocation: &VmAllocation,
