@@ -1,7 +1,7 @@
 #![no_main]
 
-// The `corral` package has no library, so the module is compiled here.
-#[path = "../../corral/corral/src/ipmitool.rs"]
+// The module is private to `corral-daemon`, so it is compiled here.
+#[path = "../../corral/daemon/src/controller/ipmitool.rs"]
 mod ipmitool;
 
 use corral_model::{Bmc, PowerState, Secret};

@@ -1,7 +1,7 @@
 #![no_main]
 
 // The `corral` package has no library, so the module is compiled here.
-#[path = "../../corral/corral/src/vm_console/rfb.rs"]
+#[path = "../../corral/corral/src/commands/vm_console/rfb.rs"]
 #[expect(dead_code)]
 mod rfb;
 

@@ -13,7 +13,7 @@ import { PATIENCE, ROOT } from "./rig.mjs";
 const SHOTS = process.env.ZABRA_CONSOLE_SHOTS;
 const SCREENS = { wide: { width: 1280, height: 900 }, narrow: { width: 400, height: 800 } };
 /** The source folders of each console's files, in the order in which its server searches them. */
-const SOURCES = { console: ["crates/console/page", "crates/web/page"], client: ["corral/corral/page", "crates/web/page"] };
+const SOURCES = { console: ["crates/console/page", "crates/web/page"], client: ["corral/daemon/page", "crates/web/page"] };
 
 const began = Date.now();
 

@@ -24,7 +24,7 @@ export const TESTS = [
 
 /** The API commands that the console's scripts name, except in checks of permissions. */
 function namedCommands(all) {
-  const folder = join(ROOT, "corral/corral/page");
+  const folder = join(ROOT, "corral/daemon/page");
   const source = readdirSync(folder).map((file) => readFileSync(join(folder, file), "utf8")).join("").replace(/\bmay\("\w+"\)/g, "");
   return all.filter((name) => source.includes(`"${name}"`) && name !== "login");
 }

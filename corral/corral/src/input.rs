@@ -4,16 +4,14 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use crate::failure::Failure;
+use corral_daemon::Failure;
+use corral_daemon::files::{BOM, is_utf16};
 
 /// The maximum size of an input in bytes.
 const INPUT_MAX: usize = 1 << 20;
 
 /// The file name that stands for standard input.
 pub(crate) const STDIN: &str = "-";
-
-/// The byte-order mark.
-pub(crate) const BOM: char = '\u{feff}';
 
 /// Reads a file or [`STDIN`] as UTF-8 or UTF-16, without its byte-order mark and its final line break.
 pub(crate) fn read_text(file: &Path) -> Result<String, Failure> {
@@ -31,11 +29,6 @@ pub(crate) fn read_text(file: &Path) -> Result<String, Failure> {
 pub(crate) fn read_secret(file: &Path) -> Result<String, Failure> {
     let text = read_text(file)?;
     if text.is_empty() { Err(Failure::Refused(format!("{} is empty", name(file)))) } else { Ok(text) }
-}
-
-/// Returns whether `bytes` begin with a byte-order mark of UTF-16.
-pub(crate) const fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
 }
 
 fn name(file: &Path) -> String {

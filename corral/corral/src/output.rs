@@ -1,38 +1,8 @@
-//! Terminal output: lines and tables.
+//! Terminal output: lines, notices and tables of API objects.
 
-use std::fmt;
-use std::io::{ErrorKind, Write as _};
-
+pub(crate) use corral_daemon::output::{aligned, print_notice};
+pub(crate) use corral_daemon::say;
 use serde_json::Value;
-use zabra_cli::escape::{escaped, one_field};
-
-/// Prints a line to stdout like `println!`, with control characters escaped. Ignores a broken pipe, as when
-/// the output goes to `head`.
-macro_rules! say {
-    ($($text:tt)*) => { $crate::output::line(format_args!($($text)*)) };
-}
-
-pub(crate) fn line(text: fmt::Arguments<'_>) {
-    match writeln!(std::io::stdout(), "{}", escaped(&text.to_string())) {
-        Err(error) if error.kind() != ErrorKind::BrokenPipe => {
-            panic!("cannot write to stdout: {error}")
-        }
-        _ => {}
-    }
-}
-
-/// Prints a line to stderr, and ignores write errors.
-pub(crate) fn print_notice(text: fmt::Arguments<'_>) {
-    let _ = writeln!(std::io::stderr(), "corral: {}", escaped(&text.to_string()));
-}
-
-/// Formats rows as a table without borders, with two spaces between columns and control characters escaped.
-pub(crate) fn aligned(rows: &[Vec<String>]) -> String {
-    let rows: Vec<Vec<_>> = rows.iter().map(|row| row.iter().map(|cell| one_field(cell)).collect()).collect();
-    let mut text = zabra_cli::table::aligned(&rows);
-    text.pop();
-    text
-}
 
 /// Prints API objects as JSON, or as a table of the given fields.
 pub(crate) fn print_table(rows: &[Value], json: bool, columns: &[&str]) {
@@ -53,23 +23,4 @@ pub(crate) fn print_table(rows: &[Value], json: bool, columns: &[&str]) {
         cells.collect()
     }));
     say!("{}", aligned(&lines));
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn columns_are_as_wide_as_their_widest_cell() {
-        let rows = [["name", "state"], ["żółw", "Running"], ["a long name", "-"]];
-        let rows = rows.map(|row| row.map(str::to_owned).to_vec());
-        assert_eq!(aligned(&rows), "name         state\nżółw         Running\na long name  -");
-    }
-
-    #[test]
-    fn table_formatting_adds_no_trailing_spaces_and_returns_empty_text_for_an_empty_table() {
-        let rows = [vec!["a".into(), "b".into(), String::new()], vec!["long".into()]];
-        assert_eq!(aligned(&rows), "a     b\nlong");
-        assert_eq!(aligned(&[]), "");
-    }
 }

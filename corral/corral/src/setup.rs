@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Program;
 use std::time::{Duration, Instant};
 
+use corral_daemon::files::write_private;
+use corral_daemon::{CloudKey, Failure, Up, api_file, doctor};
 use rustix::process::geteuid;
 
-use crate::cli::{Cli, Command, Setup, Up};
-use crate::failure::Failure;
-use crate::files::write_private;
-use crate::keys::CloudKey;
-use crate::{client, config, doctor};
+use crate::cli::{Cli, Command, Setup, config};
+use crate::output::say;
 
 const UNIT: &str = "corral.service";
 
@@ -213,7 +212,7 @@ fn await_service(data: &Path, options: &Up) -> Result<(), Failure> {
     let (own, founders) = (options.hosts.own_address()?, options.hosts.founders()?);
     let is_absent = |server: &&SocketAddr| TcpStream::connect_timeout(server, PROBE_TIMEOUT).is_err();
     let (started, mut has_majority) = (Instant::now(), founders.is_empty());
-    while client::process(data).is_none_or(|ready| ready.to_string() != process) {
+    while api_file::process(data).is_none_or(|ready| ready.to_string() != process) {
         if !Path::new("/proc").join(&process).exists() {
             return Err(Failure::Local(format!("the service has failed to start. {}", log_advice())));
         }

@@ -1,0 +1,300 @@
+//! Command-line arguments.
+
+pub(crate) mod config;
+mod help;
+pub(crate) mod manual;
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand};
+use corral_daemon::Up;
+
+use crate::commands::hosts::{power, rebalance, topology};
+use crate::commands::monitoring::{alerts, events, metrics, top};
+use crate::commands::network::{address, balancer, group, net, rule};
+use crate::commands::settings::set;
+use crate::commands::storage::{pool, snapshot, volume};
+use crate::commands::vm::run;
+use crate::commands::vm_console::{attach, vnc};
+use crate::commands::{mirror, quota};
+
+/// Runs VMs through a CloudStack-compatible API, and never runs the same VM twice.
+#[derive(Debug, Parser)]
+#[command(name = "corral", version)]
+pub(crate) struct Cli {
+    /// The data directory of the local cloud (default: ./corral-data). Takes precedence over
+    /// CLOUDSTACK_ENDPOINT.
+    #[arg(long, global = true, value_name = "DIR", env = "CORRAL_DATA")]
+    pub(crate) data: Option<PathBuf>,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Starts a cloud on this machine. Ctrl-C stops Corral but leaves the VMs running
+    Up(Box<Up>),
+    /// Checks whether this host can run `corral up` with the same options, and says what to install or change
+    Doctor {
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        options: Box<Up>,
+    },
+    /// Configures the installed service, checks this host, and starts the service now and at each boot
+    Setup(Setup),
+    /// Stops all VMs of the local cloud, then stops Corral
+    Down {
+        /// Powers the VMs off without a graceful shutdown
+        #[arg(long)]
+        force: bool,
+        /// Confirms stopping the VMs on all hosts. Required if the cloud has several hosts
+        #[arg(long)]
+        all: bool,
+    },
+    /// Creates a VM from a template and starts it
+    Run(Box<run::Arguments>),
+    /// Lists VMs
+    #[command(alias = "ps")]
+    Ls {
+        /// Includes the VMs of other accounts; refer to those by ID in other commands
+        #[arg(long)]
+        all: bool,
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Starts a VM
+    Start { machine: String },
+    /// Stops a VM
+    Stop {
+        machine: String,
+        /// Powers the VM off without a graceful shutdown
+        #[arg(long)]
+        force: bool,
+    },
+    /// Stops and restarts a VM
+    #[command(alias = "restart")]
+    Reboot {
+        machine: String,
+        /// Powers the VM off without a graceful shutdown
+        #[arg(long)]
+        force: bool,
+    },
+    /// Live-migrates a running VM to another host
+    #[command(alias = "migrate")]
+    Move {
+        machine: String,
+        /// The destination host (default: the host that a new VM would be placed on)
+        host: Option<String>,
+        /// Also copies the VM's local volumes to the destination host
+        #[arg(long)]
+        with_disks: bool,
+    },
+    /// Permanently deletes a VM, its root volume and its VM snapshots. Data volumes and snapshots of volumes are kept
+    Rm { machine: String },
+    /// Explains why a VM is or is not running, why a network is not ready, or the state of a load balancer or host
+    Why {
+        /// The name or ID of a VM, network, load balancer or host
+        machine: String,
+    },
+    /// Prints the serial console log of a VM
+    Log { machine: String },
+    /// Connects the terminal to a VM's serial console. Ctrl-] detaches
+    Attach(attach::Arguments),
+    /// Opens a local port with a password, on which a VNC viewer shows a VM's screen
+    Vnc(vnc::Arguments),
+    /// Replaces the SSH keys of a stopped VM. cloud-init applies the change at the next start
+    ResetKey {
+        machine: String,
+        /// The SSH keys to authorize: public key files, or the names of registered key pairs
+        #[arg(required = true, value_name = "FILE-OR-NAME")]
+        keys: Vec<String>,
+    },
+    /// Lists hosts
+    Hosts {
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Shows the resource usage of hosts and VMs, and keeps it up to date
+    Top(top::Options),
+    /// Prints Prometheus metrics, and sets up Prometheus and Grafana
+    #[command(subcommand)]
+    Metrics(metrics::Command),
+    /// Drains hosts, returns them to service, switches their power, or removes them
+    #[command(subcommand)]
+    Host(Host),
+    /// Manages clusters, which are groups of hosts
+    #[command(subcommand)]
+    Cluster(topology::ClusterCommand),
+    /// Manages pods, which are groups of clusters
+    #[command(subcommand)]
+    Pod(topology::PodCommand),
+    /// Changes a setting, or lists all settings if no name is given
+    Set(set::Arguments),
+    /// Lists the current alerts, and manages the webhooks that receive them
+    Alerts(alerts::Arguments),
+    /// Shows the live migrations that would even out the load of the hosts, and asks whether to run them
+    Rebalance(rebalance::Arguments),
+    /// Manages the disk images that VMs are created from
+    #[command(subcommand, alias = "template")]
+    Image(Image),
+    /// Manages data volumes and the root volumes of VMs
+    #[command(subcommand)]
+    Volume(volume::Command),
+    /// Manages snapshots of volumes, and their schedules
+    #[command(subcommand)]
+    Snapshot(snapshot::Command),
+    /// Manages storage pools
+    #[command(subcommand)]
+    Pool(pool::Command),
+    /// Manages isolated networks and the NICs of VMs
+    #[command(subcommand, alias = "network")]
+    Net(net::Command),
+    /// Manages public addresses and static NAT
+    #[command(subcommand)]
+    Ip(address::Command),
+    /// Manages firewall, port forwarding and egress rules
+    #[command(subcommand)]
+    Rule(rule::Command),
+    /// Manages load balancers
+    #[command(subcommand)]
+    Lb(balancer::Command),
+    /// Manages security groups
+    #[command(subcommand)]
+    Sg(group::Command),
+    /// Shows the usage and the quota of an account or a domain, or sets a limit
+    Quota(quota::Arguments),
+    /// Lists the latest events: who changed what, and when
+    Events(events::Arguments),
+    /// Runs any API command, for example: corral api listZones name=here
+    Api {
+        command: String,
+        #[arg(value_name = "NAME=VALUE")]
+        parameters: Vec<String>,
+    },
+    /// Mirrors a CloudStack cloud into a ZooKeeper ensemble. Set CLOUDSTACK_ENDPOINT, CLOUDSTACK_KEY and
+    /// CLOUDSTACK_SECRET for a root administrator
+    Mirror(Box<mirror::Arguments>),
+    /// Prints a one-time login URL for the web console, valid for five minutes
+    Console,
+    /// Generates a secret for a cloud with several hosts: corral key > corral.key
+    Key,
+    /// Prints the environment variables for other API clients: eval "$(corral env)"
+    Env,
+    /// Prints a shell completion script: corral completions bash > ~/.local/share/bash-completion/completions/corral
+    Completions { shell: clap_complete::Shell },
+    /// Writes the man pages into a directory, for packaging
+    #[command(hide = true)]
+    ManPages { directory: PathBuf },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Host {
+    /// Lists hosts, like `corral hosts`
+    Ls {
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Stops placing VMs on a host, and moves away those whose disks are in a storage pool
+    Drain { host: String },
+    /// Returns a drained host to service
+    Return { host: String },
+    /// Stops placing new VMs on a host. VMs that run there stay
+    Disable { host: String },
+    /// Places new VMs on a disabled host again
+    Enable { host: String },
+    /// Switches the power of hosts through their BMCs, and configures power fencing
+    #[command(subcommand)]
+    Power(power::Command),
+    /// Declares that a disconnected host has no power. To cut its power, use `corral host power off`
+    Off {
+        host: String,
+        /// Withdraws the declaration
+        #[arg(long)]
+        cancel: bool,
+    },
+    /// Removes a host that is permanently gone
+    Rm {
+        host: String,
+        /// Abandons the VMs, disks and images that are still on the host
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Image {
+    /// Adds a disk image from a file or a URL: qcow2 or raw, optionally compressed
+    Add {
+        name: String,
+        #[arg(value_name = "FILE-OR-URL")]
+        source: String,
+        /// The file's expected digest: '{SHA-256}HEX', or only HEX as sha256sum, sha512sum or md5sum print it
+        #[arg(long, value_name = "DIGEST")]
+        checksum: Option<String>,
+        /// Makes VMs created from this image boot with UEFI
+        #[arg(long)]
+        uefi: bool,
+    },
+    /// Lists images
+    Ls {
+        /// Includes the private images of other accounts, and shows where each image is stored. Only for administrators
+        #[arg(long)]
+        all: bool,
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Removes an image; VMs created from it keep running
+    Rm { name: String },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Setup {
+    /// Founds a cloud on these hosts (1, 3 or 5), which store the cluster state. Pass the same list on each
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', value_parser = plain_value)]
+    pub(crate) hosts: Vec<String>,
+    /// Joins the cloud that these hosts have founded
+    #[arg(long, value_name = "ADDRESSES", value_delimiter = ',', value_parser = plain_value, conflicts_with = "hosts")]
+    pub(crate) join: Vec<String>,
+    /// A copy of the first host's /etc/corral/corral.key, or - to read it from standard input
+    #[arg(long, value_name = "FILE")]
+    pub(crate) key: Option<PathBuf>,
+    /// The address at which other hosts reach this one (default: detected)
+    #[arg(long, value_name = "ADDRESS", value_parser = plain_value)]
+    pub(crate) address: Option<String>,
+    /// The roles of this host (default: all except storage)
+    #[arg(long, value_name = "PARTS", value_delimiter = ',', value_parser = ["agent", "api", "controller", "storage"])]
+    pub(crate) only: Vec<String>,
+    /// Runs VMs without KVM. Emulated VMs are slow and not isolated from the host
+    #[arg(long)]
+    pub(crate) emulate: bool,
+}
+
+/// Accepts a value that fits on one line of the configuration file, and that needs no escapes there.
+fn plain_value(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b".:-_[]".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_plain) {
+        Ok(text.to_owned())
+    } else {
+        Err("expected a host name or an IP address, with an optional port".into())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+
+    use super::*;
+
+    #[test]
+    fn command_reference_page_is_up_to_date() {
+        let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/corral/commands.md");
+        zabra_testkit::check_command_reference(&Cli::command(), &path);
+    }
+}

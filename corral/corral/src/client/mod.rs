@@ -1,0 +1,296 @@
+//! The CLI's client for the Corral API. It uses the same public API as any other client.
+
+pub(crate) mod lookup;
+pub(crate) mod scope;
+
+use std::path::{Path, PathBuf};
+use std::sync::Once;
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use corral_daemon::api_file::{self, Access};
+use corral_daemon::https::{Trust, agent};
+use corral_daemon::{Failure, web_console};
+use serde_json::Value;
+use ureq::Body;
+use ureq::http::Response;
+use zabra_cli::escape::one_field;
+
+use crate::output::{self, say};
+use crate::progress;
+
+/// How often to poll a job.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long a command that waits for a job tries to reach the API again.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The maximum response size in bytes, enough for a list of a few hundred thousand VMs.
+const RESPONSE_MAX: u64 = 1 << 30;
+
+/// The API's error code for a command that is unknown, or that the caller's role does not allow.
+const COMMAND_UNAVAILABLE: u16 = 432;
+
+/// Ensures that the warning about possibly outdated API responses is printed only once.
+static WARNED: Once = Once::new();
+
+/// Suppresses the warning about stale responses, for a command that expects the ensemble to restart.
+pub(crate) fn accept_stale_responses() {
+    WARNED.call_once(|| {});
+}
+
+/// An API endpoint and the keys of one user.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    access: Access,
+    key: String,
+    secret: String,
+}
+
+/// Quotes `text` for a POSIX shell if it contains special characters.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte));
+    if is_plain { text.to_owned() } else { format!("'{}'", text.replace('\'', r"'\''")) }
+}
+
+impl Client {
+    /// Creates a client from the `CLOUDSTACK_*` environment variables, or else for the local cloud.
+    pub(crate) fn find(data: &Path) -> Result<Self, Failure> {
+        let named = Self::from_variables(|name| std::env::var(format!("CLOUDSTACK_{name}")).ok())?;
+        named.map_or_else(|| Self::from_data_dir(data), Ok)
+    }
+
+    /// Returns `None` if the variables select no cloud. An empty variable counts as unset.
+    fn from_variables(lookup: impl Fn(&str) -> Option<String>) -> Result<Option<Self>, Failure> {
+        // A script with Windows line endings leaves a CR at the end of each value.
+        let variable = |name: &str| {
+            Some(lookup(name)?.trim_end_matches('\r').to_owned()).filter(|value| !value.is_empty())
+        };
+        let Some(endpoint) = variable("ENDPOINT") else {
+            if variable("KEY").is_some() && lookup("ENDPOINT").is_some() {
+                return Err(Failure::Local(
+                    "CLOUDSTACK_ENDPOINT is empty; set it to the API's URL, or unset it to use the local cloud as its administrator".into(),
+                ));
+            }
+            if variable("KEY").is_some() {
+                output::print_notice(format_args!(
+                    "CLOUDSTACK_KEY is ignored without CLOUDSTACK_ENDPOINT; using the local cloud as its administrator"
+                ));
+            }
+            return Ok(None);
+        };
+        // Falling back to the local cloud would run the command in another cloud, as its administrator.
+        let missing = match (variable("KEY"), variable("SECRET")) {
+            (Some(key), Some(secret)) => {
+                let authority =
+                    variable("VERIFY").filter(|word| !word.eq_ignore_ascii_case("true")).map(PathBuf::from);
+                return Ok(Some(Self { access: Access { endpoint, authority, direct: None }, key, secret }));
+            }
+            (Some(_), None) => "CLOUDSTACK_SECRET",
+            (None, Some(_)) => "CLOUDSTACK_KEY",
+            (None, None) => "CLOUDSTACK_KEY and CLOUDSTACK_SECRET",
+        };
+        Err(Failure::Local(format!(
+            "CLOUDSTACK_ENDPOINT is set without {missing}; set all three variables, or unset CLOUDSTACK_ENDPOINT to use the local cloud"
+        )))
+    }
+
+    /// Creates a client for the local cloud in `data`.
+    pub(crate) fn from_data_dir(data: &Path) -> Result<Self, Failure> {
+        let (access, [key, secret]) = api_file::load(data)?;
+        Ok(Self { access, key, secret })
+    }
+
+    /// Returns the API's URL.
+    pub(crate) fn endpoint(&self) -> &str {
+        &self.access.endpoint
+    }
+
+    /// Returns the file with the certificate of the API's CA, unless the operating system trusts that CA.
+    pub(crate) fn authority(&self) -> Option<&Path> {
+        self.access.authority.as_deref()
+    }
+
+    /// Returns the API URL to connect to, and the certificates to accept there.
+    pub(crate) fn route(&self) -> (&str, Trust) {
+        match &self.access {
+            Access { direct: Some((url, certificate)), .. } => (url, Trust::Pinned(certificate.clone())),
+            Access { endpoint, authority, .. } => {
+                (endpoint, authority.clone().map_or(Trust::System, Trust::Authorities))
+            }
+        }
+    }
+
+    /// Returns an HTTP client, and the API URL to use with that client.
+    pub(crate) fn connection(&self) -> Result<(ureq::Agent, &str), Failure> {
+        let (url, trust) = self.route();
+        Ok((agent(url, &trust)?, url))
+    }
+
+    /// Prints shell `export` lines with the API endpoint and keys, for CloudStack clients such as the `cs`
+    /// CLI, Ansible and Terraform.
+    pub(crate) fn print_environment(&self) {
+        say!("export CLOUDSTACK_ENDPOINT={} CLOUDSTACK_API_URL={}", self.endpoint(), self.endpoint());
+        say!("export CLOUDSTACK_KEY={} CLOUDSTACK_API_KEY={}", self.key, self.key);
+        say!("export CLOUDSTACK_SECRET={} CLOUDSTACK_SECRET_KEY={}", self.secret, self.secret);
+        if let Some(file) = &self.access.authority {
+            say!("export CLOUDSTACK_VERIFY={}", shell_word(&file.to_string_lossy()));
+        }
+    }
+
+    /// Prints a one-time URL that opens the console, logged in as this client's user.
+    pub(crate) fn print_console(&self) -> Result<(), Failure> {
+        let (agent, url) = self.connection()?;
+        let place = format!("{}v1/ticket", web_console::page_of(url));
+        let proof = format!("Basic {}", STANDARD.encode(format!("{}:{}", self.key, self.secret)));
+        let answer = self.parse_response(agent.post(place).header("Authorization", proof).send_empty())?;
+        let refusal = || {
+            answer["error"]
+                .as_str()
+                .unwrap_or("cannot log in to the web console: the server did not return a login ticket")
+                .to_owned()
+        };
+        let ticket = answer["ticket"].as_str().ok_or_else(|| Failure::Refused(refusal()))?;
+        say!("{}", web_console::address(self.endpoint(), ticket));
+        Ok(())
+    }
+
+    /// Returns the API key and the secret key.
+    pub(crate) fn keys(&self) -> [&str; 2] {
+        [&self.key, &self.secret]
+    }
+
+    /// Returns all parameters of a request, with the signature last.
+    pub(crate) fn signed(&self, command: &str, parameters: &[(&str, &str)]) -> Vec<(String, String)> {
+        let own = [("command", command), ("response", "json"), ("apiKey", &self.key)];
+        let all = own.iter().chain(parameters).map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
+        let mut all: Vec<_> = all.collect();
+        all.push(("signature".into(), corral_api::sign(&all, &self.secret)));
+        all
+    }
+
+    /// Sends a signed CloudStack API command, and returns the JSON object under the response's root key.
+    pub(crate) fn call(&self, command: &str, parameters: &[(&str, &str)]) -> Result<Value, Failure> {
+        let all = self.signed(command, parameters);
+        let form = all.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let (agent, url) = self.connection()?;
+        let answer = self.parse_response(agent.post(url).send_form(form))?;
+        let root = answer.as_object().and_then(|answer| answer.values().next()).cloned().unwrap_or_default();
+        match root["errortext"].as_str() {
+            Some(error) if root["errorcode"] == COMMAND_UNAVAILABLE => Err(Failure::Refused(format!(
+                "{}. Some commands need an administrator's API keys, and a read-only account can only list",
+                one_field(error)
+            ))),
+            Some(error) => Err(Failure::Refused(one_field(error))),
+            None => Ok(root),
+        }
+    }
+
+    /// Parses a JSON response, and warns if it is marked as stale.
+    fn parse_response(&self, sent: Result<Response<Body>, ureq::Error>) -> Result<Value, Failure> {
+        let unreachable = |error: ureq::Error| Failure::unreachable(self.endpoint(), error.to_string());
+        let mut response = sent.map_err(unreachable)?;
+        if let Some(reason) =
+            response.headers().get(corral_api::STALE).and_then(|reason| reason.to_str().ok())
+        {
+            WARNED
+                .call_once(|| output::print_notice(format_args!("this output may be out of date: {reason}")));
+        }
+        let text =
+            response.body_mut().with_config().limit(RESPONSE_MAX).read_to_string().map_err(unreachable)?;
+        serde_json::from_str(&text)
+            .map_err(|_| Failure::Refused(format!("{} is not a CloudStack API", self.endpoint())))
+    }
+
+    /// Runs an asynchronous command and waits for its result.
+    pub(crate) fn wait(&self, command: &str, parameters: &[(&str, &str)]) -> Result<Value, Failure> {
+        self.result(&self.call(command, parameters)?)
+    }
+
+    /// Polls the job named in `answer` until it finishes, and returns its result. Shows a progress bar if the
+    /// job reports progress.
+    pub(crate) fn result(&self, answer: &Value) -> Result<Value, Failure> {
+        let (job, mut bar) = (answer["jobid"].as_str().unwrap_or_default(), None);
+        poll(|| {
+            let answer = self.job(job)?;
+            match answer["jobstatus"].as_i64() {
+                Some(0) => {
+                    if let Some(percent @ 1..) = answer["jobprocstatus"].as_u64() {
+                        bar.get_or_insert_with(progress::percent).set_position(percent);
+                    }
+                    Ok(None)
+                }
+                Some(1) => Ok(Some(answer["jobresult"].clone())),
+                _ => {
+                    let text = answer["jobresult"]["errortext"].as_str().unwrap_or("the job failed");
+                    Err(Failure::Refused(one_field(text)))
+                }
+            }
+        })
+    }
+
+    /// Returns the state of a job. A job outlives the API server that accepted it, so this waits for a server
+    /// that restarts.
+    pub(crate) fn job(&self, id: &str) -> Result<Value, Failure> {
+        let mut failing_since = None;
+        poll(|| match self.call("queryAsyncJobResult", &[("jobid", id)]) {
+            Err(Failure::Unreachable { endpoint, reason }) => {
+                let since = failing_since.get_or_insert_with(|| {
+                    output::print_notice(format_args!("lost the connection; still waiting for job {id}"));
+                    Instant::now()
+                });
+                if since.elapsed() < RECONNECT_TIMEOUT {
+                    return Ok(None);
+                }
+                let reason = format!("{reason}. Job {id} may still finish");
+                Err(Failure::Unreachable { endpoint, reason })
+            }
+            answer => answer.map(Some),
+        })
+    }
+
+    /// Requests a download URL that the API returned. Every API server serves these URLs, so the request goes
+    /// to this client's endpoint, whose certificate the client trusts.
+    pub(crate) fn download(&self, url: &str) -> Result<Body, Failure> {
+        let path = url.find("/download/").map(|start| &url[start + 1..]);
+        let path = path.ok_or_else(|| Failure::Refused("the API returned no download URL".into()))?;
+        let (agent, endpoint) = self.connection()?;
+        let request = agent.get(format!("{}{path}", endpoint.strip_suffix("client/api").unwrap_or(endpoint)));
+        let response =
+            request.call().map_err(|error| Failure::unreachable(self.endpoint(), error.to_string()))?;
+        if response.status() != 200 {
+            return Err(Failure::Refused(format!("the download failed with status {}", response.status())));
+        }
+        Ok(response.into_body())
+    }
+}
+
+/// Calls `check` repeatedly until it returns a value or an error.
+pub(crate) fn poll<T>(mut check: impl FnMut() -> Result<Option<T>, Failure>) -> Result<T, Failure> {
+    loop {
+        match check()? {
+            Some(value) => return Ok(value),
+            None => std::thread::sleep(POLL_INTERVAL),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn incomplete_variables_never_select_the_local_cloud() {
+        let find = |values: [&str; 3]| {
+            let position = |name: &str| ["ENDPOINT", "KEY", "SECRET"].iter().position(|it| *it == name);
+            Client::from_variables(|name| Some(values[position(name)?].to_owned()))
+        };
+        assert_eq!(find(["e", "k", "s"]).unwrap().unwrap().endpoint(), "e");
+        assert_eq!(find(["e\r", "k\r", "s\r"]).unwrap().unwrap().keys(), ["k", "s"]);
+        assert!(find(["", "", ""]).unwrap().is_none());
+        assert!(find(["", "k", "s"]).unwrap_err().to_string().contains("CLOUDSTACK_ENDPOINT is empty"));
+        assert!(find(["e", "k", ""]).unwrap_err().to_string().contains("without CLOUDSTACK_SECRET;"));
+        assert!(find(["e", "", "s"]).unwrap_err().to_string().contains("without CLOUDSTACK_KEY;"));
+    }
+}

@@ -1,0 +1,130 @@
+//! `corral down`: stops the VMs of the local cloud, and then Corral.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use corral_agent::Exports;
+use corral_daemon::{Failure, api_file};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+use crate::client::Client;
+use crate::output::{print_notice, say};
+
+/// How long to wait for Corral to exit after SIGTERM.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How often to poll the VMs while they stop.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long to wait before printing which VMs have not stopped yet.
+const PROGRESS_NOTICE_DELAY: Duration = Duration::from_secs(10);
+
+/// With `--force`, how long to wait without any VM stopping before giving up. libvirt takes up to 40 seconds
+/// to kill a hung QEMU.
+const FORCED_TIMEOUT: Duration = Duration::from_secs(45);
+
+/// Without `--force`, how long to wait for the next VM to stop before giving up. A guest has a minute to shut
+/// down, and may have to finish a migration first.
+const TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Stops all VMs of the cloud in the `data` directory in parallel, then stops the Corral process.
+///
+/// `named` is the API client that other CLI commands would use, which environment variables may point
+/// elsewhere. Fails if that client's endpoint is not the endpoint of the cloud in `data`.
+pub(crate) fn run(data: &Path, named: &Client, force: bool, all: bool) -> Result<(), Failure> {
+    let client = Client::from_data_dir(data)?;
+    if named.endpoint() != client.endpoint() {
+        return Err(Failure::Refused(format!(
+            "the environment variables select the cloud at {}, but the data directory {} holds a different cloud; pass --data to choose which cloud to stop",
+            named.endpoint(),
+            data.display()
+        )));
+    }
+    let process = api_file::process(data).ok_or_else(|| Failure::NoCloud(data.into()))?;
+    if !all && client.call("listHosts", &[])?["count"].as_u64() > Some(1) {
+        return Err(Failure::Refused(format!(
+            "this would stop the VMs on all hosts; pass --all to confirm. To stop only this host, run `corral host drain HOST`, then `kill {process}`"
+        )));
+    }
+    stop_all(&client, force, process)?;
+    let id = Pid::from_raw(process).ok_or_else(|| Failure::NoCloud(data.into()))?;
+    kill_process(id, Signal::TERM).map_err(Failure::local)?;
+    let end = Instant::now() + EXIT_TIMEOUT;
+    while api_file::process(data).is_some() {
+        if Instant::now() > end {
+            return Err(Failure::Local(format!(
+                "the Corral process {process} did not exit, although its VMs have stopped"
+            )));
+        }
+        std::thread::sleep(Duration::from_millis(50));
+    }
+    // The storage daemon outlives `corral up` for the sake of running VMs, and there are none now.
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::local)?;
+    if let Err(error) = runtime.block_on(Exports::stop_daemon(data)) {
+        print_notice(format_args!("the storage daemon may still be running: {}", Failure::from(error)));
+    }
+    say!("Corral and its VMs have stopped.");
+    Ok(())
+}
+
+/// Stops VMs until none is running and no job is left that could start one.
+fn stop_all(client: &Client, force: bool, process: i32) -> Result<(), Failure> {
+    let forced = if force { "true" } else { "false" };
+    let (mut names, mut asked) = (BTreeMap::new(), BTreeSet::new());
+    let mut tell_at = Some(Instant::now() + PROGRESS_NOTICE_DELAY);
+    let timeout = if force { FORCED_TIMEOUT } else { TIMEOUT };
+    let (mut fewest, mut progress_at) = (usize::MAX, Instant::now());
+    loop {
+        // List jobs before VMs, so that the VM list reflects any job that finishes in between.
+        let is_busy = list(client, "listAsyncJobs", "asyncjobs")?.iter().any(|job| job["jobstatus"] == 0);
+        let mut active = list(client, "listVirtualMachines", "virtualmachine")?;
+        active.retain(|machine| {
+            ["Starting", "Migrating", "Running", "Stopping"].iter().any(|state| machine["state"] == *state)
+        });
+        if !is_busy {
+            if active.is_empty() {
+                break;
+            }
+            asked.clear();
+        }
+        for machine in &active {
+            let id = machine["id"].as_str().unwrap_or_default();
+            let is_new =
+                names.insert(id.to_owned(), machine["name"].as_str().unwrap_or(id).to_owned()).is_none();
+            // A forced stop overrides a graceful stop that is waiting for the guest.
+            if (machine["state"] != "Stopping" || force && is_new) && asked.insert(id.to_owned()) {
+                client.call("stopVirtualMachine", &[("id", id), ("forced", forced)])?;
+            }
+        }
+        let awaited: Vec<_> = active.iter().filter_map(|machine| machine["name"].as_str()).collect();
+        let awaited = if awaited.is_empty() { "unfinished jobs".to_owned() } else { awaited.join(", ") };
+        if active.len() < fewest {
+            (fewest, progress_at) = (active.len(), Instant::now());
+        } else if progress_at.elapsed() > timeout {
+            return Err(Failure::Local(format!(
+                "gave up waiting for {awaited} after {} seconds; `corral why MACHINE` gives the reason. Corral is still running and \
+                 keeps trying; `kill {process}` stops it",
+                timeout.as_secs()
+            )));
+        }
+        if tell_at.take_if(|at| Instant::now() > *at).is_some() {
+            print_notice(format_args!(
+                "waiting for {awaited}; `corral why MACHINE` shows what is delaying a VM"
+            ));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    for name in names.values() {
+        say!("{name}  Stopped");
+    }
+    Ok(())
+}
+
+/// Runs a list command for all accounts, and returns the rows under `key`.
+fn list(client: &Client, command: &str, key: &str) -> Result<Vec<Value>, Failure> {
+    let answer = client.call(command, &[("listall", "true"), ("pagesize", "-1")])?;
+    Ok(answer[key].as_array().cloned().unwrap_or_default())
+}

@@ -1,0 +1,5 @@
+//! The commands for the power, the grouping and the load of hosts.
+
+pub(crate) mod power;
+pub(crate) mod rebalance;
+pub(crate) mod topology;

@@ -1,0 +1,12 @@
+//! The commands that use the API, grouped by subject.
+
+pub(crate) mod down;
+pub(crate) mod hosts;
+pub(crate) mod mirror;
+pub(crate) mod monitoring;
+pub(crate) mod network;
+pub(crate) mod quota;
+pub(crate) mod settings;
+pub(crate) mod storage;
+pub(crate) mod vm;
+pub(crate) mod vm_console;

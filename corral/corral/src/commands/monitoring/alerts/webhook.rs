@@ -1,0 +1,123 @@
+//! `corral alerts webhook`: manages webhooks and shows their deliveries.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use clap::Subcommand;
+use corral_daemon::Failure;
+use ring::rand::{SecureRandom as _, SystemRandom};
+use zabra_cli::escape::one_field;
+
+use crate::client::lookup::{all, field, find};
+use crate::client::{Client, poll};
+use crate::input::{STDIN, read_secret};
+use crate::output::{print_notice, print_table, say};
+
+/// How long `test` waits. The test may have to wait for one other attempt, and for the election of an alerter.
+const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+#[derive(Debug, Subcommand)]
+pub(super) enum Command {
+    /// Adds a webhook, and prints the secret with which its messages are signed
+    Add {
+        name: String,
+        /// An http or https URL. Pass - to read a URL that contains a token from standard input
+        url: String,
+        /// A file with the secret to use, as whsec_ followed by base64 (default: a new random secret)
+        #[arg(long, value_name = "FILE")]
+        secret_file: Option<PathBuf>,
+        /// Changes the URL and the secret if the webhook exists, and keeps its waiting messages
+        #[arg(long)]
+        replace: bool,
+    },
+    /// Lists webhooks
+    Ls {
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Sends a test message, and fails unless the receiver accepts it
+    Test { name: String },
+    /// Lists the messages that are waiting or have failed
+    Deliveries {
+        /// Includes the messages that were delivered in the last day
+        #[arg(long)]
+        all: bool,
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Removes a webhook and its waiting messages
+    Rm { name: String },
+}
+
+pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
+    let id_of = |name: &str| find(client, "listAlertWebhooks", "webhook", name, &[]);
+    match command {
+        Command::Add { name, url, secret_file, replace } => {
+            let url = if url == STDIN { read_secret(Path::new(STDIN))? } else { url };
+            let secret = match &secret_file {
+                Some(file) => read_secret(file)?.trim().to_owned(),
+                None => new_secret()?,
+            };
+            let replace = replace.to_string();
+            client.call(
+                "createAlertWebhook",
+                &[("name", &name), ("url", url.trim()), ("secret", &secret), ("replace", &replace)],
+            )?;
+            if secret_file.is_none() {
+                print_notice(format_args!("give this secret to the receiver; Corral does not show it again"));
+                say!("{secret}");
+            } else {
+                say!("{name}  added");
+            }
+        }
+        Command::Ls { json } => {
+            let webhooks = all(client, "listAlertWebhooks", "webhook", &[])?;
+            print_table(&webhooks, json, &["name", "origin", "pending", "failed", "error"]);
+        }
+        Command::Test { name } => test(client, &name, &id_of(&name)?)?,
+        Command::Deliveries { all: with_delivered, json } => {
+            let mut deliveries = all(client, "listAlertDeliveries", "delivery", &[])?;
+            deliveries.retain(|delivery| with_delivered || delivery["state"] != "Delivered");
+            let columns = ["created", "webhookname", "event", "kind", "state", "attempts", "retry", "error"];
+            print_table(&deliveries, json, &columns);
+        }
+        Command::Rm { name } => {
+            client.call("deleteAlertWebhook", &[("id", &id_of(&name)?)])?;
+            say!("{name}  gone");
+        }
+    }
+    Ok(())
+}
+
+fn new_secret() -> Result<String, Failure> {
+    let mut key = [0; 32];
+    SystemRandom::new()
+        .fill(&mut key)
+        .map_err(|_| Failure::Local("cannot generate a random secret".into()))?;
+    Ok(format!("whsec_{}", STANDARD.encode(key)))
+}
+
+fn test(client: &Client, name: &str, id: &str) -> Result<(), Failure> {
+    let (queued, started) = (client.call("testAlertWebhook", &[("id", id)])?, Instant::now());
+    poll(|| {
+        let listed = client.call("listAlertDeliveries", &[("id", field(&queued["delivery"], "id"))])?;
+        let delivery = &listed["delivery"][0];
+        match field(delivery, "state") {
+            "Delivered" => Ok(Some(())),
+            "Failed" => Err(Failure::Refused(format!(
+                "webhook {name} did not accept the test message: {}",
+                one_field(field(delivery, "error"))
+            ))),
+            _ if started.elapsed() > TEST_TIMEOUT => Err(Failure::Refused(
+                "the test message has not been sent yet; check that a host with the controller role runs this version of Corral".into(),
+            )),
+            _ => Ok(None),
+        }
+    })?;
+    say!("{name}  delivered");
+    Ok(())
+}

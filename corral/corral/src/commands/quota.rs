@@ -1,0 +1,170 @@
+//! `corral quota`: shows and sets the quotas of accounts and domains.
+
+use clap::{Args, Subcommand, ValueEnum};
+use corral_daemon::Failure;
+use serde_json::Value;
+
+use crate::client::Client;
+use crate::client::lookup::{all, field};
+use crate::client::scope::Holder;
+use crate::output::{aligned, print_table, say};
+use crate::size;
+
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// The account. `corral quota` without --account and --domain shows your own
+    #[arg(long, global = true, value_name = "NAME")]
+    account: Option<String>,
+    /// The domain, by path such as acme/web, unique name or ID. With --account, the account's domain
+    #[arg(long, global = true, value_name = "PATH")]
+    domain: Option<String>,
+    /// Prints JSON instead of a table
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(subcommand)]
+    command: Option<Command>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Sets one limit of the account or domain
+    Set {
+        #[arg(ignore_case = true)]
+        resource: Resource,
+        /// A number, a size such as 64G for memory and storage, unlimited, or default
+        #[arg(allow_negative_numbers = true)]
+        limit: String,
+    },
+}
+
+/// The discriminants are the API's numbers for the resource types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Resource {
+    Vms = 0,
+    Cpus = 8,
+    Memory = 9,
+    Ips = 1,
+    Networks = 6,
+    Volumes = 2,
+    PrimaryStorage = 10,
+    Snapshots = 3,
+    Templates = 4,
+    SecondaryStorage = 11,
+}
+
+impl Resource {
+    /// Returns the API's unit in MiB, if the resource is a size.
+    const fn unit_mib(self) -> Option<u64> {
+        match self {
+            Self::Memory => Some(1),
+            Self::PrimaryStorage | Self::SecondaryStorage => Some(1024),
+            _ => None,
+        }
+    }
+
+    /// Converts a limit as typed to the API's parameter.
+    fn parse(self, text: &str) -> Result<(&'static str, String), String> {
+        let text = text.trim().to_ascii_lowercase();
+        let limit = match (&*text, self.unit_mib()) {
+            ("default", _) => return Ok(("corralreset", "true".into())),
+            ("unlimited" | "-1", _) => return Ok(("max", "-1".into())),
+            ("0", _) => 0,
+            (_, None) => {
+                text.parse::<u32>().map_err(|_| "the limit must be a number, unlimited or default")?
+            }
+            (_, Some(unit)) => {
+                let gib = size::to_gib(&text).filter(|_| text.ends_with(char::is_alphabetic));
+                let gib =
+                    gib.ok_or("the limit must be a size with a unit such as 64G, unlimited or default")?;
+                match gib * 1024.0 / unit as f64 {
+                    amount if amount > f64::from(u32::MAX) => return Err("the limit is too large".into()),
+                    amount if amount.fract() == 0.0 => amount as u32,
+                    _ if unit == 1 => return Err("a limit on memory must be a whole number of MiB".into()),
+                    _ => return Err("a limit on storage must be a whole number of GiB".into()),
+                }
+            }
+        };
+        Ok(("max", limit.to_string()))
+    }
+
+    fn show(self, amount: &Value) -> String {
+        match (amount.as_u64(), self.unit_mib()) {
+            (None, _) => "unlimited".into(),
+            (Some(amount), Some(unit)) => size::show(&amount.saturating_mul(unit << 20).into()),
+            (Some(amount), None) => amount.to_string(),
+        }
+    }
+}
+
+pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
+    let named = Holder::find(client, arguments.account.as_deref(), arguments.domain.as_deref())?;
+    let holder = match &named {
+        Some(Holder::Account(row)) => {
+            vec![("account", field(row, "name")), ("domainid", field(row, "domainid"))]
+        }
+        Some(Holder::Domain(row)) => vec![("domainid", field(row, "id"))],
+        None => Vec::new(),
+    };
+    let mut shown = Resource::value_variants();
+    if let Some(Command::Set { resource, limit }) = &arguments.command {
+        let Some(named) = &named else {
+            return Err(Failure::Refused("name the quota's holder with --account or --domain".into()));
+        };
+        let (name, value) = resource.parse(limit).map_err(Failure::Refused)?;
+        let number = (*resource as u8).to_string();
+        let change = [("resourcetype", number.as_str()), (name, value.as_str())];
+        client.call("updateResourceLimit", &[&holder[..], &change[..]].concat())?;
+        if !arguments.json {
+            say!("Changed the quota of the {}.", named.describe());
+        }
+        shown = std::slice::from_ref(resource);
+    }
+    let limits = all(client, "listResourceLimits", "resourcelimit", &holder)?;
+    // As in CloudStack, the API answers a user's request for a domain with the limits of the user's account.
+    if matches!(named, Some(Holder::Domain(_))) && limits.iter().any(|row| row["account"].is_string()) {
+        return Err(Failure::Refused(
+            "only administrators can see a domain's quota; omit --domain to see your account's".into(),
+        ));
+    }
+    let row = |resource: &Resource| {
+        limits.iter().find(|row| field(row, "resourcetype") == (*resource as u8).to_string())
+    };
+    if arguments.json {
+        print_table(&shown.iter().filter_map(row).cloned().collect::<Vec<_>>(), true, &[]);
+        return Ok(());
+    }
+    let mut lines = vec![["resource", "used", "limit"].map(str::to_owned).to_vec()];
+    lines.extend(shown.iter().filter_map(|resource| {
+        let (name, row) = (resource.to_possible_value()?.get_name().to_owned(), row(resource)?);
+        Some(vec![name, resource.show(&row["corralused"]), resource.show(&row["max"])])
+    }));
+    say!("{}", aligned(&lines));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Resource::*;
+
+    #[test]
+    fn limits_are_converted_to_the_units_of_the_api() {
+        for (resource, text, max) in [
+            (Vms, "10", "10"),
+            (Vms, "Unlimited", "-1"),
+            (Memory, "64G", "65536"),
+            (Vms, "-1", "-1"),
+            (Memory, "64GB", "65536"),
+            (Memory, "1.5G", "1536"),
+            (Memory, "512 MiB", "512"),
+            (PrimaryStorage, "2T", "2048"),
+            (PrimaryStorage, "0", "0"),
+        ] {
+            assert_eq!(resource.parse(text), Ok(("max", max.into())), "{text}");
+        }
+        for (resource, text) in
+            [(Vms, "1G"), (Vms, ""), (Memory, "64"), (Memory, "1.1G"), (PrimaryStorage, "100M")]
+        {
+            assert!(resource.parse(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! The `corral image` commands.
+
+use std::fs::File;
+use std::io::{ErrorKind, Read};
+use std::path::Path;
+use std::time::Duration;
+
+use corral_daemon::Failure;
+use corral_model::TemplateId;
+use serde_json::Value;
+use zabra_cli::escape::one_field;
+
+use crate::client::Client;
+use crate::client::lookup::{self, field};
+use crate::output::{print_notice, print_table, say};
+use crate::size;
+
+/// How often to poll an image that is being downloaded.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The `accounttype` of the cloud's administrators.
+const ADMIN: u8 = 1;
+
+fn list(client: &Client, filter: &str) -> Result<Vec<Value>, Failure> {
+    lookup::all(client, "listTemplates", "template", &[("templatefilter", filter)])
+}
+
+/// The caller's own images, and the images of other accounts that the caller may use.
+fn own_and_others(client: &Client) -> Result<(Vec<Value>, Vec<Value>), Failure> {
+    let (own, mut others) = (list(client, "self")?, list(client, "executable")?);
+    others.retain(|other| own.iter().all(|image| image["id"] != other["id"]));
+    Ok((own, others))
+}
+
+/// Lists the images that the caller may use, and the caller's own images that are not ready yet. With `of_all`,
+/// lists the images of all accounts.
+pub(crate) fn print_list(client: &Client, of_all: bool, json: bool) -> Result<(), Failure> {
+    let mut images = if of_all {
+        list(client, "all")?
+    } else {
+        own_and_others(client).map(|(own, others)| [own, others].concat())?
+    };
+    for image in images.iter_mut().filter(|_| !json) {
+        image["size"] = size::show_unless_zero(&image["size"]).into();
+        image["storage"] = image["corralhost"].clone();
+    }
+    let mut columns = vec!["name", "isready", "status", "size"];
+    let has_several_owners = images.windows(2).any(|pair| pair[0]["accountid"] != pair[1]["accountid"]);
+    columns.extend(of_all.then_some("storage"));
+    columns.extend(["account", "id"].into_iter().filter(|_| of_all || has_several_owners));
+    print_table(&images, json, &columns);
+    Ok(())
+}
+
+/// Names the images whose original file was on the host or storage host `id`, which has just been removed.
+pub(crate) fn warn_about_abandoned(client: &Client, id: &str) {
+    for image in list(client, "all").unwrap_or_default() {
+        if image["isready"] == true && image["corralhostid"] == id && image["corralhost"].is_null() {
+            print_notice(format_args!(
+                "the image {} was stored there, and stays usable only if another host has a copy",
+                field(&image, "name")
+            ));
+        }
+    }
+}
+
+/// Finds an image by ID or name. Any account can publish an image under any name, so a name is matched
+/// against the caller's own images first. If none matches, only those images of other accounts that satisfy
+/// `is_trusted` are considered.
+fn resolve(client: &Client, name: &str, is_trusted: impl Fn(&Value) -> bool) -> Result<Value, Failure> {
+    let (mut images, others) = own_and_others(client)?;
+    let is_meant = |image: &Value| image["name"] == name || image["id"] == name;
+    if !images.iter().any(is_meant) {
+        if name.parse::<TemplateId>().is_ok() {
+            let by_id = |filter| {
+                lookup::all(client, "listTemplates", "template", &[("templatefilter", filter), ("id", name)])
+            };
+            // Only administrators may use the filter `all`.
+            images.extend(by_id("all").or_else(|_| by_id("executable"))?);
+        } else {
+            images.extend(others.iter().filter(|image| is_trusted(image)).cloned());
+        }
+    }
+    if let Some(other) = others.iter().find(|image| is_meant(image)).filter(|_| !images.iter().any(is_meant))
+    {
+        let [account, id] = ["account", "id"].map(|field| one_field(other[field].as_str().unwrap_or("-")));
+        return Err(Failure::Refused(format!(
+            "you have no image named {name}; the account {account} has one. If you mean that image, use its ID: {id}"
+        )));
+    }
+    let id = lookup::id_by_name(&images, "template", name)?;
+    Ok(images.into_iter().find(|image| image["id"] == id).unwrap_or_default())
+}
+
+/// Returns whether an administrator owns the image. The `isfeatured` flag is not enough to trust an image,
+/// because the owner of a featured image can still rename it.
+fn is_from_admin(image: &Value) -> bool {
+    match &image["accounttype"] {
+        // Older Corral servers do not return `accounttype`. Fall back to `isfeatured`, which only
+        // administrators can set.
+        Value::Null => image["isfeatured"] == true,
+        account_type => *account_type == ADMIN,
+    }
+}
+
+/// Returns the ID of the image to create a VM from. Waits if it is still being downloaded.
+pub(crate) fn find(client: &Client, name: &str) -> Result<String, Failure> {
+    loop {
+        let image = resolve(client, name, is_from_admin)?;
+        if image["status"] != "Downloading" {
+            return Ok(image["id"].as_str().unwrap_or_default().to_owned());
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Removes an image. Another account's image must be given by ID.
+pub(crate) fn remove(client: &Client, name: &str) -> Result<(), Failure> {
+    let image = resolve(client, name, |_| false)?;
+    client.wait("deleteTemplate", &[("id", image["id"].as_str().unwrap_or_default())])?;
+    say!("{name}  gone");
+    Ok(())
+}
+
+/// An image file to import, as the API's parameters describe it.
+pub(crate) struct Source {
+    url: String,
+    format: &'static str,
+    checksum: Option<String>,
+}
+
+impl Source {
+    pub(crate) fn new(file_or_url: &str, checksum: Option<&str>) -> Result<Self, Failure> {
+        let url = if file_or_url.contains("://") {
+            file_or_url.to_owned()
+        } else {
+            let file = Path::new(file_or_url).canonicalize().map_err(|error| {
+                if error.kind() == ErrorKind::NotFound && resembles_url(file_or_url) {
+                    let hint = "if you mean a URL, begin it with http:// or https://";
+                    return Failure::Local(format!("there is no file {file_or_url}; {hint}"));
+                }
+                Failure::file("read", file_or_url)(error)
+            })?;
+            format!("file://{}", file.display())
+        };
+        let format = url.strip_prefix("file://").map_or("QCOW2", declared_format);
+        Ok(Self { url, format, checksum: checksum.map(with_algorithm).transpose()? })
+    }
+
+    pub(crate) fn parameters(&self) -> impl Iterator<Item = (&str, &str)> {
+        let checksum = self.checksum.as_deref().map(|checksum| ("checksum", checksum));
+        [("url", &*self.url), ("format", self.format)].into_iter().chain(checksum)
+    }
+}
+
+/// Returns whether a path begins like a host name or address.
+fn resembles_url(path: &str) -> bool {
+    path.split_once('/').is_some_and(|(first, _)| !first.starts_with('.') && first.contains(['.', ':']))
+}
+
+fn check_name_is_free(client: &Client, name: &str) -> Result<(), Failure> {
+    if list(client, "self")?.iter().any(|image| image["name"] == name) {
+        return Err(Failure::Refused(format!(
+            "an image named {name} already exists; remove it with corral image rm {name}"
+        )));
+    }
+    Ok(())
+}
+
+/// Creates an image from the snapshot with this ID, and waits until it is ready.
+pub(crate) fn add_from_snapshot(client: &Client, name: &str, snapshot: &str) -> Result<(), Failure> {
+    check_name_is_free(client, name)?;
+    let started = client.call("createTemplate", &[("name", name), ("snapshotid", snapshot)])?;
+    let created = client.result(&started).inspect_err(|failure| {
+        if let (Failure::Refused(_), Some(id)) = (failure, started["id"].as_str()) {
+            let _ = client.call("deleteTemplate", &[("id", id)]);
+        }
+    })?;
+    say!("{name}  {} MiB", created["template"]["size"].as_u64().unwrap_or_default() / (1024 * 1024));
+    Ok(())
+}
+
+/// Registers an image and waits until it is ready.
+pub(crate) fn add(client: &Client, name: &str, source: &Source, uefi: bool) -> Result<(), Failure> {
+    check_name_is_free(client, name)?;
+    let mut parameters = vec![("name", name), ("hypervisor", "KVM")];
+    parameters.extend(source.parameters());
+    parameters.extend(uefi.then_some(("details[0].UEFI", "LEGACY")));
+    let template =
+        client.call("registerTemplate", &parameters)?["template"][0]["id"].as_str().map(str::to_owned);
+    let id = template.unwrap_or_default();
+    loop {
+        let template =
+            &client.call("listTemplates", &[("templatefilter", "self"), ("id", &id)])?["template"][0];
+        if template["isready"] == true {
+            say!("{name}  {} MiB", template["size"].as_u64().unwrap_or_default() / (1024 * 1024));
+            return Ok(());
+        }
+        let status = template["status"].as_str().unwrap_or("the image was removed");
+        if status != "Downloading" {
+            // The import failed, so delete the unusable template.
+            client.call("deleteTemplate", &[("id", &id)])?;
+            return Err(Failure::Refused(one_field(status)));
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Returns the image format to pass to the API for a local file. The API requires this parameter, although
+/// the importing host detects the real format from the file's content.
+fn declared_format(file: &str) -> &'static str {
+    let mut magic = [0; 4];
+    match File::open(file).and_then(|mut file| file.read_exact(&mut magic)) {
+        Ok(()) if magic != *b"QFI\xfb" => "RAW",
+        _ => "QCOW2",
+    }
+}
+
+/// Adds an algorithm prefix such as `{SHA-256}` to a plain hex digest, based on its length. Without a prefix,
+/// the API assumes MD5. Also accepts a whole line from `sha256sum` or a similar program.
+fn with_algorithm(checksum: &str) -> Result<String, Failure> {
+    let is_hex = |word: &&str| word.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let Some(digest) = checksum.split_whitespace().next().filter(is_hex) else {
+        return Ok(checksum.trim().into());
+    };
+    let algorithm = match digest.len() {
+        32 => "",
+        40 => "{SHA-1}",
+        56 => "{SHA-224}",
+        64 => "{SHA-256}",
+        96 => "{SHA-384}",
+        128 => "{SHA-512}",
+        digits => {
+            return Err(Failure::Refused(format!(
+                "--checksum has {digits} hexadecimal digits, but SHA-256 has 64, SHA-512 has 128 and MD5 has 32"
+            )));
+        }
+    };
+    Ok(format!("{algorithm}{digest}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn algorithm_prefix_is_added_only_to_plain_hex_digests() {
+        let (bare, named) = ("a".repeat(64), format!("sha-224:{}", "a".repeat(56)));
+        assert_eq!(with_algorithm(&bare).unwrap(), format!("{{SHA-256}}{bare}"));
+        assert_eq!(with_algorithm(&format!("{bare}  a:b.qcow2\n")).unwrap(), format!("{{SHA-256}}{bare}"));
+        assert_eq!(with_algorithm(&named).unwrap(), named);
+        assert!(with_algorithm(&bare[1..]).unwrap_err().to_string().contains("63"));
+    }
+
+    #[test]
+    fn image_counts_as_from_an_administrator_if_its_account_type_says_so_or_it_is_featured_and_has_no_account_type()
+     {
+        assert!(!is_from_admin(&json!({"accounttype": 0, "isfeatured": true})));
+        assert!(is_from_admin(&json!({"accounttype": 1, "isfeatured": false})));
+        assert!(is_from_admin(&json!({"isfeatured": true})));
+        assert!(!is_from_admin(&json!({"isfeatured": false})));
+    }
+}

@@ -1,0 +1,8 @@
+//! The commands for images, volumes, snapshots and storage pools.
+
+mod download;
+pub(crate) mod image;
+pub(crate) mod pool;
+mod schedule;
+pub(crate) mod snapshot;
+pub(crate) mod volume;

@@ -1,0 +1,309 @@
+//! `corral pool`: storage pools.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use clap::Subcommand;
+use corral_daemon::Failure;
+use serde_json::Value;
+use zabra_cli::escape::one_field;
+
+use super::image;
+use crate::client::lookup::{all, field, id_by_name, zone};
+use crate::client::{Client, poll};
+use crate::input::read_secret;
+use crate::output::{print_notice, print_table, say};
+use crate::size;
+
+/// How long `corral pool rm` waits for deleted disks to be erased.
+const ERASE_TIMEOUT: Duration = Duration::from_secs(30);
+
+const URL_ADVICE: &str = "write the pool's URL like rbd://USER@MONITOR1,MONITOR2/POOL";
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Adds a pool of an existing Ceph cluster
+    Add {
+        /// The pool's name in Corral
+        name: String,
+        /// The Ceph user, monitors and pool, such as rbd://corral@10.0.0.1,10.0.0.2/vms
+        #[arg(value_name = "rbd://USER@MONITORS/POOL")]
+        url: String,
+        /// A file with the user's key or keyring, or - for standard input
+        #[arg(long, value_name = "FILE")]
+        key_file: PathBuf,
+        /// Comma-separated tags that offerings can require
+        #[arg(long, value_name = "TAGS")]
+        tags: Option<String>,
+        /// The space that Corral may allocate, such as 10T (default: the capacity that Ceph reports)
+        #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity_gib)]
+        capacity: Option<u64>,
+    },
+    /// Lists storage pools
+    Ls {
+        /// Lists the local storage of each host instead
+        #[arg(long)]
+        hosts: bool,
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Changes a pool's settings
+    #[command(arg_required_else_help = true)]
+    Set {
+        /// The pool's name or ID
+        pool: String,
+        /// Whether the pool gets new disks
+        #[arg(long, value_name = "true|false")]
+        enabled: Option<bool>,
+        /// Comma-separated tags that offerings can require
+        #[arg(long, value_name = "TAGS")]
+        tags: Option<String>,
+        /// The space that Corral may allocate, such as 10T, or auto for the detected capacity
+        #[arg(long, value_name = "SIZE", value_parser = size::parse_capacity_gib)]
+        capacity: Option<u64>,
+        /// The new user or monitors of a Ceph pool
+        #[arg(long, value_name = "rbd://USER@MONITORS/POOL", requires = "key_file")]
+        url: Option<String>,
+        /// A file with the key or keyring for --url, or - for standard input
+        #[arg(long, value_name = "FILE", requires = "url")]
+        key_file: Option<PathBuf>,
+    },
+    /// Removes a pool that holds no volumes, snapshots or images
+    Rm {
+        /// The pool's name or ID
+        pool: String,
+        /// Abandons the images on a storage host, and does not wait for deleted disks to be erased. Use it if the pool is permanently gone
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
+    let bytes = |gib: Option<u64>| gib.map(|gib| (gib << 30).to_string());
+    match command {
+        Command::Add { name, url, key_file, tags, capacity } => {
+            let (url, zone, capacity) = (with_key(&url, &key_file)?, zone(client)?, bytes(capacity));
+            let mut parameters = vec![
+                ("name", &*name),
+                ("url", &url),
+                ("zoneid", &zone),
+                ("scope", "zone"),
+                ("hypervisor", "KVM"),
+            ];
+            parameters.extend(tags.as_deref().map(|tags| ("tags", tags)));
+            parameters.extend(capacity.as_deref().map(|capacity| ("capacitybytes", capacity)));
+            let added = client.call("createStoragePool", &parameters).map_err(reword)?;
+            await_probe(client, field(&added["storagepool"], "id"))?;
+        }
+        Command::Ls { hosts, json } => list(client, hosts, json)?,
+        Command::Set { pool, enabled, tags, capacity, url, key_file } => {
+            let url = url.zip(key_file).map(|(url, file)| with_key(&url, &file)).transpose()?;
+            let (id, enabled) = (find_pool(client, &pool)?, enabled.map(|it| it.to_string()));
+            let changes =
+                [("enabled", enabled), ("tags", tags), ("capacitybytes", bytes(capacity)), ("url", url)];
+            let mut parameters = vec![("id", &*id)];
+            parameters.extend(changes.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
+            client.call("updateStoragePool", &parameters).map_err(reword)?;
+            print_settings(&self::pool(client, &id)?);
+        }
+        Command::Rm { pool, force } => {
+            let id = find_pool(client, &pool)?;
+            remove(client, &id, force)?;
+            say!("{pool}  gone");
+            image::warn_about_abandoned(client, &id);
+        }
+    }
+    Ok(())
+}
+
+fn pools(client: &Client, filters: &[(&str, &str)]) -> Result<Vec<Value>, Failure> {
+    all(client, "listStoragePools", "storagepool", filters).map_err(reword)
+}
+
+/// Rewords the API's refusals that do not fit the command line, where the key is not a part of the URL.
+fn reword(failure: Failure) -> Failure {
+    let Failure::Refused(text) = &failure else { return failure };
+    if text.ends_with("is not available for you") {
+        return Failure::Refused(
+            "only administrators can manage storage pools, choose a pool or move volumes".into(),
+        );
+    }
+    match text.strip_prefix("url is not valid: ").and_then(|rest| rest.split_once(". The format is")) {
+        Some((problem, _)) if problem.starts_with("the key ") => {
+            Failure::Refused(format!("--key-file: {problem}"))
+        }
+        Some((problem, _)) => Failure::Refused(format!("{problem}; {URL_ADVICE}")),
+        None => failure,
+    }
+}
+
+fn pool(client: &Client, id: &str) -> Result<Value, Failure> {
+    Ok(pools(client, &[("id", id)])?.pop().unwrap_or_default())
+}
+
+/// Waits until a host has probed a new pool. Removes the pool again if the probe failed, so that the command
+/// can be repeated with corrected arguments.
+fn await_probe(client: &Client, id: &str) -> Result<(), Failure> {
+    let probed = poll(|| {
+        Ok(Some(pool(client, id)?)
+            .filter(|pool| pool["state"] != "Initialized" || pool["corralreason"].is_string()))
+    })?;
+    if let Some(reason) = probed["corralreason"].as_str() {
+        remove(client, id, false)?;
+        return Err(Failure::Refused(format!("the pool was not added: {}", one_field(reason))));
+    }
+    print(&probed);
+    Ok(())
+}
+
+/// The API removes only pools that are in maintenance.
+fn remove(client: &Client, id: &str, force: bool) -> Result<(), Failure> {
+    let was_in_service = pool(client, id)?["state"] != "Maintenance";
+    if was_in_service {
+        client.wait("enableStorageMaintenance", &[("id", id)])?;
+    }
+    let began = Instant::now();
+    // The disks of volumes that were just deleted or moved away are erased in the background, and the session of
+    // a storage host that was just stopped takes a moment to end.
+    let may_pass = |text: &str| text.starts_with("Corral is still ") && began.elapsed() < ERASE_TIMEOUT;
+    let removed =
+        poll(|| match client.call("deleteStoragePool", &[("id", id), ("forced", &force.to_string())]) {
+            Err(Failure::Refused(text)) if may_pass(&text) => Ok(None),
+            result => result.map(Some),
+        });
+    if removed.is_err() && was_in_service {
+        client.wait("cancelStorageMaintenance", &[("id", id)])?;
+    }
+    removed.map(drop)
+}
+
+fn print(pool: &Value) {
+    say!("{}  {}", one_field(field(pool, "name")), field(pool, "state"));
+}
+
+fn print_settings(pool: &Value) {
+    let (name, tags) = (one_field(field(pool, "name")), one_field(field(pool, "tags")));
+    let (allocated, capacity) = (&pool["disksizeallocated"], &pool["disksizetotal"]);
+    let limit =
+        if capacity.is_null() { "no limit".into() } else { format!("capacity {}", size::show(capacity)) };
+    let tags = if tags.is_empty() { "no tags".into() } else { format!("tags {tags}") };
+    say!("{name}  {}  {} allocated, {limit}, {tags}", field(pool, "state"), size::show(allocated));
+    if capacity.is_u64() && allocated.as_u64() > capacity.as_u64() {
+        print_notice(format_args!(
+            "{name} has more allocated than its capacity; its volumes keep working, but none can be added or grow"
+        ));
+    }
+}
+
+fn list(client: &Client, of_hosts: bool, json: bool) -> Result<(), Failure> {
+    let mut rows = pools(client, of_hosts.then_some(("scope", "HOST")).as_slice())?;
+    for row in rows.iter_mut().filter(|_| !json) {
+        row["allocated"] = size::show(&row["disksizeallocated"]).into();
+        row["capacity"] = size::show(&row["disksizetotal"]).into();
+    }
+    print_table(&rows, json, &["name", "type", "state", "allocated", "capacity", "tags"]);
+    for pool in rows.iter().filter(|_| !json) {
+        if let Some(reason) = pool["corralreason"].as_str() {
+            print_notice(format_args!("pool {} is unusable: {reason}", field(pool, "name")));
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn find_pool(client: &Client, name: &str) -> Result<String, Failure> {
+    id_by_name(&pools(client, &[])?, "storage pool", name)
+}
+
+/// Returns the ID of a storage pool, or else of a host.
+pub(super) fn find_location(client: &Client, name: &str) -> Result<String, Failure> {
+    let mut rows = pools(client, &[])?;
+    if rows.iter().all(|pool| pool["name"] != name && pool["id"] != name) {
+        rows.extend(all(client, "listHosts", "host", &[])?);
+    }
+    id_by_name(&rows, "storage pool or host", name)
+}
+
+/// Inserts the key from `file` into an `rbd://` URL. The key is not a command-line argument, because other
+/// users of the machine could read it in the process list.
+fn with_key(url: &str, file: &Path) -> Result<String, Failure> {
+    let (user, rest) = split_url(url).map_err(|text| Failure::Refused(text.into()))?;
+    let text = read_secret(file)?;
+    let key = key_of(&text, user).ok_or_else(|| {
+        let file = file.display();
+        Failure::Refused(format!(
+            "{file} has no key for client.{user}; create it with `ceph auth get-key client.{user}`"
+        ))
+    })?;
+    // The URL-safe alphabet, as CloudStack's UI writes it.
+    Ok(format!("rbd://{user}:{}@{rest}", key.replace('+', "-").replace('/', "_")))
+}
+
+/// Splits `rbd://USER@REST`. The errors never repeat the URL, which may contain a key.
+fn split_url(url: &str) -> Result<(&str, &str), &'static str> {
+    let parts = url.trim().split_once("://").filter(|(scheme, _)| scheme.eq_ignore_ascii_case("rbd"));
+    match parts.and_then(|(_, rest)| rest.split_once('@')) {
+        Some((user, _)) if user.contains(':') => {
+            Err("remove the key from the URL, where other users can see it, and pass it with --key-file")
+        }
+        Some((user, rest)) => Ok((user.strip_prefix("client.").unwrap_or(user), rest)),
+        None => Err(URL_ADVICE),
+    }
+}
+
+/// Returns the key of `user` from the output of `ceph auth get-key` or `ceph auth get`.
+fn key_of<'a>(text: &'a str, user: &str) -> Option<&'a str> {
+    let mut lines =
+        text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty());
+    let key = if lines.clone().any(|line| line.starts_with('[')) {
+        let section = format!("[client.{user}]");
+        let entries =
+            lines.skip_while(|line| *line != section).skip(1).take_while(|line| !line.starts_with('['));
+        entries.filter_map(|line| line.split_once('=')).find(|(name, _)| name.trim() == "key")?.1.trim()
+    } else {
+        lines.next()?
+    };
+    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/-_=".contains(&byte);
+    (!key.is_empty() && key.bytes().all(is_base64)).then_some(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn key_is_read_from_a_bare_key_or_from_the_section_of_its_user_in_a_keyring() {
+        let keyring =
+            "[client.admin]\r\n\tkey = AQA=\r\n[client.corral]\r\n\tcaps mon = \"x\"\r\n\tkey = AQ/+b==\r\n";
+        assert_eq!(key_of(keyring, "corral"), Some("AQ/+b=="));
+        assert_eq!(key_of(keyring, "other"), None);
+        assert_eq!(key_of("\u{feff}\nAQB=\n", "corral"), Some("AQB="));
+        assert_eq!(key_of("Error ENOENT: failed to find client.corral", "corral"), None);
+    }
+
+    #[test]
+    fn url_with_a_key_is_refused() {
+        assert_eq!(split_url("RBD://client.corral@a,b:3300/vms"), Ok(("corral", "a,b:3300/vms")));
+        assert!(split_url("rbd://corral:AQB=@a/vms").unwrap_err().contains("--key-file"));
+        assert!(split_url("nfs://a/vms").is_err());
+    }
+
+    #[test]
+    fn refusal_never_recommends_a_key_in_the_url() {
+        let reworded = |problem: &str| {
+            let text = format!("url is not valid: {problem}. The format is rbd://USER:KEY@MONITOR/POOL");
+            reword(Failure::Refused(text)).to_string()
+        };
+        assert_eq!(reworded("the key is not a cephx key"), "--key-file: the key is not a cephx key");
+        assert!(reworded("the Ceph pool is missing").ends_with(URL_ADVICE));
+    }
+
+    proptest! {
+        #[test]
+        fn key_never_contains_a_url_delimiter(text in r"(\[client\.u\]\n)?(key ?= ?)?[A@:\[ =\né]{0,12}") {
+            prop_assert!(key_of(&text, "u").is_none_or(|key| !key.contains(['@', ':'])));
+        }
+    }
+}

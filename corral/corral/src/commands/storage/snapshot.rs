@@ -1,0 +1,271 @@
+//! `corral snapshot`: snapshots of volumes, and their schedules.
+
+use clap::{Args, Subcommand, ValueEnum as _};
+use corral_daemon::Failure;
+use corral_model::SnapshotId;
+use serde_json::{Value, json};
+use zabra_cli::escape::one_field;
+
+use super::image;
+use super::pool::find_pool;
+use super::schedule::{self, Interval};
+use super::volume::{self, find_volume, parse_name};
+use crate::client::Client;
+use crate::client::lookup::{all, field, find, find_machine};
+use crate::output::{print_notice, print_table, say};
+use crate::size;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Takes a crash-consistent snapshot of a volume, also while its VM runs
+    Create {
+        /// The volume's name or ID, or a VM's name for its root volume
+        volume: String,
+        /// The snapshot's name (default: the volume's name and the time)
+        #[arg(value_parser = parse_name)]
+        name: Option<String>,
+    },
+    /// Lists snapshots
+    Ls {
+        /// Lists only the snapshots of this volume
+        volume: Option<String>,
+        /// Includes the snapshots of other accounts
+        #[arg(long)]
+        all: bool,
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Replaces a volume's contents with a snapshot, which discards all later writes. The VM must be stopped
+    Revert {
+        /// The snapshot's name or ID
+        snapshot: String,
+    },
+    /// Explains the two commands that this word could mean
+    #[command(hide = true)]
+    Restore { _arguments: Vec<String> },
+    /// Creates a data volume from a snapshot
+    ToVolume {
+        /// The snapshot's name or ID
+        snapshot: String,
+        /// The new volume's name
+        #[arg(value_parser = parse_name)]
+        name: String,
+        /// Attaches the volume to this VM
+        #[arg(long, value_name = "VM")]
+        attach: Option<String>,
+        /// The disk offering, which selects the kind of storage (default: that of the snapshot's volume)
+        #[arg(long, value_name = "NAME")]
+        offering: Option<String>,
+        /// The storage pool (default: the snapshot's, if it can hold the volume). Only for administrators
+        #[arg(long, value_name = "NAME")]
+        pool: Option<String>,
+    },
+    /// Creates an image from a snapshot, for use with `corral run`
+    ToImage {
+        /// The snapshot's name or ID
+        snapshot: String,
+        /// The new image's name
+        #[arg(value_parser = parse_name)]
+        name: String,
+    },
+    /// Permanently deletes a snapshot
+    Rm {
+        /// The snapshot's name or ID
+        snapshot: String,
+    },
+    /// Takes snapshots of a volume regularly, and deletes the oldest ones. If the schedule exists, omitted options keep their values
+    Schedule(Schedule),
+    /// Lists the snapshot schedules
+    Schedules {
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Removes a volume's schedules, and keeps their snapshots
+    Unschedule {
+        /// The volume's name or ID, or a VM's name for its root volume
+        volume: String,
+        /// Removes only the schedule with this interval
+        #[arg(ignore_case = true)]
+        interval: Option<Interval>,
+    },
+}
+
+/// The number of snapshots that a new schedule keeps by default.
+const DEFAULT_KEEP: u64 = 7;
+
+#[derive(Debug, Args)]
+pub(crate) struct Schedule {
+    /// The volume's name or ID, or a VM's name for its root volume
+    volume: String,
+    /// How often to take a snapshot. A volume can have one schedule for each interval
+    #[arg(ignore_case = true)]
+    interval: Interval,
+    /// The time of day, or the minute for an hourly schedule (default: 00:00)
+    #[arg(long, value_name = "HH:MM")]
+    at: Option<String>,
+    /// The day of the week or of the month (default: sunday, or 1)
+    #[arg(long, value_name = "DAY")]
+    on: Option<String>,
+    /// The number of this schedule's snapshots to keep, from 1 to 100 (default: 7)
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100))]
+    keep: Option<u64>,
+    /// The time zone, such as Europe/Berlin (default: UTC)
+    #[arg(long, value_name = "ZONE")]
+    timezone: Option<String>,
+}
+
+pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Create { volume, name } => create(client, &volume, name.as_deref())?,
+        Command::Ls { volume, all: of_all, json } => list(client, volume.as_deref(), of_all, json)?,
+        Command::Revert { snapshot } => {
+            let reverted = client.wait("revertSnapshot", &[("id", &find_snapshot(client, &snapshot)?)])?;
+            say!("{}  reverted to {snapshot}", one_field(field(&reverted["snapshot"], "volumename")));
+        }
+        Command::Restore { .. } => {
+            return Err(Failure::Refused(
+                "use `corral snapshot revert` to overwrite the snapshot's volume, or `corral snapshot to-volume` to \
+                 restore into a new volume"
+                    .into(),
+            ));
+        }
+        Command::ToVolume { snapshot, name, attach, offering, pool } => {
+            volume::check_name_is_free(client, &name)?;
+            let vm = attach.map(|vm| find_machine(client, &vm)).transpose()?;
+            let snapshot = find_snapshot(client, &snapshot)?;
+            let pool = pool.map(|pool| find_pool(client, &pool)).transpose()?;
+            let offering = offering
+                .map(|name| find(client, "listDiskOfferings", "diskoffering", &name, &[]))
+                .transpose()?;
+            let mut parameters = vec![("name", &*name), ("snapshotid", &snapshot)];
+            parameters.extend(offering.as_deref().map(|offering| ("diskofferingid", offering)));
+            parameters.extend(pool.as_deref().map(|pool| ("storageid", pool)));
+            volume::create(client, &parameters, vm.as_deref())?;
+        }
+        Command::ToImage { snapshot, name } => {
+            image::add_from_snapshot(client, &name, &find_snapshot(client, &snapshot)?)?;
+        }
+        Command::Rm { snapshot } => {
+            client.wait("deleteSnapshot", &[("id", &find_snapshot(client, &snapshot)?)])?;
+            say!("{snapshot}  gone");
+        }
+        Command::Schedule(options) => save_schedule(client, options)?,
+        Command::Schedules { json } => list_schedules(client, json)?,
+        Command::Unschedule { volume, interval } => unschedule(client, &volume, interval)?,
+    }
+    Ok(())
+}
+
+fn create(client: &Client, volume: &str, name: Option<&str>) -> Result<(), Failure> {
+    // The API accepts duplicate names, but the other commands could then select the snapshot only by ID.
+    if let Some(name) = name
+        && all(client, "listSnapshots", "snapshot", &[("name", name)])?.iter().any(|it| it["name"] == name)
+    {
+        return Err(Failure::Refused(format!("a snapshot named {name} already exists; choose another name")));
+    }
+    let volume = find_volume(client, volume)?;
+    let mut parameters = vec![("volumeid", field(&volume, "id"))];
+    parameters.extend(name.map(|name| ("name", name)));
+    let snapshot = &client.wait("createSnapshot", &parameters)?["snapshot"];
+    say!("{}  {}", one_field(field(snapshot, "name")), size::show(&snapshot["virtualsize"]));
+    Ok(())
+}
+
+fn list(client: &Client, volume: Option<&str>, of_all: bool, json: bool) -> Result<(), Failure> {
+    let (volume, listall) = (volume.map(|name| find_volume(client, name)).transpose()?, of_all.to_string());
+    let mut filters = vec![("listall", &*listall)];
+    filters.extend(volume.as_ref().map(|volume| ("volumeid", field(volume, "id"))));
+    let mut rows = all(client, "listSnapshots", "snapshot", &filters)?;
+    for row in rows.iter_mut().filter(|_| !json) {
+        row["size"] = size::show(&row["virtualsize"]).into();
+        row["storage"] = row["datastorename"].clone();
+        // CloudStack's name for this state suggests a backup, which a snapshot is not.
+        if row["state"] == "BackedUp" {
+            row["state"] = "Ready".into();
+        }
+    }
+    let mut columns = vec!["name", "state", "size", "volumename", "created"];
+    columns.extend(rows.iter().any(|row| row["storage"].is_string()).then_some("storage"));
+    columns.extend(["account", "id"].into_iter().filter(|_| of_all));
+    print_table(&rows, json, &columns);
+    Ok(())
+}
+
+fn interval_of(policy: &Value) -> Option<Interval> {
+    Interval::value_variants().get(usize::try_from(policy["intervaltype"].as_u64()?).ok()?).copied()
+}
+
+/// Creates or changes a schedule. The API replaces a whole policy, so omitted options are read from the current one.
+fn save_schedule(client: &Client, options: Schedule) -> Result<(), Failure> {
+    let Schedule { volume: name, interval, at, on, keep, timezone } = options;
+    let volume = find_volume(client, &name)?;
+    let of_volume = ("volumeid", field(&volume, "id"));
+    let policies = all(client, "listSnapshotPolicies", "snapshotpolicy", &[of_volume])?;
+    let current = policies.into_iter().find(|it| interval_of(it) == Some(interval)).unwrap_or_default();
+    let (current_at, current_on) = schedule::decode(interval, field(&current, "schedule"));
+    let when = schedule::encode(interval, at.or(current_at).as_deref(), on.or(current_on).as_deref())
+        .map_err(Failure::Refused)?;
+    let keep = keep.or(current["maxsnaps"].as_u64()).unwrap_or(DEFAULT_KEEP);
+    let timezone = timezone.as_deref().or(current["timezone"].as_str()).unwrap_or("UTC");
+    let (of_interval, maxsnaps) = (("intervaltype", interval.api_name()), keep.to_string());
+    let taken = all(client, "listSnapshots", "snapshot", &[of_volume, of_interval])?;
+    let mut parameters =
+        vec![of_volume, of_interval, ("schedule", &when), ("maxsnaps", &maxsnaps), ("timezone", timezone)];
+    parameters.extend(current["zone"][0]["id"].as_str().map(|zone| ("zoneids", zone)));
+    client.call("createSnapshotPolicy", &parameters)?;
+    say!("{name}  {} {timezone}, keeping {keep}", schedule::describe(Some(interval), &when));
+    if !current.is_null() {
+        let when = schedule::describe(Some(interval), field(&current, "schedule"));
+        say!("  was {when} {}, keeping {}", field(&current, "timezone"), current["maxsnaps"]);
+    }
+    let complete = taken.iter().filter(|snapshot| snapshot["state"] == "BackedUp").count() as u64;
+    if complete > keep {
+        print_notice(format_args!(
+            "this schedule has {complete} snapshots, and deletes the oldest {} when its next snapshot has succeeded; \
+             raise --keep to prevent that",
+            complete + 1 - keep
+        ));
+    }
+    Ok(())
+}
+
+fn list_schedules(client: &Client, json: bool) -> Result<(), Failure> {
+    let policies = all(client, "listSnapshotPolicies", "snapshotpolicy", &[])?;
+    let volumes = volume::volumes(client, &[])?;
+    let row = |policy: &Value| {
+        let volume = volumes.iter().find(|volume| volume["id"] == policy["volumeid"]);
+        json!({
+            "volume": volume.map_or(&policy["volumeid"], |volume| &volume["name"]),
+            "schedule": schedule::describe(interval_of(policy), field(policy, "schedule")),
+            "timezone": policy["timezone"],
+            "keep": policy["maxsnaps"],
+        })
+    };
+    let rows = if json { policies } else { policies.iter().map(row).collect() };
+    print_table(&rows, json, &["volume", "schedule", "timezone", "keep"]);
+    Ok(())
+}
+
+fn unschedule(client: &Client, name: &str, interval: Option<Interval>) -> Result<(), Failure> {
+    let volume = find_volume(client, name)?;
+    let policies =
+        all(client, "listSnapshotPolicies", "snapshotpolicy", &[("volumeid", field(&volume, "id"))])?;
+    let chosen = policies.iter().filter(|policy| interval.is_none() || interval_of(policy) == interval);
+    let ids: Vec<_> = chosen.map(|policy| field(policy, "id")).collect();
+    if ids.is_empty() {
+        return Err(Failure::Refused(format!(
+            "{name} has no such schedule; see `corral snapshot schedules`"
+        )));
+    }
+    client.call("deleteSnapshotPolicies", &[("ids", &ids.join(","))])?;
+    say!("{name}  unscheduled");
+    Ok(())
+}
+
+/// Returns the ID of a snapshot. A name matches only the caller's own snapshots.
+fn find_snapshot(client: &Client, name: &str) -> Result<String, Failure> {
+    let by_id = name.parse::<SnapshotId>().ok().map(|_| ("id", name));
+    find(client, "listSnapshots", "snapshot", name, by_id.as_slice())
+}

@@ -1,0 +1,4 @@
+//! The commands that create VMs and set their SSH keys.
+
+pub(crate) mod key_pair;
+pub(crate) mod run;

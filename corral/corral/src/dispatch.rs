@@ -1,0 +1,248 @@
+//! Dispatches the commands that use the API, and implements the short ones for VMs and hosts.
+
+use std::path::Path;
+
+use corral_daemon::Failure;
+use serde_json::Value;
+use zabra_cli::escape::one_field;
+
+use crate::cli::{Command, Host, Image};
+use crate::client::Client;
+use crate::client::lookup::{all, field, find, find_machine, require_root_admin};
+use crate::commands::hosts::{power, rebalance, topology};
+use crate::commands::monitoring::{alerts, events, metrics};
+use crate::commands::network::{address, balancer, group, net, rule};
+use crate::commands::quota;
+use crate::commands::settings::{encryption_status, set};
+use crate::commands::storage::{image, pool, snapshot, volume};
+use crate::commands::vm::key_pair;
+use crate::commands::vm::run::{self, print_row};
+use crate::commands::vm_console::{attach, log, vnc};
+use crate::output::{print_notice, print_table, say};
+
+/// Runs a command and prints its output.
+pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), Failure> {
+    match &command {
+        Command::Alerts(_) => require_root_admin(client, "alerts")?,
+        Command::Cluster(_) => require_root_admin(client, "cluster")?,
+        Command::Host(_) => require_root_admin(client, "host")?,
+        Command::Hosts { .. } => require_root_admin(client, "hosts")?,
+        Command::Pod(_) => require_root_admin(client, "pod")?,
+        Command::Rebalance(_) => require_root_admin(client, "rebalance")?,
+        _ => {}
+    }
+    match command {
+        Command::Up(_)
+        | Command::Doctor { .. }
+        | Command::Down { .. }
+        | Command::Setup(_)
+        | Command::Completions { .. }
+        | Command::ManPages { .. }
+        | Command::Key
+        | Command::Top(_)
+        | Command::Env
+        | Command::Console
+        | Command::Mirror(_) => {
+            unreachable!("main should have handled this command")
+        }
+        Command::Run(arguments) => run::run(client, &arguments)?,
+        Command::Ls { json, all: of_all } => {
+            let machines =
+                all(client, "listVirtualMachines", "virtualmachine", &[("listall", text(of_all))])?;
+            let mut columns =
+                vec!["name", "state", "ipaddress", "hostname", "serviceofferingname", "templatename"];
+            columns.extend(["account", "id"].into_iter().filter(|_| of_all));
+            print_table(&machines, json, &columns);
+            for machine in machines.iter().filter(|machine| !json && machine["corralhealth"].is_string()) {
+                let name = one_field(field(machine, "name"));
+                print_notice(format_args!("{} {}", headline(&name, machine), field(machine, "corralreason")));
+            }
+        }
+        Command::Start { machine } => run_vm_command(client, "startVirtualMachine", &machine, &[])?,
+        Command::Stop { machine, force } => {
+            run_vm_command(client, "stopVirtualMachine", &machine, &[("forced", text(force))])?
+        }
+        Command::Reboot { machine, force } => {
+            run_vm_command(client, "rebootVirtualMachine", &machine, &[("forced", text(force))])?;
+        }
+        Command::Move { machine, host, with_disks } => {
+            let id = find_machine(client, &machine)?;
+            let host = host.map(|host| find(client, "listHosts", "host", &host, &[])).transpose()?;
+            let mut chosen = vec![("virtualmachineid", &*id)];
+            chosen.extend(host.as_deref().map(|host| ("hostid", host)));
+            let command =
+                if with_disks { "migrateVirtualMachineWithVolume" } else { "migrateVirtualMachine" };
+            let moved = &client.wait(command, &chosen)?["virtualmachine"];
+            say!("{machine}  on {}", moved["hostname"].as_str().unwrap_or("-"));
+        }
+        Command::Set(arguments) => set::run(client, &arguments)?,
+        Command::Rm { machine } => {
+            let id = find_machine(client, &machine)?;
+            let snapshots = all(
+                client,
+                "listVMSnapshot",
+                "vmSnapshot",
+                &[("virtualmachineid", &id), ("listall", "true")],
+            );
+            client.wait("destroyVirtualMachine", &[("id", &id), ("expunge", "true")])?;
+            say!("{machine}  gone");
+            for snapshot in snapshots.unwrap_or_default() {
+                print_notice(format_args!(
+                    "the VM snapshot {} was deleted with the VM",
+                    field(&snapshot, "name")
+                ));
+            }
+        }
+        Command::Metrics(command) => metrics::run(client, command)?,
+        Command::Why { machine } => why(client, &machine)?,
+        Command::Log { machine } => log::run(client, data, &machine)?,
+        Command::Attach(arguments) => attach::run(client, &arguments)?,
+        Command::Vnc(arguments) => vnc::run(client, &arguments)?,
+        Command::ResetKey { machine, keys } => key_pair::reset(client, &machine, &keys)?,
+        Command::Hosts { json } | Command::Host(Host::Ls { json }) => {
+            let hosts = all(client, "listHosts", "host", &[])?;
+            print_table(&hosts, json, &["name", "state", "resourcestate", "ipaddress", "capabilities"]);
+            let pools = if json { Vec::new() } else { all(client, "listStoragePools", "storagepool", &[])? };
+            if !json && hosts.len() + pools.len() > 1 {
+                encryption_status::warn_about_plaintext(client);
+            }
+            if !json {
+                topology::print_disabled(client, &hosts);
+            }
+            for pool in pools {
+                let [name, address] = ["name", "ipaddress"].map(|field| pool[field].as_str().unwrap_or("-"));
+                say!(
+                    "storage pool {name} at {address} {}",
+                    if pool["state"] == "Up" { "is up" } else { "is down" }
+                );
+            }
+            if !json {
+                print_problems(client, &hosts);
+            }
+        }
+        Command::Host(Host::Drain { host }) => {
+            change_maintenance(client, "prepareHostForMaintenance", &host)?
+        }
+        Command::Host(Host::Return { host }) => change_maintenance(client, "cancelHostMaintenance", &host)?,
+        Command::Host(Host::Disable { host }) => topology::set_host_state(client, &host, "Disable")?,
+        Command::Host(Host::Enable { host }) => topology::set_host_state(client, &host, "Enable")?,
+        Command::Cluster(command) => topology::run_cluster(client, command)?,
+        Command::Pod(command) => topology::run_pod(client, command)?,
+        Command::Host(Host::Power(command)) => power::run(client, command)?,
+        Command::Host(Host::Off { host, cancel }) => power::declare_off(client, &host, cancel)?,
+        Command::Host(Host::Rm { host, force }) => {
+            let id = find(client, "listHosts", "host", &host, &[])?;
+            client.call("deleteHost", &[("id", &id), ("forced", text(force))])?;
+            say!("{host}  gone");
+            image::warn_about_abandoned(client, &id);
+        }
+        Command::Image(Image::Add { name, source, checksum, uefi }) => {
+            image::add(client, &name, &image::Source::new(&source, checksum.as_deref())?, uefi)?
+        }
+        Command::Image(Image::Ls { all: of_all, json }) => image::print_list(client, of_all, json)?,
+        Command::Image(Image::Rm { name }) => image::remove(client, &name)?,
+        Command::Alerts(arguments) => alerts::run(client, arguments)?,
+        Command::Rebalance(arguments) => rebalance::run(client, &arguments)?,
+        Command::Volume(command) => volume::run(client, command)?,
+        Command::Snapshot(command) => snapshot::run(client, command)?,
+        Command::Pool(command) => pool::run(client, command)?,
+        Command::Net(command) => net::run(client, command)?,
+        Command::Ip(command) => address::run(client, command)?,
+        Command::Rule(command) => rule::run(client, command)?,
+        Command::Lb(command) => balancer::run(client, command)?,
+        Command::Sg(command) => group::run(client, command)?,
+        Command::Quota(arguments) => quota::run(client, &arguments)?,
+        Command::Events(arguments) => events::run(client, &arguments)?,
+        Command::Api { command, parameters } => {
+            let pairs = parameters.iter().map(|pair| pair.split_once('=').ok_or(pair));
+            let pairs: Result<Vec<_>, _> = pairs.collect();
+            let pairs =
+                pairs.map_err(|pair| Failure::Refused(format!("{pair:?} is not of the form NAME=VALUE")))?;
+            say!("{:#}", client.call(&command, &pairs)?);
+        }
+    }
+    Ok(())
+}
+
+const fn text(flag: bool) -> &'static str {
+    if flag { "true" } else { "false" }
+}
+
+fn change_maintenance(client: &Client, command: &str, host: &str) -> Result<(), Failure> {
+    let id = find(client, "listHosts", "host", host, &[])?;
+    client.wait(command, &[("id", &id)])?;
+    let host = &client.call("listHosts", &[("id", &id)])?["host"][0];
+    let field = |name: &str| host[name].as_str().unwrap_or("-").to_owned();
+    say!("{}  {}", field("name"), field("resourcestate"));
+    Ok(())
+}
+
+fn run_vm_command(
+    client: &Client,
+    command: &str,
+    machine: &str,
+    parameters: &[(&str, &str)],
+) -> Result<(), Failure> {
+    let id = find_machine(client, machine)?;
+    let mut parameters = parameters.to_vec();
+    parameters.push(("id", &id));
+    print_row(&client.wait(command, &parameters)?["virtualmachine"]);
+    Ok(())
+}
+
+/// Prints the problems that hosts report, and the current alerts about anything else.
+fn print_problems(client: &Client, hosts: &[Value]) {
+    let reasons: Vec<_> = hosts.iter().filter_map(|host| host["corralreason"].as_str()).collect();
+    for reason in &reasons {
+        say!("{}", one_field(reason));
+    }
+    // A server of an earlier release has no alerts.
+    for alert in all(client, "listAlerts", "alert", &[]).unwrap_or_default() {
+        let summary = field(&alert, "summary");
+        if !reasons.iter().any(|reason| reason.contains(summary)) {
+            print_notice(format_args!("alert: {}", one_field(summary)));
+        }
+    }
+}
+
+/// Returns the sentence that gives a VM's state. It says "is running" only if the VM is known to work.
+fn headline(name: &str, machine: &Value) -> String {
+    match (machine["corralhealth"].as_str(), field(machine, "state")) {
+        (Some("unknown"), _) => format!("The state of {name} is unknown."),
+        (Some(health), _) => format!("{name} is {health}."),
+        (None, "Error") => format!("{name} is in error."),
+        (None, state) => format!("{name} is {}.", state.to_lowercase()),
+    }
+}
+
+fn why(client: &Client, name: &str) -> Result<(), Failure> {
+    let id = match find_machine(client, name) {
+        Ok(id) => id,
+        Err(error) => {
+            return match net::find_network(client, name) {
+                Ok(network) => net::explain(client, &network),
+                Err(_) => match balancer::find_balancer(client, name) {
+                    Ok(found) => balancer::explain(client, &found),
+                    Err(_) => power::explain(client, &power::find_host(client, name).map_err(|_| error)?),
+                },
+            };
+        }
+    };
+    let machine = &client.call("listVirtualMachines", &[("id", &id)])?["virtualmachine"][0];
+    let (state, reason) = (machine["state"].as_str().unwrap_or_default(), machine["details"]["why"].as_str());
+    let obstacle = machine["details"]["waits"].as_str().or(machine["corralreason"].as_str());
+    say!("{}", headline(name, machine));
+    if let Some(reason) = reason {
+        let what = if state == "Running" { "Restarted" } else { "Reason" };
+        say!("  {what}: {}.", one_field(reason));
+    } else if state == "Stopped" && obstacle.is_none() {
+        say!("  Stopped by a user, or never started.");
+    }
+    match (obstacle, state) {
+        (Some(obstacle), _) => say!("  {obstacle}"),
+        (None, "Stopped") => say!("  corral start {name}"),
+        (None, "Error") => say!("  corral rm {name}"),
+        _ => {}
+    }
+    net::explain_problems_of(client, machine)
+}

@@ -1,7 +1,0 @@
-//! The commands for volumes, snapshots and storage pools.
-
-mod download;
-pub(crate) mod pool;
-mod schedule;
-pub(crate) mod snapshot;
-pub(crate) mod volume;

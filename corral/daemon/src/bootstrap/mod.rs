@@ -1,0 +1,225 @@
+//! Creates the initial cluster state of a new cloud.
+
+pub(crate) mod hello;
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::fs;
+use std::io::ErrorKind;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use corral_agent::{Tunnel, detect_network_facts};
+use corral_model::{
+    AccessState, Account, AccountId, ApiKeys, Cloud, Domain, DomainId, Offering, OfferingId, Placement,
+    Purpose, Role, Size, Transaction, User, UserId, Zone, ZoneId, ZoneNetworking, path,
+};
+use corral_store::{Sealer, StateCache, Store};
+use uuid::Uuid;
+
+use crate::failure::Failure;
+use crate::files::write_private;
+use crate::host::encryption::needs_tunnel;
+use crate::host::hypervisor::choose_first;
+use crate::options::Up;
+use crate::options::guest_range::Network;
+use crate::output::print_notice;
+use crate::tls::keys::CloudKey;
+
+/// The service offerings of a new cloud: name, CPUs, and memory in MiB.
+const OFFERINGS: [(&str, u32, u32); 4] =
+    [("tiny", 1, 128), ("small", 1, 512), ("medium", 2, 2048), ("large", 4, 8192)];
+
+/// Chooses the network settings of a new cloud. Enables every feature that the first host, at `address`,
+/// supports.
+pub(crate) async fn first_networking(
+    options: &Up,
+    address: Option<SocketAddr>,
+) -> Result<ZoneNetworking, Failure> {
+    let mut networking = ZoneNetworking {
+        overlay: true,
+        encrypted: !options.hosts.no_encryption,
+        ..ZoneNetworking::default()
+    };
+    if !choose_first(options)?.uses_kernel() {
+        return Ok(networking);
+    }
+    // A host without an address needs no tunnel now, but will when other hosts join it.
+    if networking.encrypted
+        && (address.is_none() || needs_tunnel(address))
+        && let Some(problem) = Tunnel::problem().await
+    {
+        if options.hosts.require_encryption {
+            return Err(Failure::Local(format!(
+                "--require-encryption was given, but this host cannot encrypt: {problem}"
+            )));
+        }
+        networking.encrypted = false;
+    }
+    if let Some(problem) = detect_network_facts().await.overlay_problem {
+        print_notice(format_args!(
+            "this cloud starts without isolated networks, load balancers and networks that span hosts: {problem}. After you fix that, run \
+             `corral set network.overlay true`"
+        ));
+        networking.overlay = false;
+    }
+    Ok(networking)
+}
+
+/// Creates the initial cluster state, unless it already exists. `networking` is awaited only for a new cloud.
+pub(crate) async fn bootstrap(
+    store: &Store,
+    cache: &StateCache,
+    network: Option<Network>,
+    networking: impl Future<Output = Result<ZoneNetworking, Failure>>,
+) -> Result<(), Failure> {
+    if let Some((_, zone)) = cache.world().zone()
+        && network.is_some_and(|asked| asked != Network { first: zone.network, prefix: zone.prefix })
+    {
+        let (first, prefix) = (zone.network, zone.prefix);
+        return Err(Failure::Local(format!(
+            "this cloud already uses the network {first}/{prefix}, which cannot be changed. Omit --network"
+        )));
+    }
+    let existing = cache.world().cloud.clone();
+    if let Some(cloud) = existing {
+        return if cloud.is_supported() {
+            Ok(store.ensure_directories(cloud.zone).await?)
+        } else {
+            Err(Failure::Local(format!(
+                "another version of Corral created this cloud: its cluster state has layout version {}, but this Corral reads only layout {}. \
+                 Start another cloud with --data DIR",
+                cloud.layout,
+                Cloud::LAYOUT
+            )))
+        };
+    }
+    let networking = networking.await?;
+    let (zone, account): (ZoneId, AccountId) = (Uuid::new_v4().into(), Uuid::new_v4().into());
+    let created_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+    store.create_missing_znodes(path::parents(zone)).await?;
+    store.create_missing_znodes(std::iter::once(path::names(zone, account))).await?;
+    let Network { first, prefix } = network.unwrap_or(Network { first: [10, 77, 0, 0].into(), prefix: 24 });
+    let here = Zone {
+        name: "here".into(),
+        network: first,
+        prefix,
+        placement: Placement::default(),
+        networking,
+        is_disabled: false,
+    };
+    let records = Transaction::default().create(path::zone(zone), &here);
+    let records = with_admin(records, store.sealer(), account, created_ms);
+    let records = OFFERINGS.iter().fold(records, |records, (name, cpus, memory_mib)| {
+        let size = Size { cpus: *cpus, mhz: 500, memory_mib: *memory_mib, disk_mib: 0 };
+        let offering = Offering {
+            storage: corral_model::StorageNeeds::default(),
+            name: (*name).into(),
+            display_text: None,
+            size,
+            restart: true,
+            labels: BTreeSet::new(),
+            created_ms,
+            notes: corral_model::Notes::default(),
+        };
+        let id: OfferingId = Uuid::new_v4().into();
+        records
+            .create(path::catalog_name("offerings", "all", name), &id)
+            .create(path::offering(id), &offering)
+    });
+    let records = corral_api::with_default_disk_offerings(records, zone, created_ms);
+    // Create the cloud record last, so that a cloud is visible only once it is complete.
+    store.commit(&records.create(path::CLOUD.into(), &Cloud { layout: Cloud::LAYOUT, zone })).await?;
+    Ok(cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?)
+}
+
+/// Adds the root domain and the `admin` account and user. The user has API keys but no password.
+fn with_admin(records: Transaction, sealer: &Sealer, account: AccountId, created_ms: i64) -> Transaction {
+    let (name, domain): (String, _) = ("admin".into(), DomainId::ROOT);
+    let root = Domain { name: "ROOT".into(), parent: None, created_ms };
+    let admin = Account {
+        name: name.clone(),
+        domain,
+        role: Role::Admin,
+        is_read_only: false,
+        standing: AccessState::Enabled,
+        created_ms,
+    };
+    let id: UserId = Uuid::new_v4().into();
+    let user = User {
+        account,
+        name: name.clone(),
+        first_name: name.clone(),
+        last_name: "cloud".into(),
+        email: String::new(),
+        time_zone: None,
+        password: None,
+        keys: Some(ApiKeys { api_key: secret(), secret_key: sealer.seal(Purpose::SECRET_KEY, &secret()) }),
+        standing: AccessState::Enabled,
+        sessions: Vec::new(),
+        created_ms,
+    };
+    records
+        .create(path::domain(domain), &root)
+        .create(path::catalog_name("accounts", domain, &name), &account)
+        .create(path::account(account), &admin)
+        .create(path::catalog_name("users", domain, &name), &id)
+        .create(path::user(id), &user)
+}
+
+/// Returns whether a data directory holds a cloud's state or belongs to one of its hosts.
+pub(crate) fn has_cloud(data: &Path) -> bool {
+    data.join("records").exists() || data.join("host.id").exists()
+}
+
+/// Reads the cloud's key from the data directory. Generates and saves one if the directory has neither a key nor a cloud.
+pub(crate) fn load_or_create_key(data: &Path) -> Result<CloudKey, Failure> {
+    let file = &data.join("corral.key");
+    match fs::read_to_string(file) {
+        Ok(text) if !text.trim().is_empty() => return Ok(CloudKey::new(text.trim().to_owned())),
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(Failure::file("read", file)(error)),
+        _ => {}
+    }
+    if has_cloud(data) {
+        return Err(Failure::Local(format!(
+            "the key file {} is missing or empty, but the data directory already belongs to a cloud; restore the file from \
+             a backup or from another host, or pass the cloud's key with --key. For a new cloud, choose another --data",
+            file.display()
+        )));
+    }
+    let key = CloudKey::generate();
+    write_private(file, key.expose())?;
+    Ok(key)
+}
+
+/// Returns a random secret of 64 hex digits.
+fn secret() -> String {
+    [Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat().iter().fold(
+        String::new(),
+        |mut text, byte| {
+            write!(text, "{byte:02x}").expect("writing to a String should not fail");
+            text
+        },
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_is_generated_only_for_a_data_directory_without_a_cloud() {
+        for trace in ["records", "host.id"] {
+            let data = tempfile::tempdir().unwrap();
+            let (data, file) = (data.path(), data.path().join("corral.key"));
+            let key = load_or_create_key(data).unwrap();
+            fs::write(data.join(trace), "").unwrap();
+            assert_eq!(load_or_create_key(data).unwrap().expose(), key.expose());
+            fs::remove_file(&file).unwrap();
+            let refusal = load_or_create_key(data).err().unwrap().to_string();
+            assert!(refusal.contains("is missing") && refusal.contains("restore the file"), "{refusal}");
+            assert!(!file.exists());
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! `corral doctor`: checks whether this host can run `corral up`.
+//!
+//! `probe` collects the `facts`, and `verdicts` turns them into findings without any I/O.
+
+mod facts;
+mod probe;
+#[cfg(test)]
+mod tests;
+mod verdicts;
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use self::verdicts::{Finding, Status};
+use crate::failure::Failure;
+use crate::options::Up;
+use crate::output::aligned;
+use crate::say;
+
+/// Prints the findings, and fails if one of them is an error.
+pub fn run(data: &Path, options: &Up, json: bool) -> Result<(), Failure> {
+    let findings = examine(data, options)?;
+    if json {
+        say!("{:#}", findings.iter().map(to_json).collect::<Value>());
+    } else {
+        if let Some(file) = &options.config {
+            say!("Options from {}", file.display());
+        }
+        say!("{}", to_table(&findings));
+    }
+    conclude(&findings)
+}
+
+/// Like [`run`], but prints only warnings and errors.
+pub fn require_ready(data: &Path, options: &Up) -> Result<(), Failure> {
+    let mut findings = examine(data, options)?;
+    findings.retain(|finding| matches!(finding.status, Status::Warning | Status::Error));
+    if !findings.is_empty() {
+        say!("{}", to_table(&findings));
+    }
+    conclude(&findings)
+}
+
+fn examine(data: &Path, options: &Up) -> Result<Vec<Finding>, Failure> {
+    let data = std::path::absolute(data).map_err(Failure::file("find", data))?;
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::local)?;
+    Ok(verdicts::judge(&runtime.block_on(probe::collect(&data, options))))
+}
+
+fn conclude(findings: &[Finding]) -> Result<(), Failure> {
+    let errors = findings.iter().filter(|finding| finding.status == Status::Error);
+    match errors.map(|finding| finding.check).collect::<Vec<_>>().join(", ") {
+        failed if failed.is_empty() => Ok(()),
+        failed => Err(Failure::Local(format!("this host is not ready; fix the errors in: {failed}"))),
+    }
+}
+
+fn to_json(Finding { check, status, summary, advice }: &Finding) -> Value {
+    json!({ "check": check, "status": status.name(), "summary": summary, "advice": advice })
+}
+
+fn to_table(findings: &[Finding]) -> String {
+    let mut rows = Vec::new();
+    for Finding { check, status, summary, advice } in findings {
+        rows.push(vec![status.name().to_owned(), (*check).to_owned(), summary.clone()]);
+        rows.extend(advice.iter().map(|advice| vec![String::new(), String::new(), advice.clone()]));
+    }
+    aligned(&rows)
+}

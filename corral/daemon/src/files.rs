@@ -1,0 +1,57 @@
+//! Files and directories that only their owner can read, and the byte-order marks that editors add to files.
+
+use std::fs::{self, Permissions};
+use std::io::Write as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::path::Path;
+
+use crate::failure::Failure;
+
+/// The byte-order mark.
+pub const BOM: char = '\u{feff}';
+
+/// Atomically and durably writes a file that only its owner can read.
+pub fn write_private(file: &Path, text: &str) -> Result<(), Failure> {
+    let next = file.with_extension("next");
+    let write = || {
+        let mut open =
+            fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&next)?;
+        open.write_all(text.as_bytes())?;
+        open.sync_all()?;
+        fs::rename(&next, file)?;
+        file.parent().map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
+    };
+    write().map_err(Failure::file("write", file))
+}
+
+/// Creates a directory with owner-only access.
+pub(crate) fn make_private(directory: &Path) -> Result<(), Failure> {
+    let made = fs::create_dir_all(directory);
+    let made = made.and_then(|()| fs::set_permissions(directory, Permissions::from_mode(0o700)));
+    made.map_err(Failure::file("create", directory))
+}
+
+/// Returns whether a file's permissions give access to anyone but its owner.
+pub(crate) fn is_exposed(file: &Path) -> bool {
+    fs::metadata(file).is_ok_and(|about| about.permissions().mode() & 0o077 != 0)
+}
+
+/// Returns whether `bytes` begin with a byte-order mark of UTF-16.
+pub const fn is_utf16(bytes: &[u8]) -> bool {
+    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn created_directories_and_files_are_accessible_only_to_their_owner() {
+        let data = tempfile::tempdir().unwrap();
+        let (directory, file) = (data.path().join("records"), data.path().join("key"));
+        make_private(&directory).unwrap();
+        write_private(&file, "secret").unwrap();
+        let modes = [directory, file].map(|path| fs::metadata(path).unwrap().permissions().mode() & 0o777);
+        assert_eq!(modes, [0o700, 0o600]);
+    }
+}

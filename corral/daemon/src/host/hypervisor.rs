@@ -1,0 +1,198 @@
+//! Chooses the hypervisor: QEMU through libvirt, or a simulation.
+
+use std::path::Path;
+
+use corral_agent::{LibvirtOptions, has_namespace_guests};
+use corral_model::{HostId, Hypervisor, ZoneId, path};
+use corral_store::Store;
+
+use crate::failure::Failure;
+use crate::options::Up;
+
+/// The default socket of libvirt's daemon.
+pub(crate) const SOCKET: &str = "/run/libvirt/libvirt-sock";
+
+/// The hypervisor that runs this cloud's VMs.
+#[derive(Clone, Debug)]
+pub(crate) enum HypervisorChoice {
+    /// QEMU, through libvirt.
+    Qemu(LibvirtOptions),
+    /// libvirt's test driver, whose VMs run nothing.
+    TestDriver(LibvirtOptions),
+    /// Simulates VMs, tracking only their states and addresses. If simulation was chosen because QEMU or
+    /// libvirt is unavailable, the field says which one is missing.
+    Simulated(Option<MissingDependency>),
+}
+
+impl HypervisorChoice {
+    /// Returns whether VMs really run, and therefore need bootable images.
+    pub(crate) const fn is_real(&self) -> bool {
+        matches!(self, Self::Qemu(_))
+    }
+
+    /// Returns whether the host changes the kernel's networking. Simulated VMs do so only in Corral's own
+    /// network tests.
+    pub(crate) fn uses_kernel(&self) -> bool {
+        self.is_real() || has_namespace_guests()
+    }
+}
+
+/// A missing dependency for running real VMs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MissingDependency {
+    Qemu,
+    Libvirt,
+}
+
+impl MissingDependency {
+    /// Describes what is missing and how to install it on this distribution.
+    pub(crate) fn explain(self) -> String {
+        let system = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
+        let what = match self {
+            Self::Qemu => "QEMU is not installed.".to_owned(),
+            Self::Libvirt => format!("libvirt is not running: {SOCKET} does not exist."),
+        };
+        format!("{what} To run real VMs: {}", install_line(&system))
+    }
+}
+
+/// Chooses the hypervisor. A cloud that already has VMs or images never switches between real and simulated
+/// VMs, because their disks are not interchangeable.
+pub(crate) async fn choose(
+    options: &Up,
+    store: &Store,
+    zone: ZoneId,
+    host: HostId,
+    is_used: bool,
+) -> Result<HypervisorChoice, Failure> {
+    let socket = options.libvirt.as_deref().unwrap_or(SOCKET.as_ref());
+    decide(options, existing_hypervisor(store, zone, host, is_used).await?, missing(socket))
+}
+
+/// Chooses the hypervisor for the first host of a new cloud.
+pub(crate) fn choose_first(options: &Up) -> Result<HypervisorChoice, Failure> {
+    decide(options, None, missing(options.libvirt.as_deref().unwrap_or(SOCKET.as_ref())))
+}
+
+/// Returns the kind of hypervisor that the cloud already uses, if any. Real and simulated VMs cannot be mixed
+/// in one cloud.
+async fn existing_hypervisor(
+    store: &Store,
+    zone: ZoneId,
+    own: HostId,
+    is_used: bool,
+) -> Result<Option<Hypervisor>, corral_store::Error> {
+    let hosts = store.client().children(path::hosts(zone)).await?;
+    let others = hosts.iter().filter_map(|id| id.parse().ok()).filter(|id| *id != own);
+    for host in is_used.then_some(own).into_iter().chain(others) {
+        let entry = store.read([path::facts(zone, host)]).await?.hosts.remove(&host);
+        if let Some(facts) = entry.and_then(|entry| entry.facts) {
+            return Ok(Some(facts.hypervisor));
+        }
+    }
+    Ok(None)
+}
+
+fn decide(
+    options: &Up,
+    kept: Option<Hypervisor>,
+    missing: Option<MissingDependency>,
+) -> Result<HypervisorChoice, Failure> {
+    let asks_for_qemu = options.kvm || options.libvirt.is_some();
+    let socket = options.libvirt.clone().unwrap_or_else(|| SOCKET.into());
+    let test_node =
+        options.test_node.as_ref().map(|file| file.canonicalize().map_err(Failure::file("find", file)));
+    let libvirt = LibvirtOptions { socket, kvm: options.kvm, test_node: test_node.transpose()? };
+    let is_test = libvirt.test_node.is_some();
+    match (kept, missing) {
+        (None | Some(Hypervisor::Pretended), _) if is_test => Ok(HypervisorChoice::TestDriver(libvirt)),
+        (Some(Hypervisor::Pretended), _) if asks_for_qemu => Err(Failure::Local(
+            "this cloud's VMs are simulated. For real VMs, start another cloud with --data DIR".into(),
+        )),
+        (Some(Hypervisor::Kvm | Hypervisor::Qemu), _) if options.pretend || is_test => Err(Failure::Local(
+            "this cloud's VMs are real. For simulated VMs, start another cloud with --data DIR".into(),
+        )),
+        (Some(Hypervisor::Pretended), _) => Ok(HypervisorChoice::Simulated(None)),
+        (None, _) if options.pretend => Ok(HypervisorChoice::Simulated(None)),
+        (None, Some(missing)) if !asks_for_qemu => Ok(HypervisorChoice::Simulated(Some(missing))),
+        (_, Some(missing)) => Err(Failure::Local(missing.explain())),
+        (_, None) => Ok(HypervisorChoice::Qemu(libvirt)),
+    }
+}
+
+/// Checks for QEMU and libvirt, and returns the first that is missing.
+pub(crate) fn missing(socket: &Path) -> Option<MissingDependency> {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let has = |program: &str| std::env::split_paths(&path).any(|directory| directory.join(program).is_file());
+    // Fedora and related distributions install the emulator outside `PATH`.
+    let has_qemu = has("qemu-system-x86_64") || Path::new("/usr/libexec/qemu-kvm").is_file();
+    if !has_qemu || !has("qemu-img") {
+        return Some(MissingDependency::Qemu);
+    }
+    (!socket.exists()).then_some(MissingDependency::Libvirt)
+}
+
+/// Returns the command that installs QEMU and starts libvirt on the distribution that `os_release` describes.
+fn install_line(os_release: &str) -> &'static str {
+    let field = |line: &str| line.strip_prefix("ID=").or(line.strip_prefix("ID_LIKE=")).map(str::to_owned);
+    let names: Vec<_> = os_release.lines().filter_map(field).collect();
+    let is = |name: &str| names.iter().any(|names| names.contains(name));
+    if is("debian") || is("ubuntu") {
+        "sudo apt install qemu-system-x86 qemu-utils libvirt-daemon-system && sudo systemctl start libvirtd"
+    } else if is("fedora") || is("rhel") {
+        "sudo dnf install qemu-kvm qemu-img libvirt && sudo systemctl start libvirtd"
+    } else if is("arch") {
+        "sudo pacman -S qemu-base libvirt dnsmasq && sudo systemctl start libvirtd"
+    } else if is("suse") {
+        "sudo zypper install qemu-x86 qemu-tools libvirt && sudo systemctl start libvirtd"
+    } else {
+        "install QEMU, qemu-img and libvirt, and start libvirtd"
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn default_options() -> Up {
+        Up::default()
+    }
+
+    #[test]
+    fn vms_are_simulated_when_qemu_is_missing_only_if_the_cloud_is_new() {
+        let new = decide(&default_options(), None, Some(MissingDependency::Qemu)).unwrap();
+        assert!(matches!(new, HypervisorChoice::Simulated(Some(MissingDependency::Qemu))));
+        let used =
+            decide(&default_options(), Some(Hypervisor::Qemu), Some(MissingDependency::Qemu)).unwrap_err();
+        assert!(used.to_string().contains("QEMU is not installed"), "{used}");
+        let asked = Up { kvm: true, ..default_options() };
+        assert!(
+            decide(&asked, None, Some(MissingDependency::Libvirt)).is_err(),
+            "--kvm must not fall back to simulation"
+        );
+    }
+
+    #[test]
+    fn existing_cloud_does_not_switch_between_real_and_simulated_vms() {
+        let pretend = Up { pretend: true, ..default_options() };
+        assert!(matches!(
+            decide(&default_options(), Some(Hypervisor::Pretended), None),
+            Ok(HypervisorChoice::Simulated(None))
+        ));
+        assert!(matches!(
+            decide(&default_options(), Some(Hypervisor::Kvm), None),
+            Ok(HypervisorChoice::Qemu(_))
+        ));
+        assert!(matches!(decide(&default_options(), None, None), Ok(HypervisorChoice::Qemu(_))));
+        assert!(decide(&pretend, Some(Hypervisor::Qemu), None).is_err());
+        assert!(decide(&Up { kvm: true, ..default_options() }, Some(Hypervisor::Pretended), None).is_err());
+    }
+
+    #[test]
+    fn suggested_install_command_matches_the_linux_distribution() {
+        assert!(install_line("NAME=x\nID=debian\n").contains("apt install"));
+        assert!(install_line("ID=linuxmint\nID_LIKE=\"ubuntu debian\"\n").contains("apt install"));
+        assert!(install_line("ID=\"rocky\"\nID_LIKE=\"rhel centos fedora\"\n").contains("dnf install"));
+        assert!(install_line("").starts_with("install QEMU"));
+    }
+}

@@ -1,0 +1,6 @@
+//! The HTTP and HTTPS server, the API's listener, and the routes for downloads and the web console.
+
+pub(crate) mod download;
+pub(crate) mod listen;
+pub(crate) mod server;
+pub mod web_console;
