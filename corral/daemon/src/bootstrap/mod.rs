@@ -4,10 +4,7 @@ pub(crate) mod hello;
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
-use std::fs;
-use std::io::ErrorKind;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use corral_agent::{Tunnel, detect_network_facts};
@@ -19,13 +16,11 @@ use corral_store::{Sealer, StateCache, Store};
 use uuid::Uuid;
 
 use crate::failure::Failure;
-use crate::files::write_private;
 use crate::host::encryption::needs_tunnel;
 use crate::host::hypervisor::choose_first;
 use crate::options::Up;
 use crate::options::guest_range::Network;
 use crate::output::print_notice;
-use crate::tls::keys::CloudKey;
 
 /// The service offerings of a new cloud: name, CPUs, and memory in MiB.
 const OFFERINGS: [(&str, u32, u32); 4] =
@@ -168,31 +163,6 @@ fn with_admin(records: Transaction, sealer: &Sealer, account: AccountId, created
         .create(path::user(id), &user)
 }
 
-/// Returns whether a data directory holds a cloud's state or belongs to one of its hosts.
-pub(crate) fn has_cloud(data: &Path) -> bool {
-    data.join("records").exists() || data.join("host.id").exists()
-}
-
-/// Reads the cloud's key from the data directory. Generates and saves one if the directory has neither a key nor a cloud.
-pub(crate) fn load_or_create_key(data: &Path) -> Result<CloudKey, Failure> {
-    let file = &data.join("corral.key");
-    match fs::read_to_string(file) {
-        Ok(text) if !text.trim().is_empty() => return Ok(CloudKey::new(text.trim().to_owned())),
-        Err(error) if error.kind() != ErrorKind::NotFound => return Err(Failure::file("read", file)(error)),
-        _ => {}
-    }
-    if has_cloud(data) {
-        return Err(Failure::Local(format!(
-            "the key file {} is missing or empty, but the data directory already belongs to a cloud; restore the file from \
-             a backup or from another host, or pass the cloud's key with --key. For a new cloud, choose another --data",
-            file.display()
-        )));
-    }
-    let key = CloudKey::generate();
-    write_private(file, key.expose())?;
-    Ok(key)
-}
-
 /// Returns a random secret of 64 hex digits.
 fn secret() -> String {
     [Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat().iter().fold(
@@ -202,24 +172,4 @@ fn secret() -> String {
             text
         },
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn key_is_generated_only_for_a_data_directory_without_a_cloud() {
-        for trace in ["records", "host.id"] {
-            let data = tempfile::tempdir().unwrap();
-            let (data, file) = (data.path(), data.path().join("corral.key"));
-            let key = load_or_create_key(data).unwrap();
-            fs::write(data.join(trace), "").unwrap();
-            assert_eq!(load_or_create_key(data).unwrap().expose(), key.expose());
-            fs::remove_file(&file).unwrap();
-            let refusal = load_or_create_key(data).err().unwrap().to_string();
-            assert!(refusal.contains("is missing") && refusal.contains("restore the file"), "{refusal}");
-            assert!(!file.exists());
-        }
-    }
 }

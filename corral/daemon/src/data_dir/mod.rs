@@ -1,3 +1,97 @@
-//! The daemon's own files in the data directory.
+//! The daemon's own files in the data directory: its lock, the host's ID, the cloud's key and `api.json`.
 
 pub mod api_file;
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use corral_model::HostId;
+use rustix::fs::{FlockOperation, Mode, flock};
+use rustix::process::umask;
+
+use crate::failure::Failure;
+use crate::files::write_private;
+use crate::tls::keys::CloudKey;
+
+/// Creates the data directory, makes all later files of this process private, and returns the absolute path.
+pub(crate) fn prepare(data: &Path) -> Result<PathBuf, Failure> {
+    if data.is_file() {
+        return Err(Failure::not_a_directory(data));
+    }
+    fs::create_dir_all(data).map_err(Failure::file("create", data))?;
+    // Set the umask only after creating the data directory, which the hypervisor must be able to access. The
+    // umask makes new files private, including those that qemu-img writes.
+    umask(Mode::RWXG | Mode::RWXO);
+    std::path::absolute(data).map_err(Failure::file("find", data))
+}
+
+/// Locks the data directory until the returned file is closed. Two processes must not share the directory,
+/// because neither would know about the fencing tokens that the other has accepted.
+pub(crate) fn lock(data: &Path) -> Result<File, Failure> {
+    let path = data.join("lock");
+    let file = File::create(&path).map_err(Failure::file("write", &path))?;
+    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+        Ok(()) => Ok(file),
+        Err(error) => Err(Failure::Local(format!(
+            "another `corral up` uses the data directory {} (cannot lock it: {error}). Choose another directory with --data",
+            data.display()
+        ))),
+    }
+}
+
+/// Returns this host's persistent ID, generating it on first use.
+pub(crate) fn own_id(data: &Path) -> Result<HostId, Failure> {
+    let file = data.join("host.id");
+    if let Some(id) = fs::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok()) {
+        return Ok(id);
+    }
+    let id = HostId::from(uuid::Uuid::new_v4());
+    write_private(&file, &id.to_string())?;
+    Ok(id)
+}
+
+/// Returns whether a data directory holds a cloud's state or belongs to one of its hosts.
+pub(crate) fn has_cloud(data: &Path) -> bool {
+    data.join("records").exists() || data.join("host.id").exists()
+}
+
+/// Reads the cloud's key from the data directory. Generates and saves one if the directory has neither a key nor a cloud.
+pub(crate) fn load_or_create_key(data: &Path) -> Result<CloudKey, Failure> {
+    let file = &data.join("corral.key");
+    match fs::read_to_string(file) {
+        Ok(text) if !text.trim().is_empty() => return Ok(CloudKey::new(text.trim().to_owned())),
+        Err(error) if error.kind() != ErrorKind::NotFound => return Err(Failure::file("read", file)(error)),
+        _ => {}
+    }
+    if has_cloud(data) {
+        return Err(Failure::Local(format!(
+            "the key file {} is missing or empty, but the data directory already belongs to a cloud; restore the file from \
+             a backup or from another host, or pass the cloud's key with --key. For a new cloud, choose another --data",
+            file.display()
+        )));
+    }
+    let key = CloudKey::generate();
+    write_private(file, key.expose())?;
+    Ok(key)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn key_is_generated_only_for_a_data_directory_without_a_cloud() {
+        for trace in ["records", "host.id"] {
+            let data = tempfile::tempdir().unwrap();
+            let (data, file) = (data.path(), data.path().join("corral.key"));
+            let key = load_or_create_key(data).unwrap();
+            fs::write(data.join(trace), "").unwrap();
+            assert_eq!(load_or_create_key(data).unwrap().expose(), key.expose());
+            fs::remove_file(&file).unwrap();
+            let refusal = load_or_create_key(data).err().unwrap().to_string();
+            assert!(refusal.contains("is missing") && refusal.contains("restore the file"), "{refusal}");
+            assert!(!file.exists());
+        }
+    }
+}

@@ -18,13 +18,13 @@ use super::facts::{
     Version,
 };
 use super::verdicts::{GATEWAY_DAEMONS, GATEWAY_DIRECTORY};
+use crate::data_dir::has_cloud;
 use crate::ensemble::HostRole;
 use crate::files::{is_exposed, is_utf16};
 use crate::host::encryption::needs_tunnel;
-use crate::host::hypervisor::{self, MissingDependency};
+use crate::host::hypervisor::{self, MissingDependency, libvirt_failure};
 use crate::options::Up;
 use crate::tls::keys::CloudKey;
-use crate::up::libvirt_failure;
 use crate::vm_console::channel;
 
 /// The file system type of tmpfs, `TMPFS_MAGIC`.
@@ -169,7 +169,7 @@ fn key_file(data: &Path, options: &Up) -> KeyFile {
     KeyFile {
         state,
         is_named: hosts.key.is_some(),
-        has_cloud: crate::bootstrap::has_cloud(data),
+        has_cloud: has_cloud(data),
         is_shared: hosts.hosts.len() > 1 || !hosts.join.is_empty(),
         is_exposed: is_exposed(&path),
         must_be_private: hosts.key.is_some() && options.config.is_some(),

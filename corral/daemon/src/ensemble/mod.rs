@@ -118,6 +118,11 @@ impl ClusterOptions {
         if self.only.is_empty() { part != HostRole::Storage } else { self.only.contains(&part) }
     }
 
+    /// Returns whether this host's roles need a cache of the whole cluster state.
+    pub(crate) fn sees_cloud(&self) -> bool {
+        self.has_role(HostRole::Api) || self.has_role(HostRole::Controller)
+    }
+
     /// Returns the addresses of the hosts in `--hosts`.
     pub fn founders(&self) -> Result<Vec<SocketAddr>, Failure> {
         resolve_all(&self.hosts)

@@ -132,6 +132,21 @@ pub(crate) fn missing(socket: &Path) -> Option<MissingDependency> {
     (!socket.exists()).then_some(MissingDependency::Libvirt)
 }
 
+/// Converts a libvirt error, adding advice on how to fix it.
+pub(crate) fn libvirt_failure(error: corral_agent::Error) -> Failure {
+    let text = error.to_string();
+    if matches!(error, corral_agent::Error::Network(_)) {
+        return Failure::Local(text);
+    }
+    let is_denied = text.contains("ermission denied");
+    let help = if is_denied {
+        "to get access, run `sudo usermod -aG libvirt $USER` and log in again"
+    } else {
+        "see libvirt's log"
+    };
+    Failure::Local(format!("{text}; {help}. To run without libvirt: corral up --pretend"))
+}
+
 /// Returns the command that installs QEMU and starts libvirt on the distribution that `os_release` describes.
 fn install_line(os_release: &str) -> &'static str {
     let field = |line: &str| line.strip_prefix("ID=").or(line.strip_prefix("ID_LIKE=")).map(str::to_owned);

@@ -1,4 +1,5 @@
-//! This host's part in the cloud: its hypervisor, and the encryption of its traffic.
+//! This host's part in the cloud: its hypervisor, its agents, and the encryption of its traffic.
 
 pub(crate) mod encryption;
 pub(crate) mod hypervisor;
+pub(crate) mod this_host;

@@ -1,12 +1,14 @@
 //! The address and the TLS certificate of the API and the console.
 
 use std::future::pending;
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use clap::Args;
+use tokio::net::TcpListener;
 use tokio::time::sleep;
 use zabra_net::transport::Security;
 use zabra_tls::rustls::pki_types::ServerName;
@@ -48,6 +50,18 @@ fn parse_name(name: &str) -> Result<String, &'static str> {
 impl ListenOptions {
     pub(crate) fn ip(&self) -> IpAddr {
         self.listen.unwrap_or(Ipv4Addr::LOCALHOST.into())
+    }
+
+    /// Opens the API's port.
+    pub(crate) async fn bind(&self, port: u16) -> Result<TcpListener, Failure> {
+        TcpListener::bind((self.ip(), port)).await.map_err(|error| {
+            Failure::Local(match error.kind() {
+                ErrorKind::AddrNotAvailable => {
+                    format!("--listen {} is not an address of this host", self.ip())
+                }
+                _ => format!("cannot listen on port {port}: {error}. Choose another with --port"),
+            })
+        })
     }
 
     fn uses_tls(&self) -> bool {

@@ -53,7 +53,8 @@ impl Log {
 fn filter(level: &str) -> EnvFilter {
     match level {
         "error" | "warn" => level.into(),
-        // Libraries stay quiet, because their debug messages may contain requests with secrets.
+        // Libraries stay quiet, because their debug messages may contain requests with secrets. A directive matches
+        // a prefix of the target, so `corral` covers `corral_daemon` and Corral's other crates.
         "info" | "debug" => format!("warn,corral={level}").into(),
         _ => EnvFilter::try_from_env("CORRAL_LOG").unwrap_or_else(|_| "warn".into()),
     }

@@ -1,0 +1,340 @@
+//! Starts, restarts and shuts down the agents and the other tasks of this host.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use corral_agent::{
+    Agent, Consoles, DiskGuard, Disks, Drivers, Exports, HostSetup, Images, Monitor, NetworkTask, PoolAgent,
+    PoolSetup, Presence, StorageTasks, TransferTasks, block_guest_access, remove_unused_network,
+};
+use corral_model::{HostId, PoolId, Zone, ZoneId};
+use corral_store::{StateCache, Store, publish_settings};
+use rustix::process::geteuid;
+use tokio::time::{sleep, timeout};
+
+use super::hypervisor::{HypervisorChoice, choose, libvirt_failure};
+use crate::data_dir::own_id;
+use crate::ensemble::{ClusterOptions, HostRole};
+use crate::failure::Failure;
+use crate::options::Up;
+use crate::vm_console::channel;
+
+/// How long to wait before restarting a component that failed.
+const RESTART_DELAY: Duration = Duration::from_secs(2);
+
+/// How long a host's agent may keep failing, for example while libvirt restarts, before the host is
+/// considered lost.
+const AGENT_FAILURE_GRACE: Duration = Duration::from_secs(60);
+
+/// How long shutdown waits for libvirt to abort or complete a migration.
+const MIGRATION_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The timeout for each shutdown step: finishing requests in progress, removing the network, and closing the
+/// ensemble session.
+pub(crate) const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long to wait before retrying a failed attempt to record this host's shutdown in the cluster state.
+const SHUTDOWN_NOTICE_RETRY: Duration = Duration::from_millis(100);
+
+/// The interval for reapplying the firewall rules that block VMs from reaching Corral's host-to-host ports.
+const BLOCK_INTERVAL: Duration = Duration::from_secs(10);
+
+pub(crate) fn host_name() -> String {
+    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    if name.trim().is_empty() { "here".into() } else { name.trim().to_owned() }
+}
+
+/// The identity, configuration and shared handles of the host that this `corral up` process runs.
+pub(crate) struct ThisHost<'a> {
+    pub(crate) data: &'a Path,
+    pub(crate) store: Store,
+    pub(crate) cache: StateCache,
+    pub(crate) zone_id: ZoneId,
+    zone: Zone,
+    pub(crate) hypervisor: HypervisorChoice,
+    pub(crate) id: HostId,
+    parts: ClusterOptions,
+    /// The address at which other hosts reach this host's disks. `None` in a single-host cloud.
+    address: Option<SocketAddr>,
+    /// The server that exports images and volumes to other hosts.
+    exports: Exports,
+    transfers: TransferTasks,
+    network: NetworkTask,
+    pub(crate) monitor: Monitor,
+    disk_guard: DiskGuard,
+    host_tasks: StorageTasks,
+    pool_tasks: StorageTasks,
+}
+
+impl<'a> ThisHost<'a> {
+    pub(crate) async fn find(
+        data: &'a Path,
+        options: &Up,
+        store: Store,
+        cache: StateCache,
+        address: Option<SocketAddr>,
+        disk_guard: DiskGuard,
+    ) -> Result<Self, Failure> {
+        let id = own_id(data)?;
+        let (zone_id, zone, is_used) = {
+            let world = cache.world();
+            let (zone_id, zone) = world.zone().expect("the cloud should have a zone after initialization");
+            (zone_id, zone.clone(), !world.vms.is_empty() || !world.templates.is_empty())
+        };
+        let hypervisor = choose(options, &store, zone_id, id, is_used).await?;
+        let parts = options.hosts.clone();
+        let disks = address.map(|address| SocketAddr::new(address.ip(), address.port() + 3));
+        let exports = match disks {
+            Some(disks) if hypervisor.is_real() => Exports::at(disks, data),
+            _ => Exports::simulated(),
+        };
+        Ok(Self {
+            data,
+            store,
+            cache,
+            zone_id,
+            zone,
+            hypervisor,
+            id,
+            parts,
+            address: disks,
+            exports,
+            transfers: TransferTasks::default(),
+            network: NetworkTask::default(),
+            monitor: Monitor::new(data),
+            disk_guard,
+            host_tasks: StorageTasks::default(),
+            pool_tasks: StorageTasks::default(),
+        })
+    }
+
+    fn images(&self) -> Result<Images, Failure> {
+        let is_real = self.hypervisor.is_real();
+        let exports = self.address.map(|_| self.exports.clone());
+        Ok(Images::open(self.store.clone(), self.cache.clone(), self.data, is_real, exports)?)
+    }
+
+    pub(crate) fn consoles(&self) -> Arc<Consoles> {
+        let libvirt = match &self.hypervisor {
+            HypervisorChoice::Qemu(how) => Some(how.clone()),
+            _ => None,
+        };
+        Arc::new(Consoles::new(self.store.clone(), self.zone_id, self.data, libvirt))
+    }
+
+    /// Serves the consoles of this host's VMs to other hosts. Each API server answers for simulated VMs itself.
+    pub(crate) async fn serve_consoles(
+        &self,
+        base: Option<SocketAddr>,
+        tls: channel::Tls,
+        consoles: Arc<Consoles>,
+    ) {
+        match base.filter(|_| self.hypervisor.is_real() && self.parts.has_role(HostRole::Agent)) {
+            Some(base) => match channel::serve(base, tls, consoles).await {},
+            None => std::future::pending().await,
+        }
+    }
+
+    pub(crate) async fn start_agent(&self, kept: Option<Presence>) -> Result<Option<Agent>, Failure> {
+        if !self.parts.has_role(HostRole::Agent) {
+            return Ok(None);
+        }
+        let drivers = match &self.hypervisor {
+            HypervisorChoice::Simulated(_) => Drivers::simulated(self.data)?,
+            HypervisorChoice::Qemu(how) | HypervisorChoice::TestDriver(how) => {
+                let disks = Disks::open(self.data, self.hypervisor.is_real())?;
+                let network = corral_model::Network::default_of(self.zone_id, &self.zone);
+                Drivers::libvirt(how.clone(), network, disks).await.map_err(libvirt_failure)?
+            }
+        };
+        self.block_cluster_ports().await;
+        let (zone, id, name) = (self.zone_id, self.id, host_name());
+        let setup = HostSetup {
+            zone,
+            id,
+            name,
+            directory: self.data.to_path_buf(),
+            address: self.address,
+            transfers: self.transfers.clone(),
+            network: self.network.clone(),
+            tasks: self.host_tasks.clone(),
+            disk_guard: self.disk_guard.clone(),
+            wants_address: self.address.is_some() && self.parts.has_role(HostRole::Api),
+        };
+        let agent = Agent::start(setup, self.store.clone(), drivers, self.images()?, kept).await?;
+        self.monitor.attach(agent.guest_source());
+        Ok(Some(agent))
+    }
+
+    /// Blocks this host's VMs from reaching the ports used for traffic between hosts. On failure, logs the
+    /// firewall rule to add manually.
+    async fn block_cluster_ports(&self) {
+        let Some((first, last)) = self.ports_to_block() else { return };
+        if let Err(error) = block_guest_access(first..=last).await {
+            tracing::warn!(
+                %error,
+                "VMs can reach the cluster state and disks of the cloud: add a firewall rule that drops traffic from corral0 to \
+                 ports {first} to {last}, on each host"
+            );
+        }
+    }
+
+    /// Returns the range of ports that this host's VMs must be blocked from. Returns `None` if the host runs
+    /// no VMs with real networking, or the cloud has only one host.
+    fn ports_to_block(&self) -> Option<(u16, u16)> {
+        let has_vms = self.hypervisor.uses_kernel() && self.parts.has_role(HostRole::Agent);
+        let disks = self.address.filter(|_| has_vms)?.port();
+        Some((disks.saturating_sub(3), disks.saturating_add(3)))
+    }
+
+    /// Periodically reapplies the firewall rules that block VMs from Corral's host-to-host ports, because
+    /// reloading the host's firewall can delete them. Never returns.
+    pub(crate) async fn keep_cluster_ports_blocked(&self) {
+        let Some((first, last)) = self.ports_to_block().filter(|_| geteuid().is_root()) else {
+            return std::future::pending().await;
+        };
+        loop {
+            sleep(BLOCK_INTERVAL).await;
+            if let Err(error) = block_guest_access(first..=last).await {
+                tracing::debug!(%error, "failed to restore the firewall rules that block VMs from reaching the cluster ports");
+            }
+        }
+    }
+
+    /// Takes turns with the other hosts that cache the whole cluster state to publish the settings. Never returns.
+    pub(crate) async fn publish_settings(&self) {
+        if !self.parts.sees_cloud() {
+            return std::future::pending().await;
+        }
+        loop {
+            if let Err(error) =
+                publish_settings(&self.store, self.cache.clone(), self.parts.ensemble.is_none()).await
+            {
+                tracing::warn!(%error, "failed to publish the settings for ZooKeeper clients; retrying");
+                sleep(RESTART_DELAY).await;
+            }
+        }
+    }
+
+    /// Runs the task that downloads and shares the images assigned to this host, and restarts the task after
+    /// errors.
+    pub(crate) async fn supervise_images(&self) {
+        loop {
+            let ended = match self.images() {
+                Ok(images) => images.maintain(self.id).await.map_err(Failure::from),
+                Err(error) => Err(error),
+            };
+            if let Err(error) = ended {
+                tracing::error!(%error, "the image task (which fetches VM images and shares them with other hosts) failed; restarting it");
+                sleep(RESTART_DELAY).await;
+            }
+        }
+    }
+
+    pub(crate) async fn start_pool(&self) -> Result<Option<PoolAgent>, Failure> {
+        let Some(address) = self.address.filter(|_| self.parts.has_role(HostRole::Storage)) else {
+            return Ok(None);
+        };
+        let setup = PoolSetup {
+            zone: self.zone_id,
+            id: PoolId::from_bytes(*self.id.as_bytes()),
+            name: host_name(),
+            directory: self.data.to_path_buf(),
+            address,
+            is_simulated: !self.hypervisor.is_real(),
+            tasks: self.pool_tasks.clone(),
+            disk_guard: self.disk_guard.clone(),
+        };
+        Ok(Some(PoolAgent::start(setup, self.store.clone(), self.exports.clone(), self.images()?).await?))
+    }
+
+    /// Runs the storage pool agent, restarting it whenever it fails.
+    pub(crate) async fn supervise_pool(&self, first: Option<PoolAgent>) {
+        let Some(first) = first else { return std::future::pending().await };
+        let mut agent = Ok(Some(first));
+        loop {
+            let ended = match agent {
+                Ok(Some(agent)) => agent.run().await.map_err(Failure::from),
+                Ok(None) => return,
+                Err(error) => Err(error),
+            };
+            if let Err(error) = ended {
+                tracing::error!(%error, "the storage pool agent failed; restarting it. Volumes are not affected");
+                sleep(RESTART_DELAY).await;
+            }
+            agent = self.start_pool().await;
+        }
+    }
+
+    /// Ends this host's migrations, removes its unused networks, and records its shutdown. Logs the steps that fail.
+    pub(crate) async fn shut_down(&self) {
+        if timeout(MIGRATION_SHUTDOWN_TIMEOUT, self.transfers.ended()).await.is_err() {
+            tracing::warn!(
+                "libvirt did not finish a migration in time; the VM may stay paused until Corral restarts"
+            );
+        }
+        self.remove_unused_network().await;
+        if let Err(error) = self.announce_shutdown().await {
+            tracing::warn!(%error, "failed to record this host's orderly shutdown in the cluster state");
+        }
+    }
+
+    /// Removes this host's networks, unless a running VM depends on them.
+    async fn remove_unused_network(&self) {
+        if self.network.stop().await {
+            return;
+        }
+        if let HypervisorChoice::Qemu(how) = &self.hypervisor
+            && self.parts.has_role(HostRole::Agent)
+            && let Ok(Err(error)) = timeout(SHUTDOWN_TIMEOUT, remove_unused_network(how, self.zone_id)).await
+        {
+            tracing::warn!(%error, "libvirt's network corral0 was not removed");
+        }
+    }
+
+    /// Records in the cluster state that this host is stopping on purpose and that its VMs keep running.
+    async fn announce_shutdown(&self) -> Result<(), Failure> {
+        let announce = async {
+            // The ensemble may be electing a leader, for example during a rolling restart.
+            while let Err(error) = Agent::report_shutdown(&self.store, self.zone_id, self.id).await {
+                tracing::debug!(%error, "failed to record this host's shutdown in the cluster state; retrying");
+                sleep(SHUTDOWN_NOTICE_RETRY).await;
+            }
+        };
+        let result = timeout(self.store.client().session_timeout(), announce).await;
+        result.map_err(|_| Failure::Local("the cluster state cannot be reached".into()))
+    }
+
+    /// Runs the host agent, restarting it whenever it fails.
+    pub(crate) async fn supervise_agent(&self, first: Option<Agent>, presence: &mut Option<Presence>) {
+        let Some(first) = first else { return std::future::pending().await };
+        let (mut agent, mut troubled) = (Ok(Some(first)), None);
+        loop {
+            let began = Instant::now();
+            let ended = match agent {
+                Ok(Some(agent)) => {
+                    *presence = Some(agent.presence());
+                    agent.run().await.map_err(Failure::from)
+                }
+                Ok(None) => return,
+                Err(error) => Err(error),
+            };
+            if ended.is_ok() {
+                tracing::info!("restarting the agent, as an operator requested. VMs keep running");
+                troubled = None;
+            }
+            // If the agent ran for a while before failing, start a new grace period.
+            troubled = troubled
+                .filter(|_| began.elapsed() < AGENT_FAILURE_GRACE / 4)
+                .or_else(|| Some(Instant::now()));
+            presence.take_if(|_| troubled.is_some_and(|since| since.elapsed() > AGENT_FAILURE_GRACE));
+            if let Err(error) = ended {
+                tracing::error!(%error, "the agent failed; restarting it. VMs keep running");
+                sleep(RESTART_DELAY).await;
+            }
+            agent = self.start_agent(presence.clone()).await;
+        }
+    }
+}

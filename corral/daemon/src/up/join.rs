@@ -1,0 +1,136 @@
+//! The first steps of the start, which found or join the cloud.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use corral_model::{EncryptionStage, path};
+use corral_store::{StateCache, Store};
+use tokio::time::sleep;
+
+use crate::bootstrap::{bootstrap, first_networking};
+use crate::data_dir::load_or_create_key;
+use crate::ensemble::{ClusterOptions, Ensemble, HostRole};
+use crate::failure::Failure;
+use crate::files::is_exposed;
+use crate::options::Up;
+use crate::output::print_notice;
+use crate::tls::keys::CloudKey;
+
+/// How long to wait before repeating a step of the start that was interrupted.
+const START_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// Runs a step of the start again whenever it loses its connection to the ensemble. Leader elections are likely
+/// while hosts start.
+pub(super) async fn persist<T>(mut step: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Failure> {
+    loop {
+        match step().await {
+            Err(Failure::Interrupted(error)) => {
+                tracing::warn!(error, "the start was interrupted; retrying");
+                sleep(START_RETRY_DELAY).await;
+            }
+            done => return done,
+        }
+    }
+}
+
+/// Reads the cloud's key from the file of `--key`, or else from the data directory.
+pub(super) fn load_key(data: &Path, options: &Up) -> Result<CloudKey, Failure> {
+    let Some(file) = &options.hosts.key else { return load_or_create_key(data) };
+    let text = std::fs::read_to_string(file).map_err(Failure::file("read", file))?;
+    if options.config.is_some() && is_exposed(file) {
+        let file = file.display();
+        return Err(Failure::Local(format!(
+            "other users have access to the key file {file}; run `sudo chmod 600 {file}`"
+        )));
+    }
+    // A host that already belongs to a cloud must keep starting, whatever its key is.
+    if text.trim().is_empty() && !data.join("host.id").exists() {
+        let file = file.display();
+        return Err(Failure::Local(format!(
+            "the key file {file} is empty; create a key with `corral key > {file}`"
+        )));
+    }
+    Ok(CloudKey::new(text.trim().into()))
+}
+
+/// Starts this host's ensemble server, if it has one.
+pub(super) async fn open_ensemble(
+    data: &Path,
+    hosts: &ClusterOptions,
+    key: &CloudKey,
+) -> Result<Ensemble, Failure> {
+    let ensemble = Ensemble::open(data, hosts, key).await?;
+    if hosts.has_role(HostRole::Storage) && ensemble.address.is_none() {
+        print_notice(format_args!(
+            "the storage role has no effect on a single host, so volumes use the host's local storage. To serve a \
+             storage pool, start the cloud with --hosts"
+        ));
+    }
+    Ok(ensemble)
+}
+
+/// Opens a session, and loads the part of the cluster state that this host's roles need.
+pub(super) async fn connect(
+    ensemble: &Ensemble,
+    hosts: &ClusterOptions,
+    key: &CloudKey,
+) -> Result<(Store, StateCache), Failure> {
+    let session_timeout = Duration::from_secs(hosts.session_timeout);
+    let store = persist(async || ensemble.connect(key, session_timeout).await).await?;
+    // Agents watch only the state that concerns them. Otherwise each of a thousand hosts would read every
+    // change.
+    let cache = if hosts.sees_cloud() {
+        StateCache::start(&store).await?
+    } else {
+        StateCache::of_catalog(&store).await?
+    };
+    Ok((store, cache))
+}
+
+/// Founds the cloud if it does not exist yet. A lock keeps several hosts from doing so at once.
+pub(super) async fn ensure_cloud(
+    store: &Store,
+    cache: &StateCache,
+    options: &Up,
+    address: Option<SocketAddr>,
+) -> Result<(), Failure> {
+    persist(async || {
+        let founding = bootstrap_once(store, cache, options, address);
+        if store.exists(path::CLOUD).await? {
+            founding.await
+        } else {
+            store.with_lock("/founding", founding).await?
+        }
+    })
+    .await
+}
+
+/// Creates the initial cluster state, unless another host has done so.
+async fn bootstrap_once(
+    store: &Store,
+    cache: &StateCache,
+    options: &Up,
+    address: Option<SocketAddr>,
+) -> Result<(), Failure> {
+    if store.exists(path::CLOUD).await? {
+        cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?;
+    }
+    bootstrap(store, cache, options.network, first_networking(options, address)).await
+}
+
+/// Checks the cloud's encryption stage against `--require-encryption`, and saves the stage in the data directory.
+pub(super) fn commit_to_encryption(
+    ensemble: &Ensemble,
+    cache: &StateCache,
+    hosts: &ClusterOptions,
+) -> Result<(), Failure> {
+    let stage = corral_planner::encryption::stage(&cache.world());
+    if hosts.require_encryption && stage < EncryptionStage::Enforcing {
+        return Err(Failure::Local(
+            "--require-encryption was given, but this cloud is not encrypted. Run `corral set network.encryption true` first"
+                .into(),
+        ));
+    }
+    ensemble.commit_to(stage).map(drop)
+}

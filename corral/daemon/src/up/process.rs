@@ -1,0 +1,155 @@
+//! Starts and runs the components of a host that has joined its cloud.
+
+use axum::Router;
+use axum::http::StatusCode;
+use corral_agent::{Agent, PoolAgent, Presence};
+use corral_api::Api;
+use corral_store::{keep_secrets_sealed, manage_power};
+use tokio::net::TcpListener;
+use tokio::time::sleep;
+
+use super::banner::print_banner;
+use super::join::persist;
+use super::logging::Log;
+use super::signal::ShutdownSignal;
+use crate::bootstrap::hello::{self, FirstImage};
+use crate::controller::ipmitool::Ipmitool;
+use crate::controller::{self, alerts};
+use crate::data_dir::api_file::{self, Access};
+use crate::ensemble::{Ensemble, HostRole};
+use crate::failure::Failure;
+use crate::host::encryption::{Context, Encryption};
+use crate::host::this_host::{SHUTDOWN_TIMEOUT, ThisHost};
+use crate::http::listen::Listening;
+use crate::http::{download, server, web_console};
+use crate::metrics::{MetricsPort, Monitoring};
+use crate::options::Up;
+use crate::tls::keys::CloudKey;
+use crate::vm_console::{channel, proxy};
+
+/// The response to every request on a host that does not serve the API.
+const NO_API: &str = r#"{"errorresponse":{"errorcode":404,"errortext":"this host serves no API (--only); use a host that does"}}"#;
+
+/// The settings and handles that all components of this process share.
+#[derive(Clone, Copy)]
+pub(super) struct Process<'a> {
+    pub(super) options: &'a Up,
+    pub(super) key: &'a CloudKey,
+    pub(super) log: &'a Log,
+    pub(super) ensemble: &'a Ensemble,
+    pub(super) host: &'a ThisHost<'a>,
+    pub(super) host_name: &'a str,
+}
+
+/// The components that must have started before the process reports that it is ready.
+pub(super) struct Components<'a> {
+    first_image: FirstImage,
+    pool: Option<PoolAgent>,
+    agent: Option<Agent>,
+    encryption: Encryption<'a>,
+    metrics_port: Option<MetricsPort>,
+}
+
+/// Keeps this host's ephemeral znodes in existence after its components have stopped.
+pub(super) struct Registration<'a> {
+    _agent: Option<Presence>,
+    _member: Encryption<'a>,
+}
+
+impl<'a> Process<'a> {
+    /// Registers this host in the cluster state, and starts its tunnel and its agents.
+    pub(super) async fn start(self) -> Result<Components<'a>, Failure> {
+        let Self { options, key, ensemble, host, .. } = self;
+        let (data, store, cache) = (host.data, &host.store, &host.cache);
+        let metrics_port = match ensemble.address {
+            Some(own) => Some(MetricsPort::open(own, data, key, options.hosts.sees_cloud()).await?),
+            None => None,
+        };
+        let context = Context {
+            data,
+            store,
+            cache,
+            ensemble,
+            zone: host.zone_id,
+            id: host.id,
+            name: self.host_name,
+            metrics: metrics_port.as_ref().and_then(MetricsPort::address),
+        };
+        let encryption =
+            persist(async || Encryption::start(context, key, host.hypervisor.uses_kernel()).await).await?;
+        let agent = persist(async || host.start_agent(None).await).await?;
+        let pool = persist(async || host.start_pool().await).await?;
+        let first_image = persist(async || {
+            hello::ensure_first_image(store, cache, data, host.hypervisor.is_real(), host.id).await
+        })
+        .await?;
+        Ok(Components { first_image, pool, agent, encryption, metrics_port })
+    }
+
+    /// Prints the banner, after any warnings about unencrypted traffic.
+    pub(super) fn announce(self, components: &Components<'_>, access: &Access) {
+        let hosts = self.ensemble.address.map(|_| components.encryption.announce(self.key));
+        let endpoint = self.options.hosts.has_role(HostRole::Api).then_some(&*access.endpoint);
+        print_banner(endpoint, self.host.data, &self.host.hypervisor, hosts, &components.first_image);
+    }
+
+    /// Runs all components until `ending` arrives and the requests in progress have finished or timed out.
+    pub(super) async fn run(
+        self,
+        components: Components<'a>,
+        listener: TcpListener,
+        listening: Listening,
+        ending: ShutdownSignal,
+    ) -> Result<Registration<'a>, Failure> {
+        let Self { options, key, log, ensemble, host, .. } = self;
+        let Components { pool, agent, mut encryption, metrics_port, .. } = components;
+        let (store, cache, zone) = (&host.store, &host.cache, host.zone_id);
+        let (is_controller, sees_cloud) =
+            (options.hosts.has_role(HostRole::Controller), options.hosts.sees_cloud());
+        let (access, security) = (listening.access.clone(), listening.security.clone());
+
+        let alerter = is_controller.then(|| alerts::start(store.clone(), cache.clone(), zone));
+        let api = Api::new(store.clone(), cache.clone()).on_host(host.id);
+        let monitoring =
+            Monitoring::new(api, (store, cache), (host.id, host.monitor.clone()), metrics_port, sees_cloud);
+        let (consoles, console_tls) = (host.consoles(), channel::Tls::new(key)?);
+        let console_route = proxy::router(monitoring.api(), host.id, consoles.clone(), console_tls.clone());
+        let router = self.router(&monitoring, console_route);
+        let mut presence = None;
+        tokio::select! {
+            () = server::serve(listener, security, router, options.max_connections_per_host, ending.clone().wait()) => {}
+            () = controller::supervise(store, cache, zone), if is_controller => {}
+            () = host.publish_settings() => {}
+            () = log.follow_setting(store, zone, host.id) => {}
+            () = monitoring.run() => {}
+            () = keep_secrets_sealed(store, cache.clone()), if is_controller => {}
+            () = manage_power(store, cache.clone(), Ipmitool), if is_controller => {}
+            () = api_file::follow_keys(host.data, &access, cache, store.sealer()) => {}
+            () = listening.keep_certificate_current() => {}
+            () = encryption.run(sees_cloud) => {}
+            () = host.supervise_agent(agent, &mut presence) => {}
+            () = host.keep_cluster_ports_blocked() => {}
+            () = host.supervise_images() => {}
+            () = host.serve_consoles(ensemble.address, console_tls, consoles) => {}
+            () = host.supervise_pool(pool) => {}
+            () = async {
+                ending.wait().await;
+                sleep(SHUTDOWN_TIMEOUT).await;
+            } => {}
+        }
+        drop(alerter);
+        Ok(Registration { _agent: presence, _member: encryption })
+    }
+
+    /// Returns the routes of the API's port.
+    fn router(self, monitoring: &Monitoring, console_route: Router) -> Router {
+        if !self.options.hosts.has_role(HostRole::Api) {
+            return Router::new().fallback((StatusCode::NOT_FOUND, NO_API));
+        }
+        let ThisHost { data, store, cache, .. } = self.host;
+        web_console::with_page(monitoring.api().router())
+            .merge(download::router(cache.clone(), store.sealer().clone(), data.to_path_buf()))
+            .merge(monitoring.router())
+            .merge(console_route)
+    }
+}
