@@ -34,7 +34,7 @@ enum Step {
     Links,
     /// Build the manual with mdBook, and check the length of its guides
     Book,
-    /// Import cycles between the top-level modules of a crate
+    /// Import cycles between sibling modules
     Layers,
     /// The tests of xtask, which also compare the table of long checks with the scripts
     Xtask,

@@ -3,20 +3,25 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::scan::Import;
+use super::index::Import;
 
 /// Modules that all depend on each other, directly or indirectly.
 #[derive(Debug)]
 pub(super) struct Cycle<'a> {
-    modules: BTreeSet<&'a str>,
+    pub(super) modules: BTreeSet<&'a str>,
     /// The imports among the modules of this cycle, keyed by (importing module, imported module).
     edges: BTreeMap<(&'a str, &'a str), Vec<&'a Import>>,
 }
 
+/// The modules that each module depends on.
+type Graph<'a> = BTreeMap<&'a str, BTreeSet<&'a str>>;
+
 pub(super) fn cycles(imports: &[Import]) -> Vec<Cycle<'_>> {
-    let importers: BTreeSet<&str> = imports.iter().map(|import| &*import.from).collect();
-    let reached: BTreeMap<_, _> =
-        importers.into_iter().map(|from| (from, reachable(imports, from))).collect();
+    let mut graph = Graph::new();
+    for import in imports {
+        graph.entry(&*import.from).or_default().insert(&*import.to);
+    }
+    let reached: Graph<'_> = graph.keys().map(|&from| (from, reachable(&graph, from))).collect();
     let reaches = |from: &str, to: &str| reached.get(from).is_some_and(|modules| modules.contains(to));
     let groups: BTreeSet<BTreeSet<&str>> = reached
         .iter()
@@ -30,11 +35,11 @@ pub(super) fn cycles(imports: &[Import]) -> Vec<Cycle<'_>> {
 }
 
 /// Returns the modules that `start` depends on, directly or indirectly.
-fn reachable<'a>(imports: &'a [Import], start: &'a str) -> BTreeSet<&'a str> {
+fn reachable<'a>(graph: &Graph<'a>, start: &'a str) -> BTreeSet<&'a str> {
     let mut reached = BTreeSet::new();
     let mut pending = vec![start];
     while let Some(module) = pending.pop() {
-        let imported = imports.iter().filter(|import| import.from == module).map(|import| &*import.to);
+        let imported = graph.get(module).into_iter().flatten().copied();
         pending.extend(imported.filter(|to| reached.insert(*to)));
     }
     reached

@@ -1,6 +1,8 @@
-//! Checks that there are no import cycles among a crate's top-level modules. Test code is not checked.
+//! Checks that sibling modules, at any depth, do not import each other in a cycle. Test code is not checked.
 
+mod exceptions;
 mod graph;
+mod index;
 mod scan;
 #[cfg(test)]
 mod tests;
@@ -8,7 +10,7 @@ mod tests;
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::workspace::Workspace;
 
@@ -16,19 +18,22 @@ pub(crate) fn check(workspace: &Workspace) -> Result<()> {
     let read = |file: &Path| fs::read_to_string(workspace.root().join(file));
     let roots = workspace.crate_roots();
     ensure!(!roots.is_empty(), "cargo lists no crates in {}", workspace.root().display());
-    let mut failed = Vec::new();
+    let list =
+        read(Path::new(exceptions::FILE)).with_context(|| format!("cannot read {}", exceptions::FILE))?;
+    let known = exceptions::parse(&list)?;
+    let mut crates = Vec::new();
     for &(package, root) in &roots {
-        for cycle in graph::cycles(&scan::imports(root, &read)?) {
-            eprintln!("{package}: {cycle}");
-            failed.push(package);
-        }
+        crates.push((package, scan::imports(root, &read)?));
     }
-    failed.dedup();
-    ensure!(
-        failed.is_empty(),
-        "import cycles in {}; move the shared items into a module that imports none of the others",
-        failed.join(", ")
-    );
-    eprintln!("checked the imports of {} crates", roots.len());
+    let mut cycles = Vec::new();
+    for (package, imports) in &crates {
+        cycles.extend(graph::cycles(imports).into_iter().map(|cycle| (*package, cycle)));
+    }
+    let problems = exceptions::problems(&cycles, &known);
+    for problem in &problems {
+        eprintln!("{problem}\n");
+    }
+    ensure!(problems.is_empty(), "the import cycles differ from those in {}; see above", exceptions::FILE);
+    eprintln!("checked the imports of {} crates; known cycles: {}", roots.len(), known.len());
     Ok(())
 }

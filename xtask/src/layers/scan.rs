@@ -1,6 +1,5 @@
-//! Finds the places where one top-level module of a crate refers to another.
+//! Collects the modules, names and paths in the source files of a crate.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -9,28 +8,20 @@ use proc_macro2::{Delimiter, Spacing, TokenStream, TokenTree};
 use syn::ext::IdentExt;
 use syn::punctuated::Punctuated;
 use syn::visit::{self, Visit};
-use syn::{Attribute, Expr, ExprLit, Ident, Lit, Meta, Token, UseTree};
+use syn::{Attribute, Expr, ExprLit, Ident, Lit, Meta, Token, UseTree, Visibility};
 
-/// A reference from one top-level module to another.
-#[derive(Debug)]
-pub(super) struct Import {
-    pub(super) from: String,
-    pub(super) to: String,
-    /// The imported item or submodule.
-    pub(super) name: String,
-    pub(super) file: PathBuf,
-    pub(super) line: usize,
-}
+use super::index::{Import, Index, Reference, Scope, Segments};
 
 /// A callback that returns the contents of the source file at a path.
 pub(super) type Read<'a> = &'a dyn Fn(&Path) -> io::Result<String>;
 
 /// Scans the crate whose root file is `root`, following its `mod` declarations.
 ///
-/// Items defined in the crate root belong to no top-level module. A name that the root imports or re-exports
+/// Items defined in a module belong to none of its submodules. A name that the module imports or re-exports
 /// belongs to the module that it comes from.
 pub(super) fn imports(root: &Path, read: Read<'_>) -> Result<Vec<Import>> {
     let mut index = Index::default();
+    index.modules.insert(Vec::new(), Scope::default());
     let mut pending = vec![Source { file: root.into(), module: Vec::new(), children: parent(root).into() }];
     while let Some(source) = pending.pop() {
         let file = source.file.display().to_string();
@@ -48,56 +39,11 @@ fn parent(file: &Path) -> &Path {
     file.parent().unwrap_or(Path::new(""))
 }
 
-/// The modules, imported names and cross-module references collected from a crate's source files.
-#[derive(Debug, Default)]
-struct Index {
-    /// The top-level modules, each with the identifiers that it declares or imports.
-    modules: BTreeMap<String, BTreeSet<String>>,
-    /// The names that the crate root imports with `use`, each with the path that it stands for.
-    aliases: BTreeMap<String, Vec<String>>,
-    /// The modules that the crate root glob-imports, as in `use module::*`.
-    globs: Vec<String>,
-    /// The cross-module references found so far, not yet resolved. The `to` field of each is the first path
-    /// segment after `crate::`, which may be an alias rather than a module.
-    references: Vec<Import>,
-}
-
-impl Index {
-    fn imports(&self) -> Vec<Import> {
-        let mut imports = Vec::new();
-        for Import { from, to, name, file, line } in &self.references {
-            for to in self.owners(to).into_iter().filter(|to| *to != from) {
-                let (from, name, file) = (from.clone(), name.clone(), file.clone());
-                imports.push(Import { from, to: to.clone(), name, file, line: *line });
-            }
-        }
-        imports.sort_by(|a, b| (&a.file, a.line).cmp(&(&b.file, b.line)));
-        imports
-    }
-
-    /// Returns the top-level modules that `crate::name` refers to.
-    fn owners<'a>(&'a self, mut name: &'a String) -> Vec<&'a String> {
-        if name == "*" {
-            return self.modules.keys().collect();
-        }
-        // An alias can stand for another alias, or for itself (`use log::log`).
-        for _ in 0..=self.aliases.len() {
-            if self.modules.contains_key(name) {
-                return vec![name];
-            }
-            let Some(first) = self.aliases.get(name).and_then(|path| path.first()) else { break };
-            name = first;
-        }
-        let declares = |module: &&String| self.modules.get(*module).is_some_and(|names| names.contains(name));
-        self.globs.iter().filter(declares).collect()
-    }
-}
-
 /// A module's path within the crate and its location in the file system.
 #[derive(Clone, Debug)]
 struct Source {
     file: PathBuf,
-    module: Vec<String>,
+    module: Segments,
     /// The directory with the files of the submodules.
     children: PathBuf,
 }
@@ -154,7 +100,7 @@ impl Visit<'_> for Scanner<'_> {
         let mut inner = self.source.clone();
         inner.children.push(&name);
         inner.module.push(name.clone());
-        self.index.modules.entry(inner.module[0].clone()).or_default();
+        self.index.modules.entry(inner.module.clone()).or_default();
         if let Some((_, items)) = &item.content {
             let outer = std::mem::replace(&mut self.source, inner);
             items.iter().for_each(|item| self.visit_item(item));
@@ -173,7 +119,7 @@ impl Visit<'_> for Scanner<'_> {
 
     fn visit_item_use(&mut self, item: &syn::ItemUse) {
         if !item.attrs.iter().any(is_test_only) {
-            self.scan_use(&item.tree, &[]);
+            self.scan_use(&item.tree, &[], !matches!(item.vis, Visibility::Inherited));
         }
     }
 
@@ -182,7 +128,10 @@ impl Visit<'_> for Scanner<'_> {
         if let Some(name) = &item.ident
             && item.attrs.iter().any(|attribute| attribute.path().is_ident("macro_export"))
         {
-            self.index.aliases.insert(name.to_string(), self.source.module.clone());
+            let path =
+                [vec!["crate".to_owned()], self.source.module.clone(), vec![name.to_string()]].concat();
+            let root = self.index.modules.entry(Vec::new()).or_default();
+            root.aliases.entry(name.to_string()).or_default().insert(path);
         }
         visit::visit_item_macro(self, item);
     }
@@ -225,7 +174,7 @@ impl Visit<'_> for Scanner<'_> {
     fn visit_path(&mut self, path: &syn::Path) {
         let segments = Vec::from_iter(path.segments.iter().map(|segment| segment.ident.unraw().to_string()));
         if let Some(first) = path.segments.first() {
-            self.refer(&segments, first.ident.span().start().line);
+            self.refer(segments, first.ident.span().start().line);
         }
         visit::visit_path(self, path);
     }
@@ -236,53 +185,48 @@ impl Visit<'_> for Scanner<'_> {
     }
 
     /// Skips visibility modifiers, because the path in `pub(in crate::a)` is not an import.
-    fn visit_visibility(&mut self, _: &syn::Visibility) {}
+    fn visit_visibility(&mut self, _: &Visibility) {}
 }
 
 impl Scanner<'_> {
+    fn scope(&mut self) -> &mut Scope {
+        self.index.modules.entry(self.source.module.clone()).or_default()
+    }
+
     fn declare(&mut self, name: &Ident) {
-        if let Some(module) = self.source.module.first() {
-            self.index.modules.entry(module.clone()).or_default().insert(name.unraw().to_string());
+        self.scope().items.insert(name.unraw().to_string());
+    }
+
+    /// Records `path` as a possible reference to another module. A single name is either local or has been
+    /// recorded with its `use`.
+    fn refer(&mut self, path: Segments, line: usize) {
+        if path.len() > 1 && !self.test_only {
+            let (module, file) = (self.source.module.clone(), self.source.file.clone());
+            self.index.references.push(Reference { module, path, file, line });
         }
     }
 
-    /// Records `path` as a possible reference to another top-level module. Only paths that start at the crate
-    /// root, through `crate::` or a chain of `super::`, are recorded.
-    fn refer(&mut self, path: &[String], line: usize) {
-        let Some(from) = self.source.module.first().filter(|_| !self.test_only) else { return };
-        let path = path.strip_prefix(&["self".to_owned()]).unwrap_or(path);
-        let up = path.iter().take_while(|segment| *segment == "super").count();
-        let from_root = match path {
-            [first, rest @ ..] if first == "crate" => rest,
-            _ if up == self.source.module.len() => &path[up..],
-            _ => return,
-        };
-        if let [to, rest @ ..] = from_root {
-            let name = rest.first().unwrap_or(to).clone();
-            let file = self.source.file.clone();
-            self.index.references.push(Import { from: from.clone(), to: to.clone(), name, file, line });
-        }
-    }
-
-    fn scan_use(&mut self, tree: &UseTree, prefix: &[String]) {
+    fn scan_use(&mut self, tree: &UseTree, prefix: &[String], is_reexport: bool) {
         let with = |ident: &Ident| [prefix, &[ident.unraw().to_string()]].concat();
-        let (mut path, name, span) = match tree {
-            UseTree::Path(path) => return self.scan_use(&path.tree, &with(&path.ident)),
-            UseTree::Group(group) => return group.items.iter().for_each(|tree| self.scan_use(tree, prefix)),
-            UseTree::Name(leaf) => (with(&leaf.ident), Some(&leaf.ident), leaf.ident.span()),
-            UseTree::Rename(leaf) => (with(&leaf.ident), Some(&leaf.rename), leaf.ident.span()),
-            UseTree::Glob(glob) => ([prefix, &["*".into()]].concat(), None, glob.star_token.span),
+        let (leaf, rename) = match tree {
+            UseTree::Path(path) => return self.scan_use(&path.tree, &with(&path.ident), is_reexport),
+            UseTree::Group(group) => {
+                return group.items.iter().for_each(|tree| self.scan_use(tree, prefix, is_reexport));
+            }
+            UseTree::Glob(glob) => {
+                self.scope().globs.insert(prefix.to_vec());
+                return self.refer([prefix, &["*".into()]].concat(), glob.star_token.span.start().line);
+            }
+            UseTree::Name(leaf) => (&leaf.ident, None),
+            UseTree::Rename(leaf) => (&leaf.ident, Some(leaf.rename.unraw().to_string())),
         };
-        self.refer(&path, span.start().line);
-        if !self.source.module.is_empty() {
-            return name.into_iter().for_each(|name| self.declare(name));
+        let path = if leaf == "self" { prefix.to_vec() } else { with(leaf) };
+        if let Some(name) = rename.or_else(|| path.last().cloned()) {
+            let scope = self.scope();
+            scope.reexports.extend(is_reexport.then(|| name.clone()));
+            scope.aliases.entry(name).or_default().insert(path.clone());
         }
-        path.retain(|segment| segment != "crate" && segment != "self");
-        match name {
-            Some(name) if name == "self" => self.index.aliases.extend(path.last().cloned().zip(Some(path))),
-            Some(name) => self.index.aliases.extend([(name.unraw().to_string(), path)]),
-            None => self.index.globs.extend(path.into_iter().next()),
-        }
+        self.refer(path, leaf.span().start().line);
     }
 
     /// Finds module paths in the arguments of a macro or an attribute. It works on raw tokens, because such
@@ -332,7 +276,7 @@ impl Scanner<'_> {
                 return tail;
             }
         }
-        self.refer(&path, line);
+        self.refer(path, line);
         tokens
     }
 }

@@ -3,7 +3,7 @@ use std::path::Path;
 
 use anyhow::Result;
 
-use super::{graph, scan};
+use super::{exceptions, graph, scan};
 
 /// Returns the import cycle report for a crate made of `files`, the first of which is the crate root.
 fn report(files: &[(&str, &str)]) -> Result<String> {
@@ -117,4 +117,154 @@ fn a_missing_or_malformed_file_is_an_error() {
     assert_eq!(report(&[("lib.rs", "mod a;")]).unwrap_err().to_string(), "cannot read a/mod.rs");
     let error = report(&[("lib.rs", "\nfn 1() {}")]).unwrap_err().to_string();
     assert!(error.starts_with("cannot parse lib.rs:2: "), "{error}");
+}
+
+/// Returns the first line of the report about each cycle in a crate of one file.
+fn titles(root: &str) -> Vec<String> {
+    let report = report(&[("lib.rs", root)]).unwrap();
+    report.lines().filter_map(|line| line.strip_prefix("import cycle between ")).map(Into::into).collect()
+}
+
+/// Like [`imports_b`], for the submodules `a` and `b` of the module `top::parent`.
+fn imports_nested_b(parent: &str, code: &str) -> bool {
+    let b = "use super::a::A; use super::c::C; pub struct B; pub fn b() {}";
+    let parent = format!("mod a {{ {code} }} mod b {{ {b} }} mod c {{ pub struct C; }} {parent}");
+    let titles = titles(&format!("mod b {{}} mod top {{ mod b {{}} mod parent {{ {parent} }} }}"));
+    assert!(titles.iter().all(|title| title == "top::parent::a, top::parent::b"), "{titles:?}");
+    !titles.is_empty()
+}
+
+#[test]
+fn nested_cycle_is_reported_at_the_depth_where_the_modules_are_siblings() {
+    let files = [
+        ("lib.rs", "mod top;"),
+        ("top/mod.rs", "mod a; mod b;"),
+        ("top/a.rs", "mod inner;"),
+        ("top/a/inner.rs", "use crate::top::b::deep::B;"),
+        ("top/b.rs", "mod deep {\n use super::super::a::inner::A; }"),
+    ];
+    assert_eq!(
+        report(&files).unwrap(),
+        "import cycle between top::a, top::b\n  top::a -> top::b: top/a/inner.rs:1 (deep)\n  \
+         top::b -> top::a: top/b.rs:2 (inner)\n"
+    );
+}
+
+#[test]
+fn modules_with_equal_names_and_different_parents_form_no_cycle() {
+    let root = "mod x { mod a { use super::b; } mod b {} } mod y { mod a {} mod b { use super::a; } }";
+    assert_eq!(titles(root), [""; 0]);
+}
+
+#[test]
+fn nested_import_is_found_through_every_kind_of_path() {
+    for (parent, code) in [
+        ("", "use super::b::B;"),
+        ("", "use self::super::b::B;"),
+        ("", "use crate::top::parent::b::B;"),
+        ("", "use crate::{b as other, top::{parent::{c, b::{self}}}};"),
+        ("", "use super::super::parent::b::*;"),
+        ("", "use super::*;"),
+        ("", "mod inner { fn f() { super::super::b::b() } }"),
+        ("", "m!(super::b::B);"),
+        ("", "use crate::top::parent; fn f(_: parent::b::B) {}"),
+        ("", "use crate::top::{self as t}; use self::t::parent::b;"),
+        ("", "use crate::top::*; fn f(_: parent::b::B) {}"),
+        ("use self::b::B;", "use super::B;"),
+        ("pub use b::B as Renamed;", "use crate::top::parent::Renamed;"),
+        ("pub use b::*;", "use super::B;"),
+        ("pub use b::*; fn b() {}", "use super::B;"),
+        ("pub use self::b::b;", "fn f() { super::b() }"),
+        ("fn b() {}", "use super::b; fn f(_: b::B) {}"),
+    ] {
+        assert!(imports_nested_b(parent, code), "{parent} {code}");
+    }
+}
+
+#[test]
+fn nested_import_is_not_confused_with_other_items_of_the_same_name() {
+    for (parent, code) in [
+        ("", "use crate::b::B;"),
+        ("", "use super::super::b::B;"),
+        ("", "mod b {} use self::b::B;"),
+        ("", "use b::B;"),
+        ("", "pub(in crate::top::parent) struct A;"),
+        ("fn b() {}", "fn f() { super::b() }"),
+        ("pub use b::*; pub struct B;", "use super::B;"),
+        ("pub use b::*; pub use c::*;", "use super::C;"),
+        ("use super::*; use a::*;", "use super::Missing;"),
+    ] {
+        assert!(!imports_nested_b(parent, code), "{parent} {code}");
+    }
+}
+
+#[test]
+fn nested_test_modules_are_not_counted() {
+    assert!(!imports_nested_b("", "#[cfg(test)] mod tests { use super::super::b::B; }"));
+    assert!(!imports_nested_b("#[cfg(test)] mod tests { use super::a; }", "use super::tests::T;"));
+}
+
+/// Returns the problems of the package `p`, whose module `m` contains `code`.
+fn problems(code: &str, list: &str) -> Vec<String> {
+    let imports = scan::imports(Path::new("lib.rs"), &|_| Ok(format!("mod m {{ {code} }}"))).unwrap();
+    let cycles = Vec::from_iter(graph::cycles(&imports).into_iter().map(|cycle| ("p", cycle)));
+    exceptions::problems(&cycles, &exceptions::parse(list).unwrap())
+}
+
+const CYCLE: &str = "mod a { use super::b; } mod b { use super::a; }";
+
+#[track_caller]
+fn assert_problems(problems: &[String], expected: &[&str]) {
+    assert_eq!(problems.len(), expected.len(), "{problems:#?}");
+    for (problem, text) in problems.iter().zip(expected) {
+        assert!(problem.contains(text), "{problem}");
+    }
+}
+
+#[test]
+fn listed_cycle_is_accepted() {
+    assert_problems(&problems(CYCLE, "# A comment\n\np m::b m::a\n"), &[]);
+}
+
+#[test]
+fn unlisted_cycle_is_rejected() {
+    assert_problems(&problems(CYCLE, ""), &["This cycle is new. Move the shared items"]);
+}
+
+#[test]
+fn exception_applies_only_to_its_package() {
+    assert_problems(&problems(CYCLE, "q m::a m::b"), &["This cycle is new.", "no longer exists"]);
+}
+
+#[test]
+fn grown_cycle_is_rejected() {
+    let code = "mod a { use super::b; } mod b { use super::c; } mod c { use super::a; }";
+    assert_problems(&problems(code, "p m::a m::b"), &["has grown by m::c. Move the shared items"]);
+}
+
+#[test]
+fn merged_cycles_are_rejected() {
+    let code =
+        "mod a { use super::b; } mod b { use super::c; } mod c { use super::d; } mod d { use super::a; }";
+    assert_problems(&problems(code, "p m::a m::b\np m::c m::d"), &["has grown by m::c, m::d."]);
+}
+
+#[test]
+fn exception_of_a_broken_cycle_must_be_deleted() {
+    let problems = problems("mod a { use super::b; } mod b {}", "p m::a m::b");
+    assert_problems(&problems, &["`p m::a m::b` no longer exists. Delete its line"]);
+}
+
+#[test]
+fn exception_of_a_shrunken_cycle_must_be_replaced() {
+    let list = "p m::a m::b m::c m::d";
+    assert_problems(&problems(CYCLE, list), &["has shrunk. Replace its line with `p m::a m::b`."]);
+    let split = format!("{CYCLE} mod c {{ use super::d; }} mod d {{ use super::c; }}");
+    assert_problems(&problems(&split, list), &["with `p m::a m::b` and `p m::c m::d`."]);
+}
+
+#[test]
+fn malformed_exception_is_an_error() {
+    let error = exceptions::parse("\np m::a").unwrap_err().to_string();
+    assert!(error.ends_with("exceptions.txt:2: expected a package and at least two modules"), "{error}");
 }
