@@ -9,7 +9,7 @@ use corral_model::{AccountId, Epoch, HostId, VmId, VmState, World};
 use corral_store::StateCache;
 use tokio::time::sleep;
 
-use super::responses::host_name;
+use super::lookup::host_name;
 use super::types::Step;
 use crate::output::host_names::hide_host_names;
 use crate::time::now_ms;

@@ -7,7 +7,8 @@ use std::net::Ipv4Addr;
 use corral_model::{HostEntry, HostId, Role, Vm, VmId, VmState, World};
 
 use super::listing::{Listing, compare_names};
-use super::responses::{HostNames, host, machine, visible};
+use super::lookup::{HostNames, visible};
+use super::responses::{host, machine};
 use super::types::{Guest, HostTile, Hosts, Machines};
 use crate::auth::caller::Caller;
 use crate::error::ApiError;

@@ -6,6 +6,7 @@
 mod journal;
 mod listing;
 mod lists;
+mod lookup;
 #[cfg(test)]
 mod openapi;
 mod problems;

@@ -7,7 +7,7 @@ use corral_model::{
 use corral_planner::controller::alerts;
 use zabra_admin_api::{Problem, Severity};
 
-use super::responses::{host_name, visible};
+use super::lookup::{host_name, visible};
 use crate::auth::caller::Caller;
 use crate::output::host_names::hide_host_names;
 use crate::time::now_ms;
