@@ -1,13 +1,14 @@
 //! Finds a command by its name, checks its parameters and runs it.
 
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, LazyLock};
 
 use corral_model::{Transaction, World};
+use corral_responses as responses;
 
 use crate::auth::caller::Caller;
 use crate::change::audit;
-use crate::command::discovery::CommandAnswer;
+use crate::command::discovery::{ResponseFields, describe_command};
 use crate::command::retry;
 use crate::command::summary;
 use crate::command::{self, Action, COUNT_ONLY, Command, text};
@@ -20,12 +21,21 @@ use crate::parameters::Parameters;
 use crate::resources::TABLES;
 use crate::time::now_ms;
 
-const LIST_APIS: &[Command] =
-    &[Command::read("listApis", "Lists the available commands", apis).takes(&[text("name")])];
+const LIST_APIS: &[Command] = &[Command::read("listApis", "Lists the available commands", apis)
+    .takes(&[text("name")])
+    .returns::<responses::ApiCommand>()];
+
+/// Generating the schemas takes too long to repeat for each `listApis`.
+pub(crate) static RESPONSE_FIELDS: LazyLock<ResponseFields> =
+    LazyLock::new(|| ResponseFields::new(all_commands()));
+
+pub(crate) fn all_commands() -> impl Iterator<Item = &'static Command> {
+    LIST_APIS.iter().chain(TABLES.iter().copied().flatten())
+}
 
 /// Returns the commands that the caller's role allows.
 pub(crate) fn available(caller: Caller) -> impl Iterator<Item = &'static Command> {
-    LIST_APIS.iter().chain(TABLES.iter().copied().flatten()).filter(move |command| command.is_open_to(caller))
+    all_commands().filter(move |command| command.is_open_to(caller))
 }
 
 /// Runs a command and returns its response.
@@ -77,50 +87,10 @@ pub(crate) async fn run(
 fn apis(request: &Request<'_>) -> Result<Answer, ApiError> {
     let name = request.parameters.text("name")?;
     let found = available(request.caller).filter(|command| name.is_none_or(|name| name == command.name));
-    let names: Vec<_> = available(request.caller).map(|command| command.name).collect();
-    let rows: Vec<_> = found.map(|command| CommandAnswer::new(command, &names)).collect();
+    let all: Vec<_> = available(request.caller).collect();
+    let rows: Vec<_> = found.map(|command| describe_command(command, &all, &RESPONSE_FIELDS)).collect();
     Ok(Answer::list("api", rows.len(), &rows))
 }
 
 #[cfg(test)]
-mod tests {
-    use corral_model::{DomainId, Role};
-    use uuid::Uuid;
-
-    use super::*;
-
-    fn admin(is_read_only: bool) -> Caller {
-        let id = Uuid::nil();
-        Caller {
-            user: id.into(),
-            account: id.into(),
-            domain: DomainId::ROOT,
-            role: Role::Admin,
-            is_read_only,
-        }
-    }
-
-    #[test]
-    fn every_command_that_changes_something_has_an_event_type() {
-        let changing = available(admin(false)).filter(|command| !command.is_reading);
-        let missing: Vec<_> = changing.filter(|it| it.event.name.is_empty()).map(|it| it.name).collect();
-        assert!(missing.is_empty(), "declare the event of {missing:?}");
-    }
-
-    #[test]
-    fn read_only_role_has_only_commands_that_list() {
-        for command in available(admin(true)) {
-            let name = command.name;
-            let lists = ["list", "find", "query"].iter().any(|verb| name.starts_with(verb));
-            assert!(
-                lists || ["generateClusterDrsPlan", "updateResourceCount"].contains(&name),
-                "check that {name} returns no secret, and allow it here"
-            );
-            assert!(!matches!(command.action, Action::Change(_)), "{name}");
-        }
-        let denied =
-            available(admin(false)).filter(|it| it.name.starts_with("list") && !it.is_open_to(admin(true)));
-        let denied: Vec<_> = denied.filter(|it| !it.is_granting).map(|it| it.name).collect();
-        assert!(denied.is_empty(), "declare {denied:?} with only_reads()");
-    }
-}
+mod tests;

@@ -7,7 +7,7 @@ use corral_model::{
     Write, path,
 };
 use corral_planner::quota::written_by;
-use serde_json::json;
+use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
 use crate::auth::caller::Caller;
@@ -15,7 +15,7 @@ use crate::change::audit;
 use crate::command::summary;
 use crate::command::{self, Action, Command, Kind};
 use crate::context::request::Request;
-use crate::dispatch::available;
+use crate::dispatch::{RESPONSE_FIELDS, available};
 use crate::output::answer::Answer;
 use crate::output::response::{ResponseFormat, respond};
 use crate::parameters::Parameters;
@@ -150,7 +150,14 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
     pairs.retain(|(name, _)| !name.to_lowercase().contains("password"));
     let parameters = Parameters::new(&pairs);
     let sealer = &corral_store::Sealer::new("key");
-    let request = Request { host: None, sealer, world, caller: caller(role), parameters: &parameters };
+    let request = Request {
+        host: None,
+        sealer,
+        world,
+        caller: caller(role),
+        parameters: &parameters,
+        label: command.label(),
+    };
     let mut transaction = Transaction::default();
     let answer = command::check(command, &parameters).and_then(|()| match command.action {
         Action::Read(read) => read(&request),
@@ -171,6 +178,9 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
         }),
         Action::Wait(_) | Action::EmptyList => Ok(Answer::default()),
     });
+    if let Ok(answer) = &answer {
+        check_declared(command, answer);
+    }
     respond(ResponseFormat::Xml, command.name, answer);
     for write in &transaction.writes {
         let node = match write {
@@ -184,12 +194,28 @@ fn run(world: &mut World, role: Role, command: &Command, values: &mut dyn Iterat
     }
 }
 
+/// Panics if a returned object has a field that the command's response type lacks.
+fn check_declared(command: &Command, answer: &Answer) {
+    let declared = RESPONSE_FIELDS.of(command);
+    // With `lbvmips=true`, `listLoadBalancerRuleInstances` wraps its rows, as in CloudStack.
+    for (_, value) in answer.fields().iter().filter(|(key, _)| *key != "lbrulevmidip") {
+        let rows = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+        for name in rows.iter().filter_map(Value::as_object).flat_map(Map::keys) {
+            assert!(
+                declared.iter().any(|it| it.name == *name),
+                "{} returns the undeclared field {name}",
+                command.name
+            );
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use corral_model::{ClusterId, PodId};
     use proptest::prelude::*;
 
-    /// The target asserts that a change has an event.
+    /// The target asserts that a change has an event, and that a response has only declared fields.
     #[test]
     fn every_command_runs_with_only_its_required_parameters() {
         (0..=u8::MAX).for_each(|command| super::fuzz_commands(&[0, command]));
@@ -215,7 +241,14 @@ mod tests {
             let pairs: Vec<_> = form_urlencoded::parse(form.as_bytes()).into_owned().collect();
             let (parameters, sealer) = (&Parameters::new(&pairs), &corral_store::Sealer::new("key"));
             let refusal = |world| {
-                let request = Request { host: None, sealer, world, caller: caller(Role::Admin), parameters };
+                let request = Request {
+                    host: None,
+                    sealer,
+                    world,
+                    caller: caller(Role::Admin),
+                    parameters,
+                    label: command.label(),
+                };
                 plan(&request).err().map(|error| error.text)
             };
             assert_eq!(refusal(&*CLOUD), None, "{name}");

@@ -2,8 +2,8 @@
 //!
 //! [`Api::router`] serves the API. Start reading at `resources/mod.rs`: its tables list every command, and
 //! any other command is rejected. Apart from the counters of failed logins, this crate keeps no state. Every
-//! response is built from the
-//! cluster state in the ensemble, so any process can serve any request.
+//! response is built from the cluster state in the ensemble, so any process can serve any request. The types of the
+//! responses are in `corral-responses`.
 //!
 //! This crate never talks to hypervisors and never decides VM placement.
 
@@ -12,6 +12,7 @@ mod change;
 mod command;
 mod context;
 mod derived_id;
+mod describe;
 mod dispatch;
 mod error;
 mod fuzz;
@@ -19,6 +20,8 @@ mod http;
 mod monitoring;
 mod output;
 mod parameters;
+#[cfg(test)]
+mod reference;
 mod resources;
 mod time;
 

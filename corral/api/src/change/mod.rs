@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use corral_model::{DomainId, JobId, LogEntry, Receipt, Transaction, World, path};
 use corral_planner::quota::{self, Refusal};
-use serde::Serialize;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -59,26 +58,18 @@ enum Planned {
     Stale,
 }
 
-#[derive(Serialize)]
-struct WithId {
-    #[serde(flatten)]
-    job: Answer,
-    id: Uuid,
-}
-
 impl Change {
     /// Builds the transaction and response for a command that is asynchronous in CloudStack but completes
     /// immediately in Corral. The response contains a new job ID. The transaction stores `result` in a znode,
     /// so that clients that poll the job receive it.
     pub(crate) fn with_receipt(
         request: &Request<'_>,
-        command: &str,
         transaction: Transaction,
         result: Answer,
     ) -> Result<Self, ApiError> {
         let (zone, _) = request.zone()?;
         let (id, command, account): (JobId, _, _) =
-            (Uuid::new_v4().into(), command.into(), request.caller.account);
+            (Uuid::new_v4().into(), request.label.command.into(), request.caller.account);
         let receipt = Receipt {
             command,
             account,
@@ -88,12 +79,12 @@ impl Change {
             event: None,
         };
         let transaction = transaction.create(path::receipt(zone, id), &request.protect(receipt));
-        Ok(Self { transaction, answer: Answer::named("jobid", &id) })
+        Ok(Self { transaction, answer: Answer::job(id) })
     }
 
     /// Adds the ID of the created resource to the response, next to the job ID.
     pub(crate) fn with_id(mut self, id: impl Into<Uuid>) -> Self {
-        self.answer = Answer::new(&WithId { job: self.answer, id: id.into() });
+        self.answer.insert("id", id.into().to_string());
         self
     }
 }

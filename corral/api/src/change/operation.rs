@@ -16,12 +16,8 @@ use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::time::now_ms;
 
-/// A change that a user requested.
+/// A change that a user requested. Its command and event type are those of the [`Request`].
 pub(crate) struct Operation {
-    /// The name of the API command.
-    pub(crate) command: &'static str,
-    /// CloudStack's event type, such as `LB.CREATE`.
-    pub(crate) event: &'static str,
     /// CloudStack's type of the changed resource, and the resource's ID.
     pub(crate) resource: (&'static str, Uuid),
     /// The owner of the changed resource.
@@ -70,7 +66,7 @@ impl Operation {
         // The job comes last, so that the controller sees the change before it sees the job.
         let transaction =
             transaction.create(path::receipt(zone, id), &receipt).create(job.znode(zone, id), job);
-        Ok(Change { transaction, answer: Answer::named("jobid", &id) })
+        Ok(Change { transaction, answer: Answer::job(id) })
     }
 
     /// Builds a response with the ID of an asynchronous job that has already succeeded with `result`.
@@ -83,7 +79,7 @@ impl Operation {
         let id: JobId = Uuid::new_v4().into();
         let receipt = self.receipt(request, result.into_fields().into());
         let transaction = transaction.create(path::receipt(request.zone()?.0, id), &receipt);
-        Ok(Change { transaction, answer: Answer::named("jobid", &id) })
+        Ok(Change { transaction, answer: Answer::job(id) })
     }
 
     /// Responds with `answer`, for a command that is synchronous in CloudStack.
@@ -99,14 +95,14 @@ impl Operation {
 
     fn receipt(self, request: &Request<'_>, result: Value) -> Receipt {
         let event = ReceiptEvent {
-            kind: self.event.into(),
+            kind: request.label.event.into(),
             resource_type: self.resource.0.into(),
             resource: self.resource.1,
             owner: self.owner,
             user: request.user_name(),
             description: self.description,
         };
-        let (command, account) = (self.command.into(), request.caller.account);
+        let (command, account) = (request.label.command.into(), request.caller.account);
         Receipt { command, account, at_ms: now_ms(), result, has_job: false, event: Some(event) }
     }
 }

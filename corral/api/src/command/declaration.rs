@@ -4,12 +4,15 @@
 use std::pin::Pin;
 
 use corral_model::Role;
+use corral_responses::Nothing;
+use schemars::JsonSchema;
 
 use super::parameter::Parameter;
+use super::response::ResponseType;
 use super::restriction::Restriction;
 use crate::auth::caller::Caller;
 use crate::change::Change;
-use crate::context::acting::EventType;
+use crate::context::acting::{EventType, Label};
 use crate::context::api::Api;
 use crate::context::request::Request;
 use crate::error::ApiError;
@@ -35,6 +38,7 @@ pub(crate) struct Command {
     /// The parameters that CloudStack defines for the command, but that Corral supports in part or not at all.
     pub(crate) restrictions: &'static [Restriction],
     pub(crate) event: EventType,
+    pub(crate) response: Option<ResponseType>,
 }
 
 /// A read-only handler that responds from the cached cluster state.
@@ -74,6 +78,7 @@ impl Command {
             common: &[],
             restrictions: &[],
             event: EventType { name: "", resource: "" },
+            response: None,
         }
     }
 
@@ -94,6 +99,7 @@ impl Command {
 
     pub(crate) const fn empty_list(name: &'static str) -> Self {
         Self::new(name, "Returns an empty list; Corral has no resources of this kind", Action::EmptyList)
+            .returns::<Nothing>()
     }
 
     pub(crate) const fn takes(mut self, parameters: &'static [Parameter]) -> Self {
@@ -115,6 +121,13 @@ impl Command {
     /// CloudStack's names wherever it has them.
     pub(crate) const fn event(mut self, name: &'static str, resource: &'static str) -> Self {
         self.event = EventType { name, resource };
+        self
+    }
+
+    /// Declares the type of the returned object. For a list it is the type of a row, and for an asynchronous command
+    /// that of the job's result.
+    pub(crate) const fn returns<T: JsonSchema>(mut self) -> Self {
+        self.response = Some(ResponseType::of::<T>());
         self
     }
 
@@ -167,6 +180,16 @@ impl Command {
     /// Declares a command that adds fields to the rows of `list`, and so has its parameters and its role.
     pub(crate) const fn extends(self, list: &Self) -> Self {
         self.takes(list.parameters).shares(list.common).only_for(list.role).only_reads()
+    }
+
+    pub(crate) const fn label(&self) -> Label {
+        Label { command: self.name, event: self.event.name }
+    }
+
+    /// Returns a request whose changes are recorded under this command. Use it for the part of another command's
+    /// work that this command usually does, such as the data volume of a new VM.
+    pub(crate) const fn within<'a>(&self, request: &Request<'a>) -> Request<'a> {
+        Request { label: self.label(), ..*request }
     }
 
     pub(crate) fn all_parameters(&self) -> impl Iterator<Item = &'static Parameter> {

@@ -4,6 +4,7 @@ mod check;
 mod declaration;
 pub(crate) mod discovery;
 mod parameter;
+mod response;
 mod restriction;
 pub(crate) mod retry;
 pub(crate) mod summary;

@@ -104,8 +104,13 @@ impl Parameter {
         self
     }
 
+    /// Returns whether the parameter is declared with [`never`](Self::never).
+    pub(crate) const fn matches_nothing(&self) -> bool {
+        matches!(self.rows, Rows::NoneHas)
+    }
+
     pub(crate) fn description(&self) -> Option<&'static str> {
-        if matches!(self.rows, Rows::NoneHas) {
+        if self.matches_nothing() {
             return Some("Corral has nothing of this kind, so any value gives an empty list");
         }
         self.description.or_else(|| COMMON_DESCRIPTIONS.get(self.name).copied())

@@ -11,7 +11,7 @@ use crate::context::acting::Acting;
 use crate::parameters::Parameters;
 
 /// The text parameters that never hold a secret.
-const HARMLESS: &[&str] = &[
+pub(crate) const HARMLESS: &[&str] = &[
     "account",
     "action",
     "allocationstate",
@@ -66,33 +66,5 @@ fn is_safe(parameter: &Parameter, value: &str, parameters: &Parameters) -> bool 
                 && value.bytes().all(|byte| byte.is_ascii_alphanumeric() || b".+-".contains(&byte))
         }
         _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use corral_model::{DomainId, Role};
-
-    use super::*;
-    use crate::resources::TABLES;
-
-    #[test]
-    fn no_command_shows_a_parameter_that_can_hold_a_secret() {
-        let id = Uuid::nil();
-        let caller = Caller {
-            user: id.into(),
-            account: id.into(),
-            domain: DomainId::ROOT,
-            role: Role::Admin,
-            is_read_only: false,
-        };
-        for command in TABLES.iter().copied().flatten() {
-            let value = |name| if name == "name" { "settings.reader.password" } else { "s3cret" };
-            let pairs = command.all_parameters().map(|it| (it.name.into(), value(it.name).into()));
-            let acting = acting(command, caller, &Parameters::new(&pairs.collect::<Vec<_>>()));
-            for shown in acting.details.iter().filter_map(|detail| detail.strip_suffix("=s3cret")) {
-                assert!(HARMLESS.contains(&shown), "{} shows {shown}", command.name);
-            }
-        }
     }
 }

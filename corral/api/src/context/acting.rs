@@ -28,3 +28,11 @@ pub(crate) struct Acting {
     /// Whether the command has planned a change.
     pub(crate) has_planned: AtomicBool,
 }
+
+/// The names under which a change's receipt is stored. Both are empty for a command that only reads.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Label {
+    pub(crate) command: &'static str,
+    /// CloudStack's event type, such as `LB.CREATE`.
+    pub(crate) event: &'static str,
+}

@@ -196,3 +196,7 @@ impl<'a> Request<'a> {
         Ok(network)
     }
 }
+
+pub(crate) fn find_security_group(world: &World, id: SecurityGroupId) -> Option<&Versioned<SecurityGroup>> {
+    NetworkView::shared(world)?.entry?.groups.get(&id)
+}

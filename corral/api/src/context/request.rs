@@ -8,6 +8,7 @@ use corral_store::Sealer;
 use uuid::Uuid;
 
 use crate::auth::caller::{Caller, is_within};
+use crate::context::acting::Label;
 use crate::context::api::Api;
 use crate::error::ApiError;
 use crate::parameters::Parameters;
@@ -21,11 +22,25 @@ pub(crate) struct Request<'a> {
     pub(crate) world: &'a World,
     pub(crate) caller: Caller,
     pub(crate) parameters: &'a Parameters,
+    pub(crate) label: Label,
 }
 
 impl<'a> Request<'a> {
     pub(crate) fn new(api: &'a Api, world: &'a World, caller: Caller, parameters: &'a Parameters) -> Self {
-        Self { host: api.host, sealer: api.store.sealer(), world, caller, parameters }
+        let label = api.acting.as_ref().map(|it| Label { command: it.command, event: it.event.name });
+        Self {
+            host: api.host,
+            sealer: api.store.sealer(),
+            world,
+            caller,
+            parameters,
+            label: label.unwrap_or_default(),
+        }
+    }
+
+    /// Returns the request with another event type than the one that its command declares.
+    pub(crate) const fn with_event(&self, event: &'static str) -> Self {
+        Self { label: Label { event, ..self.label }, ..*self }
     }
 
     pub(crate) fn zone(&self) -> Result<(ZoneId, &'a Zone), ApiError> {

@@ -8,8 +8,8 @@ use corral_model::settings::LOGIN_SESSION_TIMEOUT;
 use corral_model::{
     DomainId, PasswordHash, Scope, Session, Transaction, User, UserId, Versioned, World, path,
 };
+use corral_responses as responses;
 use corral_store::{hash_session, hash_token};
-use serde::Serialize;
 use tokio::sync::{Mutex, Semaphore};
 use tracing::warn;
 
@@ -210,7 +210,7 @@ impl Api {
             let transaction = Transaction::default().set(path::user(id), known, &user);
             let event = audit::of_session(world, id, "USER.LOGIN", "logged in", now_ms());
             let transaction = audit::with_events(world, transaction, event);
-            Ok(Change { transaction, answer: Answer::new(&LoginAnswer::new(world, caller, &user, &session)) })
+            Ok(Change { transaction, answer: Answer::new(&describe_login(world, caller, &user, &session)) })
         };
         let answer = self.change(plan).await?;
         Ok((session, answer))
@@ -240,37 +240,19 @@ fn refusal() -> ApiError {
     ApiError::denied("Failed to authenticate user; check the user name, domain and password")
 }
 
-/// The response to `login`. As in CloudStack, every field except `timeout` is a string.
-#[derive(Serialize)]
-struct LoginAnswer {
-    username: String,
-    userid: UserId,
-    firstname: String,
-    lastname: String,
-    account: String,
-    domainid: DomainId,
-    #[serde(rename = "type")]
-    kind: String,
-    registered: &'static str,
-    sessionkey: String,
-    timeout: i64,
-}
-
-impl LoginAnswer {
-    fn new(world: &World, caller: Caller, user: &User, session: &Session) -> Self {
-        let account = world.accounts.get(&caller.account).map(|account| account.name.clone());
-        Self {
-            username: user.name.clone(),
-            userid: caller.user,
-            firstname: user.first_name.clone(),
-            lastname: user.last_name.clone(),
-            account: account.unwrap_or_default(),
-            domainid: caller.domain,
-            kind: role_number(caller.role).to_string(),
-            registered: "false",
-            sessionkey: session.key.clone(),
-            timeout: lifetime_seconds(world, caller.user),
-        }
+fn describe_login(world: &World, caller: Caller, user: &User, session: &Session) -> responses::Login {
+    let account = world.accounts.get(&caller.account).map(|account| account.name.clone());
+    responses::Login {
+        username: user.name.clone(),
+        userid: caller.user.to_string(),
+        firstname: user.first_name.clone(),
+        lastname: user.last_name.clone(),
+        account: account.unwrap_or_default(),
+        domainid: caller.domain.to_string(),
+        kind: role_number(caller.role).to_string(),
+        registered: "false".into(),
+        sessionkey: session.key.clone(),
+        timeout: lifetime_seconds(world, caller.user),
     }
 }
 

@@ -1,9 +1,11 @@
 //! The response to an API command, before it is encoded as JSON or XML.
 //!
-//! Each resource declares its responses as structs whose fields have CloudStack's names. Clients see the
+//! `corral-responses` declares the responses as structs whose fields have CloudStack's names. Clients see the
 //! fields in declaration order. Unknown values are omitted, because clients would treat a `null` as a real
 //! value.
 
+use corral_model::JobId;
+use corral_responses::{QueuedJob, Success};
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -28,7 +30,12 @@ impl Answer {
     }
 
     pub(crate) fn success() -> Self {
-        Self::named("success", &true)
+        Self::new(&Success { success: true })
+    }
+
+    /// Creates the response of an asynchronous command.
+    pub(crate) fn job(id: JobId) -> Self {
+        Self::new(&QueuedJob { jobid: id.to_string(), id: None })
     }
 
     /// Creates one page of a list. `count` is the total number of rows on all pages.
@@ -55,7 +62,7 @@ impl Answer {
         self.0.get(name).unwrap_or(&Value::Null)
     }
 
-    /// Adds a field that only some callers see.
+    /// Sets a field. A new field comes last.
     pub(crate) fn insert(&mut self, name: &str, value: impl Into<Value>) {
         self.0.insert(name.into(), value.into());
     }
@@ -80,7 +87,6 @@ fn serialize(value: &impl Serialize) -> Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::output::fields::Settings;
 
     #[test]
     fn flattened_json_field_overwrites_an_earlier_field_with_the_same_name_and_keeps_its_position() {
@@ -89,9 +95,9 @@ mod tests {
             bits: u8,
             name: &'static str,
             #[serde(flatten)]
-            settings: Settings,
+            settings: Map<String, Value>,
         }
-        let settings = [("added".into(), true.into()), ("bits".into(), 32.into())].into();
+        let settings = [("added".into(), true.into()), ("bits".into(), 32.into())].into_iter().collect();
         let answer = Answer::new(&Example { bits: 64, name: "a", settings });
         assert_eq!(serde_json::to_string(&answer).unwrap(), r#"{"bits":32,"name":"a","added":true}"#);
     }

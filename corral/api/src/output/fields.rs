@@ -1,39 +1,8 @@
-//! Groups of fields shared by the responses of several resources.
+//! The values of fields that the responses of several resources have.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
-use corral_model::{AccountId, DomainId, World};
-use serde::Serialize;
-
-/// The type of a response field that is a list in CloudStack but is always empty in Corral. It serializes as
-/// an empty array.
-pub(crate) type EmptyList = [(); 0];
-
-/// Extra API response fields that are stored with a resource, keyed by field name. They are appended to the
-/// resource's standard response fields, and override any field of the same name.
-pub(crate) type Settings = BTreeMap<String, serde_json::Value>;
-
-/// The account that owns a resource.
-#[derive(Serialize)]
-pub(crate) struct Owner {
-    account: String,
-    domainid: DomainId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    domain: Option<String>,
-    domainpath: String,
-}
-
-impl Owner {
-    pub(crate) fn new(world: &World, id: AccountId) -> Option<Self> {
-        let account = world.accounts.get(&id)?;
-        Some(Self {
-            account: account.name.clone(),
-            domainid: account.domain,
-            domain: domain_name(world, account.domain),
-            domainpath: domain_path(world, account.domain),
-        })
-    }
-}
+use corral_model::{DomainId, World};
 
 pub(crate) fn domain_name(world: &World, id: DomainId) -> Option<String> {
     Some(world.domains.get(&id)?.name.clone())

@@ -3,7 +3,6 @@
 pub(crate) mod answer;
 pub(crate) mod fields;
 pub(crate) mod host_names;
-pub(crate) mod quota_fields;
 pub(crate) mod redaction;
 pub(crate) mod response;
 pub(crate) mod rows;

@@ -6,15 +6,14 @@ use std::io;
 use axum::body::Body;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
+use corral_responses as responses;
 use quick_xml::Writer;
 use quick_xml::escape::escape;
 use quick_xml::events::{BytesDecl, BytesText, Event};
-use serde::Serialize;
 use serde_json::{Map, Value};
 
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::EmptyList;
 use crate::parameters::Parameters;
 
 /// The response format that a client requested.
@@ -38,15 +37,6 @@ impl ResponseFormat {
 /// reject responses with very long headers.
 const DESCRIPTION_MAX: usize = 2048;
 
-#[derive(Serialize)]
-struct ErrorAnswer {
-    #[serde(rename = "uuidList")]
-    uuid_list: EmptyList,
-    errorcode: u16,
-    cserrorcode: u16,
-    errortext: String,
-}
-
 /// Returns the name of the response's root element or key.
 fn root(command: &str, error: Option<&ApiError>) -> String {
     // Use only alphanumeric command names here. Anything else could inject a script that a browser would run.
@@ -67,8 +57,8 @@ pub(crate) fn respond(form: ResponseFormat, command: &str, result: Result<Answer
     let status = result.as_ref().err().map_or(200, |error| error.code);
     let text = result.as_ref().err().map(|error| error.text.clone());
     let fields = result.unwrap_or_else(|error| {
-        Answer::new(&ErrorAnswer {
-            uuid_list: [],
+        Answer::new(&responses::ErrorResponse {
+            uuid_list: Vec::new(),
             errorcode: error.code,
             cserrorcode: error.cs_error_code(),
             errortext: error.text,

@@ -5,7 +5,6 @@ use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
 use corral_model::{Cidr, Ports, Traffic, Transport};
-use serde::Serialize;
 
 use crate::error::ApiError;
 use crate::parameters::Parameters;
@@ -183,41 +182,8 @@ pub(crate) fn dns_suffix(parameters: &Parameters) -> Result<Option<String>, ApiE
     }
 }
 
-/// The protocol and ports of a filtering rule in a response.
-#[derive(Serialize)]
-pub(crate) struct TrafficAnswer {
-    protocol: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    startport: Option<u16>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    endport: Option<u16>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    icmptype: Option<i16>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    icmpcode: Option<i16>,
-}
-
-impl From<Traffic> for TrafficAnswer {
-    fn from(traffic: Traffic) -> Self {
-        let all = Self { protocol: "all", startport: None, endport: None, icmptype: None, icmpcode: None };
-        let or_any = |value: Option<u8>| Some(value.map_or(-1, i16::from));
-        match traffic {
-            Traffic::All => all,
-            Traffic::Ports { transport, ports } => Self {
-                protocol: transport_name(transport),
-                startport: ports.map(|ports| ports.first),
-                endport: ports.map(|ports| ports.last),
-                ..all
-            },
-            Traffic::Icmp { kind, code } => {
-                Self { protocol: "icmp", icmptype: or_any(kind), icmpcode: or_any(code), ..all }
-            }
-        }
-    }
-}
-
 /// Describes a protocol and its ports for an event or an error, as in `tcp 80-81`.
-pub(crate) fn describe(traffic: Traffic) -> String {
+pub(crate) fn describe_traffic(traffic: Traffic) -> String {
     match traffic {
         Traffic::All => "all protocols".into(),
         Traffic::Ports { transport, ports: None } => format!("all {} ports", transport_name(transport)),

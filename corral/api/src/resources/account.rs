@@ -1,17 +1,17 @@
 //! Accounts, which own all other resources.
 
 use corral_model::{
-    AccessState, Account, AccountId, DomainId, PasswordHash, Role, Transaction, Versioned, VmCommand,
-    VmState, World, path,
+    AccessState, Account, AccountId, PasswordHash, Role, Transaction, Versioned, VmCommand, VmState, World,
+    path,
 };
 use corral_planner::quota::{Holder, Usage};
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::domain;
 use super::role::{ROLES, role_id, role_name, role_number};
 use super::user;
-use super::user::{UserAnswer, state_name};
+use super::user::{describe_user, state_name};
 use crate::auth::caller::Caller;
 use crate::auth::password;
 use crate::change::Change;
@@ -19,10 +19,10 @@ use crate::command::{Command, HandlerFuture, PAGE, Unsupported, flag, id, number
 use crate::context::api::Api;
 use crate::context::networks::{NetworkView, is_held, security_groups};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::fields::{domain_name, domain_path};
-use crate::output::quota_fields::quota_fields;
 use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::time::{now_ms, time};
@@ -40,7 +40,8 @@ pub(super) const COMMANDS: &[Command] = &[
             flag("isrecursive"),
             flag("listall"),
         ])
-        .shares(&[PAGE]),
+        .shares(&[PAGE])
+        .returns::<responses::Account>(),
     Command::wait("createAccount", "Creates an account and its first user", create)
         .takes(&[
             text("username").required(),
@@ -56,15 +57,18 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .only_for(Role::DomainAdmin)
         .restricts(&[Unsupported(&["accountdetails", "accountid", "networkdomain", "userid"])])
-        .event("ACCOUNT.CREATE", "Account"),
+        .event("ACCOUNT.CREATE", "Account")
+        .returns::<responses::Account>(),
     Command::change("enableAccount", "Enables an account so that its users can log in again", enable)
         .takes(&[id("id"), text("account"), id("domainid")])
         .only_for(Role::DomainAdmin)
-        .event("ACCOUNT.ENABLE", "Account"),
+        .event("ACCOUNT.ENABLE", "Account")
+        .returns::<responses::Account>(),
     Command::change("lockAccount", "Locks an account's users out; its VMs keep running", lock)
         .takes(&[id("id"), text("account"), id("domainid")])
         .only_for(Role::DomainAdmin)
-        .event("ACCOUNT.DISABLE", "Account"),
+        .event("ACCOUNT.DISABLE", "Account")
+        .returns::<responses::Account>(),
     Command::change(
         "disableAccount",
         "Locks an account's users out; with lock=false, also stops the account's VMs",
@@ -78,7 +82,8 @@ pub(super) const COMMANDS: &[Command] = &[
     ])
     .only_for(Role::DomainAdmin)
     .asynchronous()
-    .event("ACCOUNT.DISABLE", "Account"),
+    .event("ACCOUNT.DISABLE", "Account")
+    .returns::<responses::Account>(),
     Command::change(
         "deleteAccount",
         "Deletes an account together with its users; the account must own no resources",
@@ -87,7 +92,8 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[id("id").required()])
     .only_for(Role::DomainAdmin)
     .asynchronous()
-    .event("ACCOUNT.DELETE", "Account"),
+    .event("ACCOUNT.DELETE", "Account")
+    .returns::<responses::Success>(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -95,7 +101,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut accounts: Vec<_> = world.accounts.iter().filter(|(id, _)| owners.include(**id)).collect();
     accounts.sort_by_key(|(id, account)| (account.created_ms, **id));
     let usage = Usage::new(world, now_ms());
-    let rows = accounts.into_iter().map(|(id, account)| AccountAnswer::new(world, &usage, *id, account));
+    let rows = accounts.into_iter().map(|(id, account)| describe_account(world, &usage, *id, account));
     let mut rows = to_rows(rows);
     keep(&mut rows, request.parameters, &["accounttype", "state"])?;
     filtered("account", rows, request.parameters)
@@ -157,8 +163,8 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
         .create(path::user(first_id), &first);
     // The new account is not in the cached cluster state yet, but the response for its first user needs it.
     let with_both = with_account(world, id, &account);
-    let user = vec![UserAnswer::new(&with_both, first_id, &first)];
-    let answer = AccountAnswer { user, ..AccountAnswer::new(&with_both, &Usage::default(), id, &account) };
+    let user = vec![describe_user(&with_both, first_id, &first)];
+    let answer = responses::Account { user, ..describe_account(&with_both, &Usage::default(), id, &account) };
     Ok(Change { transaction, answer: Answer::named("account", &answer) })
 }
 
@@ -199,7 +205,7 @@ fn set_access_state(
     let (id, known) = target_account(request)?;
     let account = Account { standing, ..known.record.clone() };
     let transaction = Transaction::default().set(path::account(id), known, &account);
-    let answer = AccountAnswer::new(request.world, &Usage::new(request.world, now_ms()), id, &account);
+    let answer = describe_account(request.world, &Usage::new(request.world, now_ms()), id, &account);
     Ok((id, transaction, Answer::named("account", &answer)))
 }
 
@@ -223,7 +229,7 @@ fn disable(request: &Request<'_>) -> Result<Change, ApiError> {
     for (&vm, _) in own.filter(|(id, _)| !locks && runs(VmState::of(world, **id))) {
         (_, transaction) = request.add_job(transaction, vm, &VmCommand::Stop { forced: false }, now_ms())?;
     }
-    Change::with_receipt(request, "disableAccount", transaction, answer)
+    Change::with_receipt(request, transaction, answer)
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -268,58 +274,30 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let transaction = users.fold(transaction, |all, (id, user)| {
         all.delete(path::user(*id)).delete(path::catalog_name("users", known.domain, &user.name))
     });
-    Change::with_receipt(request, "deleteAccount", transaction, Answer::success())
+    Change::with_receipt(request, transaction, Answer::success())
 }
 
-#[derive(Serialize)]
-struct AccountAnswer {
-    id: AccountId,
-    name: String,
-    accounttype: u8,
-    roletype: &'static str,
-    roleid: String,
-    rolename: &'static str,
-    state: &'static str,
-    domainid: DomainId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    domain: Option<String>,
-    domainpath: String,
-    created: String,
-    user: Vec<UserAnswer>,
-    #[serde(flatten)]
-    quota: Answer,
-    /// Replaces the quota's field, which leaves out destroyed VMs.
-    vmtotal: usize,
-    vmrunning: usize,
-    vmstopped: usize,
-    isdefault: bool,
-}
-
-impl AccountAnswer {
-    fn new(world: &World, usage: &Usage, id: AccountId, account: &Account) -> Self {
-        let vms =
-            || world.vms.iter().filter(|(_, entry)| entry.spec.as_ref().is_some_and(|vm| vm.account == id));
-        let total = vms().count();
-        let running = vms().filter(|(id, _)| VmState::of(world, **id) == VmState::Running).count();
-        let users = world.users.iter().filter(|(_, user)| user.account == id);
-        Self {
-            id,
-            name: account.name.clone(),
-            accounttype: role_number(account.role),
-            roletype: role_name(account.role, false),
-            roleid: role_id(account.role, account.is_read_only),
-            rolename: role_name(account.role, account.is_read_only),
-            state: state_name(account.standing),
-            domainid: account.domain,
-            domain: domain_name(world, account.domain),
-            domainpath: domain_path(world, account.domain),
-            created: time(account.created_ms),
-            user: users.map(|(id, user)| UserAnswer::new(world, *id, user)).collect(),
-            quota: quota_fields(world, usage, Holder::Account(id)),
-            vmtotal: total,
-            vmrunning: running,
-            vmstopped: total - running,
-            isdefault: false,
-        }
+fn describe_account(world: &World, usage: &Usage, id: AccountId, account: &Account) -> responses::Account {
+    let vms = || world.vms.iter().filter(|(_, entry)| entry.spec.as_ref().is_some_and(|vm| vm.account == id));
+    let total = vms().count();
+    let running = vms().filter(|(id, _)| VmState::of(world, **id) == VmState::Running).count();
+    let users = world.users.iter().filter(|(_, user)| user.account == id);
+    responses::Account {
+        id: id.to_string(),
+        name: account.name.clone(),
+        accounttype: role_number(account.role),
+        roletype: role_name(account.role, false).into(),
+        roleid: role_id(account.role, account.is_read_only),
+        rolename: role_name(account.role, account.is_read_only).into(),
+        state: state_name(account.standing).into(),
+        domainid: account.domain.to_string(),
+        domain: domain_name(world, account.domain),
+        domainpath: domain_path(world, account.domain),
+        created: time(account.created_ms),
+        user: users.map(|(id, user)| describe_user(world, *id, user)).collect(),
+        quotas: describe::quotas(world, usage, Holder::Account(id), |_| total),
+        vmrunning: running,
+        vmstopped: total - running,
+        isdefault: false,
     }
 }

@@ -6,7 +6,7 @@ use corral_model::{
     Alert, AlertEvent, AlertId, AlertSeverity, PodId, Resource as _, Role, Transaction, Versioned,
 };
 use corral_planner::controller::alerts::{MANUAL, Outbox, type_name};
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use crate::change::Change;
@@ -35,21 +35,25 @@ pub(super) const COMMANDS: &[Command] = &[
     })
     .takes(FILTERS)
     .shares(&[PAGE])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .returns::<responses::Alert>(),
     Command::read("listAlertHistory", "Lists alerts, including cleared and archived ones", |request| {
         alerts(request, |alert| !alert.is_deleted)
     })
     .takes(FILTERS)
     .shares(&[PAGE])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .returns::<responses::Alert>(),
     Command::change("archiveAlerts", "Hides alerts from listAlerts", archive)
         .takes(SELECTION)
         .only_for(Role::Admin)
-        .event("ALERT.ARCHIVE", ""),
+        .event("ALERT.ARCHIVE", "")
+        .returns::<responses::Success>(),
     Command::change("deleteAlerts", "Deletes alerts", delete)
         .takes(SELECTION)
         .only_for(Role::Admin)
-        .event("ALERT.DELETE", ""),
+        .event("ALERT.DELETE", "")
+        .returns::<responses::Success>(),
     Command::change(
         "generateAlert",
         "Raises an alert, which lasts for a day or until it is archived",
@@ -64,7 +68,8 @@ pub(super) const COMMANDS: &[Command] = &[
     ])
     .asynchronous()
     .only_for(Role::Admin)
-    .event("ALERT.GENERATE", ""),
+    .event("ALERT.GENERATE", "")
+    .returns::<responses::Success>(),
 ];
 
 /// Returns whether an alert matches the `type` parameter, which may be CloudStack's number or name, or Corral's kind.
@@ -88,7 +93,7 @@ fn alerts(request: &Request<'_>, is_listed: fn(&Alert) -> bool) -> Result<Answer
     });
     let mut found: Vec<_> = found.collect();
     found.sort_unstable_by_key(|&(id, alert)| Reverse((alert.raised_ms, id)));
-    Ok(Page::from_parameters(parameters)?.render("alert", found, |(id, alert)| AlertAnswer::new(id, alert)))
+    Ok(Page::from_parameters(parameters)?.render("alert", found, |(id, alert)| describe_alert(id, alert)))
 }
 
 /// Returns the alerts that the parameters of `archiveAlerts` or `deleteAlerts` select.
@@ -169,12 +174,7 @@ fn generate(request: &Request<'_>) -> Result<Change, ApiError> {
     let description = parameters.long_text("description", DESCRIPTION_MAX)?.unwrap_or_default();
     let (id, alert) = (Uuid::new_v4().into(), manual(code, name, description));
     let announced = Outbox::new(world, zone, alert.raised_ms).announce(AlertEvent::Raised, id, &alert);
-    Change::with_receipt(
-        request,
-        "generateAlert",
-        announced.create(Alert::path(zone, id), &alert),
-        Answer::success(),
-    )
+    Change::with_receipt(request, announced.create(Alert::path(zone, id), &alert), Answer::success())
 }
 
 /// Returns an alert that an administrator has asked for.
@@ -194,49 +194,25 @@ pub(super) fn manual(code: i16, name: &str, summary: &str) -> Alert {
     }
 }
 
-/// An alert. The fields after `sent` are Corral's own.
-#[derive(Serialize)]
-struct AlertAnswer<'a> {
-    id: AlertId,
-    #[serde(rename = "type")]
-    code: i16,
-    name: &'a str,
-    description: String,
-    sent: String,
-    kind: &'a str,
-    severity: &'static str,
-    state: &'static str,
-    summary: &'a str,
-    #[serde(skip_serializing_if = "str::is_empty")]
-    advice: &'a str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    resourcetype: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    resourceid: Option<Uuid>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cleared: Option<String>,
-}
-
-impl<'a> AlertAnswer<'a> {
-    fn new(id: AlertId, alert: &'a Alert) -> Self {
-        Self {
-            id,
-            code: alert.code,
-            name: &alert.name,
-            description: format!("{} {}", alert.summary, alert.advice).trim_end().into(),
-            sent: time(alert.raised_ms),
-            kind: &alert.kind,
-            severity: alert.severity.name(),
-            state: match (alert.is_active(), alert.is_archived) {
-                (false, _) => "Cleared",
-                (true, true) => "Archived",
-                (true, false) => "Active",
-            },
-            summary: &alert.summary,
-            advice: &alert.advice,
-            resourcetype: alert.resource.as_ref().map(|resource| resource.kind()),
-            resourceid: alert.resource.as_ref().map(|resource| resource.uuid()),
-            cleared: alert.cleared_ms.map(time),
+fn describe_alert(id: AlertId, alert: &Alert) -> responses::Alert {
+    responses::Alert {
+        id: id.to_string(),
+        code: alert.code,
+        name: alert.name.clone(),
+        description: format!("{} {}", alert.summary, alert.advice).trim_end().into(),
+        sent: time(alert.raised_ms),
+        kind: alert.kind.clone(),
+        severity: alert.severity.name().into(),
+        state: match (alert.is_active(), alert.is_archived) {
+            (false, _) => "Cleared",
+            (true, true) => "Archived",
+            (true, false) => "Active",
         }
+        .into(),
+        summary: alert.summary.clone(),
+        advice: alert.advice.clone(),
+        resourcetype: alert.resource.as_ref().map(|resource| resource.kind().into()),
+        resourceid: alert.resource.as_ref().map(|resource| resource.uuid().to_string()),
+        cleared: alert.cleared_ms.map(time),
     }
 }

@@ -3,11 +3,11 @@
 use std::cmp::Reverse;
 
 use corral_model::{
-    AlertEvent, AlertId, Delivery, DeliveryId, DeliveryState, Resource as _, Role, Transaction, Webhook,
-    WebhookId, World,
+    AlertEvent, Delivery, DeliveryId, DeliveryState, Resource as _, Role, Transaction, Webhook, WebhookId,
+    World,
 };
 use corral_planner::controller::alerts::{Outbox, next_attempt_ms};
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::alert::manual;
@@ -40,19 +40,23 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .serialized()
         .only_for(Role::Admin)
-        .event("ALERT.WEBHOOK.CREATE", "AlertWebhook"),
+        .event("ALERT.WEBHOOK.CREATE", "AlertWebhook")
+        .returns::<responses::AlertWebhook>(),
     Command::read("listAlertWebhooks", "Lists the webhooks that receive alerts", webhooks)
         .takes(&[id("id"), text("name")])
         .shares(&[PAGE])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .returns::<responses::AlertWebhook>(),
     Command::change("deleteAlertWebhook", "Removes a webhook and its waiting messages", delete)
         .takes(&[id("id").required()])
         .only_for(Role::Admin)
-        .event("ALERT.WEBHOOK.DELETE", "AlertWebhook"),
+        .event("ALERT.WEBHOOK.DELETE", "AlertWebhook")
+        .returns::<responses::Success>(),
     Command::change("testAlertWebhook", "Queues a test message for a webhook", test)
         .takes(&[id("id").required()])
         .only_for(Role::Admin)
-        .event("ALERT.WEBHOOK.TEST", "AlertWebhook"),
+        .event("ALERT.WEBHOOK.TEST", "AlertWebhook")
+        .returns::<responses::AlertDelivery>(),
     Command::read("listAlertDeliveries", "Lists the waiting and recent messages to webhooks", deliveries)
         .takes(&[
             id("id"),
@@ -60,7 +64,8 @@ pub(super) const COMMANDS: &[Command] = &[
             text("state"),
         ])
         .shares(&[PAGE])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .returns::<responses::AlertDelivery>(),
 ];
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -99,14 +104,14 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     Ok(Change {
         transaction: Transaction::default().put(Webhook::path(zone, id), known, &webhook),
-        answer: Answer::named("webhook", &WebhookAnswer::new(world, id, &webhook)),
+        answer: Answer::named("webhook", &describe_webhook(world, id, &webhook)),
     })
 }
 
 fn webhooks(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut all: Vec<_> = request.world.webhooks.specs().collect();
     all.sort_unstable_by_key(|&(_, webhook)| &webhook.name);
-    let rows = to_rows(all.into_iter().map(|(id, webhook)| WebhookAnswer::new(request.world, id, webhook)));
+    let rows = to_rows(all.into_iter().map(|(id, webhook)| describe_webhook(request.world, id, webhook)));
     filtered("webhook", rows, request.parameters)
 }
 
@@ -148,74 +153,37 @@ fn deliveries(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut found: Vec<_> = found.collect();
     found.sort_unstable_by_key(|&(id, delivery, _)| Reverse((delivery.sequence, id)));
     let page = Page::from_parameters(parameters)?;
-    Ok(page.render("delivery", found, |(id, delivery, webhook)| DeliveryAnswer::new(id, delivery, webhook)))
+    Ok(page.render("delivery", found, |(id, delivery, webhook)| describe_delivery(id, delivery, webhook)))
 }
 
-#[derive(Serialize)]
-struct WebhookAnswer<'a> {
-    id: WebhookId,
-    name: &'a str,
-    origin: &'a str,
-    created: String,
-    /// The number of messages that are waiting.
-    pending: usize,
-    /// The number of messages that were given up in the last day.
-    failed: usize,
-    /// The error of the latest attempt, if that attempt failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<&'a str>,
-}
-
-impl<'a> WebhookAnswer<'a> {
-    fn new(world: &'a World, id: WebhookId, webhook: &'a Webhook) -> Self {
-        let own = || world.deliveries.values().filter(move |delivery| delivery.webhook == id);
-        let count = |state| own().filter(|delivery| delivery.state == state).count();
-        let latest = own().max_by_key(|delivery| delivery.attempted_ms);
-        Self {
-            id,
-            name: &webhook.name,
-            origin: &webhook.origin,
-            created: time(webhook.created_ms),
-            pending: count(DeliveryState::Pending),
-            failed: count(DeliveryState::Failed),
-            error: latest.and_then(|delivery| Some(delivery.failure.as_ref()?.text.as_str())),
-        }
+fn describe_webhook(world: &World, id: WebhookId, webhook: &Webhook) -> responses::AlertWebhook {
+    let own = || world.deliveries.values().filter(move |delivery| delivery.webhook == id);
+    let count = |state| own().filter(|delivery| delivery.state == state).count();
+    let latest = own().max_by_key(|delivery| delivery.attempted_ms);
+    responses::AlertWebhook {
+        id: id.to_string(),
+        name: webhook.name.clone(),
+        origin: webhook.origin.clone(),
+        created: time(webhook.created_ms),
+        pending: count(DeliveryState::Pending),
+        failed: count(DeliveryState::Failed),
+        error: latest.and_then(|delivery| Some(delivery.failure.as_ref()?.text.clone())),
     }
 }
 
-#[derive(Serialize)]
-struct DeliveryAnswer<'a> {
-    id: DeliveryId,
-    webhookid: WebhookId,
-    webhookname: &'a str,
-    event: &'static str,
-    alertid: AlertId,
-    kind: &'a str,
-    created: String,
-    state: &'static str,
-    attempts: u32,
-    /// The time of the next attempt, after one has failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    retry: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    error: Option<&'a str>,
-}
-
-impl<'a> DeliveryAnswer<'a> {
-    fn new(id: DeliveryId, delivery: &'a Delivery, webhook: &'a Webhook) -> Self {
-        let is_retried = delivery.state == DeliveryState::Pending && delivery.attempts > 0;
-        Self {
-            id,
-            webhookid: delivery.webhook,
-            webhookname: &webhook.name,
-            event: delivery.event.name(),
-            alertid: delivery.alert_id,
-            kind: &delivery.alert.kind,
-            created: time(delivery.created_ms),
-            state: state_name(delivery.state),
-            attempts: delivery.attempts,
-            retry: is_retried.then(|| time(next_attempt_ms(delivery))),
-            error: delivery.failure.as_ref().map(|failure| failure.text.as_str()),
-        }
+fn describe_delivery(id: DeliveryId, delivery: &Delivery, webhook: &Webhook) -> responses::AlertDelivery {
+    let is_retried = delivery.state == DeliveryState::Pending && delivery.attempts > 0;
+    responses::AlertDelivery {
+        id: id.to_string(),
+        webhookid: delivery.webhook.to_string(),
+        webhookname: webhook.name.clone(),
+        event: delivery.event.name().into(),
+        alertid: delivery.alert_id.to_string(),
+        kind: delivery.alert.kind.clone(),
+        created: time(delivery.created_ms),
+        state: state_name(delivery.state).into(),
+        attempts: delivery.attempts,
+        retry: is_retried.then(|| time(next_attempt_ms(delivery))),
+        error: delivery.failure.as_ref().map(|failure| failure.text.clone()),
     }
 }

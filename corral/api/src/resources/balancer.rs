@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use corral_model::{
-    AccountId, Algorithm, Balancer, BalancerProtocol, Lease, NetworkId, NetworkSpec, PublicAddressId, Rule,
-    RuleAction, RuleId, Transaction, VmId, VmState, World, ZoneId,
+    AccountId, Algorithm, Balancer, BalancerProtocol, Lease, NetworkSpec, Rule, RuleAction, RuleId,
+    Transaction, VmId, VmState, World,
 };
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::rule::{ACTIVE, Address, Found, new_rule, public_ip};
-use super::tag::TagAnswer;
-use super::vm::VmAnswer;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{
@@ -20,9 +18,9 @@ use crate::command::{
 };
 use crate::context::networks::{NetworkView, address_in, has_overlay};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Owner;
 use crate::output::rows::{Page, filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::parameters::addressing::{self, join_ranges, required_port};
@@ -63,7 +61,8 @@ pub(super) const COMMANDS: &[Command] = &[
             id("zoneid"),
             flag("fordisplay").always("true"),
         ])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::LoadBalancer>(),
     Command::change("createLoadBalancerRule", "Creates a load balancer on a public address", create)
         .takes(&[
             text("name").required(),
@@ -82,7 +81,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .serialized()
         .asynchronous()
         .restricts(&[Fixed(&["fordisplay"], "true")])
-        .event("LB.CREATE", "LoadBalancerRule"),
+        .event("LB.CREATE", "LoadBalancerRule")
+        .returns::<responses::LoadBalancer>(),
     Command::change("updateLoadBalancerRule", "Changes the settings of a load balancer", update)
         .takes(&[
             id("id").required(),
@@ -95,22 +95,26 @@ pub(super) const COMMANDS: &[Command] = &[
         .serialized()
         .asynchronous()
         .restricts(&[Unsupported(&["customid"]), Fixed(&["fordisplay"], "true")])
-        .event("LB.UPDATE", "LoadBalancerRule"),
+        .event("LB.UPDATE", "LoadBalancerRule")
+        .returns::<responses::LoadBalancer>(),
     Command::change("deleteLoadBalancerRule", "Deletes a load balancer", delete)
         .takes(&[id("id").required()])
         .serialized()
         .asynchronous()
-        .event("LB.DELETE", "LoadBalancerRule"),
+        .event("LB.DELETE", "LoadBalancerRule")
+        .returns::<responses::Success>(),
     Command::change("assignToLoadBalancerRule", "Adds VMs to a load balancer", assign)
         .takes(MEMBERS)
         .serialized()
         .asynchronous()
-        .event("LB.ASSIGN.TO.RULE", "LoadBalancerRule"),
+        .event("LB.ASSIGN.TO.RULE", "LoadBalancerRule")
+        .returns::<responses::Success>(),
     Command::change("removeFromLoadBalancerRule", "Removes VMs from a load balancer", remove)
         .takes(MEMBERS)
         .serialized()
         .asynchronous()
-        .event("LB.REMOVE.FROM.RULE", "LoadBalancerRule"),
+        .event("LB.REMOVE.FROM.RULE", "LoadBalancerRule")
+        .returns::<responses::Success>(),
     Command::read("listLoadBalancerRuleInstances", "Lists the members of a load balancer", list_members)
         .takes(&[
             id("id").required(),
@@ -118,7 +122,8 @@ pub(super) const COMMANDS: &[Command] = &[
                 .about("true lists the members, and false lists the VMs that could become members"),
             flag("lbvmips").about("Whether to include the address of each member"),
         ])
-        .shares(&[PAGE]),
+        .shares(&[PAGE])
+        .returns::<responses::LoadBalancerMember>(),
 ];
 
 pub(super) const fn balancer(action: &RuleAction) -> Option<&Balancer> {
@@ -164,9 +169,9 @@ fn list_balancers(request: &Request<'_>) -> Result<Answer, ApiError> {
     let member: Option<VmId> = request.parameters.id("virtualmachineid")?;
     let mut found = Found::listed(request, "publicipid", balancer)?;
     found.retain(|(_, found)| member.is_none_or(|vm| found.action.members.contains(&vm)));
-    let mut rows = to_rows(found.into_iter().map(|(state, found)| BalancerAnswer {
-        state,
-        ..BalancerAnswer::new(request.world, &found.network, found.id, found.rule, found.action)
+    let mut rows = to_rows(found.into_iter().map(|(state, found)| responses::LoadBalancer {
+        state: state.into(),
+        ..describe_balancer(request.world, &found.network, found.id, found.rule, found.action)
     }));
     keep(&mut rows, request.parameters, &["zoneid"])?;
     filtered("loadbalancerrule", rows, request.parameters)
@@ -198,8 +203,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: RuleId = Uuid::new_v4().into();
     let rule = new_rule(address.spec.account, RuleAction::Balance(action.clone()));
     let transaction = address.create_listener(request, id, &rule, &action.sources)?;
-    let answer = BalancerAnswer::new(request.world, &address.network, id, &rule, &action);
-    let operation = operation(id, &rule, &action, "createLoadBalancerRule", "LB.CREATE", "creating");
+    let answer = describe_balancer(request.world, &address.network, id, &rule, &action);
+    let operation = operation(id, &rule, &action, "creating");
     Ok(operation
         .apply(request, address.network.id, transaction, Answer::named("loadbalancer", &answer))?
         .with_id(id))
@@ -237,8 +242,8 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
             &Rule { action: RuleAction::Firewall(opening), ..known.record.clone() },
         );
     }
-    let answer = BalancerAnswer::new(request.world, &found.network, found.id, &rule, &action);
-    operation(found.id, &rule, &action, "updateLoadBalancerRule", "LB.UPDATE", "updating").apply(
+    let answer = describe_balancer(request.world, &found.network, found.id, &rule, &action);
+    operation(found.id, &rule, &action, "updating").apply(
         request,
         found.network.id,
         transaction,
@@ -249,7 +254,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let found = Found::requested(request, "id", balancer)?;
     let address = Address::find(request, "publicipid", found.action.address)?;
-    operation(found.id, found.rule, found.action, "deleteLoadBalancerRule", "LB.DELETE", "deleting").apply(
+    operation(found.id, found.rule, found.action, "deleting").apply(
         request,
         found.network.id,
         address.delete_rule(found.id),
@@ -301,15 +306,12 @@ fn assign(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let transaction =
         transaction.set(found.path(), found.rule, &found.with_action(RuleAction::Balance(action)));
-    operation(
-        found.id,
-        found.rule,
-        found.action,
-        "assignToLoadBalancerRule",
-        "LB.ASSIGN.TO.RULE",
-        "adding members to",
+    operation(found.id, found.rule, found.action, "adding members to").apply(
+        request,
+        found.network.id,
+        transaction,
+        Answer::success(),
     )
-    .apply(request, found.network.id, transaction, Answer::success())
 }
 
 fn remove(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -328,8 +330,7 @@ fn remove(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let transaction =
         Transaction::default().set(found.path(), found.rule, &found.with_action(RuleAction::Balance(action)));
-    let (command, event) = ("removeFromLoadBalancerRule", "LB.REMOVE.FROM.RULE");
-    operation(found.id, found.rule, found.action, command, event, "removing members from").apply(
+    operation(found.id, found.rule, found.action, "removing members from").apply(
         request,
         found.network.id,
         transaction,
@@ -337,16 +338,9 @@ fn remove(request: &Request<'_>) -> Result<Change, ApiError> {
     )
 }
 
-pub(super) fn operation(
-    id: RuleId,
-    rule: &Rule,
-    balancer: &Balancer,
-    command: &'static str,
-    event: &'static str,
-    doing: &str,
-) -> Operation {
+pub(super) fn operation(id: RuleId, rule: &Rule, balancer: &Balancer, doing: &str) -> Operation {
     let description = format!("{doing} the load balancer {}", balancer.name);
-    Operation { command, event, resource: ("LoadBalancerRule", id.into()), owner: rule.account, description }
+    Operation { resource: ("LoadBalancerRule", id.into()), owner: rule.account, description }
 }
 
 fn list_members(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -366,17 +360,17 @@ fn list_members(request: &Request<'_>) -> Result<Answer, ApiError> {
         });
     }
     vms.sort_by_key(|(id, vm)| (vm.created_ms, *id));
-    let member = |id| MemberAnswer {
-        vm: VmAnswer::find(world, request.caller, id),
-        corralstate: lists_members.then(|| member_state(world, &found, id)),
+    let member = |id, vm| responses::LoadBalancerMember {
+        vm: describe::vm(world, request.caller, id, vm),
+        corralstate: lists_members.then(|| member_state(world, &found, id).into()),
     };
     let page = Page::from_parameters(parameters)?;
     if !parameters.flag("lbvmips", false) {
-        return Ok(page.render("loadbalancerruleinstance", vms, |(id, _)| member(id)));
+        return Ok(page.render("loadbalancerruleinstance", vms, |(id, vm)| member(id, vm)));
     }
-    Ok(page.render("lbrulevmidip", vms, |(id, _)| MemberWithAddresses {
-        loadbalancerruleinstance: member(id),
-        lbvmipaddresses: address_in(world, id, found.network.id).into_iter().collect(),
+    Ok(page.render("lbrulevmidip", vms, |(id, vm)| responses::LoadBalancerMemberAddresses {
+        loadbalancerruleinstance: member(id, vm),
+        lbvmipaddresses: address_in(world, id, found.network.id).iter().map(ToString::to_string).collect(),
     }))
 }
 
@@ -426,64 +420,29 @@ fn member_state(world: &World, found: &Found<'_, Balancer>, vm: VmId) -> &'stati
     }
 }
 
-#[derive(Serialize)]
-struct MemberAnswer {
-    #[serde(flatten)]
-    vm: Option<VmAnswer>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    corralstate: Option<&'static str>,
-}
-
-#[derive(Serialize)]
-struct MemberWithAddresses {
-    loadbalancerruleinstance: MemberAnswer,
-    lbvmipaddresses: Vec<Ipv4Addr>,
-}
-
-/// A load balancer rule in an API response. As in CloudStack, the ports are strings, and the address ranges
-/// are separated by spaces.
-#[derive(Serialize)]
-struct BalancerAnswer {
+fn describe_balancer(
+    world: &World,
+    network: &NetworkView<'_>,
     id: RuleId,
-    name: String,
-    description: String,
-    algorithm: &'static str,
-    protocol: &'static str,
-    publicipid: PublicAddressId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    publicip: Option<Ipv4Addr>,
-    publicport: String,
-    privateport: String,
-    cidrlist: String,
-    networkid: NetworkId,
-    zoneid: ZoneId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zonename: Option<String>,
-    state: &'static str,
-    tags: Vec<TagAnswer>,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-}
-
-impl BalancerAnswer {
-    fn new(world: &World, network: &NetworkView<'_>, id: RuleId, rule: &Rule, action: &Balancer) -> Self {
-        Self {
-            id,
-            name: action.name.clone(),
-            description: action.description.clone(),
-            algorithm: name_of(&ALGORITHMS, &action.algorithm),
-            protocol: name_of(&PROTOCOLS, &action.protocol),
-            publicipid: action.address,
-            publicip: public_ip(world, action.address),
-            publicport: action.public_port.to_string(),
-            privateport: action.private_port.to_string(),
-            cidrlist: join_ranges(&action.sources).replace(',', " "),
-            networkid: network.id,
-            zoneid: network.zone,
-            zonename: world.zone().map(|(_, zone)| zone.name.clone()),
-            state: ACTIVE,
-            tags: TagAnswer::of_rule(world, id, rule),
-            owner: Owner::new(world, rule.account),
-        }
+    rule: &Rule,
+    action: &Balancer,
+) -> responses::LoadBalancer {
+    responses::LoadBalancer {
+        id: id.to_string(),
+        name: action.name.clone(),
+        description: action.description.clone(),
+        algorithm: name_of(&ALGORITHMS, &action.algorithm).into(),
+        protocol: name_of(&PROTOCOLS, &action.protocol).into(),
+        publicipid: action.address.to_string(),
+        publicip: public_ip(world, action.address).map(|it| it.to_string()),
+        publicport: action.public_port.to_string(),
+        privateport: action.private_port.to_string(),
+        cidrlist: join_ranges(&action.sources).replace(',', " "),
+        networkid: network.id.to_string(),
+        zoneid: network.zone.to_string(),
+        zonename: world.zone().map(|(_, zone)| zone.name.clone()),
+        state: ACTIVE.into(),
+        tags: describe::rule_tags(world, id, rule),
+        owner: describe::owner(world, rule.account),
     }
 }

@@ -5,7 +5,7 @@ use corral_model::{
     VolumeLocation, World, ZoneId, path,
 };
 use corral_planner::controller::check_needs;
-use serde::Serialize;
+use corral_responses as responses;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -16,9 +16,10 @@ use crate::command::{
 };
 use crate::context::request::Request;
 use crate::context::volumes::size_mib;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::{Settings, comma_list, labels};
+use crate::output::fields::{comma_list, labels};
 use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::time::{now_ms, time};
@@ -36,7 +37,8 @@ pub(super) const COMMANDS: &[Command] = &[
             id("zoneid"),
             flag("encrypt").about("Whether the offering's volumes are encrypted").always("false"),
         ])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::DiskOffering>(),
     Command::change("createDiskOffering", "Creates a disk offering", create)
         .takes(&[
             text("name").required(),
@@ -56,7 +58,8 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["maxiops", "miniops"], "0"),
             Fixed(&["displayoffering"], "true"),
         ])
-        .event("DISK.OFFERING.CREATE", "DiskOffering"),
+        .event("DISK.OFFERING.CREATE", "DiskOffering")
+        .returns::<responses::DiskOffering>(),
     Command::change(
         "updateDiskOffering",
         "Updates a disk offering; existing volumes stay where they are",
@@ -78,7 +81,8 @@ pub(super) const COMMANDS: &[Command] = &[
         Fixed(&["displayoffering"], "true"),
         Fixed(&["domainid"], "public"),
     ])
-    .event("DISK.OFFERING.EDIT", "DiskOffering"),
+    .event("DISK.OFFERING.EDIT", "DiskOffering")
+    .returns::<responses::DiskOffering>(),
     Command::change(
         "deleteDiskOffering",
         "Deletes a disk offering; volumes that use it keep their size",
@@ -86,7 +90,8 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required()])
     .only_for(Role::Admin)
-    .event("DISK.OFFERING.DELETE", "DiskOffering"),
+    .event("DISK.OFFERING.DELETE", "DiskOffering")
+    .returns::<responses::Success>(),
 ];
 
 const RECORDED: &[Parameter] = &[text("cachemode")];
@@ -210,7 +215,7 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
         let key = offering.notes.settings.get("sortkey").and_then(Value::as_i64);
         (key.unwrap_or(0), offering.size_mib.unwrap_or(u64::MAX), offering.created_ms, *id)
     });
-    let mut rows = to_rows(offerings.into_iter().map(|(id, offering)| OfferingAnswer::new(id, offering)));
+    let mut rows = to_rows(offerings.into_iter().map(|(id, offering)| describe_offering(id, offering)));
     keep(&mut rows, parameters, &["storagetype"])?;
     match parameters.text("state")? {
         None => rows.retain(|row| row.field("state") == "Active"),
@@ -311,46 +316,27 @@ fn save(
         }
         transaction = transaction.create(name_path(name), &id);
     }
-    Ok(Change { transaction, answer: Answer::named("diskoffering", &OfferingAnswer::new(id, offering)) })
+    Ok(Change { transaction, answer: Answer::named("diskoffering", &describe_offering(id, offering)) })
 }
 
-#[derive(Serialize)]
-struct OfferingAnswer {
-    id: DiskOfferingId,
-    name: String,
-    displaytext: String,
-    disksize: u64,
-    iscustomized: bool,
-    storagetype: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    tags: Option<String>,
-    provisioningtype: &'static str,
-    disksizestrictness: bool,
-    displayoffering: bool,
-    encrypt: bool,
-    state: &'static str,
-    created: String,
-    #[serde(flatten)]
-    settings: Settings,
-}
-
-impl OfferingAnswer {
-    fn new(id: DiskOfferingId, offering: &DiskOffering) -> Self {
-        Self {
-            id,
-            name: offering.name.clone(),
-            displaytext: offering.display_text.clone(),
-            disksize: offering.size_mib.unwrap_or(0) / 1024,
-            iscustomized: offering.size_mib.is_none(),
-            storagetype: if offering.storage.is_local { "local" } else { "shared" },
-            tags: comma_list(&offering.storage.tags),
-            provisioningtype: "thin",
-            disksizestrictness: false,
-            displayoffering: true,
-            encrypt: false,
-            state: "Active",
-            created: time(offering.created_ms),
-            settings: offering.notes.settings.clone(),
-        }
+fn describe_offering(id: DiskOfferingId, offering: &DiskOffering) -> responses::DiskOffering {
+    let notes = &offering.notes;
+    responses::DiskOffering {
+        id: id.to_string(),
+        name: offering.name.clone(),
+        displaytext: offering.display_text.clone(),
+        disksize: offering.size_mib.unwrap_or(0) / 1024,
+        iscustomized: offering.size_mib.is_none(),
+        storagetype: if offering.storage.is_local { "local" } else { "shared" }.into(),
+        tags: comma_list(&offering.storage.tags),
+        provisioningtype: describe::recorded(notes, "provisioningtype").unwrap_or_else(|| "thin".into()),
+        disksizestrictness: describe::recorded(notes, "disksizestrictness").unwrap_or(false),
+        displayoffering: true,
+        encrypt: false,
+        state: describe::recorded(notes, "state").unwrap_or_else(|| "Active".into()),
+        created: time(offering.created_ms),
+        cache_mode: describe::recorded(notes, "cacheMode"),
+        hypervisorsnapshotreserve: describe::recorded(notes, "hypervisorsnapshotreserve"),
+        sortkey: describe::recorded(notes, "sortkey"),
     }
 }

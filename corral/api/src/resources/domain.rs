@@ -2,24 +2,25 @@
 
 use corral_model::{Domain, DomainId, Role, Transaction, Versioned, World, path};
 use corral_planner::quota::{Holder, Usage};
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use crate::auth::caller::is_within;
 use crate::change::Change;
 use crate::command::{Command, PAGE, Unsupported, flag, id, number, text};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::fields::{domain_name, domain_path};
-use crate::output::quota_fields::quota_fields;
 use crate::output::rows::{filtered, keep, to_rows};
 use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listDomains", "Lists domains", list)
         .takes(&[id("id"), text("name"), number("level"), flag("listall")])
-        .shares(&[PAGE]),
+        .shares(&[PAGE])
+        .returns::<responses::Domain>(),
     Command::change("createDomain", "Creates a domain", create)
         .takes(&[
             text("name").required(),
@@ -27,17 +28,20 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .only_for(Role::DomainAdmin)
         .restricts(&[Unsupported(&["domainid", "networkdomain"])])
-        .event("DOMAIN.CREATE", "Domain"),
+        .event("DOMAIN.CREATE", "Domain")
+        .returns::<responses::Domain>(),
     Command::change("updateDomain", "Renames a domain", update)
         .takes(&[id("id").required(), text("name")])
         .only_for(Role::DomainAdmin)
         .restricts(&[Unsupported(&["networkdomain"])])
-        .event("DOMAIN.UPDATE", "Domain"),
+        .event("DOMAIN.UPDATE", "Domain")
+        .returns::<responses::Domain>(),
     Command::change("deleteDomain", "Deletes an empty domain", delete)
         .takes(&[id("id").required()])
         .only_for(Role::DomainAdmin)
         .asynchronous()
-        .event("DOMAIN.DELETE", "Domain"),
+        .event("DOMAIN.DELETE", "Domain")
+        .returns::<responses::Success>(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -51,13 +55,12 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut domains: Vec<_> = world.domains.iter().filter(|(id, _)| is_shown(**id)).collect();
     domains.sort_by_key(|(id, domain)| (domain.created_ms, **id));
     let usage = Usage::new(world, now_ms());
-    let mut rows =
-        to_rows(domains.into_iter().map(|(id, domain)| DomainAnswer::new(world, &usage, *id, domain)));
-    // A domain's usage includes that of other accounts.
-    if caller.role == Role::User {
-        let is_quota = |name: &str| ["limit", "total", "available"].iter().any(|end| name.ends_with(end));
-        rows.iter_mut().for_each(|row| row.fields_mut().retain(|name, _| !is_quota(name)));
-    }
+    let mut rows = to_rows(domains.into_iter().map(|(id, domain)| {
+        let mut row = describe_domain(world, &usage, *id, domain);
+        // A domain's usage includes that of other accounts.
+        row.quotas.take_if(|_| caller.role == Role::User);
+        row
+    }));
     keep(&mut rows, request.parameters, &["level"])?;
     filtered("domain", rows, request.parameters)
 }
@@ -71,7 +74,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: DomainId = Uuid::new_v4().into();
     let transaction =
         Transaction::default().create(unique_name_path(parent, name), &id).create(path::domain(id), &domain);
-    let answer = DomainAnswer::new(request.world, &Usage::default(), id, &domain);
+    let answer = describe_domain(request.world, &Usage::default(), id, &domain);
     Ok(Change { transaction, answer: Answer::named("domain", &answer) })
 }
 
@@ -87,7 +90,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
             .create(unique_name_path(parent, name), &id)
             .delete(unique_name_path(parent, &known.name));
     }
-    let answer = DomainAnswer::new(request.world, &Usage::new(request.world, now_ms()), id, &domain);
+    let answer = describe_domain(request.world, &Usage::new(request.world, now_ms()), id, &domain);
     Ok(Change { transaction, answer: Answer::named("domain", &answer) })
 }
 
@@ -107,7 +110,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         .check(path::domain(id), known)
         .delete(path::domain(id))
         .delete(unique_name_path(parent, &known.name));
-    Change::with_receipt(request, "deleteDomain", transaction, Answer::success())
+    Change::with_receipt(request, transaction, Answer::success())
 }
 
 /// Looks up a domain and checks that the caller may manage it.
@@ -146,42 +149,23 @@ fn unique_name_path(parent: DomainId, name: &str) -> String {
     path::catalog_name("domains", parent, name)
 }
 
-#[derive(Serialize)]
-struct DomainAnswer {
-    id: DomainId,
-    name: String,
-    level: usize,
-    path: String,
-    state: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    parentdomainid: Option<DomainId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    parentdomainname: Option<String>,
-    haschild: bool,
-    created: String,
-    #[serde(flatten)]
-    quota: Answer,
-}
-
-impl DomainAnswer {
-    /// Builds the API response for a domain. The domain may not be in the cached cluster state `world` yet,
-    /// so its path is derived from its parent's path.
-    fn new(world: &World, usage: &Usage, id: DomainId, domain: &Domain) -> Self {
-        let path = match domain.parent.filter(|parent| world.domains.contains_key(parent)) {
-            Some(parent) => format!("{}/{}", domain_path(world, parent), domain.name),
-            None => domain.name.clone(),
-        };
-        Self {
-            id,
-            name: domain.name.clone(),
-            level: path.matches('/').count(),
-            path,
-            state: "Active",
-            parentdomainid: domain.parent,
-            parentdomainname: domain.parent.and_then(|parent| domain_name(world, parent)),
-            haschild: world.domains.values().any(|other| other.parent == Some(id)),
-            created: time(domain.created_ms),
-            quota: quota_fields(world, usage, Holder::Domain(id)),
-        }
+/// Builds the API response for a domain. The domain may not be in the cached cluster state `world` yet,
+/// so its path is derived from its parent's path.
+fn describe_domain(world: &World, usage: &Usage, id: DomainId, domain: &Domain) -> responses::Domain {
+    let path = match domain.parent.filter(|parent| world.domains.contains_key(parent)) {
+        Some(parent) => format!("{}/{}", domain_path(world, parent), domain.name),
+        None => domain.name.clone(),
+    };
+    responses::Domain {
+        id: id.to_string(),
+        name: domain.name.clone(),
+        level: path.matches('/').count(),
+        path,
+        state: "Active".into(),
+        parentdomainid: domain.parent.map(|id| id.to_string()),
+        parentdomainname: domain.parent.and_then(|parent| domain_name(world, parent)),
+        haschild: world.domains.values().any(|other| other.parent == Some(id)),
+        created: time(domain.created_ms),
+        quotas: Some(describe::quotas(world, usage, Holder::Domain(id), |counted| counted)),
     }
 }

@@ -9,11 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use corral_model::{
-    History, Job, JobId, LogEntry, LogEntryId, Resource as _, ResourceId as _, Role, Transaction, UserId, Vm,
-    VmId, VolumeCommand, World,
+    History, Job, JobId, LogEntry, LogEntryId, Resource as _, ResourceId as _, Role, Transaction, Vm, VmId,
+    VolumeCommand, World,
 };
 use corral_planner::controller::event_cutoff_ms;
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::job::is_vm_type;
@@ -23,9 +23,9 @@ use crate::command::{Command, OWNERS, PAGE, Parameter, date, flag, id, list, num
 use crate::context::networks::failure_text;
 use crate::context::request::Request;
 use crate::context::volumes::VolumeView;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Owner;
 use crate::output::host_names::hide_host_names;
 use crate::output::rows::{Page, period};
 use crate::parameters::Parameters;
@@ -47,15 +47,18 @@ pub(super) const COMMANDS: &[Command] = &[
             number("entrytime").about("A period in seconds"),
             flag("archived").about("Whether to list archived entries"),
         ])
-        .shares(&[OWNERS, PAGE]),
-    Command::read("listEventTypes", "Lists the types of events", types),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::Event>(),
+    Command::read("listEventTypes", "Lists the types of events", types).returns::<responses::EventType>(),
     Command::change("archiveEvents", "Hides events from listEvents, unless it has archived=true", archive)
         .takes(SELECTION)
-        .event("EVENT.ARCHIVE", ""),
+        .event("EVENT.ARCHIVE", "")
+        .returns::<responses::Success>(),
     Command::change("deleteEvents", "Deletes events", delete)
         .takes(SELECTION)
         .only_for(Role::Admin)
-        .event("EVENT.DELETE", ""),
+        .event("EVENT.DELETE", "")
+        .returns::<responses::Success>(),
 ];
 
 const SELECTION: &[Parameter] = &[list("ids"), text("type"), date("startdate"), date("enddate")];
@@ -100,7 +103,7 @@ fn events(request: &Request<'_>) -> Result<Answer, ApiError> {
     });
     // The log is already in order, which a stable sort exploits.
     rows.sort_by_key(|entry| Reverse((entry.at_ms, entry.id)));
-    Ok(page.render("event", rows, |entry| EventAnswer::new(world, role, &entry)))
+    Ok(page.render("event", rows, |entry| describe_event(world, role, &entry)))
 }
 
 fn filter<'a>(request: &Request<'a>, now_ms: i64) -> Result<impl Fn(&LogEntry) -> bool + use<'a>, ApiError> {
@@ -209,7 +212,7 @@ const OTHER_TYPES: &[&str] = &["DISABLE.PS", "ENABLE.PS", "NIC.UPDATE", "USER.LO
 fn types(_: &Request<'_>) -> Result<Answer, ApiError> {
     let declared = super::TABLES.iter().copied().flatten().filter(|command| !command.is_reading);
     let all: BTreeSet<_> = declared.map(|command| &command.event.name).chain(OTHER_TYPES).collect();
-    let rows: Vec<_> = all.into_iter().map(|kind| Answer::named("name", kind)).collect();
+    let rows: Vec<_> = all.into_iter().map(|&name| responses::EventType { name: name.into() }).collect();
     Ok(Answer::list("eventtype", rows.len(), &rows))
 }
 
@@ -259,53 +262,25 @@ fn edit(request: &Request<'_>, change: fn(&LogEntry) -> LogEntry) -> Result<Chan
     Ok(Change { transaction, answer: Answer::success() })
 }
 
-#[derive(Serialize)]
-struct EventAnswer {
-    id: Uuid,
-    #[serde(rename = "type")]
-    kind: String,
-    state: &'static str,
-    level: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    username: Option<String>,
-    description: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    resourceid: Option<Uuid>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    resourcetype: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    resourcename: Option<String>,
-    created: String,
-    archived: bool,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-    /// The acting user's ID, because a user name is unique only within a domain.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    corraluserid: Option<UserId>,
-}
-
-impl EventAnswer {
-    fn new(world: &World, role: Role, entry: &LogEntry) -> Self {
-        let ((state, level, description), resource) = (progress(world, role, entry), entry.resource.as_ref());
-        // The first release did not record the user of a job.
-        let is_unknown =
-            || world.jobs.get(&entry.id.into()).is_some_and(|job| job.target.id::<VmId>().is_some());
-        let system = || (!is_unknown()).then(|| SYSTEM.into());
-        Self {
-            id: entry.id,
-            kind: entry.kind.clone(),
-            state,
-            level: level.into(),
-            username: entry.actor.as_ref().map(|actor| actor.name.clone()).or_else(system),
-            description: description.into_owned(),
-            resourceid: resource.map(|it| it.id),
-            resourcetype: resource.map(|it| it.kind.clone()),
-            resourcename: resource.and_then(|it| it.name.clone()),
-            created: time(entry.at_ms),
-            archived: entry.is_archived,
-            owner: Owner::new(world, entry.owner),
-            corraluserid: entry.actor.as_ref().and_then(|actor| Some(actor.ids?.0)),
-        }
+fn describe_event(world: &World, role: Role, entry: &LogEntry) -> responses::Event {
+    let ((state, level, description), resource) = (progress(world, role, entry), entry.resource.as_ref());
+    // The first release did not record the user of a job.
+    let is_unknown = || world.jobs.get(&entry.id.into()).is_some_and(|job| job.target.id::<VmId>().is_some());
+    let system = || (!is_unknown()).then(|| SYSTEM.into());
+    responses::Event {
+        id: entry.id.to_string(),
+        kind: entry.kind.clone(),
+        state: state.into(),
+        level: level.into(),
+        username: entry.actor.as_ref().map(|actor| actor.name.clone()).or_else(system),
+        description: description.into_owned(),
+        resourceid: resource.map(|it| it.id.to_string()),
+        resourcetype: resource.map(|it| it.kind.clone()),
+        resourcename: resource.and_then(|it| it.name.clone()),
+        created: time(entry.at_ms),
+        archived: entry.is_archived,
+        owner: describe::owner(world, entry.owner),
+        corraluserid: entry.actor.as_ref().and_then(|actor| Some(actor.ids?.0)).map(|id| id.to_string()),
     }
 }
 

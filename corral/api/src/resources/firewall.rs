@@ -1,67 +1,80 @@
 //! Firewall rules, which open ports of a public address, and egress rules, which filter a network's outgoing connections.
 
-use std::net::Ipv4Addr;
-
 use corral_model::{
-    Cidr, EgressRule, FirewallRule, NetworkId, NetworkSpec, PublicAddressId, Rule, RuleAction, RuleId,
-    Traffic, Transaction, World,
+    Cidr, EgressRule, FirewallRule, NetworkSpec, Rule, RuleAction, RuleId, Traffic, Transaction, World,
 };
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::rule::{ACTIVE, Address, Found, check_rule_count, new_rule, public_ip};
-use super::tag::TagAnswer;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{Command, Fixed, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
 use crate::context::networks::{NetworkView, has_overlay};
 use crate::context::request::Request;
 use crate::derived_id::derived_id;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{Page, keep, search, to_rows};
-use crate::parameters::addressing::{self, TrafficAnswer, describe, join_ranges, ports_overlap};
+use crate::parameters::addressing::{self, describe_traffic, join_ranges, ports_overlap};
 
 const FILTERS: &[Parameter] =
     &[id("id"), id("ipaddressid"), id("networkid"), map("tags"), flag("fordisplay").always("true")];
 
-const MATCH: &[Parameter] =
-    &[list("cidrlist"), number("startport"), number("endport"), number("icmptype"), number("icmpcode")];
+const MATCH: &[Parameter] = &[
+    list("cidrlist").narrows(),
+    number("startport").narrows(),
+    number("endport").narrows(),
+    number("icmptype"),
+    number("icmpcode"),
+];
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listFirewallRules", "Lists the firewall rules of public addresses", list_ingress)
         .takes(FILTERS)
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::FirewallRule>(),
     Command::change("createFirewallRule", "Allows incoming connections to a public address", create_ingress)
         .takes(&[id("ipaddressid").required(), text("protocol").required()])
         .shares(&[MATCH])
         .serialized()
         .asynchronous()
-.restricts(&[Fixed(&["fordisplay"], "true"), Fixed(&["type"], "User")])
-.event("FIREWALL.OPEN", "FirewallRule"),
+        .restricts(&[Fixed(&["fordisplay"], "true"), Fixed(&["type"], "User")])
+        .event("FIREWALL.OPEN", "FirewallRule")
+        .returns::<responses::FirewallRule>(),
     Command::change("deleteFirewallRule", "Deletes a firewall rule", delete_ingress)
         .takes(&[id("id").required()])
         .serialized()
         .asynchronous()
-.event("FIREWALL.CLOSE", "FirewallRule"),
+        .event("FIREWALL.CLOSE", "FirewallRule")
+        .returns::<responses::Success>(),
     Command::read("listEgressFirewallRules", "Lists the egress rules of isolated networks", list_egress)
         .takes(FILTERS)
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::FirewallRule>(),
     Command::change(
         "createEgressFirewallRule",
-        "Creates an egress rule: an exception to the network's default policy that allows or blocks outgoing connections",
+        "Creates an egress rule: an exception to the network's default policy that allows or blocks \
+         outgoing connections",
         create_egress,
     )
-    .takes(&[id("networkid").required(), text("protocol").required(), list("destcidrlist").about("Destination address ranges in CIDR notation")])
+    .takes(&[
+        id("networkid").required(),
+        text("protocol").required(),
+        list("destcidrlist").about("Destination address ranges in CIDR notation"),
+    ])
     .shares(&[MATCH])
     .serialized()
     .asynchronous()
-.restricts(&[Fixed(&["fordisplay"], "true"), Fixed(&["type"], "User")])
-.event("FIREWALL.EGRESS.OPEN", "FirewallRule"),
+    .restricts(&[Fixed(&["fordisplay"], "true"), Fixed(&["type"], "User")])
+    .event("FIREWALL.EGRESS.OPEN", "FirewallRule")
+    .returns::<responses::FirewallRule>(),
     Command::change("deleteEgressFirewallRule", "Deletes an egress rule", delete_egress)
         .takes(&[id("id").required()])
         .asynchronous()
-.event("FIREWALL.EGRESS.CLOSE", "FirewallRule"),
+        .event("FIREWALL.EGRESS.CLOSE", "FirewallRule")
+        .returns::<responses::Success>(),
 ];
 
 const fn ingress(action: &RuleAction) -> Option<&FirewallRule> {
@@ -73,24 +86,24 @@ const fn egress(action: &RuleAction) -> Option<&EgressRule> {
 }
 
 fn list_ingress(request: &Request<'_>) -> Result<Answer, ApiError> {
-    list_rules(request, ingress, FirewallAnswer::ingress)
+    list_rules(request, ingress, describe_ingress)
 }
 
 fn list_egress(request: &Request<'_>) -> Result<Answer, ApiError> {
-    list_rules(request, egress, FirewallAnswer::egress)
+    list_rules(request, egress, describe_egress)
 }
 
 fn list_rules<T>(
     request: &Request<'_>,
     kind: fn(&RuleAction) -> Option<&T>,
-    answer: fn(&World, &NetworkView<'_>, RuleId, &Rule, &T) -> FirewallAnswer,
+    answer: fn(&World, &NetworkView<'_>, RuleId, &Rule, &T) -> responses::FirewallRule,
 ) -> Result<Answer, ApiError> {
     if !has_overlay(request.world) {
         return Ok(Answer::default());
     }
     let found = Found::listed(request, "ipaddressid", kind)?.into_iter();
-    let mut rows = to_rows(found.map(|(state, found)| FirewallAnswer {
-        state,
+    let mut rows = to_rows(found.map(|(state, found)| responses::FirewallRule {
+        state: state.into(),
         ..answer(request.world, &found.network, found.id, found.rule, found.action)
     }));
     keep(&mut rows, request.parameters, &["id"])?;
@@ -119,8 +132,8 @@ fn have_common_range(one: &[Cidr], other: &[Cidr]) -> bool {
 fn conflict(new: Traffic, id: RuleId, existing: Traffic) -> ApiError {
     ApiError::conflict(format_args!(
         "the rule for {} conflicts with rule {id}, which already covers {} for the same addresses; delete that rule first",
-        describe(new),
-        describe(existing)
+        describe_traffic(new),
+        describe_traffic(existing)
     ))
 }
 
@@ -139,9 +152,9 @@ fn create_ingress(request: &Request<'_>) -> Result<Change, ApiError> {
     let action = FirewallRule { address: address.id, traffic, sources, opened_by: None };
     let id: RuleId = Uuid::new_v4().into();
     let rule = new_rule(address.spec.account, RuleAction::Firewall(action.clone()));
-    let answer = FirewallAnswer::ingress(request.world, &address.network, id, &rule, &action);
-    let description = format!("opening {} on {}", describe(traffic), address.ip);
-    let operation = operation(id, &rule, "createFirewallRule", "FIREWALL.OPEN", description);
+    let answer = describe_ingress(request.world, &address.network, id, &rule, &action);
+    let description = format!("opening {} on {}", describe_traffic(traffic), address.ip);
+    let operation = operation(id, &rule, description);
     let transaction = address.create_rules(&[(id, rule)])?;
     Ok(operation
         .apply(request, address.network.id, transaction, Answer::named("firewallrule", &answer))?
@@ -151,8 +164,8 @@ fn create_ingress(request: &Request<'_>) -> Result<Change, ApiError> {
 fn delete_ingress(request: &Request<'_>) -> Result<Change, ApiError> {
     let found = Found::requested(request, "id", ingress)?;
     let address = Address::find(request, "ipaddressid", found.action.address)?;
-    let description = format!("closing {} on {}", describe(found.action.traffic), address.ip);
-    operation(found.id, found.rule, "deleteFirewallRule", "FIREWALL.CLOSE", description).apply(
+    let description = format!("closing {} on {}", describe_traffic(found.action.traffic), address.ip);
+    operation(found.id, found.rule, description).apply(
         request,
         found.network.id,
         address.delete_rule(found.id),
@@ -193,10 +206,10 @@ fn create_egress(request: &Request<'_>) -> Result<Change, ApiError> {
     let transaction = network
         .check_unchanged(Transaction::default())
         .create(NetworkSpec::rule_path(network.zone, network.id, id), &rule);
-    let result =
-        Answer::named("firewallrule", &FirewallAnswer::egress(request.world, &network, id, &rule, &action));
-    let description = format!("adding an egress rule for {} to {}", describe(action.traffic), network.name);
-    let operation = operation(id, &rule, "createEgressFirewallRule", "FIREWALL.EGRESS.OPEN", description);
+    let result = Answer::named("firewallrule", &describe_egress(request.world, &network, id, &rule, &action));
+    let description =
+        format!("adding an egress rule for {} to {}", describe_traffic(action.traffic), network.name);
+    let operation = operation(id, &rule, description);
     Ok(operation.apply(request, network.id, transaction, result)?.with_id(id))
 }
 
@@ -204,10 +217,10 @@ fn delete_egress(request: &Request<'_>) -> Result<Change, ApiError> {
     let found = Found::requested(request, "id", egress)?;
     let description = format!(
         "deleting the egress rule for {} from {}",
-        describe(found.action.traffic),
+        describe_traffic(found.action.traffic),
         found.network.name
     );
-    operation(found.id, found.rule, "deleteEgressFirewallRule", "FIREWALL.EGRESS.CLOSE", description).apply(
+    operation(found.id, found.rule, description).apply(
         request,
         found.network.id,
         Transaction::default().delete(found.path()),
@@ -215,78 +228,52 @@ fn delete_egress(request: &Request<'_>) -> Result<Change, ApiError> {
     )
 }
 
-fn operation(
+fn operation(id: RuleId, rule: &Rule, description: String) -> Operation {
+    Operation { resource: ("FirewallRule", id.into()), owner: rule.account, description }
+}
+
+fn describe_ingress(
+    world: &World,
+    network: &NetworkView<'_>,
     id: RuleId,
     rule: &Rule,
-    command: &'static str,
-    event: &'static str,
-    description: String,
-) -> Operation {
-    Operation { command, event, resource: ("FirewallRule", id.into()), owner: rule.account, description }
-}
-
-#[derive(Serialize)]
-struct FirewallAnswer {
-    id: RuleId,
-    #[serde(flatten)]
-    traffic: TrafficAnswer,
-    cidrlist: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    destcidrlist: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ipaddressid: Option<PublicAddressId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ipaddress: Option<Ipv4Addr>,
-    networkid: NetworkId,
-    traffictype: &'static str,
-    state: &'static str,
-    tags: Vec<TagAnswer>,
-}
-
-impl FirewallAnswer {
-    fn ingress(
-        world: &World,
-        network: &NetworkView<'_>,
-        id: RuleId,
-        rule: &Rule,
-        action: &FirewallRule,
-    ) -> Self {
-        Self {
-            id,
-            traffic: action.traffic.into(),
-            cidrlist: join_ranges(&action.sources),
-            destcidrlist: None,
-            ipaddressid: Some(action.address),
-            ipaddress: public_ip(world, action.address),
-            networkid: network.id,
-            traffictype: "Ingress",
-            state: ACTIVE,
-            tags: TagAnswer::of_rule(world, id, rule),
-        }
+    action: &FirewallRule,
+) -> responses::FirewallRule {
+    responses::FirewallRule {
+        id: id.to_string(),
+        traffic: describe::traffic(action.traffic),
+        cidrlist: join_ranges(&action.sources),
+        destcidrlist: None,
+        ipaddressid: Some(action.address.to_string()),
+        ipaddress: public_ip(world, action.address).map(|it| it.to_string()),
+        networkid: network.id.to_string(),
+        traffictype: "Ingress".into(),
+        state: ACTIVE.into(),
+        tags: describe::rule_tags(world, id, rule),
     }
+}
 
-    fn egress(
-        world: &World,
-        network: &NetworkView<'_>,
-        id: RuleId,
-        rule: &Rule,
-        action: &EgressRule,
-    ) -> Self {
-        Self {
-            id,
-            traffic: action.traffic.into(),
-            cidrlist: if action.sources.is_empty() {
-                network.range.to_string()
-            } else {
-                join_ranges(&action.sources)
-            },
-            destcidrlist: Some(join_ranges(&action.destinations)),
-            ipaddressid: None,
-            ipaddress: None,
-            networkid: network.id,
-            traffictype: "Egress",
-            state: ACTIVE,
-            tags: TagAnswer::of_rule(world, id, rule),
-        }
+fn describe_egress(
+    world: &World,
+    network: &NetworkView<'_>,
+    id: RuleId,
+    rule: &Rule,
+    action: &EgressRule,
+) -> responses::FirewallRule {
+    responses::FirewallRule {
+        id: id.to_string(),
+        traffic: describe::traffic(action.traffic),
+        cidrlist: if action.sources.is_empty() {
+            network.range.to_string()
+        } else {
+            join_ranges(&action.sources)
+        },
+        destcidrlist: Some(join_ranges(&action.destinations)),
+        ipaddressid: None,
+        ipaddress: None,
+        networkid: network.id.to_string(),
+        traffictype: "Egress".into(),
+        state: ACTIVE.into(),
+        tags: describe::rule_tags(world, id, rule),
     }
 }

@@ -1,23 +1,26 @@
 //! Affinity groups: sets of VMs that should run on the same host, or on different hosts.
 
-use corral_model::{AccountId, Affinity, Group, GroupId, Transaction, Vm, VmId, World, path};
-use serde::Serialize;
+use corral_model::{AccountId, Affinity, Group, GroupId, Transaction, Vm, path};
+use corral_responses as responses;
 use uuid::Uuid;
 
 use crate::change::Change;
 use crate::command::{Command, NO_PROJECT, OWNER, OWNERS, PAGE, id, text};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Owner;
 use crate::output::rows::{Page, filtered, keep, search, to_rows};
 use crate::time::now_ms;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listAffinityGroups", "Lists affinity groups", list)
         .takes(&[id("id"), text("name"), text("type"), id("virtualmachineid")])
-        .shares(&[OWNERS, PAGE]),
-    Command::read("listAffinityGroupTypes", "Lists affinity group types", types).shares(&[PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::AffinityGroup>(),
+    Command::read("listAffinityGroupTypes", "Lists affinity group types", types)
+        .shares(&[PAGE])
+        .returns::<responses::AffinityGroupType>(),
     Command::change("createAffinityGroup", "Creates an affinity group", create)
         .takes(&[
             text("name").required(),
@@ -29,7 +32,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[OWNER])
         .asynchronous()
         .restricts(&[NO_PROJECT])
-        .event("AG.CREATE", "AffinityGroup"),
+        .event("AG.CREATE", "AffinityGroup")
+        .returns::<responses::AffinityGroup>(),
     Command::change(
         "deleteAffinityGroup",
         "Deletes an affinity group; the group's VMs stay on their current hosts",
@@ -39,7 +43,8 @@ pub(super) const COMMANDS: &[Command] = &[
     .shares(&[OWNER])
     .asynchronous()
     .restricts(&[NO_PROJECT])
-    .event("AG.DELETE", "AffinityGroup"),
+    .event("AG.DELETE", "AffinityGroup")
+    .returns::<responses::Success>(),
 ];
 
 /// The affinity group types: API name, affinity, and whether it is strict.
@@ -58,13 +63,13 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         groups.retain(|(id, _)| vm.groups.contains(id));
     }
     groups.sort_by_key(|(id, group)| (group.created_ms, **id));
-    let mut rows = to_rows(groups.into_iter().map(|(id, group)| GroupAnswer::new(world, *id, group)));
+    let mut rows = to_rows(groups.into_iter().map(|(id, group)| describe::affinity_group(world, *id, group)));
     keep(&mut rows, request.parameters, &["type"])?;
     filtered("affinitygroup", rows, request.parameters)
 }
 
 fn types(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let mut rows = to_rows(TYPES.map(|(kind, ..)| GroupTypeAnswer { kind }));
+    let mut rows = to_rows(TYPES.map(|(kind, ..)| responses::AffinityGroupType { kind: kind.into() }));
     search(&mut rows, request.parameters, &["type"])?;
     // Clients expect this exact capitalization.
     Ok(Page::from_parameters(request.parameters)?.of("affinityGroupType", rows))
@@ -92,8 +97,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: GroupId = Uuid::new_v4().into();
     let transaction =
         Transaction::default().create(unique_name_path(account, name), &id).create(path::group(id), &group);
-    let result = Answer::named("affinitygroup", &GroupAnswer::new(request.world, id, &group));
-    Ok(Change::with_receipt(request, "createAffinityGroup", transaction, result)?.with_id(id))
+    let result = Answer::named("affinitygroup", &describe::affinity_group(request.world, id, &group));
+    Ok(Change::with_receipt(request, transaction, result)?.with_id(id))
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -118,51 +123,9 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         let groups = vm.groups.iter().copied().filter(|other| *other != id).collect();
         all.set(path::vm(zone, vm_id), vm, &Vm { groups, ..vm.record.clone() })
     });
-    Change::with_receipt(request, "deleteAffinityGroup", transaction, Answer::success())
+    Change::with_receipt(request, transaction, Answer::success())
 }
 
 fn unique_name_path(account: AccountId, name: &str) -> String {
     path::catalog_name("groups", account, name)
-}
-
-#[derive(Serialize)]
-pub(super) struct GroupAnswer {
-    id: GroupId,
-    name: String,
-    description: String,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    #[serde(rename = "virtualmachineIds")]
-    virtualmachine_ids: Vec<VmId>,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-}
-
-impl GroupAnswer {
-    pub(super) fn new(world: &World, id: GroupId, group: &Group) -> Self {
-        let members = world
-            .vms
-            .iter()
-            .filter(|(_, entry)| entry.spec.as_ref().is_some_and(|vm| vm.groups.contains(&id)));
-        let kind = match (group.affinity, group.is_strict) {
-            (Affinity::Together, true) => "host affinity",
-            (Affinity::Together, false) => "non-strict host affinity",
-            (Affinity::Apart, true) => "host anti-affinity",
-            (Affinity::Apart, false) => "non-strict host anti-affinity",
-        };
-        Self {
-            id,
-            name: group.name.clone(),
-            description: group.description.clone(),
-            kind,
-            virtualmachine_ids: members.map(|(id, _)| *id).collect(),
-            owner: Owner::new(world, group.account),
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct GroupTypeAnswer {
-    #[serde(rename = "type")]
-    kind: &'static str,
 }

@@ -1,7 +1,7 @@
 //! The HTTP health checks of load balancers. CloudStack calls them health check policies.
 
-use corral_model::{Balancer, HealthCheck, RuleAction, RuleId, Transaction, World, ZoneId};
-use serde::Serialize;
+use corral_model::{Balancer, HealthCheck, RuleAction, RuleId, Transaction, World};
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::balancer::{balancer, check_supported, operation};
@@ -9,9 +9,9 @@ use super::rule::{ACTIVE, Found};
 use crate::change::Change;
 use crate::command::{Command, Fixed, PAGE, flag, id, number, text};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Owner;
 use crate::output::rows::Page;
 use crate::parameters::Parameters;
 use crate::parameters::addressing::bounded;
@@ -23,7 +23,8 @@ const PATH_PUNCTUATION: &str = "/._~?=&%+,:@-";
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listLBHealthCheckPolicies", "Lists the health checks of load balancers", list)
         .takes(&[id("id"), id("lbruleid"), flag("fordisplay").always("true")])
-        .shares(&[PAGE]),
+        .shares(&[PAGE])
+        .returns::<responses::HealthCheckPolicies>(),
     Command::change("createLBHealthCheckPolicy", "Adds an HTTP health check to a load balancer", create)
         .takes(&[
             id("lbruleid").required(),
@@ -37,12 +38,14 @@ pub(super) const COMMANDS: &[Command] = &[
         .serialized()
         .asynchronous()
         .restricts(&[Fixed(&["fordisplay"], "true")])
-        .event("LB.HEALTHCHECKPOLICY.CREATE", "LoadBalancerRule"),
+        .event("LB.HEALTHCHECKPOLICY.CREATE", "LoadBalancerRule")
+        .returns::<responses::HealthCheckPolicies>(),
     Command::change("deleteLBHealthCheckPolicy", "Deletes the health check of a load balancer", delete)
         .takes(&[id("id").required()])
         .serialized()
         .asynchronous()
-        .event("LB.HEALTHCHECKPOLICY.DELETE", "LoadBalancerRule"),
+        .event("LB.HEALTHCHECKPOLICY.DELETE", "LoadBalancerRule")
+        .returns::<responses::Success>(),
 ];
 
 /// Looks up the load balancer that has the health check given by the `id` parameter.
@@ -70,7 +73,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         id.is_none_or(|id| id == check.id)
             && (check.path.contains(keyword) || check.description.contains(keyword))
     });
-    let rows = checks.map(|(found, check)| PoliciesAnswer::new(request.world, found, check)).collect();
+    let rows = checks.map(|(found, check)| describe_policies(request.world, found, check)).collect();
     Ok(Page::from_parameters(parameters)?.of("healthcheckpolicies", rows))
 }
 
@@ -108,17 +111,15 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
             found.action.name
         )));
     }
-    let result = Answer::named("healthcheckpolicies", &PoliciesAnswer::new(request.world, &found, &check));
+    let result = Answer::named("healthcheckpolicies", &describe_policies(request.world, &found, &check));
     let (id, transaction) = (check.id, replace(&found, Some(check))?);
-    let (command, event) = ("createLBHealthCheckPolicy", "LB.HEALTHCHECKPOLICY.CREATE");
-    let operation = operation(found.id, found.rule, found.action, command, event, "adding a health check to");
+    let operation = operation(found.id, found.rule, found.action, "adding a health check to");
     Ok(operation.apply(request, found.network.id, transaction, result)?.with_id(id))
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let found = balancer_of_check(request)?;
-    let (command, event) = ("deleteLBHealthCheckPolicy", "LB.HEALTHCHECKPOLICY.DELETE");
-    operation(found.id, found.rule, found.action, command, event, "deleting the health check of").apply(
+    operation(found.id, found.rule, found.action, "deleting the health check of").apply(
         request,
         found.network.id,
         replace(&found, None)?,
@@ -132,41 +133,26 @@ fn replace(found: &Found<'_, Balancer>, health_check: Option<HealthCheck>) -> Re
     Ok(Transaction::default().set(found.path(), found.rule, &found.with_action(RuleAction::Balance(action))))
 }
 
-#[derive(Serialize)]
-struct PoliciesAnswer {
-    lbruleid: RuleId,
-    zoneid: ZoneId,
-    healthcheckpolicy: [PolicyAnswer; 1],
-    #[serde(flatten)]
-    owner: Option<Owner>,
-}
-
-/// A health check. The misspelled field names are CloudStack's.
-#[derive(Serialize)]
-struct PolicyAnswer {
-    id: RuleId,
-    description: String,
-    pingpath: String,
-    healthcheckinterval: u32,
-    responsetime: u32,
-    healthcheckthresshold: u32,
-    unhealthcheckthresshold: u32,
-    state: &'static str,
-}
-
-impl PoliciesAnswer {
-    fn new(world: &World, found: &Found<'_, Balancer>, check: &HealthCheck) -> Self {
-        let policy = PolicyAnswer {
-            id: check.id,
-            description: check.description.clone(),
-            pingpath: check.path.clone(),
-            healthcheckinterval: check.interval_s,
-            responsetime: check.timeout_s,
-            healthcheckthresshold: check.rise,
-            unhealthcheckthresshold: check.fall,
-            state: ACTIVE,
-        };
-        let owner = Owner::new(world, found.rule.account);
-        Self { lbruleid: found.id, zoneid: found.network.zone, healthcheckpolicy: [policy], owner }
+fn describe_policies(
+    world: &World,
+    found: &Found<'_, Balancer>,
+    check: &HealthCheck,
+) -> responses::HealthCheckPolicies {
+    let policy = responses::HealthCheckPolicy {
+        id: check.id.to_string(),
+        description: check.description.clone(),
+        pingpath: check.path.clone(),
+        healthcheckinterval: check.interval_s,
+        responsetime: check.timeout_s,
+        healthcheckthresshold: check.rise,
+        unhealthcheckthresshold: check.fall,
+        state: ACTIVE.into(),
+    };
+    let owner = describe::owner(world, found.rule.account);
+    responses::HealthCheckPolicies {
+        lbruleid: found.id.to_string(),
+        zoneid: found.network.zone.to_string(),
+        healthcheckpolicy: vec![policy],
+        owner,
     }
 }

@@ -1,24 +1,23 @@
 //! Host commands.
 
 use corral_model::{
-    Assignment, DesiredState, Host, HostId, Hypervisor, MigrationRole, Role, Template, TemplateState,
-    Transaction, Versioned, VolumeLocation, World, ZoneId, path,
+    DesiredState, Host, HostId, MigrationRole, Role, Template, TemplateState, Transaction, Versioned,
+    VolumeLocation, path,
 };
 use corral_planner::StorageUsage;
-use corral_planner::controller::alerts::host_obstacle;
-use serde::Serialize;
+use corral_responses as responses;
 
-use super::host_ha::HaAnswer;
-use super::power::{self, PowerAnswer};
-use super::topology::{Location, is_disabled};
+use super::power;
+use super::topology::is_disabled;
 use super::vm::migration;
 use crate::change::Change;
 use crate::command::{Command, Fixed, Ignored, PAGE, Unsupported, flag, id, list, text};
 use crate::context::request::Request;
 use crate::context::stored;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::{comma_list, labels};
+use crate::output::fields::labels;
 use crate::output::rows::{filtered, id_filter, keep, to_rows};
 
 pub(super) const LIST: &[Command] = &[Command::read("listHosts", "Lists hosts", hosts)
@@ -43,7 +42,8 @@ pub(super) const LIST: &[Command] = &[Command::read("listHosts", "Lists hosts", 
         text("version"),
     ])
     .shares(&[PAGE])
-    .only_for(Role::Admin)];
+    .only_for(Role::Admin)
+    .returns::<responses::Host>()];
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::change("updateHost", "Changes the tags of a host, or enables or disables the host", update)
@@ -58,7 +58,8 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["istagarule"], "false"),
             Ignored(&["cleanupexternaldetails"]),
         ])
-        .event("HOST.UPDATE", "Host"),
+        .event("HOST.UPDATE", "Host")
+        .returns::<responses::Host>(),
     Command::change(
         "prepareHostForMaintenance",
         "Stops placing VMs on a host, and moves away those whose disks are in a storage pool",
@@ -67,7 +68,8 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[id("id").required()])
     .asynchronous()
     .only_for(Role::Admin)
-    .event("MAINT.PREPARE", "Host"),
+    .event("MAINT.PREPARE", "Host")
+    .returns::<responses::Host>(),
     Command::change(
         "cancelHostMaintenance",
         "Ends a host's maintenance mode so that the host accepts VMs again",
@@ -76,12 +78,14 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[id("id").required()])
     .asynchronous()
     .only_for(Role::Admin)
-    .event("MAINT.CANCEL", "Host"),
+    .event("MAINT.CANCEL", "Host")
+    .returns::<responses::Host>(),
     Command::change("deleteHost", "Removes a host that is permanently gone", delete)
         .takes(&[id("id").required(), flag("forced")])
         .only_for(Role::Admin)
         .restricts(&[Fixed(&["forcedestroylocalstorage"], "true")])
-        .event("HOST.DELETE", "Host"),
+        .event("HOST.DELETE", "Host")
+        .returns::<responses::Success>(),
 ];
 
 /// Applies `change` to the host given by the `id` parameter. Returns the transaction and a response with the
@@ -93,12 +97,15 @@ fn replace(request: &Request<'_>, change: impl FnOnce(&mut Host)) -> Result<(Tra
     let mut host = known.record.clone();
     change(&mut host);
     let (zone, _) = request.zone()?;
-    let mut described = HostAnswer::of_record(request.world, &StorageUsage::of(request.world), id, &host)
-        .ok_or_else(|| ApiError::no_such("id", id))?;
+    let mut described =
+        describe::host_with_record(request.world, &StorageUsage::of(request.world), id, &host)
+            .ok_or_else(|| ApiError::no_such("id", id))?;
     if host.maintenance && !known.maintenance {
-        described.resourcestate = "PrepareForMaintenance";
+        described.resourcestate = "PrepareForMaintenance".into();
     }
-    let updated = UpdatedHost { host: described, hosttags: comma_list(&host.labels).unwrap_or_default() };
+    // The response always includes `hosttags`, so that clients notice when all tags were removed.
+    let mut updated = Answer::new(&described);
+    updated.insert("hosttags", described.hosttags.unwrap_or_default());
     Ok((Transaction::default().set(path::host(zone, id), known, &host), Answer::named("host", &updated)))
 }
 
@@ -119,12 +126,12 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn prepare(request: &Request<'_>) -> Result<Change, ApiError> {
     let (transaction, result) = replace(request, |host| host.maintenance = true)?;
-    Change::with_receipt(request, "prepareHostForMaintenance", transaction, result)
+    Change::with_receipt(request, transaction, result)
 }
 
 fn cancel(request: &Request<'_>) -> Result<Change, ApiError> {
     let (transaction, result) = replace(request, |host| host.maintenance = false)?;
-    Change::with_receipt(request, "cancelHostMaintenance", transaction, result)
+    Change::with_receipt(request, transaction, result)
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -188,7 +195,7 @@ fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
     } else {
         let (usage, has_id) = (StorageUsage::of(world), id_filter(request.parameters)?);
         let ids = world.hosts.keys().copied().filter(|&id| has_id(id.into()));
-        to_rows(ids.filter_map(|id| HostAnswer::new(world, &usage, id)))
+        to_rows(ids.filter_map(|id| describe::host(world, &usage, id)))
     };
     keep(
         &mut rows,
@@ -204,137 +211,4 @@ fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
                 .allows("outofbandmanagementpowerstate", bmc["powerstate"].as_str().unwrap_or_default())
     });
     filtered("host", rows, request.parameters)
-}
-
-/// A host in an API response. The hardware fields are omitted until the host's agent has reported them.
-#[derive(Serialize)]
-pub(super) struct HostAnswer {
-    id: HostId,
-    name: String,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    state: &'static str,
-    resourcestate: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hosttags: Option<String>,
-    hypervisor: &'static str,
-    arch: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ipaddress: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hypervisorversion: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    capabilities: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cpunumber: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cpuspeed: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    memorytotal: Option<u64>,
-    memoryallocated: u64,
-    cpuallocatedvalue: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    disksizetotal: Option<u64>,
-    disksizeallocated: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zoneid: Option<ZoneId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zonename: Option<String>,
-    islocalstorageactive: bool,
-    #[serde(flatten)]
-    location: Option<Location>,
-    clustertype: &'static str,
-    outofbandmanagement: PowerAnswer,
-    hostha: HaAnswer,
-    /// The problems that the connected host reports.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    corralreason: Option<String>,
-    /// The host's CPU. VMs without a named CPU model migrate only between hosts with the same value.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    corralcpu: Option<String>,
-    /// The `resourcestate` that the host has unless it is degraded.
-    #[serde(skip)]
-    usual_state: &'static str,
-    /// The only management server has the zone's ID.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    managementserverid: Option<ZoneId>,
-    /// The CloudStack release, as in `listManagementServers`.
-    version: &'static str,
-}
-
-impl HostAnswer {
-    pub(super) fn new(world: &World, usage: &StorageUsage, id: HostId) -> Option<Self> {
-        Self::of_record(world, usage, id, world.hosts.spec(id)?)
-    }
-
-    /// Replaces the pod and the cluster, which do not have to be in the cluster state yet.
-    pub(super) fn at(self, location: Location) -> Self {
-        Self { location: Some(location), ..self }
-    }
-
-    /// Describes the host `id` with the record `host`, which does not have to be in the cluster state yet.
-    pub(super) fn of_record(world: &World, usage: &StorageUsage, id: HostId, host: &Host) -> Option<Self> {
-        let entry = world.hosts.get(&id)?;
-        let (facts, zone) = (entry.facts.as_deref(), world.zone());
-        let granted = entry.plan.as_ref().map(|plan| plan.granted()).unwrap_or_default();
-        let runs = |guest: &Assignment| matches!(guest.wish, DesiredState::Run { .. });
-        let is_empty = entry.plan.as_ref().is_none_or(|plan| !plan.guests.values().any(runs));
-        let resource_state = match (host.maintenance, is_empty) {
-            (false, _) if host.is_disabled => "Disabled",
-            (false, _) => "Enabled",
-            (true, false) => "PrepareForMaintenance",
-            (true, true) => "Maintenance",
-        };
-        let capabilities = facts.map(|facts| match facts.hypervisor {
-            Hypervisor::Kvm => "hvm",
-            Hypervisor::Qemu => "hvm,emulated",
-            Hypervisor::Pretended => "pretended",
-        });
-        Some(Self {
-            id,
-            name: host.name.clone(),
-            kind: "Routing",
-            state: if entry.alive { "Up" } else { "Disconnected" },
-            resourcestate: if world.is_declared_off(id) { "Degraded" } else { resource_state },
-            hosttags: comma_list(&host.labels),
-            hypervisor: "KVM",
-            arch: "x86_64",
-            ipaddress: facts.map(|facts| facts.address.clone()),
-            hypervisorversion: facts.map(|facts| facts.version.clone()),
-            capabilities,
-            cpunumber: facts.map(|facts| facts.cpus),
-            cpuspeed: facts.map(|facts| facts.mhz),
-            memorytotal: facts.map(|facts| facts.memory_mib << 20),
-            memoryallocated: granted.memory_mib << 20,
-            cpuallocatedvalue: granted.mhz,
-            disksizetotal: facts.map(|facts| facts.disk_mib << 20),
-            disksizeallocated: usage.allocated_mib(VolumeLocation::Host(id)) << 20,
-            zoneid: zone.map(|(id, _)| id),
-            zonename: zone.map(|(_, zone)| zone.name.clone()),
-            islocalstorageactive: true,
-            location: Location::of_record(world, host),
-            clustertype: "CloudManaged",
-            outofbandmanagement: PowerAnswer::new(world, id),
-            hostha: HaAnswer::new(world, id),
-            corralreason: host_obstacle(world, id),
-            corralcpu: facts.and_then(|facts| Some(facts.hardware.as_ref()?.cpu.clone())),
-            usual_state: resource_state,
-            managementserverid: zone.map(|(id, _)| id),
-            version: super::catalog::RELEASE,
-        })
-    }
-
-    /// Sets whether an operator has declared that the host is off.
-    pub(super) fn degraded(self, is_degraded: bool) -> Self {
-        Self { resourcestate: if is_degraded { "Degraded" } else { self.usual_state }, ..self }
-    }
-}
-
-/// The response to a command that changes a host. It always includes `hosttags`, so that clients notice when
-/// all tags were removed.
-#[derive(Serialize)]
-struct UpdatedHost {
-    #[serde(flatten)]
-    host: HostAnswer,
-    hosttags: String,
 }

@@ -2,27 +2,27 @@
 
 use corral_model::{HostId, Role, World, path};
 use corral_planner::StorageUsage;
-use corral_planner::power::{Guards, HaState, ha_state};
-use serde::Serialize;
+use corral_planner::power::Guards;
+use corral_responses as responses;
 
-use super::host::HostAnswer;
 use super::power::Edit;
 use crate::change::Change;
 use crate::command::{Command, id, text};
 use crate::context::request::Request;
+use crate::describe::{self, HA_PROVIDER};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::time::now_ms;
 
-const PROVIDER: &str = "kvmhaprovider";
-
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listHostHAProviders", "Lists the providers of host HA", providers)
         .takes(&[text("hypervisor").required().always("KVM")])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .returns::<responses::HostHaProvider>(),
     Command::read("listHostHAResources", "Lists the HA state of hosts", resources)
         .takes(&[id("hostid")])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .returns::<responses::HostHa>(),
     Command::change("configureHAForHost", "Sets the HA provider of a host", configure)
         .takes(&[
             id("hostid").required(),
@@ -30,31 +30,36 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .asynchronous()
         .only_for(Role::Admin)
-        .event("HA.RESOURCE.CONFIGURE", "Host"),
+        .event("HA.RESOURCE.CONFIGURE", "Host")
+        .returns::<responses::HostHa>(),
     Command::change("enableHAForHost", "Makes Corral power a host off when it falls silent", enable)
         .takes(&[id("hostid").required()])
         .asynchronous()
         .only_for(Role::Admin)
-        .event("HA.RESOURCE.ENABLE", "Host"),
+        .event("HA.RESOURCE.ENABLE", "Host")
+        .returns::<responses::HostHa>(),
     Command::change("disableHAForHost", "Stops Corral from powering off a silent host", disable)
         .takes(&[id("hostid").required()])
         .asynchronous()
         .only_for(Role::Admin)
-        .event("HA.RESOURCE.DISABLE", "Host"),
+        .event("HA.RESOURCE.DISABLE", "Host")
+        .returns::<responses::HostHa>(),
     Command::change("declareHostAsDegraded", "Declares that a disconnected host has no power", declare)
         .takes(&[id("id").required()])
         .asynchronous()
         .only_for(Role::Admin)
-        .event("HOST.DECLARE.DEGRADED", "Host"),
+        .event("HOST.DECLARE.DEGRADED", "Host")
+        .returns::<responses::Host>(),
     Command::change("cancelHostAsDegraded", "Withdraws the declaration that a host has no power", cancel)
         .takes(&[id("id").required()])
         .asynchronous()
         .only_for(Role::Admin)
-        .event("HOST.CANCEL.DEGRADED", "Host"),
+        .event("HOST.CANCEL.DEGRADED", "Host")
+        .returns::<responses::Host>(),
 ];
 
 fn providers(_: &Request<'_>) -> Result<Answer, ApiError> {
-    Ok(Answer::list("haprovider", 1, &[Answer::named("haprovider", &PROVIDER)]))
+    Ok(Answer::list("haprovider", 1, &[responses::HostHaProvider { haprovider: HA_PROVIDER.into() }]))
 }
 
 fn resources(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -67,51 +72,44 @@ fn resources(request: &Request<'_>) -> Result<Answer, ApiError> {
         .power
         .specs()
         .filter(|(host, spec)| spec.has_ha_provider && wanted.is_none_or(|it| it == *host));
-    let describe = |(host, _)| HaAnswer { corralwhy: guards.explain(host), ..HaAnswer::new(world, host) };
+    let describe =
+        |(host, _)| responses::HostHa { corralwhy: guards.explain(host), ..describe::host_ha(world, host) };
     let rows: Vec<_> = hosts.map(describe).collect();
     Ok(Answer::list("hostha", rows.len(), &rows))
 }
 
 fn configure(request: &Request<'_>) -> Result<Change, ApiError> {
     let mut edit = Edit::new(request, "hostid")?;
-    if !request.parameters.required("provider")?.eq_ignore_ascii_case(PROVIDER) {
+    if !request.parameters.required("provider")?.eq_ignore_ascii_case(HA_PROVIDER) {
         return Err(ApiError::parameter("provider must be kvmhaprovider; Corral has no other provider"));
     }
     edit.spec.has_ha_provider = true;
-    complete(request, &edit, ["configureHAForHost", "HA.RESOURCE.CONFIGURE", "configuring HA for"])
+    complete(request, &edit, "configuring HA for")
 }
 
 fn enable(request: &Request<'_>) -> Result<Change, ApiError> {
     let mut edit = Edit::new(request, "hostid")?;
     // There is only one provider, so it need not be configured first.
     (edit.spec.has_ha_provider, edit.spec.is_ha_enabled) = (true, true);
-    complete(request, &edit, ["enableHAForHost", "HA.RESOURCE.ENABLE", "enabling HA for"])
+    complete(request, &edit, "enabling HA for")
 }
 
 fn disable(request: &Request<'_>) -> Result<Change, ApiError> {
     let mut edit = Edit::new(request, "hostid")?;
     edit.spec.is_ha_enabled = false;
-    complete(request, &edit, ["disableHAForHost", "HA.RESOURCE.DISABLE", "disabling HA for"])
+    complete(request, &edit, "disabling HA for")
 }
 
-fn complete(
-    request: &Request<'_>,
-    edit: &Edit<'_>,
-    [command, event, action]: [&'static str; 3],
-) -> Result<Change, ApiError> {
-    let answer = HaAnswer {
-        hostid: edit.host,
+fn complete(request: &Request<'_>, edit: &Edit<'_>, action: &str) -> Result<Change, ApiError> {
+    let answer = responses::HostHa {
+        hostid: edit.host.to_string(),
         haenable: edit.spec.is_ha_enabled,
         hastate: None,
-        haprovider: edit.spec.has_ha_provider.then_some(PROVIDER),
+        haprovider: edit.spec.has_ha_provider.then(|| HA_PROVIDER.into()),
         status: Some(true),
         corralwhy: None,
     };
-    edit.operation(command, event, action).complete(
-        request,
-        edit.transaction()?,
-        Answer::named("hostha", &answer),
-    )
+    edit.operation(action).complete(request, edit.transaction()?, Answer::named("hostha", &answer))
 }
 
 fn declare(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -125,7 +123,7 @@ fn declare(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     edit.spec.declared_off = Some(absence);
     let transaction = edit.transaction()?.check_absent(path::alive(zone, host));
-    let operation = edit.operation("declareHostAsDegraded", "HOST.DECLARE.DEGRADED", "declaring as degraded");
+    let operation = edit.operation("declaring as degraded");
     operation.complete(request, transaction, host_answer(world, host, true)?)
 }
 
@@ -135,50 +133,15 @@ fn cancel(request: &Request<'_>) -> Result<Change, ApiError> {
     if edit.spec.declared_off.take().is_none() {
         return Err(ApiError::parameter("the host is not declared as degraded"));
     }
-    let operation =
-        edit.operation("cancelHostAsDegraded", "HOST.CANCEL.DEGRADED", "ending the degraded state of");
+    let operation = edit.operation("ending the degraded state of");
     operation.complete(request, edit.transaction()?, host_answer(request.world, edit.host, false)?)
 }
 
 fn host_answer(world: &World, host: HostId, is_degraded: bool) -> Result<Answer, ApiError> {
-    let answer = HostAnswer::new(world, &StorageUsage::of(world), host)
-        .ok_or_else(|| ApiError::no_such("id", host))?;
-    Ok(Answer::named("host", &answer.degraded(is_degraded)))
-}
-
-/// A host's HA in an API response.
-#[derive(Serialize)]
-pub(super) struct HaAnswer {
-    hostid: HostId,
-    haenable: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hastate: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    haprovider: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    status: Option<bool>,
-    /// The power fencing status of a disconnected host. This field is an extension to CloudStack's response.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    corralwhy: Option<String>,
-}
-
-impl HaAnswer {
-    pub(super) fn new(world: &World, host: HostId) -> Self {
-        let state = ha_state(world, host);
-        Self {
-            hostid: host,
-            haenable: state != HaState::Disabled,
-            hastate: Some(match state {
-                HaState::Disabled => "Disabled",
-                HaState::Ineligible => "Ineligible",
-                HaState::Available => "Available",
-                HaState::Suspect => "Suspect",
-                HaState::Fencing => "Fencing",
-                HaState::Fenced => "Fenced",
-            }),
-            haprovider: world.power.spec(host).is_some_and(|spec| spec.has_ha_provider).then_some(PROVIDER),
-            status: None,
-            corralwhy: None,
-        }
-    }
+    let no_such = || ApiError::no_such("id", host);
+    let record = world.hosts.spec(host).ok_or_else(no_such)?;
+    let described = describe::host(world, &StorageUsage::of(world), host).ok_or_else(no_such)?;
+    let resourcestate =
+        if is_degraded { "Degraded" } else { describe::resource_state(&world.hosts[&host], record) };
+    Ok(Answer::named("host", &responses::Host { resourcestate: resourcestate.into(), ..described }))
 }

@@ -7,12 +7,11 @@ use corral_model::{
     VmCommand, VmId, VmState, VolumeCommand, World, path,
 };
 use corral_planner::controller::progress;
-use serde::Serialize;
-use serde_json::Value;
+use corral_responses as responses;
+use corral_responses::JobResult;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::vm::VmAnswer;
 use super::vm::volumes::follow_ups;
 use super::{power, public_address, storage_job};
 use crate::auth::caller::Caller;
@@ -21,6 +20,7 @@ use crate::command::{Command, HandlerFuture, Kind, PAGE, flag, id, parameter, te
 use crate::context::api::Api;
 use crate::context::networks::failure_text;
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::host_names::hide_host_names;
@@ -33,13 +33,14 @@ use crate::time::time;
 const JOB_WAIT: Duration = Duration::from_millis(300);
 
 pub(super) const COMMANDS: &[Command] = &[
-    Command::wait("queryAsyncJobResult", "Returns the status and result of a job", query).only_reads().takes(
-        &[
+    Command::wait("queryAsyncJobResult", "Returns the status and result of a job", query)
+        .only_reads()
+        .takes(&[
             id("jobid").about("The ID of an asynchronous job (see listAsyncJobs)").required(),
             id("resourceid"),
             text("resourcetype"),
-        ],
-    ),
+        ])
+        .returns::<responses::Job>(),
     Command::read("listAsyncJobs", "Lists the jobs of the last day", jobs)
         .takes(&[
             id("resourceid"),
@@ -51,7 +52,8 @@ pub(super) const COMMANDS: &[Command] = &[
             flag("isrecursive"),
             flag("listall"),
         ])
-        .shares(&[PAGE]),
+        .shares(&[PAGE])
+        .returns::<responses::Job>(),
 ];
 
 fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
@@ -72,7 +74,7 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
         }
         if let Some(job) = world.jobs.get(&id) {
             check_readable(&request, job.account)?;
-            return Ok(Answer::new(&JobAnswer::new(&request, id, job)));
+            return Ok(Answer::new(&describe_job(&request, id, job)));
         }
         let receipt = world
             .receipts
@@ -80,7 +82,7 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
             .filter(|receipt| is_finished_job(receipt))
             .ok_or_else(|| ApiError::no_such("jobid", id))?;
         check_readable(&request, receipt.account)?;
-        Ok(Answer::new(&JobAnswer::of_receipt(&request, id, receipt)))
+        Ok(Answer::new(&describe_receipt(&request, id, receipt)))
     })
 }
 
@@ -173,145 +175,100 @@ fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
     ids.sort_unstable();
     Ok(Page::from_parameters(request.parameters)?.render("asyncjobs", ids, |(_, id)| {
         match world.jobs.get(&id) {
-            Some(job) => JobAnswer::new(request, id, job),
-            None => JobAnswer::of_receipt(request, id, &world.receipts[&id]),
+            Some(job) => describe_job(request, id, job),
+            None => describe_receipt(request, id, &world.receipts[&id]),
         }
     }))
 }
 
-/// A job, with its result once it has ended.
-#[derive(Serialize)]
-struct JobAnswer {
-    jobid: JobId,
-    /// The job's status code: 0 while it is running, 1 if it succeeded and 2 if it failed.
-    jobstatus: u8,
-    /// The progress of a running job in percent.
-    jobprocstatus: u8,
-    jobresultcode: u16,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    jobresulttype: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    jobresult: Option<JobResult>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cmd: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    jobinstancetype: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    jobinstanceid: Option<String>,
-    accountid: AccountId,
-    created: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    completed: Option<String>,
-}
-
-impl JobAnswer {
-    fn new(request: &Request<'_>, id: JobId, job: &Job) -> Self {
-        let (world, result) = (request.world, JobResult::new(request, id, job));
-        let completed = job.outcome.as_ref().filter(|_| result.is_some()).map(|outcome| time(outcome.at_ms));
-        let failed = matches!(result, Some(JobResult::Failed { .. }));
-        Self {
-            jobid: id,
-            jobstatus: if result.is_none() { 0 } else { 1 + u8::from(failed) },
-            jobprocstatus: if result.is_none() { progress(world, id) } else { 0 },
-            jobresultcode: if failed { 530 } else { 0 },
-            jobresulttype: result.is_some().then_some("object"),
-            jobresult: result,
-            cmd: command_name(world, id, job).map(Into::into),
-            jobinstancetype: Some(job.target.kind().into()),
-            jobinstanceid: Some(instance_id(world, job).to_string()),
-            accountid: job.account,
-            created: time(job.created_ms),
-            completed,
-        }
-    }
-
-    /// Builds the job response for a command that Corral completed immediately, but that is asynchronous in
-    /// CloudStack, so clients poll for its result.
-    fn of_receipt(request: &Request<'_>, id: JobId, receipt: &Receipt) -> Self {
-        let result = request.sealer.opened(receipt).map_or_else(|_| receipt.result.clone(), |it| it.result);
-        Self {
-            jobid: id,
-            jobstatus: 1,
-            jobprocstatus: 0,
-            jobresultcode: 0,
-            jobresulttype: Some("object"),
-            jobresult: Some(JobResult::Stored(result)),
-            cmd: Some(receipt.command.clone()),
-            jobinstancetype: None,
-            jobinstanceid: None,
-            accountid: receipt.account,
-            created: time(receipt.at_ms),
-            completed: Some(time(receipt.at_ms)),
-        }
+fn describe_job(request: &Request<'_>, id: JobId, job: &Job) -> responses::Job {
+    let (world, result) = (request.world, job_result(request, id, job));
+    let completed = job.outcome.as_ref().filter(|_| result.is_some()).map(|outcome| time(outcome.at_ms));
+    let failed = matches!(result, Some(JobResult::Failed { .. }));
+    responses::Job {
+        jobid: id.to_string(),
+        jobstatus: if result.is_none() { 0 } else { 1 + u8::from(failed) },
+        jobprocstatus: if result.is_none() { progress(world, id) } else { 0 },
+        jobresultcode: if failed { 530 } else { 0 },
+        jobresulttype: result.is_some().then(|| "object".into()),
+        jobresult: result,
+        cmd: command_name(world, id, job).map(Into::into),
+        jobinstancetype: Some(job.target.kind().into()),
+        jobinstanceid: Some(instance_id(world, job).to_string()),
+        accountid: job.account.to_string(),
+        created: time(job.created_ms),
+        completed,
     }
 }
 
-#[derive(Serialize)]
-#[serde(untagged)]
-enum JobResult {
-    Failed {
-        errorcode: u16,
-        errortext: String,
-    },
-    Vm {
-        virtualmachine: Box<VmAnswer>,
-    },
-    Succeeded {
-        success: bool,
-    },
-    /// A result that was stored when the API accepted the command.
-    Stored(Value),
+/// Builds the job response for a command that Corral completed immediately, but that is asynchronous in
+/// CloudStack, so clients poll for its result.
+fn describe_receipt(request: &Request<'_>, id: JobId, receipt: &Receipt) -> responses::Job {
+    let result = request.sealer.opened(receipt).map_or_else(|_| receipt.result.clone(), |it| it.result);
+    responses::Job {
+        jobid: id.to_string(),
+        jobstatus: 1,
+        jobprocstatus: 0,
+        jobresultcode: 0,
+        jobresulttype: Some("object".into()),
+        jobresult: Some(JobResult::Succeeded(result)),
+        cmd: Some(receipt.command.clone()),
+        jobinstancetype: None,
+        jobinstanceid: None,
+        accountid: receipt.account.to_string(),
+        created: time(receipt.at_ms),
+        completed: Some(time(receipt.at_ms)),
+    }
 }
 
-impl JobResult {
-    /// Builds the API representation of a job's result. Returns `None` while the job is still running.
-    fn new(request: &Request<'_>, id: JobId, job: &Job) -> Option<Self> {
-        let (world, caller, outcome) = (request.world, request.caller, job.outcome.as_ref()?);
-        if let Some(failure) = &outcome.failure {
-            let errortext = hide_host_names(world, caller.role, &failure_text(caller.role, job, failure));
-            return Some(Self::Failed { errorcode: ApiError::from(failure).code, errortext });
+/// Returns a job's result, or `None` while the job is still running.
+fn job_result(request: &Request<'_>, id: JobId, job: &Job) -> Option<JobResult> {
+    let (world, caller, outcome) = (request.world, request.caller, job.outcome.as_ref()?);
+    if let Some(failure) = &outcome.failure {
+        let errortext = hide_host_names(world, caller.role, &failure_text(caller.role, job, failure));
+        return Some(JobResult::Failed { errorcode: ApiError::from(failure).code, errortext });
+    }
+    for (_, follow_up) in follow_ups(world, id) {
+        // A detach fails if expunging the VM has already detached the volume. The next job decides.
+        let is_detach = matches!(follow_up.decode(), Some((_, VolumeCommand::Detach)));
+        if let Some(failure) = follow_up.outcome.as_ref()?.failure.as_ref().filter(|_| !is_detach) {
+            let errortext = format!(
+                "the VM's job succeeded, but the job of its data volume failed: {}",
+                hide_host_names(world, caller.role, &failure.text)
+            );
+            return Some(JobResult::Failed { errorcode: ApiError::from(failure).code, errortext });
         }
-        for (_, follow_up) in follow_ups(world, id) {
-            // A detach fails if expunging the VM has already detached the volume. The next job decides.
-            let is_detach = matches!(follow_up.decode(), Some((_, VolumeCommand::Detach)));
-            if let Some(failure) = follow_up.outcome.as_ref()?.failure.as_ref().filter(|_| !is_detach) {
-                let errortext = format!(
-                    "the VM's job succeeded, but the job of its data volume failed: {}",
-                    hide_host_names(world, caller.role, &failure.text)
-                );
-                return Some(Self::Failed { errorcode: ApiError::from(failure).code, errortext });
+    }
+    if let Some(((_, command), receipt)) = job.decode::<PowerCommand>().zip(world.receipts.get(&id)) {
+        return Some(JobResult::Succeeded(power::job_result(&receipt.result, command)));
+    }
+    if let Some(answer) = storage_job::result(request, id, job) {
+        return Some(JobResult::Succeeded(answer.into_fields().into()));
+    }
+    if let Some(((_, command), receipt)) = job.decode::<NetworkCommand>().zip(world.receipts.get(&id)) {
+        let current = match (command, &receipt.event) {
+            (NetworkCommand::Associate(address), Some(event)) => {
+                public_address::job_result(world, address, event.owner)
             }
-        }
-        if let Some(((_, command), receipt)) = job.decode::<PowerCommand>().zip(world.receipts.get(&id)) {
-            return Some(Self::Stored(power::job_result(&receipt.result, command)));
-        }
-        if let Some(answer) = storage_job::result(request, id, job) {
-            return Some(Self::Stored(answer.into_fields().into()));
-        }
-        if let Some(((_, command), receipt)) = job.decode::<NetworkCommand>().zip(world.receipts.get(&id)) {
-            let current = match (command, &receipt.event) {
-                (NetworkCommand::Associate(address), Some(event)) => {
-                    public_address::job_result(world, address, event.owner)
-                }
-                _ => None,
-            };
-            return Some(Self::Stored(
-                current.map_or_else(|| receipt.result.clone(), |answer| answer.into_fields().into()),
-            ));
-        }
-        let vm = match (&outcome.remains, job.decode::<VmCommand>()) {
-            (Some(remains), Some((id, VmCommand::Destroy { .. }))) => Some(VmAnswer::in_state(
-                world,
-                caller,
-                id,
-                &remains.vm,
-                Some(&remains.place),
-                VmState::Expunging,
-            )),
-            _ => job.target.id().and_then(|id| VmAnswer::find(world, caller, id)),
+            _ => None,
         };
-        Some(vm.map_or(Self::Succeeded { success: true }, |vm| Self::Vm { virtualmachine: Box::new(vm) }))
+        return Some(JobResult::Succeeded(
+            current.map_or_else(|| receipt.result.clone(), |answer| answer.into_fields().into()),
+        ));
     }
+    let vm = match (&outcome.remains, job.decode::<VmCommand>()) {
+        (Some(remains), Some((id, VmCommand::Destroy { .. }))) => Some(describe::vm_in_state(
+            world,
+            caller,
+            id,
+            &remains.vm,
+            Some(&remains.place),
+            VmState::Expunging,
+        )),
+        _ => job.target.id().and_then(|id| describe::find_vm(world, caller, id)),
+    };
+    let answer = vm.map_or_else(Answer::success, |vm| Answer::named("virtualmachine", &vm));
+    Some(JobResult::Succeeded(answer.into_fields().into()))
 }
 
 /// Returns the API id of the resource that a job operates on, for the `jobinstanceid` field.
@@ -354,6 +311,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::context::acting::Label;
 
     #[test]
     fn subdomain_administrator_cannot_read_the_jobs_of_a_root_administrator_in_that_domain() {
@@ -386,7 +344,8 @@ mod tests {
                 is_read_only: false,
             };
             let sealer = &corral_store::Sealer::new("key");
-            let request = Request { host: None, sealer, world: &world, caller, parameters };
+            let request =
+                Request { host: None, sealer, world: &world, caller, parameters, label: Label::default() };
             assert_eq!(check_readable(&request, user.into()), Ok(()));
             assert_eq!(check_readable(&request, root.into()).is_ok(), sees_all);
             assert_eq!(*jobs(&request).unwrap().field("count"), if sees_all { 2 } else { 1 });

@@ -1,7 +1,7 @@
 //! SSH key pairs for logging in to guests.
 
 use corral_model::{AccountId, KeyPair, KeyPairId, Transaction, World, path};
-use serde::Serialize;
+use corral_responses as responses;
 use sha2::{Digest as _, Sha256};
 use ssh_key::LineEnding;
 use ssh_key::private::{Ed25519Keypair, PrivateKey};
@@ -10,9 +10,9 @@ use uuid::Uuid;
 use crate::change::Change;
 use crate::command::{Command, NO_PROJECT, OWNER, OWNERS, PAGE, id, text};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Owner;
 use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::public_key::{PublicKey, is_unprintable};
 use crate::time::now_ms;
@@ -23,13 +23,15 @@ const KEY_MAX: usize = 5120;
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listSSHKeyPairs", "Lists key pairs", list)
         .takes(&[id("id"), text("name"), text("fingerprint").about("The MD5 fingerprint of a public key")])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::SshKeyPair>(),
     Command::change("createSSHKeyPair", "Creates a key pair; the private key is returned only once", create)
         .takes(&[text("name").required()])
         .grants_access()
         .shares(&[OWNER])
         .restricts(&[NO_PROJECT])
-        .event("REGISTER.SSH.KEYPAIR", "SSHKeyPair"),
+        .event("REGISTER.SSH.KEYPAIR", "SSHKeyPair")
+        .returns::<responses::SshKeyPair>(),
     Command::change("registerSSHKeyPair", "Registers a public key", register)
         .takes(&[
             text("name").required(),
@@ -37,7 +39,8 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .shares(&[OWNER])
         .restricts(&[NO_PROJECT])
-        .event("REGISTER.SSH.KEYPAIR", "SSHKeyPair"),
+        .event("REGISTER.SSH.KEYPAIR", "SSHKeyPair")
+        .returns::<responses::SshKeyPair>(),
     Command::change(
         "deleteSSHKeyPair",
         "Deletes an SSH key pair; the key is not removed from VMs that already have it",
@@ -46,7 +49,8 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[text("name").required()])
     .shares(&[OWNER])
     .restricts(&[NO_PROJECT])
-    .event("SSH.KEYPAIR.DELETE", "SSHKeyPair"),
+    .event("SSH.KEYPAIR.DELETE", "SSHKeyPair")
+    .returns::<responses::Success>(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -54,7 +58,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut pairs: Vec<_> =
         request.world.key_pairs.iter().filter(|(_, pair)| owners.include(pair.account)).collect();
     pairs.sort_by_key(|(id, pair)| (pair.created_ms, **id));
-    let rows = pairs.into_iter().map(|(id, pair)| KeyPairAnswer::new(request.world, *id, pair, None));
+    let rows = pairs.into_iter().map(|(id, pair)| describe_key_pair(request.world, *id, pair, None));
     let mut rows = to_rows(rows);
     keep(&mut rows, request.parameters, &["fingerprint"])?;
     filtered("sshkeypair", rows, request.parameters)
@@ -107,7 +111,7 @@ fn store_public_key(request: &Request<'_>, key: &str, private_key: Option<&str>)
         Transaction::default().create(unique_name_path(account, name), &id).create(path::key_pair(id), &pair);
     Ok(Change {
         transaction,
-        answer: Answer::named("keypair", &KeyPairAnswer::new(request.world, id, &pair, private_key)),
+        answer: Answer::named("keypair", &describe_key_pair(request.world, id, &pair, private_key)),
     })
 }
 
@@ -128,25 +132,17 @@ fn unique_name_path(account: AccountId, name: &str) -> String {
     path::catalog_name("keypairs", account, name)
 }
 
-#[derive(Serialize)]
-struct KeyPairAnswer {
+fn describe_key_pair(
+    world: &World,
     id: KeyPairId,
-    name: String,
-    fingerprint: String,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    privatekey: Option<String>,
-}
-
-impl KeyPairAnswer {
-    fn new(world: &World, id: KeyPairId, pair: &KeyPair, private_key: Option<&str>) -> Self {
-        Self {
-            id,
-            name: pair.name.clone(),
-            fingerprint: pair.fingerprint.clone(),
-            owner: Owner::new(world, pair.account),
-            privatekey: private_key.map(Into::into),
-        }
+    pair: &KeyPair,
+    private_key: Option<&str>,
+) -> responses::SshKeyPair {
+    responses::SshKeyPair {
+        id: id.to_string(),
+        name: pair.name.clone(),
+        fingerprint: pair.fingerprint.clone(),
+        owner: describe::owner(world, pair.account),
+        privatekey: private_key.map(Into::into),
     }
 }

@@ -1,15 +1,15 @@
 //! The API commands that list CloudStack management servers. All hosts with the `api` role serve the same
 //! state, so they are shown as a single server.
 
-use corral_model::{CurrentUsage, Role, World, ZoneId};
-use serde::Serialize;
+use corral_model::{CurrentUsage, Role, World};
+use corral_responses as responses;
 
-use super::catalog::RELEASE;
 use super::metrics::gb;
 use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture, PAGE, Parameter, flag, id, text};
 use crate::context::api::Api;
 use crate::context::request::Request;
+use crate::describe::RELEASE;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{filtered, keep, to_rows};
@@ -32,7 +32,8 @@ pub(super) const COMMANDS: &[Command] = &[
         list,
     )
     .takes(FILTERS)
-    .shares(&[PAGE]),
+    .shares(&[PAGE])
+    .returns::<responses::ManagementServer>(),
     Command::wait(
         "listManagementServersMetrics",
         "Lists the management server entry; for root administrators, with the load of the host that answers",
@@ -40,7 +41,8 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .only_reads()
     .takes(FILTERS)
-    .shares(&[PAGE]),
+    .shares(&[PAGE])
+    .returns::<responses::ManagementServerMetrics>(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -52,60 +54,37 @@ fn metrics<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
         let own = api.host.filter(|_| caller.role == Role::Admin);
         let usage = api.monitoring.current(own.into_iter().collect()).await.into_values().next();
         let world = api.cache.world();
-        let load = usage.and_then(|usage| LoadAnswer::new(&world, &usage));
+        let load = usage.and_then(|usage| describe_load(&world, &usage));
         list_with(&Request::new(api, &world, caller, parameters), load)
     })
 }
 
-fn list_with(request: &Request<'_>, load: Option<LoadAnswer>) -> Result<Answer, ApiError> {
-    let mut rows = to_rows([ServerAnswer {
-        id: request.zone()?.0,
-        name: "corral",
-        state: "Up",
-        version: RELEASE,
-        load,
-    }]);
+fn list_with(
+    request: &Request<'_>,
+    load: Option<responses::ManagementServerLoad>,
+) -> Result<Answer, ApiError> {
+    let server = responses::ManagementServer {
+        id: request.zone()?.0.to_string(),
+        name: "corral".into(),
+        state: "Up".into(),
+        version: RELEASE.into(),
+    };
+    let mut rows = to_rows([responses::ManagementServerMetrics { server, load }]);
     keep(&mut rows, request.parameters, &["version"])?;
     filtered("managementserver", rows, request.parameters)
 }
 
-#[derive(Serialize)]
-struct ServerAnswer {
-    id: ZoneId,
-    name: &'static str,
-    state: &'static str,
-    version: &'static str,
-    #[serde(flatten)]
-    load: Option<LoadAnswer>,
-}
-
-/// The counts are those of the cloud, and the other values those of the host that answers.
-#[derive(Serialize)]
-struct LoadAnswer {
-    agentcount: usize,
-    agentscount: usize,
-    pendingjobscount: usize,
-    availableprocessors: u64,
-    cpuload: String,
-    systemmemorytotal: String,
-    systemmemoryused: String,
-    systemmemoryfree: String,
-    collectiontime: String,
-}
-
-impl LoadAnswer {
-    fn new(world: &World, usage: &CurrentUsage) -> Option<Self> {
-        let (host, agents) = (usage.reading.host?, world.hosts.values().filter(|entry| entry.alive).count());
-        Some(Self {
-            agentcount: agents,
-            agentscount: agents,
-            pendingjobscount: world.jobs.values().filter(|job| job.outcome.is_none()).count(),
-            availableprocessors: host.cpus,
-            cpuload: format!("{:.2} %", usage.host?.usage.cpu_percent),
-            systemmemorytotal: gb(host.memory),
-            systemmemoryused: gb(host.memory_used),
-            systemmemoryfree: gb(host.memory.saturating_sub(host.memory_used)),
-            collectiontime: time(usage.reading.at_ms),
-        })
-    }
+fn describe_load(world: &World, usage: &CurrentUsage) -> Option<responses::ManagementServerLoad> {
+    let (host, agents) = (usage.reading.host?, world.hosts.values().filter(|entry| entry.alive).count());
+    Some(responses::ManagementServerLoad {
+        agentcount: agents,
+        agentscount: agents as u64,
+        pendingjobscount: world.jobs.values().filter(|job| job.outcome.is_none()).count() as u64,
+        availableprocessors: host.cpus as usize,
+        cpuload: format!("{:.2} %", usage.host?.usage.cpu_percent),
+        systemmemorytotal: gb(host.memory),
+        systemmemoryused: gb(host.memory_used),
+        systemmemoryfree: gb(host.memory.saturating_sub(host.memory_used)),
+        collectiontime: time(usage.reading.at_ms),
+    })
 }

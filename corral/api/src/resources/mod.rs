@@ -1,4 +1,4 @@
-//! The resources of the API. Each module holds one resource's commands and responses.
+//! The resources of the API. Each module declares one resource's commands, and builds its responses.
 //!
 //! To add a resource, write its module and add its `COMMANDS` to [`TABLES`]. A command that is in no table is refused.
 

@@ -4,16 +4,15 @@ use std::net::Ipv4Addr;
 
 use corral_model::{
     AccountId, Cidr, NetworkCommand, NetworkId, NetworkSpec, Notes, PublicAddress, Resource as _, Role,
-    RuleAction, Transaction, Versioned, World, ZoneId,
+    RuleAction, Transaction, Versioned, World,
 };
 use corral_planner::controller::network_obstacle;
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
-use super::catalog::PHYSICAL_NETWORK;
-use super::network_offering::{NetworkOffering, Service};
+use super::network_offering::NetworkOffering;
 use super::public_address;
-use super::tag::{TagAnswer, TagFilter};
+use super::tag::TagFilter;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{
@@ -22,9 +21,9 @@ use crate::command::{
 };
 use crate::context::networks::{NetworkView, has_overlay, is_attached};
 use crate::context::request::Request;
+use crate::describe::{self, PHYSICAL_NETWORK};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Owner;
 use crate::output::rows::{filtered, id_filter, keep, to_rows};
 use crate::parameters::addressing;
 use crate::time::{now_ms, time};
@@ -61,7 +60,8 @@ pub(super) const COMMANDS: &[Command] = &[
             text("vlan").never(),
             id("vpcid").never(),
         ])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::Network>(),
     Command::change("createNetwork", "Creates an isolated network with a source NAT address", create)
         .takes(&[
             text("name").required(),
@@ -109,7 +109,8 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["privatemtu"], "1370"),
             Fixed(&["acltype"], "Account"),
         ])
-        .event("NETWORK.CREATE", "Network"),
+        .event("NETWORK.CREATE", "Network")
+        .returns::<responses::Network>(),
     Command::change("updateNetwork", "Changes the name, DNS suffix or offering of a network", update)
         .takes(&[
             id("id").required(),
@@ -136,7 +137,8 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["privatemtu"], "1370"),
             Ignored(&["forced"]),
         ])
-        .event("NETWORK.UPDATE", "Network"),
+        .event("NETWORK.UPDATE", "Network")
+        .returns::<responses::Network>(),
     Command::change(
         "restartNetwork",
         "Replaces a network's gateway, which breaks the connections that pass through it",
@@ -145,7 +147,8 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[id("id").required()])
     .asynchronous()
     .restricts(&[Fixed(&["livepatch", "makeredundant"], "false"), Ignored(&["cleanup"])])
-    .event("NETWORK.RESTART", "Network"),
+    .event("NETWORK.RESTART", "Network")
+    .returns::<responses::Success>(),
     Command::change(
         "deleteNetwork",
         "Deletes a network without VMs, together with the network's addresses and rules",
@@ -155,7 +158,8 @@ pub(super) const COMMANDS: &[Command] = &[
     .serialized()
     .asynchronous()
     .restricts(&[Ignored(&["forced"])])
-    .event("NETWORK.DELETE", "Network"),
+    .event("NETWORK.DELETE", "Network")
+    .returns::<responses::Success>(),
 ];
 
 fn networks(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -187,7 +191,7 @@ fn networks(request: &Request<'_>) -> Result<Answer, ApiError> {
         tags.matches(network.spec().map_or(&no_notes, |spec| &spec.notes))
             && offering.has_requested_services(parameters, has_overlay(world))
     });
-    let describe = |network| NetworkAnswer::new(request, &network, network.spec().map(|spec| &spec.record));
+    let describe = |network| describe_network(request, &network, network.spec().map(|spec| &spec.record));
     let mut rows = to_rows(found.map(describe));
     if !parameters.allows("type", "all") {
         keep(&mut rows, parameters, &["type"])?;
@@ -227,12 +231,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let transaction = Request::check_account_exists(account)
         .create(NetworkSpec::path(zone, id), &spec)
         .create(PublicAddress::path(zone, address_id), &PublicAddress { source_nat: true, ..address });
-    let answer = Answer::named("network", &NetworkAnswer::new(request, &network, Some(&spec)));
-    operation(request, &network, "createNetwork", "NETWORK.CREATE", "creating").respond(
-        request,
-        transaction,
-        answer,
-    )
+    let answer = Answer::named("network", &describe_network(request, &network, Some(&spec)));
+    operation(request, &network, "creating").respond(request, transaction, answer)
 }
 
 /// Fails unless an isolated network can use `range`. The range must be private. It must not overlap the
@@ -329,8 +329,8 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let transaction = Transaction::default().set(NetworkSpec::path(network.zone, network.id), known, &spec);
     let renamed = NetworkView { name: &spec.name, ..network };
-    let result = Answer::named("network", &NetworkAnswer::new(request, &renamed, Some(&spec)));
-    let operation = operation(request, &network, "updateNetwork", "NETWORK.UPDATE", "updating");
+    let result = Answer::named("network", &describe_network(request, &renamed, Some(&spec)));
+    let operation = operation(request, &network, "updating");
     if (&spec.domain, spec.egress_allowed) == (&known.domain, known.egress_allowed) {
         return operation.complete(request, transaction, result);
     }
@@ -344,7 +344,7 @@ fn restart(request: &Request<'_>) -> Result<Change, ApiError> {
         return Err(ApiError::denied("only root administrators can restart the shared network"));
     }
     let transaction = network.check_unchanged(Transaction::default());
-    operation(request, &network, "restartNetwork", "NETWORK.RESTART", "restarting").queue(
+    operation(request, &network, "restarting").queue(
         request,
         network.id,
         &NetworkCommand::Restart,
@@ -372,7 +372,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let spec = NetworkSpec { deleted: true, ..known.record.clone() };
     let transaction = Transaction::default().set(NetworkSpec::path(network.zone, network.id), known, &spec);
-    operation(request, &network, "deleteNetwork", "NETWORK.DELETE", "deleting").queue(
+    operation(request, &network, "deleting").queue(
         request,
         network.id,
         &NetworkCommand::Delete,
@@ -381,16 +381,8 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     )
 }
 
-fn operation(
-    request: &Request<'_>,
-    network: &NetworkView<'_>,
-    command: &'static str,
-    event: &'static str,
-    doing: &str,
-) -> Operation {
+fn operation(request: &Request<'_>, network: &NetworkView<'_>, doing: &str) -> Operation {
     Operation {
-        command,
-        event,
         resource: ("Network", network.id.into()),
         owner: network.account.unwrap_or(request.caller.account),
         description: format!("{doing} the network {}", network.name),
@@ -405,111 +397,61 @@ fn obstacle(request: &Request<'_>, network: NetworkId) -> Option<String> {
     Some(if request.caller.role == Role::Admin { reason } else { summary.into() })
 }
 
-#[derive(Serialize)]
-struct NetworkAnswer {
-    id: NetworkId,
-    name: String,
-    displaytext: String,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    traffictype: &'static str,
-    state: &'static str,
-    gateway: Ipv4Addr,
-    netmask: Ipv4Addr,
-    cidr: Cidr,
-    zoneid: ZoneId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zonename: Option<String>,
-    canusefordeploy: bool,
-    networkofferingid: &'static str,
-    networkofferingname: &'static str,
-    issystem: bool,
-    isdefault: bool,
-    acltype: &'static str,
-    service: Vec<Service>,
-    tags: Vec<TagAnswer>,
-    #[serde(flatten)]
-    overlay: Option<OverlayFields>,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-    /// The reason why the network is not ready.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    corralreason: Option<String>,
-    /// The name of the host that runs the network's gateway.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    gatewayhostname: Option<String>,
-}
-
-/// The response fields that are present only for networks that span hosts.
-#[derive(Serialize)]
-struct OverlayFields {
-    networkdomain: String,
-    networkofferingdisplaytext: &'static str,
-    networkofferingavailability: &'static str,
-    egressdefaultpolicy: bool,
-    privatemtu: u16,
-    dns1: Ipv4Addr,
-    related: NetworkId,
-    broadcastdomaintype: &'static str,
-    ispersistent: bool,
-    restartrequired: bool,
-    specifyipranges: bool,
-    created: String,
-}
-
-impl NetworkAnswer {
-    /// Describes a network with the given `spec`, which does not have to be in the cluster state yet.
-    fn new(request: &Request<'_>, network: &NetworkView<'_>, spec: Option<&NetworkSpec>) -> Self {
-        let world = request.world;
-        let offering = NetworkOffering::of(network, spec.is_none_or(|spec| spec.egress_allowed));
-        let state = match (network.account, network.gateway()) {
-            (None, _) => "Implemented",
-            (_, None) => "Allocated",
-            _ if network.gateway_report(world).is_none() => "Implementing",
-            _ => "Implemented",
-        };
-        let host = network.gateway().filter(|_| request.caller.role == Role::Admin);
-        let tags = spec
-            .map(|spec| TagAnswer::all(world, spec.account, "Network", &network.id.to_string(), &spec.notes));
-        let overlay = spec.map(|spec| OverlayFields {
-            networkdomain: spec.domain.clone(),
-            networkofferingdisplaytext: offering.display_text,
-            networkofferingavailability: offering.availability(),
-            egressdefaultpolicy: offering.egress_allowed,
-            privatemtu: spec.mtu,
-            dns1: network.router,
-            related: network.id,
-            broadcastdomaintype: "Vxlan",
-            ispersistent: true,
-            restartrequired: false,
-            specifyipranges: false,
-            created: time(spec.created_ms),
-        });
-        let isolated = spec.filter(|_| offering.is_isolated);
-        Self {
-            id: network.id,
-            name: network.name.into(),
-            displaytext: isolated.map_or("All guests of the zone", |spec| &spec.display_text).into(),
-            kind: offering.guest_type(),
-            traffictype: "Guest",
-            state,
-            gateway: network.router,
-            netmask: network.range.netmask(),
-            cidr: network.range,
-            zoneid: network.zone,
-            zonename: world.zone().map(|(_, zone)| zone.name.clone()),
-            canusefordeploy: true,
-            networkofferingid: offering.id,
-            networkofferingname: offering.name,
-            issystem: false,
-            isdefault: !offering.is_isolated,
-            acltype: if offering.is_isolated { "Account" } else { "Domain" },
-            service: offering.services(has_overlay(world)),
-            tags: tags.unwrap_or_default(),
-            overlay,
-            owner: network.account.and_then(|account| Owner::new(world, account)),
-            corralreason: obstacle(request, network.id),
-            gatewayhostname: host.and_then(|gateway| Some(world.hosts.spec(gateway.host)?.name.clone())),
-        }
+/// Describes a network with the given `spec`, which does not have to be in the cluster state yet.
+fn describe_network(
+    request: &Request<'_>,
+    network: &NetworkView<'_>,
+    spec: Option<&NetworkSpec>,
+) -> responses::Network {
+    let world = request.world;
+    let offering = NetworkOffering::of(network, spec.is_none_or(|spec| spec.egress_allowed));
+    let state = match (network.account, network.gateway()) {
+        (None, _) => "Implemented",
+        (_, None) => "Allocated",
+        _ if network.gateway_report(world).is_none() => "Implementing",
+        _ => "Implemented",
+    };
+    let host = network.gateway().filter(|_| request.caller.role == Role::Admin);
+    let tags =
+        spec.map(|spec| describe::tags(world, spec.account, "Network", &network.id.to_string(), &spec.notes));
+    let overlay = spec.map(|spec| responses::Overlay {
+        networkdomain: spec.domain.clone(),
+        networkofferingdisplaytext: offering.display_text.into(),
+        networkofferingavailability: offering.availability().into(),
+        egressdefaultpolicy: offering.egress_allowed,
+        privatemtu: spec.mtu,
+        dns1: network.router.to_string(),
+        related: network.id.to_string(),
+        broadcastdomaintype: "Vxlan".into(),
+        ispersistent: true,
+        restartrequired: false,
+        specifyipranges: false,
+        created: time(spec.created_ms),
+    });
+    let isolated = spec.filter(|_| offering.is_isolated);
+    responses::Network {
+        id: network.id.to_string(),
+        name: network.name.into(),
+        displaytext: isolated.map_or("All guests of the zone", |spec| &spec.display_text).into(),
+        kind: offering.guest_type().into(),
+        traffictype: "Guest".into(),
+        state: state.into(),
+        gateway: network.router.to_string(),
+        netmask: network.range.netmask().to_string(),
+        cidr: network.range.to_string(),
+        zoneid: network.zone.to_string(),
+        zonename: world.zone().map(|(_, zone)| zone.name.clone()),
+        canusefordeploy: true,
+        networkofferingid: offering.id.into(),
+        networkofferingname: offering.name.into(),
+        issystem: false,
+        isdefault: !offering.is_isolated,
+        acltype: if offering.is_isolated { "Account" } else { "Domain" }.into(),
+        service: offering.services(has_overlay(world)),
+        tags: tags.unwrap_or_default(),
+        overlay,
+        owner: network.account.and_then(|account| describe::owner(world, account)),
+        corralreason: obstacle(request, network.id),
+        gatewayhostname: host.and_then(|gateway| Some(world.hosts.spec(gateway.host)?.name.clone())),
     }
 }

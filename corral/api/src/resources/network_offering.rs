@@ -1,14 +1,13 @@
 //! The built-in network offerings, which are the CloudStack presets from which networks are created.
 
 use corral_model::NetworkId;
-use serde::Serialize;
+use corral_responses as responses;
 
 use crate::command::{Command, PAGE, flag, id, list, text};
 use crate::context::networks::{NetworkView, has_overlay};
 use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::EmptyList;
 use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::time::time;
@@ -36,7 +35,8 @@ pub(super) const COMMANDS: &[Command] =
             text("routingmode").never(),
             text("tags").never(),
         ])
-        .shares(&[PAGE])];
+        .shares(&[PAGE])
+        .returns::<responses::NetworkOffering>()];
 
 pub(super) struct NetworkOffering {
     pub(super) id: &'static str,
@@ -110,10 +110,14 @@ impl NetworkOffering {
 
     /// Returns the services that networks created from this offering provide, using CloudStack's service
     /// names.
-    pub(super) fn services(&self, overlay: bool) -> Vec<Service> {
+    pub(super) fn services(&self, overlay: bool) -> Vec<responses::NetworkService> {
         let own = if self.is_isolated { "SourceNat" } else { "SecurityGroup" };
         let names = ["Dhcp", "Dns", "Firewall", "Lb", "PortForwarding", "StaticNat", own];
-        let service = |name| Service { name, provider: [Provider { name: "VirtualRouter" }], capability: [] };
+        let service = |name: &str| responses::NetworkService {
+            name: name.into(),
+            provider: vec![responses::NetworkServiceProvider { name: "VirtualRouter".into() }],
+            capability: Vec::new(),
+        };
         names.into_iter().filter(|_| overlay).map(service).collect()
     }
 
@@ -138,65 +142,29 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
             && parameters.flag("sourcenatsupported", offering.is_isolated) == offering.is_isolated
             && offering.has_requested_services(parameters, overlay)
     });
-    let mut rows = to_rows(found.map(|offering| NetworkOfferingAnswer::new(offering, overlay)));
+    let mut rows = to_rows(found.map(|offering| describe_offering(offering, overlay)));
     keep(&mut rows, parameters, &["displaytext", "availability", "guestiptype", "isdefault"])?;
     filtered("networkoffering", rows, parameters)
 }
 
-#[derive(Serialize)]
-pub(super) struct Service {
-    name: &'static str,
-    provider: [Provider; 1],
-    capability: EmptyList,
-}
-
-#[derive(Serialize)]
-struct Provider {
-    name: &'static str,
-}
-
-#[derive(Serialize)]
-struct NetworkOfferingAnswer {
-    id: &'static str,
-    name: &'static str,
-    displaytext: &'static str,
-    guestiptype: &'static str,
-    traffictype: &'static str,
-    state: &'static str,
-    availability: &'static str,
-    isdefault: bool,
-    forvpc: bool,
-    serviceofferingid: &'static str,
-    service: Vec<Service>,
-    egressdefaultpolicy: bool,
-    specifyipranges: bool,
-    specifyvlan: bool,
-    ispersistent: bool,
-    conservemode: bool,
-    /// The offerings are built in and have no creation time, but Terraform fails without this field.
-    created: String,
-}
-
-impl NetworkOfferingAnswer {
-    fn new(offering: &NetworkOffering, overlay: bool) -> Self {
-        Self {
-            id: offering.id,
-            name: offering.name,
-            displaytext: offering.display_text,
-            guestiptype: offering.guest_type(),
-            traffictype: "Guest",
-            state: "Enabled",
-            availability: offering.availability(),
-            isdefault: offering.is_default,
-            forvpc: false,
-            serviceofferingid: "",
-            service: offering.services(overlay),
-            egressdefaultpolicy: offering.egress_allowed,
-            specifyipranges: false,
-            specifyvlan: false,
-            ispersistent: true,
-            conservemode: true,
-            created: time(0),
-        }
+fn describe_offering(offering: &NetworkOffering, overlay: bool) -> responses::NetworkOffering {
+    responses::NetworkOffering {
+        id: offering.id.into(),
+        name: offering.name.into(),
+        displaytext: offering.display_text.into(),
+        guestiptype: offering.guest_type().into(),
+        traffictype: "Guest".into(),
+        state: "Enabled".into(),
+        availability: offering.availability().into(),
+        isdefault: offering.is_default,
+        forvpc: false,
+        serviceofferingid: String::new(),
+        service: offering.services(overlay),
+        egressdefaultpolicy: offering.egress_allowed,
+        specifyipranges: false,
+        specifyvlan: false,
+        ispersistent: true,
+        conservemode: true,
+        created: time(0),
     }
 }

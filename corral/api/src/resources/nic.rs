@@ -3,10 +3,10 @@
 use std::net::Ipv4Addr;
 
 use corral_model::{
-    AccountId, Cidr, Lease, NetworkId, NicId, NicRequest, RuleAction, Transaction, Versioned, Vm,
-    VmAllocation, VmCommand, VmId, VmState, World, path,
+    AccountId, Cidr, Lease, NetworkId, NicId, NicRequest, RuleAction, Transaction, Versioned, Vm, VmCommand,
+    VmId, VmState, World, path,
 };
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use crate::change::Change;
@@ -14,9 +14,9 @@ use crate::change::operation::Operation;
 use crate::command::{Command, PAGE, Unsupported, flag, id, text};
 use crate::context::networks::NetworkView;
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::EmptyList;
 use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::addressing;
 
@@ -31,26 +31,28 @@ pub(super) const COMMANDS: &[Command] = &[
             id("nicid"),
             flag("fordisplay").always("true"),
         ])
-        .shares(&[PAGE]),
+        .shares(&[PAGE])
+        .returns::<responses::Nic>(),
     Command::change("addNicToVirtualMachine", "Attaches a VM to another network", add)
         .takes(&[id("virtualmachineid").required(), id("networkid").required(), text("ipaddress")])
         .serialized()
         .asynchronous()
         .restricts(&[Unsupported(&["dhcpoptions", "macaddress"])])
-        .event("NIC.CREATE", "VirtualMachine"),
+        .event("NIC.CREATE", "VirtualMachine")
+        .returns::<responses::VirtualMachine>(),
     Command::change("removeNicFromVirtualMachine", "Removes a NIC other than the default NIC", remove)
         .takes(&[id("virtualmachineid").required(), id("nicid").required()])
         .serialized()
         .asynchronous()
-        .event("NIC.DELETE", "VirtualMachine"),
+        .event("NIC.DELETE", "VirtualMachine")
+        .returns::<responses::VirtualMachine>(),
 ];
 
 fn nics(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (id, _) = request.vm("virtualmachineid")?;
-    let nics = request.world.vms.status(id).map(|allocation| NicAnswer::all(request.world, id, allocation));
+    let nics = request.world.vms.status(id).map(|allocation| describe::nics(request.world, id, allocation));
     let wanted = request.parameters.text("nicid")?;
-    let mut rows =
-        to_rows(nics.into_iter().flatten().filter(|nic| wanted.is_none_or(|id| nic.id.to_string() == id)));
+    let mut rows = to_rows(nics.into_iter().flatten().filter(|nic| wanted.is_none_or(|id| nic.id == id)));
     keep(&mut rows, request.parameters, &["networkid"])?;
     search(&mut rows, request.parameters, &["ipaddress", "macaddress"])?;
     Ok(Page::from_parameters(request.parameters)?.of("nic", rows))
@@ -182,8 +184,6 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     let changed =
         Transaction::default().set(path::vm(network.zone, id), vm, &Vm { nics, ..vm.record.clone() });
     let operation = Operation {
-        command: "addNicToVirtualMachine",
-        event: "NIC.CREATE",
         resource: ("VirtualMachine", id.into()),
         owner: vm.account,
         description: format!("attaching {} to the network {}", vm.name, network.name),
@@ -207,8 +207,6 @@ fn remove(request: &Request<'_>) -> Result<Change, ApiError> {
     let changed =
         Transaction::default().set(path::vm(request.zone()?.0, id), vm, &Vm { nics, ..vm.record.clone() });
     let operation = Operation {
-        command: "removeNicFromVirtualMachine",
-        event: "NIC.DELETE",
         resource: ("VirtualMachine", id.into()),
         owner: vm.account,
         description: format!("removing a NIC from {}", vm.name),
@@ -229,49 +227,4 @@ fn is_target(world: &World, vm: VmId, network: NetworkId) -> bool {
             .public_addresses
             .specs()
             .any(|(_, spec)| spec.network == network && spec.static_nat == Some(vm))
-}
-
-#[derive(Serialize)]
-pub(super) struct NicAnswer {
-    id: NicId,
-    virtualmachineid: VmId,
-    networkid: NetworkId,
-    networkname: String,
-    ipaddress: Ipv4Addr,
-    netmask: Ipv4Addr,
-    gateway: Ipv4Addr,
-    macaddress: String,
-    isdefault: bool,
-    traffictype: &'static str,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    deviceid: String,
-    secondaryip: EmptyList,
-}
-
-impl NicAnswer {
-    /// Builds the API representation of each NIC in a VM's `allocation`. Skips NICs whose network is not in
-    /// the cluster state.
-    pub(super) fn all(world: &World, vm: VmId, allocation: &VmAllocation) -> Vec<Self> {
-        let nics = world.zone().into_iter().flat_map(|(zone, _)| allocation.allocated_nics(zone, vm));
-        let described = nics.enumerate().filter_map(|(index, nic)| {
-            let network = NetworkView::find(world, nic.network)?;
-            Some(Self {
-                id: nic.id,
-                virtualmachineid: vm,
-                networkid: network.id,
-                networkname: network.name.into(),
-                ipaddress: nic.lease.0,
-                netmask: network.range.netmask(),
-                gateway: network.router,
-                macaddress: nic.lease.mac(),
-                isdefault: index == 0,
-                traffictype: "Guest",
-                kind: if network.account.is_some() { "Isolated" } else { "Shared" },
-                deviceid: index.to_string(),
-                secondaryip: [],
-            })
-        });
-        described.collect()
-    }
 }

@@ -3,7 +3,7 @@
 use corral_model::{
     Notes, Offering, OfferingId, Role, Size, TemplateId, Tombstone, Transaction, World, path,
 };
-use serde::Serialize;
+use corral_responses as responses;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -17,9 +17,10 @@ use crate::command::{
 };
 use crate::context::request::Request;
 use crate::context::volumes::has_volumes;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::{Settings, comma_list, labels};
+use crate::output::fields::{comma_list, labels};
 use crate::output::rows::{filtered, keep, to_rows};
 use crate::time::{now_ms, time};
 
@@ -42,7 +43,8 @@ pub(super) const COMMANDS: &[Command] = &[
             text("systemvmtype").never(),
             id("vgpuprofileid").never(),
         ])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::ServiceOffering>(),
     Command::change("createServiceOffering", "Creates a service offering", create)
         .takes(&[
             text("name").required(),
@@ -90,7 +92,8 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["deploymentplanner"], "FirstFitPlanner"),
             Fixed(&["leaseduration"], "-1"),
         ])
-        .event("SERVICE.OFFERING.CREATE", "ServiceOffering"),
+        .event("SERVICE.OFFERING.CREATE", "ServiceOffering")
+        .returns::<responses::ServiceOffering>(),
     Command::change(
         "updateServiceOffering",
         "Changes the name, tags or state of a service offering; VMs that use it are not changed",
@@ -112,7 +115,8 @@ pub(super) const COMMANDS: &[Command] = &[
         Fixed(&["domainid"], "public"),
         Ignored(&["cleanupexternaldetails"]),
     ])
-    .event("SERVICE.OFFERING.EDIT", "ServiceOffering"),
+    .event("SERVICE.OFFERING.EDIT", "ServiceOffering")
+    .returns::<responses::ServiceOffering>(),
     Command::change(
         "deleteServiceOffering",
         "Deletes a service offering; VMs that use it keep their size",
@@ -120,7 +124,8 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required()])
     .only_for(Role::Admin)
-    .event("SERVICE.OFFERING.DELETE", "ServiceOffering"),
+    .event("SERVICE.OFFERING.DELETE", "ServiceOffering")
+    .returns::<responses::Success>(),
 ];
 
 /// The minimum memory of an offering in MiB, as in CloudStack.
@@ -195,7 +200,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         (key.unwrap_or(0), offering.size.memory_mib, offering.created_ms, **id)
     });
     let mut rows =
-        to_rows(offerings.into_iter().map(|(&id, offering)| OfferingAnswer::new(world, id, offering)));
+        to_rows(offerings.into_iter().map(|(&id, offering)| describe_offering(world, id, offering)));
     keep(&mut rows, parameters, &["storagetype"])?;
     if !parameters.allows("state", "all") {
         keep(&mut rows, parameters, &["state"])?;
@@ -246,7 +251,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         .create(path::offering(id), &offering);
     Ok(Change {
         transaction,
-        answer: Answer::named("serviceoffering", &OfferingAnswer::new(request.world, id, &offering)),
+        answer: Answer::named("serviceoffering", &describe_offering(request.world, id, &offering)),
     })
 }
 
@@ -302,7 +307,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     recorded::store(&mut offering.notes, RECORDED_ON_UPDATE, parameters)?;
     Ok(Change {
         transaction: transaction.set(path::offering(id), known, &offering),
-        answer: Answer::named("serviceoffering", &OfferingAnswer::new(world, id, &offering)),
+        answer: Answer::named("serviceoffering", &describe_offering(world, id, &offering)),
     })
 }
 
@@ -322,61 +327,38 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     Ok(Change { transaction, answer: Answer::success() })
 }
 
-#[derive(Serialize)]
-struct OfferingAnswer {
-    id: OfferingId,
-    name: String,
-    displaytext: String,
-    cpunumber: u32,
-    cpuspeed: u32,
-    memory: u32,
-    offerha: bool,
-    rootdisksize: u64,
-    iscustomized: bool,
-    issystem: bool,
-    defaultuse: bool,
-    storagetype: &'static str,
-    provisioningtype: &'static str,
-    state: &'static str,
-    created: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hosttags: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    storagetags: Option<String>,
-    limitcpuuse: bool,
-    isvolatile: bool,
-    encryptroot: bool,
-    #[serde(flatten)]
-    settings: Settings,
-}
-
-impl OfferingAnswer {
-    fn new(world: &World, id: OfferingId, offering: &Offering) -> Self {
-        // In a cloud without pools, an offering without storage tags puts root volumes on hosts.
-        let uses_pools = world.pools.specs().next().is_some() || !offering.storage.tags.is_empty();
-        let is_shared = has_volumes(world) && !offering.storage.is_local && uses_pools;
-        Self {
-            id,
-            name: offering.name.clone(),
-            displaytext: offering.display_text.as_ref().unwrap_or(&offering.name).clone(),
-            cpunumber: offering.size.cpus,
-            cpuspeed: offering.size.mhz,
-            memory: offering.size.memory_mib,
-            offerha: offering.restart,
-            rootdisksize: offering.size.disk_mib / 1024,
-            iscustomized: false,
-            issystem: false,
-            defaultuse: false,
-            storagetype: if is_shared { "shared" } else { "local" },
-            provisioningtype: "thin",
-            state: "Active",
-            created: time(offering.created_ms),
-            hosttags: comma_list(&offering.labels),
-            storagetags: comma_list(&offering.storage.tags),
-            limitcpuuse: false,
-            isvolatile: false,
-            encryptroot: false,
-            settings: offering.notes.settings.clone(),
-        }
+fn describe_offering(world: &World, id: OfferingId, offering: &Offering) -> responses::ServiceOffering {
+    // In a cloud without pools, an offering without storage tags puts root volumes on hosts.
+    let uses_pools = world.pools.specs().next().is_some() || !offering.storage.tags.is_empty();
+    let is_shared = has_volumes(world) && !offering.storage.is_local && uses_pools;
+    let (notes, storage_type) = (&offering.notes, if is_shared { "shared" } else { "local" });
+    responses::ServiceOffering {
+        id: id.to_string(),
+        name: offering.name.clone(),
+        displaytext: offering.display_text.as_ref().unwrap_or(&offering.name).clone(),
+        cpunumber: offering.size.cpus,
+        cpuspeed: offering.size.mhz,
+        memory: offering.size.memory_mib,
+        offerha: offering.restart,
+        rootdisksize: offering.size.disk_mib / 1024,
+        iscustomized: false,
+        issystem: false,
+        defaultuse: false,
+        storagetype: describe::recorded(notes, "storagetype").unwrap_or_else(|| storage_type.into()),
+        provisioningtype: describe::recorded(notes, "provisioningtype").unwrap_or_else(|| "thin".into()),
+        state: describe::recorded(notes, "state").unwrap_or_else(|| "Active".into()),
+        created: time(offering.created_ms),
+        hosttags: describe::recorded(notes, "hosttags").or_else(|| comma_list(&offering.labels)),
+        storagetags: describe::recorded(notes, "storagetags").or_else(|| comma_list(&offering.storage.tags)),
+        limitcpuuse: false,
+        isvolatile: false,
+        encryptroot: false,
+        cache_mode: describe::recorded(notes, "cacheMode"),
+        diskofferingstrictness: describe::recorded(notes, "diskofferingstrictness"),
+        dynamicscalingenabled: describe::recorded(notes, "dynamicscalingenabled"),
+        hypervisorsnapshotreserve: describe::recorded(notes, "hypervisorsnapshotreserve"),
+        purgeresources: describe::recorded(notes, "purgeresources"),
+        sortkey: describe::recorded(notes, "sortkey"),
+        zoneid: describe::recorded(notes, "zoneid"),
     }
 }

@@ -1,26 +1,23 @@
 //! Port forwarding rules, which forward connections from ports of a public IP address to one VM.
 
-use std::net::Ipv4Addr;
-
 use corral_model::{
-    ForwardRule, NetworkId, Ports, PublicAddressId, Rule, RuleAction, RuleId, Traffic, Transaction,
-    Transport, VmId, World,
+    ForwardRule, NetworkId, Ports, Rule, RuleAction, RuleId, Traffic, Transaction, Transport, World,
 };
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::rule::{ACTIVE, Address, Found, new_rule, public_ip};
-use super::tag::TagAnswer;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{Command, Fixed, OWNERS, PAGE, Unsupported, flag, id, map, number, text};
 use crate::context::networks::{address_in, has_overlay};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::Parameters;
-use crate::parameters::addressing::{self, describe, transport_name};
+use crate::parameters::addressing::{self, describe_traffic, transport_name};
 
 /// The maximum number of ports, per account and network, that port range rules may forward to different port
 /// numbers. The limit exists because the gateway needs a table entry for each such port, and all accounts use
@@ -36,7 +33,8 @@ pub(super) const COMMANDS: &[Command] = &[
             map("tags"),
             flag("fordisplay").always("true"),
         ])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::PortForwardingRule>(),
     Command::change("createPortForwardingRule", "Forwards ports of a public address to a VM", create)
         .takes(&[
             id("ipaddressid").required(),
@@ -53,7 +51,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .serialized()
         .asynchronous()
         .restricts(&[Fixed(&["fordisplay"], "true"), Fixed(&["cidrlist"], "0.0.0.0/0")])
-        .event("NET.RULEADD", "FirewallRule"),
+        .event("NET.RULEADD", "FirewallRule")
+        .returns::<responses::PortForwardingRule>(),
     Command::change(
         "updatePortForwardingRule",
         "Changes the target VM or the private ports of a port forwarding rule",
@@ -73,12 +72,14 @@ pub(super) const COMMANDS: &[Command] = &[
         Fixed(&["fordisplay"], "true"),
         Fixed(&["cidrlist"], "0.0.0.0/0"),
     ])
-    .event("NET.RULEMODIFY", "FirewallRule"),
+    .event("NET.RULEMODIFY", "FirewallRule")
+    .returns::<responses::PortForwardingRule>(),
     Command::change("deletePortForwardingRule", "Deletes a port forwarding rule", delete)
         .takes(&[id("id").required()])
         .serialized()
         .asynchronous()
-        .event("NET.RULEDELETE", "FirewallRule"),
+        .event("NET.RULEDELETE", "FirewallRule")
+        .returns::<responses::Success>(),
 ];
 
 const fn forward(action: &RuleAction) -> Option<&ForwardRule> {
@@ -90,9 +91,9 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         return Ok(Answer::default());
     }
     let found = Found::listed(request, "ipaddressid", forward)?.into_iter();
-    let mut rows = to_rows(found.map(|(state, found)| ForwardAnswer {
-        state,
-        ..ForwardAnswer::new(request.world, found.network.id, found.id, found.rule, found.action)
+    let mut rows = to_rows(found.map(|(state, found)| responses::PortForwardingRule {
+        state: state.into(),
+        ..describe_rule(request.world, found.network.id, found.id, found.rule, found.action)
     }));
     keep(&mut rows, request.parameters, &["id"])?;
     search(&mut rows, request.parameters, &["protocol", "ipaddress", "virtualmachinename"])?;
@@ -147,8 +148,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let rule = new_rule(address.spec.account, RuleAction::Forward(action.clone()));
     let transaction =
         address.check_requested_target(request, vm, address.create_listener(request, id, &rule, &[])?)?;
-    let answer = ForwardAnswer::new(request.world, address.network.id, id, &rule, &action);
-    let operation = operation(&address, id, &action, "createPortForwardingRule", "NET.RULEADD", "adding");
+    let answer = describe_rule(request.world, address.network.id, id, &rule, &action);
+    let operation = operation(&address, id, &action, "adding");
     let result = Answer::named("portforwardingrule", &answer);
     Ok(operation.apply(request, address.network.id, transaction, result)?.with_id(id))
 }
@@ -165,8 +166,8 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let rule = found.with_action(RuleAction::Forward(action.clone()));
     let changed = Transaction::default().set(found.path(), found.rule, &rule);
     let transaction = address.check_requested_target(request, action.vm, changed)?;
-    let answer = ForwardAnswer::new(request.world, found.network.id, found.id, &rule, &action);
-    operation(&address, found.id, &action, "updatePortForwardingRule", "NET.RULEMODIFY", "updating").apply(
+    let answer = describe_rule(request.world, found.network.id, found.id, &rule, &action);
+    operation(&address, found.id, &action, "updating").apply(
         request,
         found.network.id,
         transaction,
@@ -177,74 +178,44 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let found = Found::requested(request, "id", forward)?;
     let address = Address::find(request, "ipaddressid", found.action.address)?;
-    operation(&address, found.id, found.action, "deletePortForwardingRule", "NET.RULEDELETE", "deleting")
-        .apply(request, found.network.id, address.delete_rule(found.id), Answer::success())
+    operation(&address, found.id, found.action, "deleting").apply(
+        request,
+        found.network.id,
+        address.delete_rule(found.id),
+        Answer::success(),
+    )
 }
 
-fn operation(
-    address: &Address<'_>,
-    id: RuleId,
-    action: &ForwardRule,
-    command: &'static str,
-    event: &'static str,
-    doing: &str,
-) -> Operation {
-    let ports = describe(Traffic::Ports { transport: action.transport, ports: Some(action.public) });
+fn operation(address: &Address<'_>, id: RuleId, action: &ForwardRule, doing: &str) -> Operation {
+    let ports = describe_traffic(Traffic::Ports { transport: action.transport, ports: Some(action.public) });
     let description = format!("{doing} the port forwarding of {ports} on {}", address.ip);
-    Operation {
-        command,
-        event,
-        resource: ("FirewallRule", id.into()),
-        owner: address.spec.account,
-        description,
-    }
+    Operation { resource: ("FirewallRule", id.into()), owner: address.spec.account, description }
 }
 
-/// A port forwarding rule in an API response. As in CloudStack, the ports are strings.
-#[derive(Serialize)]
-struct ForwardAnswer {
+fn describe_rule(
+    world: &World,
+    network: NetworkId,
     id: RuleId,
-    protocol: &'static str,
-    publicport: String,
-    publicendport: String,
-    privateport: String,
-    privateendport: String,
-    ipaddressid: PublicAddressId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ipaddress: Option<Ipv4Addr>,
-    virtualmachineid: VmId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    virtualmachinename: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    virtualmachinedisplayname: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    vmguestip: Option<Ipv4Addr>,
-    networkid: NetworkId,
-    cidrlist: &'static str,
-    state: &'static str,
-    tags: Vec<TagAnswer>,
-}
-
-impl ForwardAnswer {
-    fn new(world: &World, network: NetworkId, id: RuleId, rule: &Rule, action: &ForwardRule) -> Self {
-        let vm = world.vms.spec(action.vm);
-        Self {
-            id,
-            protocol: transport_name(action.transport),
-            publicport: action.public.first.to_string(),
-            publicendport: action.public.last.to_string(),
-            privateport: action.private.first.to_string(),
-            privateendport: action.private.last.to_string(),
-            ipaddressid: action.address,
-            ipaddress: public_ip(world, action.address),
-            virtualmachineid: action.vm,
-            virtualmachinename: vm.map(|vm| vm.name.clone()),
-            virtualmachinedisplayname: vm.map(|vm| vm.display_name.clone()),
-            vmguestip: address_in(world, action.vm, network),
-            networkid: network,
-            cidrlist: "",
-            state: ACTIVE,
-            tags: TagAnswer::of_rule(world, id, rule),
-        }
+    rule: &Rule,
+    action: &ForwardRule,
+) -> responses::PortForwardingRule {
+    let vm = world.vms.spec(action.vm);
+    responses::PortForwardingRule {
+        id: id.to_string(),
+        protocol: transport_name(action.transport).into(),
+        publicport: action.public.first.to_string(),
+        publicendport: action.public.last.to_string(),
+        privateport: action.private.first.to_string(),
+        privateendport: action.private.last.to_string(),
+        ipaddressid: action.address.to_string(),
+        ipaddress: public_ip(world, action.address).map(|it| it.to_string()),
+        virtualmachineid: action.vm.to_string(),
+        virtualmachinename: vm.map(|vm| vm.name.clone()),
+        virtualmachinedisplayname: vm.map(|vm| vm.display_name.clone()),
+        vmguestip: address_in(world, action.vm, network).map(|it| it.to_string()),
+        networkid: network.to_string(),
+        cidrlist: String::new(),
+        state: ACTIVE.into(),
+        tags: describe::rule_tags(world, id, rule),
     }
 }

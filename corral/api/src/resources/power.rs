@@ -3,23 +3,22 @@
 use std::net::IpAddr;
 
 use corral_model::{
-    Bmc, HostId, PowerAction, PowerCommand, PowerSpec, PowerState, PowerStatus, Resource as _, Role, Scope,
-    Transaction, World, path, settings,
+    Bmc, HostId, PowerAction, PowerCommand, PowerSpec, PowerStatus, Resource as _, Role, Scope, Transaction,
+    path, settings,
 };
 use corral_planner::power::is_needed_for_quorum;
-use serde::Serialize;
+use corral_responses as responses;
 use serde_json::Value;
 
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{Command, id, long, text};
 use crate::context::request::Request;
+use crate::describe::{self, BMC_DRIVER};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 
 const KEY: &str = "outofbandmanagement";
-const DRIVER: &str = "ipmitool";
-
 /// The limits of IPMI 2.0, in bytes.
 const USER_MAX: usize = 16;
 const PASSWORD_MAX: usize = 20;
@@ -42,17 +41,20 @@ pub(super) const COMMANDS: &[Command] = &[
         text("password").required(),
     ])
     .only_for(Role::Admin)
-    .event("HOST.OOBM.CONFIGURE", "Host"),
+    .event("HOST.OOBM.CONFIGURE", "Host")
+    .returns::<responses::OutOfBandManagement>(),
     Command::change("enableOutOfBandManagementForHost", "Lets Corral use a host's BMC", enable)
         .takes(&[id("hostid").required()])
         .asynchronous()
         .only_for(Role::Admin)
-        .event("HOST.OOBM.ENABLE", "Host"),
+        .event("HOST.OOBM.ENABLE", "Host")
+        .returns::<responses::OutOfBandManagement>(),
     Command::change("disableOutOfBandManagementForHost", "Stops Corral from using a host's BMC", disable)
         .takes(&[id("hostid").required()])
         .asynchronous()
         .only_for(Role::Admin)
-        .event("HOST.OOBM.DISABLE", "Host"),
+        .event("HOST.OOBM.DISABLE", "Host")
+        .returns::<responses::OutOfBandManagement>(),
     Command::change(
         "issueOutOfBandManagementPowerAction",
         "Switches or reads a host's power through its BMC",
@@ -65,7 +67,8 @@ pub(super) const COMMANDS: &[Command] = &[
     ])
     .asynchronous()
     .only_for(Role::Admin)
-    .event("HOST.OOBM.ACTION", "Host"),
+    .event("HOST.OOBM.ACTION", "Host")
+    .returns::<responses::OutOfBandManagement>(),
 ];
 
 /// A change to the power management of one host.
@@ -94,15 +97,15 @@ impl<'a> Edit<'a> {
     }
 
     /// Describes the change for the event log. `action` is a phrase such as "enabling HA for".
-    pub(super) fn operation(&self, command: &'static str, event: &'static str, action: &str) -> Operation {
+    pub(super) fn operation(&self, action: &str) -> Operation {
         let (resource, owner) = (("Host", self.host.into()), self.request.caller.account);
-        Operation { command, event, resource, owner, description: format!("{action} host {}", self.name) }
+        Operation { resource, owner, description: format!("{action} host {}", self.name) }
     }
 
-    fn answer(&self, description: &str) -> PowerAnswer {
-        let answer = PowerAnswer::of(self.request.world, self.host, &self.spec);
-        PowerAnswer {
-            hostid: Some(self.host),
+    fn answer(&self, description: &str) -> responses::OutOfBandManagement {
+        let answer = describe::power_with_spec(self.request.world, self.host, &self.spec);
+        responses::OutOfBandManagement {
+            hostid: Some(self.host.to_string()),
             status: Some(true),
             description: Some(description.into()),
             ..answer
@@ -130,14 +133,13 @@ fn configure(request: &Request<'_>) -> Result<Change, ApiError> {
         transaction = transaction.set(PowerSpec::status_path(request.zone()?.0, edit.host), known, &status);
     }
     let answer = Answer::named(KEY, &edit.answer("The BMC is configured"));
-    let operation =
-        edit.operation("configureOutOfBandManagement", "HOST.OOBM.CONFIGURE", "configuring the BMC of");
+    let operation = edit.operation("configuring the BMC of");
     operation.respond(request, transaction, answer)
 }
 
 fn read_bmc(request: &Request<'_>) -> Result<Bmc, ApiError> {
     let parameters = request.parameters;
-    if !parameters.required("driver")?.eq_ignore_ascii_case(DRIVER) {
+    if !parameters.required("driver")?.eq_ignore_ascii_case(BMC_DRIVER) {
         return Err(ApiError::parameter("driver must be ipmitool; Corral has no other driver"));
     }
     let address = normalize_address(parameters.required("address")?)
@@ -171,33 +173,21 @@ fn normalize_address(text: &str) -> Option<String> {
 }
 
 fn enable(request: &Request<'_>) -> Result<Change, ApiError> {
-    set_enabled(
-        request,
-        true,
-        ["enableOutOfBandManagementForHost", "HOST.OOBM.ENABLE", "enabling the BMC of"],
-    )
+    set_enabled(request, true, "enabling the BMC of")
 }
 
 fn disable(request: &Request<'_>) -> Result<Change, ApiError> {
-    set_enabled(
-        request,
-        false,
-        ["disableOutOfBandManagementForHost", "HOST.OOBM.DISABLE", "disabling the BMC of"],
-    )
+    set_enabled(request, false, "disabling the BMC of")
 }
 
-fn set_enabled(
-    request: &Request<'_>,
-    is_enabled: bool,
-    [command, event, action]: [&'static str; 3],
-) -> Result<Change, ApiError> {
+fn set_enabled(request: &Request<'_>, is_enabled: bool, action: &str) -> Result<Change, ApiError> {
     let mut edit = Edit::new(request, "hostid")?;
     if edit.spec.bmc.is_none() {
         return Err(ApiError::internal(NOT_CONFIGURED));
     }
     edit.spec.is_enabled = is_enabled;
     let answer = edit.answer(if is_enabled { "The BMC is enabled" } else { "The BMC is disabled" });
-    edit.operation(command, event, action).complete(request, edit.transaction()?, Answer::named(KEY, &answer))
+    edit.operation(action).complete(request, edit.transaction()?, Answer::named(KEY, &answer))
 }
 
 const NOT_CONFIGURED: &str =
@@ -228,16 +218,17 @@ fn issue(request: &Request<'_>) -> Result<Change, ApiError> {
              start the other hosts of the ensemble first, or use the BMC directly",
         ));
     }
-    let answer = PowerAnswer { action: Some(action.name().to_uppercase()), ..edit.answer("") };
+    let answer =
+        responses::OutOfBandManagement { action: Some(action.name().to_uppercase()), ..edit.answer("") };
     let command = PowerCommand { power_action: action, timeout_s, state: None };
     let description = format!("issuing the power action {} for", action.name());
-    let operation = edit.operation("issueOutOfBandManagementPowerAction", "HOST.OOBM.ACTION", &description);
+    let operation = edit.operation(&description);
     operation.queue(request, edit.host, &command, Transaction::default(), Answer::named(KEY, &answer))
 }
 
 /// Adds the state that was read back to the `stored` result of a power action.
 pub(super) fn job_result(stored: &Value, command: PowerCommand) -> Value {
-    let (mut result, state) = (stored.clone(), state_name(command.state));
+    let (mut result, state) = (stored.clone(), describe::power_state_name(command.state));
     if let Some(Value::Object(fields)) = result.get_mut(KEY) {
         fields.insert("powerstate".into(), state.into());
         fields.insert("description".into(), format!("Chassis Power is {}", state.to_lowercase()).into());
@@ -259,64 +250,6 @@ pub(super) fn remove(
         Some(_) => transaction.delete(PowerSpec::path(zone, host)),
         None => transaction.check_absent(PowerSpec::path(zone, host)),
     })
-}
-
-const fn state_name(state: Option<PowerState>) -> &'static str {
-    match state {
-        Some(PowerState::On) => "On",
-        Some(PowerState::Off) => "Off",
-        None => "Unknown",
-    }
-}
-
-/// A host's BMC in an API response. It never contains the password.
-#[derive(Default, Serialize)]
-pub(super) struct PowerAnswer {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    hostid: Option<HostId>,
-    powerstate: &'static str,
-    enabled: bool,
-    #[serde(flatten)]
-    bmc: Option<BmcAnswer>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    action: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    description: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    status: Option<bool>,
-}
-
-#[derive(Serialize)]
-struct BmcAnswer {
-    driver: &'static str,
-    address: String,
-    port: String,
-    username: String,
-    password: &'static str,
-}
-
-impl PowerAnswer {
-    pub(super) fn new(world: &World, host: HostId) -> Self {
-        Self::of(world, host, world.power.spec(host).map_or(&PowerSpec::default(), |spec| &spec.record))
-    }
-
-    fn of(world: &World, host: HostId, spec: &PowerSpec) -> Self {
-        let status = world.power.status(host).filter(|_| spec.is_enabled);
-        let bmc = spec.bmc.as_ref().map(|bmc| BmcAnswer {
-            driver: DRIVER,
-            address: bmc.address.clone(),
-            port: bmc.port.to_string(),
-            username: bmc.user.clone(),
-            password: "*****",
-        });
-        Self {
-            powerstate: if spec.is_enabled { state_name(status.and_then(|it| it.state)) } else { "Disabled" },
-            enabled: spec.is_enabled,
-            bmc,
-            description: status.and_then(|status| status.failure.clone()),
-            ..Self::default()
-        }
-    }
 }
 
 #[cfg(test)]

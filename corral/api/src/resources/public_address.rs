@@ -4,16 +4,15 @@ use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
 use corral_model::{
-    AccountId, NetworkCommand, NetworkId, Notes, PublicAddress, PublicAddressId, PublicRangeId,
-    Resource as _, Role, VmId, World, ZoneId,
+    AccountId, NetworkCommand, Notes, PublicAddress, PublicAddressId, PublicRangeId, Resource as _, Role,
+    World, ZoneId,
 };
 use corral_planner::quota::{Holder, ResourceType};
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
-use super::catalog::PHYSICAL_NETWORK;
 use super::rule::{Address, public_ports};
-use super::tag::{TagAnswer, TagFilter};
+use super::tag::TagFilter;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{
@@ -22,9 +21,9 @@ use crate::command::{
 use crate::context::networks::{NetworkView, address_in, has_overlay, is_held};
 use crate::context::request::Request;
 use crate::derived_id::derived_id;
+use crate::describe::{self, PHYSICAL_NETWORK};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Owner;
 use crate::output::rows::{Page, id_filter, keep, search, to_rows};
 use crate::parameters::addressing;
 use crate::time::{now_ms, time};
@@ -66,7 +65,8 @@ pub(super) const COMMANDS: &[Command] = &[
             id("physicalnetworkid").always(PHYSICAL_NETWORK),
             id("vpcid").never(),
         ])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::PublicAddress>(),
     Command::change("associateIpAddress", "Acquires a public address for a network", associate)
         .takes(&[id("networkid"), id("zoneid"), text("ipaddress")])
         .shares(&[OWNER])
@@ -78,12 +78,14 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["isportable"], "false"),
             Fixed(&["fordisplay"], "true"),
         ])
-        .event("NET.IPASSIGN", "IpAddress"),
+        .event("NET.IPASSIGN", "IpAddress")
+        .returns::<responses::PublicAddress>(),
     Command::change("disassociateIpAddress", "Releases a public address and deletes its rules", disassociate)
         .takes(&[id("id"), text("ipaddress")])
         .serialized()
         .asynchronous()
-        .event("NET.IPRELEASE", "IpAddress"),
+        .event("NET.IPRELEASE", "IpAddress")
+        .returns::<responses::Success>(),
     Command::change(
         "enableStaticNat",
         "Enables static NAT, which forwards traffic on all open ports of a public address to one VM",
@@ -96,7 +98,8 @@ pub(super) const COMMANDS: &[Command] = &[
         id("networkid"),
     ])
     .serialized()
-    .event("STATICNAT.ENABLE", "IpAddress"),
+    .event("STATICNAT.ENABLE", "IpAddress")
+    .returns::<responses::Success>(),
     Command::change(
         "disableStaticNat",
         "Disables static NAT on a public address and deletes the address's firewall rules",
@@ -105,7 +108,8 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[id("ipaddressid").required()])
     .serialized()
     .asynchronous()
-    .event("STATICNAT.DISABLE", "IpAddress"),
+    .event("STATICNAT.DISABLE", "IpAddress")
+    .returns::<responses::Success>(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -126,7 +130,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         })
         .collect();
     found.sort_by_key(|(id, spec)| (spec.created_ms, *id));
-    let mut rows = to_rows(found.into_iter().map(|(id, spec)| AddressAnswer::new(world, zone, id, spec)));
+    let mut rows = to_rows(found.into_iter().map(|(id, spec)| describe_address(world, zone, id, spec)));
     let wants_free = parameters.text("state")?.is_some_and(|state| state.eq_ignore_ascii_case("Free"));
     if !parameters.flag("allocatedonly", !wants_free) && tags.matches(&Notes::default()) {
         rows.extend(to_rows(list_free(request)?));
@@ -151,14 +155,17 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
 /// Lists free public addresses. With `forvirtualnetwork=false`, lists the addresses that VMs can get in the
 /// shared network instead. The Kubernetes Cluster API provider needs to find one of those before it deploys a
 /// VM with a list of networks.
-fn list_free(request: &Request<'_>) -> Result<Vec<AddressAnswer>, ApiError> {
+fn list_free(request: &Request<'_>) -> Result<Vec<responses::PublicAddress>, ApiError> {
     let (world, parameters, shared) = (request.world, request.parameters, request.shared_network()?);
     let wanted = addressing::address(parameters, "ipaddress")?;
     let is_wanted = |ip: &Ipv4Addr| wanted.is_none_or(|wanted| wanted == *ip);
-    let describe = |ip, range| AddressAnswer::free(world, shared.zone, ip, range);
+    let describe = |ip, range| describe_free_address(world, shared.zone, ip, range);
     if !parameters.flag("forvirtualnetwork", true) {
-        let for_vm =
-            |ip| AddressAnswer { forvirtualnetwork: false, networkid: Some(shared.id), ..describe(ip, None) };
+        let for_vm = |ip| responses::PublicAddress {
+            forvirtualnetwork: false,
+            networkid: Some(shared.id.to_string()),
+            ..describe(ip, None)
+        };
         return Ok(unused_addresses(shared).filter(is_wanted).take(FREE_LISTED_MAX).map(for_vm).collect());
     }
     let vlan = parameters.text("vlanid")?.map(|text| text.parse::<PublicRangeId>().ok());
@@ -283,14 +290,12 @@ fn associate(request: &Request<'_>) -> Result<Change, ApiError> {
         .check_unchanged(Request::check_account_exists(account))
         .create(PublicAddress::path(network.zone, id), &address);
     let operation = Operation {
-        command: "associateIpAddress",
-        event: "NET.IPASSIGN",
         resource: ("IpAddress", id.into()),
         owner: account,
         description: format!("acquiring a public address for the network {}", network.name),
     };
     // The job's result has the allocated address instead, for as long as the account holds it.
-    let result = Answer::named("ipaddress", &AddressAnswer::new(request.world, network.zone, id, &address));
+    let result = Answer::named("ipaddress", &describe_address(request.world, network.zone, id, &address));
     Ok(operation.queue(request, network.id, &NetworkCommand::Associate(id), transaction, result)?.with_id(id))
 }
 
@@ -313,13 +318,7 @@ fn disassociate(request: &Request<'_>) -> Result<Change, ApiError> {
     let released = PublicAddress { released: true, static_nat: None, ..address.spec.record.clone() };
     let transaction = address.write(released, &[], &address.rules().map(|(id, _)| id).collect());
     let (network, command) = (address.network.id, NetworkCommand::Release(address.id));
-    operation(&address, "disassociateIpAddress", "NET.IPRELEASE", "releasing").queue(
-        request,
-        network,
-        &command,
-        transaction,
-        Answer::success(),
-    )
+    operation(&address, "releasing").queue(request, network, &command, transaction, Answer::success())
 }
 
 fn enable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -354,11 +353,7 @@ fn enable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
         }
         transaction = transaction.check(PublicAddress::path(address.network.zone, id), other);
     }
-    operation(&address, "enableStaticNat", "STATICNAT.ENABLE", "enabling static NAT on").respond(
-        request,
-        transaction,
-        Answer::success(),
-    )
+    operation(&address, "enabling static NAT on").respond(request, transaction, Answer::success())
 }
 
 fn disable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -369,7 +364,7 @@ fn disable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
     // As in CloudStack, the firewall rules are deleted, so that the address's next VM does not inherit open ports.
     let changed = PublicAddress { static_nat: None, ..address.spec.record.clone() };
     let transaction = address.write(changed, &[], &address.rules().map(|(id, _)| id).collect());
-    operation(&address, "disableStaticNat", "STATICNAT.DISABLE", "disabling static NAT on").apply(
+    operation(&address, "disabling static NAT on").apply(
         request,
         address.network.id,
         transaction,
@@ -377,122 +372,84 @@ fn disable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
     )
 }
 
-fn operation(address: &Address<'_>, command: &'static str, event: &'static str, doing: &str) -> Operation {
+fn operation(address: &Address<'_>, doing: &str) -> Operation {
     let (resource, owner) = (("IpAddress", address.id.into()), address.spec.account);
-    Operation { command, event, resource, owner, description: format!("{doing} {}", address.ip) }
+    Operation { resource, owner, description: format!("{doing} {}", address.ip) }
 }
 
 /// Returns the result of an `associateIpAddress` job, if `owner` still holds the address.
 pub(super) fn job_result(world: &World, id: PublicAddressId, owner: AccountId) -> Option<Answer> {
     let spec = world.public_addresses.spec(id).filter(|spec| spec.account == owner)?;
-    Some(Answer::named("ipaddress", &AddressAnswer::new(world, world.zone()?.0, id, spec)))
+    Some(Answer::named("ipaddress", &describe_address(world, world.zone()?.0, id, spec)))
 }
 
-#[derive(Serialize)]
-struct AddressAnswer {
+fn describe_address(
+    world: &World,
+    zone: ZoneId,
     id: PublicAddressId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ipaddress: Option<Ipv4Addr>,
-    state: &'static str,
-    zoneid: ZoneId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zonename: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    vlanid: Option<PublicRangeId>,
-    issourcenat: bool,
-    isstaticnat: bool,
-    issystem: bool,
-    isportable: bool,
-    forvirtualnetwork: bool,
-    hasrules: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    networkid: Option<NetworkId>,
-    tags: Vec<TagAnswer>,
-    #[serde(flatten)]
-    association: Option<Association>,
-    #[serde(flatten)]
-    static_nat: Option<StaticNat>,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-}
-
-/// The response fields that are present only for an allocated public address.
-#[derive(Serialize)]
-struct Association {
-    allocated: String,
-    associatednetworkid: NetworkId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    associatednetworkname: Option<String>,
-}
-
-#[derive(Serialize)]
-struct StaticNat {
-    virtualmachineid: VmId,
-    virtualmachinename: String,
-    virtualmachinedisplayname: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    vmipaddress: Option<Ipv4Addr>,
-}
-
-impl AddressAnswer {
-    fn new(world: &World, zone: ZoneId, id: PublicAddressId, spec: &PublicAddress) -> Self {
-        let (allocation, network) =
-            (world.public_addresses.status(id), NetworkView::find(world, spec.network));
-        let entry = network.and_then(|network| network.entry);
-        let static_nat = spec.static_nat.and_then(|vm| {
-            let known = world.vms.spec(vm)?;
-            Some(StaticNat {
-                virtualmachineid: vm,
-                virtualmachinename: known.name.clone(),
-                virtualmachinedisplayname: known.display_name.clone(),
-                vmipaddress: address_in(world, vm, spec.network),
-            })
-        });
-        Self {
-            id,
-            ipaddress: allocation.map(|allocation| allocation.address),
-            state: match allocation {
-                _ if spec.released => "Releasing",
-                Some(_) => "Allocated",
-                None => "Allocating",
-            },
-            vlanid: allocation.and_then(|allocation| allocation.range),
-            issourcenat: spec.source_nat,
-            isstaticnat: spec.static_nat.is_some(),
-            hasrules: entry.is_some_and(|entry| spec.rules.iter().any(|rule| entry.rules.contains_key(rule))),
-            networkid: Some(spec.network),
-            tags: TagAnswer::all(world, spec.account, "PublicIpAddress", &id.to_string(), &spec.notes),
-            association: Some(Association {
-                allocated: time(spec.created_ms),
-                associatednetworkid: spec.network,
-                associatednetworkname: network.map(|network| network.name.into()),
-            }),
-            static_nat,
-            owner: Owner::new(world, spec.account),
-            ..Self::free(world, zone, Ipv4Addr::UNSPECIFIED, None)
+    spec: &PublicAddress,
+) -> responses::PublicAddress {
+    let (allocation, network) = (world.public_addresses.status(id), NetworkView::find(world, spec.network));
+    let entry = network.and_then(|network| network.entry);
+    let static_nat = spec.static_nat.and_then(|vm| {
+        let known = world.vms.spec(vm)?;
+        Some(responses::StaticNat {
+            virtualmachineid: vm.to_string(),
+            virtualmachinename: known.name.clone(),
+            virtualmachinedisplayname: known.display_name.clone(),
+            vmipaddress: address_in(world, vm, spec.network).map(|it| it.to_string()),
+        })
+    });
+    responses::PublicAddress {
+        id: id.to_string(),
+        ipaddress: allocation.map(|allocation| allocation.address.to_string()),
+        state: match allocation {
+            _ if spec.released => "Releasing",
+            Some(_) => "Allocated",
+            None => "Allocating",
         }
+        .into(),
+        vlanid: allocation.and_then(|allocation| allocation.range).map(|id| id.to_string()),
+        issourcenat: spec.source_nat,
+        isstaticnat: spec.static_nat.is_some(),
+        hasrules: entry.is_some_and(|entry| spec.rules.iter().any(|rule| entry.rules.contains_key(rule))),
+        networkid: Some(spec.network.to_string()),
+        tags: describe::tags(world, spec.account, "PublicIpAddress", &id.to_string(), &spec.notes),
+        association: Some(responses::AddressAssociation {
+            allocated: time(spec.created_ms),
+            associatednetworkid: spec.network.to_string(),
+            associatednetworkname: network.map(|network| network.name.into()),
+        }),
+        static_nat,
+        owner: describe::owner(world, spec.account),
+        ..describe_free_address(world, zone, Ipv4Addr::UNSPECIFIED, None)
     }
+}
 
-    fn free(world: &World, zone: ZoneId, ip: Ipv4Addr, range: Option<PublicRangeId>) -> Self {
-        Self {
-            id: id_of_free(zone, ip),
-            ipaddress: Some(ip),
-            state: "Free",
-            zoneid: zone,
-            zonename: world.zone().map(|(_, zone)| zone.name.clone()),
-            vlanid: range,
-            issourcenat: false,
-            isstaticnat: false,
-            issystem: false,
-            isportable: false,
-            forvirtualnetwork: true,
-            hasrules: false,
-            networkid: None,
-            tags: Vec::new(),
-            association: None,
-            static_nat: None,
-            owner: None,
-        }
+fn describe_free_address(
+    world: &World,
+    zone: ZoneId,
+    ip: Ipv4Addr,
+    range: Option<PublicRangeId>,
+) -> responses::PublicAddress {
+    responses::PublicAddress {
+        id: id_of_free(zone, ip).to_string(),
+        ipaddress: Some(ip.to_string()),
+        state: "Free".into(),
+        zoneid: zone.to_string(),
+        zonename: world.zone().map(|(_, zone)| zone.name.clone()),
+        vlanid: range.map(|id| id.to_string()),
+        issourcenat: false,
+        isstaticnat: false,
+        issystem: false,
+        isportable: false,
+        forvirtualnetwork: true,
+        hasrules: false,
+        networkid: None,
+        tags: Vec::new(),
+        association: None,
+        static_nat: None,
+        owner: None,
     }
 }
 

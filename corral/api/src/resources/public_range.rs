@@ -1,17 +1,15 @@
 //! Ranges of public IP addresses on the hosts' external network. CloudStack calls them VLAN IP ranges.
 
-use std::net::Ipv4Addr;
-
-use corral_model::{Cidr, PublicRange, PublicRangeId, Resource as _, Role, Transaction, ZoneId};
-use serde::Serialize;
+use corral_model::{PublicRange, PublicRangeId, Resource as _, Role, Transaction, ZoneId};
+use corral_responses as responses;
 use uuid::Uuid;
 
-use super::catalog::PHYSICAL_NETWORK;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{Command, Fixed, NO_PROJECT, PAGE, Unsupported, flag, id, text};
 use crate::context::networks::NetworkView;
 use crate::context::request::Request;
+use crate::describe::PHYSICAL_NETWORK;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{Page, keep, search, to_rows};
@@ -36,7 +34,8 @@ pub(super) const COMMANDS: &[Command] = &[
             id("projectid").never(),
         ])
         .shares(&[PAGE])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .returns::<responses::PublicRange>(),
     Command::change("createVlanIpRange", "Adds a range of public addresses on the hosts' uplink", create)
         .takes(&[text("gateway"), text("netmask"), text("startip"), text("endip"), id("zoneid")])
         .only_for(Role::Admin)
@@ -59,7 +58,8 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["forvirtualnetwork"], "true"),
             Fixed(&["vlan"], "untagged"),
         ])
-        .event("VLAN.IP.RANGE.CREATE", "VlanIpRange"),
+        .event("VLAN.IP.RANGE.CREATE", "VlanIpRange")
+        .returns::<responses::PublicRange>(),
     Command::change("updateVlanIpRange", "Changes a range of public addresses", update)
         .takes(&[id("id").required(), text("gateway"), text("netmask"), text("startip"), text("endip")])
         .only_for(Role::Admin)
@@ -68,7 +68,8 @@ pub(super) const COMMANDS: &[Command] = &[
             Unsupported(&["endipv6", "ip6cidr", "ip6gateway", "startipv6"]),
             Fixed(&["forsystemvms"], "false"),
         ])
-        .event("VLAN.IP.RANGE.UPDATE", "VlanIpRange"),
+        .event("VLAN.IP.RANGE.UPDATE", "VlanIpRange")
+        .returns::<responses::PublicRange>(),
     Command::change(
         "deleteVlanIpRange",
         "Deletes a public address range; none of its addresses may be allocated",
@@ -77,14 +78,15 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[id("id").required()])
     .only_for(Role::Admin)
     .serialized()
-    .event("VLAN.IP.RANGE.DELETE", "VlanIpRange"),
+    .event("VLAN.IP.RANGE.DELETE", "VlanIpRange")
+    .returns::<responses::Success>(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (parameters, (zone, _)) = (request.parameters, request.zone()?);
     let mut ranges: Vec<_> = request.world.public_ranges.specs().collect();
     ranges.sort_by_key(|(_, range)| range.first);
-    let mut rows = to_rows(ranges.into_iter().map(|(id, range)| RangeAnswer::new(zone, id, range)));
+    let mut rows = to_rows(ranges.into_iter().map(|(id, range)| describe_range(zone, id, range)));
     keep(&mut rows, parameters, &["id", "zoneid"])?;
     search(&mut rows, parameters, &["cidr", "startip", "endip"])?;
     Ok(Page::from_parameters(parameters)?.of("vlaniprange", rows))
@@ -97,12 +99,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: PublicRangeId = Uuid::new_v4().into();
     check_conflicts(request, id, &range)?;
     let transaction = Transaction::default().create(PublicRange::path(zone, id), &range);
-    let answer = Answer::named("vlan", &RangeAnswer::new(zone, id, &range));
-    operation(request, id, &range, "createVlanIpRange", "VLAN.IP.RANGE.CREATE", "adding").respond(
-        request,
-        transaction,
-        answer,
-    )
+    let answer = Answer::named("vlan", &describe_range(zone, id, &range));
+    operation(request, id, &range, "adding").respond(request, transaction, answer)
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -123,9 +121,8 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         }
     }
     let transaction = Transaction::default().set(PublicRange::path(zone, id), known, &range);
-    let answer = Answer::named("vlan", &RangeAnswer::new(zone, id, &range));
-    operation(request, id, &range, "updateVlanIpRange", "VLAN.IP.RANGE.UPDATE", "changing a range to")
-        .respond(request, transaction, answer)
+    let answer = Answer::named("vlan", &describe_range(zone, id, &range));
+    operation(request, id, &range, "changing a range to").respond(request, transaction, answer)
 }
 
 /// Reads a range from the request. The parts that the request omits are taken from `before`.
@@ -194,58 +191,25 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         )));
     }
     let transaction = Transaction::default().delete(PublicRange::path(request.zone()?.0, id));
-    operation(request, id, range, "deleteVlanIpRange", "VLAN.IP.RANGE.DELETE", "deleting").respond(
-        request,
-        transaction,
-        Answer::success(),
-    )
+    operation(request, id, range, "deleting").respond(request, transaction, Answer::success())
 }
 
-fn operation(
-    request: &Request<'_>,
-    id: PublicRangeId,
-    range: &PublicRange,
-    command: &'static str,
-    event: &'static str,
-    doing: &str,
-) -> Operation {
+fn operation(request: &Request<'_>, id: PublicRangeId, range: &PublicRange, doing: &str) -> Operation {
     let description = format!("{doing} the public addresses {}-{}", range.first, range.last);
-    Operation {
-        command,
-        event,
-        resource: ("VlanIpRange", id.into()),
-        owner: request.caller.account,
-        description,
-    }
+    Operation { resource: ("VlanIpRange", id.into()), owner: request.caller.account, description }
 }
 
-#[derive(Serialize)]
-struct RangeAnswer {
-    id: PublicRangeId,
-    zoneid: ZoneId,
-    gateway: Ipv4Addr,
-    netmask: Ipv4Addr,
-    cidr: Cidr,
-    startip: Ipv4Addr,
-    endip: Ipv4Addr,
-    vlan: &'static str,
-    forvirtualnetwork: bool,
-    forsystemvms: bool,
-}
-
-impl RangeAnswer {
-    fn new(zone: ZoneId, id: PublicRangeId, range: &PublicRange) -> Self {
-        Self {
-            id,
-            zoneid: zone,
-            gateway: range.router,
-            netmask: range.subnet.netmask(),
-            cidr: range.subnet,
-            startip: range.first,
-            endip: range.last,
-            vlan: "untagged",
-            forvirtualnetwork: true,
-            forsystemvms: false,
-        }
+fn describe_range(zone: ZoneId, id: PublicRangeId, range: &PublicRange) -> responses::PublicRange {
+    responses::PublicRange {
+        id: id.to_string(),
+        zoneid: zone.to_string(),
+        gateway: range.router.to_string(),
+        netmask: range.subnet.netmask().to_string(),
+        cidr: range.subnet.to_string(),
+        startip: range.first.to_string(),
+        endip: range.last.to_string(),
+        vlan: "untagged".into(),
+        forvirtualnetwork: true,
+        forsystemvms: false,
     }
 }

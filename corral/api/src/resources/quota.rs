@@ -2,11 +2,13 @@
 
 use corral_model::{DomainId, Quota, Resource as _, Role, Transaction, World};
 use corral_planner::quota::{Holder, ResourceType, Usage};
-use serde::Serialize;
+use corral_responses as responses;
 
 use super::domain::managed_domain;
 use crate::change::Change;
-use crate::command::{Command, NO_PROJECT, OWNER, PAGE, Unsupported, flag, id, long, number, text};
+use crate::command::{
+    Command, NO_PROJECT, OWNER, PAGE, Parameter, Unsupported, flag, id, long, number, text,
+};
 use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
@@ -14,10 +16,15 @@ use crate::output::fields::{domain_name, domain_path};
 use crate::output::rows::Page;
 use crate::time::now_ms;
 
+const RESOURCE_TYPE: Parameter = number("resourcetype").about(
+"0 VMs, 1 public addresses, 2 volumes, 3 snapshots, 4 templates, 6 networks, 8 CPUs, 9 memory, 10 primary storage \
+     or 11 secondary storage",
+);
+
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listResourceLimits", "Lists the quotas of an account or a domain", list)
         .takes(&[
-            number("resourcetype").about("0 VMs, 1 public addresses, 2 volumes, 3 snapshots, 4 templates, 6 networks, 8 CPUs, 9 memory, 10 primary storage or 11 secondary storage"),
+            RESOURCE_TYPE,
             text("resourcetypename").about("The name of a resource type, such as user_vm or primary_storage"),
             long("id").never(),
             text("tag").never(),
@@ -25,18 +32,25 @@ pub(super) const COMMANDS: &[Command] = &[
             flag("isrecursive"),
             flag("listall"),
         ])
-        .shares(&[OWNER, PAGE]),
+        .shares(&[OWNER, PAGE])
+        .returns::<responses::ResourceLimit>(),
     Command::change("updateResourceLimit", "Sets a quota of an account or a domain", update)
-        .takes(&[number("resourcetype").about("0 VMs, 1 public addresses, 2 volumes, 3 snapshots, 4 templates, 6 networks, 8 CPUs, 9 memory, 10 primary storage or 11 secondary storage").required(), long("max").about("The limit, or -1 for none; memory is in MiB and storage in GiB"), flag("corralreset").about("Whether to restore the default limit")])
+        .takes(&[
+            RESOURCE_TYPE.required(),
+            long("max").about("The limit, or -1 for none; memory is in MiB and storage in GiB"),
+            flag("corralreset").about("Whether to restore the default limit"),
+        ])
         .shares(&[OWNER])
         .only_for(Role::DomainAdmin)
-.restricts(&[NO_PROJECT, Unsupported(&["tag"])])
-.event("RESOURCE.LIMIT.UPDATE", "Account"),
+        .restricts(&[NO_PROJECT, Unsupported(&["tag"])])
+        .event("RESOURCE.LIMIT.UPDATE", "Account")
+        .returns::<responses::ResourceLimit>(),
     // Usage is computed from the records, so there is nothing to update.
     Command::read("updateResourceCount", "Returns the usage of an account or a domain", count)
-        .takes(&[id("domainid").required(), text("account"), number("resourcetype").about("0 VMs, 1 public addresses, 2 volumes, 3 snapshots, 4 templates, 6 networks, 8 CPUs, 9 memory, 10 primary storage or 11 secondary storage")])
+        .takes(&[id("domainid").required(), text("account"), RESOURCE_TYPE])
         .only_for(Role::DomainAdmin)
-.restricts(&[NO_PROJECT, Unsupported(&["tag"])]),
+        .restricts(&[NO_PROJECT, Unsupported(&["tag"])])
+        .returns::<responses::ResourceCount>(),
 ];
 
 /// Returns the account or domain that the parameters name, and checks that the caller may see it.
@@ -77,10 +91,11 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         kinds.retain(|kind| kind.name().contains(&keyword.to_lowercase()));
     }
     Ok(Page::from_parameters(request.parameters)?.render("resourcelimit", kinds, |kind| {
-        let mut row = row(world, holder, kind);
-        row.insert("max", max(holder.limit(world, kind)));
-        row.insert("corralused", usage[kind].div_ceil(kind.scale()));
-        row
+        responses::ResourceLimit {
+            scope: scope(world, holder, kind),
+            max: max(holder.limit(world, kind)),
+            corralused: Some(usage[kind].div_ceil(kind.scale())),
+        }
     }))
 }
 
@@ -92,11 +107,10 @@ fn count(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, holder) =
         (request.world, holder(request)?.unwrap_or(Holder::Account(request.caller.account)));
     let usage = Usage::new(world, now_ms()).of(holder);
-    let describe = |kind: ResourceType| {
-        let mut row = row(world, holder, kind);
+    let describe = |kind: ResourceType| responses::ResourceCount {
+        scope: scope(world, holder, kind),
         // CloudStack counts storage in bytes here.
-        row.insert("resourcecount", usage[kind].saturating_mul(if kind.scale() > 1 { 1 << 20 } else { 1 }));
-        row
+        resourcecount: usage[kind].saturating_mul(if kind.scale() > 1 { 1 << 20 } else { 1 }),
     };
     let rows: Vec<_> = chosen_types(request)?.into_iter().map(describe).collect();
     Ok(Answer::list("resourcecount", rows.len(), &rows))
@@ -123,8 +137,8 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         None => quota.limits.remove(kind.name()),
     };
     let transaction = Transaction::default().put(Quota::path(zone, holder.id()), known, &quota);
-    let mut answer = row(world, holder, kind);
-    answer.insert("max", limit.unwrap_or_else(|| max(holder.default_limit(world, kind))));
+    let max = limit.unwrap_or_else(|| max(holder.default_limit(world, kind)));
+    let answer = responses::ResourceLimit { scope: scope(world, holder, kind), max, corralused: None };
     Ok(Change { transaction, answer: Answer::named("resourcelimit", &answer) })
 }
 
@@ -167,30 +181,19 @@ fn check_may_set(
 }
 
 /// Returns the fields that identify one limit.
-fn row(world: &World, holder: Holder, kind: ResourceType) -> Answer {
-    #[derive(Serialize)]
-    struct Row<'a> {
-        #[serde(skip_serializing_if = "Option::is_none")]
-        account: Option<&'a str>,
-        domainid: DomainId,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        domain: Option<String>,
-        domainpath: String,
-        resourcetype: String,
-        resourcetypename: &'static str,
-    }
+fn scope(world: &World, holder: Holder, kind: ResourceType) -> responses::QuotaScope {
     let (account, domain) = match holder {
         Holder::Account(id) => {
-            world.accounts.get(&id).map_or((None, DomainId::ROOT), |it| (Some(it.name.as_str()), it.domain))
+            world.accounts.get(&id).map_or((None, DomainId::ROOT), |it| (Some(it.name.clone()), it.domain))
         }
         Holder::Domain(id) => (None, id),
     };
-    Answer::new(&Row {
+    responses::QuotaScope {
         account,
-        domainid: domain,
+        domainid: domain.to_string(),
         domain: domain_name(world, domain),
         domainpath: domain_path(world, domain),
         resourcetype: (kind as usize).to_string(),
-        resourcetypename: kind.name(),
-    })
+        resourcetypename: kind.name().into(),
+    }
 }

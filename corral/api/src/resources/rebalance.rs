@@ -8,7 +8,7 @@ use corral_model::{
     Transaction, VmId, VmState, World,
 };
 use corral_planner::controller::propose_rebalance;
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use crate::change::Change;
@@ -34,7 +34,8 @@ pub(super) const COMMANDS: &[Command] = &[
         id("id").about("The ID of the cluster (see listClusters)").required(),
         number("migrations").about("The maximum number of migrations; the default is 50"),
     ])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .returns::<responses::RebalancePlan>(),
     Command::change(
         "executeClusterDrsPlan",
         "Begins a list of migrations, which run one after another",
@@ -47,11 +48,13 @@ pub(super) const COMMANDS: &[Command] = &[
     .asynchronous()
     .serialized()
     .only_for(Role::Admin)
-    .event("CLUSTER.DRS", "Cluster"),
+    .event("CLUSTER.DRS", "Cluster")
+    .returns::<responses::RebalancePlan>(),
     Command::read("listClusterDrsPlan", "Lists the running and recent rebalancing plans", list)
         .takes(&[id("id"), id("clusterid")])
         .shares(&[PAGE])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .returns::<responses::RebalancePlan>(),
 ];
 
 fn cluster(request: &Request<'_>) -> Result<ClusterId, ApiError> {
@@ -68,19 +71,19 @@ fn generate(request: &Request<'_>) -> Result<Answer, ApiError> {
         )));
     }
     let proposal = propose_rebalance(world, cluster, steps_max, now_ms()).map_err(ApiError::parameter)?;
-    let hosts = proposal.loads.iter().map(|(&id, &(before, after))| LoadAnswer {
-        id,
-        name: host_name(world, id),
+    let hosts = proposal.loads.iter().map(|(&id, &(before, after))| responses::HostLoad {
+        id: id.to_string(),
+        name: host_name(world, id).map(Into::into),
         loadbefore: (before + 5) / 10,
         loadafter: (after + 5) / 10,
     });
-    let plan = PlanAnswer {
+    let plan = responses::RebalancePlan {
         id: None,
-        clusterid: cluster,
-        kind: "MANUAL",
-        status: "UNDER_REVIEW",
+        clusterid: cluster.to_string(),
+        kind: "MANUAL".into(),
+        status: "UNDER_REVIEW".into(),
         created: None,
-        migrations: proposal.steps.iter().map(|step| StepAnswer::new(world, step, None)).collect(),
+        migrations: proposal.steps.iter().map(|step| describe_step(world, step, None)).collect(),
         hosts: hosts.collect(),
     };
     // CloudStack names the plan like the response that contains it, and its clients expect that.
@@ -101,14 +104,12 @@ fn execute(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, account) = (Uuid::new_v4().into(), request.caller.account);
     let plan = Rebalance { cluster, account, user: request.user_name(), created_ms: now_ms(), steps };
     let operation = Operation {
-        command: "executeClusterDrsPlan",
-        event: "CLUSTER.DRS",
         resource: ("Cluster", cluster.into()),
         owner: account,
         description: format!("Began rebalancing plan {id}; migrations: {}", plan.steps.len()),
     };
     let transaction = Transaction::default().create(Rebalance::path(zone, id), &plan);
-    operation.complete(request, transaction, Answer::named("drsPlan", &PlanAnswer::stored(world, id, &plan)))
+    operation.complete(request, transaction, Answer::named("drsPlan", &describe_plan(world, id, &plan)))
 }
 
 /// Reads and checks the parameter `migrateto`.
@@ -150,7 +151,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
     let mut plans: Vec<_> = world.rebalances.specs().collect();
     plans.sort_unstable_by_key(|&(id, plan)| Reverse((plan.created_ms, id)));
-    let mut rows = to_rows(plans.into_iter().map(|(id, plan)| PlanAnswer::stored(world, id, plan)));
+    let mut rows = to_rows(plans.into_iter().map(|(id, plan)| describe_plan(world, id, plan)));
     keep(&mut rows, parameters, &["id", "clusterid"])?;
     search(&mut rows, parameters, &["status"])?;
     Ok(Page::from_parameters(parameters)?.of("drsPlan", rows))
@@ -160,90 +161,40 @@ fn host_name(world: &World, id: HostId) -> Option<&str> {
     world.hosts.spec(id).map(|host| host.name.as_str())
 }
 
-#[derive(Serialize)]
-struct PlanAnswer<'a> {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    id: Option<RebalanceId>,
-    clusterid: ClusterId,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    status: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    created: Option<String>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    migrations: Vec<StepAnswer<'a>>,
-    /// The hosts whose load a proposed plan changes. CloudStack has no such field.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    hosts: Vec<LoadAnswer<'a>>,
-}
-
-impl<'a> PlanAnswer<'a> {
-    fn stored(world: &'a World, id: RebalanceId, plan: &'a Rebalance) -> Self {
-        let job = |index| Some(Rebalance::job(id, index)).filter(|job| world.jobs.contains_key(job));
-        Self {
-            id: Some(id),
-            clusterid: plan.cluster,
-            kind: "MANUAL",
-            status: if plan.current().is_some() { "IN_PROGRESS" } else { "COMPLETED" },
-            created: Some(time(plan.created_ms)),
-            migrations: plan
-                .steps
-                .iter()
-                .enumerate()
-                .map(|(index, step)| StepAnswer::new(world, step, job(index)))
-                .collect(),
-            hosts: Vec::new(),
-        }
+fn describe_plan(world: &World, id: RebalanceId, plan: &Rebalance) -> responses::RebalancePlan {
+    let job = |index| Some(Rebalance::job(id, index)).filter(|job| world.jobs.contains_key(job));
+    responses::RebalancePlan {
+        id: Some(id.to_string()),
+        clusterid: plan.cluster.to_string(),
+        kind: "MANUAL".into(),
+        status: if plan.current().is_some() { "IN_PROGRESS" } else { "COMPLETED" }.into(),
+        created: Some(time(plan.created_ms)),
+        migrations: plan
+            .steps
+            .iter()
+            .enumerate()
+            .map(|(index, step)| describe_step(world, step, job(index)))
+            .collect(),
+        hosts: Vec::new(),
     }
 }
 
-#[derive(Serialize)]
-struct StepAnswer<'a> {
-    virtualmachineid: VmId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    virtualmachinename: Option<&'a str>,
-    sourcehostid: HostId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sourcehostname: Option<&'a str>,
-    destinationhostid: HostId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    destinationhostname: Option<&'a str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    jobid: Option<JobId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    jobstatus: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    errortext: Option<&'a str>,
-}
-
-impl<'a> StepAnswer<'a> {
-    fn new(world: &'a World, step: &'a RebalanceStep, jobid: Option<JobId>) -> Self {
-        let (jobstatus, errortext) = match &step.state {
-            StepState::Waiting => (None, None),
-            StepState::Running => (Some("IN_PROGRESS"), None),
-            StepState::Done => (Some("SUCCEEDED"), None),
-            StepState::Failed(reason) => (Some("FAILED"), Some(reason.as_str())),
-        };
-        Self {
-            virtualmachineid: step.vm,
-            virtualmachinename: world.vms.spec(step.vm).map(|vm| vm.name.as_str()),
-            sourcehostid: step.from,
-            sourcehostname: host_name(world, step.from),
-            destinationhostid: step.to,
-            destinationhostname: host_name(world, step.to),
-            jobid,
-            jobstatus,
-            errortext,
-        }
+fn describe_step(world: &World, step: &RebalanceStep, jobid: Option<JobId>) -> responses::RebalanceStep {
+    let (jobstatus, errortext) = match &step.state {
+        StepState::Waiting => (None, None),
+        StepState::Running => (Some("IN_PROGRESS"), None),
+        StepState::Done => (Some("SUCCEEDED"), None),
+        StepState::Failed(reason) => (Some("FAILED"), Some(reason.as_str())),
+    };
+    responses::RebalanceStep {
+        virtualmachineid: step.vm.to_string(),
+        virtualmachinename: world.vms.spec(step.vm).map(|vm| vm.name.clone()),
+        sourcehostid: step.from.to_string(),
+        sourcehostname: host_name(world, step.from).map(Into::into),
+        destinationhostid: step.to.to_string(),
+        destinationhostname: host_name(world, step.to).map(Into::into),
+        jobid: jobid.map(|id| id.to_string()),
+        jobstatus: jobstatus.map(Into::into),
+        errortext: errortext.map(Into::into),
     }
-}
-
-/// The allocated share of a host's CPU or memory, whichever is higher, in percent.
-#[derive(Serialize)]
-struct LoadAnswer<'a> {
-    id: HostId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    name: Option<&'a str>,
-    loadbefore: u64,
-    loadafter: u64,
 }

@@ -4,14 +4,15 @@ use std::time::Duration;
 
 use corral_model::{Host, HostId, Role, Transaction, World, path};
 use corral_planner::StorageUsage;
+use corral_responses as responses;
 use tokio::time::timeout;
 
-use super::host::HostAnswer;
 use crate::auth::caller::Caller;
 use crate::change::Change;
 use crate::command::{Command, HandlerFuture, id};
 use crate::context::api::Api;
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::parameters::Parameters;
@@ -27,7 +28,8 @@ pub(super) const COMMANDS: &[Command] = &[Command::wait(
 .takes(&[id("id").required()])
 .asynchronous()
 .only_for(Role::Admin)
-.event("HOST.RECONNECT", "Host")];
+.event("HOST.RECONNECT", "Host")
+.returns::<responses::Host>()];
 
 fn reconnect<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
@@ -66,6 +68,6 @@ fn plan(request: &Request<'_>, id: HostId) -> Result<Change, ApiError> {
     }
     let host = Host { reconnects: known.reconnects.wrapping_add(1), ..known.record.clone() };
     let transaction = Transaction::default().set(path::host(zone, id), known, &host);
-    let result = Answer::named("host", &HostAnswer::new(world, &StorageUsage::of(world), id));
-    Change::with_receipt(request, "reconnectHost", transaction, result)
+    let result = Answer::named("host", &describe::host(world, &StorageUsage::of(world), id));
+    Change::with_receipt(request, transaction, result)
 }

@@ -1,7 +1,7 @@
 //! The built-in roles of accounts.
 
 use corral_model::Role;
-use serde::Serialize;
+use corral_responses as responses;
 
 use crate::command::{Command, PAGE, id, text};
 use crate::context::request::Request;
@@ -12,7 +12,8 @@ use crate::output::rows::{filtered, keep, to_rows};
 pub(super) const COMMANDS: &[Command] = &[Command::read("listRoles", "Lists roles", roles)
     .takes(&[id("id"), text("name"), text("type"), text("state").always("enabled")])
     .shares(&[PAGE])
-    .only_for(Role::DomainAdmin)];
+    .only_for(Role::DomainAdmin)
+    .returns::<responses::Role>()];
 
 /// Each role with whether it is read-only.
 pub(super) const ROLES: [(Role, bool); 5] = [
@@ -23,25 +24,13 @@ pub(super) const ROLES: [(Role, bool); 5] = [
     (Role::Admin, true),
 ];
 
-#[derive(Serialize)]
-struct RoleAnswer {
-    id: String,
-    name: &'static str,
-    #[serde(rename = "type")]
-    kind: String,
-    description: &'static str,
-    isdefault: bool,
-}
-
-impl RoleAnswer {
-    fn new((role, is_read_only): (Role, bool)) -> Self {
-        Self {
-            id: role_id(role, is_read_only),
-            name: role_name(role, is_read_only),
-            kind: role_name(role, false).replace(' ', ""),
-            description: role_name(role, is_read_only),
-            isdefault: true,
-        }
+fn describe_role((role, is_read_only): (Role, bool)) -> responses::Role {
+    responses::Role {
+        id: role_id(role, is_read_only),
+        name: role_name(role, is_read_only).into(),
+        kind: role_name(role, false).replace(' ', ""),
+        description: role_name(role, is_read_only).into(),
+        isdefault: true,
     }
 }
 
@@ -70,7 +59,7 @@ pub(super) fn role_id(role: Role, is_read_only: bool) -> String {
 
 fn roles(request: &Request<'_>) -> Result<Answer, ApiError> {
     let offered = ROLES.into_iter().filter(|(_, is_read_only)| !is_read_only || request.world.has_format_3());
-    let mut rows = to_rows(offered.map(RoleAnswer::new));
+    let mut rows = to_rows(offered.map(describe_role));
     // CloudStack calls the type of the root administrators `Admin`.
     match request.parameters.text("type")? {
         Some(kind) if kind.eq_ignore_ascii_case("Admin") => {

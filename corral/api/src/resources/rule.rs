@@ -20,7 +20,7 @@ use crate::context::networks::{NetworkView, address_in, is_held};
 use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::rows::id_filter;
-use crate::parameters::addressing::{self, describe, ports_overlap};
+use crate::parameters::addressing::{self, describe_traffic, ports_overlap};
 use crate::time::now_ms;
 
 /// The maximum number of rules that one account can have in one network.
@@ -181,8 +181,8 @@ impl<'a> Address<'a> {
             let overlapping = public_ports(&other.action).filter(|(_, used)| ports_overlap(*used, ports));
             let Some((other_transport, used)) = overlapping else { continue };
             if other_transport == transport {
-                let [wanted, used] =
-                    [ports, used].map(|ports| describe(Traffic::Ports { transport, ports: Some(ports) }));
+                let [wanted, used] = [ports, used]
+                    .map(|ports| describe_traffic(Traffic::Ports { transport, ports: Some(ports) }));
                 return Err(ApiError::conflict(format_args!(
                     "{wanted} on {} conflicts with rule {other_id}, which already uses {used}; choose other ports or delete that rule",
                     self.ip

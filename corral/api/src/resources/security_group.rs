@@ -3,23 +3,23 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{
-    AccountId, Cidr, GroupRule, NetworkId, NetworkSpec, Notes, Remote, RuleId, SecurityGroup,
-    SecurityGroupId, Transaction, Versioned, Vm, VmId, World, ZoneId, path,
+    AccountId, GroupRule, NetworkId, NetworkSpec, Notes, Remote, RuleId, SecurityGroup, SecurityGroupId,
+    Transaction, Versioned, Vm, VmId, World, ZoneId, path,
 };
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
-use super::tag::{TagAnswer, TagFilter};
+use super::tag::TagFilter;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{Command, NO_PROJECT, OWNER, OWNERS, PAGE, Parameter, id, list, map, number, text};
-use crate::context::networks::{NetworkView, has_overlay, security_groups};
+use crate::context::networks::{find_security_group, has_overlay, security_groups};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::{EmptyList, Owner};
 use crate::output::rows::Page;
-use crate::parameters::addressing::{self, TrafficAnswer, describe};
+use crate::parameters::addressing::{self, describe_traffic};
 
 /// The maximum number of groups of one account.
 const GROUPS_MAX: usize = 100;
@@ -47,19 +47,22 @@ const RULE: &[Parameter] = &[
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listSecurityGroups", "Lists security groups", list_groups)
         .takes(&[id("id"), text("securitygroupname"), id("virtualmachineid"), map("tags")])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::SecurityGroup>(),
     Command::change("createSecurityGroup", "Creates a security group without rules", create)
         .takes(&[text("name").required(), text("description")])
         .shares(&[OWNER])
         .serialized()
         .restricts(&[NO_PROJECT])
-        .event("SG.CREATE", "SecurityGroup"),
+        .event("SG.CREATE", "SecurityGroup")
+        .returns::<responses::SecurityGroup>(),
     Command::change("deleteSecurityGroup", "Deletes a security group that is not in use", delete)
         .takes(&[id("id"), text("name")])
         .shares(&[OWNER])
         .serialized()
         .restricts(&[NO_PROJECT])
-        .event("SG.DELETE", "SecurityGroup"),
+        .event("SG.DELETE", "SecurityGroup")
+        .returns::<responses::Success>(),
     Command::change(
         "authorizeSecurityGroupIngress",
         "Allows incoming connections to a group's VMs",
@@ -70,7 +73,8 @@ pub(super) const COMMANDS: &[Command] = &[
     .serialized()
     .asynchronous()
     .restricts(&[NO_PROJECT])
-    .event("SG.AUTH.INGRESS", "SecurityGroup"),
+    .event("SG.AUTH.INGRESS", "SecurityGroup")
+    .returns::<responses::SecurityGroup>(),
     Command::change(
         "authorizeSecurityGroupEgress",
         "Allows outgoing connections from a group's VMs",
@@ -81,21 +85,24 @@ pub(super) const COMMANDS: &[Command] = &[
     .serialized()
     .asynchronous()
     .restricts(&[NO_PROJECT])
-    .event("SG.AUTH.EGRESS", "SecurityGroup"),
+    .event("SG.AUTH.EGRESS", "SecurityGroup")
+    .returns::<responses::SecurityGroup>(),
     Command::change("revokeSecurityGroupIngress", "Deletes an ingress rule of a security group", |request| {
         revoke(request, Direction::Ingress)
     })
     .takes(&[id("id").required()])
     .serialized()
     .asynchronous()
-    .event("SG.REVOKE.INGRESS", "SecurityGroup"),
+    .event("SG.REVOKE.INGRESS", "SecurityGroup")
+    .returns::<responses::Success>(),
     Command::change("revokeSecurityGroupEgress", "Deletes an egress rule of a security group", |request| {
         revoke(request, Direction::Egress)
     })
     .takes(&[id("id").required()])
     .serialized()
     .asynchronous()
-    .event("SG.REVOKE.EGRESS", "SecurityGroup"),
+    .event("SG.REVOKE.EGRESS", "SecurityGroup")
+    .returns::<responses::Success>(),
 ];
 
 #[derive(Clone, Copy)]
@@ -122,10 +129,6 @@ impl Direction {
 
 type FoundGroup<'a> = (SecurityGroupId, &'a Versioned<SecurityGroup>);
 
-fn find(world: &World, id: SecurityGroupId) -> Option<&Versioned<SecurityGroup>> {
-    NetworkView::shared(world)?.entry?.groups.get(&id)
-}
-
 fn find_by_name<'a>(world: &'a World, account: AccountId, name: &str) -> Result<FoundGroup<'a>, ApiError> {
     let found = security_groups(world).find(|(_, group)| group.account == account && has_name(group, name));
     found.ok_or_else(|| ApiError::parameter(format_args!("there is no security group named {name}")))
@@ -145,7 +148,7 @@ fn unique_name_path(group: &SecurityGroup) -> String {
 fn requested<'a>(request: &Request<'a>, [id, name]: [&str; 2]) -> Result<FoundGroup<'a>, ApiError> {
     let (id, group) = match (request.parameters.id(id)?, request.parameters.text(name)?) {
         (Some(found), None) => {
-            (found, find(request.world, found).ok_or_else(|| ApiError::no_such(id, found))?)
+            (found, find_security_group(request.world, found).ok_or_else(|| ApiError::no_such(id, found))?)
         }
         (None, Some(name)) => find_by_name(request.world, request.owner()?, name)?,
         _ => return Err(ApiError::parameter(format_args!("pass either {id} or {name}"))),
@@ -177,7 +180,7 @@ pub(super) fn for_vm(
         )));
     }
     let by_id = ids.into_iter().map(|id| {
-        let own = find(world, id).filter(|group| group.account == account);
+        let own = find_security_group(world, id).filter(|group| group.account == account);
         own.map(|_| id).ok_or_else(|| ApiError::no_such("securitygroupids", id))
     });
     let by_name = names.into_iter().map(|name| find_by_name(world, account, name).map(|(id, _)| id));
@@ -221,7 +224,7 @@ fn list_groups(request: &Request<'_>) -> Result<Answer, ApiError> {
         .collect();
     found.sort_by_key(|(id, group)| (&group.name, *id));
     Ok(Page::from_parameters(parameters)?
-        .render("securitygroup", found, |(id, group)| GroupAnswer::new(world, id, group)))
+        .render("securitygroup", found, |(id, group)| describe_group(world, id, group)))
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -252,12 +255,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let transaction = Request::check_account_exists(account)
         .create(unique_name_path(&group), &id)
         .create(NetworkSpec::group_path(request.zone()?.0, id), &group);
-    let answer = Answer::named("securitygroup", &GroupAnswer::new(world, id, &group));
-    operation(id, &group, "createSecurityGroup", "SG.CREATE", "creating").respond(
-        request,
-        transaction,
-        answer,
-    )
+    let answer = Answer::named("securitygroup", &describe_group(world, id, &group));
+    operation(id, &group, "creating").respond(request, transaction, answer)
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -280,11 +279,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let transaction = Transaction::default()
         .delete(unique_name_path(group))
         .delete(NetworkSpec::group_path(request.zone()?.0, id));
-    operation(id, group, "deleteSecurityGroup", "SG.DELETE", "deleting").respond(
-        request,
-        transaction,
-        Answer::success(),
-    )
+    operation(id, group, "deleting").respond(request, transaction, Answer::success())
 }
 
 fn members(world: &World, id: SecurityGroupId) -> impl Iterator<Item = (VmId, &Versioned<Vm>)> {
@@ -343,13 +338,12 @@ fn authorize(request: &Request<'_>, direction: Direction) -> Result<Change, ApiE
         direction.rules_mut(&mut added).insert(rule_id, rule);
     }
     let transaction = transaction.set(NetworkSpec::group_path(zone, id), known, &group);
-    let (command, event) = match direction {
-        Direction::Ingress => ("authorizeSecurityGroupIngress", "SG.AUTH.INGRESS"),
-        Direction::Egress => ("authorizeSecurityGroupEgress", "SG.AUTH.EGRESS"),
-    };
     // The result is stored in a znode, so it omits the list of VMs, whose length has no limit.
-    let answer = GroupAnswer { virtualmachineids: Vec::new(), ..GroupAnswer::new(request.world, id, &added) };
-    operation(id, known, command, event, &format!("allowing {} in", describe(traffic))).complete(
+    let answer = responses::SecurityGroup {
+        virtualmachineids: Vec::new(),
+        ..describe_group(request.world, id, &added)
+    };
+    operation(id, known, &format!("allowing {} in", describe_traffic(traffic))).complete(
         request,
         transaction,
         Answer::named("securitygroup", &answer),
@@ -365,104 +359,40 @@ fn revoke(request: &Request<'_>, direction: Direction) -> Result<Change, ApiErro
     direction.rules_mut(&mut group).remove(&rule);
     let transaction =
         Transaction::default().set(NetworkSpec::group_path(request.zone()?.0, id), known, &group);
-    let (command, event) = match direction {
-        Direction::Ingress => ("revokeSecurityGroupIngress", "SG.REVOKE.INGRESS"),
-        Direction::Egress => ("revokeSecurityGroupEgress", "SG.REVOKE.EGRESS"),
-    };
-    operation(id, known, command, event, "revoking a rule of").complete(
-        request,
-        transaction,
-        Answer::success(),
-    )
+    operation(id, known, "revoking a rule of").complete(request, transaction, Answer::success())
 }
 
-fn operation(
-    id: SecurityGroupId,
-    group: &SecurityGroup,
-    command: &'static str,
-    event: &'static str,
-    doing: &str,
-) -> Operation {
+fn operation(id: SecurityGroupId, group: &SecurityGroup, doing: &str) -> Operation {
     let description = format!("{doing} the security group {}", group.name);
-    Operation { command, event, resource: ("SecurityGroup", id.into()), owner: group.account, description }
+    Operation { resource: ("SecurityGroup", id.into()), owner: group.account, description }
 }
 
-/// A security group without its rules, as it appears in the API response for a VM.
-#[derive(Serialize)]
-pub(super) struct GroupSummary {
-    id: SecurityGroupId,
-    name: String,
-    description: String,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-}
-
-impl GroupSummary {
-    fn new(world: &World, id: SecurityGroupId, group: &SecurityGroup) -> Self {
-        let owner = Owner::new(world, group.account);
-        Self { id, name: group.name.clone(), description: group.description.clone(), owner }
-    }
-
-    pub(super) fn of_vm(world: &World, vm: &Vm) -> Vec<Self> {
-        vm.security_groups.iter().filter_map(|&id| Some(Self::new(world, id, find(world, id)?))).collect()
+fn describe_group(world: &World, id: SecurityGroupId, group: &SecurityGroup) -> responses::SecurityGroup {
+    let rules = |direction: Direction| {
+        direction.rules(group).iter().map(|(&id, rule)| describe_rule(world, id, rule)).collect()
+    };
+    let members: Vec<_> = members(world, id).map(|(vm, _)| vm.to_string()).collect();
+    responses::SecurityGroup {
+        summary: describe::security_group_summary(world, id, group),
+        ingressrule: rules(Direction::Ingress),
+        egressrule: rules(Direction::Egress),
+        virtualmachinecount: members.len(),
+        virtualmachineids: members,
+        tags: describe::tags(world, group.account, "SecurityGroup", &id.to_string(), &group.notes),
     }
 }
 
-#[derive(Serialize)]
-struct GroupAnswer {
-    #[serde(flatten)]
-    summary: GroupSummary,
-    ingressrule: Vec<RuleAnswer>,
-    egressrule: Vec<RuleAnswer>,
-    virtualmachinecount: usize,
-    virtualmachineids: Vec<VmId>,
-    tags: Vec<TagAnswer>,
-}
-
-impl GroupAnswer {
-    fn new(world: &World, id: SecurityGroupId, group: &SecurityGroup) -> Self {
-        let rules = |direction: Direction| {
-            direction.rules(group).iter().map(|(&id, rule)| RuleAnswer::new(world, id, rule)).collect()
-        };
-        let members: Vec<_> = members(world, id).map(|(vm, _)| vm).collect();
-        Self {
-            summary: GroupSummary::new(world, id, group),
-            ingressrule: rules(Direction::Ingress),
-            egressrule: rules(Direction::Egress),
-            virtualmachinecount: members.len(),
-            virtualmachineids: members,
-            tags: TagAnswer::all(world, group.account, "SecurityGroup", &id.to_string(), &group.notes),
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct RuleAnswer {
-    ruleid: RuleId,
-    #[serde(flatten)]
-    traffic: TrafficAnswer,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    cidr: Option<Cidr>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    securitygroupname: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    account: Option<String>,
-    tags: EmptyList,
-}
-
-impl RuleAnswer {
-    fn new(world: &World, id: RuleId, rule: &GroupRule) -> Self {
-        let (cidr, group) = match rule.remote {
-            Remote::Range(range) => (Some(range), None),
-            Remote::Group(group) => (None, find(world, group)),
-        };
-        Self {
-            ruleid: id,
-            traffic: rule.traffic.into(),
-            cidr,
-            securitygroupname: group.map(|group| group.name.clone()),
-            account: group.and_then(|group| Some(world.accounts.get(&group.account)?.name.clone())),
-            tags: [],
-        }
+fn describe_rule(world: &World, id: RuleId, rule: &GroupRule) -> responses::SecurityGroupRule {
+    let (cidr, group) = match rule.remote {
+        Remote::Range(range) => (Some(range), None),
+        Remote::Group(group) => (None, find_security_group(world, group)),
+    };
+    responses::SecurityGroupRule {
+        ruleid: id.to_string(),
+        traffic: describe::traffic(rule.traffic),
+        cidr: cidr.map(|it| it.to_string()),
+        securitygroupname: group.map(|group| group.name.clone()),
+        account: group.and_then(|group| Some(world.accounts.get(&group.account)?.name.clone())),
+        tags: Vec::new(),
     }
 }

@@ -4,15 +4,14 @@ use std::collections::BTreeSet;
 
 use corral_model::{
     Interval, Resource as _, Role, Snapshot, SnapshotAllocation, SnapshotCommand, SnapshotId, SnapshotState,
-    Transaction, VolumeCommand, World, ZoneId,
+    Transaction, VolumeCommand, World,
 };
 use corral_planner::controller::copies::check_snapshot_deletion;
+use corral_responses as responses;
 use jiff::Timestamp;
-use serde::Serialize;
 use uuid::Uuid;
 
-use super::catalog::{OS_NAME, OS_TYPE};
-use super::tag::{TagAnswer, TagFilter, initial_notes};
+use super::tag::{TagFilter, initial_notes};
 use super::volume;
 use crate::auth::caller::Caller;
 use crate::change::Change;
@@ -20,9 +19,9 @@ use crate::change::operation::Operation;
 use crate::command::{Command, Fixed, OWNER, OWNERS, PAGE, Unsupported, flag, id, list, map, text};
 use crate::context::request::Request;
 use crate::context::volumes::{VolumeView, describe_location, source_api_id};
+use crate::describe::{self, OS_NAME, OS_TYPE};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Owner;
 use crate::output::rows::{CommonFilter, Page, field_filter};
 use crate::time::{now_ms, time};
 
@@ -41,8 +40,10 @@ pub(super) const COMMANDS: &[Command] = &[
             text("locationtype").about("primary").always("primary"),
             id("imagestoreid").never(),
         ])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::Snapshot>(),
     Command::change("createSnapshot", "Takes a crash-consistent snapshot of a volume", create)
+        .returns::<responses::Snapshot>()
         // A snapshot has no separate backup step, so `asyncbackup` changes nothing.
         .takes(&[
             id("volumeid").required(),
@@ -66,11 +67,13 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required()])
     .asynchronous()
-    .event("SNAPSHOT.REVERT", "Snapshot"),
+    .event("SNAPSHOT.REVERT", "Snapshot")
+    .returns::<responses::Snapshot>(),
     Command::change("deleteSnapshot", "Deletes a snapshot", delete)
         .takes(&[id("id").required(), id("zoneid")])
         .asynchronous()
-        .event("SNAPSHOT.DELETE", "Snapshot"),
+        .event("SNAPSHOT.DELETE", "Snapshot")
+        .returns::<responses::Success>(),
 ];
 
 fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -102,9 +105,9 @@ fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
     });
     found.sort_unstable_by_key(|(id, snapshot)| (snapshot.created_ms, *id));
     Ok(Page::from_parameters(parameters)?.render("snapshot", found, |(id, snapshot)| {
-        let mut answer = SnapshotAnswer::new(world, request.caller, id, snapshot);
+        let mut answer = describe_snapshot(world, request.caller, id, snapshot);
         if deleted.contains(&id) {
-            (answer.state, answer.revertable) = ("Destroying", false);
+            (answer.state, answer.revertable) = ("Destroying".into(), false);
         }
         answer
     }))
@@ -149,7 +152,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     let transaction =
         view.check_unchanged(zone, Transaction::default()).create(Snapshot::path(zone, id), &snapshot);
-    let operation = operation(id, &snapshot, "createSnapshot", "SNAPSHOT.CREATE", "taking");
+    let operation = operation(id, &snapshot, "taking");
     Ok(operation
         .queue(request, view.volume.id, &command, transaction, answer(request, id, &snapshot))?
         .with_id(id))
@@ -166,7 +169,7 @@ fn revert(request: &Request<'_>) -> Result<Change, ApiError> {
     let command = VolumeCommand::Revert(id);
     volume::check(request.world, &view, &command)?;
     let checks = view.check_unchanged(zone, Transaction::default()).check_exists(Snapshot::path(zone, id));
-    let operation = operation(id, snapshot, "revertSnapshot", "SNAPSHOT.REVERT", "reverting to");
+    let operation = operation(id, snapshot, "reverting to");
     operation.queue(request, view.volume.id, &command, checks, answer(request, id, snapshot))
 }
 
@@ -175,24 +178,18 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, snapshot) = request.snapshot("id")?;
     check_snapshot_deletion(request.world, id).map_err(ApiError::parameter)?;
     let exists = Transaction::default().check_exists(Snapshot::path(request.zone()?.0, id));
-    let operation = operation(id, snapshot, "deleteSnapshot", "SNAPSHOT.DELETE", "deleting");
+    let operation = operation(id, snapshot, "deleting");
     operation.queue(request, id, &SnapshotCommand::Delete, exists, Answer::success())
 }
 
-fn operation(
-    id: SnapshotId,
-    snapshot: &Snapshot,
-    command: &'static str,
-    event: &'static str,
-    doing: &str,
-) -> Operation {
+fn operation(id: SnapshotId, snapshot: &Snapshot, doing: &str) -> Operation {
     let description =
         format!("{doing} the snapshot {} of the volume {}", snapshot.name, snapshot.volume_name);
-    Operation { command, event, resource: ("Snapshot", id.into()), owner: snapshot.account, description }
+    Operation { resource: ("Snapshot", id.into()), owner: snapshot.account, description }
 }
 
 pub(super) fn answer(request: &Request<'_>, id: SnapshotId, snapshot: &Snapshot) -> Answer {
-    Answer::named("snapshot", &SnapshotAnswer::new(request.world, request.caller, id, snapshot))
+    Answer::named("snapshot", &describe_snapshot(request.world, request.caller, id, snapshot))
 }
 
 pub(super) const fn interval_name(interval: Option<Interval>) -> &'static str {
@@ -205,67 +202,38 @@ pub(super) const fn interval_name(interval: Option<Interval>) -> &'static str {
     }
 }
 
-#[derive(Serialize)]
-struct SnapshotAnswer {
+fn describe_snapshot(
+    world: &World,
+    caller: Caller,
     id: SnapshotId,
-    name: String,
-    state: &'static str,
-    /// The state, or the reason why the snapshot failed.
-    status: String,
-    snapshottype: &'static str,
-    intervaltype: &'static str,
-    volumeid: Uuid,
-    volumename: String,
-    volumetype: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    virtualsize: Option<u64>,
-    revertable: bool,
-    locationtype: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    datastoreid: Option<Uuid>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    datastorename: Option<String>,
-    ostypeid: &'static str,
-    osdisplayname: &'static str,
-    created: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zoneid: Option<ZoneId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zonename: Option<String>,
-    tags: Vec<TagAnswer>,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-}
-
-impl SnapshotAnswer {
-    fn new(world: &World, caller: Caller, id: SnapshotId, snapshot: &Snapshot) -> Self {
-        let allocation: Option<&SnapshotAllocation> = world.snapshots.status(id).map(|status| &status.record);
-        let (state, failure) = state(world, id);
-        let shown = allocation.filter(|_| caller.role == Role::Admin);
-        let (datastoreid, datastorename) = shown.map(|it| describe_location(world, it.disk.location)).unzip();
-        let (volume, zone) = (VolumeView::find(world, snapshot.volume), world.zone());
-        Self {
-            id,
-            name: snapshot.name.clone(),
-            state,
-            status: failure.unwrap_or(state).into(),
-            snapshottype: interval_name(snapshot.interval),
-            intervaltype: interval_name(snapshot.interval),
-            volumeid: source_api_id(snapshot),
-            volumename: volume.map_or_else(|| snapshot.volume_name.clone(), |view| view.name()),
-            volumetype: if snapshot.template.is_some() { "ROOT" } else { "DATADISK" },
-            virtualsize: allocation.map(|allocation| allocation.size_mib << 20),
-            revertable: state == "BackedUp" && volume.is_some(),
-            locationtype: "PRIMARY",
-            datastoreid,
-            datastorename: datastorename.flatten(),
-            ostypeid: OS_TYPE,
-            osdisplayname: OS_NAME,
-            created: time(snapshot.created_ms),
-            zoneid: zone.map(|(id, _)| id),
-            zonename: zone.map(|(_, zone)| zone.name.clone()),
-            tags: TagAnswer::all(world, snapshot.account, "Snapshot", &id.to_string(), &snapshot.notes),
-            owner: Owner::new(world, snapshot.account),
-        }
+    snapshot: &Snapshot,
+) -> responses::Snapshot {
+    let allocation: Option<&SnapshotAllocation> = world.snapshots.status(id).map(|status| &status.record);
+    let (state, failure) = state(world, id);
+    let shown = allocation.filter(|_| caller.role == Role::Admin);
+    let (datastoreid, datastorename) = shown.map(|it| describe_location(world, it.disk.location)).unzip();
+    let (volume, zone) = (VolumeView::find(world, snapshot.volume), world.zone());
+    responses::Snapshot {
+        id: id.to_string(),
+        name: snapshot.name.clone(),
+        state: state.into(),
+        status: failure.unwrap_or(state).into(),
+        snapshottype: interval_name(snapshot.interval).into(),
+        intervaltype: interval_name(snapshot.interval).into(),
+        volumeid: source_api_id(snapshot).to_string(),
+        volumename: volume.map_or_else(|| snapshot.volume_name.clone(), |view| view.name()),
+        volumetype: if snapshot.template.is_some() { "ROOT" } else { "DATADISK" }.into(),
+        virtualsize: allocation.map(|allocation| allocation.size_mib << 20),
+        revertable: state == "BackedUp" && volume.is_some(),
+        locationtype: "PRIMARY".into(),
+        datastoreid: datastoreid.map(|id| id.to_string()),
+        datastorename: datastorename.flatten(),
+        ostypeid: OS_TYPE.into(),
+        osdisplayname: OS_NAME.into(),
+        created: time(snapshot.created_ms),
+        zoneid: zone.map(|(id, _)| id.to_string()),
+        zonename: zone.map(|(_, zone)| zone.name.clone()),
+        tags: describe::tags(world, snapshot.account, "Snapshot", &id.to_string(), &snapshot.notes),
+        owner: describe::owner(world, snapshot.account),
     }
 }

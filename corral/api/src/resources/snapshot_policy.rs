@@ -2,20 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use corral_model::{Interval, Resource as _, SnapshotPolicy, SnapshotPolicyId, Transaction, World, ZoneId};
+use corral_model::{Interval, Resource as _, SnapshotPolicy, SnapshotPolicyId, Transaction, World};
+use corral_responses as responses;
 use jiff::tz::TimeZone;
-use serde::Serialize;
 use serde_json::Value;
-use uuid::Uuid;
 
 use super::snapshot::interval_name;
-use super::tag::{TagAnswer, initial_notes};
+use super::tag::initial_notes;
 use super::volume;
 use crate::change::Change;
 use crate::command::{Command, Fixed, OWNERS, PAGE, Unsupported, flag, id, list, map, number, text};
 use crate::context::request::Request;
 use crate::context::volumes::VolumeView;
 use crate::derived_id::derived_id;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{Page, id_filter};
@@ -24,7 +24,8 @@ use crate::time::{now_ms, time};
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listSnapshotPolicies", "Lists snapshot policies", policies)
         .takes(&[id("id"), id("volumeid"), flag("fordisplay").always("true")])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::SnapshotPolicy>(),
     Command::change(
         "createSnapshotPolicy",
         "Creates or replaces a volume's snapshot policy for one interval",
@@ -44,16 +45,19 @@ pub(super) const COMMANDS: &[Command] = &[
         Fixed(&["usestoragereplication"], "false"),
         Fixed(&["fordisplay"], "true"),
     ])
-    .event("SNAPSHOTPOLICY.CREATE", "SnapshotPolicy"),
+    .event("SNAPSHOTPOLICY.CREATE", "SnapshotPolicy")
+    .returns::<responses::SnapshotPolicy>(),
     // Terraform calls this command before it changes a policy's tags.
     Command::change("updateSnapshotPolicy", "Returns a snapshot policy unchanged", update)
         .takes(&[id("id").required()])
         .asynchronous()
         .restricts(&[Unsupported(&["customid"]), Fixed(&["fordisplay"], "true")])
-        .event("SNAPSHOTPOLICY.UPDATE", "SnapshotPolicy"),
+        .event("SNAPSHOTPOLICY.UPDATE", "SnapshotPolicy")
+        .returns::<responses::SnapshotPolicy>(),
     Command::change("deleteSnapshotPolicies", "Deletes snapshot policies, but not their snapshots", delete)
         .takes(&[id("id"), list("ids")])
-        .event("SNAPSHOTPOLICY.DELETE", "SnapshotPolicy"),
+        .event("SNAPSHOTPOLICY.DELETE", "SnapshotPolicy")
+        .returns::<responses::Success>(),
 ];
 
 /// The intervals, in the order of CloudStack's numbers for them.
@@ -82,7 +86,7 @@ fn policies(request: &Request<'_>) -> Result<Answer, ApiError> {
     // Terraform takes a volume's last policy for the one that it has just created.
     found.sort_unstable_by_key(|(id, policy, _)| (saved_ms(policy), *id));
     let page = Page::from_parameters(parameters)?;
-    Ok(page.render("snapshotpolicy", found, |(id, policy, view)| PolicyAnswer::new(world, id, policy, &view)))
+    Ok(page.render("snapshotpolicy", found, |(id, policy, view)| describe_policy(world, id, policy, &view)))
 }
 
 /// Returns the time at which a policy was created or last replaced.
@@ -170,9 +174,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         known,
         &policy,
     );
-    let answer = Answer::named("snapshotpolicy", &PolicyAnswer::new(world, id, &policy, &view));
-    let operation =
-        volume::operation(&view, "createSnapshotPolicy", "SNAPSHOTPOLICY.CREATE", "scheduling snapshots of");
+    let answer = Answer::named("snapshotpolicy", &describe_policy(world, id, &policy, &view));
+    let operation = volume::operation(&view, "scheduling snapshots of");
     operation.respond(request, transaction, answer)
 }
 
@@ -191,9 +194,9 @@ fn find<'a>(
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let id = request.parameters.required_id("id")?;
     let (policy, view) = find(request, id)?;
-    let answer = Answer::named("snapshotpolicy", &PolicyAnswer::new(request.world, id, policy, &view));
+    let answer = Answer::named("snapshotpolicy", &describe_policy(request.world, id, policy, &view));
     let doing = "updating a snapshot policy of";
-    let operation = volume::operation(&view, "updateSnapshotPolicy", "SNAPSHOTPOLICY.UPDATE", doing);
+    let operation = volume::operation(&view, doing);
     operation.complete(request, Transaction::default(), answer)
 }
 
@@ -208,62 +211,33 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     for id in ids {
         let (_, view) = find(request, id)?;
         let doing = "deleting a snapshot policy of";
-        let operation = volume::operation(&view, "deleteSnapshotPolicies", "SNAPSHOTPOLICY.DELETE", doing);
+        let operation = volume::operation(&view, doing);
         transaction = transaction.delete(SnapshotPolicy::path(zone, id));
         transaction = operation.respond(request, transaction, Answer::default())?.transaction;
     }
     Ok(Change { transaction, answer: Answer::success() })
 }
 
-#[derive(Serialize)]
-struct PolicyAnswer {
+fn describe_policy(
+    world: &World,
     id: SnapshotPolicyId,
-    volumeid: Uuid,
-    volumename: String,
-    intervaltype: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    schedule: Option<Value>,
-    maxsnaps: u32,
-    timezone: String,
-    fordisplay: bool,
-    /// Present only if the policy was created with `zoneids`. Terraform replaces a policy whose zones differ from
-    /// the requested ones.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zone: Option<[ZoneSummary; 1]>,
-    /// The time of the next snapshot.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    corralnext: Option<String>,
-    tags: Vec<TagAnswer>,
-}
-
-#[derive(Serialize)]
-struct ZoneSummary {
-    id: ZoneId,
-    name: String,
-}
-
-impl PolicyAnswer {
-    fn new(world: &World, id: SnapshotPolicyId, policy: &SnapshotPolicy, view: &VolumeView<'_>) -> Self {
-        let zone = world.zone().filter(|_| policy.notes.settings.get("haszones") == Some(&Value::Bool(true)));
-        Self {
-            id,
-            volumeid: view.volume.api_id,
-            volumename: view.name(),
-            intervaltype: INTERVALS.iter().take_while(|interval| **interval != policy.interval).count(),
-            schedule: policy.notes.settings.get("schedule").cloned(),
-            maxsnaps: policy.keep,
-            timezone: policy.time_zone.clone(),
-            fordisplay: true,
-            zone: zone.map(|(id, zone)| [ZoneSummary { id, name: zone.name.clone() }]),
-            corralnext: (policy.next_ms > 0).then(|| time(policy.next_ms)),
-            tags: TagAnswer::all(
-                world,
-                view.volume.account,
-                "SnapshotPolicy",
-                &id.to_string(),
-                &policy.notes,
-            ),
-        }
+    policy: &SnapshotPolicy,
+    view: &VolumeView<'_>,
+) -> responses::SnapshotPolicy {
+    let zone = world.zone().filter(|_| policy.notes.settings.get("haszones") == Some(&Value::Bool(true)));
+    responses::SnapshotPolicy {
+        id: id.to_string(),
+        volumeid: view.volume.api_id.to_string(),
+        volumename: view.name(),
+        intervaltype: INTERVALS.iter().take_while(|interval| **interval != policy.interval).count(),
+        schedule: describe::recorded(&policy.notes, "schedule"),
+        maxsnaps: policy.keep,
+        timezone: policy.time_zone.clone(),
+        fordisplay: true,
+        zone: zone
+            .map(|(id, zone)| vec![responses::ZoneSummary { id: id.to_string(), name: zone.name.clone() }]),
+        corralnext: (policy.next_ms > 0).then(|| time(policy.next_ms)),
+        tags: describe::tags(world, view.volume.account, "SnapshotPolicy", &id.to_string(), &policy.notes),
     }
 }
 

@@ -2,10 +2,10 @@
 
 use corral_model::{Job, JobId, SnapshotCommand, VmSnapshotCommand, VolumeCommand};
 
-use super::vm::VmAnswer;
-use super::volume::{VolumeAnswer, transfer};
+use super::volume::transfer;
 use super::{snapshot, template, vm_snapshot};
 use crate::context::request::Request;
+use crate::describe;
 use crate::output::answer::Answer;
 
 /// Returns the result of a successful storage job, or `None` for a job of another kind. The result shows the
@@ -26,9 +26,9 @@ pub(super) fn result(request: &Request<'_>, id: JobId, job: &Job) -> Option<Answ
             VolumeCommand::SnapshotVm(id) => {
                 world.vm_snapshots.spec(id).map(|found| vm_snapshot::answer(world, id, found))
             }
-            VolumeCommand::RevertVm(_) => VmAnswer::find(world, caller, volume.vm_if_root())
+            VolumeCommand::RevertVm(_) => describe::find_vm(world, caller, volume.vm_if_root())
                 .map(|vm| Answer::named("virtualmachine", &vm)),
-            _ => VolumeAnswer::find(world, caller, volume).map(|found| Answer::named("volume", &found)),
+            _ => describe::find_volume(world, caller, volume).map(|found| Answer::named("volume", &found)),
         }
     } else if let Some((_, command)) = job.decode::<SnapshotCommand>() {
         match command {

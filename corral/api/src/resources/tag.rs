@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{
-    AccountId, NetworkSpec, Notes, PublicAddress, Record, Resource as _, Role, Rule, RuleAction, RuleId,
-    Snapshot, SnapshotPolicy, Transaction, Versioned, VmSnapshot, VolumeSpec, World, path,
+    AccountId, NetworkSpec, Notes, PublicAddress, Record, Resource as _, Role, Snapshot, SnapshotPolicy,
+    Transaction, Versioned, VmSnapshot, VolumeSpec, World, path,
 };
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use crate::change::Change;
@@ -14,9 +14,9 @@ use crate::command::{Command, OWNERS, PAGE, list, map, text};
 use crate::context::networks::{NetworkView, is_held, security_groups};
 use crate::context::request::Request;
 use crate::context::volumes::{VolumeRecord, VolumeView};
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Owner;
 use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::Parameters;
 
@@ -32,7 +32,8 @@ pub(super) const COMMANDS: &[Command] = &[
             text("resourcetype"),
             text("customer"),
         ])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::Tag>(),
     Command::change("createTags", "Adds tags to resources", create)
         .takes(&[
             list("resourceids").required(),
@@ -41,27 +42,29 @@ pub(super) const COMMANDS: &[Command] = &[
             text("customer"),
         ])
         .asynchronous()
-        .event("CREATE_TAGS", ""),
+        .event("CREATE_TAGS", "")
+        .returns::<responses::Success>(),
     Command::change("deleteTags", "Removes tags", delete)
         .takes(&[list("resourceids").required(), text("resourcetype").required(), map("tags")])
         .asynchronous()
-        .event("DELETE_TAGS", ""),
+        .event("DELETE_TAGS", "")
+        .returns::<responses::Success>(),
 ];
 
 fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, owners) = (request.world, request.owners_by(&["resourceid"])?);
     let vms = world.vms.iter().filter_map(|(id, entry)| Some((id, entry.spec.as_ref()?)));
     let vms = vms.filter(|(_, vm)| owners.include(vm.account));
-    let vms = vms.map(|(id, vm)| TagAnswer::all(world, vm.account, "UserVm", &id.to_string(), &vm.notes));
+    let vms = vms.map(|(id, vm)| describe::tags(world, vm.account, "UserVm", &id.to_string(), &vm.notes));
     let templates = world.templates.iter().filter(|(_, template)| owners.include(template.account));
     let templates = templates.map(|(id, template)| {
-        TagAnswer::all(world, template.account, "Template", &id.to_string(), &template.notes)
+        describe::tags(world, template.account, "Template", &id.to_string(), &template.notes)
     });
     let others = networking_notes(world)
         .chain(storage_notes(world))
         .filter(|(owner, ..)| owner.is_none_or(|owner| owners.include(owner)));
     let others =
-        others.map(|(owner, kind, id, notes)| TagAnswer::all(world, owner, kind, &id.to_string(), notes));
+        others.map(|(owner, kind, id, notes)| describe::tags(world, owner, kind, &id.to_string(), notes));
     let mut rows = to_rows(vms.chain(templates).chain(others).flatten());
     keep(&mut rows, request.parameters, &["key", "value", "resourceid", "resourcetype", "customer"])?;
     search(&mut rows, request.parameters, &["key", "value"])?;
@@ -75,7 +78,8 @@ fn networking_notes(world: &World) -> impl Iterator<Item = (Option<AccountId>, &
     let own = networks()
         .filter_map(|network| Some((network.account, "Network", network.id.into(), &network.spec()?.notes)));
     let rules = networks().flat_map(|network| network.rules());
-    let rules = rules.map(|(id, rule)| (Some(rule.account), rule_type(rule), id.into(), &rule.notes));
+    let rules =
+        rules.map(|(id, rule)| (Some(rule.account), describe::rule_type(rule), id.into(), &rule.notes));
     let addresses = world.public_addresses.specs().filter(|(_, address)| is_held(world, address));
     let addresses =
         addresses.map(|(id, address)| (Some(address.account), "PublicIpAddress", id.into(), &address.notes));
@@ -109,21 +113,13 @@ pub(super) fn initial_notes(parameters: &Parameters) -> Result<Notes, ApiError> 
     Ok(Notes { tags, ..Notes::default() })
 }
 
-const fn rule_type(rule: &Rule) -> &'static str {
-    match rule.action {
-        RuleAction::Firewall(_) | RuleAction::Egress(_) => "FirewallRule",
-        RuleAction::Forward(_) => "PortForwardingRule",
-        RuleAction::Balance(_) => "LoadBalancer",
-    }
-}
-
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let new = request.parameters.pairs("tags")?;
     if new.is_empty() || new.values().any(String::is_empty) {
         return Err(ApiError::parameter("each tag needs a key and a value"));
     }
     let customer = request.parameters.text("customer")?;
-    change(request, "createTags", |Notes { tags, customers, .. }| {
+    change(request, |Notes { tags, customers, .. }| {
         if let Some(key) = new.keys().find(|key| tags.contains_key(*key)) {
             return Err(ApiError::internal(format_args!("the tag {key} already exists; remove it first")));
         }
@@ -139,7 +135,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
 /// Deletes the given tags, or all tags if none are given. A tag given without a value matches any value.
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let gone = request.parameters.pairs("tags")?;
-    change(request, "deleteTags", |Notes { tags, customers, .. }| {
+    change(request, |Notes { tags, customers, .. }| {
         let before = tags.len();
         let goes = |key: &String, value: &String| {
             gone.is_empty() || gone.get(key).is_some_and(|gone| gone.is_empty() || gone == value)
@@ -158,7 +154,6 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 /// Applies the `change` callback to the tags of every resource listed in the `resourceids` parameter.
 fn change(
     request: &Request<'_>,
-    command: &str,
     change: impl Fn(&mut Notes) -> Result<(), ApiError>,
 ) -> Result<Change, ApiError> {
     let kind = request.parameters.required("resourcetype")?.to_lowercase();
@@ -166,7 +161,7 @@ fn change(
     for id in request.parameters.list("resourceids").into_iter().collect::<BTreeSet<_>>() {
         edit.resource(&kind, id)?;
     }
-    Change::with_receipt(request, command, edit.transaction, Answer::success())
+    Change::with_receipt(request, edit.transaction, Answer::success())
 }
 
 /// Builds the transaction that applies one change to the tags of several resources.
@@ -221,7 +216,7 @@ impl TagEdit<'_> {
                     .nets
                     .iter()
                     .find_map(|(&network, entry)| Some((network, entry.rules.get(&id.into())?)));
-                let found = found.filter(|(_, rule)| rule_type(rule).eq_ignore_ascii_case(kind));
+                let found = found.filter(|(_, rule)| describe::rule_type(rule).eq_ignore_ascii_case(kind));
                 let (network, rule) = found.ok_or_else(no_such)?;
                 self.record(
                     NetworkSpec::rule_path(zone, network, id.into()),
@@ -308,43 +303,5 @@ impl TagFilter {
 
     pub(super) fn matches(&self, notes: &Notes) -> bool {
         self.0.iter().all(|(key, value)| notes.tags.get(key) == Some(value))
-    }
-}
-
-#[derive(Serialize)]
-pub(super) struct TagAnswer {
-    key: String,
-    value: String,
-    resourcetype: &'static str,
-    resourceid: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    customer: Option<String>,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-}
-
-impl TagAnswer {
-    pub(super) fn of_rule(world: &World, id: RuleId, rule: &Rule) -> Vec<Self> {
-        Self::all(world, rule.account, rule_type(rule), &id.to_string(), &rule.notes)
-    }
-
-    /// Returns the API representation of each tag on one resource.
-    pub(super) fn all(
-        world: &World,
-        owner: impl Into<Option<AccountId>>,
-        kind: &'static str,
-        id: &str,
-        notes: &Notes,
-    ) -> Vec<Self> {
-        let owner = owner.into();
-        let tag = |(key, value): (&String, &String)| Self {
-            key: key.clone(),
-            value: value.clone(),
-            resourcetype: kind,
-            resourceid: id.into(),
-            customer: notes.customers.get(key).cloned(),
-            owner: owner.and_then(|owner| Owner::new(world, owner)),
-        };
-        notes.tags.iter().map(tag).collect()
     }
 }

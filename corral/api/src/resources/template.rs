@@ -2,18 +2,15 @@
 
 use corral_model::{
     AccountId, ImageFormat, Notes, Purpose, Resource as _, Role, Secret, Snapshot, SnapshotCommand, Template,
-    TemplateId, TemplateState, Tombstone, Transaction, Versioned, VolumeCommand, VolumeId, World, ZoneId,
-    path,
+    TemplateId, TemplateState, Tombstone, Transaction, Versioned, VolumeCommand, VolumeId, World, path,
 };
 use corral_planner::controller::copies::check_snapshot_ready;
-use serde::Serialize;
+use corral_responses as responses;
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::catalog::{OS_NAME, OS_TYPE};
 use super::recorded;
 use super::role::role_number;
-use super::tag::TagAnswer;
 use super::{tombstone, volume};
 use crate::change::Change;
 use crate::change::operation::Operation;
@@ -25,9 +22,9 @@ use crate::context::image_source::{image_format, image_url};
 use crate::context::request::Request;
 use crate::context::stored;
 use crate::context::volumes::extractable_only_by;
+use crate::describe::{self, OS_NAME, OS_TYPE};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::{Owner, Settings};
 use crate::output::rows::{Row, filtered, keep};
 use crate::parameters::checksum;
 use crate::time::{now_ms, time};
@@ -58,7 +55,8 @@ pub(super) const COMMANDS: &[Command] = &[
             id("parenttemplateid").never(),
         ])
         .shares(&[OWNERS, PAGE])
-        .restricts(&[Unsupported(&["storageid"]), Fixed(&["showremoved"], "false")]),
+        .restricts(&[Unsupported(&["storageid"]), Fixed(&["showremoved"], "false")])
+        .returns::<responses::Template>(),
     Command::change("registerTemplate", "Registers and downloads a disk image to create VMs from", register)
         .takes(&[
             text("name").required(),
@@ -83,7 +81,8 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["deployasis", "isdynamicallyscalable", "isrouting", "passwordenabled"], "false"),
             Fixed(&["templatetype"], "USER"),
         ])
-        .event("TEMPLATE.CREATE", "Template"),
+        .event("TEMPLATE.CREATE", "Template")
+        .returns::<responses::Template>(),
     Command::change(
         "createTemplate",
         "Creates a template from a snapshot, or from a volume that is not in use",
@@ -108,7 +107,8 @@ pub(super) const COMMANDS: &[Command] = &[
         Fixed(&["arch"], "x86_64"),
         Fixed(&["isdynamicallyscalable", "passwordenabled"], "false"),
     ])
-    .event("TEMPLATE.CREATE", "Template"),
+    .event("TEMPLATE.CREATE", "Template")
+    .returns::<responses::Template>(),
     Command::change("updateTemplate", "Updates the name and settings of a template", update)
         .takes(&[
             id("id").required(),
@@ -128,17 +128,20 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["templatetype"], "USER"),
             Ignored(&["forceupdateostype"]),
         ])
-        .event("TEMPLATE.UPDATE", "Template"),
+        .event("TEMPLATE.UPDATE", "Template")
+        .returns::<responses::Template>(),
     Command::change("updateTemplatePermissions", "Changes who may use a template", update_permissions)
         .takes(&[id("id").required(), flag("ispublic"), flag("isfeatured")])
         .shares(&[EXTRACTABLE])
         .restricts(&[Unsupported(&["accounts", "op", "projectids"])])
-        .event("TEMPLATE.UPDATE", "Template"),
+        .event("TEMPLATE.UPDATE", "Template")
+        .returns::<responses::Success>(),
     Command::change("deleteTemplate", "Deletes a template; VMs created from it keep running", delete)
         .takes(&[id("id").required(), flag("forced"), id("zoneid")])
         .asynchronous()
         .restricts(&[Ignored(&["issystem"])])
-        .event("TEMPLATE.DELETE", "Template"),
+        .event("TEMPLATE.DELETE", "Template")
+        .returns::<responses::Success>(),
 ];
 
 /// Template settings that the API stores and returns. Only `templatetag` affects VMs: they must run on a host
@@ -192,16 +195,15 @@ fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
         (key.unwrap_or(0), template.created_ms, **id)
     });
     let rows = templates.into_iter().map(|(&id, template)| {
-        let mut row = Row::new(&TemplateAnswer::new(request, id, template));
+        let host = template.host.filter(|_| caller.role == Role::Admin);
+        let mut row = Row::new(&responses::Template {
+            corralhostid: host.map(|id| id.to_string()),
+            corralhost: host.and_then(|id| stored::holder_name(world, id)).map(Into::into),
+            ..describe_template(request, id, template)
+        });
         // The URL may contain a password or a file path on a host.
         if !caller.may_use(world, template.account) {
             row.swap_remove("url");
-        }
-        if let Some(host) = template.host.filter(|_| caller.role == Role::Admin) {
-            row.insert("corralhostid", host.to_string());
-            if let Some(name) = stored::holder_name(world, host) {
-                row.insert("corralhost", name);
-            }
         }
         row
     });
@@ -256,7 +258,7 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
         notes,
     };
     let id: TemplateId = Uuid::new_v4().into();
-    let row = TemplateAnswer::new(request, id, &template);
+    let row = describe_template(request, id, &template);
     let transaction = Transaction::default().create(path::template(id), &request.protect(template));
     Ok(Change { transaction, answer: Answer::list("template", 1, &[row]) })
 }
@@ -286,8 +288,6 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         _ => return Err(ApiError::parameter("a template needs either snapshotid or volumeid, but not both")),
     };
     let operation = Operation {
-        command: "createTemplate",
-        event: "TEMPLATE.CREATE",
         resource: ("Template", id.into()),
         owner: template.account,
         description: format!("creating the template {}", template.name),
@@ -390,7 +390,7 @@ fn replace(
 }
 
 pub(super) fn answer(request: &Request<'_>, id: TemplateId, template: &Template) -> Answer {
-    Answer::named("template", &TemplateAnswer::new(request, id, template))
+    Answer::named("template", &describe_template(request, id, template))
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -452,109 +452,65 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let transaction = tombstone::for_template(request.world, id, &kept)
         .check(path::template(id), known)
         .delete(path::template(id));
-    Change::with_receipt(request, "deleteTemplate", transaction, Answer::success())
+    Change::with_receipt(request, transaction, Answer::success())
 }
 
-#[derive(Serialize)]
-struct TemplateAnswer {
-    id: TemplateId,
-    name: String,
-    displaytext: String,
-    url: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    checksum: Option<String>,
-    /// The role of the owning account; an extension to CloudStack's response. The CLI uses it to recognize
-    /// templates that belong to administrators.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    accounttype: Option<u8>,
-    bits: u8,
-    isrouting: bool,
-    forcks: bool,
-    format: &'static str,
-    hypervisor: &'static str,
-    arch: &'static str,
-    isready: bool,
-    status: String,
-    size: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    physicalsize: Option<u64>,
-    ispublic: bool,
-    isfeatured: bool,
-    isextractable: bool,
-    passwordenabled: bool,
-    sshkeyenabled: bool,
-    isdynamicallyscalable: bool,
-    bootable: bool,
-    #[serde(rename = "crossZones")]
-    cross_zones: bool,
-    templatetype: &'static str,
-    ostypeid: &'static str,
-    ostypename: &'static str,
-    accountid: AccountId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zoneid: Option<ZoneId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zonename: Option<String>,
-    created: String,
-    tags: Vec<TagAnswer>,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-    #[serde(flatten)]
-    settings: Settings,
-}
-
-impl TemplateAnswer {
-    fn new(request: &Request<'_>, id: TemplateId, template: &Template) -> Self {
-        let world = request.world;
-        let zone = world.zone();
-        let (status, size, file) = match &template.state {
-            TemplateState::Fetching => ("Downloading".to_owned(), None, None),
-            TemplateState::Copying => ("Creating".to_owned(), None, None),
-            TemplateState::Ready { disk_mib, file_bytes } => {
-                ("Download Complete".to_owned(), Some(disk_mib * 1024 * 1024), Some(*file_bytes))
-            }
-            TemplateState::Failed(reason) => (reason.clone(), None, None),
-        };
-        let tags = TagAnswer::all(world, template.account, "Template", &id.to_string(), &template.notes);
-        let format = match template.format {
-            ImageFormat::Qcow2 => "QCOW2",
-            ImageFormat::Raw => "RAW",
-        };
-        Self {
-            id,
-            name: template.name.clone(),
-            displaytext: template.display_text.clone(),
-            url: request.sealer.open(Purpose::IMAGE_URL, &template.url).unwrap_or_default(),
-            checksum: template.checksum.clone(),
-            accounttype: world.accounts.get(&template.account).map(|account| role_number(account.role)),
-            bits: 64,
-            isrouting: false,
-            forcks: false,
-            format,
-            hypervisor: "KVM",
-            arch: "x86_64",
-            isready: size.is_some(),
-            status,
-            size: size.unwrap_or(0),
-            physicalsize: file,
-            ispublic: template.public,
-            isfeatured: template.featured,
-            isextractable: false,
-            passwordenabled: false,
-            sshkeyenabled: true,
-            isdynamicallyscalable: false,
-            bootable: true,
-            cross_zones: false,
-            templatetype: "USER",
-            ostypeid: OS_TYPE,
-            ostypename: OS_NAME,
-            accountid: template.account,
-            zoneid: zone.map(|(id, _)| id),
-            zonename: zone.map(|(_, zone)| zone.name.clone()),
-            created: time(template.created_ms),
-            tags,
-            owner: Owner::new(world, template.account),
-            settings: template.notes.settings.clone(),
+fn describe_template(request: &Request<'_>, id: TemplateId, template: &Template) -> responses::Template {
+    let (world, notes) = (request.world, &template.notes);
+    let zone = world.zone();
+    let (status, size, file) = match &template.state {
+        TemplateState::Fetching => ("Downloading".to_owned(), None, None),
+        TemplateState::Copying => ("Creating".to_owned(), None, None),
+        TemplateState::Ready { disk_mib, file_bytes } => {
+            ("Download Complete".to_owned(), Some(disk_mib * 1024 * 1024), Some(*file_bytes))
         }
+        TemplateState::Failed(reason) => (reason.clone(), None, None),
+    };
+    let tags = describe::tags(world, template.account, "Template", &id.to_string(), notes);
+    let format = match template.format {
+        ImageFormat::Qcow2 => "QCOW2",
+        ImageFormat::Raw => "RAW",
+    };
+    responses::Template {
+        id: id.to_string(),
+        name: template.name.clone(),
+        displaytext: template.display_text.clone(),
+        url: request.sealer.open(Purpose::IMAGE_URL, &template.url).unwrap_or_default(),
+        checksum: template.checksum.clone(),
+        accounttype: world.accounts.get(&template.account).map(|account| role_number(account.role)),
+        bits: describe::recorded(notes, "bits").unwrap_or(64),
+        isrouting: false,
+        forcks: describe::recorded(notes, "forcks").unwrap_or(false),
+        format: format.into(),
+        hypervisor: "KVM".into(),
+        arch: "x86_64".into(),
+        isready: size.is_some(),
+        status,
+        size: size.unwrap_or(0),
+        physicalsize: file,
+        ispublic: template.public,
+        isfeatured: template.featured,
+        isextractable: describe::recorded(notes, "isextractable").unwrap_or(false),
+        passwordenabled: false,
+        sshkeyenabled: describe::recorded(notes, "sshkeyenabled").unwrap_or(true),
+        isdynamicallyscalable: false,
+        bootable: true,
+        cross_zones: describe::recorded(notes, "crossZones").unwrap_or(false),
+        templatetype: "USER".into(),
+        ostypeid: OS_TYPE.into(),
+        ostypename: OS_NAME.into(),
+        accountid: template.account.to_string(),
+        zoneid: zone.map(|(id, _)| id.to_string()),
+        zonename: zone.map(|(_, zone)| zone.name.clone()),
+        created: time(template.created_ms),
+        tags,
+        owner: describe::owner(world, template.account),
+        details: describe::recorded(notes, "details"),
+        directdownload: describe::recorded(notes, "directdownload"),
+        requireshvm: describe::recorded(notes, "requireshvm"),
+        sortkey: describe::recorded(notes, "sortkey"),
+        templatetag: describe::recorded(notes, "templatetag"),
+        corralhostid: None,
+        corralhost: None,
     }
 }

@@ -6,7 +6,7 @@ use corral_model::{
     AccessState, AccountId, ApiKeys, DomainId, PasswordHash, Purpose, Role, Secret, Transaction, User,
     UserId, Versioned, World, path,
 };
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::role::{role_id, role_name, role_number};
@@ -38,7 +38,8 @@ pub(super) const COMMANDS: &[Command] = &[
             flag("isrecursive"),
             flag("listall"),
         ])
-        .shares(&[PAGE]),
+        .shares(&[PAGE])
+        .returns::<responses::User>(),
     Command::wait("createUser", "Creates a user in an account", create)
         .takes(&[
             text("account").required(),
@@ -52,7 +53,8 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .only_for(Role::DomainAdmin)
         .restricts(&[Unsupported(&["userid"])])
-        .event("USER.CREATE", "User"),
+        .event("USER.CREATE", "User")
+        .returns::<responses::User>(),
     Command::wait("updateUser", "Changes a user's name, email address or password", update)
         .takes(&[
             id("id").required(),
@@ -69,24 +71,29 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["apikeyaccess"], "Inherit"),
             Fixed(&["mandate2fa"], "false"),
         ])
-        .event("USER.UPDATE", "User"),
+        .event("USER.UPDATE", "User")
+        .returns::<responses::User>(),
     Command::change("enableUser", "Enables a user", enable)
         .takes(&[id("id").required()])
         .only_for(Role::DomainAdmin)
-        .event("USER.ENABLE", "User"),
+        .event("USER.ENABLE", "User")
+        .returns::<responses::User>(),
     Command::change("lockUser", "Locks a user out", lock)
         .takes(&[id("id").required()])
         .only_for(Role::DomainAdmin)
-        .event("USER.LOCK", "User"),
+        .event("USER.LOCK", "User")
+        .returns::<responses::User>(),
     Command::change("disableUser", "Disables a user", disable)
         .takes(&[id("id").required()])
         .only_for(Role::DomainAdmin)
         .asynchronous()
-        .event("USER.DISABLE", "User"),
+        .event("USER.DISABLE", "User")
+        .returns::<responses::User>(),
     Command::change("deleteUser", "Deletes a user", delete)
         .takes(&[id("id").required()])
         .only_for(Role::DomainAdmin)
-        .event("USER.DELETE", "User"),
+        .event("USER.DELETE", "User")
+        .returns::<responses::Success>(),
     Command::change(
         "registerUserKeys",
         "Generates new API keys for a user; the old keys stop working",
@@ -94,10 +101,12 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .grants_access()
     .takes(&[id("id").required()])
-    .event("REGISTER.USER.KEY", "User"),
+    .event("REGISTER.USER.KEY", "User")
+    .returns::<responses::UserKeys>(),
     Command::read("getUserKeys", "Returns the API keys of a user", keys)
         .grants_access()
-        .takes(&[id("id").required()]),
+        .takes(&[id("id").required()])
+        .returns::<responses::UserKeys>(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -116,7 +125,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     };
     let mut users: Vec<_> = world.users.iter().filter(|(_, user)| is_shown(user)).collect();
     users.sort_by_key(|(id, user)| (user.created_ms, **id));
-    let mut rows = to_rows(users.into_iter().map(|(id, user)| UserAnswer::new(world, *id, user)));
+    let mut rows = to_rows(users.into_iter().map(|(id, user)| describe_user(world, *id, user)));
     keep(&mut rows, request.parameters, &["id", "username", "state", "accounttype"])?;
     search(
         &mut rows,
@@ -182,7 +191,7 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
         .check(path::account(account), known)
         .create(path::catalog_name("users", domain, &user.name), &id)
         .create(path::user(id), &user);
-    Ok(Change { transaction, answer: Answer::named("user", &UserAnswer::new(request.world, id, &user)) })
+    Ok(Change { transaction, answer: Answer::named("user", &describe_user(request.world, id, &user)) })
 }
 
 /// Looks up the user given by the `id` parameter, who must be the caller or a user the caller manages.
@@ -211,7 +220,7 @@ fn other_user<'a>(request: &Request<'a>) -> Result<(UserId, &'a Versioned<User>)
 
 fn replace(request: &Request<'_>, id: UserId, known: &Versioned<User>, user: &User) -> Change {
     let transaction = Transaction::default().set(path::user(id), known, user);
-    Change { transaction, answer: Answer::named("user", &UserAnswer::new(request.world, id, user)) }
+    Change { transaction, answer: Answer::named("user", &describe_user(request.world, id, user)) }
 }
 
 fn update<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
@@ -289,7 +298,7 @@ fn lock(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn disable(request: &Request<'_>) -> Result<Change, ApiError> {
     let Change { transaction, answer } = set_standing(request, AccessState::Disabled)?;
-    Change::with_receipt(request, "disableUser", transaction, answer)
+    Change::with_receipt(request, transaction, answer)
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -305,7 +314,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 fn register_keys(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = target_user(request)?;
     let keys = ApiKeys { api_key: password::secret(), secret_key: Secret::from_stored(password::secret()) };
-    let answer = Answer::named("userkeys", &KeysAnswer::new(request, Some(&keys))?);
+    let answer = Answer::named("userkeys", &describe_keys(request, Some(&keys))?);
     let Change { transaction, .. } =
         replace(request, id, known, &request.protect(User { keys: Some(keys), ..known.record.clone() }));
     Ok(Change { transaction, answer })
@@ -313,82 +322,38 @@ fn register_keys(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn keys(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (_, user) = target_user(request)?;
-    Ok(Answer::named("userkeys", &KeysAnswer::new(request, user.keys.as_ref())?))
+    Ok(Answer::named("userkeys", &describe_keys(request, user.keys.as_ref())?))
 }
 
-/// The API representation of a user. It omits the password and the secret key.
-#[derive(Serialize)]
-pub(super) struct UserAnswer {
-    id: UserId,
-    username: String,
-    firstname: String,
-    lastname: String,
-    email: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    timezone: Option<String>,
-    state: &'static str,
-    created: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    account: Option<String>,
-    accountid: AccountId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    accounttype: Option<u8>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    roletype: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    rolename: Option<&'static str>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    roleid: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    domainid: Option<DomainId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    domain: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    apikey: Option<String>,
-    isdefault: bool,
-}
-
-impl UserAnswer {
-    pub(super) fn new(world: &World, id: UserId, user: &User) -> Self {
-        let account = world.accounts.get(&user.account);
-        let role = account.map(|account| account.role);
-        let domain = account.map(|account| account.domain);
-        Self {
-            id,
-            username: user.name.clone(),
-            firstname: user.first_name.clone(),
-            lastname: user.last_name.clone(),
-            email: user.email.clone(),
-            timezone: user.time_zone.clone(),
-            state: state_name(user.standing),
-            created: time(user.created_ms),
-            account: account.map(|account| account.name.clone()),
-            accountid: user.account,
-            accounttype: role.map(role_number),
-            roletype: role.map(|role| role_name(role, false)),
-            rolename: account.map(|it| role_name(it.role, it.is_read_only)),
-            roleid: account.map(|it| role_id(it.role, it.is_read_only)),
-            domainid: domain,
-            domain: domain.and_then(|domain| domain_name(world, domain)),
-            apikey: user.keys.as_ref().map(|keys| keys.api_key.clone()),
-            isdefault: false,
-        }
+pub(super) fn describe_user(world: &World, id: UserId, user: &User) -> responses::User {
+    let account = world.accounts.get(&user.account);
+    let role = account.map(|account| account.role);
+    let domain = account.map(|account| account.domain);
+    responses::User {
+        id: id.to_string(),
+        username: user.name.clone(),
+        firstname: user.first_name.clone(),
+        lastname: user.last_name.clone(),
+        email: user.email.clone(),
+        timezone: user.time_zone.clone(),
+        state: state_name(user.standing).into(),
+        created: time(user.created_ms),
+        account: account.map(|account| account.name.clone()),
+        accountid: user.account.to_string(),
+        accounttype: role.map(role_number),
+        roletype: role.map(|role| role_name(role, false).into()),
+        rolename: account.map(|it| role_name(it.role, it.is_read_only).into()),
+        roleid: account.map(|it| role_id(it.role, it.is_read_only)),
+        domainid: domain.map(|id| id.to_string()),
+        domain: domain.and_then(|domain| domain_name(world, domain)),
+        apikey: user.keys.as_ref().map(|keys| keys.api_key.clone()),
+        isdefault: false,
     }
 }
 
-#[derive(Serialize)]
-struct KeysAnswer {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    apikey: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    secretkey: Option<String>,
-}
-
-impl KeysAnswer {
-    fn new(request: &Request<'_>, keys: Option<&ApiKeys>) -> Result<Self, ApiError> {
-        let secret = keys.map(|keys| request.sealer.open(Purpose::SECRET_KEY, &keys.secret_key));
-        Ok(Self { apikey: keys.map(|keys| keys.api_key.clone()), secretkey: secret.transpose()? })
-    }
+fn describe_keys(request: &Request<'_>, keys: Option<&ApiKeys>) -> Result<responses::UserKeys, ApiError> {
+    let secret = keys.map(|keys| request.sealer.open(Purpose::SECRET_KEY, &keys.secret_key));
+    Ok(responses::UserKeys { apikey: keys.map(|keys| keys.api_key.clone()), secretkey: secret.transpose()? })
 }
 
 /// Returns the value of the API's `state` field for a user or an account.

@@ -2,22 +2,22 @@
 
 use corral_model::{
     Notes, Resource as _, SnapshotState, Transaction, Versioned, VmId, VmSnapshot, VmSnapshotCommand,
-    VmSnapshotId, VolumeCommand, VolumeId, World, ZoneId,
+    VmSnapshotId, VolumeCommand, VolumeId, World,
 };
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::snapshot::default_name;
-use super::tag::{TagAnswer, TagFilter};
+use super::tag::TagFilter;
 use super::volume;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{Command, Fixed, OWNERS, PAGE, flag, id, list, map, text};
 use crate::context::request::Request;
 use crate::context::volumes::VolumeView;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Owner;
 use crate::output::rows::{CommonFilter, Page, field_filter};
 use crate::time::{now_ms, time};
 
@@ -31,7 +31,8 @@ pub(super) const COMMANDS: &[Command] = &[
             id("virtualmachineid"),
             map("tags"),
         ])
-        .shares(&[OWNERS, PAGE]),
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::VmSnapshot>(),
     Command::change("createVMSnapshot", "Takes a snapshot of all of a VM's volumes at one moment", create)
         .takes(&[
             id("virtualmachineid").required(),
@@ -41,7 +42,8 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .asynchronous()
         .restricts(&[Fixed(&["quiescevm"], "false")])
-        .event("VMSNAPSHOT.CREATE", "VmSnapshot"),
+        .event("VMSNAPSHOT.CREATE", "VmSnapshot")
+        .returns::<responses::VmSnapshot>(),
     Command::change(
         "revertToVMSnapshot",
         "Replaces the contents of a stopped VM's volumes with a VM snapshot",
@@ -49,11 +51,13 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("vmsnapshotid").required()])
     .asynchronous()
-    .event("VMSNAPSHOT.REVERTTO", "VmSnapshot"),
+    .event("VMSNAPSHOT.REVERTTO", "VmSnapshot")
+    .returns::<responses::VirtualMachine>(),
     Command::change("deleteVMSnapshot", "Deletes a VM snapshot", delete)
         .takes(&[id("vmsnapshotid").required()])
         .asynchronous()
-        .event("VMSNAPSHOT.DELETE", "VmSnapshot"),
+        .event("VMSNAPSHOT.DELETE", "VmSnapshot")
+        .returns::<responses::Success>(),
 ];
 
 /// The maximum number of IDs in `vmsnapshotids`.
@@ -76,7 +80,7 @@ fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
             && tags.matches(&snapshot.notes)
     });
     found.sort_unstable_by_key(|(id, snapshot)| (snapshot.created_ms, *id));
-    let describe = |(id, snapshot): (_, &Versioned<VmSnapshot>)| VmSnapshotAnswer::new(world, id, snapshot);
+    let describe = |(id, snapshot): (_, &Versioned<VmSnapshot>)| describe_snapshot(world, id, snapshot);
     // CloudStack writes this key with a capital S in lists only.
     Ok(Page::from_parameters(parameters)?.render("vmSnapshot", found, describe))
 }
@@ -118,7 +122,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     let id: VmSnapshotId = Uuid::new_v4().into();
     let transaction = Transaction::default().create(VmSnapshot::path(zone, id), &snapshot);
-    let operation = operation(id, &snapshot, "createVMSnapshot", "VMSNAPSHOT.CREATE", "taking");
+    let operation = operation(id, &snapshot, "taking");
     let result = answer(world, id, &snapshot);
     Ok(queue(request, vm, operation, &VolumeCommand::SnapshotVm(id), transaction, result)?.with_id(id))
 }
@@ -135,13 +139,13 @@ fn named<'a>(
 
 fn revert(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, snapshot, exists) = named(request)?;
-    let operation = operation(id, snapshot, "revertToVMSnapshot", "VMSNAPSHOT.REVERTTO", "reverting to");
+    let operation = operation(id, snapshot, "reverting to");
     queue(request, snapshot.vm, operation, &VolumeCommand::RevertVm(id), exists, Answer::success())
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, snapshot, exists) = named(request)?;
-    let operation = operation(id, snapshot, "deleteVMSnapshot", "VMSNAPSHOT.DELETE", "deleting");
+    let operation = operation(id, snapshot, "deleting");
     operation.queue(request, id, &VmSnapshotCommand::Delete, exists, Answer::success())
 }
 
@@ -166,69 +170,34 @@ fn queue(
     )
 }
 
-fn operation(
-    id: VmSnapshotId,
-    snapshot: &VmSnapshot,
-    command: &'static str,
-    event: &'static str,
-    doing: &str,
-) -> Operation {
+fn operation(id: VmSnapshotId, snapshot: &VmSnapshot, doing: &str) -> Operation {
     let description = format!("{doing} the VM snapshot {}", snapshot.name);
-    Operation { command, event, resource: ("VmSnapshot", id.into()), owner: snapshot.account, description }
+    Operation { resource: ("VmSnapshot", id.into()), owner: snapshot.account, description }
 }
 
 pub(super) fn answer(world: &World, id: VmSnapshotId, snapshot: &VmSnapshot) -> Answer {
-    Answer::named("vmsnapshot", &VmSnapshotAnswer::new(world, id, snapshot))
+    Answer::named("vmsnapshot", &describe_snapshot(world, id, snapshot))
 }
 
-#[derive(Serialize)]
-struct VmSnapshotAnswer {
-    id: VmSnapshotId,
-    name: String,
-    displayname: String,
-    description: String,
-    state: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    corralreason: Option<String>,
-    #[serde(rename = "type")]
-    kind: &'static str,
-    /// Always false, because VM snapshots are independent of each other and of the VM's current disks.
-    current: bool,
-    virtualmachineid: VmId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    virtualmachinename: Option<String>,
-    hypervisor: &'static str,
-    created: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zoneid: Option<ZoneId>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    zonename: Option<String>,
-    tags: Vec<TagAnswer>,
-    #[serde(flatten)]
-    owner: Option<Owner>,
-}
-
-impl VmSnapshotAnswer {
-    fn new(world: &World, id: VmSnapshotId, snapshot: &VmSnapshot) -> Self {
-        let (state, failure) = state(world, id);
-        let zone = world.zone();
-        Self {
-            id,
-            name: snapshot.name.clone(),
-            displayname: snapshot.name.clone(),
-            description: snapshot.description.clone(),
-            state,
-            corralreason: failure.map(Into::into),
-            kind: "Disk",
-            current: false,
-            virtualmachineid: snapshot.vm,
-            virtualmachinename: world.vms.spec(snapshot.vm).map(|vm| vm.name.clone()),
-            hypervisor: "KVM",
-            created: time(snapshot.created_ms),
-            zoneid: zone.map(|(id, _)| id),
-            zonename: zone.map(|(_, zone)| zone.name.clone()),
-            tags: TagAnswer::all(world, snapshot.account, "VMSnapshot", &id.to_string(), &snapshot.notes),
-            owner: Owner::new(world, snapshot.account),
-        }
+fn describe_snapshot(world: &World, id: VmSnapshotId, snapshot: &VmSnapshot) -> responses::VmSnapshot {
+    let (state, failure) = state(world, id);
+    let zone = world.zone();
+    responses::VmSnapshot {
+        id: id.to_string(),
+        name: snapshot.name.clone(),
+        displayname: snapshot.name.clone(),
+        description: snapshot.description.clone(),
+        state: state.into(),
+        corralreason: failure.map(Into::into),
+        kind: "Disk".into(),
+        current: false,
+        virtualmachineid: snapshot.vm.to_string(),
+        virtualmachinename: world.vms.spec(snapshot.vm).map(|vm| vm.name.clone()),
+        hypervisor: "KVM".into(),
+        created: time(snapshot.created_ms),
+        zoneid: zone.map(|(id, _)| id.to_string()),
+        zonename: zone.map(|(_, zone)| zone.name.clone()),
+        tags: describe::tags(world, snapshot.account, "VMSnapshot", &id.to_string(), &snapshot.notes),
+        owner: describe::owner(world, snapshot.account),
     }
 }

@@ -1,18 +1,15 @@
 //! The zone.
 
-use std::net::Ipv4Addr;
-
 use corral_model::{Area, Network, Role, Transaction, Versioned, Zone, ZoneId, path};
-use serde::Serialize;
+use corral_responses as responses;
 
-use super::capacity::{Capacity, of_area};
 use super::topology::{allocation_state, is_disabled};
 use crate::change::Change;
 use crate::command::{Command, Fixed, PAGE, Parameter, Unsupported, flag, id, list, map, text};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::EmptyList;
 use crate::output::rows::{filtered, to_rows};
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -28,11 +25,13 @@ pub(super) const COMMANDS: &[Command] = &[
             text("storageaccessgroup").never(),
             map("tags").never(),
         ])
-        .shares(&[PAGE]),
+        .shares(&[PAGE])
+        .returns::<responses::Zone>(),
     Command::change("createZone", "Always fails, because a Corral cloud has exactly one zone", create)
         .takes(&[text("name")])
         .only_for(Role::Admin)
-        .event("ZONE.CREATE", "Zone"),
+        .event("ZONE.CREATE", "Zone")
+        .returns::<responses::Zone>(),
     Command::change("updateZone", "Renames, enables or disables the zone", update)
         .takes(&[id("id").required(), text("name"), text("allocationstate")])
         .shares(&[FIXED])
@@ -50,11 +49,13 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["ispublic"], "true"),
             Fixed(&["sortkey"], "0"),
         ])
-        .event("ZONE.EDIT", "Zone"),
+        .event("ZONE.EDIT", "Zone")
+        .returns::<responses::Zone>(),
     Command::change("deleteZone", "Always fails, because a Corral cloud has exactly one zone", delete)
         .takes(&[id("id").required()])
         .only_for(Role::Admin)
-        .event("ZONE.DELETE", "Zone"),
+        .event("ZONE.DELETE", "Zone")
+        .returns::<responses::Success>(),
 ];
 
 /// The parameters of `updateZone` that may only repeat the zone's value, as Terraform and Ansible do.
@@ -90,7 +91,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     if zone.is_disabled {
         request.world.require_format_3("a disabled zone").map_err(ApiError::parameter)?;
     }
-    let answer = Answer::new(&ZoneAnswer::new(id, &zone, None));
+    let answer = Answer::new(&describe_zone(id, &zone, None));
     for Parameter { name, .. } in FIXED {
         let value = answer.field(name);
         let value = value.as_str().map_or_else(|| value.to_string(), Into::into);
@@ -130,7 +131,7 @@ fn zones(request: &Request<'_>) -> Result<Answer, ApiError> {
     request.owners()?;
     let shows_capacity = parameters.flag("showcapacities", false) && request.caller.role == Role::Admin;
     let describe = |(&id, zone): (_, &Versioned<Zone>)| {
-        ZoneAnswer::new(id, zone, shows_capacity.then(|| of_area(world, Area::default())))
+        describe_zone(id, zone, shows_capacity.then(|| describe::area_capacity(world, Area::default())))
     };
     let mut rows = to_rows(world.zones.iter().map(describe));
     let mut vms = world.vms.values().filter_map(|entry| entry.spec.as_ref());
@@ -141,39 +142,20 @@ fn zones(request: &Request<'_>) -> Result<Answer, ApiError> {
     filtered("zone", rows, parameters)
 }
 
-#[derive(Serialize)]
-struct ZoneAnswer {
-    id: ZoneId,
-    name: String,
-    networktype: &'static str,
-    allocationstate: &'static str,
-    dns1: Ipv4Addr,
-    internaldns1: Ipv4Addr,
-    guestcidraddress: String,
-    localstorageenabled: bool,
-    securitygroupsenabled: bool,
-    dhcpprovider: &'static str,
-    tags: EmptyList,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    capacity: Option<Vec<Capacity>>,
-}
-
-impl ZoneAnswer {
-    fn new(id: ZoneId, zone: &Zone, capacity: Option<Vec<Capacity>>) -> Self {
-        let network = Network::default_of(id, zone);
-        Self {
-            id,
-            name: zone.name.clone(),
-            networktype: "Advanced",
-            allocationstate: allocation_state(zone.is_disabled),
-            dns1: network.gateway(),
-            internaldns1: network.gateway(),
-            guestcidraddress: format!("{}/{}", network.address, network.prefix),
-            localstorageenabled: true,
-            securitygroupsenabled: false,
-            dhcpprovider: "VirtualRouter",
-            tags: [],
-            capacity,
-        }
+fn describe_zone(id: ZoneId, zone: &Zone, capacity: Option<Vec<responses::Capacity>>) -> responses::Zone {
+    let network = Network::default_of(id, zone);
+    responses::Zone {
+        id: id.to_string(),
+        name: zone.name.clone(),
+        networktype: "Advanced".into(),
+        allocationstate: allocation_state(zone.is_disabled).into(),
+        dns1: network.gateway().to_string(),
+        internaldns1: network.gateway().to_string(),
+        guestcidraddress: format!("{}/{}", network.address, network.prefix),
+        localstorageenabled: true,
+        securitygroupsenabled: false,
+        dhcpprovider: "VirtualRouter".into(),
+        tags: Vec::new(),
+        capacity,
     }
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use corral_model::{Activity, HostId, Role, UsageQuery, VmId, VmState};
-use serde::Serialize;
+use corral_responses as responses;
 
 use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture, PAGE, Parameter, date, id, list, text};
@@ -21,12 +21,14 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command::wait("listVirtualMachinesUsageHistory", "Lists the recent resource usage of VMs", vms)
         .takes(FILTERS)
         .shares(&[PAGE])
-        .only_reads(),
+        .only_reads()
+        .returns::<responses::VmUsageHistory>(),
     Command::wait("listHostsUsageHistory", "Lists the recent resource usage of hosts", hosts)
         .takes(FILTERS)
         .shares(&[PAGE])
         .only_reads()
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .returns::<responses::HostUsageHistory>(),
 ];
 
 /// The maximum number of samples in a response, unless it has more rows than that.
@@ -85,7 +87,7 @@ fn vms<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerF
     Box::pin(async move {
         let filter = Filter::<VmId>::new(parameters)?;
         let mut wanted: BTreeMap<HostId, BTreeSet<VmId>> = BTreeMap::new();
-        let (count, mut rows) = {
+        let (count, rows) = {
             let world = api.cache.world();
             // As in CloudStack, only an administrator sees the VMs of other accounts without naming them.
             let is_visible = |owner| {
@@ -99,18 +101,16 @@ fn vms<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerF
             let mut found: Vec<_> = found.collect();
             found.sort_unstable_by_key(|(id, vm)| (vm.created_ms, *id));
             let count = found.len();
-            let rows = filter.page.select(found).map(|(id, vm)| VmHistory {
-                id,
-                name: vm.name.clone(),
-                displayname: vm.display_name.clone(),
-                stats: Vec::new(),
+            let rows = filter.page.select(found).map(|(id, vm)| {
+                let (name, displayname) = (vm.name.clone(), vm.display_name.clone());
+                (id, responses::VmUsageHistory { id: id.to_string(), name, displayname, stats: Vec::new() })
             });
             let rows: Vec<_> = rows.collect();
-            for row in &rows {
+            for &(id, _) in &rows {
                 let all = world.hosts.keys().copied().filter(|_| world.hosts.len() <= ALL_HOSTS_MAX);
-                let last = world.vms.status(row.id).and_then(|allocation| allocation.host);
+                let last = world.vms.status(id).and_then(|allocation| allocation.host);
                 for host in all.take(ALL_HOSTS_MAX).chain(last) {
-                    wanted.entry(host).or_default().insert(row.id);
+                    wanted.entry(host).or_default().insert(id);
                 }
             }
             (count, rows)
@@ -124,12 +124,15 @@ fn vms<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerF
         for (id, part) in histories.await.into_values().flat_map(|history| history.vms) {
             samples.entry(id).or_default().extend(part);
         }
-        for row in &mut rows {
-            let mut samples = samples.remove(&row.id).unwrap_or_default();
+        let rows = rows.into_iter().map(|(id, row)| {
+            let mut samples = samples.remove(&id).unwrap_or_default();
             samples.sort_by_key(|sample| sample.at_ms);
-            row.stats = Activity::thin(&samples, samples_max).iter().map(VmSample::new).collect();
-        }
-        Ok(Answer::list("virtualmachine", count, &rows))
+            responses::VmUsageHistory {
+                stats: Activity::thin(&samples, samples_max).iter().map(describe_vm_sample).collect(),
+                ..row
+            }
+        });
+        Ok(Answer::list("virtualmachine", count, &rows.collect::<Vec<_>>()))
     })
 }
 
@@ -141,97 +144,47 @@ fn hosts<'a>(api: &'a Api, _: Caller, parameters: &'a Parameters) -> HandlerFutu
             let found = world.hosts.iter().filter_map(|(&id, entry)| {
                 let name = &entry.host.as_ref()?.name;
                 let state = || if entry.alive { "Up" } else { "Disconnected" }.to_owned();
-                filter.fits(&id, &[name], state).then(|| HostHistory {
-                    id,
-                    name: name.clone(),
-                    stats: Vec::new(),
-                })
+                filter.fits(&id, &[name], state).then(|| (id, name.clone()))
             });
             found.collect()
         };
         let count = found.len();
-        let mut rows: Vec<_> = filter.page.select(found).collect();
+        let rows: Vec<_> = filter.page.select(found).collect();
         let query = UsageQuery { host: true, samples_max: samples_for_each(rows.len()), ..filter.query };
-        let ids = rows.iter().map(|row| row.id).collect();
+        let ids = rows.iter().map(|&(id, _)| id).collect();
         let histories = api.monitoring.ask(ids, |source, host| source.history(host, query.clone())).await;
-        for row in &mut rows {
-            row.stats = histories.get(&row.id).into_iter().flat_map(|it| &it.host).map(Sample::new).collect();
-        }
-        Ok(Answer::list("host", count, &rows))
+        let rows = rows.into_iter().map(|(id, name)| {
+            let stats = histories.get(&id).into_iter().flat_map(|it| &it.host).map(describe_sample).collect();
+            responses::HostUsageHistory { id: id.to_string(), name, stats }
+        });
+        Ok(Answer::list("host", count, &rows.collect::<Vec<_>>()))
     })
 }
 
-#[derive(Serialize)]
-struct VmHistory {
-    id: VmId,
-    name: String,
-    displayname: String,
-    stats: Vec<VmSample>,
-}
-
-#[derive(Serialize)]
-struct HostHistory {
-    id: HostId,
-    name: String,
-    stats: Vec<Sample>,
-}
-
-/// The usage during the interval that ends at `timestamp`.
-#[derive(Serialize)]
-struct Sample {
-    timestamp: String,
-    /// The length of the interval in milliseconds.
-    corralinterval: u64,
-    cpuused: String,
-    memorykbs: u64,
-    networkkbsread: u64,
-    networkkbswrite: u64,
-    networkread: String,
-    networkwrite: String,
-}
-
-impl Sample {
-    fn new(&Activity { at_ms, duration_ms, usage }: &Activity) -> Self {
-        let mib = |bytes: u64| format!("{:.2} MiB", bytes as f64 / 1024.0 / 1024.0);
-        Self {
-            timestamp: time(at_ms),
-            corralinterval: duration_ms,
-            cpuused: format!("{}%", (usage.cpu_percent * 100.0).round() / 100.0),
-            memorykbs: usage.memory_kib,
-            networkkbsread: usage.received / 1024,
-            networkkbswrite: usage.sent / 1024,
-            networkread: mib(usage.received),
-            networkwrite: mib(usage.sent),
-        }
+fn describe_sample(&Activity { at_ms, duration_ms, usage }: &Activity) -> responses::UsageSample {
+    let mib = |bytes: u64| format!("{:.2} MiB", bytes as f64 / 1024.0 / 1024.0);
+    responses::UsageSample {
+        timestamp: time(at_ms),
+        corralinterval: duration_ms,
+        cpuused: format!("{}%", (usage.cpu_percent * 100.0).round() / 100.0),
+        memorykbs: usage.memory_kib,
+        networkkbsread: usage.received / 1024,
+        networkkbswrite: usage.sent / 1024,
+        networkread: mib(usage.received),
+        networkwrite: mib(usage.sent),
     }
 }
 
-#[derive(Serialize)]
-struct VmSample {
-    #[serde(flatten)]
-    common: Sample,
-    /// CloudStack's value for free memory that the guest does not report.
-    memoryintfreekbs: i8,
-    memorytargetkbs: u64,
-    diskioread: u64,
-    diskiowrite: u64,
-    diskiopstotal: u64,
-    diskkbsread: u64,
-    diskkbswrite: u64,
-}
-
-impl VmSample {
-    fn new(activity: &Activity) -> Self {
-        let usage = activity.usage;
-        Self {
-            common: Sample::new(activity),
-            memoryintfreekbs: -1,
-            memorytargetkbs: usage.memory_kib,
-            diskioread: usage.reads,
-            diskiowrite: usage.writes,
-            diskiopstotal: usage.reads.saturating_add(usage.writes),
-            diskkbsread: usage.read / 1024,
-            diskkbswrite: usage.written / 1024,
-        }
+fn describe_vm_sample(activity: &Activity) -> responses::VmUsageSample {
+    let usage = activity.usage;
+    responses::VmUsageSample {
+        common: describe_sample(activity),
+        memoryintfreekbs: -1,
+        memorytargetkbs: usage.memory_kib,
+        diskioread: usage.reads,
+        diskiowrite: usage.writes,
+        diskiopstotal: usage.reads.saturating_add(usage.writes),
+        diskkbsread: usage.read / 1024,
+        diskkbswrite: usage.written / 1024,
     }
 }

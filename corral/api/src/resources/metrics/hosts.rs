@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{ClusterId, CurrentUsage, DirectoryUse, GuestState, HostId, Role, World};
+use corral_responses as responses;
 
-use super::{Listed, Row, gb, id_in, set};
+use super::{Listed, gb};
 use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture};
 use crate::context::api::Api;
@@ -17,25 +18,29 @@ const CLUSTERS: &Command = Command::named(topology::cluster::COMMANDS, "listClus
 const ZONES: &Command = Command::named(zone::COMMANDS, "listZones");
 
 pub(crate) const COMMANDS: &[Command] = &[
-    Command::wait("listHostsMetrics", "Lists hosts with their resource usage", hosts).extends(HOSTS),
+    Command::wait("listHostsMetrics", "Lists hosts with their resource usage", hosts)
+        .extends(HOSTS)
+        .returns::<responses::HostMetrics>(),
     Command::wait("listClustersMetrics", "Lists clusters with the resource usage of their hosts", clusters)
-        .extends(CLUSTERS),
+        .extends(CLUSTERS)
+        .returns::<responses::ClusterMetrics>(),
     Command::wait("listZonesMetrics", "Lists zones with the resource usage of their hosts", zones)
         .extends(ZONES)
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .returns::<responses::ZoneMetrics>(),
 ];
 
 fn hosts<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let listed = Listed::by(HOSTS, "host", &Request::new(api, &api.cache.world(), caller, parameters))?;
-        let ids = listed.rows.iter().filter_map(|row| id_in(row, "id")).collect();
+        let listed = Listed::<responses::Host>::by(
+            HOSTS,
+            "host",
+            &Request::new(api, &api.cache.world(), caller, parameters),
+        )?;
+        let ids = listed.rows.iter().filter_map(|host| host.id.parse().ok()).collect();
         let usages = api.monitoring.current(ids).await;
         let world = api.cache.world();
-        Ok(listed.extended(|row| {
-            if let Some(id) = id_in(row, "id") {
-                describe_host(row, &world, id, usages.get(&id));
-            }
-        }))
+        Ok(listed.extended(|host| describe_host(&world, host, &usages)))
     })
 }
 
@@ -83,38 +88,48 @@ fn percent(part: f64, whole: f64) -> Option<String> {
     (whole > 0.0).then(|| format!("{:.2}%", 100.0 * part / whole))
 }
 
-fn describe_host(row: &mut Row, world: &World, id: HostId, usage: Option<&CurrentUsage>) {
-    let (Some(Load { cpu, memory }), Some(entry)) = (Load::of(world, id, usage), world.hosts.get(&id)) else {
-        return;
+fn describe_host(
+    world: &World,
+    host: responses::Host,
+    usages: &BTreeMap<HostId, CurrentUsage>,
+) -> responses::HostMetrics {
+    let id: Option<HostId> = host.id.parse().ok();
+    let usage = id.and_then(|id| usages.get(&id));
+    let Some((Load { cpu, memory }, entry)) =
+        id.and_then(|id| Load::of(world, id, usage).zip(world.hosts.get(&id)))
+    else {
+        return responses::HostMetrics { host, ..Default::default() };
     };
     let assigned =
         entry.plan.iter().flat_map(|plan| plan.guests.values()).filter(|it| it.granted.memory_mib > 0);
     let guests = entry.report.iter().flat_map(|report| report.guests.values());
     let running = guests.filter(|guest| entry.alive && guest.state == GuestState::Running);
-    set(row, "instances", Some(format!("{} / {}", running.count(), assigned.count())));
-    set(row, "systeminstances", Some("0 / 0"));
-    let power = row.get("outofbandmanagement").and_then(|it| it.get("powerstate")).cloned();
-    set(row, "powerstate", power.or_else(|| Some("Disabled".into())));
-    set(row, "cputotalghz", Some(ghz(cpu.total)));
-    set(row, "cpuallocated", percent(cpu.allocated, cpu.total));
-    set(row, "cpuallocatedghz", Some(ghz(cpu.allocated)));
-    set(row, "cpuused", cpu.used.and_then(|used| percent(used, cpu.total)));
-    set(row, "cpuusedghz", cpu.used.map(ghz));
-    set(row, "memorytotalgb", Some(gb(memory.total as u64)));
-    set(row, "memoryallocatedgb", Some(gb(memory.allocated as u64)));
-    set(row, "memoryused", memory.used.map(|used| used as u64));
-    set(row, "memoryusedgb", memory.used.map(|used| gb(used as u64)));
-
-    let Some(CurrentUsage { reading, host: Some(activity), .. }) = usage else { return };
-    let Some(host) = reading.host else { return };
-    set(row, "cpuloadaverage", Some(host.load));
-    set(row, "networkkbsread", Some(host.network.received / 1024));
-    set(row, "networkkbswrite", Some(host.network.sent / 1024));
-    set(row, "networkread", Some(gb(host.network.received)));
-    set(row, "networkwrite", Some(gb(host.network.sent)));
-    set(row, "corralnetworkreadrate", Some(activity.per_second(activity.usage.received)));
-    set(row, "corralnetworkwriterate", Some(activity.per_second(activity.usage.sent)));
-    set(row, "corraldiskavailable", reading.file_systems.get(&DirectoryUse::Disks).map(|it| it.available));
+    let measured = usage.and_then(|usage| Some((&usage.reading, usage.reading.host?, usage.host?)));
+    let network = measured.map(|(_, machine, _)| machine.network);
+    responses::HostMetrics {
+        instances: Some(format!("{} / {}", running.count(), assigned.count())),
+        systeminstances: Some("0 / 0".into()),
+        powerstate: Some(host.outofbandmanagement.powerstate.clone()),
+        host,
+        cputotalghz: Some(ghz(cpu.total)),
+        cpuallocated: percent(cpu.allocated, cpu.total),
+        cpuallocatedghz: Some(ghz(cpu.allocated)),
+        cpuused: cpu.used.and_then(|used| percent(used, cpu.total)),
+        cpuusedghz: cpu.used.map(ghz),
+        memorytotalgb: Some(gb(memory.total as u64)),
+        memoryallocatedgb: Some(gb(memory.allocated as u64)),
+        memoryused: memory.used.map(|used| used as u64),
+        memoryusedgb: memory.used.map(|used| gb(used as u64)),
+        cpuloadaverage: measured.map(|(_, machine, _)| machine.load),
+        networkkbsread: network.map(|it| it.received / 1024),
+        networkkbswrite: network.map(|it| it.sent / 1024),
+        networkread: network.map(|it| gb(it.received)),
+        networkwrite: network.map(|it| gb(it.sent)),
+        corralnetworkreadrate: measured.map(|(.., activity)| activity.per_second(activity.usage.received)),
+        corralnetworkwriterate: measured.map(|(.., activity)| activity.per_second(activity.usage.sent)),
+        corraldiskavailable: measured
+            .and_then(|(reading, ..)| Some(reading.file_systems.get(&DirectoryUse::Disks)?.available)),
+    }
 }
 
 fn clusters<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
@@ -122,8 +137,13 @@ fn clusters<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Han
         let mut members: BTreeMap<ClusterId, BTreeSet<HostId>> = BTreeMap::new();
         let listed = {
             let world = api.cache.world();
-            let listed = Listed::by(CLUSTERS, "cluster", &Request::new(api, &world, caller, parameters))?;
-            members.extend(listed.rows.iter().filter_map(|row| Some((id_in(row, "id")?, BTreeSet::new()))));
+            let listed = Listed::<responses::Cluster>::by(
+                CLUSTERS,
+                "cluster",
+                &Request::new(api, &world, caller, parameters),
+            )?;
+            members
+                .extend(listed.rows.iter().filter_map(|row| Some((row.id.parse().ok()?, BTreeSet::new()))));
             for &host in world.hosts.keys() {
                 if let Some(hosts) = world.cluster_of(host).and_then(|cluster| members.get_mut(&cluster)) {
                     hosts.insert(host);
@@ -133,11 +153,11 @@ fn clusters<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Han
         };
         let usages = api.monitoring.current(members.values().flatten().copied().collect()).await;
         let world = api.cache.world();
-        Ok(listed.extended(|row| {
-            let hosts = id_in(row, "id").and_then(|id| members.remove(&id)).unwrap_or_default();
+        Ok(listed.extended(|cluster| {
+            let hosts = cluster.id.parse().ok().and_then(|id| members.remove(&id)).unwrap_or_default();
             let up = hosts.iter().filter(|id| world.hosts.get(id).is_some_and(|entry| entry.alive)).count();
-            set(row, "hosts", Some(format!("{up} / {}", hosts.len())));
-            describe_group(row, &world, &hosts, &usages);
+            let usage = describe_group(&world, &cluster.allocationstate, &hosts, &usages);
+            responses::ClusterMetrics { cluster, hosts: format!("{up} / {}", hosts.len()), usage }
         }))
     })
 }
@@ -146,32 +166,35 @@ fn zones<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
     Box::pin(async move {
         let (listed, hosts) = {
             let world = api.cache.world();
-            let listed = Listed::by(ZONES, "zone", &Request::new(api, &world, caller, parameters))?;
+            let listed =
+                Listed::<responses::Zone>::by(ZONES, "zone", &Request::new(api, &world, caller, parameters))?;
             let hosts: BTreeSet<_> =
                 world.hosts.keys().copied().filter(|_| !listed.rows.is_empty()).collect();
             (listed, hosts)
         };
         let usages = api.monitoring.current(hosts.clone()).await;
         let world = api.cache.world();
-        Ok(listed.extended(|row| {
+        Ok(listed.extended(|zone| {
             let enabled = world.all_clusters().filter(|(_, cluster)| !cluster.is_disabled).count();
-            set(row, "clusters", Some(format!("{enabled} / {}", world.all_clusters().count())));
-            describe_group(row, &world, &hosts, &usages);
+            let usage = describe_group(&world, &zone.allocationstate, &hosts, &usages);
+            responses::ZoneMetrics {
+                zone,
+                clusters: format!("{enabled} / {}", world.all_clusters().count()),
+                usage,
+            }
         }))
     })
 }
 
-/// Adds the sums over `hosts` to the row of a cluster or zone. Usage covers only the hosts that answered.
+/// Returns the sums over the `hosts` of a cluster or zone. Usage covers only the hosts that answered.
 fn describe_group(
-    row: &mut Row,
     world: &World,
+    state: &str,
     hosts: &BTreeSet<HostId>,
     usages: &BTreeMap<HostId, CurrentUsage>,
-) {
-    let state = row.get("allocationstate").cloned();
-    set(row, "state", state);
+) -> responses::GroupUsage {
     let loads: Vec<_> = hosts.iter().filter_map(|&id| Load::of(world, id, usages.get(&id))).collect();
-    let mut describe = |name: &str, of: fn(&Load) -> Amounts, show: fn(f64) -> String| {
+    let sum = |of: fn(&Load) -> Amounts| {
         let (mut total, mut allocated, mut measured, mut used) = (0.0, 0.0, 0.0, 0.0);
         for amounts in loads.iter().map(of) {
             total += amounts.total;
@@ -179,10 +202,17 @@ fn describe_group(
             measured += amounts.used.map_or(0.0, |_| amounts.total);
             used += amounts.used.unwrap_or(0.0);
         }
-        set(row, &format!("{name}total"), Some(show(total)));
-        set(row, &format!("{name}allocated"), percent(allocated, total));
-        set(row, &format!("{name}used"), percent(used, measured));
+        (total, percent(allocated, total), percent(used, measured))
     };
-    describe("cpu", |load| load.cpu, ghz);
-    describe("memory", |load| load.memory, |bytes| gb(bytes as u64));
+    let (mhz, cpuallocated, cpuused) = sum(|load| load.cpu);
+    let (bytes, memoryallocated, memoryused) = sum(|load| load.memory);
+    responses::GroupUsage {
+        state: state.into(),
+        cputotal: ghz(mhz),
+        cpuallocated,
+        cpuused,
+        memorytotal: gb(bytes as u64),
+        memoryallocated,
+        memoryused,
+    }
 }

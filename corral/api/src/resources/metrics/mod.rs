@@ -4,26 +4,23 @@ pub(super) mod history;
 pub(super) mod hosts;
 pub(super) mod storage;
 
-use std::str::FromStr;
-
-use serde_json::{Map, Value};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 use crate::command::{Action, Command};
 use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 
-/// A row of a list response.
-type Row = Map<String, Value>;
-
 /// One page of the response of a list command.
-struct Listed {
+struct Listed<T> {
     key: &'static str,
     count: usize,
-    rows: Vec<Row>,
+    rows: Vec<T>,
 }
 
-impl Listed {
+impl<T: DeserializeOwned> Listed<T> {
     /// Runs a list command, whose rows are under `key`.
     fn by(command: &Command, key: &'static str, request: &Request<'_>) -> Result<Self, ApiError> {
         let Action::Read(list) = command.action else {
@@ -31,28 +28,17 @@ impl Listed {
         };
         let mut fields = list(request)?.into_fields();
         let count = fields.get("count").and_then(Value::as_u64).unwrap_or(0) as usize;
-        let rows = fields.remove(key).and_then(|rows| serde_json::from_value(rows).ok()).unwrap_or_default();
+        let rows = fields.remove(key).map_or_else(|| Ok(Vec::new()), serde_json::from_value);
+        let rows = rows.map_err(|error| {
+            ApiError::internal(format_args!("cannot read the rows of {}: {error}", command.name))
+        })?;
         Ok(Self { key, count, rows })
     }
 
-    /// Returns the response, after `add` has added fields to each row.
-    fn extended(mut self, add: impl FnMut(&mut Row)) -> Answer {
-        self.rows.iter_mut().for_each(add);
-        Answer::list(self.key, self.count, &self.rows)
+    /// Returns the response, with the row that `extend` makes of each row.
+    fn extended<R: Serialize>(self, extend: impl FnMut(T) -> R) -> Answer {
+        Answer::list(self.key, self.count, &self.rows.into_iter().map(extend).collect::<Vec<_>>())
     }
-}
-
-fn id_in<T: FromStr>(row: &Row, field: &str) -> Option<T> {
-    row.get(field)?.as_str()?.parse().ok()
-}
-
-fn number_in(row: &Row, field: &str) -> Option<u64> {
-    row.get(field)?.as_u64()
-}
-
-/// Sets a field, unless its value is unknown.
-fn set<T: Into<Value>>(row: &mut Row, field: &str, value: Option<T>) {
-    row.extend(value.map(|value| (field.to_owned(), value.into())));
 }
 
 /// Formats bytes as CloudStack does, whose GB is 1024 MiB.

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use corral_model::{DirectoryUse, HostId, VmId};
+use corral_responses as responses;
 use uuid::Uuid;
 
-use super::{Listed, gb, id_in, number_in, set};
+use super::{Listed, gb};
 use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture};
 use crate::context::api::Api;
@@ -20,9 +21,11 @@ const VOLUMES: &Command = Command::named(volume::list::COMMANDS, "listVolumes");
 
 pub(crate) const COMMANDS: &[Command] = &[
     Command::wait("listStoragePoolsMetrics", "Lists storage pools with their used space", pools)
-        .extends(POOLS),
+        .extends(POOLS)
+        .returns::<responses::StoragePoolMetrics>(),
     Command::wait("listVolumesMetrics", "Lists volumes with their reads and writes", volumes)
-        .extends(VOLUMES),
+        .extends(VOLUMES)
+        .returns::<responses::VolumeMetrics>(),
 ];
 
 fn pools<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
@@ -35,21 +38,25 @@ fn pools<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
             let served =
                 served.map(|&id| (id.into(), (HostId::from_bytes(*id.as_bytes()), DirectoryUse::Pool)));
             let homes: BTreeMap<Uuid, _> = local.chain(served).collect();
-            (Listed::by(POOLS, "storagepool", &Request::new(api, &world, caller, parameters))?, homes)
+            let request = Request::new(api, &world, caller, parameters);
+            (Listed::<responses::StoragePool>::by(POOLS, "storagepool", &request)?, homes)
         };
-        let hosts = listed.rows.iter().filter_map(|row| Some(homes.get(&id_in(row, "id")?)?.0)).collect();
+        let hosts =
+            listed.rows.iter().filter_map(|pool| Some(homes.get(&pool.id.parse().ok()?)?.0)).collect();
         let usages = api.monitoring.current(hosts).await;
-        Ok(listed.extended(|row| {
-            let home = id_in(row, "id").and_then(|id| homes.get(&id));
+        Ok(listed.extended(|pool| {
+            let home = pool.id.parse().ok().and_then(|id| homes.get(&id));
             let space = home.and_then(|(host, purpose)| usages.get(host)?.reading.file_systems.get(purpose));
             let used = space.map(|space| space.size.saturating_sub(space.available));
-            let (total, allocated) = (number_in(row, "disksizetotal"), number_in(row, "disksizeallocated"));
-            set(row, "disksizeused", used);
-            set(row, "disksizeusedgb", used.map(gb));
-            set(row, "disksizetotalgb", total.map(gb));
-            set(row, "disksizeallocatedgb", allocated.map(gb));
-            let unallocated = total.zip(allocated).map(|(total, allocated)| total.saturating_sub(allocated));
-            set(row, "disksizeunallocatedgb", unallocated.map(gb));
+            let (total, allocated) = (pool.disksizetotal, pool.disksizeallocated);
+            responses::StoragePoolMetrics {
+                pool,
+                disksizeused: used,
+                disksizeusedgb: used.map(gb),
+                disksizetotalgb: total.map(gb),
+                disksizeallocatedgb: gb(allocated),
+                disksizeunallocatedgb: total.map(|total| gb(total.saturating_sub(allocated))),
+            }
         }))
     })
 }
@@ -59,25 +66,32 @@ fn volumes<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
         let (listed, homes) = {
             let world = api.cache.world();
             let listed = Listed::by(VOLUMES, "volume", &Request::new(api, &world, caller, parameters))?;
-            let vms = listed.rows.iter().filter_map(|row| id_in::<VmId>(row, "virtualmachineid"));
+            let vms = listed.rows.iter().filter_map(|volume| Some(attachment(volume)?.0));
             let homes: BTreeMap<_, _> =
                 vms.filter_map(|vm| Some((vm, measuring_host(&world, vm)?))).collect();
             (listed, homes)
         };
         let usages = api.monitoring.current(homes.values().copied().collect()).await;
-        Ok(listed.extended(|row| {
-            let size = number_in(row, "size");
-            set(row, "sizegb", size.map(|bytes| format!("{:.2} GiB", bytes as f64 / f64::from(1 << 30))));
-            let attachment = id_in::<VmId>(row, "virtualmachineid").zip(number_in(row, "deviceid"));
-            let disk = attachment.and_then(|(vm, device)| {
+        Ok(listed.extended(|volume: responses::Volume| {
+            let disk = attachment(&volume).and_then(|(vm, device)| {
                 let vm = usages.get(homes.get(&vm)?)?.reading.vms.as_ref()?.get(&vm)?;
-                vm.disks.values().find(|disk| disk.device.map(u64::from) == Some(device))
+                vm.disks.values().find(|disk| disk.device == Some(device))
             });
-            set(row, "diskioread", disk.map(|disk| disk.reads));
-            set(row, "diskiowrite", disk.map(|disk| disk.writes));
-            set(row, "diskiopstotal", disk.map(|disk| disk.reads.saturating_add(disk.writes)));
-            set(row, "diskkbsread", disk.map(|disk| disk.read / 1024));
-            set(row, "diskkbswrite", disk.map(|disk| disk.written / 1024));
+            responses::VolumeMetrics {
+                sizegb: format!("{:.2} GiB", volume.size as f64 / f64::from(1 << 30)),
+                volume,
+                diskioread: disk.map(|disk| disk.reads),
+                diskiowrite: disk.map(|disk| disk.writes),
+                diskiopstotal: disk.map(|disk| disk.reads.saturating_add(disk.writes)),
+                diskkbsread: disk.map(|disk| disk.read / 1024),
+                diskkbswrite: disk.map(|disk| disk.written / 1024),
+            }
         }))
     })
+}
+
+/// Returns the VM to which a volume is attached, and the volume's position in it.
+fn attachment(volume: &responses::Volume) -> Option<(VmId, u8)> {
+    let attachment = volume.attachment.as_ref()?;
+    Some((attachment.virtualmachineid.parse().ok()?, attachment.deviceid))
 }

@@ -3,9 +3,9 @@
 use corral_model::{HostId, Role, VolumeLocation, World};
 use corral_planner::StorageUsage;
 use corral_planner::controller::volume_destinations;
-use serde::Serialize;
+use corral_responses as responses;
 
-use super::answer::{PROVIDER, PoolAnswer};
+use super::answer::{PROVIDER, describe_pools, find_pool};
 use crate::command::{Command, PAGE, id, text};
 use crate::context::request::Request;
 use crate::error::ApiError;
@@ -33,7 +33,8 @@ pub(crate) const COMMANDS: &[Command] = &[
         text("storageaccessgroup").never(),
     ])
     .shares(&[PAGE])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .returns::<responses::StoragePool>(),
     Command::read(
         "findStoragePoolsForMigration",
         "Lists the pools other than a volume's current one, and whether the volume can move to each",
@@ -41,11 +42,13 @@ pub(crate) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required()])
     .shares(&[PAGE])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .returns::<responses::StoragePoolForMigration>(),
     Command::read("listStorageProviders", "Lists storage providers", providers)
         .takes(&[text("type").required().always("primary")])
         .shares(&[PAGE])
-        .only_for(Role::Admin),
+        .only_for(Role::Admin)
+        .returns::<responses::StorageProvider>(),
 ];
 
 fn locations(world: &World) -> impl Iterator<Item = VolumeLocation> {
@@ -68,7 +71,7 @@ fn pools(request: &Request<'_>) -> Result<Answer, ApiError> {
             shows_local && host.is_none_or(|host| host == *id) && area.has_host(world, Some(*id))
         }
     });
-    let mut rows = to_rows(PoolAnswer::all(world, &StorageUsage::of(world), &shown.collect::<Vec<_>>()));
+    let mut rows = to_rows(describe_pools(world, &StorageUsage::of(world), &shown.collect::<Vec<_>>()));
     rows.retain(|row| parameters.allows("status", row.field("state").as_str().unwrap_or_default()));
     keep(&mut rows, parameters, &["zoneid", "ipaddress", "scope", "path"])?;
     filtered("storagepool", rows, parameters)
@@ -81,30 +84,16 @@ fn destinations(request: &Request<'_>) -> Result<Answer, ApiError> {
     let others = locations(world).filter(|location| volume.location() != Some(*location));
     let mut rows = to_rows(others.filter_map(|to| {
         let suitableformigration = suitable.contains(&to);
-        Some(DestinationAnswer { pool: PoolAnswer::find(world, &usage, to)?, suitableformigration })
+        Some(responses::StoragePoolForMigration { pool: find_pool(world, &usage, to)?, suitableformigration })
     }));
     search(&mut rows, request.parameters, &["name"])?;
     Ok(Page::from_parameters(request.parameters)?.of("storagepool", rows))
 }
 
-#[derive(Serialize)]
-struct DestinationAnswer {
-    #[serde(flatten)]
-    pool: PoolAnswer,
-    suitableformigration: bool,
-}
-
 fn providers(request: &Request<'_>) -> Result<Answer, ApiError> {
     filtered(
         "dataStoreProvider",
-        to_rows([ProviderAnswer { name: PROVIDER, kind: "PRIMARY" }]),
+        to_rows([responses::StorageProvider { name: PROVIDER.into(), kind: "PRIMARY".into() }]),
         request.parameters,
     )
-}
-
-#[derive(Serialize)]
-struct ProviderAnswer {
-    name: &'static str,
-    #[serde(rename = "type")]
-    kind: &'static str,
 }

@@ -8,10 +8,11 @@ use corral_model::{
 };
 use corral_planner::StorageUsage;
 use corral_planner::controller::{PoolState, pool_state};
+use corral_responses as responses;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::answer::{PoolAnswer, monitor_hosts};
+use super::answer::{describe_pool, monitor_hosts};
 use crate::auth::caller::Caller;
 use crate::change::Change;
 use crate::change::operation::Operation;
@@ -43,7 +44,8 @@ pub(crate) const COMMANDS: &[Command] = &[
             Fixed(&["scope"], "zone"),
             Fixed(&["capacityiops"], "0"),
         ])
-        .event("CREATE.PS", "StoragePool"),
+        .event("CREATE.PS", "StoragePool")
+        .returns::<responses::StoragePool>(),
     Command::change("updateStoragePool", "Updates the settings of a storage pool", update)
         .takes(&[
             id("id").required(),
@@ -59,25 +61,29 @@ pub(crate) const COMMANDS: &[Command] = &[
             Fixed(&["capacityiops"], "0"),
             Fixed(&["istagarule"], "false"),
         ])
-        .event("UPDATE.PS", "StoragePool"),
+        .event("UPDATE.PS", "StoragePool")
+        .returns::<responses::StoragePool>(),
     Command::change("enableStorageMaintenance", "Stops placing new volumes in a storage pool", |request| {
         set_maintenance(request, true)
     })
     .takes(&[id("id").required()])
     .asynchronous()
     .only_for(Role::Admin)
-    .event("MAINT.PREPARE.PS", "StoragePool"),
+    .event("MAINT.PREPARE.PS", "StoragePool")
+    .returns::<responses::StoragePool>(),
     Command::change("cancelStorageMaintenance", "Ends the maintenance of a storage pool", |request| {
         set_maintenance(request, false)
     })
     .takes(&[id("id").required()])
     .asynchronous()
     .only_for(Role::Admin)
-    .event("MAINT.CANCEL.PS", "StoragePool"),
+    .event("MAINT.CANCEL.PS", "StoragePool")
+    .returns::<responses::StoragePool>(),
     Command::change("deleteStoragePool", "Removes an empty storage pool that is in maintenance", delete)
         .takes(&[id("id").required(), flag("forced")])
         .only_for(Role::Admin)
-        .event("DELETE.PS", "StoragePool"),
+        .event("DELETE.PS", "StoragePool")
+        .returns::<responses::Success>(),
 ];
 
 /// The maximum length of a pool's URL, in characters.
@@ -120,7 +126,7 @@ fn plan_create(request: &Request<'_>, id: PoolId) -> Result<Change, ApiError> {
     let transaction = Transaction::default()
         .create(name_path(&pool.name), &id)
         .create(path::pool(request.zone()?.0, id), &pool);
-    let operation = operation(request, id, &pool, "createStoragePool", "CREATE.PS", "adding");
+    let operation = operation(request, id, &pool, "adding");
     operation.respond(request, transaction, answer(world, id, &pool))
 }
 
@@ -215,30 +221,21 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     pool.settings.is_disabled = !parameters.flag("enabled", !known.settings.is_disabled);
     let transaction = transaction.set(path::pool(request.zone()?.0, id), known, &pool);
-    let (event, doing) = match (known.settings.is_disabled, pool.settings.is_disabled) {
-        (false, true) => ("DISABLE.PS", "disabling"),
-        (true, false) => ("ENABLE.PS", "enabling"),
-        _ => ("UPDATE.PS", "updating"),
+    let (request, doing) = match (known.settings.is_disabled, pool.settings.is_disabled) {
+        (false, true) => (&request.with_event("DISABLE.PS"), "disabling"),
+        (true, false) => (&request.with_event("ENABLE.PS"), "enabling"),
+        _ => (request, "updating"),
     };
-    let operation = operation(request, id, &pool, "updateStoragePool", event, doing);
-    operation.respond(request, transaction, answer(request.world, id, &pool))
+    operation(request, id, &pool, doing).respond(request, transaction, answer(request.world, id, &pool))
 }
 
 fn set_maintenance(request: &Request<'_>, maintenance: bool) -> Result<Change, ApiError> {
     let (id, known) = named(request)?;
     let mut pool = known.record.clone();
     pool.settings.maintenance = maintenance;
-    let (command, event, doing) = if maintenance {
-        ("enableStorageMaintenance", "MAINT.PREPARE.PS", "starting the maintenance of")
-    } else {
-        ("cancelStorageMaintenance", "MAINT.CANCEL.PS", "ending the maintenance of")
-    };
+    let doing = if maintenance { "starting the maintenance of" } else { "ending the maintenance of" };
     let transaction = Transaction::default().set(path::pool(request.zone()?.0, id), known, &pool);
-    operation(request, id, &pool, command, event, doing).complete(
-        request,
-        transaction,
-        answer(request.world, id, &pool),
-    )
+    operation(request, id, &pool, doing).complete(request, transaction, answer(request.world, id, &pool))
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -285,28 +282,15 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     // This fails if a storage host has connected in the meantime, because the znode then has a child.
     transaction = transaction.delete_unchanged(path::pool(zone, id), known);
-    let operation = operation(request, id, known, "deleteStoragePool", "DELETE.PS", "removing");
+    let operation = operation(request, id, known, "removing");
     operation.respond(request, transaction, Answer::success())
 }
 
-fn operation(
-    request: &Request<'_>,
-    id: PoolId,
-    pool: &Pool,
-    command: &'static str,
-    event: &'static str,
-    doing: &str,
-) -> Operation {
+fn operation(request: &Request<'_>, id: PoolId, pool: &Pool, doing: &str) -> Operation {
     let description = format!("{doing} the storage pool {}", pool.name);
-    Operation {
-        command,
-        event,
-        resource: ("StoragePool", id.into()),
-        owner: request.caller.account,
-        description,
-    }
+    Operation { resource: ("StoragePool", id.into()), owner: request.caller.account, description }
 }
 
 fn answer(world: &World, id: PoolId, pool: &Pool) -> Answer {
-    Answer::named("storagepool", &PoolAnswer::new(world, &StorageUsage::of(world), id, pool))
+    Answer::named("storagepool", &describe_pool(world, &StorageUsage::of(world), id, pool))
 }

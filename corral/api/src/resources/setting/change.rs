@@ -11,8 +11,9 @@ use corral_model::{
 };
 use corral_planner::settings::{NetworkSetting, change as change_network, enable_volumes, raise_format};
 use corral_planner::{encryption, hardware};
+use corral_responses as responses;
 
-use super::answer::SettingAnswer;
+use super::answer::describe_setting;
 use super::scope;
 use crate::change::Change;
 use crate::context::request::Request;
@@ -112,7 +113,7 @@ fn apply(
     setting: &Definition,
     scope: Scope,
     text: Option<&str>,
-) -> Result<(Transaction, SettingAnswer), ApiError> {
+) -> Result<(Transaction, responses::Setting), ApiError> {
     let (world, (zone, _), now_ms) = (request.world, request.zone()?, now_ms());
     let (old, _) = world.setting_text(setting, scope);
     let (new, source) = match (text, world.wider_scope(scope)) {
@@ -172,7 +173,7 @@ fn apply(
         history.prune(now_ms);
         transaction = transaction.put(SettingHistory::path(zone, scope.id()), known, &history);
     }
-    Ok((transaction, SettingAnswer::new(setting, scope, &new, source)))
+    Ok((transaction, describe_setting(setting, scope, &new, source)))
 }
 
 /// Changes a setting that earlier releases read from the zone's or the cloud's record. Returns `None` for any other

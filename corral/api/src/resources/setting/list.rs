@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 use corral_model::settings::{self, Definition, NETWORK_ENCRYPTION, NETWORK_ENCRYPTION_STATUS};
 use corral_model::{Scope, SettingHistory, World};
 use corral_planner::encryption;
+use corral_responses as responses;
 
-use super::answer::{ChangeAnswer, SettingAnswer};
+use super::answer::{describe_change, describe_setting};
 use super::scope;
 use crate::context::request::Request;
 use crate::error::ApiError;
@@ -35,13 +36,13 @@ pub(super) fn settings(request: &Request<'_>) -> Result<Answer, ApiError> {
     Ok(page.render("configuration", found, |setting| describe(request.world, setting, scope)))
 }
 
-fn describe(world: &World, setting: &Definition, scope: Scope) -> SettingAnswer {
+fn describe(world: &World, setting: &Definition, scope: Scope) -> responses::Setting {
     if setting.name == NETWORK_ENCRYPTION_STATUS.definition.name && world.setting(&NETWORK_ENCRYPTION, scope)
     {
-        return SettingAnswer::new(setting, scope, &encryption::status(world), Some(scope));
+        return describe_setting(setting, scope, &encryption::status(world), Some(scope));
     }
     let (text, source) = world.setting_text(setting, scope);
-    SettingAnswer::new(setting, scope, &text, source)
+    describe_setting(setting, scope, &text, source)
 }
 
 /// Lists the changes for one scope, or for all of them.
@@ -60,5 +61,5 @@ pub(super) fn history(request: &Request<'_>) -> Result<Answer, ApiError> {
         .collect();
     found.sort_by_key(|(_, change)| Reverse(change.at_ms));
     let page = Page::from_parameters(request.parameters)?;
-    Ok(page.render("configurationchange", found, |(scope, change)| ChangeAnswer::new(world, scope, change)))
+    Ok(page.render("configurationchange", found, |(scope, change)| describe_change(world, scope, change)))
 }

@@ -6,6 +6,7 @@ mod list;
 mod scope;
 
 use corral_model::Role;
+use corral_responses as responses;
 
 use crate::command::{Command, PAGE, Parameter, Unsupported, id, text};
 
@@ -30,7 +31,8 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .shares(&[SCOPE, PAGE])
         .only_for(Role::Admin)
-        .restricts(&[Unsupported(&["imagestoreuuid", "managementserverid"])]),
+        .restricts(&[Unsupported(&["imagestoreuuid", "managementserverid"])])
+        .returns::<responses::Setting>(),
     Command::read(
         "listConfigurationHistory",
         "Lists recent changes to settings, newest first",
@@ -38,14 +40,16 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[text("name")])
     .shares(&[SCOPE, PAGE])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .returns::<responses::SettingChange>(),
     Command::change("updateConfiguration", "Changes a setting", change::update)
         .takes(&[text("name").required(), text("value")])
         .shares(&[SCOPE])
         .serialized()
         .only_for(Role::Admin)
         .restricts(&[Unsupported(&["imagestoreuuid", "managementserverid"])])
-        .event("CONFIGURATION.VALUE.EDIT", ""),
+        .event("CONFIGURATION.VALUE.EDIT", "")
+        .returns::<responses::Setting>(),
     Command::change(
         "resetConfiguration",
         "Returns a setting to its inherited or default value",
@@ -56,5 +60,6 @@ pub(super) const COMMANDS: &[Command] = &[
     .serialized()
     .only_for(Role::Admin)
     .restricts(&[Unsupported(&["imagestoreid", "managementserverid"])])
-    .event("CONFIGURATION.VALUE.EDIT", ""),
+    .event("CONFIGURATION.VALUE.EDIT", "")
+    .returns::<responses::Setting>(),
 ];

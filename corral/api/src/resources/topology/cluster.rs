@@ -1,8 +1,8 @@
 //! Clusters, which group hosts.
 
 use corral_model::settings::{CPU_OVERPROVISIONING_FACTOR, Hundredths, MEM_OVERPROVISIONING_FACTOR};
-use corral_model::{Area, Cluster, ClusterId, Pod, PodId, Resource as _, Role, Scope, Transaction, ZoneId};
-use serde::Serialize;
+use corral_model::{Area, Cluster, ClusterId, Pod, Resource as _, Role, Scope, Transaction};
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::{
@@ -11,10 +11,10 @@ use super::{
 use crate::change::Change;
 use crate::command::{Command, Fixed, PAGE, Unsupported, flag, id, text};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{filtered, id_filter, keep, to_rows};
-use crate::resources::capacity::{Capacity, of_area};
 
 const KIND: &str = "clusters";
 
@@ -33,7 +33,8 @@ pub(crate) const COMMANDS: &[Command] = &[
             text("managedstate").about("Managed").always("Managed"),
             text("storageaccessgroup").never(),
         ])
-        .shares(&[PAGE]),
+        .shares(&[PAGE])
+        .returns::<responses::Cluster>(),
     Command::change("addCluster", "Creates a cluster, which is a group of hosts in a pod", add)
         .takes(&[
             text("clustername").required(),
@@ -67,7 +68,8 @@ pub(crate) const COMMANDS: &[Command] = &[
             Fixed(&["arch"], "x86_64"),
             Fixed(&["clustertype"], "CloudManaged"),
         ])
-        .event("CLUSTER.ADD", "Cluster"),
+        .event("CLUSTER.ADD", "Cluster")
+        .returns::<responses::Cluster>(),
     Command::change("updateCluster", "Renames, enables or disables a cluster", update)
         .takes(&[id("id").required(), text("clustername"), text("allocationstate")])
         .only_for(Role::Admin)
@@ -78,11 +80,13 @@ pub(crate) const COMMANDS: &[Command] = &[
             Fixed(&["clustertype"], "CloudManaged"),
             Fixed(&["managedstate"], "Managed"),
         ])
-        .event("CLUSTER.UPDATE", "Cluster"),
+        .event("CLUSTER.UPDATE", "Cluster")
+        .returns::<responses::Cluster>(),
     Command::change("deleteCluster", "Deletes a cluster that has no hosts", delete)
         .takes(&[id("id").required()])
         .only_for(Role::Admin)
-        .event("CLUSTER.DELETE", "Cluster"),
+        .event("CLUSTER.DELETE", "Cluster")
+        .returns::<responses::Success>(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -92,8 +96,8 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         world.all_clusters().filter(|&(id, _)| request.caller.role == Role::Admin && has_id(id.into()))
     {
         let area = Area { pod: None, cluster: Some(id) };
-        let capacity = parameters.flag("showcapacities", false).then(|| of_area(world, area));
-        answers.push(ClusterAnswer { capacity, ..ClusterAnswer::new(request, id, &cluster)? });
+        let capacity = parameters.flag("showcapacities", false).then(|| describe::area_capacity(world, area));
+        answers.push(responses::Cluster { capacity, ..describe_cluster(request, id, &cluster)? });
     }
     let mut rows = to_rows(answers);
     keep(&mut rows, parameters, &["podid", "zoneid", "allocationstate"])?;
@@ -111,7 +115,7 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, transaction) = create(request, &cluster)?;
     Ok(Change {
         transaction,
-        answer: Answer::list("cluster", 1, &[ClusterAnswer::new(request, id, &cluster)?]),
+        answer: Answer::list("cluster", 1, &[describe_cluster(request, id, &cluster)?]),
     })
 }
 
@@ -138,7 +142,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         pod: before.pod,
         is_disabled: is_disabled(parameters)?.unwrap_or(before.is_disabled),
     };
-    let answer = Answer::named("cluster", &ClusterAnswer::new(request, id, &cluster)?);
+    let answer = Answer::named("cluster", &describe_cluster(request, id, &cluster)?);
     Ok(Change { transaction: store(request, id, &cluster)?, answer })
 }
 
@@ -170,47 +174,30 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     Ok(Change { transaction, answer: Answer::success() })
 }
 
-#[derive(Serialize)]
-struct ClusterAnswer {
+fn describe_cluster(
+    request: &Request<'_>,
     id: ClusterId,
-    name: String,
-    podid: PodId,
-    podname: String,
-    zoneid: ZoneId,
-    zonename: String,
-    allocationstate: &'static str,
-    clustertype: &'static str,
-    hypervisortype: &'static str,
-    managedstate: &'static str,
-    arch: &'static str,
-    cpuovercommitratio: String,
-    memoryovercommitratio: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    capacity: Option<Vec<Capacity>>,
-}
-
-impl ClusterAnswer {
-    fn new(request: &Request<'_>, id: ClusterId, cluster: &Cluster) -> Result<Self, ApiError> {
-        let (zoneid, zone) = request.zone()?;
-        let ratio = |setting| {
-            let factor = request.world.setting::<Hundredths>(setting, Scope::Cloud);
-            format!("{:?}", f64::from(factor.0) / 100.0)
-        };
-        Ok(Self {
-            id,
-            name: cluster.name.clone(),
-            podid: cluster.pod,
-            podname: request.world.pod(cluster.pod).map(|pod| pod.name.clone()).unwrap_or_default(),
-            zoneid,
-            zonename: zone.name.clone(),
-            allocationstate: allocation_state(cluster.is_disabled),
-            clustertype: "CloudManaged",
-            hypervisortype: "KVM",
-            managedstate: "Managed",
-            arch: "x86_64",
-            cpuovercommitratio: ratio(&CPU_OVERPROVISIONING_FACTOR),
-            memoryovercommitratio: ratio(&MEM_OVERPROVISIONING_FACTOR),
-            capacity: None,
-        })
-    }
+    cluster: &Cluster,
+) -> Result<responses::Cluster, ApiError> {
+    let (zoneid, zone) = request.zone()?;
+    let ratio = |setting| {
+        let factor = request.world.setting::<Hundredths>(setting, Scope::Cloud);
+        format!("{:?}", f64::from(factor.0) / 100.0)
+    };
+    Ok(responses::Cluster {
+        id: id.to_string(),
+        name: cluster.name.clone(),
+        podid: cluster.pod.to_string(),
+        podname: request.world.pod(cluster.pod).map(|pod| pod.name.clone()).unwrap_or_default(),
+        zoneid: zoneid.to_string(),
+        zonename: zone.name.clone(),
+        allocationstate: allocation_state(cluster.is_disabled).into(),
+        clustertype: "CloudManaged".into(),
+        hypervisortype: "KVM".into(),
+        managedstate: "Managed".into(),
+        arch: "x86_64".into(),
+        cpuovercommitratio: ratio(&CPU_OVERPROVISIONING_FACTOR),
+        memoryovercommitratio: ratio(&MEM_OVERPROVISIONING_FACTOR),
+        capacity: None,
+    })
 }

@@ -2,15 +2,16 @@
 
 use corral_model::{Cluster, ClusterId, Host, HostId, PodId, Resource as _, Role, Transaction, World, path};
 use corral_planner::StorageUsage;
+use corral_responses as responses;
 
-use super::{Location, chosen_area, cluster, is_disabled, require_format};
+use super::{chosen_area, cluster, is_disabled, require_format};
 use crate::change::Change;
 use crate::command::{Command, Fixed, Ignored, Unsupported, id, list, text};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::fields::labels;
-use crate::resources::host::HostAnswer;
 
 pub(crate) const COMMANDS: &[Command] =
     &[Command::change("addHost", "Puts a host that has joined with `corral up` into a cluster", add)
@@ -32,16 +33,17 @@ pub(crate) const COMMANDS: &[Command] =
             Fixed(&["hypervisor"], "KVM"),
             Ignored(&["password", "username"]),
         ])
-        .event("HOST.ADD", "Host")];
+        .event("HOST.ADD", "Host")
+        .returns::<responses::Host>()];
 
 fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
     request.check_zone()?;
     let id = find_host(world, parameters.required("url")?)?;
     let known = world.hosts.spec(id).ok_or_else(|| ApiError::no_such("url", id))?;
-    let (location, checks) = destination(request, id)?;
+    let (cluster, location, checks) = destination(request, id)?;
     let mut host = Host {
-        cluster: Some(location.clusterid).filter(|&cluster| cluster != ClusterId::default_of(zone)),
+        cluster: Some(cluster).filter(|&cluster| cluster != ClusterId::default_of(zone)),
         is_disabled: is_disabled(parameters)?.unwrap_or(known.is_disabled),
         ..known.record.clone()
     };
@@ -51,8 +53,10 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     if parameters.has("hosttags") {
         host.labels = labels(parameters.text("hosttags")?);
     }
-    let answer = HostAnswer::of_record(world, &StorageUsage::of(world), id, &host);
-    let rows: Vec<_> = answer.map(|answer| answer.at(location)).into_iter().collect();
+    // The cluster may not be in the cluster state yet.
+    let answer = describe::host_with_record(world, &StorageUsage::of(world), id, &host);
+    let rows: Vec<_> =
+        answer.map(|answer| responses::Host { location: Some(location), ..answer }).into_iter().collect();
     // The host comes first, so that a server that sees the cluster's new version also sees the host in it.
     let mut transaction = Transaction::default().set(path::host(zone, id), known, &host);
     transaction.writes.extend(checks.writes);
@@ -92,7 +96,10 @@ fn find_host(world: &World, url: &str) -> Result<HostId, ApiError> {
 }
 
 /// Returns the cluster that the request selects, and the writes that create it or keep it from being deleted.
-fn destination(request: &Request<'_>, host: HostId) -> Result<(Location, Transaction), ApiError> {
+fn destination(
+    request: &Request<'_>,
+    host: HostId,
+) -> Result<(ClusterId, responses::HostLocation, Transaction), ApiError> {
     let (world, area) = (request.world, chosen_area(request)?);
     let podid: PodId = request.parameters.required_id("podid")?;
     let podname = world.pod(podid).ok_or_else(|| ApiError::no_such("podid", podid))?.name.clone();
@@ -107,7 +114,16 @@ fn destination(request: &Request<'_>, host: HostId) -> Result<(Location, Transac
             if candidates.is_empty() {
                 let new = Cluster { name: name.into(), pod: podid, is_disabled: false };
                 let (clusterid, created) = cluster::create(request, &new)?;
-                return Ok((Location { podid, podname, clusterid, clustername: new.name }, created));
+                return Ok((
+                    clusterid,
+                    responses::HostLocation {
+                        podid: podid.to_string(),
+                        podname,
+                        clusterid: clusterid.to_string(),
+                        clustername: new.name,
+                    },
+                    created,
+                ));
             }
         }
         (None, None) if world.pod_of(host) == Some(podid) => {
@@ -126,7 +142,16 @@ fn destination(request: &Request<'_>, host: HostId) -> Result<(Location, Transac
     if let Some(stored) = world.clusters.get(clusterid) {
         transaction = transaction.set(Cluster::path(request.zone()?.0, *clusterid), stored, &stored.record);
     }
-    Ok((Location { podid, podname, clusterid: *clusterid, clustername: cluster.name.clone() }, transaction))
+    Ok((
+        *clusterid,
+        responses::HostLocation {
+            podid: podid.to_string(),
+            podname,
+            clusterid: clusterid.to_string(),
+            clustername: cluster.name.clone(),
+        },
+        transaction,
+    ))
 }
 
 #[cfg(test)]

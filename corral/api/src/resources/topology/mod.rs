@@ -1,10 +1,10 @@
-//! Pods and clusters, and the parameters and response fields that refer to them.
+//! Pods and clusters, and the parameters that refer to them.
 
 pub(super) mod cluster;
 pub(super) mod membership;
 pub(super) mod pod;
 
-use corral_model::{Area, ClusterId, Host, HostId, PodId, Role, Transaction, World, path};
+use corral_model::{Area, Role, Transaction, path};
 use serde::Serialize;
 
 use crate::context::request::Request;
@@ -94,25 +94,4 @@ fn reserve_name(kind: &str, id: &impl Serialize, stored: Option<&str>, name: &st
 
 fn name_path(kind: &str, name: &str) -> String {
     path::catalog_name(kind, "all", &name.to_lowercase())
-}
-
-/// The response fields that name the pod and the cluster of a host.
-#[derive(Clone, Serialize)]
-pub(crate) struct Location {
-    podid: PodId,
-    podname: String,
-    clusterid: ClusterId,
-    clustername: String,
-}
-
-impl Location {
-    pub(crate) fn of(world: &World, host: HostId) -> Option<Self> {
-        Self::of_record(world, world.hosts.spec(host)?)
-    }
-
-    pub(super) fn of_record(world: &World, host: &Host) -> Option<Self> {
-        let (podid, clusterid) = world.position(host)?;
-        let (podname, clustername) = (world.pod(podid)?.name.clone(), world.cluster(clusterid)?.name.clone());
-        Some(Self { podid, podname, clusterid, clustername })
-    }
 }

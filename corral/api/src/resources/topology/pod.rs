@@ -2,8 +2,8 @@
 
 use std::net::Ipv4Addr;
 
-use corral_model::{Area, Pod, PodId, PublicRange, Resource as _, Role, Transaction, ZoneId};
-use serde::Serialize;
+use corral_model::{Area, Pod, PodId, PublicRange, Resource as _, Role, Transaction};
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::{
@@ -12,12 +12,12 @@ use super::{
 use crate::change::Change;
 use crate::command::{Command, PAGE, Parameter, Unsupported, flag, id, text};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{filtered, id_filter, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::parameters::addressing;
-use crate::resources::capacity::{Capacity, of_area};
 
 const KIND: &str = "pods";
 
@@ -33,22 +33,26 @@ pub(crate) const COMMANDS: &[Command] = &[
             flag("showcapacities"),
             text("storageaccessgroup").never(),
         ])
-        .shares(&[PAGE]),
+        .shares(&[PAGE])
+        .returns::<responses::Pod>(),
     Command::change("createPod", "Creates a pod, which is a group of clusters", create)
         .takes(&[text("name").required(), id("zoneid").required(), text("allocationstate")])
         .shares(&[RANGE])
         .only_for(Role::Admin)
         .restricts(&[Unsupported(&["storageaccessgroups"])])
-        .event("POD.CREATE", "Pod"),
+        .event("POD.CREATE", "Pod")
+        .returns::<responses::Pod>(),
     Command::change("updatePod", "Renames, enables or disables a pod", update)
         .takes(&[id("id").required(), text("name"), text("allocationstate")])
         .shares(&[RANGE])
         .only_for(Role::Admin)
-        .event("POD.EDIT", "Pod"),
+        .event("POD.EDIT", "Pod")
+        .returns::<responses::Pod>(),
     Command::change("deletePod", "Deletes a pod that has no clusters", delete)
         .takes(&[id("id").required()])
         .only_for(Role::Admin)
-        .event("POD.DELETE", "Pod"),
+        .event("POD.DELETE", "Pod")
+        .returns::<responses::Success>(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -58,8 +62,8 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         world.all_pods().filter(|&(id, _)| request.caller.role == Role::Admin && has_id(id.into()))
     {
         let area = Area { pod: Some(id), cluster: None };
-        let capacity = parameters.flag("showcapacities", false).then(|| of_area(world, area));
-        answers.push(PodAnswer { capacity, ..PodAnswer::new(request, id, &pod)? });
+        let capacity = parameters.flag("showcapacities", false).then(|| describe::area_capacity(world, area));
+        answers.push(responses::Pod { capacity, ..describe_pod(request, id, &pod)? });
     }
     let mut rows = to_rows(answers);
     keep(&mut rows, parameters, &["zoneid", "allocationstate"])?;
@@ -93,7 +97,7 @@ fn store(request: &Request<'_>, id: PodId, before: Pod) -> Result<Change, ApiErr
     let transaction = reserve_name(KIND, &id, stored.map(|stored| stored.name.as_str()), &pod.name);
     Ok(Change {
         transaction: transaction.put(Pod::path(request.zone()?.0, id), stored, &pod),
-        answer: Answer::named("pod", &PodAnswer::new(request, id, &pod)?),
+        answer: Answer::named("pod", &describe_pod(request, id, &pod)?),
     })
 }
 
@@ -137,41 +141,19 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     Ok(Change { transaction, answer: Answer::success() })
 }
 
-/// A pod in an API response. Terraform and Ansible read the first item of the lists without checking their
-/// length, so a pod without a range has one empty string in each.
-#[derive(Serialize)]
-struct PodAnswer {
-    id: PodId,
-    name: String,
-    zoneid: ZoneId,
-    zonename: String,
-    allocationstate: &'static str,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    gateway: Option<Ipv4Addr>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    netmask: Option<Ipv4Addr>,
-    startip: [String; 1],
-    endip: [String; 1],
-    vlanid: [&'static str; 1],
-    #[serde(skip_serializing_if = "Option::is_none")]
-    capacity: Option<Vec<Capacity>>,
-}
-
-impl PodAnswer {
-    fn new(request: &Request<'_>, id: PodId, pod: &Pod) -> Result<Self, ApiError> {
-        let ((zoneid, zone), range) = (request.zone()?, pod.range.as_ref());
-        Ok(Self {
-            id,
-            name: pod.name.clone(),
-            zoneid,
-            zonename: zone.name.clone(),
-            allocationstate: allocation_state(pod.is_disabled),
-            gateway: range.map(|range| range.router),
-            netmask: range.map(|range| range.subnet.netmask()),
-            startip: [range.map(|range| range.first.to_string()).unwrap_or_default()],
-            endip: [range.map(|range| range.last.to_string()).unwrap_or_default()],
-            vlanid: [if range.is_some() { "vlan://untagged" } else { "" }],
-            capacity: None,
-        })
-    }
+fn describe_pod(request: &Request<'_>, id: PodId, pod: &Pod) -> Result<responses::Pod, ApiError> {
+    let ((zoneid, zone), range) = (request.zone()?, pod.range.as_ref());
+    Ok(responses::Pod {
+        id: id.to_string(),
+        name: pod.name.clone(),
+        zoneid: zoneid.to_string(),
+        zonename: zone.name.clone(),
+        allocationstate: allocation_state(pod.is_disabled).into(),
+        gateway: range.map(|range| range.router.to_string()),
+        netmask: range.map(|range| range.subnet.netmask().to_string()),
+        startip: vec![range.map(|range| range.first.to_string()).unwrap_or_default()],
+        endip: vec![range.map(|range| range.last.to_string()).unwrap_or_default()],
+        vlanid: vec![if range.is_some() { "vlan://untagged" } else { "" }.into()],
+        capacity: None,
+    })
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use axum::http::Uri;
 use corral_model::{ConsoleKind, ConsoleTicket, Hypervisor, Transaction, VmId, VmState};
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use crate::auth::caller::Caller;
@@ -19,8 +19,6 @@ use crate::output::answer::Answer;
 use crate::parameters::Parameters;
 use crate::time::now_ms;
 
-const NAME: &str = "createConsoleEndpoint";
-
 pub(crate) const COMMANDS: &[Command] = &[Command::wait(
     "createConsoleEndpoint",
     "Returns a single-use WebSocket URL for a VM's screen, serial console or serial log",
@@ -33,7 +31,8 @@ pub(crate) const COMMANDS: &[Command] = &[Command::wait(
 ])
 .grants_access()
 .restricts(&[Unsupported(&["token"])])
-.event("VM.CONSOLE.OPEN", "VirtualMachine")];
+.event("VM.CONSOLE.OPEN", "VirtualMachine")
+.returns::<responses::ConsoleEndpoint>()];
 
 /// How long a ticket is valid, in milliseconds.
 const TICKET_LIFETIME_MS: i64 = 60_000;
@@ -52,7 +51,10 @@ fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
             match ticket(&request, id, kind(parameters)?) {
                 Ok(ticket) => (ticket, vm.account, vm.name.clone()),
                 Err(details) => {
-                    let refusal = EndpointAnswer { details: Some(details), ..EndpointAnswer::default() };
+                    let refusal = responses::ConsoleEndpoint {
+                        details: Some(details),
+                        ..responses::ConsoleEndpoint::default()
+                    };
                     return Ok(Answer::named("consoleendpoint", &refusal));
                 }
             }
@@ -67,8 +69,6 @@ fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
         if let Some(console) = console {
             let record = |world: &corral_model::World| -> Result<Change, ApiError> {
                 let operation = Operation {
-                    command: NAME,
-                    event: "VM.CONSOLE.OPEN",
                     resource: ("VirtualMachine", ticket.vm.into()),
                     owner,
                     description: format!("{console} of the VM {name}"),
@@ -78,7 +78,7 @@ fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
             };
             api.change(record).await?;
         }
-        Ok(Answer::named("consoleendpoint", &EndpointAnswer::new(parameters.origin(), sign(sealer, &ticket))))
+        Ok(Answer::named("consoleendpoint", &describe_endpoint(parameters.origin(), sign(sealer, &ticket))))
     })
 }
 
@@ -119,33 +119,12 @@ fn ticket(request: &Request<'_>, vm: VmId, kind: ConsoleKind) -> Result<ConsoleT
     })
 }
 
-#[derive(Default, Serialize)]
-struct EndpointAnswer {
-    success: bool,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    details: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    url: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    websocket: Option<WebSocketAnswer>,
-}
-
-#[derive(Serialize)]
-struct WebSocketAnswer {
-    token: String,
-    host: String,
-    port: String,
-    path: &'static str,
-}
-
-impl EndpointAnswer {
-    /// `origin` is the scheme and host at which the client reached the API.
-    fn new(origin: &str, token: String) -> Self {
-        let uri: Uri = origin.parse().unwrap_or_default();
-        let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
-        let url = format!("{}{CONSOLE_PATH}?token={token}", origin.replacen("http", "ws", 1));
-        let (host, path) = (uri.host().unwrap_or_default().into(), CONSOLE_PATH.trim_start_matches('/'));
-        let websocket = WebSocketAnswer { token, host, port: port.to_string(), path };
-        Self { success: true, details: None, url: Some(url), websocket: Some(websocket) }
-    }
+/// `origin` is the scheme and host at which the client reached the API.
+fn describe_endpoint(origin: &str, token: String) -> responses::ConsoleEndpoint {
+    let uri: Uri = origin.parse().unwrap_or_default();
+    let port = uri.port_u16().unwrap_or(if uri.scheme_str() == Some("https") { 443 } else { 80 });
+    let url = format!("{}{CONSOLE_PATH}?token={token}", origin.replacen("http", "ws", 1));
+    let (host, path) = (uri.host().unwrap_or_default().into(), CONSOLE_PATH.trim_start_matches('/'));
+    let websocket = responses::ConsoleWebSocket { token, host, port: port.to_string(), path: path.into() };
+    responses::ConsoleEndpoint { success: true, details: None, url: Some(url), websocket: Some(websocket) }
 }

@@ -1,13 +1,12 @@
 //! VM deployment.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{
     AccountId, DiskOfferingId, GroupId, HostId, JobId, Notes, Offering, OfferingId, Role, Seed, Size, SshKey,
     StorageNeeds, TemplateId, TemplateState, Transaction, Vm, VmCommand, VmId, World, ZoneId, path,
 };
 use corral_planner::Mib;
-use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
 
@@ -17,7 +16,6 @@ use crate::context::request::Request;
 use crate::context::user_data;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::fields::Settings;
 use crate::parameters::Parameters;
 use crate::resources::{nic, security_group, template, topology, zone};
 use crate::time::now_ms;
@@ -76,7 +74,10 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
     let created = checks.create(guard, &id).create(path::vm(zone, id), &vm);
     let (job_id, transaction) = add_start_job(request, created, id, command, created_ms)?;
     let transaction = add_data_volume(request, job_id, (id, &vm), transaction)?;
-    Ok(Change { transaction, answer: Answer::new(&DeployAnswer { id, jobid: job_id }) })
+    // Unlike the other asynchronous commands, this one sends `id` first.
+    let mut answer = Answer::named("id", &id);
+    answer.insert("jobid", job_id.to_string());
+    Ok(Change { transaction, answer })
 }
 
 /// Extends `transaction` with a job that deploys or starts a VM in the requested pod or cluster.
@@ -104,8 +105,8 @@ pub(super) fn add_start_job(
 }
 
 /// Returns the fields that a VM's responses repeat from its deployment.
-fn recorded_fields(request: &Request<'_>) -> Result<Settings, ApiError> {
-    let mut fields = Settings::from([("userid".into(), request.caller.user.to_string().into())]);
+fn recorded_fields(request: &Request<'_>) -> Result<BTreeMap<String, Value>, ApiError> {
+    let mut fields = BTreeMap::from([("userid".into(), request.caller.user.to_string().into())]);
     // Terraform replaces a VM whose response lacks the disk offering that it was deployed with.
     if let Some(id) = request.parameters.id::<DiskOfferingId>("diskofferingid")?
         && let Some(offering) = request.world.disk_offerings.get(&id)
@@ -286,10 +287,4 @@ pub(super) fn keys(request: &Request<'_>, account: AccountId) -> Result<Vec<SshK
         Ok(SshKey { name: pair.name.clone(), public_key: pair.public_key.clone() })
     };
     names.into_iter().map(key).collect()
-}
-
-#[derive(Serialize)]
-struct DeployAnswer {
-    id: VmId,
-    jobid: JobId,
 }

@@ -1,10 +1,9 @@
 //! The life cycle of VMs.
 
 use corral_model::{AccessState, JobId, Restore, Transaction, VmCommand, VmId, VolumeId, World, path};
-use serde::Serialize;
+use corral_responses as responses;
 use serde_json::Value;
 
-use super::VmAnswer;
 use super::deploy;
 use super::volumes::destroy_data_volumes;
 use crate::auth::caller::Caller;
@@ -15,6 +14,7 @@ use crate::command::{
 use crate::context::api::Api;
 use crate::context::request::Request;
 use crate::context::volumes::VolumeView;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::host_names::hide_host_names;
@@ -94,7 +94,8 @@ pub(crate) const COMMANDS: &[Command] = &[
                 "nicpackedvirtqueuesenabled",
             ]),
         ])
-        .event("VM.CREATE", "VirtualMachine"),
+        .event("VM.CREATE", "VirtualMachine")
+        .returns::<responses::VirtualMachine>(),
     Command::change("startVirtualMachine", "Starts a VM", start)
         .takes(&[id("id").required(), id("hostid"), id("podid"), id("clusterid")])
         .asynchronous()
@@ -103,14 +104,16 @@ pub(crate) const COMMANDS: &[Command] = &[
             Fixed(&["bootintosetup"], "false"),
             Ignored(&["considerlasthost"]),
         ])
-        .event("VM.START", "VirtualMachine"),
+        .event("VM.START", "VirtualMachine")
+        .returns::<responses::VirtualMachine>(),
     Command::change("stopVirtualMachine", "Stops a VM", stop)
         .takes(&[
             id("id").required(),
             flag("forced").about("Whether to power the VM off without a graceful shutdown"),
         ])
         .asynchronous()
-        .event("VM.STOP", "VirtualMachine"),
+        .event("VM.STOP", "VirtualMachine")
+        .returns::<responses::VirtualMachine>(),
     Command::change("rebootVirtualMachine", "Reboots a VM by stopping and starting it", reboot)
         .takes(&[
             id("id").required(),
@@ -118,7 +121,8 @@ pub(crate) const COMMANDS: &[Command] = &[
         ])
         .asynchronous()
         .restricts(&[Fixed(&["bootintosetup"], "false")])
-        .event("VM.REBOOT", "VirtualMachine"),
+        .event("VM.REBOOT", "VirtualMachine")
+        .returns::<responses::VirtualMachine>(),
     Command::change(
         "restoreVirtualMachine",
         "Replaces a VM's root disk with a new one; all data on the old disk is lost",
@@ -133,7 +137,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     ])
     .asynchronous()
     .restricts(&[Unsupported(&["diskofferingid"]), Fixed(&["expunge"], "true")])
-    .event("VM.RESTORE", "VirtualMachine"),
+    .event("VM.RESTORE", "VirtualMachine")
+    .returns::<responses::VirtualMachine>(),
     Command::change(
         "destroyVirtualMachine",
         "Destroys a VM; if the expunge parameter is true, the VM cannot be recovered",
@@ -145,21 +150,25 @@ pub(crate) const COMMANDS: &[Command] = &[
         list("volumeids").about("The IDs of volumes (see listVolumes)"),
     ])
     .asynchronous()
-    .event("VM.DESTROY", "VirtualMachine"),
+    .event("VM.DESTROY", "VirtualMachine")
+    .returns::<responses::VirtualMachine>(),
     Command::wait(
         "recoverVirtualMachine",
         "Recovers a destroyed VM and leaves it in the Stopped state",
         recover,
     )
     .takes(&[id("id").required()])
-    .event("VM.RECOVER", "VirtualMachine"),
+    .event("VM.RECOVER", "VirtualMachine")
+    .returns::<responses::VirtualMachine>(),
     Command::change("expungeVirtualMachine", "Permanently deletes a destroyed VM", expunge)
         .takes(&[id("id").required()])
         .asynchronous()
-        .event("VM.EXPUNGE", "VirtualMachine"),
+        .event("VM.EXPUNGE", "VirtualMachine")
+        .returns::<responses::Success>(),
     Command::read("getVirtualMachineUserData", "Returns the user data of a VM", user_data)
         .grants_access()
-        .takes(&[id("virtualmachineid").required()]),
+        .takes(&[id("virtualmachineid").required()])
+        .returns::<responses::UserData>(),
 ];
 
 /// Creates a job that runs `command` on the VM given in the request.
@@ -173,7 +182,7 @@ pub(super) fn job(request: &Request<'_>, command: VmCommand) -> Result<Change, A
     // The version check fails the transaction, so that no job is created, if the VM was removed concurrently.
     let exists = Transaction::default().check(path::vm(zone, vm), known);
     let (id, transaction) = request.add_job(exists, vm, &command, now_ms())?;
-    Ok(Change { transaction, answer: Answer::named("jobid", &id) })
+    Ok(Change { transaction, answer: Answer::job(id) })
 }
 
 fn start(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -181,7 +190,7 @@ fn start(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((vm, known), (zone, _)) = (request.vm("id")?, request.zone()?);
     let exists = Transaction::default().check(path::vm(zone, vm), known);
     let (id, transaction) = deploy::add_start_job(request, exists, vm, command, now_ms())?;
-    Ok(Change { transaction, answer: Answer::named("jobid", &id) })
+    Ok(Change { transaction, answer: Answer::job(id) })
 }
 
 fn stop(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -249,7 +258,7 @@ fn destroy(request: &Request<'_>) -> Result<Change, ApiError> {
     let exists = Transaction::default().check(path::vm(zone, vm), known);
     let (id, transaction) = request.add_job(exists, vm, &VmCommand::Destroy { expunge }, created_ms)?;
     let transaction = destroy_data_volumes(request, (id, created_ms), vm, expunge, transaction)?;
-    Ok(Change { transaction, answer: Answer::named("jobid", &id) })
+    Ok(Change { transaction, answer: Answer::job(id) })
 }
 
 fn expunge(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -275,7 +284,7 @@ fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
             }
             None => {
                 let vm = parameters.required_id("id")?;
-                Ok(Answer::named("virtualmachine", &VmAnswer::find(&world, caller, vm)))
+                Ok(Answer::named("virtualmachine", &describe::find_vm(&world, caller, vm)))
             }
         }
     })
@@ -291,13 +300,6 @@ fn user_data(request: &Request<'_>) -> Result<Answer, ApiError> {
         Some(vm) => request.check_access(vm.account).map(|()| vm)?,
         None => request.vm("virtualmachineid")?.1,
     };
-    let answer = UserDataAnswer { virtualmachineid: id, userdata: request.user_data(vm)? };
+    let answer = responses::UserData { virtualmachineid: id.to_string(), userdata: request.user_data(vm)? };
     Ok(Answer::named("virtualmachineuserdata", &answer))
-}
-
-#[derive(Serialize)]
-struct UserDataAnswer {
-    virtualmachineid: VmId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    userdata: Option<String>,
 }

@@ -4,11 +4,12 @@ use corral_model::{
     Area, GroupId, HostId, OfferingId, PoolId, Role, TemplateId, Vm, VmId, VmState, World, ZoneId,
 };
 use corral_planner::controller::obstacle;
+use corral_responses as responses;
 
-use super::VmAnswer;
 use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, Parameter, flag, id, list, map, text};
 use crate::context::networks::is_attached;
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::Page;
@@ -55,8 +56,10 @@ pub(super) const FILTERS: &[Parameter] = &[
     id("vpcid").never(),
 ];
 
-pub(crate) const COMMANDS: &[Command] =
-    &[Command::read("listVirtualMachines", "Lists VMs", list_vms).takes(FILTERS).shares(&[OWNERS, PAGE])];
+pub(crate) const COMMANDS: &[Command] = &[Command::read("listVirtualMachines", "Lists VMs", list_vms)
+    .takes(FILTERS)
+    .shares(&[OWNERS, PAGE])
+    .returns::<responses::VirtualMachine>()];
 
 /// The filters that select VMs by host, pod, cluster and storage pool.
 struct Location {
@@ -148,7 +151,7 @@ impl<'a> Filter<'a> {
             && self
                 .security_group
                 .is_none_or(|group| group.parse().is_ok_and(|group| vm.security_groups.contains(&group)))
-            && self.instance_group.is_none_or(|group| super::answer::group_id(vm) == Some(group))
+            && self.instance_group.is_none_or(|group| describe::vm_group_id(vm) == Some(group))
             && self.name.is_none_or(|name| name == vm.name)
             && self.keyword.as_ref().is_none_or(mentions)
             && self.state.is_none_or(state)
@@ -175,11 +178,13 @@ fn matching<'a>(request: &Request<'a>, filter: &Filter<'_>) -> Result<Vec<(VmId,
 
 fn list_vms(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (count, vms) = page(request)?;
-    Ok(Answer::list("virtualmachine", count, &vms))
+    Ok(Answer::list("virtualmachine", count, &vms.iter().map(|(_, vm)| vm).collect::<Vec<_>>()))
 }
 
 /// Returns the total number of matching VMs, and the VMs on the requested page.
-pub(super) fn page(request: &Request<'_>) -> Result<(usize, Vec<VmAnswer>), ApiError> {
+pub(super) fn page(
+    request: &Request<'_>,
+) -> Result<(usize, Vec<(VmId, responses::VirtualMachine)>), ApiError> {
     let (world, caller, parameters) = (request.world, request.caller, request.parameters);
     let (page, with_data) = (Page::from_parameters(parameters)?, parameters.flag("userdata", false));
     let found = matching(request, &Filter::new(parameters)?)?;
@@ -187,11 +192,17 @@ pub(super) fn page(request: &Request<'_>) -> Result<(usize, Vec<VmAnswer>), ApiE
     // only when an administrator requests a single VM.
     let explains = caller.role == Role::Admin && parameters.has("id");
     let describe = |(id, vm)| {
-        let mut answer = VmAnswer::new(world, caller, id, vm);
+        let mut answer = describe::vm(world, caller, id, vm);
         if explains && let Some(obstacle) = obstacle(world, id, now_ms()) {
-            answer = answer.waiting_for(obstacle);
+            match &mut answer.details {
+                Some(details) => details.waits = Some(obstacle),
+                None => answer.late_details = Some(responses::VmDetails { why: None, waits: Some(obstacle) }),
+            }
         }
-        if with_data { answer.with_user_data(request, vm) } else { answer }
+        if with_data {
+            answer.userdata = describe::user_data(request, vm);
+        }
+        (id, answer)
     };
     Ok((found.len(), page.select(found).map(describe).collect()))
 }

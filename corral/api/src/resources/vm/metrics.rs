@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use corral_model::{CurrentUsage, HostId, Hypervisor, Usage, VmId, World, ZoneId, path};
-use serde::Serialize;
+use corral_responses as responses;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use super::VmAnswer;
 use super::list;
 use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture, OWNERS, PAGE};
@@ -22,7 +21,8 @@ pub(crate) const COMMANDS: &[Command] =
     &[Command::wait("listVirtualMachinesMetrics", "Lists VMs with their resource usage", metrics)
         .only_reads()
         .takes(list::FILTERS)
-        .shares(&[OWNERS, PAGE])];
+        .shares(&[OWNERS, PAGE])
+        .returns::<responses::VirtualMachineMetrics>()];
 
 /// How long to wait for hosts to respond. VMs on hosts that time out are listed without usage.
 const HOST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,7 +33,7 @@ fn metrics<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
             let world = api.cache.world();
             let request = Request::new(api, &world, caller, parameters);
             let (count, vms) = list::page(&request)?;
-            let homes = vms.iter().filter_map(|vm| Some((vm.id, measuring_host(&world, vm.id)?)));
+            let homes = vms.iter().filter_map(|&(id, _)| Some((id, measuring_host(&world, id)?)));
             let homes: BTreeMap<_, _> = homes.collect();
             (count, vms, request.zone()?.0, homes)
         };
@@ -42,10 +42,10 @@ fn metrics<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
         let mut silent = homes.clone();
         silent.retain(|_, host| !current.contains_key(host) && is_real(&api.cache.world(), *host));
         let queried = query_usage(api, zone, &silent).await;
-        let rows = vms.into_iter().map(|vm| {
-            let (id, current) = (vm.id, homes.get(&vm.id).and_then(|host| current.get(host)));
+        let rows = vms.into_iter().map(|(id, vm)| {
+            let current = homes.get(&id).and_then(|host| current.get(host));
             let usage = current.and_then(|current| current.totals(id)).or_else(|| queried.get(&id).copied());
-            MetricsAnswer::new(usage.as_ref(), current.and_then(|current| RatesAnswer::new(current, id)), vm)
+            describe_metrics(id, vm, usage.as_ref(), current)
         });
         Ok(Answer::list("virtualmachine", count, &rows.collect::<Vec<_>>()))
     })
@@ -88,90 +88,46 @@ fn decimal(value: f64, places: u8) -> String {
     format!("{:.*}", usize::from(places), (value * scale).round() / scale)
 }
 
-#[derive(Serialize)]
-struct MetricsAnswer {
-    #[serde(flatten)]
-    vm: VmAnswer,
-    cputotal: String,
-    memorytotal: String,
-    #[serde(flatten)]
-    usage: Option<UsageAnswer>,
-    #[serde(flatten)]
-    rates: Option<RatesAnswer>,
-}
-
-/// The fields that CloudStack does not have. Rates are in bytes per second.
-#[derive(Serialize)]
-struct RatesAnswer {
-    corralnetworkreadrate: u64,
-    corralnetworkwriterate: u64,
-    corraldiskreadrate: u64,
-    corraldiskwriterate: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    corralmemoryresidentkbs: Option<u64>,
-}
-
-impl RatesAnswer {
-    fn new(current: &CurrentUsage, vm: VmId) -> Option<Self> {
-        let activity = current.vms.get(&vm)?;
-        Some(Self {
-            corralnetworkreadrate: activity.per_second(activity.usage.received),
-            corralnetworkwriterate: activity.per_second(activity.usage.sent),
-            corraldiskreadrate: activity.per_second(activity.usage.read),
-            corraldiskwriterate: activity.per_second(activity.usage.written),
-            corralmemoryresidentkbs: current.reading.vms.as_ref()?.get(&vm)?.resident_kib,
-        })
+fn describe_metrics(
+    id: VmId,
+    vm: responses::VirtualMachine,
+    usage: Option<&Usage>,
+    current: Option<&CurrentUsage>,
+) -> responses::VirtualMachineMetrics {
+    // The rates need both a recent sample and a current reading.
+    let measured = current.and_then(|it| Some((it.vms.get(&id)?, it.reading.vms.as_ref()?.get(&id)?)));
+    let rate =
+        |bytes: fn(&Usage) -> u64| measured.map(|(activity, _)| activity.per_second(bytes(&activity.usage)));
+    let ghz = f64::from(vm.cpunumber) * f64::from(vm.cpuspeed) / 1000.0;
+    let gib = f64::from(vm.memory) / 1024.0;
+    responses::VirtualMachineMetrics {
+        vm,
+        cputotal: format!("{} Ghz", decimal(ghz, 1)),
+        memorytotal: format!("{} GiB", decimal(gib, 2)),
+        usage: usage.map(describe_usage),
+        corralnetworkreadrate: rate(|usage| usage.received),
+        corralnetworkwriterate: rate(|usage| usage.sent),
+        corraldiskreadrate: rate(|usage| usage.read),
+        corraldiskwriterate: rate(|usage| usage.written),
+        corralmemoryresidentkbs: measured.and_then(|(_, reading)| reading.resident_kib),
     }
 }
 
-impl MetricsAnswer {
-    fn new(usage: Option<&Usage>, rates: Option<RatesAnswer>, vm: VmAnswer) -> Self {
-        let ghz = f64::from(vm.cpunumber) * f64::from(vm.cpuspeed) / 1000.0;
-        let gib = f64::from(vm.memory) / 1024.0;
-        Self {
-            vm,
-            cputotal: format!("{} Ghz", decimal(ghz, 1)),
-            memorytotal: format!("{} GiB", decimal(gib, 2)),
-            usage: usage.map(UsageAnswer::new),
-            rates,
-        }
-    }
-}
-
-#[derive(Serialize)]
-struct UsageAnswer {
-    cpuused: String,
-    memorykbs: u64,
-    diskioread: u64,
-    diskiowrite: u64,
-    diskiopstotal: u64,
-    networkkbsread: u64,
-    networkread: String,
-    networkkbswrite: u64,
-    networkwrite: String,
-    diskkbsread: u64,
-    diskread: String,
-    diskkbswrite: u64,
-    diskwrite: String,
-}
-
-impl UsageAnswer {
-    fn new(usage: &Usage) -> Self {
-        let mib = |bytes: u64| format!("{} MiB", decimal(bytes as f64 / 1024.0 / 1024.0, 2));
-        Self {
-            cpuused: format!("{}%", decimal(usage.cpu_percent, 1)),
-            memorykbs: usage.memory_kib,
-            diskioread: usage.reads,
-            diskiowrite: usage.writes,
-            diskiopstotal: usage.reads.saturating_add(usage.writes),
-            networkkbsread: usage.received / 1024,
-            networkread: mib(usage.received),
-            networkkbswrite: usage.sent / 1024,
-            networkwrite: mib(usage.sent),
-            diskkbsread: usage.read / 1024,
-            diskread: mib(usage.read),
-            diskkbswrite: usage.written / 1024,
-            diskwrite: mib(usage.written),
-        }
+fn describe_usage(usage: &Usage) -> responses::VmUsage {
+    let mib = |bytes: u64| format!("{} MiB", decimal(bytes as f64 / 1024.0 / 1024.0, 2));
+    responses::VmUsage {
+        cpuused: format!("{}%", decimal(usage.cpu_percent, 1)),
+        memorykbs: usage.memory_kib,
+        diskioread: usage.reads,
+        diskiowrite: usage.writes,
+        diskiopstotal: usage.reads.saturating_add(usage.writes),
+        networkkbsread: usage.received / 1024,
+        networkread: mib(usage.received),
+        networkkbswrite: usage.sent / 1024,
+        networkwrite: mib(usage.sent),
+        diskkbsread: usage.read / 1024,
+        diskread: mib(usage.read),
+        diskkbswrite: usage.written / 1024,
+        diskwrite: mib(usage.written),
     }
 }

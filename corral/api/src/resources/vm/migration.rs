@@ -3,7 +3,7 @@
 use corral_model::{HostId, JobId, Role, Transaction, VmCommand, VmState, VolumeId, path};
 use corral_planner::StorageUsage;
 use corral_planner::controller::{check_migration_with_volumes, destinations, destinations_with_volumes};
-use serde::Serialize;
+use corral_responses as responses;
 use uuid::Uuid;
 
 use super::deploy::chosen_host;
@@ -12,10 +12,10 @@ use crate::change::Change;
 use crate::command::{Command, PAGE, Unsupported, flag, id, map};
 use crate::context::request::Request;
 use crate::context::volumes::{has_unfinished_job, has_volumes};
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{Row, filtered, to_rows};
-use crate::resources::host::HostAnswer;
 use crate::time::now_ms;
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -24,7 +24,8 @@ pub(crate) const COMMANDS: &[Command] = &[
         .asynchronous()
         .only_for(Role::Admin)
         .restricts(&[Unsupported(&["storageid"])])
-        .event("VM.MIGRATE", "VirtualMachine"),
+        .event("VM.MIGRATE", "VirtualMachine")
+        .returns::<responses::VirtualMachine>(),
     Command::change(
         "migrateVirtualMachineWithVolume",
         "Live-migrates a VM together with its local volumes, and optionally moves volumes to other pools",
@@ -33,7 +34,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     .takes(&[id("virtualmachineid").required(), id("hostid"), flag("autoselect"), map("migrateto")])
     .asynchronous()
     .only_for(Role::Admin)
-    .event("VM.MIGRATE", "VirtualMachine"),
+    .event("VM.MIGRATE", "VirtualMachine")
+    .returns::<responses::VirtualMachine>(),
     Command::read(
         "findHostsForMigration",
         "Lists the hosts other than a VM's current one, and whether the VM can migrate to each",
@@ -41,7 +43,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("virtualmachineid").required()])
     .shares(&[PAGE])
-    .only_for(Role::Admin),
+    .only_for(Role::Admin)
+    .returns::<responses::HostForMigration>(),
 ];
 
 fn destination(request: &Request<'_>) -> Result<Option<HostId>, ApiError> {
@@ -87,7 +90,7 @@ fn migrate_with_volumes(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: JobId = Uuid::new_v4().into();
     let transaction =
         Transaction::default().check(path::vm(zone, vm), known).create(job.znode(zone, id), &job);
-    Ok(Change { transaction, answer: Answer::named("jobid", &id) })
+    Ok(Change { transaction, answer: Answer::job(id) })
 }
 
 fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -109,24 +112,13 @@ pub(crate) fn other_hosts(request: &Request<'_>) -> Result<Vec<Row>, ApiError> {
     let suitable = search(world, &usage, vm);
     let rows = world.hosts.keys().filter(|host| place.host != Some(**host)).filter_map(|host| {
         let is_suitable = suitable.contains(host);
-        Some(DestinationAnswer {
-            host: HostAnswer::new(world, &usage, *host)?,
-            suitableformigration: is_suitable,
-            hasenoughcapacity: is_suitable,
-            requires_storage_motion: place.is_tied_to_host(),
-        })
+        let host = responses::Host {
+            suitableformigration: Some(is_suitable),
+            hasenoughcapacity: Some(is_suitable),
+            requires_storage_motion: Some(place.is_tied_to_host()),
+            ..describe::host(world, &usage, *host)?
+        };
+        Some(responses::HostForMigration { host })
     });
     Ok(to_rows(rows))
-}
-
-/// The API representation of a candidate host for a live migration, including whether the VM can migrate to
-/// it.
-#[derive(Serialize)]
-struct DestinationAnswer {
-    #[serde(flatten)]
-    host: HostAnswer,
-    suitableformigration: bool,
-    hasenoughcapacity: bool,
-    #[serde(rename = "requiresStorageMotion")]
-    requires_storage_motion: bool,
 }

@@ -1,6 +1,5 @@
-//! The API commands and responses for VMs.
+//! The API commands for VMs.
 
-mod answer;
 pub(super) mod console;
 mod deploy;
 pub(super) mod lifecycle;
@@ -10,5 +9,3 @@ pub(super) mod migration;
 pub(super) mod ssh_key;
 pub(super) mod update;
 pub(super) mod volumes;
-
-pub(super) use self::answer::VmAnswer;

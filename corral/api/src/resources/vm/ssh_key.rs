@@ -1,16 +1,16 @@
 //! The command that replaces the SSH keys of a VM.
 
-use super::VmAnswer;
+use corral_responses as responses;
+
 use super::deploy;
 use super::update::replace_stopped;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{Command, NO_PROJECT, OWNER, id, list, text};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-
-const NAME: &str = "resetSSHKeyForVirtualMachine";
 
 pub(crate) const COMMANDS: &[Command] =
     &[Command::change("resetSSHKeyForVirtualMachine", "Replaces the SSH keys of a stopped VM", reset)
@@ -18,7 +18,8 @@ pub(crate) const COMMANDS: &[Command] =
         .shares(&[OWNER])
         .asynchronous()
         .restricts(&[NO_PROJECT])
-        .event("VM.RESETSSHKEY", "VirtualMachine")];
+        .event("VM.RESETSSHKEY", "VirtualMachine")
+        .returns::<responses::VirtualMachine>()];
 
 fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = request.vm("id")?;
@@ -34,14 +35,12 @@ fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let names: Vec<_> = keys.iter().map(|key| key.name.as_str()).collect();
     let operation = Operation {
-        command: NAME,
-        event: "VM.RESETSSHKEY",
         resource: ("VirtualMachine", id.into()),
         owner: known.account,
         description: format!("reset the SSH keys of the VM {} to {}", known.name, names.join(", ")),
     };
     let mut vm = known.record.clone();
     vm.seed.reset_keys(keys);
-    let answer = Answer::named("virtualmachine", &VmAnswer::new(request.world, request.caller, id, &vm));
+    let answer = Answer::named("virtualmachine", &describe::vm(request.world, request.caller, id, &vm));
     operation.complete(request, replace_stopped(request, id, known, &vm)?, answer)
 }

@@ -4,16 +4,16 @@ use corral_model::{
     EventKind, OfferingId, Size, Transaction, Versioned, Vm, VmAllocation, VmId, VmState, path,
 };
 use corral_planner::controller::check_resize;
+use corral_responses as responses;
 
-use super::VmAnswer;
 use super::deploy;
 use crate::change::Change;
 use crate::command::{Command, Fixed, Ignored, Parameter, Unsupported, flag, id, list, text};
 use crate::context::request::Request;
 use crate::context::user_data;
+use crate::describe::{self, OS_TYPE};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::resources::catalog::OS_TYPE;
 use crate::resources::{recorded, security_group};
 use crate::time::now_ms;
 
@@ -47,7 +47,8 @@ pub(crate) const COMMANDS: &[Command] = &[
             Fixed(&["isdynamicallyscalable"], "false"),
             Ignored(&["cleanupdetails"]),
         ])
-        .event("VM.UPDATE", "VirtualMachine"),
+        .event("VM.UPDATE", "VirtualMachine")
+        .returns::<responses::VirtualMachine>(),
     Command::change(
         "changeServiceForVirtualMachine",
         "Changes the service offering of a stopped VM",
@@ -55,16 +56,19 @@ pub(crate) const COMMANDS: &[Command] = &[
     )
     .takes(&[id("id").required(), id("serviceofferingid").required()])
     .restricts(&[Unsupported(&["details", "maxiops", "miniops"]), Ignored(&["automigrate", "shrinkok"])])
-    .event("VM.UPGRADE", "VirtualMachine"),
+    .event("VM.UPGRADE", "VirtualMachine")
+    .returns::<responses::VirtualMachine>(),
     Command::change("scaleVirtualMachine", "Changes the service offering of a stopped VM", scale)
         .takes(&[id("id").required(), id("serviceofferingid").required()])
         .asynchronous()
         .restricts(&[Unsupported(&["details", "maxiops", "miniops"]), Ignored(&["automigrate", "shrinkok"])])
-        .event("VM.UPGRADE", "VirtualMachine"),
+        .event("VM.UPGRADE", "VirtualMachine")
+        .returns::<responses::VirtualMachine>(),
     Command::change("updateVMAffinityGroup", "Changes the affinity groups of a stopped VM", regroup)
         .takes(&[id("id").required(), list("affinitygroupids"), list("affinitygroupnames")])
         .asynchronous()
-        .event("VM.AG.UPDATE", "VirtualMachine"),
+        .event("VM.AG.UPDATE", "VirtualMachine")
+        .returns::<responses::VirtualMachine>(),
 ];
 
 const RECORDED: &[Parameter] = &[flag("deleteprotection")];
@@ -126,14 +130,14 @@ fn change_service(request: &Request<'_>) -> Result<Change, ApiError> {
 fn scale(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), vm) = (request.vm("id")?, resized(request)?);
     let transaction = replace_stopped(request, id, known, &vm)?;
-    Change::with_receipt(request, "scaleVirtualMachine", transaction, answer(request, id, &vm))
+    Change::with_receipt(request, transaction, answer(request, id, &vm))
 }
 
 fn regroup(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = request.vm("id")?;
     let vm = Vm { groups: deploy::groups(request, known.account)?, ..known.record.clone() };
     let transaction = replace_stopped(request, id, known, &vm)?;
-    Change::with_receipt(request, "updateVMAffinityGroup", transaction, answer(request, id, &vm))
+    Change::with_receipt(request, transaction, answer(request, id, &vm))
 }
 
 /// Returns the VM with the requested offering applied. The disk size does not change.
@@ -154,9 +158,10 @@ fn add_event(request: &Request<'_>, vm: &mut Vm, kind: EventKind, text: &str) {
 }
 
 fn answer(request: &Request<'_>, id: VmId, vm: &Vm) -> Answer {
+    let userdata = describe::user_data(request, vm);
     Answer::named(
         "virtualmachine",
-        &VmAnswer::new(request.world, request.caller, id, vm).with_user_data(request, vm),
+        &responses::VirtualMachine { userdata, ..describe::vm(request.world, request.caller, id, vm) },
     )
 }
 

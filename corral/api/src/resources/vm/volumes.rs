@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use corral_model::{Job, JobId, Transaction, Vm, VmId, VolumeCommand, World};
 use uuid::Uuid;
 
+use crate::command::Command;
 use crate::context::request::Request;
 use crate::context::volumes::size_mib;
 use crate::derived_id::derived_id;
@@ -17,6 +18,11 @@ use crate::resources::volume::{self, create};
 
 /// The maximum number of IDs in `volumeids`.
 const VOLUMES_MAX: usize = 32;
+
+// The commands under which the follow-up jobs and their events are recorded.
+const CREATE: &Command = Command::named(create::COMMANDS, "createVolume");
+const DETACH: &Command = Command::named(volume::change::COMMANDS, "detachVolume");
+const DESTROY: &Command = Command::named(volume::change::COMMANDS, "destroyVolume");
 
 fn follow_up_id(job: JobId, number: usize) -> JobId {
     derived_id(&format!("{job} {number}")).into()
@@ -45,7 +51,7 @@ pub(super) fn add_data_volume(
     };
     // The later time queues the volume's job behind the deployment.
     (spec.name, spec.created_ms) = (format!("DATA-{}", vm.name), vm.created_ms + 1);
-    Ok(create::add(request, follow_up_id(job, 0), "createVolume", spec, Some(id), transaction)?.transaction)
+    Ok(create::add(&CREATE.within(request), follow_up_id(job, 0), spec, Some(id), transaction)?.transaction)
 }
 
 /// Extends the transaction of `destroyVirtualMachine` with jobs that detach and destroy the volumes in
@@ -69,15 +75,13 @@ pub(super) fn destroy_data_volumes(
         view.check_unprotected()?;
         transaction = view.check_unchanged(request.zone()?.0, transaction);
         let steps = [
-            (VolumeCommand::Detach, volume::operation(&view, "detachVolume", "VOLUME.DETACH", "detaching")),
-            (
-                VolumeCommand::Destroy { expunge },
-                volume::operation(&view, "destroyVolume", "VOLUME.DESTROY", "destroying"),
-            ),
+            (DETACH, VolumeCommand::Detach, "detaching"),
+            (DESTROY, VolumeCommand::Destroy { expunge }, "destroying"),
         ];
-        for (step, (command, operation)) in steps.into_iter().enumerate() {
+        for (step, (recorded_as, command, doing)) in steps.into_iter().enumerate() {
             let record = request.new_job(view.volume.id, &command, created_ms + 1 + step as i64);
             let id = follow_up_id(job, 2 * index + step);
+            let (operation, request) = (volume::operation(&view, doing), &recorded_as.within(request));
             transaction =
                 operation.queue_job(request, id, &record, transaction, Answer::success())?.transaction;
         }

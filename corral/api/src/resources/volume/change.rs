@@ -2,9 +2,9 @@
 
 use corral_model::{MAX_DEVICE, Resource as _, Transaction, VolumeCommand, VolumeSpec, World, path};
 use corral_planner::Mib;
+use corral_responses as responses;
 use serde_json::Value;
 
-use super::answer::{self, VolumeAnswer};
 use super::create::check_same_account;
 use super::job::{operation, queue};
 use crate::auth::caller::Caller;
@@ -13,6 +13,7 @@ use crate::command::{Command, Fixed, HandlerFuture, Ignored, Unsupported, flag, 
 use crate::context::api::Api;
 use crate::context::request::Request;
 use crate::context::volumes::{VolumeRecord, VolumeView, size_mib};
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::parameters::Parameters;
@@ -22,23 +23,27 @@ pub(crate) const COMMANDS: &[Command] = &[
     Command::change("attachVolume", "Attaches a data volume to a running or stopped VM", attach)
         .takes(&[id("id").required(), id("virtualmachineid").required(), long("deviceid")])
         .asynchronous()
-        .event("VOLUME.ATTACH", "Volume"),
+        .event("VOLUME.ATTACH", "Volume")
+        .returns::<responses::Volume>(),
     Command::change("detachVolume", "Detaches a data volume from its VM", detach)
         .takes(&[id("id"), id("virtualmachineid"), long("deviceid")])
         .asynchronous()
-        .event("VOLUME.DETACH", "Volume"),
-    Command::change("resizeVolume", "Grows a volume", |request| resize(request, "resizeVolume"))
+        .event("VOLUME.DETACH", "Volume")
+        .returns::<responses::Volume>(),
+    Command::change("resizeVolume", "Grows a volume", |request| resize(request, "resizing"))
         .takes(&[id("id").required(), id("diskofferingid"), long("size")])
         .asynchronous()
         .restricts(&[Fixed(&["maxiops", "miniops"], "0"), Ignored(&["automigrate", "shrinkok"])])
-        .event("VOLUME.RESIZE", "Volume"),
+        .event("VOLUME.RESIZE", "Volume")
+        .returns::<responses::Volume>(),
     Command::change("changeOfferingForVolume", "Changes the disk offering of a data volume", |request| {
-        resize(request, "changeOfferingForVolume")
+        resize(request, "changing the disk offering of")
     })
     .takes(&[id("id").required(), id("diskofferingid").required(), long("size")])
     .asynchronous()
     .restricts(&[Fixed(&["maxiops", "miniops"], "0"), Ignored(&["automigrate", "shrinkok"])])
-    .event("VOLUME.CHANGE.DISK.OFFERING", "Volume"),
+    .event("VOLUME.CHANGE.DISK.OFFERING", "Volume")
+    .returns::<responses::Volume>(),
     Command::change("updateVolume", "Updates the name and delete protection of a volume", update)
         .takes(&[id("id").required(), text("name"), flag("deleteprotection")])
         .asynchronous()
@@ -46,21 +51,25 @@ pub(crate) const COMMANDS: &[Command] = &[
             Unsupported(&["chaininfo", "customid", "path", "state", "storageid"]),
             Fixed(&["displayvolume"], "true"),
         ])
-        .event("VOLUME.UPDATE", "Volume"),
+        .event("VOLUME.UPDATE", "Volume")
+        .returns::<responses::Volume>(),
     Command::change(
         "destroyVolume",
         "Destroys a detached volume; if the expunge parameter is true, the volume cannot be recovered",
-        |request| destroy(request, "destroyVolume", request.parameters.flag("expunge", false)),
+        |request| destroy(request, request.parameters.flag("expunge", false)),
     )
     .takes(&[id("id").required(), flag("expunge")])
     .asynchronous()
-    .event("VOLUME.DESTROY", "Volume"),
+    .event("VOLUME.DESTROY", "Volume")
+    .returns::<responses::Volume>(),
     Command::wait("recoverVolume", "Recovers a destroyed volume", recover)
         .takes(&[id("id").required()])
-        .event("VOLUME.RECOVER", "Volume"),
+        .event("VOLUME.RECOVER", "Volume")
+        .returns::<responses::Volume>(),
     Command::wait("deleteVolume", "Permanently deletes a detached volume", delete)
         .takes(&[id("id").required()])
-        .event("VOLUME.DELETE", "Volume"),
+        .event("VOLUME.DELETE", "Volume")
+        .returns::<responses::Success>(),
 ];
 
 fn attach(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -72,7 +81,7 @@ fn attach(request: &Request<'_>) -> Result<Change, ApiError> {
             "deviceid must be from 1 to {MAX_DEVICE}; device 0 is the root volume, which cannot be replaced"
         )));
     }
-    let mut operation = operation(&view, "attachVolume", "VOLUME.ATTACH", "attaching");
+    let mut operation = operation(&view, "attaching");
     operation.description = format!("{} to {}", operation.description, known.name);
     queue(request, &view, operation, &VolumeCommand::Attach { vm, device })
 }
@@ -98,17 +107,13 @@ fn detach(request: &Request<'_>) -> Result<Change, ApiError> {
         }
         _ => return Err(ApiError::parameter("pass either id, or both virtualmachineid and deviceid")),
     };
-    queue(
-        request,
-        &view,
-        operation(&view, "detachVolume", "VOLUME.DETACH", "detaching"),
-        &VolumeCommand::Detach,
-    )
+    queue(request, &view, operation(&view, "detaching"), &VolumeCommand::Detach)
 }
 
-fn resize(request: &Request<'_>, command: &'static str) -> Result<Change, ApiError> {
+fn resize(request: &Request<'_>, doing: &str) -> Result<Change, ApiError> {
     let (world, view) = (request.world, request.volume("id")?);
-    let (asked_mib, current_mib) = (size_mib(request.parameters, "size")?, answer::size_mib(world, &view));
+    let (asked_mib, current_mib) =
+        (size_mib(request.parameters, "size")?, describe::volume_size_mib(world, &view));
     let current_id = view.spec().and_then(|spec| spec.offering);
     let current = current_id.and_then(|id| world.disk_offerings.get(&id)).map(|offering| &offering.record);
     // Clients repeat the volume's own offering, which may have been deleted since.
@@ -143,11 +148,7 @@ fn resize(request: &Request<'_>, command: &'static str) -> Result<Change, ApiErr
             strict.name
         )));
     }
-    let operation = if command == "resizeVolume" {
-        operation(&view, command, "VOLUME.RESIZE", "resizing")
-    } else {
-        operation(&view, command, "VOLUME.CHANGE.DISK.OFFERING", "changing the disk offering of")
-    };
+    let operation = operation(&view, doing);
     queue(request, &view, operation, &VolumeCommand::Resize { size_mib, offering: new.map(|(id, _)| id) })
 }
 
@@ -164,7 +165,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let (view, (zone, _)) = (request.volume("id")?, request.zone()?);
     let (name, protect) =
         (request.parameters.text("name")?, request.parameters.maybe_flag("deleteprotection"));
-    let mut answer = VolumeAnswer::new(request.world, request.caller, &view, None);
+    let mut answer = describe::volume(request.world, request.caller, &view, None);
     answer.name = name.map_or(answer.name, Into::into);
     answer.deleteprotection = protect.unwrap_or(answer.deleteprotection);
     let transaction = match view.record {
@@ -181,22 +182,21 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
             Transaction::default().set(VolumeSpec::path(zone, view.volume.id), known, &spec)
         }
     };
-    let operation = operation(&view, "updateVolume", "VOLUME.UPDATE", "updating");
+    let operation = operation(&view, "updating");
     operation.complete(request, transaction, Answer::named("volume", &answer))
 }
 
-fn destroy(request: &Request<'_>, command: &'static str, expunge: bool) -> Result<Change, ApiError> {
+fn destroy(request: &Request<'_>, expunge: bool) -> Result<Change, ApiError> {
     let view = request.volume("id")?;
     view.check_unprotected()?;
-    let (event, doing) =
-        if expunge { ("VOLUME.DELETE", "deleting") } else { ("VOLUME.DESTROY", "destroying") };
-    queue(request, &view, operation(&view, command, event, doing), &VolumeCommand::Destroy { expunge })
+    let (request, doing) =
+        if expunge { (&request.with_event("VOLUME.DELETE"), "deleting") } else { (request, "destroying") };
+    queue(request, &view, operation(&view, doing), &VolumeCommand::Destroy { expunge })
 }
 
 fn delete<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
-        api.run_job(|world| destroy(&Request::new(api, world, caller, parameters), "deleteVolume", true))
-            .await?;
+        api.run_job(|world| destroy(&Request::new(api, world, caller, parameters), true)).await?;
         Ok(Answer::success())
     })
 }
@@ -206,12 +206,12 @@ fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
         let plan = |world: &World| {
             let request = &Request::new(api, world, caller, parameters);
             let view = request.volume("id")?;
-            let operation = operation(&view, "recoverVolume", "VOLUME.RECOVER", "recovering");
+            let operation = operation(&view, "recovering");
             queue(request, &view, operation, &VolumeCommand::Recover)
         };
         api.run_job(plan).await?;
         let world = &api.cache.world();
         let view = Request::new(api, world, caller, parameters).volume("id")?;
-        Ok(Answer::named("volume", &VolumeAnswer::new(world, caller, &view, None)))
+        Ok(Answer::named("volume", &describe::volume(world, caller, &view, None)))
     })
 }

@@ -6,15 +6,16 @@ use corral_model::{
     VolumeOrigin, VolumeSpec, path,
 };
 use corral_planner::controller::copies::check_snapshot_ready;
+use corral_responses as responses;
 use uuid::Uuid;
 
-use super::answer::VolumeAnswer;
 use super::job::operation;
 use crate::change::Change;
 use crate::command::{Command, Fixed, NO_PROJECT, OWNER, Unsupported, id, long, text};
 use crate::context::image_source::{image_format, image_url};
 use crate::context::request::Request;
 use crate::context::volumes::{VolumeView, size_mib};
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::parameters::checksum;
@@ -40,7 +41,8 @@ pub(crate) const COMMANDS: &[Command] = &[
             Fixed(&["maxiops", "miniops"], "0"),
             Fixed(&["displayvolume"], "true"),
         ])
-        .event("VOLUME.CREATE", "Volume"),
+        .event("VOLUME.CREATE", "Volume")
+        .returns::<responses::Volume>(),
     Command::change("uploadVolume", "Creates a data volume from the disk image at a URL", upload)
         .takes(&[
             text("name").required(),
@@ -53,7 +55,8 @@ pub(crate) const COMMANDS: &[Command] = &[
         .shares(&[OWNER])
         .asynchronous()
         .restricts(&[NO_PROJECT, Unsupported(&["imagestoreuuid"])])
-        .event("VOLUME.UPLOAD", "Volume"),
+        .event("VOLUME.UPLOAD", "Volume")
+        .returns::<responses::Volume>(),
 ];
 
 type ChosenOffering<'a> = Option<(DiskOfferingId, &'a DiskOffering)>;
@@ -148,7 +151,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         check_same_account(spec.account, vm.account)?;
         checks = checks.check_exists(path::vm(request.zone()?.0, id));
     }
-    add(request, Uuid::new_v4().into(), "createVolume", spec, vm.map(|(id, _)| id), checks)
+    add(request, Uuid::new_v4().into(), spec, vm.map(|(id, _)| id), checks)
 }
 
 /// Fails unless a volume and a VM have the same owner. This also applies to administrators.
@@ -181,14 +184,13 @@ fn upload(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     let mut spec = new_spec(request.owner()?, offering, VolumeOrigin::Upload(request.protect(upload)), 0);
     spec.name = parameters.required("name")?.into();
-    add(request, Uuid::new_v4().into(), "uploadVolume", spec, None, Transaction::default())
+    add(request, Uuid::new_v4().into(), spec, None, Transaction::default())
 }
 
 /// Extends `transaction` so that it creates a volume, and the job `job` that fills the volume.
 pub(crate) fn add(
     request: &Request<'_>,
     job: JobId,
-    command: &'static str,
     spec: VolumeSpec,
     attach_to: Option<VmId>,
     transaction: Transaction,
@@ -196,15 +198,13 @@ pub(crate) fn add(
     let (id, (zone, _)): (VolumeId, _) = (Uuid::new_v4().into(), request.zone()?);
     let transaction =
         transaction.check_exists(path::account(spec.account)).create(VolumeSpec::path(zone, id), &spec);
-    let (event, doing) = match spec.origin {
-        VolumeOrigin::Upload(_) => ("VOLUME.UPLOAD", "uploading"),
-        VolumeOrigin::Blank | VolumeOrigin::Snapshot(_) => ("VOLUME.CREATE", "creating"),
+    let doing = match spec.origin {
+        VolumeOrigin::Upload(_) => "uploading",
+        VolumeOrigin::Blank | VolumeOrigin::Snapshot(_) => "creating",
     };
     let record = request.new_job(id, &VolumeCommand::Create { attach_to }, spec.created_ms);
     let spec = Versioned::new(spec, 0);
     let view = VolumeView::of_new(id, &spec);
-    let result = Answer::named("volume", &VolumeAnswer::new(request.world, request.caller, &view, None));
-    Ok(operation(&view, command, event, doing)
-        .queue_job(request, job, &record, transaction, result)?
-        .with_id(id))
+    let result = Answer::named("volume", &describe::volume(request.world, request.caller, &view, None));
+    Ok(operation(&view, doing).queue_job(request, job, &record, transaction, result)?.with_id(id))
 }

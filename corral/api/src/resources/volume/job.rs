@@ -3,11 +3,11 @@
 use corral_model::{Transaction, VolumeCommand, World};
 use corral_planner::controller::{check_volume_command, copies};
 
-use super::answer::VolumeAnswer;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::context::request::Request;
 use crate::context::volumes::{VolumeView, has_unfinished_job};
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 
@@ -34,15 +34,8 @@ pub(crate) fn check(world: &World, view: &VolumeView<'_>, command: &VolumeComman
 }
 
 /// Describes a change to a volume for the event log. `doing` is a phrase such as "attaching".
-pub(crate) fn operation(
-    view: &VolumeView<'_>,
-    command: &'static str,
-    event: &'static str,
-    doing: &str,
-) -> Operation {
+pub(crate) fn operation(view: &VolumeView<'_>, doing: &str) -> Operation {
     Operation {
-        command,
-        event,
         resource: ("Volume", view.volume.api_id),
         owner: view.volume.account,
         description: format!("{doing} the volume {}", view.name()),
@@ -58,10 +51,10 @@ pub(super) fn queue(
 ) -> Result<Change, ApiError> {
     request.require_volumes("changes to volumes")?;
     check(request.world, view, command)?;
-    let mut result = VolumeAnswer::new(request.world, request.caller, view, None);
+    let mut result = describe::volume(request.world, request.caller, view, None);
     if matches!(command, VolumeCommand::Destroy { expunge: true }) {
         // Clients get this stored result, because the volume is gone when the job ends.
-        (result.state, result.destroyed) = ("Expunged", true);
+        (result.state, result.destroyed) = ("Expunged".into(), true);
     }
     let unchanged = view.check_unchanged(request.zone()?.0, Transaction::default());
     operation.queue(request, view.volume.id, command, unchanged, Answer::named("volume", &result))

@@ -2,12 +2,13 @@
 
 use corral_model::{HostId, Role, VmId, VolumeLocation};
 use corral_planner::controller::volume_obstacle;
+use corral_responses as responses;
 use uuid::Uuid;
 
-use super::answer::{VolumeAnswer, current_jobs, kind, state};
 use crate::command::{COUNT_ONLY, Command, OWNERS, PAGE, Parameter, flag, id, list, map, text};
 use crate::context::request::Request;
 use crate::context::volumes::{VolumeRecord, VolumeView, describe_location};
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{CommonFilter, Page, field_filter};
@@ -34,12 +35,15 @@ const FILTERS: &[Parameter] = &[
     map("tags"),
 ];
 
-pub(crate) const COMMANDS: &[Command] =
-    &[Command::read("listVolumes", "Lists volumes", volumes).takes(FILTERS).shares(&[OWNERS, PAGE])];
+pub(crate) const COMMANDS: &[Command] = &[Command::read("listVolumes", "Lists volumes", volumes)
+    .takes(FILTERS)
+    .shares(&[OWNERS, PAGE])
+    .returns::<responses::Volume>()];
 
 fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, caller, parameters) = (request.world, request.caller, request.parameters);
-    let (owners, tags, jobs) = (request.owners()?, TagFilter::new(parameters)?, current_jobs(world));
+    let (owners, tags, jobs) =
+        (request.owners()?, TagFilter::new(parameters)?, describe::current_volume_jobs(world));
     let common = CommonFilter::new(parameters)?.with_state(parameters.text("state")?);
     let in_zone = field_filter(parameters, "zoneid")?(world.zone().map(|(id, _)| id));
     let has_type = field_filter(parameters, "type")?;
@@ -65,9 +69,9 @@ fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
             && (area.is_whole_zone() || area.has_host(world, disk_host()))
             && owners.include(view.volume.account)
             && common.matches(view.volume.api_id, || {
-                (view.name(), state(world, view, job(view).map(|(_, job)| job)))
+                (view.name(), describe::volume_state(world, view, job(view).map(|(_, job)| job)))
             })
-            && has_type(Some(kind(view)))
+            && has_type(Some(describe::volume_type(view)))
             && has_service_offering(service_offering)
             && has_disk_offering(disk_offering)
             && tags.matches(view.notes())
@@ -79,7 +83,7 @@ fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
     views.sort_unstable_by_key(|view| (view.spec().map(|spec| spec.created_ms), view.volume.id));
     let explains = caller.role == Role::Admin && parameters.has("id");
     Ok(Page::from_parameters(parameters)?.render("volume", views, |view| {
-        let mut answer = VolumeAnswer::new(world, caller, &view, job(&view));
+        let mut answer = describe::volume(world, caller, &view, job(&view));
         if explains {
             answer.corralreason = volume_obstacle(world, view.volume.id);
         }

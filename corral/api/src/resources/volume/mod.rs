@@ -1,11 +1,9 @@
-//! The API commands and responses for volumes.
+//! The API commands for volumes.
 
-mod answer;
 pub(super) mod change;
 pub(super) mod create;
 mod job;
 pub(super) mod list;
 pub(super) mod transfer;
 
-pub(super) use self::answer::VolumeAnswer;
 pub(super) use self::job::{check, operation};

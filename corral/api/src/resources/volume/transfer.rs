@@ -1,10 +1,9 @@
 //! Commands that move a volume to another pool, choose its disk, or copy it for download.
 
-use corral_model::{
-    AccountId, Disk, DiskId, DownloadToken, JobId, Role, Transaction, VmState, VolumeCommand, ZoneId,
-};
+use corral_model::{Disk, DiskId, DownloadToken, JobId, Role, Transaction, VmState, VolumeCommand};
 use corral_planner::controller::conflicts;
-use serde::Serialize;
+use corral_responses as responses;
+use serde::Deserialize;
 use uuid::Uuid;
 
 use super::change::check_offering_applies;
@@ -27,7 +26,8 @@ pub(crate) const COMMANDS: &[Command] = &[
         ])
         .asynchronous()
         .only_for(Role::Admin)
-        .event("VOLUME.MIGRATE", "Volume"),
+        .event("VOLUME.MIGRATE", "Volume")
+        .returns::<responses::Volume>(),
     Command::change(
         "adoptVolumeDisk",
         "Makes an existing disk the disk of a volume, and deletes the volume's other disk",
@@ -40,7 +40,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     ])
     .asynchronous()
     .only_for(Role::Admin)
-    .event("VOLUME.ADOPT", "Volume"),
+    .event("VOLUME.ADOPT", "Volume")
+    .returns::<responses::Volume>(),
     Command::change(
         "extractVolume",
         "Copies a volume to a qcow2 file, and returns a URL to download it",
@@ -49,7 +50,8 @@ pub(crate) const COMMANDS: &[Command] = &[
     .takes(&[id("id").required(), text("mode").about("HTTP_DOWNLOAD").required(), id("zoneid").required()])
     .asynchronous()
     .restricts(&[Unsupported(&["url"]), Fixed(&["mode"], "HTTP_DOWNLOAD")])
-    .event("VOLUME.EXTRACT", "Volume"),
+    .event("VOLUME.EXTRACT", "Volume")
+    .returns::<responses::VolumeDownload>(),
 ];
 
 fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -70,7 +72,7 @@ fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
         disk_offering::check_allows(world, &offering.storage, to)?;
     }
     // The volume's owner reads the event and may not see hosts or pools, so the event does not name the destination.
-    let operation = operation(&view, "migrateVolume", "VOLUME.MIGRATE", "moving");
+    let operation = operation(&view, "moving");
     queue(request, &view, operation, &VolumeCommand::Move { to, offering: offering.map(|(id, _)| id) })
 }
 
@@ -84,7 +86,7 @@ fn adopt(request: &Request<'_>) -> Result<Change, ApiError> {
             ApiError::parameter(format_args!("the volume {} has no disk to replace", view.name()))
         })?,
     };
-    let operation = operation(&view, "adoptVolumeDisk", "VOLUME.ADOPT", "choosing the disk of");
+    let operation = operation(&view, "choosing the disk of");
     queue(request, &view, operation, &VolumeCommand::Adopt(Disk { id, location }))
 }
 
@@ -103,39 +105,20 @@ fn extract(request: &Request<'_>) -> Result<Change, ApiError> {
     let command = VolumeCommand::Extract { token: request.protect(token) };
     check(request.world, &view, &command)?;
     // Clients get this stored result once the download has expired.
-    let expired = ExtractAnswer {
-        id: view.volume.api_id,
+    let expired = responses::VolumeDownload {
+        id: view.volume.api_id.to_string(),
         name: view.name(),
-        accountid: view.volume.account,
-        mode: "HTTP_DOWNLOAD",
-        state: "DOWNLOAD_URL_NOT_CREATED",
-        zoneid: zone,
+        accountid: view.volume.account.to_string(),
+        mode: "HTTP_DOWNLOAD".into(),
+        state: "DOWNLOAD_URL_NOT_CREATED".into(),
+        zoneid: zone.to_string(),
         zonename: record.name.clone(),
+        url: None,
+        corralexpires: None,
     };
-    let operation = operation(&view, "extractVolume", "VOLUME.EXTRACT", "extracting");
+    let operation = operation(&view, "extracting");
     let unchanged = view.check_unchanged(zone, Transaction::default());
     operation.queue(request, view.volume.id, &command, unchanged, Answer::named("volume", &expired))
-}
-
-#[derive(Serialize)]
-struct ExtractAnswer {
-    id: Uuid,
-    name: String,
-    accountid: AccountId,
-    #[serde(rename = "extractMode")]
-    mode: &'static str,
-    state: &'static str,
-    zoneid: ZoneId,
-    zonename: String,
-}
-
-#[derive(Serialize)]
-struct DownloadAnswer<'a> {
-    #[serde(flatten)]
-    stored: &'a serde_json::Value,
-    state: &'static str,
-    url: String,
-    corralexpires: String,
 }
 
 /// Adds the download URL to the `stored` result of an `extractVolume` job.
@@ -145,11 +128,11 @@ pub(crate) fn download(request: &Request<'_>, job: JobId, stored: &serde_json::V
     let origin = request.parameters.origin();
     let keep_safe = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
     let file: String = extract.name.chars().map(keep_safe).take(100).collect();
-    let answer = DownloadAnswer {
-        stored: stored.get("volume").filter(|fields| fields.is_object())?,
-        state: "DOWNLOAD_URL_CREATED",
-        url: format!("{origin}/download/{job}/{}/{file}.qcow2", extract.token.expose()),
-        corralexpires: time(extract.expires_ms),
+    let answer = responses::VolumeDownload {
+        state: "DOWNLOAD_URL_CREATED".into(),
+        url: Some(format!("{origin}/download/{job}/{}/{file}.qcow2", extract.token.expose())),
+        corralexpires: Some(time(extract.expires_ms)),
+        ..Deserialize::deserialize(stored.get("volume")?).ok()?
     };
     Some(Answer::named("volume", &answer))
 }

@@ -1,0 +1,34 @@
+//! Builds the responses that several resources return or embed, such as a VM, a host or a list of tags.
+//!
+//! The modules under `resources` call these functions instead of importing each other. A response that only one
+//! resource returns is built in that resource's module.
+
+mod capacity;
+mod catalog;
+mod group;
+mod host;
+mod nic;
+mod owner;
+mod power;
+mod quota;
+mod recorded;
+mod tag;
+mod traffic;
+mod vm;
+mod volume;
+
+pub(crate) use self::capacity::{area_capacity, host_capacity, hosts_in, percent_used, storage_capacity};
+pub(crate) use self::catalog::{OS_NAME, OS_TYPE, PHYSICAL_NETWORK, RELEASE};
+pub(crate) use self::group::{affinity_group, security_group_summary};
+pub(crate) use self::host::{host, host_location, host_with_record, resource_state};
+pub(crate) use self::nic::nics;
+pub(crate) use self::owner::owner;
+pub(crate) use self::power::{BMC_DRIVER, HA_PROVIDER, host_ha, power_state_name, power_with_spec};
+pub(crate) use self::quota::quotas;
+pub(crate) use self::recorded::recorded;
+pub(crate) use self::tag::{rule_tags, rule_type, tags};
+pub(crate) use self::traffic::traffic;
+pub(crate) use self::vm::{find_vm, user_data, vm, vm_group_id, vm_in_state};
+pub(crate) use self::volume::{
+    current_volume_jobs, find_volume, volume, volume_size_mib, volume_state, volume_type,
+};

@@ -1,0 +1,31 @@
+//! The NICs of a VM.
+
+use corral_model::{VmAllocation, VmId, World};
+use corral_responses as responses;
+
+use crate::context::networks::NetworkView;
+
+/// Builds the API representation of each NIC in a VM's `allocation`. Skips NICs whose network is not in
+/// the cluster state.
+pub(crate) fn nics(world: &World, vm: VmId, allocation: &VmAllocation) -> Vec<responses::Nic> {
+    let nics = world.zone().into_iter().flat_map(|(zone, _)| allocation.allocated_nics(zone, vm));
+    let described = nics.enumerate().filter_map(|(index, nic)| {
+        let network = NetworkView::find(world, nic.network)?;
+        Some(responses::Nic {
+            id: nic.id.to_string(),
+            virtualmachineid: vm.to_string(),
+            networkid: network.id.to_string(),
+            networkname: network.name.into(),
+            ipaddress: nic.lease.0.to_string(),
+            netmask: network.range.netmask().to_string(),
+            gateway: network.router.to_string(),
+            macaddress: nic.lease.mac(),
+            isdefault: index == 0,
+            traffictype: "Guest".into(),
+            kind: if network.account.is_some() { "Isolated" } else { "Shared" }.into(),
+            deviceid: index.to_string(),
+            secondaryip: Vec::new(),
+        })
+    });
+    described.collect()
+}

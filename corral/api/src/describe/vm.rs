@@ -1,0 +1,114 @@
+//! The representation of a VM in API responses.
+
+use corral_model::{Role, Vm, VmAllocation, VmId, VmState, World};
+use corral_planner::controller::impairment;
+use corral_responses as responses;
+use uuid::Uuid;
+
+use super::catalog::{OS_NAME, OS_TYPE};
+use super::group::{affinity_group, security_groups_of};
+use super::nic::nics;
+use super::owner::owner;
+use super::recorded::recorded;
+use super::tag::tags;
+use crate::auth::caller::Caller;
+use crate::context::request::Request;
+use crate::derived_id::derived_id;
+use crate::output::host_names::hide_host_names;
+use crate::time::time;
+
+/// Returns the ID of the VM's `group`, which is the same for the account's VMs with that group name.
+pub(crate) fn vm_group_id(vm: &Vm) -> Option<Uuid> {
+    Some(derived_id(&format!("group {} of {}", vm.notes.group.as_ref()?, vm.account)))
+}
+
+/// Builds the API representation of the stored VM `id`. Returns `None` if there is no such VM.
+pub(crate) fn find_vm(world: &World, caller: Caller, id: VmId) -> Option<responses::VirtualMachine> {
+    Some(vm(world, caller, id, world.vms.spec(id)?))
+}
+
+/// Builds the API representation of a VM from the spec `vm`, which does not have to be in the cluster
+/// state yet.
+pub(crate) fn vm(world: &World, caller: Caller, id: VmId, vm: &Vm) -> responses::VirtualMachine {
+    let allocation = world.vms.status(id).map(|allocation| &allocation.record);
+    vm_in_state(world, caller, id, vm, allocation, VmState::of(world, id))
+}
+
+pub(crate) fn vm_in_state(
+    world: &World,
+    caller: Caller,
+    id: VmId,
+    vm: &Vm,
+    allocation: Option<&VmAllocation>,
+    state: VmState,
+) -> responses::VirtualMachine {
+    let zone = world.zone();
+    let is_on_host =
+        matches!(state, VmState::Running | VmState::Migrating | VmState::Starting | VmState::Stopping);
+    let is_admin = caller.role == Role::Admin;
+    let host = allocation.and_then(|allocation| allocation.host).filter(|_| is_on_host && is_admin);
+    let groups = vm.groups.iter().filter_map(|id| Some(affinity_group(world, *id, world.groups.get(id)?)));
+    let keys: Vec<_> = vm.seed.keys.iter().map(|key| key.name.as_str()).collect();
+    let remark = allocation.and_then(|allocation| allocation.remark.as_ref());
+    let remark = remark.map(|remark| hide_host_names(world, caller.role, remark));
+    // The allocation of an expunged VM comes from its job, so the NIC cannot be looked up in `world`.
+    let nics = allocation.map(|allocation| nics(world, id, allocation));
+    let impaired = impairment(world, id).filter(|_| matches!(state, VmState::Running | VmState::Migrating));
+    responses::VirtualMachine {
+        id: id.to_string(),
+        name: vm.name.clone(),
+        displayname: vm.display_name.clone(),
+        state: state.to_string(),
+        corralhealth: impaired.map(|(impairment, _)| impairment.name().into()),
+        corralreason: impaired.map(|(_, reason)| reason.into()),
+        created: time(vm.created_ms),
+        haenable: vm.restart,
+        zoneid: zone.map(|(id, _)| id.to_string()),
+        zonename: zone.map(|(_, zone)| zone.name.clone()),
+        hostid: host.map(|id| id.to_string()),
+        hostname: host.and_then(|host| Some(world.hosts.get(&host)?.host.as_ref()?.name.clone())),
+        templateid: vm.template.to_string(),
+        templatename: world.template_name(vm.template).map(Into::into),
+        templatedisplaytext: world.template_display_text(vm.template).map(Into::into),
+        serviceofferingid: vm.offering.to_string(),
+        serviceofferingname: world.offering_name(vm.offering).map(Into::into),
+        cpunumber: vm.size.cpus,
+        cpuspeed: vm.size.mhz,
+        memory: vm.size.memory_mib,
+        guestosid: OS_TYPE.into(),
+        ostypeid: OS_TYPE.into(),
+        osdisplayname: OS_NAME.into(),
+        hypervisor: "KVM".into(),
+        arch: "x86_64".into(),
+        rootdeviceid: 0,
+        rootdevicetype: "ROOT".into(),
+        ipaddress: allocation.map(|allocation| allocation.lease.0.to_string()),
+        instancename: is_admin.then(|| format!("corral-{id}")),
+        passwordenabled: false,
+        isdynamicallyscalable: false,
+        displayvm: true,
+        group: vm.notes.group.clone(),
+        groupid: vm_group_id(vm).map(|id| id.to_string()),
+        keypair: keys.first().map(|&name| name.into()),
+        keypairs: (!keys.is_empty()).then(|| keys.join(",")),
+        nic: nics.unwrap_or_default(),
+        securitygroup: security_groups_of(world, vm),
+        affinitygroup: groups.collect(),
+        tags: tags(world, vm.account, "UserVm", &id.to_string(), &vm.notes),
+        details: remark.map(|why| responses::VmDetails { why: Some(why), waits: None }),
+        boottype: if vm.uefi { "Uefi" } else { "Bios" }.into(),
+        bootmode: (!vm.uefi).then_some("legacy").map(Into::into),
+        deleteprotection: recorded(&vm.notes, "deleteprotection").unwrap_or(false),
+        owner: owner(world, vm.account),
+        diskofferingid: recorded(&vm.notes, "diskofferingid"),
+        diskofferingname: recorded(&vm.notes, "diskofferingname"),
+        userid: recorded(&vm.notes, "userid"),
+        late_details: None,
+        userdata: None,
+    }
+}
+
+/// Returns a VM's user data. Damaged user data is omitted, so that it does not make a whole list fail.
+pub(crate) fn user_data(request: &Request<'_>, vm: &Vm) -> Option<String> {
+    request.user_data(vm).unwrap_or_default()
+}

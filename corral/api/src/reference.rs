@@ -1,0 +1,125 @@
+//! Keeps the manual's list of API commands up to date.
+
+use std::collections::BTreeMap;
+
+use corral_model::Role;
+
+use crate::command::{Action, Command, Fixed, Ignored, OWNERS, PAGE, Parameter, Unsupported};
+use crate::dispatch::all_commands;
+
+const HEAD: &str = "# API commands
+
+This page is generated from the declarations of the commands. [CloudStack API](../api.md) explains their behaviour, and
+`corral api listApis name=COMMAND` lists a command's response fields.
+
+Each entry names the lowest role that may call the command, its event, and the type of its response in the crate `corral-responses`.
+Required parameters are **bold**. Omitting a parameter marked with † widens the change, so an empty value is refused.
+
+| Term | Meaning |
+|---|---|
+| paging | `keyword`, `page` and `pagesize` |
+| owner filters | `account`, `domainid`, `isrecursive`, `listall` and `projectid` |
+| Refused | A request that sets the parameter fails. |
+| Only `VALUE` | A request with any other value fails. |
+| Ignored | The parameter has no effect. |
+| Matches nothing | Any value gives an empty list. |
+
+## Commands
+";
+
+/// The groups of parameters that [`HEAD`] explains.
+const GROUPS: [(&str, &[Parameter]); 2] = [("owner filters", OWNERS), ("paging", PAGE)];
+
+fn code_list<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    names.into_iter().map(|name| format!("`{name}`")).collect::<Vec<_>>().join(", ")
+}
+
+fn entry(command: &Command) -> String {
+    let role = match command.role {
+        Role::User => "User",
+        Role::DomainAdmin => "Domain administrator",
+        Role::Admin => "Root administrator",
+    };
+    let timing = if command.is_async { ", asynchronous" } else { "" };
+    let event = if command.is_reading { String::new() } else { format!(", event `{}`", command.event.name) };
+    let response = command.response.unwrap().name();
+    let mut lines = vec![format!("{role}{timing}{event}, returns `{response}`"), parameters(command)];
+    lines.extend(restrictions(command));
+    let lines: String =
+        lines.iter().filter(|line| !line.is_empty()).map(|line| format!("- {line}\n")).collect();
+    format!("\n### {}\n\n{}.\n\n{lines}", command.name, command.description)
+}
+
+fn parameters(command: &Command) -> String {
+    let mut own: Vec<_> = command.all_parameters().filter(|it| !it.matches_nothing()).collect();
+    let mut groups = Vec::new();
+    for (name, members) in GROUPS {
+        let is_member = |parameter: &Parameter| members.iter().any(|it| it.name == parameter.name);
+        if own.iter().filter(|it| is_member(it)).count() == members.len() {
+            own.retain(|it| !is_member(it));
+            groups.push(name.to_owned());
+        }
+    }
+    let own = own.into_iter().map(|parameter| {
+        let bold = if parameter.is_required { "**" } else { "" };
+        format!("{bold}`{}`{bold}{}", parameter.name, if parameter.is_narrowing { "†" } else { "" })
+    });
+    own.chain(groups).collect::<Vec<_>>().join(", ")
+}
+
+fn restrictions(command: &Command) -> impl Iterator<Item = String> {
+    let mut names: BTreeMap<String, Vec<&str>> = BTreeMap::new();
+    for restriction in command.restrictions {
+        let treatment = match restriction {
+            Unsupported(_) => "Refused".into(),
+            Fixed(_, value) => format!("Only `{value}`"),
+            Ignored(_) => "Ignored".into(),
+        };
+        names.entry(treatment).or_default().extend(restriction.names());
+    }
+    for parameter in command.all_parameters().filter(|it| it.matches_nothing()) {
+        names.entry("Matches nothing".into()).or_default().push(parameter.name);
+    }
+    names.into_iter().map(|(treatment, names)| format!("{treatment}: {}", code_list(names)))
+}
+
+/// Returns a table with each description once. Only the less common meanings of a name list their commands.
+fn descriptions(commands: &[&Command]) -> String {
+    let mut meanings: BTreeMap<&str, BTreeMap<&str, Vec<&str>>> = BTreeMap::new();
+    for command in commands {
+        for parameter in command.all_parameters().filter(|it| !it.matches_nothing()) {
+            let of_name = meanings.entry(parameter.name).or_default();
+            of_name.entry(parameter.description().unwrap()).or_default().push(command.name);
+        }
+    }
+    let mut table = String::from("\n## Parameters\n\n| Parameter | Meaning |\n|---|---|\n");
+    for (name, meanings) in meanings {
+        let mut meanings: Vec<_> = meanings.into_iter().collect();
+        meanings.sort_by_key(|(_, commands)| std::cmp::Reverse(commands.len()));
+        table += &format!("| `{name}` | {} |\n", meanings[0].0);
+        for (meaning, commands) in meanings.into_iter().skip(1) {
+            table += &format!("| `{name}` in {} | {meaning} |\n", code_list(commands));
+        }
+    }
+    table
+}
+
+#[test]
+fn api_commands_page_is_up_to_date() {
+    let mut all: Vec<_> = all_commands().collect();
+    all.sort_by_key(|command| command.name.to_lowercase());
+    let (empty, commands): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|command| matches!(command.action, Action::EmptyList));
+    let page = format!(
+        "{HEAD}{}\n## Empty lists\n\nCorral has no resources of these kinds: {}.\n{}",
+        commands.iter().copied().map(entry).collect::<String>(),
+        code_list(empty.iter().map(|command| command.name)),
+        descriptions(&commands),
+    );
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/corral/reference/api-commands.md");
+    if std::env::var_os("ZABRA_REWRITE_DOCS").is_some() {
+        std::fs::write(path, &page).unwrap();
+    }
+    let found = std::fs::read_to_string(path).unwrap();
+    assert!(found == page, "{path} is out of date; run this test with ZABRA_REWRITE_DOCS=1");
+}

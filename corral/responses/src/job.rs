@@ -1,0 +1,77 @@
+//! Asynchronous jobs, and the responses that describe no resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// The immediate response to an asynchronous command. `queryAsyncJobResult` returns the [`Job`].
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct QueuedJob {
+    pub jobid: String,
+    /// The ID of the resource that the job creates.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+}
+
+/// A job, with its result once it has ended.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Job {
+    pub jobid: String,
+    /// The job's status code: 0 while it is running, 1 if it succeeded and 2 if it failed.
+    pub jobstatus: u8,
+    /// The progress of a running job in percent.
+    pub jobprocstatus: u8,
+    pub jobresultcode: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jobresulttype: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jobresult: Option<JobResult>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cmd: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jobinstancetype: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jobinstanceid: Option<String>,
+    pub accountid: String,
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub created: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub completed: Option<String>,
+}
+
+/// The result of a job that has ended.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged)]
+pub enum JobResult {
+    /// The job failed.
+    Failed { errorcode: u16, errortext: String },
+    /// The command's response: either a [`Success`], or an object whose only member is the resource, such as
+    /// `{"volume": {...}}`.
+    Succeeded(Value),
+}
+
+/// The response to a command that returns no resource.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Success {
+    pub success: bool,
+}
+
+/// The row of a list that is always empty, because Corral has no resources of its kind.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Nothing {}
+
+/// The response to a command that failed. `errorcode` is also the HTTP status.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ErrorResponse {
+    #[serde(rename = "uuidList")]
+    pub uuid_list: Vec<Value>,
+    pub errorcode: u16,
+    pub cserrorcode: u16,
+    pub errortext: String,
+}

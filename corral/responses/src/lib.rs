@@ -1,0 +1,113 @@
+//! The responses of Corral's CloudStack API, as types that the server and its clients share. This crate does no I/O.
+//!
+//! A type describes one resource: a row of a list, or the object that a command or its job returns. Fields have
+//! CloudStack's names, and clients receive them in declaration order. Unknown values are omitted, because clients would
+//! treat a `null` as a real value. IDs and addresses are strings, and times look like `2026-01-31T12:00:00+0000`. A field
+//! whose name begins with `corral` is an extension to CloudStack's response.
+//!
+//! Deserialization ignores unknown fields and uses defaults for missing ones, so a client also reads the responses of
+//! older and newer servers.
+//!
+//! `listApis` derives each field's type from the JSON schema. The schema keyword `cloudstackType` overrides it.
+
+#![allow(missing_docs, reason = "CloudStack defines the fields, so only deviations and units have comments")]
+
+mod address;
+mod alert;
+mod balancer;
+mod discovery;
+mod event;
+mod field_group;
+mod host;
+mod identity;
+mod job;
+mod metrics;
+mod network;
+mod offering;
+mod quota;
+mod rebalance;
+mod rule;
+mod setting;
+mod snapshot;
+mod storage;
+mod tag;
+mod template;
+mod topology;
+mod usage_history;
+mod vm;
+
+pub use address::{AddressAssociation, PublicAddress, PublicRange, StaticNat};
+pub use alert::{Alert, AlertDelivery, AlertWebhook};
+pub use balancer::{
+    HealthCheckPolicies, HealthCheckPolicy, LoadBalancer, LoadBalancerMember, LoadBalancerMemberAddresses,
+};
+pub use discovery::{ApiCommand, ApiField, ApiParameter, Capabilities, Hypervisor, OsType};
+pub use event::{Event, EventType};
+pub use host::{
+    Bmc, Host, HostForMigration, HostHa, HostHaProvider, HostLocation, ManagementServer, OutOfBandManagement,
+};
+pub use identity::{Account, Domain, Login, Owner, Role, SshKeyPair, User, UserKeys};
+pub use job::{ErrorResponse, Job, JobResult, Nothing, QueuedJob, Success};
+pub use metrics::{
+    ClusterMetrics, GroupUsage, HostMetrics, ManagementServerLoad, ManagementServerMetrics,
+    StoragePoolMetrics, VirtualMachineMetrics, VmUsage, VolumeMetrics, ZoneMetrics,
+};
+pub use network::{
+    Network, NetworkOffering, NetworkService, NetworkServiceProvider, Nic, Overlay, PhysicalNetwork, Router,
+    RouterHost,
+};
+pub use offering::{DiskOffering, ServiceOffering};
+pub use quota::{QuotaScope, Quotas, ResourceCount, ResourceLimit};
+pub use rebalance::{HostLoad, RebalancePlan, RebalanceStep};
+pub use rule::{
+    FirewallRule, PortForwardingRule, SecurityGroup, SecurityGroupRule, SecurityGroupSummary, Traffic,
+};
+pub use setting::{Setting, SettingChange};
+pub use snapshot::{Snapshot, SnapshotPolicy, VmSnapshot, ZoneSummary};
+pub use storage::{
+    StoragePool, StoragePoolForMigration, StorageProvider, Volume, VolumeAttachment, VolumeDisk,
+    VolumeDownload, VolumeJob,
+};
+pub use tag::Tag;
+pub use template::Template;
+pub use topology::{Capacity, Cluster, Pod, Zone, ZoneCapacity};
+pub use usage_history::{HostUsageHistory, UsageSample, VmUsageHistory, VmUsageSample};
+pub use vm::{
+    AffinityGroup, AffinityGroupType, ConsoleEndpoint, ConsoleWebSocket, UserData, VirtualMachine, VmDetails,
+};
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn missing_and_unknown_fields_are_accepted() {
+        let vm: VirtualMachine =
+            from_value(json!({ "name": "web", "future": [1], "nic": [{ "id": "a" }] })).unwrap();
+        assert_eq!((&*vm.name, vm.cpunumber, &*vm.nic[0].id), ("web", 0, "a"));
+    }
+
+    #[test]
+    fn group_of_fields_is_present_only_if_the_response_has_one_of_them() {
+        let volume: Volume = from_value(json!({ "name": "a", "vmname": "web" })).unwrap();
+        assert_eq!(volume.attachment.unwrap().vmname, "web");
+        assert_eq!((volume.owner, volume.disk, volume.job), (None, None, None));
+    }
+
+    #[test]
+    fn details_of_a_vm_are_read_from_either_position() {
+        let details = Some(VmDetails { why: None, waits: Some("no host has room".into()) });
+        let sent = json!(VirtualMachine { late_details: details.clone(), ..VirtualMachine::default() });
+        assert_eq!(from_value::<VirtualMachine>(sent).unwrap().details, details);
+    }
+
+    #[test]
+    fn job_result_is_a_failure_only_if_it_has_an_error() {
+        let result = |result| from_value::<Job>(json!({ "jobresult": result })).unwrap().jobresult.unwrap();
+        let failure = JobResult::Failed { errorcode: 533, errortext: "no room".into() };
+        assert_eq!(result(json!({ "errorcode": 533, "errortext": "no room" })), failure);
+        assert_eq!(result(json!({ "success": true })), JobResult::Succeeded(json!({ "success": true })));
+    }
+}

@@ -1,0 +1,74 @@
+//! The sizes of VMs and volumes.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A size of VMs. `memory` is in MiB and `rootdisksize` in GiB.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ServiceOffering {
+    pub id: String,
+    pub name: String,
+    pub displaytext: String,
+    pub cpunumber: u32,
+    pub cpuspeed: u32,
+    pub memory: u32,
+    pub offerha: bool,
+    pub rootdisksize: u64,
+    pub iscustomized: bool,
+    pub issystem: bool,
+    pub defaultuse: bool,
+    pub storagetype: String,
+    pub provisioningtype: String,
+    pub state: String,
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub created: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hosttags: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storagetags: Option<String>,
+    pub limitcpuuse: bool,
+    pub isvolatile: bool,
+    pub encryptroot: bool,
+    #[serde(rename = "cacheMode", skip_serializing_if = "Option::is_none")]
+    pub cache_mode: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub diskofferingstrictness: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dynamicscalingenabled: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hypervisorsnapshotreserve: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purgeresources: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sortkey: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zoneid: Option<String>,
+}
+
+/// A size of data volumes. `disksize` is in GiB.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct DiskOffering {
+    pub id: String,
+    pub name: String,
+    pub displaytext: String,
+    pub disksize: u64,
+    pub iscustomized: bool,
+    pub storagetype: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tags: Option<String>,
+    pub provisioningtype: String,
+    pub disksizestrictness: bool,
+    pub displayoffering: bool,
+    pub encrypt: bool,
+    pub state: String,
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub created: String,
+    #[serde(rename = "cacheMode", skip_serializing_if = "Option::is_none")]
+    pub cache_mode: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hypervisorsnapshotreserve: Option<i32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub sortkey: Option<i32>,
+}

@@ -1,0 +1,104 @@
+//! Snapshots of volumes and VMs, and their schedules.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::field_group::group;
+use crate::identity::Owner;
+use crate::tag::Tag;
+
+/// A snapshot of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Snapshot {
+    pub id: String,
+    pub name: String,
+    pub state: String,
+    /// The state, or the reason why the snapshot failed.
+    pub status: String,
+    pub snapshottype: String,
+    pub intervaltype: String,
+    pub volumeid: String,
+    pub volumename: String,
+    pub volumetype: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub virtualsize: Option<u64>,
+    pub revertable: bool,
+    pub locationtype: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub datastoreid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub datastorename: Option<String>,
+    pub ostypeid: String,
+    pub osdisplayname: String,
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub created: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zoneid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zonename: Option<String>,
+    pub tags: Vec<Tag>,
+    #[serde(flatten, deserialize_with = "group")]
+    pub owner: Option<Owner>,
+}
+
+/// A schedule for the snapshots of a volume.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct SnapshotPolicy {
+    pub id: String,
+    pub volumeid: String,
+    pub volumename: String,
+    pub intervaltype: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<String>,
+    pub maxsnaps: u32,
+    pub timezone: String,
+    pub fordisplay: bool,
+    /// Present only if the policy was created with `zoneids`. Terraform replaces a policy whose zones differ from
+    /// the requested ones.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<Vec<ZoneSummary>>,
+    /// The time of the next snapshot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralnext: Option<String>,
+    pub tags: Vec<Tag>,
+}
+
+/// The zone of a snapshot policy.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ZoneSummary {
+    pub id: String,
+    pub name: String,
+}
+
+/// A snapshot of all of a VM's volumes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct VmSnapshot {
+    pub id: String,
+    pub name: String,
+    pub displayname: String,
+    pub description: String,
+    pub state: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralreason: Option<String>,
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// Always false, because VM snapshots are independent of each other and of the VM's current disks.
+    pub current: bool,
+    pub virtualmachineid: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub virtualmachinename: Option<String>,
+    pub hypervisor: String,
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub created: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zoneid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zonename: Option<String>,
+    pub tags: Vec<Tag>,
+    #[serde(flatten, deserialize_with = "group")]
+    pub owner: Option<Owner>,
+}

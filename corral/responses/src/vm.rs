@@ -1,0 +1,166 @@
+//! VMs, their consoles and their affinity groups.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::field_group::group;
+use crate::identity::Owner;
+use crate::network::Nic;
+use crate::rule::SecurityGroupSummary;
+use crate::tag::Tag;
+
+/// A VM. Only root administrators see its host and its libvirt name.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct VirtualMachine {
+    pub id: String,
+    pub name: String,
+    pub displayname: String,
+    pub state: String,
+    /// The way in which a VM in the state `Running` or `Migrating` does not work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralhealth: Option<String>,
+    /// The reason for `corralhealth`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralreason: Option<String>,
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub created: String,
+    pub haenable: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zoneid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zonename: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hostid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
+    pub templateid: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub templatename: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub templatedisplaytext: Option<String>,
+    pub serviceofferingid: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub serviceofferingname: Option<String>,
+    pub cpunumber: u32,
+    pub cpuspeed: u32,
+    pub memory: u32,
+    pub guestosid: String,
+    pub ostypeid: String,
+    pub osdisplayname: String,
+    pub hypervisor: String,
+    pub arch: String,
+    pub rootdeviceid: u8,
+    pub rootdevicetype: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ipaddress: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instancename: Option<String>,
+    pub passwordenabled: bool,
+    pub isdynamicallyscalable: bool,
+    pub displayvm: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub group: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub groupid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keypair: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keypairs: Option<String>,
+    pub nic: Vec<Nic>,
+    pub securitygroup: Vec<SecurityGroupSummary>,
+    pub affinitygroup: Vec<AffinityGroup>,
+    pub tags: Vec<Tag>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub details: Option<VmDetails>,
+    pub boottype: String,
+    /// Omitted for UEFI, which has only one mode. Terraform would otherwise replace a VM whose configuration
+    /// does not spell `boot_mode` exactly as the response does.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bootmode: Option<String>,
+    pub deleteprotection: bool,
+    #[serde(flatten, deserialize_with = "group")]
+    pub owner: Option<Owner>,
+    /// The disk offering of the data volume with which the VM was deployed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub diskofferingid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub diskofferingname: Option<String>,
+    /// The user who deployed the VM.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub userid: Option<String>,
+    /// For the server only: `details` that have no `why` are sent at this position. Clients read them from `details`.
+    #[serde(rename = "details", skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub late_details: Option<VmDetails>,
+    /// The cloud-init user data in base64. Only some commands return it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub userdata: Option<String>,
+}
+
+/// The explanations of a VM's state.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct VmDetails {
+    /// The reason why the VM is in its current state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
+    /// The reason why the current job cannot proceed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits: Option<String>,
+}
+
+/// A VM's cloud-init user data, in base64.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct UserData {
+    pub virtualmachineid: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub userdata: Option<String>,
+}
+
+/// A ticket for a VM's console. If `success` is false, `details` has the reason.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ConsoleEndpoint {
+    pub success: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub details: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub url: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("cloudstackType" = "map"))]
+    pub websocket: Option<ConsoleWebSocket>,
+}
+
+/// The parts of a console's URL.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ConsoleWebSocket {
+    pub token: String,
+    pub host: String,
+    pub port: String,
+    pub path: String,
+}
+
+/// A set of VMs that run on the same host, or on different hosts.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct AffinityGroup {
+    pub id: String,
+    pub name: String,
+    pub description: String,
+    #[serde(rename = "type")]
+    pub kind: String,
+    #[serde(rename = "virtualmachineIds")]
+    pub virtualmachine_ids: Vec<String>,
+    #[serde(flatten, deserialize_with = "group")]
+    pub owner: Option<Owner>,
+}
+
+/// A placement rule for affinity groups.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct AffinityGroupType {
+    #[serde(rename = "type")]
+    pub kind: String,
+}
