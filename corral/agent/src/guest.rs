@@ -1,12 +1,15 @@
 //! Types that describe a running VM. They are shared by the agent's compute, storage and network code.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use corral_model::{
-    AttachedDisk, CephAccess, DiskId, Epoch, GuestHardware, Instance, Lease, NetworkId, NicId, PoolId, Size,
-    TemplateId, VmId,
+    AttachedDisk, CephAccess, DiskId, Epoch, GuestHardware, Instance, Lease, NetworkId, NicId, PoolId,
+    Secret, Seed, Size, TemplateId, VmId,
 };
 use serde::{Deserialize, Serialize};
 
@@ -39,6 +42,18 @@ impl GuestSpec {
     pub(crate) fn uses_ceph(&self) -> bool {
         self.disks.iter().any(GuestDisk::is_on_ceph)
     }
+}
+
+/// Decodes a VM's user data, which must have been opened. A VM without user data has no bytes.
+pub(crate) fn user_data(seed: &Seed) -> io::Result<Vec<u8>> {
+    let decoded = STANDARD.decode(seed.user_data.as_ref().map_or("", Secret::as_stored));
+    decoded.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}
+
+/// Returns a VM's SSH keys, without the characters that any reader of `authorized_keys` could treat as a line break.
+pub(crate) fn authorized_keys(seed: &Seed) -> Vec<String> {
+    let is_break = |character: char| character.is_control() || matches!(character, '\u{2028}' | '\u{2029}');
+    seed.keys.iter().map(|key| key.public_key.trim().replace(is_break, " ")).collect()
 }
 
 /// The prefix of every tap device name that [`tap_name`] returns.

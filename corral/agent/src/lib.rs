@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | `compute` | VMs and live migrations | libvirt, or a simulated hypervisor |
 //! | `storage` | volumes, seed disks, serial logs and [`Images`] | qcow2 files ([`Disks`]) |
-//! | `network` | networks, gateways, DHCP and DNS | the kernel and a libvirt network, or none for simulated VMs |
+//! | `network` | networks, gateways, DHCP, DNS and metadata | the kernel and a libvirt network, or none for simulated VMs |
 //!
 //! [`PoolAgent::run`] is the same loop for a storage pool, whose volumes VMs reach through [`Exports`].
 //!
@@ -50,7 +50,7 @@ pub use fuzz::{fuzz_domain_xml, fuzz_nbd, fuzz_network_output};
 pub use monitor::{GuestSource, Monitor};
 pub use network::{
     BalancerStatistics, ConnectionCounters, MemberStatistics, NetworkTask, Tunnel, block_guest_access,
-    detect_network_facts, remove_unused_network,
+    detect_network_facts, remove_unused_network, run_socket_helper,
 };
 pub use presence::Presence;
 pub use storage::{Disks, Exports, ExtractReader, Images, PoolAgent, PoolSetup, StorageTasks};

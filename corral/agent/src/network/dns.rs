@@ -8,6 +8,7 @@ use corral_model::{HostPlan, Lease, VmEntry, ZoneId, path};
 use corral_store::Store;
 
 use super::driver::NetworkDriver;
+use super::names::METADATA_NAME;
 use crate::error::Error;
 use crate::guest::GuestSpec;
 
@@ -21,7 +22,19 @@ pub(super) async fn publish(
     plan: &HostPlan,
 ) -> Result<(), Error> {
     let (name, mut is_given) = (guest.name.to_ascii_lowercase(), false);
-    for (lease, known) in dns.names(network).await? {
+    let mut names = dns.names(network).await?;
+    if !names.contains(&(dns.router(), METADATA_NAME.into())) {
+        for (lease, known) in names.iter().filter(|(_, known)| known == METADATA_NAME) {
+            dns.change_name(network, NetworkChange::RemoveDnsHost, *lease, known).await?;
+        }
+        names.retain(|(_, known)| known != METADATA_NAME);
+        dns.change_name(network, NetworkChange::AddDnsHost, dns.router(), METADATA_NAME).await?;
+    }
+    // A VM with the metadata service's name could send user data to the VMs of other accounts.
+    if name == METADATA_NAME {
+        return Ok(());
+    }
+    for (lease, known) in names {
         let is_valid = match (lease == guest.lease, known == name) {
             (false, false) => continue,
             (true, is_current) => is_current,

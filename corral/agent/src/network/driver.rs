@@ -40,6 +40,10 @@ impl NetworkDriver {
         self.has_dns
     }
 
+    pub(super) const fn router(&self) -> Lease {
+        Lease(self.spec.router)
+    }
+
     /// Returns the zone's libvirt network, creating it if it is missing. An unused network left by another
     /// cloud is replaced. `has_guests` says whether VMs of this zone run on the host.
     pub(crate) async fn ensure_network(&self, has_guests: bool) -> Result<Network, Error> {

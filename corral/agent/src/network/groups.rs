@@ -26,6 +26,9 @@ const GRACE_SECONDS: u32 = 600;
 const TO_MIGRATED: u8 = 1;
 const FROM_MIGRATED: u8 = 2;
 
+/// The packet mark that exempts a request to the metadata service from the sender's security groups.
+pub(super) const TO_METADATA: u8 = 4;
+
 /// The security groups of this host's NICs, in three parts that change at different times.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Groups {
@@ -160,7 +163,7 @@ pub(super) fn grace(lease: Lease) -> String {
     format!("add {element} }}\ndelete {element} }}\nadd {element} timeout {GRACE_SECONDS}s }}\n")
 }
 
-/// Returns the rules that accept established connections, DHCP and DNS before any security group is checked.
+/// Returns the rules that accept established connections, DHCP, DNS and metadata before any group is checked.
 /// A SYN packet is always checked against the groups, because after a migration a single ACK is enough to
 /// make a connection count as established.
 fn preamble(layout: &Layout) -> String {
@@ -174,6 +177,7 @@ fn preamble(layout: &Layout) -> String {
     rules.push(format!("inbound ip saddr {router} udp sport 67 udp dport 68"));
     rules.push(format!("outbound ip daddr {{ {router}, 255.255.255.255 }} udp dport 67"));
     rules.push(format!("outbound ip daddr {router} meta l4proto {{ tcp, udp }} th dport 53"));
+    rules.push(format!("outbound meta mark & {TO_METADATA} == {TO_METADATA}"));
     rules.iter().map(|rule| format!("add rule {TABLE} {rule} accept\n")).collect()
 }
 

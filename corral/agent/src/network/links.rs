@@ -16,6 +16,7 @@ use crate::guest::{TAP_PREFIX, tap_name};
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct Link {
+    pub(super) ifindex: u32,
     pub(super) ifname: String,
     pub(super) master: Option<String>,
     pub(super) mtu: u32,

@@ -10,7 +10,7 @@
 //! | `data_plane`, `segment`, `program` | Run those commands in a safe order |
 //!
 //! Independently of all these, `tunnel` encrypts the traffic between hosts, and `nat` and `uplink` watch the host's
-//! connections to the outside.
+//! connections to the outside. `metadata` serves guests their own data.
 
 mod data_plane;
 mod devices;
@@ -29,11 +29,13 @@ mod host_address;
 mod layout;
 mod links;
 mod mac;
+mod metadata;
 mod names;
 mod nat;
 pub(crate) mod program;
 mod segment;
 mod shared_dns;
+mod socket;
 mod task;
 #[cfg(test)]
 mod tests;
@@ -50,6 +52,7 @@ pub use self::facts::detect_network_facts;
 pub use self::firewall::block_guest_access;
 pub use self::gateway::statistics::{BalancerStatistics, ConnectionCounters, MemberStatistics};
 pub(crate) use self::names::VXLAN_PORT;
+pub use self::socket::run_socket_helper;
 pub use self::task::NetworkTask;
 pub(crate) use self::task::{Backend, NetworkHandle, NetworkSetup};
 pub use self::tunnel::Tunnel;

@@ -1,4 +1,4 @@
-//! The names of the namespaces and devices that Corral creates, and the UDP ports that it uses.
+//! The names of the namespaces and devices that Corral creates, and the ports that it uses.
 
 use corral_model::{HostId, Lease, NetworkId};
 
@@ -9,6 +9,19 @@ pub(crate) const VXLAN_PORT: u16 = 8096;
 
 /// The UDP port of WireGuard.
 pub(super) const TUNNEL_PORT: u16 = 8097;
+
+/// The TCP port of a network's router on which guests expect the metadata service.
+pub(super) const METADATA_PORT: u16 = 80;
+
+/// The TCP port of a network's router on which guests expect CloudStack's password server.
+pub(super) const PASSWORD_PORT: u16 = 8080;
+
+/// The port to which both are redirected. It is privileged, so that no other user can answer guests while the agent
+/// is down.
+pub(super) const METADATA_LISTEN_PORT: u16 = 290;
+
+/// The DNS name under which cloud-init looks for the metadata service, before it tries the DHCP server.
+pub(super) const METADATA_NAME: &str = "data-server";
 
 /// The name of the bridge device in a network's namespace.
 pub(super) const BRIDGE: &str = "br0";

@@ -28,13 +28,7 @@ pub(super) async fn run(
     libvirt: Option<LibvirtOptions>,
     problem: watch::Sender<Option<String>>,
 ) {
-    let network = loop {
-        let records = store.read([path::zone(zone)]).await.unwrap_or_default();
-        match records.zones.get(&zone) {
-            Some(record) => break Network::default_of(zone, record),
-            None => sleep(CHECK_INTERVAL).await,
-        }
-    };
+    let network = shared_network(&store, zone).await;
     let (mut driver, mut mode) = (None, ForwardMode::Other);
     loop {
         // The last known mode applies while libvirt is down.
@@ -53,6 +47,17 @@ pub(super) async fn run(
             problem.send_replace(found);
         }
         sleep(CHECK_INTERVAL).await;
+    }
+}
+
+/// Reads the addresses of the zone's shared network, and waits for the ensemble if necessary.
+pub(super) async fn shared_network(store: &Store, zone: ZoneId) -> Network {
+    loop {
+        let records = store.read([path::zone(zone)]).await.unwrap_or_default();
+        match records.zones.get(&zone) {
+            Some(record) => return Network::default_of(zone, record),
+            None => sleep(CHECK_INTERVAL).await,
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs the programs that configure the kernel's networking.
 
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const DIRECTORIES: [&str; 6] =
 /// The directory in which `ip netns` mounts named namespaces.
 const NAMESPACES: &str = "/run/netns";
 
-const TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the path of an installed program.
 pub(super) fn find(program: &str) -> Option<PathBuf> {
@@ -164,6 +164,12 @@ pub(super) fn is_mounted(name: &str) -> bool {
     const NSFS: u64 = 0x6e73_6673;
     let found = rustix::fs::statfs(Path::new(NAMESPACES).join(name));
     found.is_ok_and(|system| u64::try_from(system.f_type).is_ok_and(|kind| kind == NSFS))
+}
+
+/// Returns a number that changes when a namespace is replaced by another of the same name, or `None` if the
+/// namespace does not exist. The kernel reuses the number only after the old namespace's last socket is closed.
+pub(super) fn namespace_identity(name: &str) -> Option<u64> {
+    Path::new(NAMESPACES).join(name).metadata().ok().filter(|_| is_mounted(name)).map(|file| file.ino())
 }
 
 /// Creates a network namespace without IPv6, unless it exists.

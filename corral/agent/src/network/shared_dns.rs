@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::driver::NetworkDriver;
+use super::names::METADATA_NAME;
 use super::view::View;
 use crate::connection::LibvirtOptions;
 use crate::error::Error;
@@ -56,8 +57,12 @@ fn wanted(network: &NetworkEntry, host: HostId) -> Wanted {
         (1..=63).contains(&name.len())
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
     };
-    let named = network.endpoints().filter(|(_, endpoint)| is_label(&endpoint.name));
-    named.map(|(lease, at)| (lease, (at.name.to_ascii_lowercase(), at.host == Some(host)))).collect()
+    // A VM with the metadata service's name could send user data to the VMs of other accounts.
+    let named = network
+        .endpoints()
+        .filter(|(_, at)| is_label(&at.name) && !at.name.eq_ignore_ascii_case(METADATA_NAME));
+    let vms = named.map(|(lease, at)| (lease, (at.name.to_ascii_lowercase(), at.host == Some(host))));
+    vms.chain(network.spec.as_ref().map(|spec| (Lease(spec.router), (METADATA_NAME.into(), true)))).collect()
 }
 
 /// Applies one batch of changes, and returns whether it was the last.
@@ -104,7 +109,31 @@ fn changes(present: &[(Lease, String)], wanted: &Wanted) -> Vec<(NetworkChange, 
 
 #[cfg(test)]
 mod tests {
+    use corral_model::{Endpoint, EndpointOwner, Epoch, Page, Versioned, VmId};
+
     use super::*;
+
+    #[test]
+    fn name_of_the_metadata_service_belongs_to_the_router_and_not_to_a_vm() {
+        let (host, lease) = (HostId::from_bytes([1; 16]), Lease([10, 77, 0, 2].into()));
+        let spec = serde_json::json!({
+            "name": "guests", "display_text": "", "account": null, "range": "10.77.0.0/24", "router": "10.77.0.1",
+            "domain": "", "mtu": 1500, "egress_allowed": true, "created_ms": 0,
+        });
+        let vm = Endpoint::new(EndpointOwner::Vm(VmId::from_bytes([2; 16])), Some(host), Epoch(1));
+        let page = Page {
+            endpoints: [(lease, Endpoint { name: "Data-Server".into(), ..vm })].into_iter().collect(),
+        };
+        let network = NetworkEntry {
+            spec: Some(Versioned::new(serde_json::from_value(spec).unwrap(), 0)),
+            pages: [(Page::number_of(lease), Versioned::new(page, 0).into())].into(),
+            ..NetworkEntry::default()
+        };
+        assert_eq!(
+            wanted(&network, host),
+            [(Lease([10, 77, 0, 1].into()), ("data-server".into(), true))].into()
+        );
+    }
 
     #[test]
     fn duplicate_dns_name_stays_with_the_vm_that_had_it_first_and_local_vms_are_published_first() {

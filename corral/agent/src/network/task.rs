@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corral_model::{
-    EndpointOwner, HostId, HostNetworkPlan, HostNetworkReport, Network, NetworkFacts, VmId, ZoneId,
+    EndpointOwner, HostId, HostNetworkPlan, HostNetworkReport, Network, NetworkFacts, NetworkId, VmId, ZoneId,
 };
 use corral_store::Store;
 use tokio::sync::{Mutex, mpsc, watch};
@@ -20,7 +20,7 @@ use super::gateway::statistics::{self, BalancerStatistics};
 use super::names::Names;
 use super::view::View;
 use super::watcher::Watcher;
-use super::{facts, links, nat, shared_dns, uplink};
+use super::{facts, links, metadata, nat, shared_dns, uplink};
 use crate::connection::LibvirtOptions;
 use crate::wiring::{NetworkStatus, Rescan, Wiring};
 
@@ -70,6 +70,8 @@ struct Running {
     handle: NetworkHandle,
     loops: JoinSet<()>,
     views: watch::Receiver<Option<View>>,
+    /// The zone's shared network, unless the host is simulated.
+    shared: Option<NetworkId>,
 }
 
 impl NetworkTask {
@@ -103,6 +105,10 @@ impl NetworkTask {
     pub async fn stop(&self) -> bool {
         let Some(mut running) = self.0.lock().await.running.take() else { return false };
         running.loops.shutdown().await;
+        if let Some(shared) = running.shared {
+            let namespace = running.handle.names.as_ref().map(|names| names.network(shared));
+            metadata::remove_rules(namespace.as_deref()).await;
+        }
         let Some(names) = running.handle.names else { return false };
         let view = running.views.borrow().clone();
         let Some(view) = view else { return !names.networks().is_empty() };
@@ -139,7 +145,9 @@ impl Running {
             loops.spawn(nat::run(store.clone(), zone, options, nat_sender));
             loops.spawn(uplink::run(views.clone(), uplink_sender));
         }
-        let tables = Tables { store, zone, host, requests, status: status_sender, views: view_sender };
+        let is_kernel = matches!(backend, Backend::Kernel(_));
+        let tables =
+            Tables { store: store.clone(), zone, host, requests, status: status_sender, views: view_sender };
         let names = match (backend, problem) {
             (Backend::Kernel(libvirt), None) => {
                 facts::check_mount_namespace();
@@ -157,7 +165,11 @@ impl Running {
                 None
             }
         };
-        Self { handle: NetworkHandle { wiring, gateways, nat_problem, uplink_problem, names }, loops, views }
+        if is_kernel {
+            loops.spawn(metadata::run(store, (zone, host), names.clone(), views.clone()));
+        }
+        let handle = NetworkHandle { wiring, gateways, nat_problem, uplink_problem, names };
+        Self { handle, loops, views, shared: is_kernel.then_some(NetworkId::default_of(zone)) }
     }
 }
 

@@ -1,12 +1,14 @@
 //! The seed disk: a small disk with boot-time data for cloud-init's NoCloud data source.
 
-use std::io::{Cursor, Error, ErrorKind, Write as _};
+use std::io::{Cursor, Error, Write as _};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use corral_model::{KeyReset, Secret, Seed, VmId};
+use corral_model::{KeyReset, Seed, VmId};
 use fatfs::{FileSystem, FormatVolumeOptions, FsOptions};
 use serde_json::json;
+
+use crate::guest::{authorized_keys, user_data};
 
 /// The size of the cloud-init seed disk in bytes.
 const SIZE: usize = 1024 * 1024;
@@ -17,9 +19,7 @@ const LABEL: [u8; 11] = *b"CIDATA     ";
 /// Builds a seed disk image with the VM's name, SSH keys and user data. The user data must have been opened.
 /// The disk of a `uefi` VM also has the script with which the firmware finds a boot loader without a boot entry.
 pub(crate) fn disk(vm: VmId, name: &str, seed: &Seed, uefi: bool) -> Result<Vec<u8>, Error> {
-    let user_data = STANDARD.decode(seed.user_data.as_ref().map_or("", Secret::as_stored));
-    let user_data = user_data.map_err(|error| Error::new(ErrorKind::InvalidData, error))?;
-    let keys: Vec<_> = seed.keys.iter().map(|key| one_line(&key.public_key)).collect();
+    let (user_data, keys) = (user_data(seed)?, authorized_keys(seed));
     let meta_data = json!({ "instance-id": vm, "local-hostname": name, "public-keys": keys });
     let mut disk = Cursor::new(vec![0; SIZE]);
     fatfs::format_volume(&mut disk, FormatVolumeOptions::new().volume_label(LABEL))?;
@@ -48,14 +48,6 @@ fn key_reset_hook(reset: &KeyReset) -> String {
     format!("#cloud-boothook\n{}", include_str!("reset-keys.sh").replacen('\n', &variables, 1))
 }
 
-/// Replaces the characters in a key that any reader of `authorized_keys` could treat as a line break.
-fn one_line(key: &str) -> String {
-    key.trim().replace(
-        |character: char| character.is_control() || matches!(character, '\u{2028}' | '\u{2029}'),
-        " ",
-    )
-}
-
 /// Serializes a JSON value for a YAML parser, escaping all non-ASCII characters. JSON allows some characters
 /// in strings that would make a YAML parser reject the whole document.
 fn yaml(value: &serde_json::Value) -> String {
@@ -71,7 +63,7 @@ fn yaml(value: &serde_json::Value) -> String {
 mod tests {
     use std::io::Read as _;
 
-    use corral_model::SshKey;
+    use corral_model::{Secret, SshKey};
 
     use super::*;
 

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use super::links::INNER;
 use super::plan::GatewayPlan;
+use crate::network::names::METADATA_NAME;
 
 /// The files of one dnsmasq process.
 #[derive(Debug)]
@@ -73,9 +74,13 @@ addn-hosts={directory}/names
 servers-file={directory}/servers
 "
     );
-    let names = plan.guests.values().filter_map(|guest| {
-        guest.name.as_ref().map(|name| format!("{} {name}.{domain} {name}\n", guest.lease.0))
-    });
+    let mut names: Vec<_> =
+        plan.guests.values().filter_map(|guest| Some((guest.lease.0, guest.name.as_deref()?))).collect();
+    // The network's owner may have given this name to a VM, which then keeps it.
+    if names.iter().all(|&(_, name)| name != METADATA_NAME) {
+        names.push((inner, METADATA_NAME));
+    }
+    let names = names.iter().map(|(ip, name)| format!("{ip} {name}.{domain} {name}\n"));
     let servers = match plan.primary() {
         Some(address) if address.is_on_uplink && !plan.site.resolvers.is_empty() => {
             plan.site.resolvers.clone()

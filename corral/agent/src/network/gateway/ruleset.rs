@@ -9,12 +9,14 @@ use corral_model::{Algorithm, BalancerProtocol, Cidr, Ports, Traffic, Transport}
 
 use super::links::INNER;
 use super::plan::{Address, GatewayPlan, Service, Translation};
+use crate::network::names::{METADATA_LISTEN_PORT, METADATA_PORT, PASSWORD_PORT};
 
 /// Returns the script that atomically replaces the gateway's table.
 pub(super) fn render(plan: &GatewayPlan) -> String {
     // `screen` runs after connection tracking and before NAT, so it sees the public address and port.
     let mut chains = vec![
         chain("screen", "type filter hook prerouting priority -150", screen(plan)),
+        chain("metadata", "type nat hook prerouting priority -110", metadata(plan)),
         chain("inbound", "type nat hook prerouting priority -100", destination_nat(plan)),
         chain("input", "type filter hook input priority 0; policy drop", input(plan)),
         chain("forward", "type filter hook forward priority 0; policy drop", forward(plan)),
@@ -80,6 +82,15 @@ fn firewall(plan: &GatewayPlan, address: &Address) -> Vec<String> {
     rules
 }
 
+/// Returns the rule that leads guests to the agent's socket in the gateway's namespace.
+fn metadata(plan: &GatewayPlan) -> Vec<String> {
+    let (inner, ports) = (plan.inner.0, set([METADATA_PORT, PASSWORD_PORT]));
+    let rule = format!(
+        "iifname \"{INNER}\" ip daddr {inner} tcp dport {ports} dnat to {inner}:{METADATA_LISTEN_PORT}"
+    );
+    Vec::from_iter(plan.is_router().then_some(rule))
+}
+
 fn destination_nat(plan: &GatewayPlan) -> Vec<String> {
     let mut rules = Vec::new();
     for address in &plan.addresses {
@@ -135,6 +146,9 @@ fn input(plan: &GatewayPlan) -> Vec<String> {
         rules.push(format!("iifname \"{INNER}\" udp dport 67 accept"));
         rules.push(format!(
             "iifname \"{INNER}\" ip daddr {inner} meta l4proto {{ tcp, udp }} th dport 53 accept"
+        ));
+        rules.push(format!(
+            "iifname \"{INNER}\" ip daddr {inner} tcp dport {METADATA_LISTEN_PORT} ct status dnat accept"
         ));
     }
     let balancers = plan.tcp_balancers();

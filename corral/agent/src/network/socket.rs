@@ -1,0 +1,70 @@
+//! Opens TCP sockets in other network namespaces.
+//!
+//! A socket stays in the namespace in which it was created. The agent therefore runs its own executable in the
+//! namespace, and that process passes a new socket back through its stdin.
+
+use std::io::{self, IoSlice, IoSliceMut, Write as _};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::process::ExitCode;
+
+use rustix::net::{
+    AddressFamily, RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer,
+    SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socket_with,
+};
+use tokio::net::TcpSocket;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use super::program;
+
+/// The argument that turns the executable into the helper.
+const HELPER: &str = "--send-socket-to-agent";
+
+/// Returns a new IPv4 socket that belongs to a named namespace.
+pub(super) async fn open_in(namespace: &str) -> io::Result<TcpSocket> {
+    let (ours, theirs) = UnixStream::pair()?;
+    let ip = program::find("ip").ok_or_else(|| io::Error::other("ip is not installed"))?;
+    // This path works even after an upgrade has replaced the executable's file.
+    let executable = format!("/proc/{}/exe", std::process::id());
+    let mut command = Command::new(ip);
+    command.args(["netns", "exec", namespace, &executable, HELPER]);
+    let output = timeout(program::TIMEOUT, command.stdin(OwnedFd::from(theirs)).kill_on_drop(true).output());
+    let output = output.await??;
+    if !output.status.success() {
+        let message = String::from_utf8_lossy(&output.stderr);
+        return Err(io::Error::other(format!("cannot open a socket in {namespace}: {}", message.trim())));
+    }
+    Ok(TcpSocket::from_std_stream(receive(&ours)?.into()))
+}
+
+/// Sends a socket to the agent and returns the exit code, if the agent has started this process for that purpose.
+/// An executable that runs an agent must call this function before it parses its arguments.
+pub fn run_socket_helper() -> Option<ExitCode> {
+    std::env::args_os().nth(1).filter(|argument| argument == HELPER)?;
+    let Err(error) = send() else { return Some(ExitCode::SUCCESS) };
+    let _ = writeln!(io::stderr(), "{error}");
+    Some(ExitCode::FAILURE)
+}
+
+fn send() -> io::Result<()> {
+    let socket = socket_with(AddressFamily::INET, SocketType::STREAM, SocketFlags::NONBLOCK, None)?;
+    let (sockets, mut space) = ([socket.as_fd()], [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))]);
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&sockets));
+    sendmsg(io::stdin(), &[IoSlice::new(&[0])], &mut control, SendFlags::empty())?;
+    Ok(())
+}
+
+fn receive(channel: &UnixStream) -> io::Result<OwnedFd> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    let flags = RecvFlags::DONTWAIT | RecvFlags::CMSG_CLOEXEC;
+    recvmsg(channel, &mut [IoSliceMut::new(&mut [0])], &mut control, flags)?;
+    let socket = control.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut sockets) => sockets.next(),
+        _ => None,
+    });
+    socket.ok_or_else(|| io::Error::other("the helper process sent no socket"))
+}
