@@ -22,7 +22,7 @@ from rig.scenarios import SCENARIOS, Cloud, Options, select
 from storage import steps
 
 MODULES = {
-    "networks": ["guests", "gateways", "health", "encryption", "benchmark"],
+    "networks": ["guests", "gateways", "health", "metadata", "encryption", "benchmark"],
     "storage": ["volumes", "faults", "drills", "benchmark"],
     "vms": ["guest", "guest_disks", "guest_networks", "hosts", "moves"],
 }

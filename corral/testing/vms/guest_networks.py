@@ -63,12 +63,15 @@ def spoofing(rig: Rig) -> None:
         assert "obtained" in db.run(f"udhcpc -q -n -i eth0 -s /bin/true -x hostname:{name}")
     assert db.resolves("web", FIRST) and db.resolves("db", SECOND), "the VMs do not have their names"
     assert not db.resolves("bank", SECOND), "a guest has chosen its own name"
+    assert db.resolves("data-server", "10.77.0.1"), "the name of the metadata service is not reserved"
 
 
 def check_overlay(rig: Rig) -> None:
     assert not re.search("vnet|cnic", rig.host.ip("link")), "a tap is in the host's namespace"
     assert rig.second.run("cat /sys/class/net/eth0/mtu") == "1370\n", "the guest has the wrong MTU"
     until(lambda: rig.second.resolves("web", FIRST), "web has its name", 30, 0.5)
+    fetch = "wget -qO- http://10.77.0.1/latest/meta-data/local-hostname"
+    assert rig.second.resolves("data-server", "10.77.0.1") and rig.second.run(fetch) == "db", "db has no metadata"
     devices = rig.first.run("readlink /sys/class/net/eth0; readlink /sys/block/vda")
     assert re.search("(?s)01:00.0/virtio0.*03:00.0/virtio1", devices), f"the guest's devices have moved: {devices}"
     rig.first.run(f": {numbers(3000)}")
@@ -125,5 +128,5 @@ def overlay(rig: Rig) -> None:
     check_gateway(rig)
     rig.corral("down", "--force")
     present = run("ip", "netns", "list") + rig.host.ip("link") + rig.host.nft("list tables")
-    own = f"corral-{rig.host.id.replace('-', '')[:12]}|corral0|corral-nat|corral_fence"
+    own = f"corral-{rig.host.id.replace('-', '')[:12]}|corral0|corral-nat|corral_fence|corral_metadata"
     assert not re.search(own, present), f"corral down has left something: {present}"

@@ -18,6 +18,7 @@ from datetime import datetime
 from itertools import groupby, pairwise
 from pathlib import Path
 
+from rig import cloud_init
 from rig.host import Host, add_wire, install_wireguard, libvirt_function
 from rig.node import run, running, until
 from rig.scenarios import Cloud, Options
@@ -26,7 +27,6 @@ from vms.linux import FIRST, HERE, Guest, numbers
 
 OLD_BIN = os.environ.get("CORRAL_OLD_BIN")
 TIMEOUT_S = 300
-CLOUD_INIT_LIBRARIES = ["configobj", "jinja2", "jsonpatch", "jsonschema", "netifaces", "requests", "serial", "yaml"]
 
 
 class Rig(Cloud):
@@ -38,17 +38,14 @@ class Rig(Cloud):
         install_wireguard()
         libvirt_function("install_missing", "openssl tcpdump", "openssl", "tcpdump")
         if "keys" in names:
-            packages = [f"python3-{name}" for name in CLOUD_INIT_LIBRARIES]
-            needed = " ".join(["ssh-keygen", *(f"/usr/share/doc/{name}" for name in packages)])
-            libvirt_function("install_missing", needed, "openssh-client", *packages)
+            cloud_init.install_dependencies()
 
     @classmethod
     def prepare(cls, assets: Path, names: list[str]) -> None:
         # Guests of an earlier release may have no video card.
         linux.build_image(assets, "serial" if OLD_BIN else "")
         if "keys" in names:
-            script = "apt-get -o APT::Sandbox::User=root download -qq cloud-init && dpkg -x cloud-init*.deb cloud-init"
-            subprocess.run(["sh", "-c", script], cwd=assets, check=True)
+            cloud_init.unpack(assets)
 
     def __init__(self, options: Options) -> None:
         super().__init__(options)
