@@ -79,21 +79,27 @@ export const deletion = (name, row, text, more) => confirmed({
   label: "Delete", icon: "trash", danger: true, command: name, parameters: { id: row.id }, title: `Delete ${row.name}`, done: `Deleted ${row.name}`, text, ...more,
 });
 
+/** Leaves out the hidden fields of a form, which keep their defaults and whatever the user typed earlier. @param {Field[]} fields @param {Row} values @returns {Row} */
+export const shownValues = (fields, values) => Object.fromEntries(fields.filter((field) => field.when?.(values) !== false).map(({ name }) => [name, values[name]]));
+
 /**
- * An action with a form. By default, the fields that are not empty become parameters of the same name.
+ * An action with a form. By default, the fields that are shown and not empty become parameters of the same name.
  * @param {Basics & Request & {fields: Field[] | (() => Promise<Field[]>), convert?: (values: Row) => Parameters | Promise<Parameters>}} action
  * @returns {Action}
  */
 export const withForm = (action) => ({
   ...action,
-  run: async () => openForm({
-    title: action.title,
-    text: action.text,
-    fields: Array.isArray(action.fields) ? action.fields : await action.fields(),
-    submit: action.submit ?? action.label,
-    danger: action.danger,
-    run: async (values) => perform(action.command, { ...action.parameters, ...await (action.convert ?? filled)(values) }, action),
-  }),
+  run: async () => {
+    const fields = Array.isArray(action.fields) ? action.fields : await action.fields();
+    return openForm({
+      title: action.title,
+      text: action.text,
+      fields,
+      submit: action.submit ?? action.label,
+      danger: action.danger,
+      run: async (values) => perform(action.command, { ...action.parameters, ...await (action.convert ?? filled)(shownValues(fields, values)) }, action),
+    });
+  },
 });
 
 /** @param {Actions} actions */

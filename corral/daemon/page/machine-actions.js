@@ -3,7 +3,7 @@
 import { confirmed, immediate, perform, withForm } from "./actions.js";
 import { messageOf } from "./api.js";
 import { choice, imageField, options, sizeField, wordOptions } from "./choices.js";
-import { command, finish, first, list, ownerOf } from "./commands.js";
+import { command, filled, finish, first, list, ownerOf } from "./commands.js";
 import { confirmAction } from "./dialog.js";
 import { openForm } from "./form.js";
 import { bytes, counted } from "./format.js";
@@ -138,6 +138,8 @@ export function configurationActions({ id, name, state }) {
         const keys = await list("listSSHKeyPairs", ownerOf(await record()));
         return [{ ...choice("keypairs", "SSH keys", wordOptions(keys.map((key) => key.name)), "The VM's account has no SSH keys."), type: "checkboxes", required: false }];
       },
+      // Without an owner, the API prefers the caller's own keys of the same names.
+      convert: async (values) => ({ ...filled(values), ...ownerOf(await record()) }),
     }),
     withForm({
       label: "Reinstall", icon: "image", danger: true, command: "restoreVirtualMachine", parameters: { virtualmachineid: id }, title: `Reinstall ${name}`,

@@ -1,6 +1,6 @@
 // The form for new VMs. It has the options of `corral run`.
 
-import { perform } from "./actions.js";
+import { perform, shownValues } from "./actions.js";
 import { messageOf } from "./api.js";
 import { imageField, networkLabel, options, sizeField, usableNetworks, wordOptions } from "./choices.js";
 import { command, filled, first, list, me, run } from "./commands.js";
@@ -97,5 +97,8 @@ async function create(values) {
 /** @type {import("./actions.js").Action} */
 export const newMachine = {
   label: "New VM", icon: "plus", primary: true, command: "deployVirtualMachine",
-  run: async () => openForm({ title: "New VM", submit: "Create", fields: await fields(await usableNetworks()), run: create }),
+  run: async () => {
+    const all = await fields(await usableNetworks());
+    return openForm({ title: "New VM", submit: "Create", fields: all, run: (values) => create(shownValues(all, values)) });
+  },
 };

@@ -45,7 +45,8 @@ export async function addresses(user, cloud) {
   await user.submit("Add", { VM: "db-1", "Public port": 2222, "Port on the VM": 22 });
   await cloud.waitFor("listPortForwardingRules", { ipaddressid: id }, (rule) => rule.virtualmachinename === "db-1" && Number(rule.privateport) === 22);
   await user.press("Add firewall rule");
-  await user.submit("Add", { Protocol: "ICMP", From: "192.0.2.0/24" });
+  // Choosing ICMP hides the port, which the console must then leave out.
+  await user.submit("Add", { "First port": 22, Protocol: "ICMP", From: "192.0.2.0/24" });
   await user.row("ICMP").getByText("192.0.2.0/24").waitFor();
   await user.check("address");
   await user.choose("ICMP", "Delete");
