@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use corral_daemon::Failure;
-use serde_json::Value;
+use corral_responses::{self as responses, Alert, StoragePool, VirtualMachine, VmSnapshot};
 use zabra_cli::escape::one_field;
 
 use crate::cli::{Command, Host, Image};
-use crate::client::Client;
-use crate::client::lookup::{all, field, find, find_machine, require_root_admin};
+use crate::client::lookup::{find_machine, require_root_admin};
+use crate::client::{Client, Parameters};
 use crate::commands::hosts::{power, rebalance, topology};
 use crate::commands::monitoring::{alerts, events, metrics};
 use crate::commands::network::{address, balancer, group, net, rule};
@@ -18,7 +18,7 @@ use crate::commands::storage::{image, pool, snapshot, volume};
 use crate::commands::vm::key_pair;
 use crate::commands::vm::run::{self, print_row};
 use crate::commands::vm_console::{attach, log, vnc};
-use crate::output::{print_notice, print_table, say};
+use crate::output::{Cell as _, print_json, print_notice, say, table};
 
 /// Runs a command and prints its output.
 pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), Failure> {
@@ -46,18 +46,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             unreachable!("main should have handled this command")
         }
         Command::Run(arguments) => run::run(client, &arguments)?,
-        Command::Ls { json, all: of_all } => {
-            let machines =
-                all(client, "listVirtualMachines", "virtualmachine", &[("listall", text(of_all))])?;
-            let mut columns =
-                vec!["name", "state", "ipaddress", "hostname", "serviceofferingname", "templatename"];
-            columns.extend(["account", "id"].into_iter().filter(|_| of_all));
-            print_table(&machines, json, &columns);
-            for machine in machines.iter().filter(|machine| !json && machine["corralhealth"].is_string()) {
-                let name = one_field(field(machine, "name"));
-                print_notice(format_args!("{} {}", headline(&name, machine), field(machine, "corralreason")));
-            }
-        }
+        Command::Ls { json, all } => print_machines(client, all, json)?,
         Command::Start { machine } => run_vm_command(client, "startVirtualMachine", &machine, &[])?,
         Command::Stop { machine, force } => {
             run_vm_command(client, "stopVirtualMachine", &machine, &[("forced", text(force))])?
@@ -67,30 +56,22 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         }
         Command::Move { machine, host, with_disks } => {
             let id = find_machine(client, &machine)?;
-            let host = host.map(|host| find(client, "listHosts", "host", &host, &[])).transpose()?;
+            let host = host.map(|host| power::find_host(client, &host)).transpose()?;
             let mut chosen = vec![("virtualmachineid", &*id)];
             chosen.extend(host.as_deref().map(|host| ("hostid", host)));
             let command =
                 if with_disks { "migrateVirtualMachineWithVolume" } else { "migrateVirtualMachine" };
-            let moved = &client.wait(command, &chosen)?["virtualmachine"];
-            say!("{machine}  on {}", moved["hostname"].as_str().unwrap_or("-"));
+            let moved: VirtualMachine = client.wait_for(command, &chosen)?;
+            say!("{machine}  on {}", moved.hostname.text());
         }
         Command::Set(arguments) => set::run(client, &arguments)?,
         Command::Rm { machine } => {
             let id = find_machine(client, &machine)?;
-            let snapshots = all(
-                client,
-                "listVMSnapshot",
-                "vmSnapshot",
-                &[("virtualmachineid", &id), ("listall", "true")],
-            );
+            let snapshots = client.list::<VmSnapshot>(&[("virtualmachineid", &id), ("listall", "true")]);
             client.wait("destroyVirtualMachine", &[("id", &id), ("expunge", "true")])?;
             say!("{machine}  gone");
             for snapshot in snapshots.unwrap_or_default() {
-                print_notice(format_args!(
-                    "the VM snapshot {} was deleted with the VM",
-                    field(&snapshot, "name")
-                ));
+                print_notice(format_args!("the VM snapshot {} was deleted with the VM", snapshot.name));
             }
         }
         Command::Metrics(command) => metrics::run(client, command)?,
@@ -99,27 +80,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Attach(arguments) => attach::run(client, &arguments)?,
         Command::Vnc(arguments) => vnc::run(client, &arguments)?,
         Command::ResetKey { machine, keys } => key_pair::reset(client, &machine, &keys)?,
-        Command::Hosts { json } | Command::Host(Host::Ls { json }) => {
-            let hosts = all(client, "listHosts", "host", &[])?;
-            print_table(&hosts, json, &["name", "state", "resourcestate", "ipaddress", "capabilities"]);
-            let pools = if json { Vec::new() } else { all(client, "listStoragePools", "storagepool", &[])? };
-            if !json && hosts.len() + pools.len() > 1 {
-                encryption_status::warn_about_plaintext(client);
-            }
-            if !json {
-                topology::print_disabled(client, &hosts);
-            }
-            for pool in pools {
-                let [name, address] = ["name", "ipaddress"].map(|field| pool[field].as_str().unwrap_or("-"));
-                say!(
-                    "storage pool {name} at {address} {}",
-                    if pool["state"] == "Up" { "is up" } else { "is down" }
-                );
-            }
-            if !json {
-                print_problems(client, &hosts);
-            }
-        }
+        Command::Hosts { json } | Command::Host(Host::Ls { json }) => print_hosts(client, json)?,
         Command::Host(Host::Drain { host }) => {
             change_maintenance(client, "prepareHostForMaintenance", &host)?
         }
@@ -131,7 +92,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Host(Host::Power(command)) => power::run(client, command)?,
         Command::Host(Host::Off { host, cancel }) => power::declare_off(client, &host, cancel)?,
         Command::Host(Host::Rm { host, force }) => {
-            let id = find(client, "listHosts", "host", &host, &[])?;
+            let id = power::find_host(client, &host)?;
             client.call("deleteHost", &[("id", &id), ("forced", text(force))])?;
             say!("{host}  gone");
             image::warn_about_abandoned(client, &id);
@@ -158,7 +119,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             let pairs: Result<Vec<_>, _> = pairs.collect();
             let pairs =
                 pairs.map_err(|pair| Failure::Refused(format!("{pair:?} is not of the form NAME=VALUE")))?;
-            say!("{:#}", client.call(&command, &pairs)?);
+            print_json(&client.send(&command, &pairs)?);
         }
     }
     Ok(())
@@ -169,11 +130,10 @@ const fn text(flag: bool) -> &'static str {
 }
 
 fn change_maintenance(client: &Client, command: &str, host: &str) -> Result<(), Failure> {
-    let id = find(client, "listHosts", "host", host, &[])?;
+    let id = power::find_host(client, host)?;
     client.wait(command, &[("id", &id)])?;
-    let host = &client.call("listHosts", &[("id", &id)])?["host"][0];
-    let field = |name: &str| host[name].as_str().unwrap_or("-").to_owned();
-    say!("{}  {}", field("name"), field("resourcestate"));
+    let host = client.get::<responses::Host>(&id)?;
+    say!("{}  {}", host.name, host.resourcestate);
     Ok(())
 }
 
@@ -181,33 +141,61 @@ fn run_vm_command(
     client: &Client,
     command: &str,
     machine: &str,
-    parameters: &[(&str, &str)],
+    parameters: &Parameters,
 ) -> Result<(), Failure> {
     let id = find_machine(client, machine)?;
-    let mut parameters = parameters.to_vec();
-    parameters.push(("id", &id));
-    print_row(&client.wait(command, &parameters)?["virtualmachine"]);
+    print_row(&client.wait_for(command, &[parameters, &[("id", &id)]].concat())?);
     Ok(())
 }
 
-/// Prints the problems that hosts report, and the current alerts about anything else.
-fn print_problems(client: &Client, hosts: &[Value]) {
-    let reasons: Vec<_> = hosts.iter().filter_map(|host| host["corralreason"].as_str()).collect();
+fn print_machines(client: &Client, all: bool, json: bool) -> Result<(), Failure> {
+    let machines = client.list::<VirtualMachine>(&[("listall", text(all))])?;
+    table!(machines, json, |vm| {
+        "name" => vm.name, "state" => vm.state, "ipaddress" => vm.ipaddress, "host" => vm.hostname,
+        "serviceoffering" => vm.serviceofferingname, "template" => vm.templatename,
+        "account" if all => vm.owner, "id" if all => vm.id,
+    });
+    for vm in machines.iter().filter(|vm| !json && vm.corralhealth.is_some()) {
+        print_notice(format_args!("{} {}", headline(&one_field(&vm.name), vm), vm.corralreason.text()));
+    }
+    Ok(())
+}
+
+/// Prints the hosts. The table is followed by the pools, the problems that hosts report, and the other current alerts.
+fn print_hosts(client: &Client, json: bool) -> Result<(), Failure> {
+    let hosts = client.list::<responses::Host>(&[])?;
+    table!(hosts, json, |host| {
+        "name" => host.name, "state" => host.state, "resourcestate" => host.resourcestate,
+        "ipaddress" => host.ipaddress, "capabilities" => host.capabilities,
+    });
+    if json {
+        return Ok(());
+    }
+    let pools = client.list::<StoragePool>(&[])?;
+    if hosts.len() + pools.len() > 1 {
+        encryption_status::warn_about_plaintext(client);
+    }
+    topology::print_disabled(client, &hosts);
+    for pool in pools {
+        let state = if pool.state == "Up" { "up" } else { "down" };
+        say!("storage pool {} at {} is {state}", pool.name, pool.ipaddress);
+    }
+    let reasons: Vec<_> = hosts.iter().filter_map(|host| host.corralreason.as_deref()).collect();
     for reason in &reasons {
         say!("{}", one_field(reason));
     }
     // A server of an earlier release has no alerts.
-    for alert in all(client, "listAlerts", "alert", &[]).unwrap_or_default() {
-        let summary = field(&alert, "summary");
-        if !reasons.iter().any(|reason| reason.contains(summary)) {
-            print_notice(format_args!("alert: {}", one_field(summary)));
+    for alert in client.list::<Alert>(&[]).unwrap_or_default() {
+        if !reasons.iter().any(|reason| reason.contains(&alert.summary)) {
+            print_notice(format_args!("alert: {}", one_field(&alert.summary)));
         }
     }
+    Ok(())
 }
 
 /// Returns the sentence that gives a VM's state. It says "is running" only if the VM is known to work.
-fn headline(name: &str, machine: &Value) -> String {
-    match (machine["corralhealth"].as_str(), field(machine, "state")) {
+fn headline(name: &str, machine: &VirtualMachine) -> String {
+    match (machine.corralhealth.as_deref(), &*machine.state) {
         (Some("unknown"), _) => format!("The state of {name} is unknown."),
         (Some(health), _) => format!("{name} is {health}."),
         (None, "Error") => format!("{name} is in error."),
@@ -216,23 +204,22 @@ fn headline(name: &str, machine: &Value) -> String {
 }
 
 fn why(client: &Client, name: &str) -> Result<(), Failure> {
-    let id = match find_machine(client, name) {
-        Ok(id) => id,
+    let machine = match client.find_any::<VirtualMachine>(name) {
+        Ok(machine) => machine,
         Err(error) => {
             return match net::find_network(client, name) {
                 Ok(network) => net::explain(client, &network),
-                Err(_) => match balancer::find_balancer(client, name) {
+                Err(_) => match client.find::<responses::LoadBalancer>(name) {
                     Ok(found) => balancer::explain(client, &found),
                     Err(_) => power::explain(client, &power::find_host(client, name).map_err(|_| error)?),
                 },
             };
         }
     };
-    let machine = &client.call("listVirtualMachines", &[("id", &id)])?["virtualmachine"][0];
-    let (state, reason) = (machine["state"].as_str().unwrap_or_default(), machine["details"]["why"].as_str());
-    let obstacle = machine["details"]["waits"].as_str().or(machine["corralreason"].as_str());
-    say!("{}", headline(name, machine));
-    if let Some(reason) = reason {
+    let (state, details) = (&*machine.state, machine.details.clone().unwrap_or_default());
+    let obstacle = details.waits.as_ref().or(machine.corralreason.as_ref());
+    say!("{}", headline(name, &machine));
+    if let Some(reason) = &details.why {
         let what = if state == "Running" { "Restarted" } else { "Reason" };
         say!("  {what}: {}.", one_field(reason));
     } else if state == "Stopped" && obstacle.is_none() {
@@ -244,5 +231,5 @@ fn why(client: &Client, name: &str) -> Result<(), Failure> {
         (None, "Error") => say!("  corral rm {name}"),
         _ => {}
     }
-    net::explain_problems_of(client, machine)
+    net::explain_problems_of(client, &machine)
 }

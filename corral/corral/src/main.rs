@@ -26,8 +26,13 @@ fn main() -> ExitCode {
     let installed = config::installed();
     let cli = config::parse(std::env::args_os().collect(), installed).unwrap_or_else(|error| error.exit());
     let data = &cli.data.clone().unwrap_or_else(|| config::default_data(&cli.command, installed));
-    let client =
-        || if cli.data.is_some() { client::Client::from_data_dir(data) } else { client::Client::find(data) };
+    let client = || {
+        if cli.data.is_some() {
+            client::Client::from_data_dir(data)
+        } else {
+            client::Client::from_environment(data)
+        }
+    };
     let done = match cli.command {
         Command::Up(options) => corral_daemon::run(data, &options),
         Command::Doctor { json, options } => doctor::run(data, &options, json),

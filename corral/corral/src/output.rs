@@ -1,26 +1,67 @@
-//! Terminal output: lines, notices and tables of API objects.
+//! Terminal output: lines, notices and tables.
 
 pub(crate) use corral_daemon::output::{aligned, print_notice};
 pub(crate) use corral_daemon::say;
-use serde_json::Value;
+use corral_responses::Owner;
+use serde::Serialize;
 
-/// Prints API objects as JSON, or as a table of the given fields.
-pub(crate) fn print_table(rows: &[Value], json: bool, columns: &[&str]) {
-    if json {
-        return say!("{:#}", Value::from(rows.to_vec()));
-    }
-    let title = |column: &&str| match column.trim_end_matches("name") {
-        "" => "name".to_owned(),
-        title => title.to_owned(),
+/// Prints rows as a table, or as JSON if the optional second argument is true. A column is `"title" => cell`, or
+/// `"title" if condition => cell`.
+macro_rules! table {
+    ($rows:ident, |$row:pat_param| { $($title:literal $(if $is_shown:expr)? => $cell:expr),+ $(,)? }) => {{
+        let cells = $rows.iter().map(|$row| vec![$($crate::output::Cell::text(&$cell)),+]);
+        $crate::output::print_table(&[$(($title, true $(&& $is_shown)?)),+], cells)
+    }};
+    ($rows:ident, $json:ident, $($columns:tt)+) => {
+        if $json { $crate::output::print_json(&$rows) } else { $crate::output::table!($rows, $($columns)+) }
     };
-    let mut lines = vec![columns.iter().map(title).collect()];
-    lines.extend(rows.iter().map(|row| {
-        let cells = columns.iter().map(|column| match &row[*column] {
-            Value::Null => "-".to_owned(),
-            Value::String(text) => text.clone(),
-            other => other.to_string(),
-        });
-        cells.collect()
-    }));
-    say!("{}", aligned(&lines));
+}
+pub(crate) use table;
+
+/// A value in a table.
+pub(crate) trait Cell {
+    fn text(&self) -> String;
+}
+
+macro_rules! plain_cells {
+    ($($kind:ty),+) => {$(
+        impl Cell for $kind {
+            fn text(&self) -> String {
+                self.to_string()
+            }
+        }
+    )+};
+}
+plain_cells!(str, String, bool, u32, usize);
+
+impl<T: Cell + ?Sized> Cell for &T {
+    fn text(&self) -> String {
+        T::text(self)
+    }
+}
+
+/// A field that the response lacks is shown as `-`.
+impl<T: Cell> Cell for Option<T> {
+    fn text(&self) -> String {
+        self.as_ref().map_or_else(|| "-".into(), T::text)
+    }
+}
+
+impl Cell for Owner {
+    fn text(&self) -> String {
+        self.account.text()
+    }
+}
+
+pub(crate) fn print_json(value: &impl Serialize) {
+    say!("{:#}", serde_json::json!(value));
+}
+
+/// Implements [`table!`]. `columns` has each title, and whether its column is shown.
+pub(crate) fn print_table(columns: &[(&str, bool)], rows: impl Iterator<Item = Vec<String>>) {
+    let titles = columns.iter().map(|(title, _)| (*title).to_owned()).collect();
+    let shown = |cells: Vec<String>| -> Vec<String> {
+        cells.into_iter().zip(columns).filter_map(|(cell, (_, is_shown))| is_shown.then_some(cell)).collect()
+    };
+    say!("{}", aligned(&std::iter::once(titles).chain(rows).map(shown).collect::<Vec<_>>()));
 }

@@ -1,7 +1,5 @@
 //! Disk sizes as they are typed and shown on the command line.
 
-use serde_json::Value;
-
 /// The API's limit for the size of a volume.
 const VOLUME_MAX_GIB: u64 = 16_000;
 
@@ -48,8 +46,8 @@ fn parse_gib(text: &str) -> Result<u64, String> {
 }
 
 /// Formats a number of bytes from an API response, or returns `-` if the field is missing.
-pub(crate) fn show(bytes: &Value) -> String {
-    let Some(bytes) = bytes.as_u64() else { return "-".into() };
+pub(crate) fn show(bytes: impl Into<Option<u64>>) -> String {
+    let Some(bytes) = bytes.into() else { return "-".into() };
     let (unit, shift) = match bytes {
         _ if bytes >= 1 << 40 => ("TiB", 40),
         _ if bytes >= 1 << 30 || bytes == 0 => ("GiB", 30),
@@ -60,14 +58,13 @@ pub(crate) fn show(bytes: &Value) -> String {
 }
 
 /// Like [`show`], for a size that is 0 until an import has finished.
-pub(crate) fn show_unless_zero(bytes: &Value) -> String {
-    if *bytes == 0 { "-".into() } else { show(bytes) }
+pub(crate) fn show_unless_zero(bytes: u64) -> String {
+    if bytes == 0 { "-".into() } else { show(bytes) }
 }
 
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use serde_json::json;
 
     use super::*;
 
@@ -96,8 +93,7 @@ mod tests {
 
     #[test]
     fn bytes_are_shown_in_the_largest_unit_that_fits() {
-        let shown =
-            [json!(0), json!(5 << 20), json!(3u64 << 29), json!(1u64 << 40), Value::Null].map(|it| show(&it));
+        let shown = [Some(0), Some(5 << 20), Some(3u64 << 29), Some(1 << 40), None].map(show);
         assert_eq!(shown, ["0 GiB", "5 MiB", "1.5 GiB", "1 TiB", "-"]);
     }
 

@@ -1,47 +1,83 @@
-//! Lists API objects, and finds one by its name or id.
+//! Lists resources, and finds one by its name or ID.
 
 use corral_daemon::Failure;
-use corral_model::VmId;
-use serde_json::Value;
+use corral_responses::{ApiCommand, VirtualMachine, Zone};
+use serde::de::DeserializeOwned;
 use zabra_cli::escape::one_field;
 
-use super::Client;
+use super::resources::{Listed, Named};
+use super::response::{self, Row};
+use super::{Client, Parameters};
 
-/// Returns all rows of a list command, without paging.
-pub(crate) fn all(
-    client: &Client,
-    command: &str,
-    key: &str,
-    filters: &[(&str, &str)],
-) -> Result<Vec<Value>, Failure> {
-    let mut filters = filters.to_vec();
-    filters.push(("pagesize", "-1"));
-    Ok(client.call(command, &filters)?[key].as_array().cloned().unwrap_or_default())
-}
+/// The API's largest page.
+pub(crate) const PAGE_SIZE: usize = 500;
 
-/// Returns a string field of an API object, or `-` if the field is missing.
-pub(crate) fn field<'a>(object: &'a Value, name: &str) -> &'a str {
-    object[name].as_str().unwrap_or("-")
-}
-
-/// Returns whether an API object has this ID, in any letter case.
-pub(crate) fn has_id(object: &Value, id: &str) -> bool {
-    object["id"].as_str().is_some_and(|own| own.eq_ignore_ascii_case(id))
-}
-
-/// Returns the id of the row whose name or id equals `name`. Fails unless exactly one row matches.
-pub(crate) fn id_by_name(rows: &[Value], key: &str, name: &str) -> Result<String, Failure> {
-    let found: Vec<_> = rows.iter().filter(|row| row["name"] == name || has_id(row, name)).collect();
-    if let [row] = found[..] {
-        return Ok(row["id"].as_str().unwrap_or_default().to_owned());
+impl Client {
+    /// Returns all rows that match `filters`.
+    pub(crate) fn list<T: Listed>(&self, filters: &Parameters) -> Result<Vec<Row<T>>, Failure> {
+        self.list_with(T::COMMAND, filters)
     }
-    if !found.is_empty() {
-        let line = |row: &&Value| {
-            ["id", "state", "ipaddress", "created"]
-                .iter()
-                .filter_map(|field| row[*field].as_str())
-                .collect::<Vec<_>>()
-                .join("  ")
+
+    /// Like [`list`](Self::list), with another command than the usual one for `T`.
+    pub(crate) fn list_with<T: DeserializeOwned>(
+        &self,
+        command: &str,
+        filters: &Parameters,
+    ) -> Result<Vec<Row<T>>, Failure> {
+        response::rows(&self.send(command, &[filters, &[("pagesize", "-1")]].concat())?)
+    }
+
+    /// Returns up to [`PAGE_SIZE`] rows. The first page has the number 1.
+    pub(crate) fn page<T: Listed>(&self, filters: &Parameters, number: u32) -> Result<Vec<Row<T>>, Failure> {
+        let (number, size) = (number.to_string(), PAGE_SIZE.to_string());
+        response::rows(
+            &self.send(T::COMMAND, &[filters, &[("page", &number), ("pagesize", &size)]].concat())?,
+        )
+    }
+
+    pub(crate) fn first<T: Listed>(&self, filters: &Parameters) -> Result<Option<Row<T>>, Failure> {
+        Ok(self.list(filters)?.into_iter().next())
+    }
+
+    /// Returns the resource with an ID from an earlier response.
+    pub(crate) fn get<T: Listed + Named>(&self, id: &str) -> Result<Row<T>, Failure> {
+        let missing = || Failure::Refused(format!("the {} {id} no longer exists", T::NOUN));
+        self.first(&[("id", id)])?.ok_or_else(missing)
+    }
+
+    /// Returns the resource with this name or ID among those that the API lists by default.
+    pub(crate) fn find<T: Listed + Named>(&self, name: &str) -> Result<Row<T>, Failure> {
+        pick(self.list(&[])?, name)
+    }
+
+    pub(crate) fn find_id<T: Listed + Named>(&self, name: &str) -> Result<String, Failure> {
+        Ok(self.find::<T>(name)?.id().to_owned())
+    }
+
+    /// Like [`find`](Self::find), but an ID also selects another account's resource. A name matches only the caller's
+    /// own resources, so that a typo cannot affect another account.
+    pub(crate) fn find_any<T: Listed + Named>(&self, name: &str) -> Result<Row<T>, Failure> {
+        pick(self.list(id_filter(name).as_slice())?, name)
+    }
+
+    /// Returns whether the server has this command, and the caller's role allows it.
+    pub(crate) fn may_call(&self, command: &str) -> Result<bool, Failure> {
+        Ok(self.first::<ApiCommand>(&[("name", command)])?.is_some())
+    }
+}
+
+/// Returns the filter that selects `name`, if `name` is an ID.
+pub(crate) fn id_filter(name: &str) -> Option<(&str, &str)> {
+    uuid::Uuid::try_parse(name).ok().map(|_| ("id", name))
+}
+
+/// Returns the row whose name or ID equals `name`. Fails unless exactly one row matches.
+pub(crate) fn pick<T: Named>(rows: Vec<Row<T>>, name: &str) -> Result<Row<T>, Failure> {
+    let (mut found, others): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.is(name));
+    if found.len() > 1 {
+        let line = |row: &Row<T>| {
+            let details = ["id", "state", "ipaddress", "created"].map(|field| row.json()[field].as_str());
+            details.into_iter().flatten().collect::<Vec<_>>().join("  ")
         };
         let lines: Vec<_> = found.iter().map(line).collect();
         return Err(Failure::Refused(format!(
@@ -49,40 +85,28 @@ pub(crate) fn id_by_name(rows: &[Value], key: &str, name: &str) -> Result<String
             lines.join("\n  ")
         )));
     }
-    let names: Vec<_> = rows.iter().filter_map(|row| row["name"].as_str()).map(one_field).collect();
-    let others =
-        if names.is_empty() { "there are none".into() } else { format!("available: {}", names.join(", ")) };
-    let kind = match key {
-        "virtualmachine" => "VM",
-        "diskoffering" => "disk offering",
-        "serviceoffering" => "service offering",
-        other => other,
-    };
-    let shown = if name.is_empty() || name.trim() != name { format!("{name:?}") } else { name.to_owned() };
-    Err(Failure::Refused(format!("no {kind} is named {shown}; {others}")))
+    found.pop().ok_or_else(|| {
+        let shown =
+            if name.is_empty() || name.trim() != name { format!("{name:?}") } else { name.to_owned() };
+        let others = available(others.iter().map(|row| row.name()));
+        Failure::Refused(format!("no {} is named {shown}; {others}", T::NOUN))
+    })
 }
 
-/// Runs a list command, and returns the ID of the resource with this name or ID.
-pub(crate) fn find(
-    client: &Client,
-    command: &str,
-    key: &str,
-    name: &str,
-    filters: &[(&str, &str)],
-) -> Result<String, Failure> {
-    id_by_name(&all(client, command, key, filters)?, key, name)
+/// Lists the names that a user could have meant.
+pub(super) fn available<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    let names: Vec<_> = names.map(one_field).collect();
+    if names.is_empty() { "there are none".into() } else { format!("available: {}", names.join(", ")) }
 }
 
-/// Returns a VM's ID. A name matches only the caller's own VMs, so that a typo cannot affect another
-/// account's VM.
+/// Returns a VM's ID.
 pub(crate) fn find_machine(client: &Client, name: &str) -> Result<String, Failure> {
-    let by_id = name.parse::<VmId>().ok().map(|_| ("id", name));
-    find(client, "listVirtualMachines", "virtualmachine", name, by_id.as_slice())
+    Ok(client.find_any::<VirtualMachine>(name)?.id.clone())
 }
 
 /// Fails unless the caller is a root administrator. For other callers, some lists are empty instead of refused.
 pub(crate) fn require_root_admin(client: &Client, command: &str) -> Result<(), Failure> {
-    if client.call("listApis", &[("name", "listHosts")])?["api"][0].is_object() {
+    if client.may_call("listHosts")? {
         return Ok(());
     }
     Err(Failure::Refused(format!("`corral {command}` needs the API keys of a root administrator")))
@@ -90,21 +114,23 @@ pub(crate) fn require_root_admin(client: &Client, command: &str) -> Result<(), F
 
 /// Returns the ID of the cloud's zone.
 pub(crate) fn zone(client: &Client) -> Result<String, Failure> {
-    Ok(field(&client.call("listZones", &[])?["zone"][0], "id").to_owned())
+    let zone = client.first::<Zone>(&[])?.map(|zone| zone.id.clone());
+    zone.ok_or_else(|| Failure::Refused("the cloud has no zone yet; wait until it has started".into()))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use corral_responses::Host;
+    use serde_json::{from_value, json};
 
     use super::*;
 
     #[test]
     fn id_matches_in_any_case_and_an_error_shows_stray_spaces() {
-        let rows = [json!({ "id": "ab-12", "name": "web" })];
-        assert_eq!(id_by_name(&rows, "host", "AB-12").unwrap(), "ab-12");
+        let rows: Vec<Row<Host>> = from_value(json!([{ "id": "ab-12", "name": "web" }])).unwrap();
+        assert_eq!(pick(rows.clone(), "AB-12").unwrap().id, "ab-12");
         for (name, said) in [("web ", r#"named "web ";"#), ("", r#"named "";"#), ("db", "named db;")] {
-            assert!(id_by_name(&rows, "host", name).unwrap_err().to_string().contains(said), "{name}");
+            assert!(pick(rows.clone(), name).unwrap_err().to_string().contains(said), "{name}");
         }
     }
 }

@@ -1,6 +1,8 @@
 //! The CLI's client for the Corral API. It uses the same public API as any other client.
 
 pub(crate) mod lookup;
+mod resources;
+mod response;
 pub(crate) mod scope;
 
 use std::path::{Path, PathBuf};
@@ -12,13 +14,20 @@ use base64::engine::general_purpose::STANDARD;
 use corral_daemon::api_file::{self, Access};
 use corral_daemon::https::{Trust, agent};
 use corral_daemon::{Failure, web_console};
+use corral_responses::{ErrorResponse, Job, JobResult, QueuedJob};
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use ureq::Body;
 use ureq::http::Response;
 use zabra_cli::escape::one_field;
 
+pub(crate) use self::resources::{Listed, Named};
+pub(crate) use self::response::Row;
 use crate::output::{self, say};
 use crate::progress;
+
+/// The names and values of a command's parameters.
+pub(crate) type Parameters<'a> = [(&'a str, &'a str)];
 
 /// How often to poll a job.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -56,7 +65,7 @@ pub(crate) fn shell_word(text: &str) -> String {
 
 impl Client {
     /// Creates a client from the `CLOUDSTACK_*` environment variables, or else for the local cloud.
-    pub(crate) fn find(data: &Path) -> Result<Self, Failure> {
+    pub(crate) fn from_environment(data: &Path) -> Result<Self, Failure> {
         let named = Self::from_variables(|name| std::env::var(format!("CLOUDSTACK_{name}")).ok())?;
         named.map_or_else(|| Self::from_data_dir(data), Ok)
     }
@@ -171,18 +180,18 @@ impl Client {
     }
 
     /// Sends a signed CloudStack API command, and returns the JSON object under the response's root key.
-    pub(crate) fn call(&self, command: &str, parameters: &[(&str, &str)]) -> Result<Value, Failure> {
+    pub(crate) fn send(&self, command: &str, parameters: &Parameters) -> Result<Value, Failure> {
         let all = self.signed(command, parameters);
         let form = all.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let (agent, url) = self.connection()?;
         let answer = self.parse_response(agent.post(url).send_form(form))?;
         let root = answer.as_object().and_then(|answer| answer.values().next()).cloned().unwrap_or_default();
-        match root["errortext"].as_str() {
-            Some(error) if root["errorcode"] == COMMAND_UNAVAILABLE => Err(Failure::Refused(format!(
+        match response::parse::<ErrorResponse>(&root).ok().filter(|error| !error.errortext.is_empty()) {
+            Some(error) if error.errorcode == COMMAND_UNAVAILABLE => Err(Failure::Refused(format!(
                 "{}. Some commands need an administrator's API keys, and a read-only account can only list",
-                one_field(error)
+                one_field(&error.errortext)
             ))),
-            Some(error) => Err(Failure::Refused(one_field(error))),
+            Some(error) => Err(Failure::Refused(one_field(&error.errortext))),
             None => Ok(root),
         }
     }
@@ -203,38 +212,67 @@ impl Client {
             .map_err(|_| Failure::Refused(format!("{} is not a CloudStack API", self.endpoint())))
     }
 
-    /// Runs an asynchronous command and waits for its result.
-    pub(crate) fn wait(&self, command: &str, parameters: &[(&str, &str)]) -> Result<Value, Failure> {
-        self.result(&self.call(command, parameters)?)
+    /// Runs a command, and discards its response.
+    pub(crate) fn call(&self, command: &str, parameters: &Parameters) -> Result<(), Failure> {
+        self.send(command, parameters).map(drop)
     }
 
-    /// Polls the job named in `answer` until it finishes, and returns its result. Shows a progress bar if the
-    /// job reports progress.
-    pub(crate) fn result(&self, answer: &Value) -> Result<Value, Failure> {
-        let (job, mut bar) = (answer["jobid"].as_str().unwrap_or_default(), None);
+    /// Runs a command, and returns the resource in its response.
+    pub(crate) fn call_for<T: DeserializeOwned>(
+        &self,
+        command: &str,
+        parameters: &Parameters,
+    ) -> Result<T, Failure> {
+        response::resource(&self.send(command, parameters)?)
+    }
+
+    /// Starts an asynchronous command.
+    pub(crate) fn start(&self, command: &str, parameters: &Parameters) -> Result<QueuedJob, Failure> {
+        response::parse(&self.send(command, parameters)?)
+    }
+
+    /// Runs an asynchronous command, and waits until it has succeeded.
+    pub(crate) fn wait(&self, command: &str, parameters: &Parameters) -> Result<(), Failure> {
+        self.wait_for::<IgnoredAny>(command, parameters).map(drop)
+    }
+
+    /// Runs an asynchronous command, and returns the resource in its job's result.
+    pub(crate) fn wait_for<T: DeserializeOwned>(
+        &self,
+        command: &str,
+        parameters: &Parameters,
+    ) -> Result<T, Failure> {
+        self.result(&self.start(command, parameters)?)
+    }
+
+    /// Polls a job until it finishes, and returns the resource in its result. Shows a progress bar if the job reports
+    /// progress.
+    pub(crate) fn result<T: DeserializeOwned>(&self, queued: &QueuedJob) -> Result<T, Failure> {
+        let mut bar = None;
         poll(|| {
-            let answer = self.job(job)?;
-            match answer["jobstatus"].as_i64() {
-                Some(0) => {
-                    if let Some(percent @ 1..) = answer["jobprocstatus"].as_u64() {
-                        bar.get_or_insert_with(progress::percent).set_position(percent);
+            let job = self.job(&queued.jobid)?;
+            match (job.jobstatus, job.jobresult) {
+                (0, _) => {
+                    if job.jobprocstatus > 0 {
+                        bar.get_or_insert_with(progress::percent).set_position(job.jobprocstatus.into());
                     }
                     Ok(None)
                 }
-                Some(1) => Ok(Some(answer["jobresult"].clone())),
-                _ => {
-                    let text = answer["jobresult"]["errortext"].as_str().unwrap_or("the job failed");
-                    Err(Failure::Refused(one_field(text)))
+                (1, Some(JobResult::Succeeded(result))) => response::resource(&result).map(Some),
+                (1, None) => response::resource(&Value::Null).map(Some),
+                (_, Some(JobResult::Failed { errortext, .. })) => {
+                    Err(Failure::Refused(one_field(&errortext)))
                 }
+                _ => Err(Failure::Refused("the job failed".into())),
             }
         })
     }
 
     /// Returns the state of a job. A job outlives the API server that accepted it, so this waits for a server
     /// that restarts.
-    pub(crate) fn job(&self, id: &str) -> Result<Value, Failure> {
+    pub(crate) fn job(&self, id: &str) -> Result<Job, Failure> {
         let mut failing_since = None;
-        poll(|| match self.call("queryAsyncJobResult", &[("jobid", id)]) {
+        poll(|| match self.send("queryAsyncJobResult", &[("jobid", id)]) {
             Err(Failure::Unreachable { endpoint, reason }) => {
                 let since = failing_since.get_or_insert_with(|| {
                     output::print_notice(format_args!("lost the connection; still waiting for job {id}"));
@@ -246,7 +284,7 @@ impl Client {
                 let reason = format!("{reason}. Job {id} may still finish");
                 Err(Failure::Unreachable { endpoint, reason })
             }
-            answer => answer.map(Some),
+            answer => response::parse(&answer?).map(Some),
         })
     }
 

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use corral_agent::Exports;
 use corral_daemon::{Failure, api_file};
+use corral_responses::{Host, Job, VirtualMachine};
 use rustix::process::{Pid, Signal, kill_process};
-use serde_json::Value;
 
 use crate::client::Client;
 use crate::output::{print_notice, say};
@@ -43,7 +43,7 @@ pub(crate) fn run(data: &Path, named: &Client, force: bool, all: bool) -> Result
         )));
     }
     let process = api_file::process(data).ok_or_else(|| Failure::NoCloud(data.into()))?;
-    if !all && client.call("listHosts", &[])?["count"].as_u64() > Some(1) {
+    if !all && client.list::<Host>(&[])?.len() > 1 {
         return Err(Failure::Refused(format!(
             "this would stop the VMs on all hosts; pass --all to confirm. To stop only this host, run `corral host drain HOST`, then `kill {process}`"
         )));
@@ -79,11 +79,9 @@ fn stop_all(client: &Client, force: bool, process: i32) -> Result<(), Failure> {
     let (mut fewest, mut progress_at) = (usize::MAX, Instant::now());
     loop {
         // List jobs before VMs, so that the VM list reflects any job that finishes in between.
-        let is_busy = list(client, "listAsyncJobs", "asyncjobs")?.iter().any(|job| job["jobstatus"] == 0);
-        let mut active = list(client, "listVirtualMachines", "virtualmachine")?;
-        active.retain(|machine| {
-            ["Starting", "Migrating", "Running", "Stopping"].iter().any(|state| machine["state"] == *state)
-        });
+        let is_busy = client.list::<Job>(&[("listall", "true")])?.iter().any(|job| job.jobstatus == 0);
+        let mut active = client.list::<VirtualMachine>(&[("listall", "true")])?;
+        active.retain(|machine| ["Starting", "Migrating", "Running", "Stopping"].contains(&&*machine.state));
         if !is_busy {
             if active.is_empty() {
                 break;
@@ -91,15 +89,14 @@ fn stop_all(client: &Client, force: bool, process: i32) -> Result<(), Failure> {
             asked.clear();
         }
         for machine in &active {
-            let id = machine["id"].as_str().unwrap_or_default();
-            let is_new =
-                names.insert(id.to_owned(), machine["name"].as_str().unwrap_or(id).to_owned()).is_none();
+            let id = &machine.id;
+            let is_new = names.insert(id.clone(), machine.name.clone()).is_none();
             // A forced stop overrides a graceful stop that is waiting for the guest.
-            if (machine["state"] != "Stopping" || force && is_new) && asked.insert(id.to_owned()) {
+            if (machine.state != "Stopping" || force && is_new) && asked.insert(id.clone()) {
                 client.call("stopVirtualMachine", &[("id", id), ("forced", forced)])?;
             }
         }
-        let awaited: Vec<_> = active.iter().filter_map(|machine| machine["name"].as_str()).collect();
+        let awaited: Vec<_> = active.iter().map(|machine| &*machine.name).collect();
         let awaited = if awaited.is_empty() { "unfinished jobs".to_owned() } else { awaited.join(", ") };
         if active.len() < fewest {
             (fewest, progress_at) = (active.len(), Instant::now());
@@ -121,10 +118,4 @@ fn stop_all(client: &Client, force: bool, process: i32) -> Result<(), Failure> {
         say!("{name}  Stopped");
     }
     Ok(())
-}
-
-/// Runs a list command for all accounts, and returns the rows under `key`.
-fn list(client: &Client, command: &str, key: &str) -> Result<Vec<Value>, Failure> {
-    let answer = client.call(command, &[("listall", "true"), ("pagesize", "-1")])?;
-    Ok(answer[key].as_array().cloned().unwrap_or_default())
 }

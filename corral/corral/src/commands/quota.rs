@@ -2,12 +2,11 @@
 
 use clap::{Args, Subcommand, ValueEnum};
 use corral_daemon::Failure;
-use serde_json::Value;
+use corral_responses::ResourceLimit;
 
 use crate::client::Client;
-use crate::client::lookup::{all, field};
 use crate::client::scope::Holder;
-use crate::output::{aligned, print_table, say};
+use crate::output::{print_json, say, table};
 use crate::size;
 
 #[derive(Debug, Args)]
@@ -87,10 +86,10 @@ impl Resource {
         Ok(("max", limit.to_string()))
     }
 
-    fn show(self, amount: &Value) -> String {
-        match (amount.as_u64(), self.unit_mib()) {
+    fn show(self, amount: Option<u64>) -> String {
+        match (amount, self.unit_mib()) {
             (None, _) => "unlimited".into(),
-            (Some(amount), Some(unit)) => size::show(&amount.saturating_mul(unit << 20).into()),
+            (Some(amount), Some(unit)) => size::show(amount.saturating_mul(unit << 20)),
             (Some(amount), None) => amount.to_string(),
         }
     }
@@ -99,10 +98,8 @@ impl Resource {
 pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
     let named = Holder::find(client, arguments.account.as_deref(), arguments.domain.as_deref())?;
     let holder = match &named {
-        Some(Holder::Account(row)) => {
-            vec![("account", field(row, "name")), ("domainid", field(row, "domainid"))]
-        }
-        Some(Holder::Domain(row)) => vec![("domainid", field(row, "id"))],
+        Some(Holder::Account(row)) => vec![("account", &*row.name), ("domainid", &row.domainid)],
+        Some(Holder::Domain(row)) => vec![("domainid", &*row.id)],
         None => Vec::new(),
     };
     let mut shown = Resource::value_variants();
@@ -119,26 +116,24 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         }
         shown = std::slice::from_ref(resource);
     }
-    let limits = all(client, "listResourceLimits", "resourcelimit", &holder)?;
+    let limits = client.list::<ResourceLimit>(&holder)?;
     // As in CloudStack, the API answers a user's request for a domain with the limits of the user's account.
-    if matches!(named, Some(Holder::Domain(_))) && limits.iter().any(|row| row["account"].is_string()) {
+    if matches!(named, Some(Holder::Domain(_))) && limits.iter().any(|row| row.scope.account.is_some()) {
         return Err(Failure::Refused(
             "only administrators can see a domain's quota; omit --domain to see your account's".into(),
         ));
     }
-    let row = |resource: &Resource| {
-        limits.iter().find(|row| field(row, "resourcetype") == (*resource as u8).to_string())
-    };
+    let row =
+        |resource: Resource| limits.iter().find(|row| row.scope.resourcetype == (resource as u8).to_string());
+    let rows: Vec<_> = shown.iter().filter_map(|&resource| Some((resource, row(resource)?))).collect();
     if arguments.json {
-        print_table(&shown.iter().filter_map(row).cloned().collect::<Vec<_>>(), true, &[]);
+        print_json(&rows.iter().map(|(_, row)| row).collect::<Vec<_>>());
         return Ok(());
     }
-    let mut lines = vec![["resource", "used", "limit"].map(str::to_owned).to_vec()];
-    lines.extend(shown.iter().filter_map(|resource| {
-        let (name, row) = (resource.to_possible_value()?.get_name().to_owned(), row(resource)?);
-        Some(vec![name, resource.show(&row["corralused"]), resource.show(&row["max"])])
-    }));
-    say!("{}", aligned(&lines));
+    table!(rows, |(resource, row)| {
+        "resource" => resource.to_possible_value().map(|it| it.get_name().to_owned()),
+        "used" => resource.show(row.corralused), "limit" => resource.show(row.max.try_into().ok()),
+    });
     Ok(())
 }
 

@@ -4,13 +4,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use corral_daemon::Failure;
-use serde_json::{Value, json};
+use corral_responses::{Host, HostHa, OutOfBandManagement};
+use serde::Serialize;
 use zabra_cli::escape::one_field;
 
 use crate::client::Client;
-use crate::client::lookup::{all, field, find};
 use crate::input::read_secret;
-use crate::output::{print_notice, print_table, say};
+use crate::output::{Cell as _, print_notice, say, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -84,7 +84,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             )?;
             client.wait("enableOutOfBandManagementForHost", &this)?;
             if let Err(failure) = test_bmc(client, &host, &id, &address) {
-                let is_on = describe(client, &id).is_ok_and(|it| it["hostha"]["haenable"] == true);
+                let is_on = client.get::<Host>(&id).is_ok_and(|it| it.hostha.haenable);
                 let ha = if is_on { "HA stays on, as it was before" } else { "HA is off" };
                 return Err(Failure::Refused(format!(
                     "{failure}. The BMC's settings were stored, and {ha}. Correct them, and run the command again"
@@ -111,7 +111,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
 /// Fails unless the BMC reports a power state that fits the host's state.
 fn test_bmc(client: &Client, host: &str, id: &str, address: &str) -> Result<(), Failure> {
     match &*issue(client, host, id, "STATUS")? {
-        "Off" if describe(client, id)?["state"] == "Up" => Err(Failure::Refused(format!(
+        "Off" if client.get::<Host>(id)?.state == "Up" => Err(Failure::Refused(format!(
             "the BMC reports the power as off, but {host} is connected; check that {address} is its BMC"
         ))),
         "On" | "Off" => Ok(()),
@@ -122,51 +122,44 @@ fn test_bmc(client: &Client, host: &str, id: &str, address: &str) -> Result<(), 
 /// Declares that a host is off, or withdraws the declaration.
 pub(crate) fn declare_off(client: &Client, host: &str, cancel: bool) -> Result<(), Failure> {
     let command = if cancel { "cancelHostAsDegraded" } else { "declareHostAsDegraded" };
-    let result = client.wait(command, &[("id", &find_host(client, host)?)])?;
-    say!("{host}  {}", field(&result["host"], "resourcestate"));
+    let changed: Host = client.wait_for(command, &[("id", &find_host(client, host)?)])?;
+    say!("{host}  {}", changed.resourcestate);
     Ok(())
 }
 
 /// Prints the state of a host and of its power management, for `corral why`.
 pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
-    let host = describe(client, id)?;
-    let (name, bmc) = (one_field(field(&host, "name")), &host["outofbandmanagement"]);
-    match host["corralreason"].as_str() {
+    let host = client.get::<Host>(id)?;
+    let (name, bmc) = (one_field(&host.name), &host.outofbandmanagement);
+    match &host.corralreason {
         Some(reason) => say!("Host {name} is up, but has a problem.\n  {}", one_field(reason)),
-        None => say!("Host {name} is {}.", field(&host, "state").to_lowercase()),
+        None => say!("Host {name} is {}.", host.state.to_lowercase()),
     }
-    let ha = client.call("listHostHAResources", &[("hostid", id)])?;
-    if let Some(why) = ha["hostha"][0]["corralwhy"].as_str() {
+    let ha = client.first::<HostHa>(&[("hostid", id)])?;
+    if let Some(why) = ha.as_ref().and_then(|ha| ha.corralwhy.as_ref()) {
         say!("  {}", one_field(why));
-    } else if host["resourcestate"] == "Degraded" {
+    } else if host.resourcestate == "Degraded" {
         say!("  An operator has declared that it is off.");
-    } else if host["state"] != "Up" {
-        say!(
-            "  Corral does not power it off, because its HA state is {}.",
-            field(&host["hostha"], "hastate")
-        );
+    } else if host.state != "Up" {
+        say!("  Corral does not power it off, because its HA state is {}.", host.hostha.hastate.text());
         say!("  If you know that it has no power: corral host off {name}");
     }
-    if let Some(problem) = bmc["description"].as_str() {
+    if let Some(problem) = &bmc.description {
         say!("  Its power state cannot be read: {}.", one_field(problem));
     }
     Ok(())
 }
 
 pub(crate) fn find_host(client: &Client, name: &str) -> Result<String, Failure> {
-    find(client, "listHosts", "host", name, &[])
-}
-
-fn describe(client: &Client, id: &str) -> Result<Value, Failure> {
-    Ok(client.call("listHosts", &[("id", id)])?["host"][0].clone())
+    client.find_id::<Host>(name)
 }
 
 /// Runs a power action, and prints and returns the state that was read back.
 fn issue(client: &Client, host: &str, id: &str, action: &str) -> Result<String, Failure> {
-    let result = client.wait("issueOutOfBandManagementPowerAction", &[("hostid", id), ("action", action)])?;
-    let state = field(&result["outofbandmanagement"], "powerstate");
-    say!("{host}  {state}");
-    Ok(state.into())
+    let OutOfBandManagement { powerstate, .. } =
+        client.wait_for("issueOutOfBandManagementPowerAction", &[("hostid", id), ("action", action)])?;
+    say!("{host}  {powerstate}");
+    Ok(powerstate)
 }
 
 fn interrupt(
@@ -174,14 +167,13 @@ fn interrupt(
     Interruption { host, force }: &Interruption,
     action: &str,
 ) -> Result<(), Failure> {
-    let id = find_host(client, host)?;
-    let known = describe(client, &id)?;
-    if known["state"] == "Up" && known["resourcestate"] != "Maintenance" && !force {
+    let known = client.find::<Host>(host)?;
+    if known.state == "Up" && known.resourcestate != "Maintenance" && !force {
         return Err(Failure::Refused(format!(
             "{host} is connected and may be running VMs; drain it with `corral host drain {host}`, or pass --force"
         )));
     }
-    issue(client, host, &id, action).map(drop)
+    issue(client, host, &known.id, action).map(drop)
 }
 
 fn set_enabled(client: &Client, host: &str, verb: &str) -> Result<(), Failure> {
@@ -193,9 +185,9 @@ fn set_enabled(client: &Client, host: &str, verb: &str) -> Result<(), Failure> {
 fn set_ha(client: &Client, host: &str, is_on: bool) -> Result<(), Failure> {
     let id = find_host(client, host)?;
     client.wait(if is_on { "enableHAForHost" } else { "disableHAForHost" }, &[("hostid", &id)])?;
-    let known = describe(client, &id)?;
-    say!("{host}  HA {}", field(&known["hostha"], "hastate"));
-    if is_on && known["outofbandmanagement"]["enabled"] != true {
+    let known = client.get::<Host>(&id)?;
+    say!("{host}  HA {}", known.hostha.hastate.text());
+    if is_on && !known.outofbandmanagement.enabled {
         print_notice(format_args!(
             "HA has no effect until the host has an enabled BMC; see `corral host power setup`"
         ));
@@ -203,22 +195,30 @@ fn set_ha(client: &Client, host: &str, is_on: bool) -> Result<(), Failure> {
     Ok(())
 }
 
+/// A row of `corral host power ls`.
+#[derive(Serialize)]
+struct HostPower<'a> {
+    id: &'a str,
+    name: &'a str,
+    state: &'a str,
+    bmc: Option<&'a str>,
+    port: Option<&'a str>,
+    power: &'a str,
+    ha: Option<&'a str>,
+    problem: Option<&'a str>,
+}
+
 fn list(client: &Client, json: bool) -> Result<(), Failure> {
-    let row = |host: &Value| {
-        let bmc = &host["outofbandmanagement"];
-        json!({
-            "id": host["id"],
-            "name": host["name"],
-            "state": host["state"],
-            "bmc": bmc["address"],
-            "port": bmc["port"],
-            "power": bmc["powerstate"],
-            "ha": host["hostha"]["hastate"],
-            "problem": bmc["description"],
-        })
-    };
-    let rows: Vec<_> = all(client, "listHosts", "host", &[])?.iter().map(row).collect();
-    print_table(&rows, json, &["name", "state", "bmc", "power", "ha", "problem"]);
+    let (hosts, mut rows) = (client.list::<Host>(&[])?, Vec::new());
+    for host in &hosts {
+        let Host { id, name, state, hostha, outofbandmanagement: managed, .. } = &**host;
+        let (bmc, port) = managed.bmc.as_ref().map(|bmc| (&*bmc.address, &*bmc.port)).unzip();
+        let (ha, problem) = (hostha.hastate.as_deref(), managed.description.as_deref());
+        rows.push(HostPower { id, name, state, bmc, port, power: &managed.powerstate, ha, problem });
+    }
+    table!(rows, json, |it| {
+        "name" => it.name, "state" => it.state, "bmc" => it.bmc, "power" => it.power, "ha" => it.ha, "problem" => it.problem,
+    });
     Ok(())
 }
 

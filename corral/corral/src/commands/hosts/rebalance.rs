@@ -4,12 +4,11 @@ use std::io::{self, IsTerminal as _, Write as _};
 
 use clap::Args;
 use corral_daemon::Failure;
-use serde_json::Value;
+use corral_responses::{Cluster, RebalancePlan, RebalanceStep};
 use zabra_cli::escape::one_field;
 
-use crate::client::lookup::{all, field, id_by_name};
-use crate::client::{Client, poll};
-use crate::output::{aligned, print_table, say};
+use crate::client::{Client, Row, poll};
+use crate::output::{Cell as _, print_json, say, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -38,7 +37,7 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     }
     if !arguments.yes {
         if arguments.json {
-            print_table(&plans, true, &[]);
+            print_json(&plans);
             return Ok(());
         }
         if !confirm()? {
@@ -48,10 +47,10 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     let results = plans.iter().map(|plan| execute(client, plan, !arguments.json));
     let results = results.collect::<Result<Vec<_>, _>>()?;
     if arguments.json {
-        print_table(&results, true, &[]);
+        print_json(&results);
     }
-    let steps = || results.iter().flat_map(|plan| rows(plan, "migrations"));
-    match steps().filter(|step| step["jobstatus"] == "FAILED").count() {
+    let steps = || results.iter().flat_map(|plan| &plan.migrations);
+    match steps().filter(|step| step.jobstatus.as_deref() == Some("FAILED")).count() {
         0 => Ok(()),
         failed => Err(Failure::Refused(format!(
             "{failed} of {} migrations failed; run `corral rebalance` again for a new plan",
@@ -60,46 +59,29 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     }
 }
 
-fn rows<'a>(plan: &'a Value, key: &str) -> &'a [Value] {
-    plan[key].as_array().map_or(&[], Vec::as_slice)
-}
-
 /// Returns the plans of the chosen clusters that contain migrations.
-fn generate(client: &Client, arguments: &Arguments) -> Result<Vec<Value>, Failure> {
-    let clusters = all(client, "listClusters", "cluster", &[])?;
-    let ids = match &arguments.cluster {
-        Some(name) => vec![id_by_name(&clusters, "cluster", name)?],
-        None => clusters.iter().map(|cluster| field(cluster, "id").to_owned()).collect(),
+fn generate(client: &Client, arguments: &Arguments) -> Result<Vec<Row<RebalancePlan>>, Failure> {
+    let clusters = match &arguments.cluster {
+        Some(name) => vec![client.find::<Cluster>(name)?],
+        None => client.list(&[])?,
     };
-    let mut plans = Vec::new();
-    for id in ids {
-        let answer = client
-            .call("generateClusterDrsPlan", &[("id", &id), ("migrations", &arguments.max.to_string())])?;
-        let plan = &answer["generateclusterdrsplanresponse"];
-        plans.extend((!rows(plan, "migrations").is_empty()).then(|| plan.clone()));
+    let (mut plans, max) = (Vec::<Row<RebalancePlan>>::new(), arguments.max.to_string());
+    for cluster in clusters {
+        plans.push(client.call_for("generateClusterDrsPlan", &[("id", &cluster.id), ("migrations", &max)])?);
     }
+    plans.retain(|plan| !plan.migrations.is_empty());
     Ok(plans)
 }
 
-fn print_plans(plans: &[Value]) {
-    let mut steps = vec![["vm", "from", "to"].map(str::to_owned).to_vec()];
-    let mut hosts = vec![["host", "load now", "load after"].map(str::to_owned).to_vec()];
-    for plan in plans {
-        let names = ["virtualmachinename", "sourcehostname", "destinationhostname"];
-        steps.extend(
-            rows(plan, "migrations")
-                .iter()
-                .map(|step| names.map(|name| field(step, name).to_owned()).to_vec()),
-        );
-        hosts.extend(rows(plan, "hosts").iter().map(|host| {
-            vec![
-                field(host, "name").to_owned(),
-                format!("{}%", host["loadbefore"]),
-                format!("{}%", host["loadafter"]),
-            ]
-        }));
-    }
-    say!("{}\n\n{}\n", aligned(&steps), aligned(&hosts));
+fn print_plans(plans: &[Row<RebalancePlan>]) {
+    let steps: Vec<_> = plans.iter().flat_map(|plan| &plan.migrations).collect();
+    table!(steps, |it| { "vm" => it.virtualmachinename, "from" => it.sourcehostname, "to" => it.destinationhostname });
+    say!("");
+    let hosts: Vec<_> = plans.iter().flat_map(|plan| &plan.hosts).collect();
+    table!(hosts, |it| {
+        "host" => it.name, "load now" => format!("{}%", it.loadbefore), "load after" => format!("{}%", it.loadafter),
+    });
+    say!("");
 }
 
 /// Asks whether to run the plan. Without a terminal, the answer is no.
@@ -119,29 +101,33 @@ fn confirm() -> Result<bool, Failure> {
 }
 
 /// Runs exactly the migrations of `plan`, and returns the complete plan with their results.
-fn execute(client: &Client, plan: &Value, shows_progress: bool) -> Result<Value, Failure> {
-    let pairs = rows(plan, "migrations").iter().enumerate().flat_map(|(index, step)| {
-        [("vm", "virtualmachineid"), ("host", "destinationhostid")]
-            .map(|(name, source)| (format!("migrateto[{index}].{name}"), field(step, source)))
+fn execute(
+    client: &Client,
+    plan: &RebalancePlan,
+    shows_progress: bool,
+) -> Result<Row<RebalancePlan>, Failure> {
+    let pairs = plan.migrations.iter().enumerate().flat_map(|(index, step)| {
+        [("vm", &step.virtualmachineid), ("host", &step.destinationhostid)]
+            .map(|(name, id)| (format!("migrateto[{index}].{name}"), id))
     });
     let pairs: Vec<_> = pairs.collect();
-    let mut parameters = vec![("id", field(plan, "clusterid"))];
-    parameters.extend(pairs.iter().map(|(name, value)| (name.as_str(), *value)));
-    let (begun, mut shown) = (client.wait("executeClusterDrsPlan", &parameters)?, 0);
+    let mut parameters = vec![("id", &*plan.clusterid)];
+    parameters.extend(pairs.iter().map(|(name, id)| (name.as_str(), id.as_str())));
+    let (begun, mut shown) = (client.wait_for::<RebalancePlan>("executeClusterDrsPlan", &parameters)?, 0);
     poll(|| {
-        let listed = client.call("listClusterDrsPlan", &[("id", field(&begun["drsPlan"], "id"))])?;
-        let current = &listed["drsPlan"][0];
-        let has_ended = |step: &&Value| step["jobstatus"] == "SUCCEEDED" || step["jobstatus"] == "FAILED";
-        for step in
-            rows(current, "migrations").iter().skip(shown).take_while(has_ended).filter(|_| shows_progress)
-        {
-            let outcome = match step["errortext"].as_str() {
+        let Some(current) = client.first::<RebalancePlan>(&[("id", &begun.id.text())])? else {
+            return Ok(None);
+        };
+        let has_ended =
+            |step: &&RebalanceStep| matches!(step.jobstatus.as_deref(), Some("SUCCEEDED" | "FAILED"));
+        for step in current.migrations.iter().skip(shown).take_while(has_ended).filter(|_| shows_progress) {
+            let outcome = match &step.errortext {
                 Some(error) => format!("not moved: {error}"),
-                None => format!("on {}", field(step, "destinationhostname")),
+                None => format!("on {}", step.destinationhostname.text()),
             };
-            say!("{}  {}", one_field(field(step, "virtualmachinename")), one_field(&outcome));
+            say!("{}  {}", one_field(&step.virtualmachinename.text()), one_field(&outcome));
             shown += 1;
         }
-        Ok((current["status"] == "COMPLETED").then(|| current.clone()))
+        Ok((current.status == "COMPLETED").then_some(current))
     })
 }

@@ -2,12 +2,12 @@
 
 use clap::Subcommand;
 use corral_daemon::Failure;
-use serde_json::Value;
+use corral_responses::{Cluster, Host, HostLocation, Pod};
 use zabra_cli::escape::one_field;
 
-use crate::client::Client;
-use crate::client::lookup::{all, field, find, id_by_name, zone};
-use crate::output::{print_table, say};
+use crate::client::lookup::{pick, zone};
+use crate::client::{Client, Listed, Named, Row};
+use crate::output::{say, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum PodCommand {
@@ -68,34 +68,46 @@ pub(crate) enum CommonCommand {
     },
 }
 
-/// The names that the API uses for one kind of group.
-struct Kind {
-    key: &'static str,
-    list: &'static str,
-    update: &'static str,
-    delete: &'static str,
-    /// The field of a host that holds the group's ID.
-    host_field: &'static str,
-    columns: &'static [&'static str],
+/// A pod or a cluster.
+trait Group: Listed + Named {
+    /// The word for the group in the names of API commands.
+    const API_NAME: &str;
+
+    /// Returns the allocation state, and the pod of a cluster.
+    fn state_and_pod(&self) -> (&str, Option<&str>);
+
+    fn id_in(location: &HostLocation) -> &str;
+
+    fn members<'a>(&self, hosts: &'a [Row<Host>]) -> Vec<&'a str> {
+        let is_member =
+            |host: &&Row<Host>| host.location.as_ref().is_some_and(|at| Self::id_in(at) == self.id());
+        hosts.iter().filter(is_member).map(|host| &*host.name).collect()
+    }
 }
 
-const POD: Kind = Kind {
-    key: "pod",
-    list: "listPods",
-    update: "updatePod",
-    delete: "deletePod",
-    host_field: "podid",
-    columns: &["name", "allocationstate", "hosts"],
-};
+impl Group for Pod {
+    const API_NAME: &str = "Pod";
 
-const CLUSTER: Kind = Kind {
-    key: "cluster",
-    list: "listClusters",
-    update: "updateCluster",
-    delete: "deleteCluster",
-    host_field: "clusterid",
-    columns: &["name", "podname", "allocationstate", "hosts"],
-};
+    fn state_and_pod(&self) -> (&str, Option<&str>) {
+        (&self.allocationstate, None)
+    }
+
+    fn id_in(location: &HostLocation) -> &str {
+        &location.podid
+    }
+}
+
+impl Group for Cluster {
+    const API_NAME: &str = "Cluster";
+
+    fn state_and_pod(&self) -> (&str, Option<&str>) {
+        (&self.allocationstate, Some(&self.podname))
+    }
+
+    fn id_in(location: &HostLocation) -> &str {
+        &location.clusterid
+    }
+}
 
 pub(crate) fn run_pod(client: &Client, command: PodCommand) -> Result<(), Failure> {
     match command {
@@ -104,62 +116,62 @@ pub(crate) fn run_pod(client: &Client, command: PodCommand) -> Result<(), Failur
             say!("{name}  created");
             Ok(())
         }
-        PodCommand::Common(command) => run_common(client, &POD, command),
+        PodCommand::Common(command) => run_common::<Pod>(client, command),
     }
 }
 
 pub(crate) fn run_cluster(client: &Client, command: ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Create { name, pod } => {
-            let pods = all(client, POD.list, POD.key, &[])?;
+            let pods = client.list::<Pod>(&[])?;
             // The default pod is listed first, whatever its name.
-            let default = pods.first().map_or("default", |pod| field(pod, "id"));
-            let pod = id_by_name(&pods, POD.key, pod.as_deref().unwrap_or(default))?;
+            let pod = pod.unwrap_or_else(|| pods.first().map_or("default", |pod| &pod.id).to_owned());
+            let pod = &pick(pods, &pod)?.id;
             client
-                .call("addCluster", &[("clustername", &name), ("podid", &pod), ("zoneid", &zone(client)?)])?;
+                .call("addCluster", &[("clustername", &name), ("podid", pod), ("zoneid", &zone(client)?)])?;
             say!("{name}  created");
         }
         ClusterCommand::Assign { name, hosts } => assign(client, &name, &hosts)?,
-        ClusterCommand::Common(command) => run_common(client, &CLUSTER, command)?,
+        ClusterCommand::Common(command) => run_common::<Cluster>(client, command)?,
     }
     Ok(())
 }
 
 fn assign(client: &Client, name: &str, hosts: &[String]) -> Result<(), Failure> {
-    let known = all(client, "listHosts", "host", &[])?;
-    let ids = hosts.iter().map(|host| id_by_name(&known, "host", host)).collect::<Result<Vec<_>, _>>()?;
-    let id = find(client, CLUSTER.list, CLUSTER.key, name, &[])?;
-    let cluster = &client.call(CLUSTER.list, &[("id", &id)])?[CLUSTER.key][0];
-    let (pod, zone) = (field(cluster, "podid"), field(cluster, "zoneid"));
+    let ids = hosts.iter().map(|host| client.find_id::<Host>(host)).collect::<Result<Vec<_>, _>>()?;
+    let Cluster { id, name, podid, zoneid, .. } = &*client.find::<Cluster>(name)?;
     for (host, host_id) in hosts.iter().zip(ids) {
-        client.call("addHost", &[("url", &host_id), ("clusterid", &id), ("podid", pod), ("zoneid", zone)])?;
-        say!("{host}  in {}", field(cluster, "name"));
+        client
+            .call("addHost", &[("url", &host_id), ("clusterid", id), ("podid", podid), ("zoneid", zoneid)])?;
+        say!("{host}  in {name}");
     }
     Ok(())
 }
 
-fn run_common(client: &Client, kind: &Kind, command: CommonCommand) -> Result<(), Failure> {
+fn run_common<T: Group>(client: &Client, command: CommonCommand) -> Result<(), Failure> {
     let set_state = |name: &str, state: &str| {
-        let id = find(client, kind.list, kind.key, name, &[])?;
-        client.call(kind.update, &[("id", &id), ("allocationstate", state)])?;
+        let id = client.find_id::<T>(name)?;
+        client.call(&format!("update{}", T::API_NAME), &[("id", &id), ("allocationstate", state)])?;
         say!("{name}  {state}");
         Ok(())
     };
     match command {
         CommonCommand::Ls { json } => {
-            let hosts = all(client, "listHosts", "host", &[])?;
-            let mut groups = all(client, kind.list, kind.key, &[])?;
+            let (hosts, mut groups) = (client.list::<Host>(&[])?, client.list::<T>(&[])?);
             for group in &mut groups {
-                let count = hosts.iter().filter(|host| host[kind.host_field] == group["id"]).count();
-                group["hosts"] = Value::from(count);
+                let count = group.members(&hosts).len();
+                group.add_field("hosts", count);
             }
-            print_table(&groups, json, kind.columns);
+            table!(groups, json, |it| {
+                "name" => it.name(), "pod" if T::NOUN == Cluster::NOUN => it.state_and_pod().1,
+                "allocationstate" => it.state_and_pod().0, "hosts" => it.members(&hosts).len(),
+            });
             Ok(())
         }
         CommonCommand::Disable { name } => set_state(&name, "Disabled"),
         CommonCommand::Enable { name } => set_state(&name, "Enabled"),
         CommonCommand::Rm { name } => {
-            client.call(kind.delete, &[("id", &find(client, kind.list, kind.key, &name, &[])?)])?;
+            client.call(&format!("delete{}", T::API_NAME), &[("id", &client.find_id::<T>(&name)?)])?;
             say!("{name}  gone");
             Ok(())
         }
@@ -167,24 +179,24 @@ fn run_common(client: &Client, kind: &Kind, command: CommonCommand) -> Result<()
 }
 
 /// Prints the disabled pods and clusters that contain any of `hosts`.
-pub(crate) fn print_disabled(client: &Client, hosts: &[Value]) {
-    for kind in [POD, CLUSTER] {
+pub(crate) fn print_disabled(client: &Client, hosts: &[Row<Host>]) {
+    fn print<T: Group>(client: &Client, hosts: &[Row<Host>]) {
         // A server of an earlier release may lack the list.
-        for group in all(client, kind.list, kind.key, &[]).unwrap_or_default() {
-            let members = hosts.iter().filter(|host| host[kind.host_field] == group["id"]);
-            let names = members.map(|host| field(host, "name")).collect::<Vec<_>>().join(", ");
-            if group["allocationstate"] == "Disabled" && !names.is_empty() {
-                let (name, names) = (one_field(field(&group, "name")), one_field(&names));
-                say!("{} {name} is disabled, so no new VMs are placed on {names}", kind.key);
+        for group in client.list::<T>(&[]).unwrap_or_default() {
+            let (name, members) = (one_field(group.name()), one_field(&group.members(hosts).join(", ")));
+            if group.state_and_pod().0 == "Disabled" && !members.is_empty() {
+                say!("{} {name} is disabled, so no new VMs are placed on {members}", T::NOUN);
             }
         }
     }
+    print::<Pod>(client, hosts);
+    print::<Cluster>(client, hosts);
 }
 
 /// Enables or disables a host.
 pub(crate) fn set_host_state(client: &Client, host: &str, state: &str) -> Result<(), Failure> {
-    let id = find(client, "listHosts", "host", host, &[])?;
-    let updated = &client.call("updateHost", &[("id", &id), ("allocationstate", state)])?["host"];
-    say!("{}  {}", field(updated, "name"), field(updated, "resourcestate"));
+    let id = client.find_id::<Host>(host)?;
+    let updated: Host = client.call_for("updateHost", &[("id", &id), ("allocationstate", state)])?;
+    say!("{}  {}", updated.name, updated.resourcestate);
     Ok(())
 }

@@ -2,14 +2,11 @@
 
 use clap::Args;
 use corral_daemon::Failure;
-use serde_json::Value;
+use corral_responses::{Event, EventType, VirtualMachine};
 
-use crate::client::Client;
-use crate::client::lookup::{all, field, id_by_name};
-use crate::output::{print_notice, print_table};
-
-/// The API's largest page.
-const PAGE_MAX: usize = 500;
+use crate::client::lookup::{PAGE_SIZE, pick};
+use crate::client::{Client, Row};
+use crate::output::{Cell as _, print_notice, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -46,7 +43,7 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         Ok(_) => Ok(name.clone()),
         Err(_) => find_vm(client, name, arguments),
     };
-    let (resource, size) = (arguments.resource.as_ref().map(find).transpose()?, PAGE_MAX.to_string());
+    let (resource, json) = (arguments.resource.as_ref().map(find).transpose()?, arguments.json);
     let optional = [
         ("resourceid", resource.as_deref()),
         ("type", arguments.kind.as_deref()),
@@ -54,19 +51,16 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         ("startdate", arguments.since.as_deref()),
         ("archived", arguments.archived.then_some("true")),
         ("listall", arguments.all.then_some("true")),
-        ("pagesize", Some(size.as_str())),
     ];
     let filters: Vec<_> = optional.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let (mut events, mut seen) = (Vec::<Value>::new(), std::collections::BTreeSet::new());
-    for page in 1_u32.. {
-        let page = page.to_string();
-        let answer = client.call("listEvents", &[&filters[..], &[("page", page.as_str())]].concat())?;
-        let rows = answer["event"].as_array().map_or(&[][..], Vec::as_slice);
-        let is_wanted = |row: &&Value| arguments.user.as_ref().is_none_or(|user| row["username"] == **user);
+    let (mut events, mut seen) = (Vec::new(), std::collections::BTreeSet::new());
+    for page in 1.. {
+        let rows = client.page::<Event>(&filters, page)?;
+        let is_last = rows.len() < PAGE_SIZE;
+        let is_wanted = |row: &Row<Event>| arguments.user.is_none() || row.username == arguments.user;
         // New events move the rows of one page to the next.
-        events
-            .extend(rows.iter().filter(is_wanted).filter(|row| seen.insert(row["id"].to_string())).cloned());
-        if rows.len() < PAGE_MAX || events.len() > arguments.count {
+        events.extend(rows.into_iter().filter(is_wanted).filter(|row| seen.insert(row.id.clone())));
+        if is_last || events.len() > arguments.count {
             break;
         }
     }
@@ -81,29 +75,30 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     }
     events.truncate(arguments.count);
     events.reverse();
-    print_table(&events, arguments.json, &["created", "level", "type", "username", "account", "description"]);
+    table!(events, json, |it| {
+        "created" => it.created, "level" => it.level, "type" => it.kind, "user" => it.username, "account" => it.owner,
+        "description" => it.description,
+    });
     Ok(())
 }
 
 /// Returns the ID of the caller's VM with this name, or else of the VM that had the name in the newest event.
 fn find_vm(client: &Client, name: &str, arguments: &Arguments) -> Result<String, Failure> {
-    let vms = all(client, "listVirtualMachines", "virtualmachine", &[])?;
-    if !vms.iter().any(|vm| vm["name"] == name) {
+    let vms = client.list::<VirtualMachine>(&[])?;
+    if !vms.iter().any(|vm| vm.name == name) {
         let mut filters = vec![("resourcetype", "VirtualMachine")];
         filters.extend(arguments.all.then_some(("listall", "true")));
         filters.extend(arguments.archived.then_some(("archived", "true")));
-        let events = all(client, "listEvents", "event", &filters)?;
-        if let Some(event) = events.iter().find(|event| event["resourcename"] == name) {
-            return Ok(field(event, "resourceid").to_owned());
+        let events = client.list::<Event>(&filters)?;
+        if let Some(event) = events.iter().find(|event| event.resourcename.as_deref() == Some(name)) {
+            return Ok(event.resourceid.text());
         }
     }
-    id_by_name(&vms, "virtualmachine", name)
+    Ok(pick(vms, name)?.id.clone())
 }
 
 fn require_known_type(client: &Client, kind: &str) -> Result<(), Failure> {
-    let listed = client.call("listEventTypes", &[])?;
-    let mut types = listed["eventtype"].as_array().into_iter().flatten();
-    if types.any(|row| field(row, "name").eq_ignore_ascii_case(kind)) {
+    if client.list::<EventType>(&[])?.iter().any(|row| row.name.eq_ignore_ascii_case(kind)) {
         return Ok(());
     }
     Err(Failure::Refused(format!(

@@ -9,12 +9,12 @@ use clap::Subcommand;
 use corral_daemon::files::write_private;
 use corral_daemon::metrics::{AUTHORITY, METRICS, PortKind, TARGETS, Target};
 use corral_daemon::{CloudKey, Failure};
+use corral_responses::{Account, Role, UserKeys};
 use serde_json::Value;
 use zabra_cli::escape::one_field;
 
-use crate::client::lookup::{all, field};
 use crate::client::{Client, shell_word};
-use crate::output::say;
+use crate::output::{Cell as _, say};
 
 const RULES: &str = include_str!("../../../monitoring/rules.yml");
 const DASHBOARD: &str = include_str!("../../../monitoring/dashboard.json");
@@ -96,6 +96,7 @@ fn set_up(client: &Client, directory: &Path, account: &str) -> Result<(), Failur
     fs::create_dir_all(directory).map_err(Failure::file("create", directory))?;
     let directory = &std::path::absolute(directory).map_err(Failure::file("find", directory))?;
     let keys = read_only_keys(client, account)?;
+    let (api_key, secret_key) = (keys.apikey.text(), keys.secretkey.text());
 
     let write = |name: &str, text: &str| {
         let file = directory.join(name);
@@ -103,14 +104,11 @@ fn set_up(client: &Client, directory: &Path, account: &str) -> Result<(), Failur
     };
     let secret = directory.join("corral-secret");
     // Writing the file again would take it away from the user as which Prometheus runs.
-    if fs::read_to_string(&secret).ok().as_deref() != Some(field(&keys, "secretkey")) {
-        write_private(&secret, field(&keys, "secretkey"))?;
+    if fs::read_to_string(&secret).ok().as_deref() != Some(&*secret_key) {
+        write_private(&secret, &secret_key)?;
     }
     authority.as_deref().map(|authority| write("corral-ca.pem", authority)).transpose()?;
-    write(
-        "prometheus.yml",
-        &prometheus_configuration(&origins, field(&keys, "apikey"), authority.is_some()),
-    )?;
+    write("prometheus.yml", &prometheus_configuration(&origins, &api_key, authority.is_some()))?;
     write("corral-rules.yml", RULES)?;
     write("corral-dashboard.json", DASHBOARD)?;
     let configuration = shell_word(&directory.join("prometheus.yml").to_string_lossy());
@@ -125,18 +123,17 @@ fn set_up(client: &Client, directory: &Path, account: &str) -> Result<(), Failur
 
 /// Returns the API keys of a read-only account in the root domain. Creates the account and keys if they are
 /// missing.
-fn read_only_keys(client: &Client, name: &str) -> Result<Value, Failure> {
-    let roles = all(client, "listRoles", "role", &[("name", ROLE)])?;
-    let role = roles.first().ok_or_else(|| {
+fn read_only_keys(client: &Client, name: &str) -> Result<UserKeys, Failure> {
+    let role = client.first::<Role>(&[("name", ROLE)])?.ok_or_else(|| {
         Failure::Refused(
             "this cloud has no read-only accounts yet. Upgrade all hosts, then run `corral set cloud.format.version 3`"
                 .into(),
         )
     })?;
     let domain = corral_model::DomainId::ROOT.to_string();
-    let accounts = all(client, "listAccounts", "account", &[("name", name), ("domainid", &domain)])?;
-    let account = match accounts.into_iter().find(|account| account["name"] == name) {
-        Some(account) if account["roleid"] == role["id"] => account,
+    let accounts = client.list::<Account>(&[("name", name), ("domainid", &domain)])?;
+    let account = match accounts.into_iter().find(|account| account.name == name) {
+        Some(account) if account.roleid == role.id => account,
         Some(_) => {
             return Err(Failure::Refused(format!(
                 "the account {name} exists and is not a read-only administrator; choose another name with --account"
@@ -147,21 +144,17 @@ fn read_only_keys(client: &Client, name: &str) -> Result<Value, Failure> {
             let password = CloudKey::generate();
             let mut parameters =
                 ["username", "firstname", "lastname", "email"].map(|field| (field, name)).to_vec();
-            parameters.extend([
-                ("password", password.expose()),
-                ("roleid", field(role, "id")),
-                ("domainid", &domain),
-            ]);
-            client.call("createAccount", &parameters)?["account"].take()
+            parameters.extend([("password", password.expose()), ("roleid", &role.id), ("domainid", &domain)]);
+            client.call_for("createAccount", &parameters)?
         }
     };
-    let user = [("id", field(&account["user"][0], "id"))];
-    let keys = client.call("getUserKeys", &user)?["userkeys"].take();
-    if keys["secretkey"].is_string() {
-        Ok(keys)
-    } else {
-        Ok(client.call("registerUserKeys", &user)?["userkeys"].take())
-    }
+    let user = account.user.first().ok_or_else(|| {
+        Failure::Refused(format!(
+            "the account {name} has no user; add one, or choose another name with --account"
+        ))
+    })?;
+    let keys: UserKeys = client.call_for("getUserKeys", &[("id", &user.id)])?;
+    if keys.secretkey.is_some() { Ok(keys) } else { client.call_for("registerUserKeys", &[("id", &user.id)]) }
 }
 
 /// The first line of the configuration, by which a later run knows that it may replace the file.

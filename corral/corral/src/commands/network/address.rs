@@ -5,14 +5,14 @@ use std::net::Ipv4Addr;
 use clap::Subcommand;
 use corral_daemon::Failure;
 use corral_model::Cidr;
-use serde_json::Value;
+use corral_responses::{LoadBalancer, PublicAddress, PublicRange, Setting};
 
 use super::net::find_network;
 use super::ports::borrowed;
 use super::range::exact_range;
 use crate::client::Client;
-use crate::client::lookup::{all, field, find_machine};
-use crate::output::{print_notice, print_table, say};
+use crate::client::lookup::{find_machine, zone};
+use crate::output::{Cell as _, print_notice, say, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -73,44 +73,39 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Add { network, ip } => {
             let address = acquire(client, &find_network(client, &network)?, ip)?;
-            say!("{}  in {network}", field(&address, "ipaddress"));
+            say!("{}  in {network}", address.ipaddress.text());
         }
-        Command::Ls { all: of_all, json } => {
-            let filter = [("listall", &*of_all.to_string())];
-            let addresses = all(client, "listPublicIpAddresses", "publicipaddress", &filter)?;
-            let mut columns = vec!["ipaddress", "associatednetworkname", "issourcenat", "virtualmachinename"];
-            columns.extend(["account"].into_iter().filter(|_| of_all));
-            print_table(&addresses, json, &columns);
+        Command::Ls { all, json } => {
+            let addresses = client.list::<PublicAddress>(&[("listall", &all.to_string())])?;
+            table!(addresses, json, |it| {
+                "ipaddress" => it.ipaddress,
+                "associatednetwork" => it.association.as_ref().map(|to| &to.associatednetworkname),
+                "issourcenat" => it.issourcenat,
+                "virtualmachine" => it.static_nat.as_ref().map(|to| &to.virtualmachinename),
+                "account" if all => it.owner,
+            });
         }
         Command::Nat { address, vm: Some(vm), .. } => {
             let (found, vm_id) = (find_address(client, address)?, find_machine(client, &vm)?);
-            client.call(
-                "enableStaticNat",
-                &[("ipaddressid", field(&found, "id")), ("virtualmachineid", &vm_id)],
-            )?;
+            client.call("enableStaticNat", &[("ipaddressid", &found.id), ("virtualmachineid", &vm_id)])?;
             say!("{address}  mapped to {vm}");
         }
         Command::Nat { address, vm: None, .. } => {
-            client
-                .wait("disableStaticNat", &[("ipaddressid", field(&find_address(client, address)?, "id"))])?;
+            client.wait("disableStaticNat", &[("ipaddressid", &find_address(client, address)?.id)])?;
             say!("{address}  not mapped");
         }
         Command::Rm { address } => {
             let found = find_address(client, address)?;
-            let filter = [("publicipid", field(&found, "id"))];
-            let balancers = all(client, "listLoadBalancerRules", "loadbalancerrule", &filter)?;
+            let balancers = client.list::<LoadBalancer>(&[("publicipid", &found.id)])?;
             release(client, &found)?;
             say!("{address}  gone");
-            for balancer in &balancers {
-                print_notice(format_args!(
-                    "deleted the load balancer {}, which used {address}",
-                    field(balancer, "name")
-                ));
+            for name in balancers.iter().map(|balancer| &balancer.name) {
+                print_notice(format_args!("deleted the load balancer {name}, which used {address}"));
             }
         }
         Command::Range { first, last, subnet, router, uplink } => {
             let parameters = [
-                ("zoneid", field(&client.call("listZones", &[])?["zone"][0], "id").to_owned()),
+                ("zoneid", zone(client)?),
                 ("forvirtualnetwork", "true".to_owned()),
                 ("startip", first.to_string()),
                 ("endip", last.to_string()),
@@ -131,11 +126,11 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
 fn add_range(client: &Client, range: &[(&str, &str)], uplink: Option<&str>) -> Result<(), Failure> {
     const SETTING: (&str, &str) = ("name", "network.uplink");
     if let Some(uplink) = uplink {
-        let listed = client.call("listConfigurations", &[SETTING])?;
-        let current = listed["configuration"][0]["value"].as_str().unwrap_or_default();
+        let current =
+            client.first::<Setting>(&[SETTING])?.and_then(|it| it.value.clone()).unwrap_or_default();
         if current != uplink {
             // Another uplink would cut off the addresses of the existing ranges.
-            if !current.is_empty() && !all(client, "listVlanIpRanges", "vlaniprange", &[])?.is_empty() {
+            if !current.is_empty() && !client.list::<PublicRange>(&[])?.is_empty() {
                 return Err(Failure::Refused(format!(
                     "all ranges share one uplink, which is {current}; to change it, run `corral set network.uplink {uplink}`"
                 )));
@@ -143,24 +138,28 @@ fn add_range(client: &Client, range: &[(&str, &str)], uplink: Option<&str>) -> R
             client.call("updateConfiguration", &[SETTING, ("value", uplink)])?;
         }
     }
-    client.call("createVlanIpRange", range).map(drop)
+    client.call("createVlanIpRange", range)
 }
 
-/// Acquires a public address for a network, and returns its API object.
-pub(super) fn acquire(client: &Client, network: &str, ip: Option<Ipv4Addr>) -> Result<Value, Failure> {
+/// Acquires a public address for a network.
+pub(super) fn acquire(
+    client: &Client,
+    network: &str,
+    ip: Option<Ipv4Addr>,
+) -> Result<PublicAddress, Failure> {
     let mut parameters = vec![("networkid", network.to_owned())];
     parameters.extend(ip.map(|ip| ("ipaddress", ip.to_string())));
-    Ok(client.wait("associateIpAddress", &borrowed(&parameters))?["ipaddress"].take())
+    client.wait_for("associateIpAddress", &borrowed(&parameters))
 }
 
-pub(super) fn release(client: &Client, address: &Value) -> Result<(), Failure> {
-    client.wait("disassociateIpAddress", &[("id", field(address, "id"))]).map(drop)
+pub(super) fn release(client: &Client, address: &PublicAddress) -> Result<(), Failure> {
+    client.wait("disassociateIpAddress", &[("id", &address.id)])
 }
 
-/// Returns the API object of one of the caller's public addresses.
-pub(super) fn find_address(client: &Client, address: Ipv4Addr) -> Result<Value, Failure> {
-    let filter = [("ipaddress", &*address.to_string())];
-    all(client, "listPublicIpAddresses", "publicipaddress", &filter)?.pop().ok_or_else(|| {
+/// Returns one of the caller's public addresses.
+pub(super) fn find_address(client: &Client, address: Ipv4Addr) -> Result<PublicAddress, Failure> {
+    let found = client.first::<PublicAddress>(&[("ipaddress", &address.to_string())])?;
+    found.as_deref().cloned().ok_or_else(|| {
         Failure::Refused(format!("{address} is not one of your public addresses; `corral ip ls` lists them"))
     })
 }

@@ -6,16 +6,16 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use corral_daemon::Failure;
 use corral_model::Cidr;
-use serde_json::Value;
+use corral_responses::{LoadBalancer, LoadBalancerMember, Network, QueuedJob, VirtualMachine};
 use zabra_cli::escape::one_field;
 
 use super::address::{acquire, cidr_list, find_address, release};
 use super::net::{self, find_network};
 use super::ports::{PortSpec, borrowed};
 use super::range::exact_range;
-use crate::client::Client;
-use crate::client::lookup::{all, field, find, find_machine};
-use crate::output::{print_notice, print_table, say};
+use crate::client::lookup::find_machine;
+use crate::client::{Client, Row};
+use crate::output::{Cell as _, print_json, print_notice, say, table};
 
 /// How long a gateway may take to start a load balancer before the command says what it is waiting for.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -92,15 +92,11 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Add(members) => change_members(client, "assignToLoadBalancerRule", &members),
         Command::Drop(members) => change_members(client, "removeFromLoadBalancerRule", &members),
         Command::Rm { name } => {
-            client.wait("deleteLoadBalancerRule", &[("id", &find_balancer(client, &name)?)])?;
+            client.wait("deleteLoadBalancerRule", &[("id", &client.find_id::<LoadBalancer>(&name)?)])?;
             say!("{name}  gone");
             Ok(())
         }
     }
-}
-
-pub(crate) fn find_balancer(client: &Client, name: &str) -> Result<String, Failure> {
-    find(client, "listLoadBalancerRules", "loadbalancerrule", name, &[])
 }
 
 fn find_vms(client: &Client, names: &[String]) -> Result<Vec<String>, Failure> {
@@ -118,10 +114,7 @@ fn create(client: &Client, options: &Create) -> Result<(), Failure> {
         (_, true) => return Err(Failure::Refused("--proxy-protocol needs a TCP port".into())),
         (protocol, false) => protocol,
     };
-    if all(client, "listLoadBalancerRules", "loadbalancerrule", &[])?
-        .iter()
-        .any(|rule| rule["name"] == **name)
-    {
+    if client.list::<LoadBalancer>(&[])?.iter().any(|rule| rule.name == *name) {
         return Err(Failure::Refused(format!(
             "a load balancer named {name} already exists; choose another name"
         )));
@@ -133,7 +126,7 @@ fn create(client: &Client, options: &Create) -> Result<(), Failure> {
     };
     let mut parameters = vec![
         ("name", name.clone()),
-        ("publicipid", field(&address, "id").to_owned()),
+        ("publicipid", address.id.clone()),
         ("protocol", protocol.to_owned()),
         ("publicport", port.to_string()),
         ("privateport", options.to_port.unwrap_or(port).to_string()),
@@ -142,17 +135,16 @@ fn create(client: &Client, options: &Create) -> Result<(), Failure> {
     if !options.from.is_empty() {
         parameters.push(("cidrlist", cidr_list(&options.from)));
     }
-    let created = client
-        .call("createLoadBalancerRule", &borrowed(&parameters))
-        .and_then(|job| await_gateway(client, &job, field(&address, "associatednetworkid")));
-    let id = created.as_ref().ok().map(|created| field(&created["loadbalancer"], "id").to_owned());
-    let configured =
-        created.and_then(|_| configure(client, id.as_deref().unwrap_or_default(), options, &vms));
+    let network = address.association.as_ref().map(|it| &it.associatednetworkid).text();
+    let created = client.start("createLoadBalancerRule", &borrowed(&parameters));
+    let created = created.and_then(|job| await_gateway(client, &job, &network));
+    let id = created.as_ref().ok().map(|created| created.id.clone());
+    let configured = created.and_then(|created| configure(client, &created.id, options, &vms));
     if configured.is_err() {
         // Undo the steps that succeeded, so that the corrected command can be run again.
         let undone = match (options.ip, &id) {
             (None, _) => release(client, &address),
-            (Some(_), Some(id)) => client.wait("deleteLoadBalancerRule", &[("id", id)]).map(drop),
+            (Some(_), Some(id)) => client.wait("deleteLoadBalancerRule", &[("id", id)]),
             (Some(_), None) => Ok(()),
         };
         if let Err(error) = undone {
@@ -160,21 +152,21 @@ fn create(client: &Client, options: &Create) -> Result<(), Failure> {
         }
         return configured;
     }
-    say!("{name}  {}:{port}", field(&address, "ipaddress"));
+    say!("{name}  {}:{port}", address.ipaddress.text());
     Ok(())
 }
 
 /// Waits for a job that a network's gateway must apply. If that takes long, prints why the network is not ready.
-fn await_gateway(client: &Client, job: &Value, network: &str) -> Result<Value, Failure> {
+fn await_gateway(client: &Client, job: &QueuedJob, network: &str) -> Result<LoadBalancer, Failure> {
     let (mut checked, mut printed) = (Instant::now(), String::new());
-    while client.job(field(job, "jobid"))?["jobstatus"] == 0 {
+    while client.job(&job.jobid)?.jobstatus == 0 {
         std::thread::sleep(POLL_INTERVAL);
         if checked.elapsed() >= PATIENCE {
             checked = Instant::now();
-            let listed = client.call("listNetworks", &[("id", network)])?;
-            if let Some(reason) = listed["network"][0]["corralreason"].as_str().filter(|it| *it != printed) {
+            let reason = client.first::<Network>(&[("id", network)])?.and_then(|it| it.corralreason.clone());
+            if let Some(reason) = reason.filter(|it| *it != printed) {
                 print_notice(format_args!("waiting for the network's gateway. {reason}"));
-                printed = reason.to_owned();
+                printed = reason;
             }
         }
     }
@@ -182,31 +174,29 @@ fn await_gateway(client: &Client, job: &Value, network: &str) -> Result<Value, F
 }
 
 /// Prints the state of each member of a load balancer, and whether its network is ready.
-pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
-    let balancer = &client.call("listLoadBalancerRules", &[("id", id)])?["loadbalancerrule"][0];
-    let [name, ip, port, private_port] =
-        ["name", "publicip", "publicport", "privateport"].map(|key| one_field(field(balancer, key)));
-    let members = members_of(client, id)?;
-    let up = members.iter().filter(|vm| vm["corralstate"] == "up").count();
+pub(crate) fn explain(client: &Client, balancer: &LoadBalancer) -> Result<(), Failure> {
+    let LoadBalancer { publicport: port, privateport: private_port, .. } = balancer;
+    let (name, ip) = (one_field(&balancer.name), balancer.publicip.text());
+    let members = members_of(client, &balancer.id)?;
+    let up = members.iter().filter(|it| it.corralstate.as_deref() == Some("up")).count();
     say!("Load balancer {name} on {ip}:{port} has {up} of {} members up.", members.len());
     if members.is_empty() {
         say!("  corral lb add {name} VM");
     }
-    for vm in &members {
-        let (vm, state) = (one_field(field(vm, "name")), field(vm, "corralstate"));
-        match state {
+    for member in &members {
+        let vm = one_field(&member.vm.name);
+        match &*member.corralstate.text() {
             "down" => say!("  {vm} is down: it has not passed its health check on port {private_port}."),
             "draining" => say!("  {vm} is draining: it is about to stop or migrate."),
-            _ => say!("  {vm} is {}.", one_field(state)),
+            state => say!("  {vm} is {}.", one_field(state)),
         }
     }
-    net::explain(client, field(balancer, "networkid"))
+    net::explain(client, &balancer.networkid)
 }
 
 fn network_for(client: &Client, name: Option<&str>, first_vm: Option<&String>) -> Result<String, Failure> {
     let (None, Some(vm)) = (name, first_vm) else { return find_network(client, name.unwrap_or("guests")) };
-    let listed = client.call("listVirtualMachines", &[("id", vm)])?;
-    Ok(field(&listed["virtualmachine"][0]["nic"][0], "networkid").to_owned())
+    Ok(client.get::<VirtualMachine>(vm)?.nic.first().map(|nic| &nic.networkid).text())
 }
 
 fn configure(client: &Client, id: &str, options: &Create, vms: &[String]) -> Result<(), Failure> {
@@ -220,19 +210,19 @@ fn configure(client: &Client, id: &str, options: &Create, vms: &[String]) -> Res
 }
 
 fn change_members(client: &Client, command: &str, members: &Members) -> Result<(), Failure> {
-    let (id, vms) = (find_balancer(client, &members.name)?, find_vms(client, &members.vms)?);
+    let (id, vms) = (client.find_id::<LoadBalancer>(&members.name)?, find_vms(client, &members.vms)?);
     client.wait(command, &[("id", &id), ("virtualmachineids", &vms.join(","))])?;
     say!("{}  {}", members.name, summary(&members_of(client, &id)?));
     Ok(())
 }
 
-fn members_of(client: &Client, id: &str) -> Result<Vec<Value>, Failure> {
-    all(client, "listLoadBalancerRuleInstances", "loadbalancerruleinstance", &[("id", id)])
+fn members_of(client: &Client, id: &str) -> Result<Vec<Row<LoadBalancerMember>>, Failure> {
+    client.list(&[("id", id)])
 }
 
 /// Formats members with their states, such as `web1 (up), web2 (draining)`.
-fn summary(members: &[Value]) -> String {
-    let describe = |vm: &Value| format!("{} ({})", field(vm, "name"), field(vm, "corralstate"));
+fn summary(members: &[Row<LoadBalancerMember>]) -> String {
+    let describe = |it: &Row<LoadBalancerMember>| format!("{} ({})", it.vm.name, it.corralstate.text());
     if members.is_empty() {
         "no members".into()
     } else {
@@ -241,12 +231,19 @@ fn summary(members: &[Value]) -> String {
 }
 
 fn list(client: &Client, json: bool) -> Result<(), Failure> {
-    let mut balancers = all(client, "listLoadBalancerRules", "loadbalancerrule", &[])?;
-    for balancer in &mut balancers {
-        let members = members_of(client, field(balancer, "id"))?;
-        balancer["members"] = if json { members.into() } else { summary(&members).into() };
+    let mut rows = Vec::new();
+    for mut balancer in client.list::<LoadBalancer>(&[])? {
+        let members = members_of(client, &balancer.id)?;
+        balancer.add_field("members", &members);
+        rows.push((balancer, summary(&members)));
     }
-    let columns = ["name", "publicip", "publicport", "privateport", "protocol", "algorithm", "members"];
-    print_table(&balancers, json, &columns);
+    if json {
+        print_json(&rows.iter().map(|(balancer, _)| balancer).collect::<Vec<_>>());
+        return Ok(());
+    }
+    table!(rows, |(it, members)| {
+        "name" => it.name, "publicip" => it.publicip, "publicport" => it.publicport, "privateport" => it.privateport,
+        "protocol" => it.protocol, "algorithm" => it.algorithm, "members" => members,
+    });
     Ok(())
 }

@@ -3,14 +3,13 @@
 use clap::{Args, Subcommand};
 use corral_daemon::Failure;
 use corral_model::Cidr;
-use serde_json::{Value, json};
+use corral_responses::{SecurityGroup, SecurityGroupRule};
 
 use super::address::cidr_list;
 use super::ports::{PortSpec, borrowed};
 use super::range::exact_range;
 use crate::client::Client;
-use crate::client::lookup::{all, field, find};
-use crate::output::{print_table, say};
+use crate::output::{Cell as _, print_json, say, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -64,45 +63,36 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             say!("{name}  created");
         }
         Command::Allow(options) => allow(client, &options)?,
-        Command::Ls { json: true } => print_table(&groups(client)?, true, &[]),
-        Command::Ls { json: false } => {
-            print_table(&rules(client)?, false, &["name", "direction", "ports", "peer", "id"])
-        }
+        Command::Ls { json: true } => print_json(&client.list::<SecurityGroup>(&[])?),
+        Command::Ls { json: false } => print_rules(client)?,
         Command::Revoke { id } => {
-            let Some(rule) = rules(client)?.into_iter().find(|rule| rule["id"] == id) else {
+            let groups = client.list::<SecurityGroup>(&[])?;
+            let Some((direction, _)) =
+                groups.iter().flat_map(|it| rules(it)).find(|(_, rule)| rule.ruleid == id)
+            else {
                 return Err(Failure::Refused(format!(
                     "no rule has the ID {id}; `corral sg ls` lists the rules"
                 )));
             };
-            let direction = if rule["direction"] == "in" { "Ingress" } else { "Egress" };
+            let direction = if direction == "in" { "Ingress" } else { "Egress" };
             client.wait(&format!("revokeSecurityGroup{direction}"), &[("id", &id)])?;
             say!("{id}  gone");
         }
         Command::Rm { name } => {
-            client.call("deleteSecurityGroup", &[("id", &find_group(client, &name)?)])?;
+            client.call("deleteSecurityGroup", &[("id", &client.find_id::<SecurityGroup>(&name)?)])?;
             say!("{name}  gone");
         }
     }
     Ok(())
 }
 
-/// Returns the ID of one of the caller's security groups.
-pub(crate) fn find_group(client: &Client, name: &str) -> Result<String, Failure> {
-    find(client, "listSecurityGroups", "securitygroup", name, &[])
-}
-
-fn groups(client: &Client) -> Result<Vec<Value>, Failure> {
-    all(client, "listSecurityGroups", "securitygroup", &[])
-}
-
 fn allow(client: &Client, options: &Allow) -> Result<(), Failure> {
     let mut parameters = options.ports.parameters();
-    parameters.push(("securitygroupid", find_group(client, &options.name)?));
+    parameters.push(("securitygroupid", client.find_id::<SecurityGroup>(&options.name)?));
     if let Some(peer) = &options.group {
-        let listed = client.call("listSecurityGroups", &[("id", &find_group(client, peer)?)])?;
-        let peer = &listed["securitygroup"][0];
-        parameters.push(("usersecuritygrouplist[0].account", field(peer, "account").to_owned()));
-        parameters.push(("usersecuritygrouplist[0].group", field(peer, "name").to_owned()));
+        let peer = &client.find::<SecurityGroup>(peer)?.summary;
+        parameters.push(("usersecuritygrouplist[0].account", peer.owner.text()));
+        parameters.push(("usersecuritygrouplist[0].group", peer.name.clone()));
     } else {
         parameters.push(("cidrlist", cidr_list(&options.from)));
     }
@@ -112,26 +102,24 @@ fn allow(client: &Client, options: &Allow) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the table rows for listing security groups: one for each rule, and one for each group that has no
-/// rules.
-fn rules(client: &Client) -> Result<Vec<Value>, Failure> {
-    let mut rows = Vec::new();
-    for group in groups(client)? {
-        let before = rows.len();
-        for (direction, key) in [("in", "ingressrule"), ("out", "egressrule")] {
-            rows.extend(group[key].as_array().into_iter().flatten().map(|rule| {
-                json!({
-                    "name": group["name"],
-                    "direction": direction,
-                    "ports": PortSpec::describe(rule, "startport", "endport"),
-                    "peer": rule["cidr"].as_str().or(rule["securitygroupname"].as_str()),
-                    "id": rule["ruleid"],
-                })
-            }));
-        }
-        if rows.len() == before {
-            rows.push(json!({ "name": group["name"] }));
-        }
+/// Returns a group's rules, each with its direction.
+fn rules(group: &SecurityGroup) -> impl Iterator<Item = (&str, &SecurityGroupRule)> {
+    let incoming = group.ingressrule.iter().map(|rule| ("in", rule));
+    incoming.chain(group.egressrule.iter().map(|rule| ("out", rule)))
+}
+
+/// Prints one line for each rule, and one for each group that has no rules.
+fn print_rules(client: &Client) -> Result<(), Failure> {
+    let (groups, mut rows) = (client.list::<SecurityGroup>(&[])?, Vec::new());
+    for group in &groups {
+        let name = &group.summary.name;
+        rows.extend(rules(group).map(|(direction, rule)| (name, Some(direction), Some(rule))));
+        rows.extend(rules(group).next().is_none().then_some((name, None, None)));
     }
-    Ok(rows)
+    table!(rows, |(name, direction, rule)| {
+        "name" => name, "direction" => direction, "ports" => rule.map(|it| PortSpec::describe(&it.traffic)),
+        "peer" => rule.and_then(|it| it.cidr.as_ref().or(it.securitygroupname.as_ref())),
+        "id" => rule.map(|it| &it.ruleid),
+    });
+    Ok(())
 }

@@ -4,14 +4,14 @@ use std::net::Ipv4Addr;
 
 use clap::Subcommand;
 use corral_daemon::Failure;
-use corral_model::{Cidr, NetworkId};
-use serde_json::Value;
+use corral_model::Cidr;
+use corral_responses::{Network, NetworkOffering, Nic, VirtualMachine};
 use zabra_cli::escape::one_field;
 
 use super::range::exact_range;
 use crate::client::Client;
-use crate::client::lookup::{all, field, find, find_machine, zone};
-use crate::output::{print_table, say};
+use crate::client::lookup::{find_machine, zone};
+use crate::output::{Cell as _, say, table};
 
 const OPEN_EGRESS_OFFERING: &str = "IsolatedNetworkOfferingWithOpenEgress";
 const CLOSED_EGRESS_OFFERING: &str = "DefaultIsolatedNetworkOfferingWithSourceNatService";
@@ -70,28 +70,30 @@ pub(crate) enum Command {
 pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Create { name, range, closed } => create(client, &name, range, closed)?,
-        Command::Ls { all: of_all, json } => {
-            let networks = all(client, "listNetworks", "network", &[("listall", &of_all.to_string())])?;
-            let mut columns = vec!["name", "type", "cidr", "state"];
-            columns.extend(["account", "id"].into_iter().filter(|_| of_all));
-            print_table(&networks, json, &columns);
+        Command::Ls { all, json } => {
+            let networks = client.list::<Network>(&[("listall", &all.to_string())])?;
+            table!(networks, json, |it| {
+                "name" => it.name, "type" => it.kind, "cidr" => it.cidr, "state" => it.state,
+                "account" if all => it.owner, "id" if all => it.id,
+            });
         }
         Command::Attach { network, vm, ip } => {
             let (network_id, vm_id) = (find_network(client, &network)?, find_machine(client, &vm)?);
             let ip = ip.map(|ip| ip.to_string());
             let mut parameters = vec![("networkid", &*network_id), ("virtualmachineid", &vm_id)];
             parameters.extend(ip.as_deref().map(|ip| ("ipaddress", ip)));
-            let changed = client.wait("addNicToVirtualMachine", &parameters)?;
-            let nic = nic_in(&changed["virtualmachine"], &network_id).unwrap_or(&Value::Null);
-            say!("{vm}  {}  in {network}", field(nic, "ipaddress"));
+            let changed = client.wait_for("addNicToVirtualMachine", &parameters)?;
+            say!("{vm}  {}  in {network}", nic_in(&changed, &network_id).map(|nic| &nic.ipaddress).text());
         }
         Command::Detach { network, vm } => {
-            let (network_id, vm_id) = (find_network(client, &network)?, find_machine(client, &vm)?);
-            let listed = client.call("listVirtualMachines", &[("id", &vm_id)])?;
-            let nic = nic_in(&listed["virtualmachine"][0], &network_id)
+            let (network_id, found) =
+                (find_network(client, &network)?, client.find_any::<VirtualMachine>(&vm)?);
+            let nic = nic_in(&found, &network_id)
                 .ok_or_else(|| Failure::Refused(format!("VM {vm} has no NIC in network {network}")))?;
-            let parameters = [("virtualmachineid", &*vm_id), ("nicid", field(nic, "id"))];
-            client.wait("removeNicFromVirtualMachine", &parameters)?;
+            client.wait(
+                "removeNicFromVirtualMachine",
+                &[("virtualmachineid", &found.id), ("nicid", &nic.id)],
+            )?;
             say!("{vm}  detached from {network}");
         }
         Command::Restart { network } => {
@@ -108,19 +110,17 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
 
 fn create(client: &Client, name: &str, range: Option<Cidr>, closed: bool) -> Result<(), Failure> {
     // The API accepts duplicate names, but the other commands could then select the network only by ID.
-    if all(client, "listNetworks", "network", &[])?.iter().any(|network| network["name"] == name) {
+    if client.list::<Network>(&[])?.iter().any(|network| network.name == name) {
         return Err(Failure::Refused(format!("a network named {name} already exists; choose another name")));
     }
     let offering = if closed { CLOSED_EGRESS_OFFERING } else { OPEN_EGRESS_OFFERING };
-    let offerings = all(client, "listNetworkOfferings", "networkoffering", &[("name", offering)])?;
-    let Some(offering) = offerings.first() else {
+    let Some(offering) = client.first::<NetworkOffering>(&[("name", offering)])? else {
         let advice =
             "this cloud has no isolated networks; enable them with `corral set network.overlay true`";
         return Err(Failure::Refused(advice.into()));
     };
     let zone = zone(client)?;
-    let mut parameters =
-        vec![("name", name), ("networkofferingid", field(offering, "id")), ("zoneid", &zone)];
+    let mut parameters = vec![("name", name), ("networkofferingid", &offering.id), ("zoneid", &zone)];
     let addresses = range.map(|range| {
         let router = Ipv4Addr::from_bits(range.address().to_bits().saturating_add(1));
         (router.to_string(), range.netmask().to_string())
@@ -128,7 +128,7 @@ fn create(client: &Client, name: &str, range: Option<Cidr>, closed: bool) -> Res
     if let Some((router, netmask)) = &addresses {
         parameters.extend([("gateway", &**router), ("netmask", netmask)]);
     }
-    say!("{name}  {}", field(&client.call("createNetwork", &parameters)?["network"], "cidr"));
+    say!("{name}  {}", client.call_for::<Network>("createNetwork", &parameters)?.cidr);
     Ok(())
 }
 
@@ -146,14 +146,13 @@ fn sentence(reason: &str) -> String {
     format!("{}.", one_field(reason.trim_end_matches('.')))
 }
 
-fn nic_in<'a>(vm: &'a Value, network: &str) -> Option<&'a Value> {
-    vm["nic"].as_array()?.iter().find(|nic| nic["networkid"] == network)
+fn nic_in<'a>(vm: &'a VirtualMachine, network: &str) -> Option<&'a Nic> {
+    vm.nic.iter().find(|nic| nic.networkid == network)
 }
 
 /// Returns the ID of a network. A name matches only the networks that the caller's own VMs can join.
 pub(crate) fn find_network(client: &Client, name: &str) -> Result<String, Failure> {
-    let by_id = name.parse::<NetworkId>().ok().map(|_| ("id", name));
-    find(client, "listNetworks", "network", name, by_id.as_slice())
+    Ok(client.find_any::<Network>(name)?.id.clone())
 }
 
 /// Converts the `--net NAME[=ADDRESS]` options of `corral run` to parameters of `deployVirtualMachine`.
@@ -172,24 +171,25 @@ pub(crate) fn deployment_parameters(
 
 /// Prints whether a network is ready, and the reason if it is not.
 pub(crate) fn explain(client: &Client, id: &str) -> Result<(), Failure> {
-    let network = &client.call("listNetworks", &[("id", id)])?["network"][0];
-    let name = one_field(field(network, "name"));
-    match network["corralreason"].as_str() {
+    let network = client.get::<Network>(id)?;
+    let name = one_field(&network.name);
+    match &network.corralreason {
         Some(reason) => say!("Network {name} is not ready.\n  Reason: {}", sentence(reason)),
         None => say!("Network {name} is ready."),
     }
-    if let Some(host) = network["gatewayhostname"].as_str() {
+    if let Some(host) = &network.gatewayhostname {
         say!("  Gateway host: {}.", one_field(host));
     }
     Ok(())
 }
 
 /// For each of a VM's networks that is not ready, prints the reason.
-pub(crate) fn explain_problems_of(client: &Client, vm: &Value) -> Result<(), Failure> {
-    for nic in vm["nic"].as_array().into_iter().flatten() {
-        let network = &client.call("listNetworks", &[("id", field(nic, "networkid"))])?["network"][0];
-        if let Some(reason) = network["corralreason"].as_str() {
-            say!("  Network {} is not ready: {}", one_field(field(network, "name")), sentence(reason));
+pub(crate) fn explain_problems_of(client: &Client, vm: &VirtualMachine) -> Result<(), Failure> {
+    for nic in &vm.nic {
+        if let Some(network) = client.first::<Network>(&[("id", &nic.networkid)])?
+            && let Some(reason) = &network.corralreason
+        {
+            say!("  Network {} is not ready: {}", one_field(&network.name), sentence(reason));
         }
     }
     Ok(())

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde_json::Value;
+use corral_responses::Traffic;
 
 /// A protocol with an optional port range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,12 +26,10 @@ impl PortSpec {
         parameters
     }
 
-    /// Formats the protocol and ports of a rule from an API response, in which ports may be JSON numbers or
-    /// strings.
-    pub(super) fn describe(rule: &Value, first: &str, last: &str) -> String {
-        let protocol = rule["protocol"].as_str().unwrap_or("tcp").to_lowercase();
-        let port = |field: &str| rule[field].as_u64().or_else(|| rule[field].as_str()?.parse().ok());
-        match (port(first), port(last)) {
+    /// Formats the protocol and ports of a rule from an API response.
+    pub(super) fn describe(traffic: &Traffic) -> String {
+        let protocol = traffic.protocol.to_lowercase();
+        match (traffic.startport, traffic.endport) {
             (Some(first), Some(last)) if first != last => format!("{first}-{last}/{protocol}"),
             (Some(first), _) => format!("{first}/{protocol}"),
             (None, _) => protocol,

@@ -5,15 +5,15 @@ use std::net::Ipv4Addr;
 use clap::Subcommand;
 use corral_daemon::Failure;
 use corral_model::Cidr;
-use serde_json::{Value, json};
+use corral_responses::{FirewallRule, Network, PortForwardingRule, Traffic};
+use serde::Serialize;
 
 use super::address::{cidr_list, find_address};
-use super::net::find_network;
 use super::ports::{PortSpec, borrowed};
 use super::range::exact_range;
 use crate::client::Client;
-use crate::client::lookup::{all, field, find_machine};
-use crate::output::{print_notice, print_table, say};
+use crate::client::lookup::find_machine;
+use crate::output::{Cell as _, print_notice, say, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -66,72 +66,74 @@ pub(crate) enum Command {
     },
 }
 
-/// The kinds of rules. Each entry has the kind's name on the command line, its name in API commands, and its
-/// key in API responses.
-const KINDS: [(&str, &str, &str); 3] = [
-    ("open", "FirewallRule", "firewallrule"),
-    ("forward", "PortForwardingRule", "portforwardingrule"),
-    ("egress", "EgressFirewallRule", "firewallrule"),
-];
+/// A rule of any kind, as `corral rule ls` prints it.
+#[derive(Serialize)]
+struct Rule {
+    kind: &'static str,
+    on: Option<String>,
+    ports: String,
+    peer: String,
+    action: &'static str,
+    id: String,
+}
 
 pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
-    let address_id = |address| Ok::<_, Failure>(field(&find_address(client, address)?, "id").to_owned());
-    let [open, forward, egress] = KINDS;
-    let (mut effect, mut notice) = (String::new(), None);
-    let ((_, noun, key), parameters) = match command {
+    match command {
         Command::Open { address, ports, from } => {
-            let id = address_id(address)?;
-            let existing = all(client, "listFirewallRules", "firewallrule", &[("ipaddressid", &id)])?;
-            notice = existing.iter().find(|rule| covers(rule, ports, &from)).map(|wider| {
-                format!(
+            let id = find_address(client, address)?.id;
+            let existing = client.list::<FirewallRule>(&[("ipaddressid", &id)])?;
+            let parameters =
+                [vec![("ipaddressid", id), ("cidrlist", cidr_list(&from))], ports.parameters()].concat();
+            let rule: FirewallRule = client.wait_for("createFirewallRule", &borrowed(&parameters))?;
+            say!("{}  added", rule.id);
+            if let Some(wider) = existing.iter().find(|rule| covers(rule, ports, &from)) {
+                print_notice(format_args!(
                     "the new rule restricts nothing, because another rule opens {} to {}; delete that rule with \
                      `corral rule rm {}`",
-                    PortSpec::describe(wider, "startport", "endport"),
-                    field(wider, "cidrlist"),
-                    field(wider, "id")
-                )
-            });
-            let target = vec![("ipaddressid", id), ("cidrlist", cidr_list(&from))];
-            (open, [target, ports.parameters()].concat())
+                    PortSpec::describe(&wider.traffic),
+                    wider.cidrlist,
+                    wider.id
+                ));
+            }
         }
         Command::Forward { address, ports, vm, to_port, closed } => {
-            let target = vec![
-                ("ipaddressid", address_id(address)?),
+            let mut parameters = vec![
+                ("ipaddressid", find_address(client, address)?.id),
                 ("virtualmachineid", find_machine(client, &vm)?),
                 ("openfirewall", (!closed).to_string()),
             ];
-            (forward, [target, forwarded_ports(ports, to_port)?].concat())
+            parameters.extend(forwarded_ports(ports, to_port)?);
+            let rule: PortForwardingRule =
+                client.wait_for("createPortForwardingRule", &borrowed(&parameters))?;
+            say!("{}  added", rule.id);
         }
         Command::Egress { network, ports, to } => {
-            let id = find_network(client, &network)?;
-            let action = egress_action(&client.call("listNetworks", &[("id", &id)])?["network"][0]);
-            effect = format!("  {action}s {ports} to {}", cidr_list(&to));
-            let target = vec![("networkid", id), ("destcidrlist", cidr_list(&to))];
-            (egress, [target, ports.parameters()].concat())
+            let (network, to) = (client.find_any::<Network>(&network)?, cidr_list(&to));
+            let mut parameters = ports.parameters();
+            parameters.extend([("networkid", network.id.clone()), ("destcidrlist", to.clone())]);
+            let rule: FirewallRule = client.wait_for("createEgressFirewallRule", &borrowed(&parameters))?;
+            say!("{}  added  {}s {ports} to {to}", rule.id, egress_action(&network));
         }
         Command::Ls { json } => {
-            print_table(&list(client)?, json, &["kind", "on", "ports", "peer", "action", "id"]);
-            return Ok(());
+            let rules = list(client)?;
+            table!(rules, json, |rule| {
+                "kind" => rule.kind, "on" => rule.on, "ports" => rule.ports, "peer" => rule.peer,
+                "action" => rule.action, "id" => rule.id,
+            });
         }
-        Command::Rm { id } => return remove(client, &id),
-    };
-    let created = client.wait(&format!("create{noun}"), &borrowed(&parameters))?;
-    say!("{}  added{effect}", field(&created[key], "id"));
-    if let Some(notice) = notice {
-        print_notice(format_args!("{notice}"));
+        Command::Rm { id } => remove(client, &id)?,
     }
     Ok(())
 }
 
 /// Returns whether a firewall rule already allows all connections from `sources` to `ports`.
-fn covers(rule: &Value, ports: PortSpec, sources: &[Cidr]) -> bool {
-    let Ok(open) = PortSpec::describe(rule, "startport", "endport").parse::<PortSpec>() else { return false };
+fn covers(rule: &FirewallRule, ports: PortSpec, sources: &[Cidr]) -> bool {
+    let Ok(open) = PortSpec::describe(&rule.traffic).parse::<PortSpec>() else { return false };
     let has_ports = match (open.range, ports.range) {
         (Some(open), Some(new)) => open.0 <= new.0 && new.1 <= open.1,
-        _ => rule["icmptype"].as_i64().is_none_or(|kind| kind == -1),
+        _ => rule.traffic.icmptype.is_none_or(|kind| kind == -1),
     };
-    let allowed: Vec<Cidr> =
-        field(rule, "cidrlist").split(',').filter_map(|range| range.parse().ok()).collect();
+    let allowed: Vec<Cidr> = rule.cidrlist.split(',').filter_map(|range| range.parse().ok()).collect();
     let is_allowed = |source: &Cidr| {
         allowed.iter().any(|range| range.prefix() <= source.prefix() && range.overlaps(*source))
     };
@@ -140,8 +142,8 @@ fn covers(rule: &Value, ports: PortSpec, sources: &[Cidr]) -> bool {
 }
 
 /// Returns the effect of a network's egress rules, which is the opposite of its default policy.
-fn egress_action(network: &Value) -> &'static str {
-    if network["egressdefaultpolicy"] == true { "block" } else { "allow" }
+fn egress_action(network: &Network) -> &'static str {
+    if network.overlay.as_ref().is_some_and(|it| it.egressdefaultpolicy) { "block" } else { "allow" }
 }
 
 fn forwarded_ports(ports: PortSpec, to_port: Option<u16>) -> Result<Vec<(&'static str, String)>, Failure> {
@@ -160,42 +162,47 @@ fn forwarded_ports(ports: PortSpec, to_port: Option<u16>) -> Result<Vec<(&'stati
     ])
 }
 
-/// Returns the caller's firewall, port forwarding and egress rules, converted to a common set of fields.
-fn list(client: &Client) -> Result<Vec<Value>, Failure> {
-    let networks = all(client, "listNetworks", "network", &[])?;
-    let mut rows = Vec::new();
-    for (kind, noun, key) in KINDS {
-        for rule in all(client, &format!("list{noun}s"), key, &[])? {
-            let filtered = PortSpec::describe(&rule, "startport", "endport");
-            let mut action = if kind == "forward" { "forward" } else { "allow" };
-            let (on, ports, peer) = match kind {
-                "open" => (&rule["ipaddress"], filtered, format!("from {}", field(&rule, "cidrlist"))),
-                "forward" => (
-                    &rule["ipaddress"],
-                    PortSpec::describe(&rule, "publicport", "publicendport"),
-                    format!("to {}:{}", field(&rule, "virtualmachinename"), field(&rule, "privateport")),
-                ),
-                _ => {
-                    let network = networks.iter().find(|network| network["id"] == rule["networkid"]);
-                    action = network.map_or("-", egress_action);
-                    let to = rule["destcidrlist"].as_str().filter(|list| !list.is_empty());
-                    let name = network.map_or(&rule["networkid"], |network| &network["name"]);
-                    (name, filtered, format!("to {}", to.unwrap_or("0.0.0.0/0")))
-                }
-            };
-            rows.push(json!({ "kind": kind, "on": on, "ports": ports, "peer": peer, "action": action, "id": rule["id"] }));
-        }
+/// Returns the caller's firewall, port forwarding and egress rules.
+fn list(client: &Client) -> Result<Vec<Rule>, Failure> {
+    let (networks, mut rules) = (client.list::<Network>(&[])?, Vec::new());
+    for rule in client.list::<FirewallRule>(&[])? {
+        let (on, id, ports) = (rule.ipaddress.clone(), rule.id.clone(), PortSpec::describe(&rule.traffic));
+        rules.push(Rule {
+            kind: "open",
+            on,
+            ports,
+            peer: format!("from {}", rule.cidrlist),
+            action: "allow",
+            id,
+        });
     }
-    Ok(rows)
+    for rule in client.list::<PortForwardingRule>(&[])? {
+        let [startport, endport] = [&rule.publicport, &rule.publicendport].map(|port| port.parse().ok());
+        let traffic = Traffic { protocol: rule.protocol.clone(), startport, endport, ..Traffic::default() };
+        let (on, id, ports) = (rule.ipaddress.clone(), rule.id.clone(), PortSpec::describe(&traffic));
+        let peer = format!("to {}:{}", rule.virtualmachinename.text(), rule.privateport);
+        rules.push(Rule { kind: "forward", on, ports, peer, action: "forward", id });
+    }
+    for rule in client.list_with::<FirewallRule>("listEgressFirewallRules", &[])? {
+        let network = networks.iter().find(|network| network.id == rule.networkid);
+        let (on, action) = network.map_or((&rule.networkid, "-"), |it| (&it.name, egress_action(it)));
+        let (on, id, ports) = (Some(on.clone()), rule.id.clone(), PortSpec::describe(&rule.traffic));
+        let to = rule.destcidrlist.as_deref().filter(|list| !list.is_empty()).unwrap_or("0.0.0.0/0");
+        rules.push(Rule { kind: "egress", on, ports, peer: format!("to {to}"), action, id });
+    }
+    Ok(rules)
 }
 
 fn remove(client: &Client, id: &str) -> Result<(), Failure> {
-    let rules = list(client)?;
-    let kind = rules.iter().find(|rule| rule["id"] == id).map(|rule| field(rule, "kind"));
-    let Some((_, noun, _)) = KINDS.into_iter().find(|(name, ..)| Some(*name) == kind) else {
+    let Some(rule) = list(client)?.into_iter().find(|rule| rule.id == id) else {
         return Err(Failure::Refused(format!("no rule has the ID {id}; `corral rule ls` lists the rules")));
     };
-    client.wait(&format!("delete{noun}"), &[("id", id)])?;
+    let command = match rule.kind {
+        "open" => "deleteFirewallRule",
+        "forward" => "deletePortForwardingRule",
+        _ => "deleteEgressFirewallRule",
+    };
+    client.wait(command, &[("id", id)])?;
     say!("{id}  gone");
     Ok(())
 }

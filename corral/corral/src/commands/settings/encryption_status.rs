@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use corral_daemon::Failure;
+use corral_responses::Setting;
 
 use crate::client::{Client, accept_stale_responses};
 use crate::output::{print_notice, say};
@@ -23,8 +24,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Returns the state of encryption, or `None` if the API has no such setting.
 fn status(client: &Client) -> Result<Option<String>, Failure> {
-    let answer = client.call("listConfigurations", &[("name", STATUS)])?;
-    Ok(answer["configuration"][0]["value"].as_str().map(str::to_owned))
+    Ok(client.first::<Setting>(&[("name", STATUS)])?.and_then(|setting| setting.value.clone()))
 }
 
 /// Waits until all hosts encrypt their traffic, and prints the reason for any delay.

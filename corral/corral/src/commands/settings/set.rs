@@ -4,14 +4,14 @@ use std::path::Path;
 
 use clap::{ArgGroup, Args};
 use corral_daemon::Failure;
-use serde_json::Value;
+use corral_responses::{Cluster, Host, Setting, SettingChange, StoragePool};
 
 use super::encryption_status;
-use crate::client::Client;
-use crate::client::lookup::{all, field, find};
+use crate::client::lookup::pick;
 use crate::client::scope::Holder;
+use crate::client::{Client, Row};
 use crate::input::{STDIN, read_secret};
-use crate::output::{print_table, say};
+use crate::output::{print_json, say, table};
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("action"), group = ArgGroup::new("scope"))]
@@ -57,20 +57,20 @@ pub(crate) struct Arguments {
 impl Arguments {
     /// Returns the API parameter that selects the scope, and its value.
     fn scope(&self, client: &Client) -> Result<Option<(&'static str, String)>, Failure> {
-        let options: [(_, _, _, _, &[_]); 3] = [
-            (&self.cluster, "clusterid", "listClusters", "cluster", &[]),
-            (&self.host, "hostid", "listHosts", "host", &[]),
-            (&self.pool, "storageid", "listStoragePools", "storagepool", &[("scope", "ZONE")]),
-        ];
-        for (name, parameter, command, key, filters) in options {
-            if let Some(name) = name {
-                return Ok(Some((parameter, find(client, command, key, name, filters)?)));
-            }
+        if let Some(name) = &self.cluster {
+            return Ok(Some(("clusterid", client.find_id::<Cluster>(name)?)));
+        } else if let Some(name) = &self.host {
+            return Ok(Some(("hostid", client.find_id::<Host>(name)?)));
+        } else if let Some(name) = &self.pool {
+            return Ok(Some((
+                "storageid",
+                pick::<StoragePool>(client.list(&[("scope", "ZONE")])?, name)?.id.clone(),
+            )));
         }
         Ok(Holder::find(client, self.account.as_deref(), self.domain.as_deref())?.map(
             |holder| match holder {
-                Holder::Account(row) => ("accountid", field(&row, "id").to_owned()),
-                Holder::Domain(row) => ("domainid", field(&row, "id").to_owned()),
+                Holder::Account(row) => ("accountid", row.id.clone()),
+                Holder::Domain(row) => ("domainid", row.id.clone()),
             },
         ))
     }
@@ -82,22 +82,26 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     let name = arguments.name.as_deref().map(|name| listed_name(client, name)).transpose()?;
     parameters.extend(name.as_deref().map(|name| ("name", name)));
     if arguments.history {
-        let changes = all(client, "listConfigurationHistory", "configurationchange", &parameters)?;
+        let changes = client.list::<SettingChange>(&parameters)?;
         if let Some(name) = name.as_deref().filter(|_| changes.is_empty()) {
             // The empty history of a misspelt name would read as "never changed".
             find_setting(client, name, &parameters)?;
         }
-        print_history(changes, json);
+        print_history(&changes, json);
         return Ok(());
     }
     let Some(name) = &name else {
-        print_list(all(client, "listConfigurations", "configuration", &parameters)?, scope.is_some(), json);
+        let settings = client.list::<Setting>(&parameters)?;
+        table!(settings, json, |it| {
+            "name" => it.name, "value" => shown_value(it), "from" if scope.is_some() => it.corralsource,
+            "description" => it.description,
+        });
         return Ok(());
     };
     if arguments.show {
         let row = &find_setting(client, name, &parameters)?;
         if json {
-            say!("{row:#}");
+            print_json(row);
         } else {
             say!("{}", shown_value(row));
         }
@@ -106,13 +110,13 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     let value = if arguments.stdin { Some(read_secret(Path::new(STDIN))?) } else { arguments.value.clone() };
     parameters.extend(value.as_deref().map(|value| ("value", value)));
     let command = if arguments.reset { "resetConfiguration" } else { "updateConfiguration" };
-    let row = &client.call(command, &parameters)?["configuration"];
+    let row = &client.call_for::<Row<Setting>>(command, &parameters)?;
     if json {
-        say!("{row:#}");
+        print_json(row);
         return Ok(());
     }
     say!("{name}  {}", shown_value(row));
-    if name == encryption_status::SETTING && row["value"] == "true" {
+    if name == encryption_status::SETTING && row.value.as_deref() == Some("true") {
         encryption_status::await_switch(client)?;
     }
     Ok(())
@@ -123,41 +127,26 @@ fn listed_name(client: &Client, name: &str) -> Result<String, Failure> {
     if !name.contains(char::is_uppercase) {
         return Ok(name.to_owned());
     }
-    let rows = all(client, "listConfigurations", "configuration", &[])?;
-    let listed = rows.iter().map(|row| field(row, "name")).find(|it| it.eq_ignore_ascii_case(name));
+    let rows = client.list::<Setting>(&[])?;
+    let listed = rows.iter().map(|row| &*row.name).find(|it| it.eq_ignore_ascii_case(name));
     Ok(listed.unwrap_or(name).to_owned())
 }
 
-fn find_setting(client: &Client, name: &str, parameters: &[(&str, &str)]) -> Result<Value, Failure> {
-    let rows = all(client, "listConfigurations", "configuration", parameters)?;
+fn find_setting(client: &Client, name: &str, parameters: &[(&str, &str)]) -> Result<Row<Setting>, Failure> {
+    let rows = client.list::<Setting>(parameters)?;
     let missing = || Failure::Refused(format!("this scope has no setting {name}; `corral set` lists all"));
-    rows.into_iter().find(|row| row["name"] == name).ok_or_else(missing)
+    rows.into_iter().find(|row| row.name == name).ok_or_else(missing)
 }
 
-fn shown_value(row: &Value) -> &str {
-    let hidden = if row["corralsource"] == "default" { "" } else { "(hidden)" };
-    row["value"].as_str().unwrap_or(hidden)
+fn shown_value(setting: &Setting) -> &str {
+    setting.value.as_deref().unwrap_or(if setting.corralsource == "default" { "" } else { "(hidden)" })
 }
 
-fn print_list(mut rows: Vec<Value>, is_scoped: bool, json: bool) {
-    for row in rows.iter_mut().filter(|_| !json) {
-        row["value"] = shown_value(row).into();
-        row["from"] = row["corralsource"].clone();
-    }
-    let columns: &[_] =
-        if is_scoped { &["name", "value", "from", "description"] } else { &["name", "value", "description"] };
-    print_table(&rows, json, columns);
-}
-
-fn print_history(mut rows: Vec<Value>, json: bool) {
-    for row in rows.iter_mut().filter(|_| !json) {
-        let text = |name: &str| row[name].as_str().unwrap_or("(hidden)").to_owned();
-        let (old, new) =
-            (text("oldvalue"), text("value") + if row["isreset"] == true { " (reset)" } else { "" });
-        let scope = row["scopename"].as_str().map(|name| format!("{} {name}", field(row, "scope")));
-        row["for"] = scope.unwrap_or_else(|| "cloud".into()).into();
-        row["old"] = old.into();
-        row["new"] = new.into();
-    }
-    print_table(&rows, json, &["created", "username", "name", "for", "old", "new"]);
+fn print_history(changes: &[Row<SettingChange>], json: bool) {
+    table!(changes, json, |it| {
+        "created" => it.created, "user" => it.username, "name" => it.name,
+        "for" => it.scopename.as_ref().map_or_else(|| "cloud".into(), |name| format!("{} {name}", it.scope)),
+        "old" => it.oldvalue.as_deref().unwrap_or("(hidden)"),
+        "new" => [it.value.as_deref().unwrap_or("(hidden)"), if it.isreset { " (reset)" } else { "" }].concat(),
+    });
 }

@@ -6,13 +6,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use corral_daemon::Failure;
-use corral_model::TemplateId;
-use serde_json::Value;
+use corral_responses::Template;
 use zabra_cli::escape::one_field;
 
-use crate::client::Client;
-use crate::client::lookup::{self, field};
-use crate::output::{print_notice, print_table, say};
+use crate::client::lookup::{id_filter, pick};
+use crate::client::{Client, Named as _, Row};
+use crate::output::{Cell as _, print_notice, say, table};
 use crate::size;
 
 /// How often to poll an image that is being downloaded.
@@ -21,44 +20,42 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The `accounttype` of the cloud's administrators.
 const ADMIN: u8 = 1;
 
-fn list(client: &Client, filter: &str) -> Result<Vec<Value>, Failure> {
-    lookup::all(client, "listTemplates", "template", &[("templatefilter", filter)])
+type Images = Vec<Row<Template>>;
+
+fn list(client: &Client, filter: &str) -> Result<Images, Failure> {
+    client.list(&[("templatefilter", filter)])
 }
 
 /// The caller's own images, and the images of other accounts that the caller may use.
-fn own_and_others(client: &Client) -> Result<(Vec<Value>, Vec<Value>), Failure> {
+fn own_and_others(client: &Client) -> Result<(Images, Images), Failure> {
     let (own, mut others) = (list(client, "self")?, list(client, "executable")?);
-    others.retain(|other| own.iter().all(|image| image["id"] != other["id"]));
+    others.retain(|other| own.iter().all(|image| image.id != other.id));
     Ok((own, others))
 }
 
 /// Lists the images that the caller may use, and the caller's own images that are not ready yet. With `of_all`,
 /// lists the images of all accounts.
 pub(crate) fn print_list(client: &Client, of_all: bool, json: bool) -> Result<(), Failure> {
-    let mut images = if of_all {
+    let images = if of_all {
         list(client, "all")?
     } else {
         own_and_others(client).map(|(own, others)| [own, others].concat())?
     };
-    for image in images.iter_mut().filter(|_| !json) {
-        image["size"] = size::show_unless_zero(&image["size"]).into();
-        image["storage"] = image["corralhost"].clone();
-    }
-    let mut columns = vec!["name", "isready", "status", "size"];
-    let has_several_owners = images.windows(2).any(|pair| pair[0]["accountid"] != pair[1]["accountid"]);
-    columns.extend(of_all.then_some("storage"));
-    columns.extend(["account", "id"].into_iter().filter(|_| of_all || has_several_owners));
-    print_table(&images, json, &columns);
+    let shows_owners = of_all || images.windows(2).any(|pair| pair[0].accountid != pair[1].accountid);
+    table!(images, json, |it| {
+        "name" => it.name, "isready" => it.isready, "status" => it.status, "size" => size::show_unless_zero(it.size),
+        "storage" if of_all => it.corralhost, "account" if shows_owners => it.owner, "id" if shows_owners => it.id,
+    });
     Ok(())
 }
 
 /// Names the images whose original file was on the host or storage host `id`, which has just been removed.
 pub(crate) fn warn_about_abandoned(client: &Client, id: &str) {
     for image in list(client, "all").unwrap_or_default() {
-        if image["isready"] == true && image["corralhostid"] == id && image["corralhost"].is_null() {
+        if image.isready && image.corralhostid.as_deref() == Some(id) && image.corralhost.is_none() {
             print_notice(format_args!(
                 "the image {} was stored there, and stays usable only if another host has a copy",
-                field(&image, "name")
+                image.name
             ));
         }
     }
@@ -67,14 +64,12 @@ pub(crate) fn warn_about_abandoned(client: &Client, id: &str) {
 /// Finds an image by ID or name. Any account can publish an image under any name, so a name is matched
 /// against the caller's own images first. If none matches, only those images of other accounts that satisfy
 /// `is_trusted` are considered.
-fn resolve(client: &Client, name: &str, is_trusted: impl Fn(&Value) -> bool) -> Result<Value, Failure> {
+fn resolve(client: &Client, name: &str, is_trusted: fn(&Template) -> bool) -> Result<Row<Template>, Failure> {
     let (mut images, others) = own_and_others(client)?;
-    let is_meant = |image: &Value| image["name"] == name || image["id"] == name;
+    let is_meant = |image: &Row<Template>| image.is(name);
     if !images.iter().any(is_meant) {
-        if name.parse::<TemplateId>().is_ok() {
-            let by_id = |filter| {
-                lookup::all(client, "listTemplates", "template", &[("templatefilter", filter), ("id", name)])
-            };
+        if let Some(id) = id_filter(name) {
+            let by_id = |filter| client.list::<Template>(&[("templatefilter", filter), id]);
             // Only administrators may use the filter `all`.
             images.extend(by_id("all").or_else(|_| by_id("executable"))?);
         } else {
@@ -83,32 +78,27 @@ fn resolve(client: &Client, name: &str, is_trusted: impl Fn(&Value) -> bool) -> 
     }
     if let Some(other) = others.iter().find(|image| is_meant(image)).filter(|_| !images.iter().any(is_meant))
     {
-        let [account, id] = ["account", "id"].map(|field| one_field(other[field].as_str().unwrap_or("-")));
+        let (account, id) = (one_field(&other.owner.text()), &other.id);
         return Err(Failure::Refused(format!(
             "you have no image named {name}; the account {account} has one. If you mean that image, use its ID: {id}"
         )));
     }
-    let id = lookup::id_by_name(&images, "template", name)?;
-    Ok(images.into_iter().find(|image| image["id"] == id).unwrap_or_default())
+    pick(images, name)
 }
 
 /// Returns whether an administrator owns the image. The `isfeatured` flag is not enough to trust an image,
 /// because the owner of a featured image can still rename it.
-fn is_from_admin(image: &Value) -> bool {
-    match &image["accounttype"] {
-        // Older Corral servers do not return `accounttype`. Fall back to `isfeatured`, which only
-        // administrators can set.
-        Value::Null => image["isfeatured"] == true,
-        account_type => *account_type == ADMIN,
-    }
+fn is_from_admin(image: &Template) -> bool {
+    // Older Corral servers do not return `accounttype`. Fall back to `isfeatured`, which only administrators can set.
+    image.accounttype.map_or(image.isfeatured, |kind| kind == ADMIN)
 }
 
 /// Returns the ID of the image to create a VM from. Waits if it is still being downloaded.
 pub(crate) fn find(client: &Client, name: &str) -> Result<String, Failure> {
     loop {
         let image = resolve(client, name, is_from_admin)?;
-        if image["status"] != "Downloading" {
-            return Ok(image["id"].as_str().unwrap_or_default().to_owned());
+        if image.status != "Downloading" {
+            return Ok(image.id.clone());
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -117,7 +107,7 @@ pub(crate) fn find(client: &Client, name: &str) -> Result<String, Failure> {
 /// Removes an image. Another account's image must be given by ID.
 pub(crate) fn remove(client: &Client, name: &str) -> Result<(), Failure> {
     let image = resolve(client, name, |_| false)?;
-    client.wait("deleteTemplate", &[("id", image["id"].as_str().unwrap_or_default())])?;
+    client.wait("deleteTemplate", &[("id", &image.id)])?;
     say!("{name}  gone");
     Ok(())
 }
@@ -159,7 +149,7 @@ fn resembles_url(path: &str) -> bool {
 }
 
 fn check_name_is_free(client: &Client, name: &str) -> Result<(), Failure> {
-    if list(client, "self")?.iter().any(|image| image["name"] == name) {
+    if list(client, "self")?.iter().any(|image| image.name == name) {
         return Err(Failure::Refused(format!(
             "an image named {name} already exists; remove it with corral image rm {name}"
         )));
@@ -170,13 +160,13 @@ fn check_name_is_free(client: &Client, name: &str) -> Result<(), Failure> {
 /// Creates an image from the snapshot with this ID, and waits until it is ready.
 pub(crate) fn add_from_snapshot(client: &Client, name: &str, snapshot: &str) -> Result<(), Failure> {
     check_name_is_free(client, name)?;
-    let started = client.call("createTemplate", &[("name", name), ("snapshotid", snapshot)])?;
-    let created = client.result(&started).inspect_err(|failure| {
-        if let (Failure::Refused(_), Some(id)) = (failure, started["id"].as_str()) {
+    let started = client.start("createTemplate", &[("name", name), ("snapshotid", snapshot)])?;
+    let created = client.result::<Template>(&started).inspect_err(|failure| {
+        if let (Failure::Refused(_), Some(id)) = (failure, &started.id) {
             let _ = client.call("deleteTemplate", &[("id", id)]);
         }
     })?;
-    say!("{name}  {} MiB", created["template"]["size"].as_u64().unwrap_or_default() / (1024 * 1024));
+    say!("{name}  {} MiB", created.size / (1024 * 1024));
     Ok(())
 }
 
@@ -186,17 +176,14 @@ pub(crate) fn add(client: &Client, name: &str, source: &Source, uefi: bool) -> R
     let mut parameters = vec![("name", name), ("hypervisor", "KVM")];
     parameters.extend(source.parameters());
     parameters.extend(uefi.then_some(("details[0].UEFI", "LEGACY")));
-    let template =
-        client.call("registerTemplate", &parameters)?["template"][0]["id"].as_str().map(str::to_owned);
-    let id = template.unwrap_or_default();
+    let id = client.call_for::<Template>("registerTemplate", &parameters)?.id;
     loop {
-        let template =
-            &client.call("listTemplates", &[("templatefilter", "self"), ("id", &id)])?["template"][0];
-        if template["isready"] == true {
-            say!("{name}  {} MiB", template["size"].as_u64().unwrap_or_default() / (1024 * 1024));
+        let template = client.first::<Template>(&[("templatefilter", "self"), ("id", &id)])?;
+        if let Some(ready) = template.as_ref().filter(|it| it.isready) {
+            say!("{name}  {} MiB", ready.size / (1024 * 1024));
             return Ok(());
         }
-        let status = template["status"].as_str().unwrap_or("the image was removed");
+        let status = template.as_ref().map_or("the image was removed", |it| &it.status);
         if status != "Downloading" {
             // The import failed, so delete the unusable template.
             client.call("deleteTemplate", &[("id", &id)])?;
@@ -241,8 +228,6 @@ fn with_algorithm(checksum: &str) -> Result<String, Failure> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     #[test]
@@ -257,9 +242,10 @@ mod tests {
     #[test]
     fn image_counts_as_from_an_administrator_if_its_account_type_says_so_or_it_is_featured_and_has_no_account_type()
      {
-        assert!(!is_from_admin(&json!({"accounttype": 0, "isfeatured": true})));
-        assert!(is_from_admin(&json!({"accounttype": 1, "isfeatured": false})));
-        assert!(is_from_admin(&json!({"isfeatured": true})));
-        assert!(!is_from_admin(&json!({"isfeatured": false})));
+        let trusts = |accounttype, isfeatured| {
+            is_from_admin(&Template { accounttype, isfeatured, ..Template::default() })
+        };
+        assert!(trusts(Some(1), false) && trusts(None, true));
+        assert!(!trusts(Some(0), true) && !trusts(None, false));
     }
 }

@@ -5,14 +5,15 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use corral_daemon::Failure;
-use serde_json::Value;
+use corral_responses::StoragePool;
+use serde::Deserialize;
 use zabra_cli::escape::one_field;
 
 use super::image;
-use crate::client::lookup::{all, field, id_by_name, zone};
-use crate::client::{Client, poll};
+use crate::client::lookup::{pick, zone};
+use crate::client::{Client, Named, Row, poll};
 use crate::input::read_secret;
-use crate::output::{print_notice, print_table, say};
+use crate::output::{print_notice, say, table};
 use crate::size;
 
 /// How long `corral pool rm` waits for deleted disks to be erased.
@@ -93,8 +94,8 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             ];
             parameters.extend(tags.as_deref().map(|tags| ("tags", tags)));
             parameters.extend(capacity.as_deref().map(|capacity| ("capacitybytes", capacity)));
-            let added = client.call("createStoragePool", &parameters).map_err(reword)?;
-            await_probe(client, field(&added["storagepool"], "id"))?;
+            let added: StoragePool = client.call_for("createStoragePool", &parameters).map_err(reword)?;
+            await_probe(client, &added.id)?;
         }
         Command::Ls { hosts, json } => list(client, hosts, json)?,
         Command::Set { pool, enabled, tags, capacity, url, key_file } => {
@@ -105,7 +106,8 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             let mut parameters = vec![("id", &*id)];
             parameters.extend(changes.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
             client.call("updateStoragePool", &parameters).map_err(reword)?;
-            print_settings(&self::pool(client, &id)?);
+            let changed = client.get::<StoragePool>(&id)?;
+            print_settings(&changed);
         }
         Command::Rm { pool, force } => {
             let id = find_pool(client, &pool)?;
@@ -115,10 +117,6 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-fn pools(client: &Client, filters: &[(&str, &str)]) -> Result<Vec<Value>, Failure> {
-    all(client, "listStoragePools", "storagepool", filters).map_err(reword)
 }
 
 /// Rewords the API's refusals that do not fit the command line, where the key is not a part of the URL.
@@ -138,28 +136,22 @@ fn reword(failure: Failure) -> Failure {
     }
 }
 
-fn pool(client: &Client, id: &str) -> Result<Value, Failure> {
-    Ok(pools(client, &[("id", id)])?.pop().unwrap_or_default())
-}
-
 /// Waits until a host has probed a new pool. Removes the pool again if the probe failed, so that the command
 /// can be repeated with corrected arguments.
 fn await_probe(client: &Client, id: &str) -> Result<(), Failure> {
-    let probed = poll(|| {
-        Ok(Some(pool(client, id)?)
-            .filter(|pool| pool["state"] != "Initialized" || pool["corralreason"].is_string()))
-    })?;
-    if let Some(reason) = probed["corralreason"].as_str() {
+    let is_probed = |pool: &Row<StoragePool>| pool.state != "Initialized" || pool.corralreason.is_some();
+    let probed = poll(|| Ok(Some(client.get(id)?).filter(is_probed)))?;
+    if let Some(reason) = &probed.corralreason {
         remove(client, id, false)?;
         return Err(Failure::Refused(format!("the pool was not added: {}", one_field(reason))));
     }
-    print(&probed);
+    say!("{}  {}", one_field(&probed.name), probed.state);
     Ok(())
 }
 
 /// The API removes only pools that are in maintenance.
 fn remove(client: &Client, id: &str, force: bool) -> Result<(), Failure> {
-    let was_in_service = pool(client, id)?["state"] != "Maintenance";
+    let was_in_service = client.get::<StoragePool>(id)?.state != "Maintenance";
     if was_in_service {
         client.wait("enableStorageMaintenance", &[("id", id)])?;
     }
@@ -175,21 +167,16 @@ fn remove(client: &Client, id: &str, force: bool) -> Result<(), Failure> {
     if removed.is_err() && was_in_service {
         client.wait("cancelStorageMaintenance", &[("id", id)])?;
     }
-    removed.map(drop)
+    removed
 }
 
-fn print(pool: &Value) {
-    say!("{}  {}", one_field(field(pool, "name")), field(pool, "state"));
-}
-
-fn print_settings(pool: &Value) {
-    let (name, tags) = (one_field(field(pool, "name")), one_field(field(pool, "tags")));
-    let (allocated, capacity) = (&pool["disksizeallocated"], &pool["disksizetotal"]);
-    let limit =
-        if capacity.is_null() { "no limit".into() } else { format!("capacity {}", size::show(capacity)) };
-    let tags = if tags.is_empty() { "no tags".into() } else { format!("tags {tags}") };
-    say!("{name}  {}  {} allocated, {limit}, {tags}", field(pool, "state"), size::show(allocated));
-    if capacity.is_u64() && allocated.as_u64() > capacity.as_u64() {
+fn print_settings(pool: &StoragePool) {
+    let (name, allocated, capacity) = (one_field(&pool.name), pool.disksizeallocated, pool.disksizetotal);
+    let limit = capacity.map_or_else(|| "no limit".into(), |bytes| format!("capacity {}", size::show(bytes)));
+    let tags =
+        if pool.tags.is_empty() { "no tags".into() } else { format!("tags {}", one_field(&pool.tags)) };
+    say!("{name}  {}  {} allocated, {limit}, {tags}", pool.state, size::show(allocated));
+    if capacity.is_some_and(|capacity| allocated > capacity) {
         print_notice(format_args!(
             "{name} has more allocated than its capacity; its volumes keep working, but none can be added or grow"
         ));
@@ -197,31 +184,51 @@ fn print_settings(pool: &Value) {
 }
 
 fn list(client: &Client, of_hosts: bool, json: bool) -> Result<(), Failure> {
-    let mut rows = pools(client, of_hosts.then_some(("scope", "HOST")).as_slice())?;
-    for row in rows.iter_mut().filter(|_| !json) {
-        row["allocated"] = size::show(&row["disksizeallocated"]).into();
-        row["capacity"] = size::show(&row["disksizetotal"]).into();
-    }
-    print_table(&rows, json, &["name", "type", "state", "allocated", "capacity", "tags"]);
-    for pool in rows.iter().filter(|_| !json) {
-        if let Some(reason) = pool["corralreason"].as_str() {
-            print_notice(format_args!("pool {} is unusable: {reason}", field(pool, "name")));
+    let pools =
+        client.list::<StoragePool>(of_hosts.then_some(("scope", "HOST")).as_slice()).map_err(reword)?;
+    table!(pools, json, |pool| {
+        "name" => pool.name, "type" => pool.kind, "state" => pool.state,
+        "allocated" => size::show(pool.disksizeallocated), "capacity" => size::show(pool.disksizetotal),
+        "tags" => pool.tags,
+    });
+    for pool in pools.iter().filter(|_| !json) {
+        if let Some(reason) = &pool.corralreason {
+            print_notice(format_args!("pool {} is unusable: {reason}", pool.name));
         }
     }
     Ok(())
 }
 
 pub(super) fn find_pool(client: &Client, name: &str) -> Result<String, Failure> {
-    id_by_name(&pools(client, &[])?, "storage pool", name)
+    client.find_id::<StoragePool>(name).map_err(reword)
+}
+
+/// The fields that storage pools and hosts share.
+#[derive(Deserialize)]
+struct Location {
+    id: String,
+    name: String,
+}
+
+impl Named for Location {
+    const NOUN: &str = "storage pool or host";
+
+    fn id(&self) -> &str {
+        &self.id
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
 }
 
 /// Returns the ID of a storage pool, or else of a host.
 pub(super) fn find_location(client: &Client, name: &str) -> Result<String, Failure> {
-    let mut rows = pools(client, &[])?;
-    if rows.iter().all(|pool| pool["name"] != name && pool["id"] != name) {
-        rows.extend(all(client, "listHosts", "host", &[])?);
+    let mut rows = client.list_with::<Location>("listStoragePools", &[]).map_err(reword)?;
+    if !rows.iter().any(|pool| pool.is(name)) {
+        rows.extend(client.list_with("listHosts", &[])?);
     }
-    id_by_name(&rows, "storage pool or host", name)
+    Ok(pick(rows, name)?.id.clone())
 }
 
 /// Inserts the key from `file` into an `rbd://` URL. The key is not a command-line argument, because other

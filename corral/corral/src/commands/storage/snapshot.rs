@@ -2,8 +2,7 @@
 
 use clap::{Args, Subcommand, ValueEnum as _};
 use corral_daemon::Failure;
-use corral_model::SnapshotId;
-use serde_json::{Value, json};
+use corral_responses::{DiskOffering, Snapshot, SnapshotPolicy, Volume};
 use zabra_cli::escape::one_field;
 
 use super::image;
@@ -11,8 +10,8 @@ use super::pool::find_pool;
 use super::schedule::{self, Interval};
 use super::volume::{self, find_volume, parse_name};
 use crate::client::Client;
-use crate::client::lookup::{all, field, find, find_machine};
-use crate::output::{print_notice, print_table, say};
+use crate::client::lookup::find_machine;
+use crate::output::{Cell as _, print_notice, say, table};
 use crate::size;
 
 #[derive(Debug, Subcommand)]
@@ -121,8 +120,9 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Create { volume, name } => create(client, &volume, name.as_deref())?,
         Command::Ls { volume, all: of_all, json } => list(client, volume.as_deref(), of_all, json)?,
         Command::Revert { snapshot } => {
-            let reverted = client.wait("revertSnapshot", &[("id", &find_snapshot(client, &snapshot)?)])?;
-            say!("{}  reverted to {snapshot}", one_field(field(&reverted["snapshot"], "volumename")));
+            let reverted: Snapshot =
+                client.wait_for("revertSnapshot", &[("id", &find_snapshot(client, &snapshot)?)])?;
+            say!("{}  reverted to {snapshot}", one_field(&reverted.volumename));
         }
         Command::Restore { .. } => {
             return Err(Failure::Refused(
@@ -136,9 +136,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             let vm = attach.map(|vm| find_machine(client, &vm)).transpose()?;
             let snapshot = find_snapshot(client, &snapshot)?;
             let pool = pool.map(|pool| find_pool(client, &pool)).transpose()?;
-            let offering = offering
-                .map(|name| find(client, "listDiskOfferings", "diskoffering", &name, &[]))
-                .transpose()?;
+            let offering = offering.map(|name| client.find_id::<DiskOffering>(&name)).transpose()?;
             let mut parameters = vec![("name", &*name), ("snapshotid", &snapshot)];
             parameters.extend(offering.as_deref().map(|offering| ("diskofferingid", offering)));
             parameters.extend(pool.as_deref().map(|pool| ("storageid", pool)));
@@ -161,66 +159,65 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
 fn create(client: &Client, volume: &str, name: Option<&str>) -> Result<(), Failure> {
     // The API accepts duplicate names, but the other commands could then select the snapshot only by ID.
     if let Some(name) = name
-        && all(client, "listSnapshots", "snapshot", &[("name", name)])?.iter().any(|it| it["name"] == name)
+        && client.list::<Snapshot>(&[("name", name)])?.iter().any(|it| it.name == name)
     {
         return Err(Failure::Refused(format!("a snapshot named {name} already exists; choose another name")));
     }
     let volume = find_volume(client, volume)?;
-    let mut parameters = vec![("volumeid", field(&volume, "id"))];
+    let mut parameters = vec![("volumeid", &*volume.id)];
     parameters.extend(name.map(|name| ("name", name)));
-    let snapshot = &client.wait("createSnapshot", &parameters)?["snapshot"];
-    say!("{}  {}", one_field(field(snapshot, "name")), size::show(&snapshot["virtualsize"]));
+    let snapshot: Snapshot = client.wait_for("createSnapshot", &parameters)?;
+    say!("{}  {}", one_field(&snapshot.name), size::show(snapshot.virtualsize));
     Ok(())
 }
 
 fn list(client: &Client, volume: Option<&str>, of_all: bool, json: bool) -> Result<(), Failure> {
     let (volume, listall) = (volume.map(|name| find_volume(client, name)).transpose()?, of_all.to_string());
     let mut filters = vec![("listall", &*listall)];
-    filters.extend(volume.as_ref().map(|volume| ("volumeid", field(volume, "id"))));
-    let mut rows = all(client, "listSnapshots", "snapshot", &filters)?;
-    for row in rows.iter_mut().filter(|_| !json) {
-        row["size"] = size::show(&row["virtualsize"]).into();
-        row["storage"] = row["datastorename"].clone();
+    filters.extend(volume.as_ref().map(|volume| ("volumeid", &*volume.id)));
+    let snapshots = client.list::<Snapshot>(&filters)?;
+    table!(snapshots, json, |it| {
+        "name" => it.name,
         // CloudStack's name for this state suggests a backup, which a snapshot is not.
-        if row["state"] == "BackedUp" {
-            row["state"] = "Ready".into();
-        }
-    }
-    let mut columns = vec!["name", "state", "size", "volumename", "created"];
-    columns.extend(rows.iter().any(|row| row["storage"].is_string()).then_some("storage"));
-    columns.extend(["account", "id"].into_iter().filter(|_| of_all));
-    print_table(&rows, json, &columns);
+        "state" => if it.state == "BackedUp" { "Ready" } else { &it.state },
+        "size" => size::show(it.virtualsize), "volume" => it.volumename, "created" => it.created,
+        "storage" if snapshots.iter().any(|it| it.datastorename.is_some()) => it.datastorename,
+        "account" if of_all => it.owner, "id" if of_all => it.id,
+    });
     Ok(())
 }
 
-fn interval_of(policy: &Value) -> Option<Interval> {
-    Interval::value_variants().get(usize::try_from(policy["intervaltype"].as_u64()?).ok()?).copied()
+fn interval_of(policy: &SnapshotPolicy) -> Option<Interval> {
+    Interval::value_variants().get(policy.intervaltype).copied()
+}
+
+fn describe(policy: &SnapshotPolicy) -> String {
+    schedule::describe(interval_of(policy), &policy.schedule.text())
 }
 
 /// Creates or changes a schedule. The API replaces a whole policy, so omitted options are read from the current one.
 fn save_schedule(client: &Client, options: Schedule) -> Result<(), Failure> {
     let Schedule { volume: name, interval, at, on, keep, timezone } = options;
     let volume = find_volume(client, &name)?;
-    let of_volume = ("volumeid", field(&volume, "id"));
-    let policies = all(client, "listSnapshotPolicies", "snapshotpolicy", &[of_volume])?;
-    let current = policies.into_iter().find(|it| interval_of(it) == Some(interval)).unwrap_or_default();
-    let (current_at, current_on) = schedule::decode(interval, field(&current, "schedule"));
+    let of_volume = ("volumeid", &*volume.id);
+    let policies = client.list::<SnapshotPolicy>(&[of_volume])?;
+    let current = policies.iter().find(|it| interval_of(it) == Some(interval));
+    let (current_at, current_on) = schedule::decode(interval, &current.map(|it| &it.schedule).text());
     let when = schedule::encode(interval, at.or(current_at).as_deref(), on.or(current_on).as_deref())
         .map_err(Failure::Refused)?;
-    let keep = keep.or(current["maxsnaps"].as_u64()).unwrap_or(DEFAULT_KEEP);
-    let timezone = timezone.as_deref().or(current["timezone"].as_str()).unwrap_or("UTC");
+    let keep = keep.or(current.map(|it| it.maxsnaps.into())).unwrap_or(DEFAULT_KEEP);
+    let timezone = timezone.as_deref().or(current.map(|it| &*it.timezone)).unwrap_or("UTC");
     let (of_interval, maxsnaps) = (("intervaltype", interval.api_name()), keep.to_string());
-    let taken = all(client, "listSnapshots", "snapshot", &[of_volume, of_interval])?;
+    let taken = client.list::<Snapshot>(&[of_volume, of_interval])?;
     let mut parameters =
         vec![of_volume, of_interval, ("schedule", &when), ("maxsnaps", &maxsnaps), ("timezone", timezone)];
-    parameters.extend(current["zone"][0]["id"].as_str().map(|zone| ("zoneids", zone)));
+    parameters.extend(current.and_then(|it| it.zone.as_ref()?.first()).map(|zone| ("zoneids", &*zone.id)));
     client.call("createSnapshotPolicy", &parameters)?;
     say!("{name}  {} {timezone}, keeping {keep}", schedule::describe(Some(interval), &when));
-    if !current.is_null() {
-        let when = schedule::describe(Some(interval), field(&current, "schedule"));
-        say!("  was {when} {}, keeping {}", field(&current, "timezone"), current["maxsnaps"]);
+    if let Some(old) = current {
+        say!("  was {} {}, keeping {}", describe(old), old.timezone, old.maxsnaps);
     }
-    let complete = taken.iter().filter(|snapshot| snapshot["state"] == "BackedUp").count() as u64;
+    let complete = taken.iter().filter(|snapshot| snapshot.state == "BackedUp").count() as u64;
     if complete > keep {
         print_notice(format_args!(
             "this schedule has {complete} snapshots, and deletes the oldest {} when its next snapshot has succeeded; \
@@ -232,28 +229,20 @@ fn save_schedule(client: &Client, options: Schedule) -> Result<(), Failure> {
 }
 
 fn list_schedules(client: &Client, json: bool) -> Result<(), Failure> {
-    let policies = all(client, "listSnapshotPolicies", "snapshotpolicy", &[])?;
-    let volumes = volume::volumes(client, &[])?;
-    let row = |policy: &Value| {
-        let volume = volumes.iter().find(|volume| volume["id"] == policy["volumeid"]);
-        json!({
-            "volume": volume.map_or(&policy["volumeid"], |volume| &volume["name"]),
-            "schedule": schedule::describe(interval_of(policy), field(policy, "schedule")),
-            "timezone": policy["timezone"],
-            "keep": policy["maxsnaps"],
-        })
-    };
-    let rows = if json { policies } else { policies.iter().map(row).collect() };
-    print_table(&rows, json, &["volume", "schedule", "timezone", "keep"]);
+    let policies = client.list::<SnapshotPolicy>(&[])?;
+    let volumes = client.list::<Volume>(&[])?;
+    table!(policies, json, |it| {
+        "volume" => volumes.iter().find(|volume| volume.id == it.volumeid).map_or(&it.volumeid, |volume| &volume.name),
+        "schedule" => describe(it), "timezone" => it.timezone, "keep" => it.maxsnaps,
+    });
     Ok(())
 }
 
 fn unschedule(client: &Client, name: &str, interval: Option<Interval>) -> Result<(), Failure> {
     let volume = find_volume(client, name)?;
-    let policies =
-        all(client, "listSnapshotPolicies", "snapshotpolicy", &[("volumeid", field(&volume, "id"))])?;
+    let policies = client.list::<SnapshotPolicy>(&[("volumeid", &volume.id)])?;
     let chosen = policies.iter().filter(|policy| interval.is_none() || interval_of(policy) == interval);
-    let ids: Vec<_> = chosen.map(|policy| field(policy, "id")).collect();
+    let ids: Vec<_> = chosen.map(|policy| &*policy.id).collect();
     if ids.is_empty() {
         return Err(Failure::Refused(format!(
             "{name} has no such schedule; see `corral snapshot schedules`"
@@ -266,6 +255,5 @@ fn unschedule(client: &Client, name: &str, interval: Option<Interval>) -> Result
 
 /// Returns the ID of a snapshot. A name matches only the caller's own snapshots.
 fn find_snapshot(client: &Client, name: &str) -> Result<String, Failure> {
-    let by_id = name.parse::<SnapshotId>().ok().map(|_| ("id", name));
-    find(client, "listSnapshots", "snapshot", name, by_id.as_slice())
+    Ok(client.find_any::<Snapshot>(name)?.id.clone())
 }

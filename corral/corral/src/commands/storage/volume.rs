@@ -4,15 +4,14 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use corral_daemon::Failure;
-use corral_model::VolumeId;
-use serde_json::Value;
+use corral_responses::{DiskOffering, QueuedJob, Volume, VolumeDownload};
 use zabra_cli::escape::one_field;
 
 use super::image::Source;
 use super::{download, pool};
-use crate::client::Client;
-use crate::client::lookup::{all, field, find, find_machine, id_by_name, zone};
-use crate::output::{print_table, say};
+use crate::client::lookup::{find_machine, id_filter, pick, zone};
+use crate::client::{Client, Row};
+use crate::output::{Cell as _, say, table};
 use crate::size;
 
 #[derive(Debug, Subcommand)]
@@ -125,7 +124,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             let vm = attach.map(|vm| find_machine(client, &vm)).transpose()?;
             let pool = pool.map(|pool| pool::find_pool(client, &pool)).transpose()?;
             let offering = match offering {
-                Some(name) => find(client, "listDiskOfferings", "diskoffering", &name, &[])?,
+                Some(name) => client.find_id::<DiskOffering>(&name)?,
                 None => custom_offering(client)?,
             };
             let size = size.map(|gib| gib.to_string());
@@ -137,47 +136,45 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Ls { all: of_all, json } => list(client, of_all, json)?,
         Command::Attach { volume, vm } => {
             let (volume, vm) = (find_volume(client, &volume)?, find_machine(client, &vm)?);
-            print(&client.wait("attachVolume", &[("id", field(&volume, "id")), ("virtualmachineid", &vm)])?);
+            print(&client.wait_for("attachVolume", &[("id", &volume.id), ("virtualmachineid", &vm)])?);
         }
         Command::Detach { volume } => {
-            print(&client.wait("detachVolume", &[("id", field(&find_volume(client, &volume)?, "id"))])?);
+            print(&client.wait_for("detachVolume", &[("id", &find_volume(client, &volume)?.id)])?);
         }
         Command::Grow { volume, size } => grow(client, &find_volume(client, &volume)?, size)?,
         Command::Move { volume, to } => {
             let (volume, to) = (find_volume(client, &volume)?, pool::find_location(client, &to)?);
-            let parameters =
-                [("volumeid", field(&volume, "id")), ("storageid", &to), ("livemigrate", "true")];
-            let moved = &client.wait("migrateVolume", &parameters)?["volume"];
-            say!("{}  on {}", one_field(field(moved, "name")), one_field(field(moved, "storage")));
+            let parameters = [("volumeid", &*volume.id), ("storageid", &to), ("livemigrate", "true")];
+            let moved: Volume = client.wait_for("migrateVolume", &parameters)?;
+            say!("{}  on {}", one_field(&moved.name), one_field(&storage(&moved).text()));
         }
         Command::Adopt { volume, disk, on } => {
             let volume = find_volume(client, &volume)?;
             let on = on.map(|on| pool::find_location(client, &on)).transpose()?;
-            let mut parameters = vec![("id", field(&volume, "id")), ("diskid", disk_id(&disk))];
+            let mut parameters = vec![("id", &*volume.id), ("diskid", disk_id(&disk))];
             parameters.extend(on.as_deref().map(|on| ("storageid", on)));
-            let adopted = &client.wait("adoptVolumeDisk", &parameters)?["volume"];
-            let [name, disk, storage] = ["name", "path", "storage"].map(|it| one_field(field(adopted, it)));
-            say!("{name}  disk {disk}  on {storage}");
+            let adopted: Volume = client.wait_for("adoptVolumeDisk", &parameters)?;
+            let disk = adopted.disk.as_ref().map(|disk| &disk.path).text();
+            say!("{}  disk {disk}  on {}", one_field(&adopted.name), one_field(&storage(&adopted).text()));
         }
         Command::Upload { name, source, checksum } => {
             check_name_is_free(client, &name)?;
             let (source, zone) = (Source::new(&source, checksum.as_deref())?, zone(client)?);
             let mut parameters = vec![("name", &*name), ("zoneid", &zone)];
             parameters.extend(source.parameters());
-            print(&finish_creation(client, &client.call("uploadVolume", &parameters)?)?);
+            print(&finish_creation(client, &client.start("uploadVolume", &parameters)?)?);
         }
         Command::Download { volume, file } => {
             let (volume, zone) = (find_volume(client, &volume)?, zone(client)?);
-            let parameters = [("id", field(&volume, "id")), ("mode", "HTTP_DOWNLOAD"), ("zoneid", &zone)];
+            let parameters = [("id", &*volume.id), ("mode", "HTTP_DOWNLOAD"), ("zoneid", &zone)];
             let bytes = download::save(client, &file, || {
-                Ok(field(&client.wait("extractVolume", &parameters)?["volume"], "url").to_owned())
+                Ok(client.wait_for::<VolumeDownload>("extractVolume", &parameters)?.url.unwrap_or_default())
             })?;
-            say!("{}  {}  qcow2", file.display(), size::show(&bytes.into()));
+            say!("{}  {}  qcow2", file.display(), size::show(bytes));
         }
         Command::Rm { volume: name, expunge } => {
             let volume = find_volume(client, &name)?;
-            client
-                .wait("destroyVolume", &[("id", field(&volume, "id")), ("expunge", &expunge.to_string())])?;
+            client.wait("destroyVolume", &[("id", &volume.id), ("expunge", &expunge.to_string())])?;
             if expunge {
                 say!("{name}  gone");
             } else {
@@ -187,7 +184,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             }
         }
         Command::Recover { volume } => {
-            print(&client.call("recoverVolume", &[("id", field(&find_volume(client, &volume)?, "id"))])?);
+            print(&client.call_for("recoverVolume", &[("id", &find_volume(client, &volume)?.id)])?);
         }
     }
     Ok(())
@@ -207,15 +204,15 @@ pub(super) fn create(client: &Client, parameters: &[(&str, &str)], vm: Option<&s
     let mut parameters = parameters.to_vec();
     parameters.push(("zoneid", &zone));
     parameters.extend(vm.map(|vm| ("virtualmachineid", vm)));
-    print(&finish_creation(client, &client.call("createVolume", &parameters)?)?);
+    print(&finish_creation(client, &client.start("createVolume", &parameters)?)?);
     Ok(())
 }
 
 /// Waits for the job that creates a volume. Deletes the volume if the job fails, so that the same command
 /// can be run again.
-fn finish_creation(client: &Client, started: &Value) -> Result<Value, Failure> {
+fn finish_creation(client: &Client, started: &QueuedJob) -> Result<Volume, Failure> {
     client.result(started).inspect_err(|failure| {
-        if let (Failure::Refused(_), Some(id)) = (failure, started["id"].as_str()) {
+        if let (Failure::Refused(_), Some(id)) = (failure, &started.id) {
             let _ = client.wait("destroyVolume", &[("id", id), ("expunge", "true")]);
         }
     })
@@ -223,15 +220,15 @@ fn finish_creation(client: &Client, started: &Value) -> Result<Value, Failure> {
 
 /// The API accepts duplicate names, but the other commands could then select the volume only by ID.
 pub(super) fn check_name_is_free(client: &Client, name: &str) -> Result<(), Failure> {
-    match volumes(client, &[])?.iter().find(|volume| volume["name"] == name || is_root_of(volume, name)) {
-        Some(volume) if volume["name"] != name => Err(Failure::Refused(format!(
+    match client.list::<Volume>(&[])?.iter().find(|volume| volume.name == name || is_root_of(volume, name)) {
+        Some(volume) if volume.name != name => Err(Failure::Refused(format!(
             "a VM is named {name}, and that name stands for its root volume; choose another name"
         ))),
-        Some(volume) if volume["state"] == "UploadOp" => Err(Failure::Refused(format!(
+        Some(volume) if volume.state == "UploadOp" => Err(Failure::Refused(format!(
             "an upload to the volume {name} is still running, even if its command was interrupted; \
              `corral volume ls` shows when it is ready"
         ))),
-        Some(volume) if volume["state"] == "Destroy" => Err(Failure::Refused(format!(
+        Some(volume) if volume.state == "Destroy" => Err(Failure::Refused(format!(
             "a destroyed volume is named {name}; choose another name, or run `corral volume rm {name} --expunge`"
         ))),
         Some(_) => {
@@ -243,91 +240,82 @@ pub(super) fn check_name_is_free(client: &Client, name: &str) -> Result<(), Fail
 
 /// Returns the ID of a disk offering that allows any size and any shared storage.
 fn custom_offering(client: &Client) -> Result<String, Failure> {
-    let offerings = all(client, "listDiskOfferings", "diskoffering", &[])?;
+    let offerings = client.list::<DiskOffering>(&[])?;
     let advice = if offerings.is_empty() {
         "this cloud has no disk offerings; if it was upgraded, enable volumes with `corral set storage.volumes true`"
     } else {
         "this cloud has no disk offering for any size; choose one with --offering (`corral api listDiskOfferings`)"
     };
-    custom_like(&offerings, &serde_json::json!({"storagetype": "shared"}))
+    custom_like(&offerings, &DiskOffering { storagetype: "shared".into(), ..DiskOffering::default() })
         .ok_or_else(|| Failure::Refused(advice.into()))
 }
 
 /// Returns the ID of a custom-size disk offering that selects the same storage as `offering`.
-fn custom_like(offerings: &[Value], offering: &Value) -> Option<String> {
-    let storage =
-        |it: &Value| (it["storagetype"].clone(), it["tags"].as_str().unwrap_or_default().to_owned());
-    let found = offerings.iter().find(|it| it["iscustomized"] == true && storage(it) == storage(offering));
-    found.map(|it| field(it, "id").to_owned())
+fn custom_like(offerings: &[Row<DiskOffering>], offering: &DiskOffering) -> Option<String> {
+    let storage = |it: &DiskOffering| (it.storagetype.clone(), it.tags.clone().unwrap_or_default());
+    offerings.iter().find(|it| it.iscustomized && storage(it) == storage(offering)).map(|it| it.id.clone())
 }
 
-fn grow(client: &Client, volume: &Value, gib: u64) -> Result<(), Failure> {
+fn grow(client: &Client, volume: &Volume, gib: u64) -> Result<(), Failure> {
     // A volume with a fixed-size offering can take another size only together with a custom-size offering.
-    let offerings = all(client, "listDiskOfferings", "diskoffering", &[])?;
-    let current = offerings.iter().find(|offering| offering["id"] == volume["diskofferingid"]);
-    let custom = current.filter(|it| it["iscustomized"] != true).and_then(|it| custom_like(&offerings, it));
+    let offerings = client.list::<DiskOffering>(&[])?;
+    let current = offerings.iter().find(|offering| volume.diskofferingid.as_ref() == Some(&offering.id));
+    let custom = current.filter(|it| !it.iscustomized).and_then(|it| custom_like(&offerings, it));
     let size = gib.to_string();
-    let mut parameters = vec![("id", field(volume, "id")), ("size", &size)];
+    let mut parameters = vec![("id", &*volume.id), ("size", &size)];
     parameters.extend(custom.as_deref().map(|custom| ("diskofferingid", custom)));
-    print(&client.wait("resizeVolume", &parameters)?);
+    print(&client.wait_for("resizeVolume", &parameters)?);
     Ok(())
 }
 
-/// Lists volumes, including destroyed ones.
-pub(super) fn volumes(client: &Client, filters: &[(&str, &str)]) -> Result<Vec<Value>, Failure> {
-    all(client, "listVolumes", "volume", filters)
-}
-
-fn list(client: &Client, of_all: bool, json: bool) -> Result<(), Failure> {
-    let mut rows = volumes(client, &[("listall", &of_all.to_string())])?;
-    for row in rows.iter_mut().filter(|_| !json) {
-        row["size"] = size::show_unless_zero(&row["size"]).into();
-        match field(row, "state") {
-            "UploadOp" => row["state"] = "Uploading".into(),
-            "Destroy" => row["state"] = "Destroyed".into(),
-            _ => {}
-        }
-    }
-    let mut columns = vec!["name", "state", "size", "vmname"];
-    columns.extend(rows.iter().any(|row| row["storage"].is_string()).then_some("storage"));
-    columns.extend(["account", "id"].into_iter().filter(|_| of_all));
-    print_table(&rows, json, &columns);
+fn list(client: &Client, all: bool, json: bool) -> Result<(), Failure> {
+    let volumes = client.list::<Volume>(&[("listall", &all.to_string())])?;
+    table!(volumes, json, |it| {
+        "name" => it.name,
+        "state" => match &*it.state { "UploadOp" => "Uploading", "Destroy" => "Destroyed", state => state },
+        "size" => size::show_unless_zero(it.size), "vm" => vm_name(it),
+        "storage" if volumes.iter().any(|it| storage(it).is_some()) => storage(it),
+        "account" if all => it.owner, "id" if all => it.id,
+    });
     Ok(())
 }
 
-/// Prints the volume in a command's result.
-pub(super) fn print(result: &Value) {
-    let volume = &result["volume"];
-    let vm = volume["vmname"].as_str().map_or("not attached".into(), |vm| format!("attached to {vm}"));
-    let name = one_field(field(volume, "name"));
-    say!("{name}  {}  {vm}", size::show(&volume["size"]));
+fn print(volume: &Volume) {
+    let vm = vm_name(volume).map_or("not attached".into(), |vm| format!("attached to {vm}"));
+    say!("{}  {}  {vm}", one_field(&volume.name), size::show(volume.size));
 }
 
-fn is_root_of(volume: &Value, vm: &str) -> bool {
-    volume["type"] == "ROOT" && volume["vmname"] == vm
+fn vm_name(volume: &Volume) -> Option<&str> {
+    Some(&volume.attachment.as_ref()?.vmname)
+}
+
+/// Returns the name of the pool or host that has the volume's disk.
+fn storage(volume: &Volume) -> Option<&str> {
+    volume.disk.as_ref()?.storage.as_deref()
+}
+
+fn is_root_of(volume: &Volume, vm: &str) -> bool {
+    volume.kind == "ROOT" && vm_name(volume) == Some(vm)
 }
 
 /// Finds a volume by name or ID. The name of a VM selects its root volume. Names match only the caller's own
 /// volumes.
-pub(super) fn find_volume(client: &Client, name: &str) -> Result<Value, Failure> {
-    let by_id = name.parse::<VolumeId>().ok().map(|_| ("id", name));
-    let rows = volumes(client, by_id.as_slice())?;
-    let meant: Vec<_> = rows.iter().filter(|row| row["name"] == name || is_root_of(row, name)).collect();
-    let id = match meant[..] {
-        [] => id_by_name(&rows, "volume", name)?,
-        [only] => field(only, "id").to_owned(),
+pub(super) fn find_volume(client: &Client, name: &str) -> Result<Volume, Failure> {
+    let rows = client.list::<Volume>(id_filter(name).as_slice())?;
+    let meant: Vec<_> =
+        rows.iter().map(|row| &**row).filter(|it| it.name == name || is_root_of(it, name)).collect();
+    match meant[..] {
+        [] => pick(rows, name).map(|row| Volume::clone(&row)),
+        [only] => Ok(only.clone()),
         _ => {
-            let line = |row: &&Value| {
-                let kind = if is_root_of(row, name) { "the root volume of the VM" } else { "the volume" };
-                format!("\n  {}  {kind} {name}, created {}", field(row, "id"), field(row, "created"))
+            let line = |volume: &Volume| {
+                let kind = if is_root_of(volume, name) { "the root volume of the VM" } else { "the volume" };
+                format!("\n  {}  {kind} {name}, created {}", volume.id, volume.created)
             };
-            let lines: String = meant.iter().map(line).collect();
-            return Err(Failure::Refused(format!(
-                "the name {name} is ambiguous; use one of these IDs:{lines}"
-            )));
+            let lines: String = meant.into_iter().map(line).collect();
+            Err(Failure::Refused(format!("the name {name} is ambiguous; use one of these IDs:{lines}")))
         }
-    };
-    Ok(rows.into_iter().find(|row| row["id"] == id).unwrap_or_default())
+    }
 }
 
 /// Returns the ID in the path of a disk's file or RBD image, or else `text` itself.

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use corral_api::PublicKey;
 use corral_daemon::Failure;
+use corral_responses::SshKeyPair;
 
 use crate::client::{Client, lookup};
 use crate::output::say;
@@ -19,8 +20,8 @@ fn resolve(client: &Client, key: &str, registered: &mut Vec<String>) -> Result<S
     let file = Path::new(key);
     if !file.is_file() {
         if key.contains('/') || file.extension().is_some_and(|it| it == "pub") {
-            let known = lookup::all(client, "listSSHKeyPairs", "sshkeypair", &[("listall", "true")])?;
-            if !known.iter().any(|pair| pair["name"] == key) {
+            let known = client.list::<SshKeyPair>(&[("listall", "true")])?;
+            if !known.iter().any(|pair| pair.name == key) {
                 let problem = if file.exists() { "is not a regular file" } else { "does not exist" };
                 return Err(Failure::Refused(format!("the public key file {key} {problem}")));
             }
@@ -32,16 +33,14 @@ fn resolve(client: &Client, key: &str, registered: &mut Vec<String>) -> Result<S
     let key: PublicKey = String::from_utf8_lossy(&bytes)
         .parse()
         .map_err(|error| Failure::Refused(format!("{} is {error}", file.display())))?;
-    let (known, fingerprint) =
-        (lookup::all(client, "listSSHKeyPairs", "sshkeypair", &[])?, key.fingerprint());
-    let same = known.iter().find(|pair| pair["fingerprint"] == fingerprint);
-    if let Some(name) = same.and_then(|pair| pair["name"].as_str()) {
-        return Ok(name.to_owned());
+    let (known, fingerprint) = (client.list::<SshKeyPair>(&[])?, key.fingerprint());
+    if let Some(same) = known.iter().find(|pair| pair.fingerprint == fingerprint) {
+        return Ok(same.name.clone());
     }
     // Replace commas, because the API takes key pair names as a comma-separated list.
     let stem = file.file_stem().unwrap_or_default().to_string_lossy().trim().replace(',', "-");
     let (mut name, mut number) = (stem.clone(), 1);
-    while known.iter().any(|pair| pair["name"] == name) {
+    while known.iter().any(|pair| pair.name == name) {
         number += 1;
         name = format!("{stem}-{number}");
     }

@@ -9,14 +9,14 @@ use base64::engine::general_purpose::STANDARD;
 use clap::Args;
 use corral_daemon::Failure;
 use corral_model::USER_DATA_MAX;
-use serde_json::Value;
+use corral_responses::{AffinityGroup, QueuedJob, SecurityGroup, ServiceOffering, VirtualMachine};
 
 use super::key_pair;
 use crate::client::Client;
-use crate::client::lookup::{all, field, find, zone};
-use crate::commands::network::{group, net};
+use crate::client::lookup::zone;
+use crate::commands::network::net;
 use crate::commands::storage::image;
-use crate::output::{print_notice, say};
+use crate::output::{Cell as _, print_notice, say};
 use crate::size;
 
 /// The type of an affinity group whose VMs never share a host.
@@ -66,16 +66,17 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         return Err(Failure::Refused("several VMs cannot have the same address; omit it from --net".into()));
     }
     let nics = net::deployment_parameters(client, net)?;
-    let groups = sg.iter().map(|name| group::find_group(client, name));
+    let groups = sg.iter().map(|name| client.find_id::<SecurityGroup>(name));
     let groups = groups.collect::<Result<Vec<_>, _>>()?.join(",");
     let template = image::find(client, template)?;
     let keys = key.iter().map(|key| key_pair::name(client, key)).collect::<Result<Vec<_>, _>>()?.join(",");
     let user_data = user_data.as_deref().map(read_user_data).transpose()?.unwrap_or_default();
-    let offering = find(client, "listServiceOfferings", "serviceoffering", size, &[])?;
+    let offering = client.find_id::<ServiceOffering>(size)?;
     let (zone, disk) = (zone(client)?, disk.map(|gib| gib.to_string()));
     let spread = spread.as_deref().map(|name| anti_affinity_group(client, name)).transpose()?;
     let mut chosen = vec![("templateid", &*template), ("serviceofferingid", &offering), ("zoneid", &zone)];
-    chosen.extend([("keypairs", &*keys), ("userdata", &user_data)]);
+    chosen.extend((!key.is_empty()).then_some(("keypairs", &*keys)));
+    chosen.extend((!user_data.is_empty()).then_some(("userdata", &*user_data)));
     chosen.extend(nics.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     chosen.extend((!sg.is_empty()).then_some(("securitygroupids", &*groups)));
     chosen.extend(disk.as_deref().map(|gib| ("rootdisksize", gib)));
@@ -85,19 +86,16 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         return deploy_all(client, &chosen, &names);
     }
     chosen.extend(name.as_deref().map(|name| ("name", name)));
-    let job = client.call("deployVirtualMachine", &chosen)?;
-    print_row(&await_deployment(client, &job)?["virtualmachine"]);
+    let job = client.start("deployVirtualMachine", &chosen)?;
+    print_row(&await_deployment(client, &job)?);
     Ok(())
 }
 
 /// Returns the result of a deployment's job. The error names the VM that a failed deployment leaves behind,
 /// because that VM makes the name ambiguous after a second attempt.
-fn await_deployment(client: &Client, job: &Value) -> Result<Value, Failure> {
-    let id = field(job, "id");
-    let remains = || {
-        all(client, "listVirtualMachines", "virtualmachine", &[("id", id)])
-            .is_ok_and(|vms| vms.iter().any(|vm| vm["state"] == "Error"))
-    };
+fn await_deployment(client: &Client, job: &QueuedJob) -> Result<VirtualMachine, Failure> {
+    let id = job.id.text();
+    let remains = || client.get::<VirtualMachine>(&id).is_ok_and(|vm| vm.state == "Error");
     client.result(job).map_err(|failure| match failure {
         Failure::Refused(reason) if remains() => Failure::Refused(format!(
             "{reason}\nThe VM remains in the Error state; delete it with `corral rm {id}`."
@@ -109,10 +107,10 @@ fn await_deployment(client: &Client, job: &Value) -> Result<Value, Failure> {
 /// Returns the names of `count` VMs, and fails if one of them is taken.
 fn free_names(client: &Client, name: &str, count: u16) -> Result<Vec<String>, Failure> {
     let names: Vec<_> = (1..=count).map(|number| format!("{name}-{number}")).collect();
-    let mut existing = all(client, "listVirtualMachines", "virtualmachine", &[("keyword", name)])?;
+    let mut existing = client.list::<VirtualMachine>(&[("keyword", name)])?;
     // A VM that could not be deployed has given up its name.
-    existing.retain(|vm| vm["state"] != "Error");
-    match names.iter().find(|name| existing.iter().any(|vm| field(vm, "name").eq_ignore_ascii_case(name))) {
+    existing.retain(|vm| vm.state != "Error");
+    match names.iter().find(|name| existing.iter().any(|vm| vm.name.eq_ignore_ascii_case(name))) {
         Some(name) => {
             Err(Failure::Refused(format!("a VM named {name} already exists; choose another --name")))
         }
@@ -122,27 +120,24 @@ fn free_names(client: &Client, name: &str, count: u16) -> Result<Vec<String>, Fa
 
 /// Returns the ID of the caller's anti-affinity group with this name, and creates the group if necessary.
 fn anti_affinity_group(client: &Client, name: &str) -> Result<String, Failure> {
-    let groups = all(client, "listAffinityGroups", "affinitygroup", &[])?;
-    let group = match groups.into_iter().find(|group| group["name"] == name) {
-        Some(group) => group,
-        None => {
-            client.wait("createAffinityGroup", &[("name", name), ("type", APART)])?["affinitygroup"].take()
-        }
+    let group = match client.list::<AffinityGroup>(&[])?.iter().find(|group| group.name == name) {
+        Some(group) => AffinityGroup::clone(group),
+        None => client.wait_for("createAffinityGroup", &[("name", name), ("type", APART)])?,
     };
-    if group["type"] != APART {
-        let kind = field(&group, "type");
+    let AffinityGroup { id, kind, .. } = group;
+    if kind != APART {
         return Err(Failure::Refused(format!(
             "the group {name} has the type {kind}, but --spread needs {APART}; choose another name"
         )));
     }
-    Ok(field(&group, "id").to_owned())
+    Ok(id)
 }
 
 /// Deploys one VM for each name, all at the same time. A failure does not undo the other deployments.
 fn deploy_all(client: &Client, parameters: &[(&str, &str)], names: &[String]) -> Result<(), Failure> {
     let (mut jobs, mut running) = (Vec::new(), 0);
     for name in names {
-        match client.call("deployVirtualMachine", &[parameters, &[("name", name)]].concat()) {
+        match client.start("deployVirtualMachine", &[parameters, &[("name", name)]].concat()) {
             Ok(job) => jobs.push((name, job)),
             Err(failure) if jobs.is_empty() => return Err(failure),
             // The remaining requests would be refused for the same reason.
@@ -154,8 +149,8 @@ fn deploy_all(client: &Client, parameters: &[(&str, &str)], names: &[String]) ->
     }
     for (name, job) in jobs {
         match await_deployment(client, &job) {
-            Ok(result) => {
-                print_row(&result["virtualmachine"]);
+            Ok(machine) => {
+                print_row(&machine);
                 running += 1;
             }
             Err(failure @ Failure::Unreachable { .. }) => return Err(failure),
@@ -185,6 +180,6 @@ fn read_user_data(file: &Path) -> Result<String, Failure> {
 }
 
 /// Prints a VM's name, address and state.
-pub(crate) fn print_row(machine: &Value) {
-    say!("{}  {}  {}", field(machine, "name"), field(machine, "ipaddress"), field(machine, "state"));
+pub(crate) fn print_row(machine: &VirtualMachine) {
+    say!("{}  {}  {}", machine.name, machine.ipaddress.text(), machine.state);
 }

@@ -11,6 +11,7 @@ use corral_api::CONSOLE_PATH;
 use corral_daemon::Failure;
 use corral_daemon::websocket::{Duplex, SILENCE_TIMEOUT, Socket, accept_key, socket};
 use corral_model::ConsoleKind;
+use corral_responses::ConsoleEndpoint;
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt as _, StreamExt as _};
 use hyper::upgrade::Upgraded;
@@ -25,7 +26,8 @@ use zabra_cli::escape::one_field;
 use zabra_tls::rustls::pki_types::ServerName;
 
 use crate::client::Client;
-use crate::client::lookup::{field, find_machine};
+use crate::client::lookup::find_machine;
+use crate::output::Cell as _;
 
 /// The timeout for connecting to the API server and upgrading to a WebSocket.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -84,9 +86,9 @@ impl Machine {
     fn token(&self, kind: ConsoleKind, is_forced: bool) -> Result<String, Failure> {
         let mut parameters = vec![("virtualmachineid", &*self.id), ("type", kind.name())];
         parameters.extend(is_forced.then_some(("forced", "true")));
-        let endpoint = &self.client.call("createConsoleEndpoint", &parameters)?["consoleendpoint"];
-        let token = endpoint["websocket"]["token"].as_str();
-        token.map(str::to_owned).ok_or_else(|| self.refusal(field(endpoint, "details")))
+        let ConsoleEndpoint { websocket, details, .. } =
+            self.client.call_for("createConsoleEndpoint", &parameters)?;
+        websocket.map(|socket| socket.token).ok_or_else(|| self.refusal(&details.text()))
     }
 
     /// Connects to this client's own endpoint, whose certificate it trusts. The inner error is the server's refusal.

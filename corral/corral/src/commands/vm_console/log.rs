@@ -4,6 +4,7 @@ use std::path::Path;
 
 use corral_daemon::Failure;
 use corral_model::ConsoleKind;
+use corral_responses::{Host, VirtualMachine};
 
 use super::connection::{Machine, block_on};
 use super::serial_log;
@@ -13,13 +14,13 @@ use crate::output::{print_notice, say};
 
 pub(crate) fn run(client: &Client, data: &Path, name: &str) -> Result<(), Failure> {
     let machine = Machine::find(client, name)?;
-    let listed = client.call("listVirtualMachines", &[("id", &machine.id)])?;
+    let listed = client.get::<VirtualMachine>(&machine.id)?;
     let own_id = std::fs::read_to_string(data.join("host.id"));
     // With sudo, this command can read parts of the log that a host without root cannot.
-    let is_here = own_id.is_ok_and(|own| match listed["virtualmachine"][0]["hostid"].as_str() {
+    let is_here = own_id.is_ok_and(|own| match listed.hostid.as_deref() {
         Some(host) => host == own.trim(),
         // The API names no host for a stopped VM.
-        None => client.call("listHosts", &[]).is_ok_and(|hosts| hosts["count"] == 1),
+        None => client.list::<Host>(&[]).is_ok_and(|hosts| hosts.len() == 1),
     });
     let local = || serial_log::read(data, &machine.id).ok().flatten();
     let text = match is_here.then(local).flatten().map_or_else(|| block_on(download(&machine)), Ok) {

@@ -4,12 +4,11 @@ mod webhook;
 
 use clap::{Args, Subcommand};
 use corral_daemon::Failure;
-use serde_json::Value;
+use corral_responses::Alert;
 use zabra_cli::escape::one_field;
 
 use crate::client::Client;
-use crate::client::lookup::{all, field};
-use crate::output::{print_table, say};
+use crate::output::{print_json, say, table};
 
 /// The number of characters of an alert's ID that are shown.
 const SHORT_ID: usize = 8;
@@ -47,25 +46,27 @@ pub(crate) fn run(client: &Client, arguments: Arguments) -> Result<(), Failure> 
     }
 }
 
-fn short_id(alert: &Value) -> String {
-    field(alert, "id").chars().take(SHORT_ID).collect()
+fn short_id(alert: &Alert) -> String {
+    alert.id.chars().take(SHORT_ID).collect()
 }
 
 fn list(client: &Client, with_history: bool, json: bool) -> Result<(), Failure> {
-    let mut alerts = all(client, if with_history { "listAlertHistory" } else { "listAlerts" }, "alert", &[])?;
+    let mut alerts =
+        client.list_with::<Alert>(if with_history { "listAlertHistory" } else { "listAlerts" }, &[])?;
     if json {
-        print_table(&alerts, true, &[]);
+        print_json(&alerts);
     } else if alerts.is_empty() {
         say!("There are no alerts.");
     } else if with_history {
-        alerts.iter_mut().for_each(|alert| alert["id"] = short_id(alert).into());
-        print_table(&alerts, false, &["id", "state", "kind", "sent", "cleared", "summary"]);
+        table!(alerts, |it| {
+            "id" => short_id(it), "state" => it.state, "kind" => it.kind, "sent" => it.sent, "cleared" => it.cleared,
+            "summary" => it.summary,
+        });
     } else {
-        alerts.sort_by_key(|alert| alert["severity"] != "critical");
+        alerts.sort_by_key(|alert| alert.severity != "critical");
         for alert in &alerts {
-            let [severity, kind, sent] = ["severity", "kind", "sent"].map(|name| field(alert, name));
-            say!("{}  {severity}  {kind}  since {sent}", short_id(alert));
-            for text in ["summary", "advice"].into_iter().filter_map(|name| alert[name].as_str()) {
+            say!("{}  {}  {}  since {}", short_id(alert), alert.severity, alert.kind, alert.sent);
+            for text in [&alert.summary, &alert.advice].into_iter().filter(|text| !text.is_empty()) {
                 say!("  {}", one_field(text));
             }
         }
@@ -74,15 +75,15 @@ fn list(client: &Client, with_history: bool, json: bool) -> Result<(), Failure> 
 }
 
 fn archive(client: &Client, prefix: &str) -> Result<(), Failure> {
-    let mut alerts = all(client, "listAlerts", "alert", &[])?;
-    alerts.retain(|alert| !prefix.is_empty() && field(alert, "id").starts_with(&prefix.to_ascii_lowercase()));
+    let mut alerts = client.list::<Alert>(&[])?;
+    alerts.retain(|alert| !prefix.is_empty() && alert.id.starts_with(&prefix.to_ascii_lowercase()));
     let [alert] = &alerts[..] else {
         let count = if alerts.is_empty() { "no" } else { "more than one" };
         return Err(Failure::Refused(format!(
             "{count} current alert has an ID that begins with {prefix}; `corral alerts` lists the IDs"
         )));
     };
-    client.call("archiveAlerts", &[("ids", field(alert, "id"))])?;
+    client.call("archiveAlerts", &[("ids", &alert.id)])?;
     say!("{}  archived", short_id(alert));
     Ok(())
 }

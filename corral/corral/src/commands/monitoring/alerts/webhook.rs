@@ -7,13 +7,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
 use corral_daemon::Failure;
+use corral_responses::{AlertDelivery, AlertWebhook};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use zabra_cli::escape::one_field;
 
-use crate::client::lookup::{all, field, find};
 use crate::client::{Client, poll};
 use crate::input::{STDIN, read_secret};
-use crate::output::{print_notice, print_table, say};
+use crate::output::{Cell as _, print_notice, say, table};
 
 /// How long `test` waits. The test may have to wait for one other attempt, and for the election of an alerter.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
@@ -54,7 +54,7 @@ pub(super) enum Command {
 }
 
 pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
-    let id_of = |name: &str| find(client, "listAlertWebhooks", "webhook", name, &[]);
+    let id_of = |name: &str| client.find_id::<AlertWebhook>(name);
     match command {
         Command::Add { name, url, secret_file, replace } => {
             let url = if url == STDIN { read_secret(Path::new(STDIN))? } else { url };
@@ -75,15 +75,19 @@ pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             }
         }
         Command::Ls { json } => {
-            let webhooks = all(client, "listAlertWebhooks", "webhook", &[])?;
-            print_table(&webhooks, json, &["name", "origin", "pending", "failed", "error"]);
+            let webhooks = client.list::<AlertWebhook>(&[])?;
+            table!(webhooks, json, |it| {
+                "name" => it.name, "origin" => it.origin, "pending" => it.pending, "failed" => it.failed, "error" => it.error,
+            });
         }
         Command::Test { name } => test(client, &name, &id_of(&name)?)?,
         Command::Deliveries { all: with_delivered, json } => {
-            let mut deliveries = all(client, "listAlertDeliveries", "delivery", &[])?;
-            deliveries.retain(|delivery| with_delivered || delivery["state"] != "Delivered");
-            let columns = ["created", "webhookname", "event", "kind", "state", "attempts", "retry", "error"];
-            print_table(&deliveries, json, &columns);
+            let mut deliveries = client.list::<AlertDelivery>(&[])?;
+            deliveries.retain(|delivery| with_delivered || delivery.state != "Delivered");
+            table!(deliveries, json, |it| {
+                "created" => it.created, "webhook" => it.webhookname, "event" => it.event, "kind" => it.kind,
+                "state" => it.state, "attempts" => it.attempts, "retry" => it.retry, "error" => it.error,
+            });
         }
         Command::Rm { name } => {
             client.call("deleteAlertWebhook", &[("id", &id_of(&name)?)])?;
@@ -102,15 +106,16 @@ fn new_secret() -> Result<String, Failure> {
 }
 
 fn test(client: &Client, name: &str, id: &str) -> Result<(), Failure> {
-    let (queued, started) = (client.call("testAlertWebhook", &[("id", id)])?, Instant::now());
+    let (queued, started) =
+        (client.call_for::<AlertDelivery>("testAlertWebhook", &[("id", id)])?, Instant::now());
     poll(|| {
-        let listed = client.call("listAlertDeliveries", &[("id", field(&queued["delivery"], "id"))])?;
-        let delivery = &listed["delivery"][0];
-        match field(delivery, "state") {
+        let delivery =
+            client.first::<AlertDelivery>(&[("id", &queued.id)])?.as_deref().cloned().unwrap_or_default();
+        match &*delivery.state {
             "Delivered" => Ok(Some(())),
             "Failed" => Err(Failure::Refused(format!(
                 "webhook {name} did not accept the test message: {}",
-                one_field(field(delivery, "error"))
+                one_field(&delivery.error.text())
             ))),
             _ if started.elapsed() > TEST_TIMEOUT => Err(Failure::Refused(
                 "the test message has not been sent yet; check that a host with the controller role runs this version of Corral".into(),

@@ -3,10 +3,11 @@
 use std::cmp::Reverse;
 
 use clap::ValueEnum;
+use corral_responses::{HostMetrics, VirtualMachineMetrics};
 use serde::Serialize;
-use serde_json::Value;
 
-use crate::output::aligned;
+use crate::client::Row;
+use crate::output::{Cell as _, aligned};
 
 /// The column by which rows are sorted. All but names are sorted from high to low.
 #[derive(Clone, Copy, Debug, ValueEnum)]
@@ -37,7 +38,7 @@ struct Common {
     id: String,
     name: String,
     state: String,
-    cpus: Option<u64>,
+    cpus: Option<u32>,
     cpu_percent: Option<f64>,
     memory_bytes: Option<u64>,
     memory_used_bytes: Option<u64>,
@@ -70,25 +71,54 @@ pub(super) struct Frame {
     vms: Vec<VmRow>,
 }
 
-fn text(row: &Value, field: &str) -> String {
-    row[field].as_str().unwrap_or_default().into()
+fn percent(text: &str) -> Option<f64> {
+    text.trim_end_matches('%').parse().ok()
+}
+
+impl HostRow {
+    fn new(metrics: &HostMetrics) -> Self {
+        let host = &metrics.host;
+        let common = Common {
+            id: host.id.clone(),
+            name: host.name.clone(),
+            state: host.state.clone(),
+            cpus: host.cpunumber,
+            cpu_percent: metrics.cpuused.as_deref().and_then(percent),
+            memory_bytes: host.memorytotal,
+            memory_used_bytes: metrics.memoryused,
+            received_bytes_per_second: metrics.corralnetworkreadrate,
+            sent_bytes_per_second: metrics.corralnetworkwriterate,
+        };
+        let vms = metrics.instances.as_ref().and_then(|counts| counts.split(' ').next()?.parse().ok());
+        Self { common, vms, load: metrics.cpuloadaverage, disk_available_bytes: metrics.corraldiskavailable }
+    }
+}
+
+impl VmRow {
+    fn new(metrics: &VirtualMachineMetrics) -> Self {
+        let vm = &metrics.vm;
+        let common = Common {
+            id: vm.id.clone(),
+            name: vm.name.clone(),
+            state: vm.state.clone(),
+            cpus: Some(vm.cpunumber),
+            cpu_percent: metrics.usage.as_ref().and_then(|usage| percent(&usage.cpuused)),
+            memory_bytes: (vm.memory > 0).then(|| u64::from(vm.memory) << 20),
+            memory_used_bytes: metrics.corralmemoryresidentkbs.map(|kib| kib.saturating_mul(1024)),
+            received_bytes_per_second: metrics.corralnetworkreadrate,
+            sent_bytes_per_second: metrics.corralnetworkwriterate,
+        };
+        Self {
+            common,
+            account: vm.owner.as_ref().map(|owner| owner.text()).unwrap_or_default(),
+            host: vm.hostname.clone(),
+            read_bytes_per_second: metrics.corraldiskreadrate,
+            written_bytes_per_second: metrics.corraldiskwriterate,
+        }
+    }
 }
 
 impl Common {
-    fn new(row: &Value, memory_bytes: Option<u64>, memory_used_bytes: Option<u64>) -> Self {
-        Self {
-            id: text(row, "id"),
-            name: text(row, "name"),
-            state: text(row, "state"),
-            cpus: row["cpunumber"].as_u64(),
-            cpu_percent: text(row, "cpuused").trim_end_matches('%').parse().ok(),
-            memory_bytes,
-            memory_used_bytes,
-            received_bytes_per_second: row["corralnetworkreadrate"].as_u64(),
-            sent_bytes_per_second: row["corralnetworkwriterate"].as_u64(),
-        }
-    }
-
     /// Returns the key by which a row is sorted. `disk` is its value for [`Order::Disk`].
     fn rank(&self, order: Order, disk: Option<u64>) -> (Reverse<Option<u64>>, String, String) {
         let value = match order {
@@ -134,27 +164,14 @@ fn bytes(bytes: Option<u64>) -> String {
 impl Frame {
     /// Builds a frame from the rows of `listHostsMetrics` and `listVirtualMachinesMetrics`. Leaves out the VMs
     /// that are off.
-    pub(super) fn new(hosts: &[Value], vms: &[Value]) -> Self {
-        let host = |row: &Value| HostRow {
-            common: Common::new(row, row["memorytotal"].as_u64(), row["memoryused"].as_u64()),
-            vms: text(row, "instances").split(' ').next().and_then(|running| running.parse().ok()),
-            load: row["cpuloadaverage"].as_f64(),
-            disk_available_bytes: row["corraldiskavailable"].as_u64(),
-        };
-        let vm = |row: &Value| VmRow {
-            common: Common::new(
-                row,
-                row["memory"].as_u64().map(|mib| mib.saturating_mul(1 << 20)),
-                row["corralmemoryresidentkbs"].as_u64().map(|kib| kib.saturating_mul(1024)),
-            ),
-            account: text(row, "account"),
-            host: row["hostname"].as_str().map(Into::into),
-            read_bytes_per_second: row["corraldiskreadrate"].as_u64(),
-            written_bytes_per_second: row["corraldiskwriterate"].as_u64(),
-        };
-        let is_on =
-            |row: &&Value| ["Starting", "Running", "Migrating", "Stopping"].contains(&&*text(row, "state"));
-        Self { hosts: hosts.iter().map(host).collect(), vms: vms.iter().filter(is_on).map(vm).collect() }
+    pub(super) fn new(hosts: &[Row<HostMetrics>], vms: &[Row<VirtualMachineMetrics>]) -> Self {
+        let on = vms
+            .iter()
+            .filter(|row| ["Starting", "Running", "Migrating", "Stopping"].contains(&&*row.vm.state));
+        Self {
+            hosts: hosts.iter().map(|row| HostRow::new(row)).collect(),
+            vms: on.map(|row| VmRow::new(row)).collect(),
+        }
     }
 
     /// Sorts the rows. Hosts that are down come first, so that they stay on the screen.
@@ -208,7 +225,7 @@ fn table(titles: &[&str], rows: impl ExactSizeIterator<Item = Vec<String>>, heig
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{from_value, json};
 
     use super::*;
 
@@ -219,10 +236,8 @@ mod tests {
             json!({"name": "h2", "state": "Disconnected"}),
         ];
         let vm = |name: &str, state: &str, cpu: &str| json!({"name": name, "state": state, "cpuused": cpu, "account": "a"});
-        Frame::new(
-            &hosts,
-            &[vm("a\x1b[2J", "Running", "9%"), vm("off", "Stopped", ""), vm("web", "Running", "10%")],
-        )
+        let vms = [vm("a\x1b[2J", "Running", "9%"), vm("off", "Stopped", ""), vm("web", "Running", "10%")];
+        Frame::new(&hosts.map(|it| from_value(it).unwrap()), &vms.map(|it| from_value(it).unwrap()))
     }
 
     #[test]

@@ -12,10 +12,11 @@ use zabra_cli::screen::{Screen, Tone};
 
 use self::frame::{Frame, Order};
 use corral_daemon::Failure;
+use corral_responses::Host;
 
-use crate::client::lookup::{all, find, require_root_admin};
+use crate::client::lookup::require_root_admin;
 use crate::client::{Client, accept_stale_responses};
-use crate::output::say;
+use crate::output::{print_json, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct Options {
@@ -48,11 +49,11 @@ impl Source {
     fn fetch(&self) -> Result<Frame, Failure> {
         let host = |name| self.host.as_deref().map(|id| (name, id));
         let hosts = match self.has_hosts {
-            true => all(&self.client, "listHostsMetrics", "host", host("id").as_slice())?,
+            true => self.client.list(host("id").as_slice())?,
             false => Vec::new(),
         };
         let filters: Vec<_> = host("hostid").into_iter().chain([("listall", "true")]).collect();
-        Ok(Frame::new(&hosts, &all(&self.client, "listVirtualMachinesMetrics", "virtualmachine", &filters)?))
+        Ok(Frame::new(&hosts, &self.client.list(&filters)?))
     }
 }
 
@@ -62,17 +63,16 @@ enum Event {
 }
 
 pub(crate) fn run(client: Client, options: &Options) -> Result<(), Failure> {
-    let has_hosts = client.call("listApis", &[("name", "listHostsMetrics")])?["api"][0].is_object();
+    let has_hosts = client.may_call("listHostsMetrics")?;
     if options.host.is_some() {
         require_root_admin(&client, "top --host")?;
     }
-    let host =
-        options.host.as_deref().map(|name| find(&client, "listHosts", "host", name, &[])).transpose()?;
+    let host = options.host.as_deref().map(|name| client.find_id::<Host>(name)).transpose()?;
     let source = Source { client, host, has_hosts };
     let mut frame = source.fetch()?;
     frame.sort(options.sort);
     if options.json {
-        say!("{:#}", serde_json::to_value(&frame).map_err(Failure::local)?);
+        print_json(&frame);
     } else if options.once || !std::io::stdout().is_terminal() || !std::io::stdin().is_terminal() {
         say!("{}", frame.lines(usize::MAX).join("\n"));
     } else {

@@ -1,0 +1,86 @@
+//! The list command of each kind of resource, and the word for that kind in messages.
+
+use corral_responses as responses;
+use serde::de::DeserializeOwned;
+
+pub(crate) trait Listed: DeserializeOwned {
+    const COMMAND: &str;
+}
+
+/// A resource that users select by its name or ID.
+pub(crate) trait Named {
+    const NOUN: &str;
+
+    fn id(&self) -> &str;
+
+    fn name(&self) -> &str;
+
+    /// Returns whether the resource has this name, or this ID in any letter case.
+    fn is(&self, name: &str) -> bool {
+        self.name() == name || self.id().eq_ignore_ascii_case(name)
+    }
+}
+
+macro_rules! resources {
+    ($($kind:ident: $command:literal $(, $noun:literal, $($id:ident).+, $($name:ident).+)?;)+) => {$(
+        impl Listed for responses::$kind {
+            const COMMAND: &str = $command;
+        }
+
+        $(impl Named for responses::$kind {
+            const NOUN: &str = $noun;
+
+            fn id(&self) -> &str {
+                &self.$($id).+
+            }
+
+            fn name(&self) -> &str {
+                &self.$($name).+
+            }
+        })?
+    )+};
+}
+
+resources! {
+    Account: "listAccounts", "account", id, name;
+    AffinityGroup: "listAffinityGroups";
+    Alert: "listAlerts";
+    AlertDelivery: "listAlertDeliveries";
+    AlertWebhook: "listAlertWebhooks", "webhook", id, name;
+    ApiCommand: "listApis";
+    Cluster: "listClusters", "cluster", id, name;
+    DiskOffering: "listDiskOfferings", "disk offering", id, name;
+    Domain: "listDomains";
+    Event: "listEvents";
+    EventType: "listEventTypes";
+    FirewallRule: "listFirewallRules";
+    Host: "listHosts", "host", id, name;
+    HostHa: "listHostHAResources";
+    HostMetrics: "listHostsMetrics";
+    Job: "listAsyncJobs";
+    LoadBalancer: "listLoadBalancerRules", "load balancer", id, name;
+    LoadBalancerMember: "listLoadBalancerRuleInstances";
+    Network: "listNetworks", "network", id, name;
+    NetworkOffering: "listNetworkOfferings";
+    Pod: "listPods", "pod", id, name;
+    PortForwardingRule: "listPortForwardingRules";
+    PublicAddress: "listPublicIpAddresses";
+    PublicRange: "listVlanIpRanges";
+    RebalancePlan: "listClusterDrsPlan";
+    ResourceLimit: "listResourceLimits";
+    Role: "listRoles";
+    SecurityGroup: "listSecurityGroups", "security group", summary.id, summary.name;
+    ServiceOffering: "listServiceOfferings", "service offering", id, name;
+    Setting: "listConfigurations";
+    SettingChange: "listConfigurationHistory";
+    Snapshot: "listSnapshots", "snapshot", id, name;
+    SnapshotPolicy: "listSnapshotPolicies";
+    SshKeyPair: "listSSHKeyPairs", "SSH key", id, name;
+    StoragePool: "listStoragePools", "storage pool", id, name;
+    Template: "listTemplates", "template", id, name;
+    VirtualMachine: "listVirtualMachines", "VM", id, name;
+    VirtualMachineMetrics: "listVirtualMachinesMetrics";
+    VmSnapshot: "listVMSnapshot";
+    Volume: "listVolumes", "volume", id, name;
+    Zone: "listZones";
+}
