@@ -12,6 +12,7 @@ import { populate } from "./corral/example.mjs";
 import { consoles, creation, lifeCycle, listAndBulkActions, localDisks, nicsAndSnapshots, paging } from "./corral/machines.mjs";
 import { addresses, balancers, networks, securityGroups } from "./corral/networks.mjs";
 import { alerts, hostFailure, hosts, settings, staleData } from "./corral/operations.mjs";
+import { projects } from "./corral/projects.mjs";
 import { imagesSizesAndKeys, pools, volumes } from "./corral/resources.mjs";
 import { asAdministrator, sentCommands } from "./corral/user.mjs";
 import { ROOT } from "./rig.mjs";
@@ -19,7 +20,7 @@ import { ROOT } from "./rig.mjs";
 /** Each test starts on the overview, in a new tab of the root administrator. */
 export const TESTS = [
   logins, creation, listAndBulkActions, lifeCycle, localDisks, consoles, nicsAndSnapshots, volumes, pools, imagesSizesAndKeys, networks, addresses,
-  securityGroups, balancers, roles, accounts, settings, alerts, hosts, hostFailure, paging, staleData,
+  securityGroups, balancers, roles, accounts, projects, settings, alerts, hosts, hostFailure, paging, staleData,
 ];
 
 /** The API commands that the console's scripts name, except in checks of permissions. */

@@ -5,32 +5,17 @@ import { choice, options } from "./choices.js";
 import { command, first, list, may, me } from "./commands.js";
 import { confirmAction, openDialog } from "./dialog.js";
 import { h } from "./dom.js";
-import { count } from "./format.js";
-import { mib, stateOf } from "./labels.js";
+import { stateOf } from "./labels.js";
 import { actionColumn, commandList } from "./lists.js";
+import { USAGE_COLUMNS, quotaTable } from "./quotas.js";
 import { settingList } from "./settings.js";
-import { createTable } from "./table.js";
 import { isId, notFound, page, tabbed, titled } from "./views.js";
-import { copyButton, facts, meter, named, pageHeader } from "./widgets.js";
+import { copyButton, facts, named, pageHeader } from "./widgets.js";
 
 /** @typedef {import("./actions.js").Actions} Actions */
 /** @typedef {import("./commands.js").Row} Row */
 /** @typedef {import("./form.js").Field} Field */
-/** @typedef {{title: string, type: number, field: string, unit?: "MiB" | "GiB"}} Quota `field` starts the names of an account's fields, as in `vmlimit`. */
 
-/** @type {Quota[]} */
-const QUOTAS = [
-  { title: "VMs", type: 0, field: "vm" },
-  { title: "CPUs", type: 8, field: "cpu" },
-  { title: "Memory", type: 9, field: "memory", unit: "MiB" },
-  { title: "Public addresses", type: 1, field: "ip" },
-  { title: "Networks", type: 6, field: "network" },
-  { title: "Volumes", type: 2, field: "volume" },
-  { title: "Volume storage", type: 10, field: "primarystorage", unit: "GiB" },
-  { title: "Snapshots", type: 3, field: "snapshot" },
-  { title: "Images", type: 4, field: "template" },
-  { title: "Snapshot and image storage", type: 11, field: "secondarystorage", unit: "GiB" },
-];
 /** The `accounttype` of root administrators, who have no quotas. */
 const ADMINISTRATOR = 1;
 const BACK = { href: "#/accounts", title: "Accounts" };
@@ -43,12 +28,6 @@ const PERSON = [
   { name: "lastname", label: "Last name", required: true, half: true },
   { name: "email", label: "Email", required: true },
 ];
-
-/** @param {Quota} quota @param {number} value */
-const amount = ({ unit }, value) => (unit ? mib(unit === "GiB" ? value * 1024 : value) : count(value));
-
-/** @param {Quota} quota @param {number} used @param {number} limit Negative or NaN if there is none. */
-const usage = (quota, used, limit) => (limit >= 0 ? meter(limit > 0 ? used / limit : 1, `${amount(quota, used)} of ${amount(quota, limit)}`) : amount(quota, used));
 
 /** @param {Row} account */
 const roleOf = (account) => account.rolename.replace(" - Default", "");
@@ -93,54 +72,19 @@ function accountList() {
       { title: "Account", value: (account) => account.name, cell: (account) => named(account.name, { href: `#/accounts/${account.id}`, detail: account.domainpath }) },
       { title: "State", narrow: "aside", value: (account) => account.state, cell: (account) => stateOf(account.state) },
       { title: "Role", narrow: "line", value: roleOf },
-      ...QUOTAS.filter((quota) => ["vm", "cpu", "memory", "primarystorage"].includes(quota.field)).map((quota) => ({
-        title: quota.title,
-        value: (/** @type {Row} */ account) => account[`${quota.field}total`],
-        cell: (/** @type {Row} */ account) => usage(quota, account[`${quota.field}total`], Number(account[`${quota.field}limit`])),
-      })),
+      ...USAGE_COLUMNS,
       actionColumn(accountActions),
     ],
   });
   return () => all([newAccount]);
 }
 
-/** @param {Row} row A quota with its limit and its account. @returns {Actions} */
-function quotaActions({ quota, max, account }) {
-  if (account.accounttype === ADMINISTRATOR || account.id === me.accountId) return [];
-  const parameters = { account: account.name, domainid: account.domainid, resourcetype: quota.type };
-  const command = "updateResourceLimit";
-  return [
-    withForm({
-      label: "Set limit", icon: "edit", command, parameters, title: `Quota for ${account.name}: ${quota.title}`, submit: "Save", done: "Saved the limit",
-      text: "If the account already uses more than this, it keeps what it has but cannot add more.",
-      fields: [{ name: "max", label: quota.unit ? `Limit in ${quota.unit}` : "Limit", type: "number", min: 0, value: max < 0 ? "" : String(max), placeholder: "Unlimited" }],
-      convert: (values) => ({ max: values.max || -1 }),
-    }),
-    confirmed({
-      label: "Reset", icon: "undo", command, parameters: { ...parameters, corralreset: true }, title: "Reset the limit", done: "Reset the limit",
-      text: "The account gets the default limit from the settings.",
-    }),
-  ];
-}
-
 function quotas() {
-  const table = createTable({
-    label: "Quotas",
-    key: (/** @type {Row} */ row) => row.quota.field,
-    columns: [
-      { title: "Resource", cell: (row) => row.quota.title },
-      { title: "Used", narrow: "line", unit: "used", cell: (row) => usage(row.quota, row.corralused, row.max) },
-      { title: "Limit", narrow: "aside", cell: (row) => (row.max < 0 ? "Unlimited" : amount(row.quota, row.max)) },
-      actionColumn(quotaActions, (row) => row.quota.title),
-    ],
-  });
-  return async (/** @type {Row} */ account) => {
-    const limits = await list("listResourceLimits", { account: account.name, domainid: account.domainid });
-    return [
-      table(QUOTAS.map((quota) => ({ ...limits.find((limit) => Number(limit.resourcetype) === quota.type), quota, account })), null),
-      account.accounttype === ADMINISTRATOR && h("p", { class: "hint" }, "Quotas do not apply to root administrators."),
-    ];
-  };
+  const table = quotaTable();
+  return async (/** @type {Row} */ { id, name, domainid, accounttype }) => [
+    await table({ kind: "account", name, parameters: { account: name, domainid }, isFixed: accounttype === ADMINISTRATOR || id === me.accountId }),
+    accounttype === ADMINISTRATOR && h("p", { class: "hint" }, "Quotas do not apply to root administrators."),
+  ];
 }
 
 /** @param {Row} user @returns {import("./actions.js").Action} */

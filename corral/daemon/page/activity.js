@@ -4,7 +4,8 @@ import { get } from "./api.js";
 import { h } from "./dom.js";
 import { span } from "./format.js";
 import { link, stateOf, withCode } from "./labels.js";
-import { Cursor, accountColumn, commandList, timeColumn } from "./lists.js";
+import { Cursor, commandList, ownerColumn, timeColumn } from "./lists.js";
+import { listScope, routeScope } from "./scope.js";
 import { createTable } from "./table.js";
 import { page, refresh, tabbed, titled } from "./views.js";
 import { named, segmented, status, timeAgo } from "./widgets.js";
@@ -52,12 +53,12 @@ function jobList() {
       { title: "Status", narrow: "aside", cell: jobState },
       { title: "Requested", kind: "nowrap", narrow: "line", cell: (job) => timeAgo(job.asked) },
       { title: "Duration", kind: "number", cell: (job) => (job.ended ? job.ended - job.asked < 1000 ? "< 1 s" : span(job.ended - job.asked) : "–") },
-      { title: "Account", narrow: "line", cell: (job) => job.account ?? "–" },
+      { title: "Requested by", narrow: "line", cell: (job) => job.account ?? "–" },
       { title: "Details", cell: (job) => withCode(job.why) ?? "–" },
     ],
   });
   return async () => {
-    const { total, jobs } = await cursor.load(() => get("jobs", { offset: cursor.offset, limit: cursor.limit }));
+    const { total, jobs } = await cursor.load(() => get("jobs", { project: routeScope(), offset: cursor.offset, limit: cursor.limit }));
     const empty = cursor.empty({ icon: "jobs", title: "No jobs", text: "Jobs on VMs are kept for 24 hours." });
     const rows = jobs.map((/** @type {Row} */ job) => ({ ...job, target: jobTarget(job, jobs) }));
     return h("div", { class: "list" }, table(rows, empty), cursor.pager(total));
@@ -70,7 +71,7 @@ export function eventList(parameters) {
   const events = commandList({
     label: "Events",
     command: "listEvents",
-    parameters,
+    parameters: parameters ?? listScope(),
     search: "Search events",
     empty: { icon: "history", title: "No events", text: "An event records who changed what, and when." },
     columns: [
@@ -82,7 +83,7 @@ export function eventList(parameters) {
         cell: (/** @type {Row} */ event) => (event.resourcetype === "VirtualMachine" ? link("machines", event.resourceid, event.resourcename ?? "VM") : event.resourcename ?? event.resourcetype ?? "–"),
       }],
       { title: "User", width: "6.5rem", narrow: "line", value: (event) => event.username ?? "–" },
-      ...accountColumn().map((column) => ({ ...column, width: "6.5rem" })),
+      ...ownerColumn().map((column) => ({ ...column, width: "6.5rem" })),
       { ...timeColumn("Time"), narrow: "line" },
     ],
   });

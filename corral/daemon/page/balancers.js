@@ -5,12 +5,14 @@ import { choice, machineField, machineId, networkLabel, usableNetworks } from ".
 import { command, filled, first, list, ownerOf, run } from "./commands.js";
 import { h } from "./dom.js";
 import { openForm } from "./form.js";
-import { link, stateOf, toneOf } from "./labels.js";
-import { accountColumn, actionColumn, commandList } from "./lists.js";
+import { link, ownerLabel, stateOf, toneOf } from "./labels.js";
+import { actionColumn, commandList, ownerColumn } from "./lists.js";
+import { listScope, newOwner } from "./scope.js";
 import { createTable } from "./table.js";
 import { isId, notFound, page, refresh, titled } from "./views.js";
 import { card, emptyState, facts, named, pageHeader, section, status } from "./widgets.js";
 
+/** @typedef {import("./commands.js").Parameters} Parameters */
 /** @typedef {import("./commands.js").Row} Row */
 
 const ALGORITHMS = [{ value: "roundrobin", label: "Round robin" }, { value: "leastconn", label: "Fewest connections" }, { value: "source", label: "By client address" }];
@@ -30,10 +32,10 @@ function health(members) {
   return status(`${up} of ${members.length} up`, up === members.length ? "good" : up > 0 ? "warn" : "bad");
 }
 
-/** Releases the address again if it was acquired for a load balancer that cannot be created. @param {Row} values */
-async function create({ place, ...values }) {
+/** Releases the address again if it was acquired for a load balancer that cannot be created. @param {Row} values @param {Parameters} owner */
+async function create({ place, ...values }, owner) {
   const [kind, id] = place.split(":");
-  const publicipid = kind === "address" ? id : (await run("associateIpAddress", { networkid: id })).ipaddress.id;
+  const publicipid = kind === "address" ? id : (await run("associateIpAddress", { networkid: id, ...owner })).ipaddress.id;
   let answer;
   try {
     answer = await command("createLoadBalancerRule", filled({ ...values, publicipid, privateport: values.privateport || values.publicport }));
@@ -50,13 +52,14 @@ async function create({ place, ...values }) {
 const newBalancer = {
   label: "New load balancer", icon: "plus", primary: true, command: "createLoadBalancerRule",
   run: async () => {
-    const [networks, addresses] = await Promise.all([usableNetworks(), list("listPublicIpAddresses", { isstaticnat: false })]);
+    const { parameters: owner, text } = newOwner();
+    const [networks, addresses] = await Promise.all([usableNetworks(owner), list("listPublicIpAddresses", { ...owner, isstaticnat: false })]);
     const places = [
       ...networks.map((network) => ({ value: `network:${network.id}`, label: `A new address for ${networkLabel(network)}` })),
       ...addresses.map((address) => ({ value: `address:${address.id}`, label: `${address.ipaddress} in ${address.associatednetworkname}` })),
     ];
     return openForm({
-      title: "New load balancer", submit: "Create", run: create,
+      title: "New load balancer", text, submit: "Create", run: (values) => create(values, owner),
       fields: [
         { name: "name", label: "Name", required: true },
         choice("place", "Public address", places, "There is no network."),
@@ -88,6 +91,7 @@ function balancerList() {
   const all = commandList({
     label: "Load balancers",
     command: "listLoadBalancerRules",
+    parameters: listScope(),
     search: "Search load balancers",
     // Each row needs a request for its members.
     pageSize: 10,
@@ -98,7 +102,7 @@ function balancerList() {
       { title: "Address", narrow: "line", value: (row) => `${row.publicip}:${row.publicport}` },
       { title: "Health", narrow: "aside", cell: (row) => health(row.members) },
       { title: "Members", cell: (row) => h("ul", { class: "guests" }, row.members.slice(0, 8).map(memberLink)) },
-      ...accountColumn(),
+      ...ownerColumn(),
       actionColumn(balancerActions),
     ],
   });
@@ -157,6 +161,7 @@ function balancerPage(id) {
         card({ title: "Details" }, facts([
           ["Address", [link("networks/addresses", found.publicipid, found.publicip), `, port ${found.publicport}`]], ["Port on the members", found.privateport],
           ["Protocol", labelOf(PROTOCOLS, found.protocol)], ["Algorithm", labelOf(ALGORITHMS, found.algorithm)], ["Allowed clients", found.cidrlist || "Everyone"],
+          ["Owner", ownerLabel(found)],
         ])),
         card({ title: "Health check", actions: actionButtons([checkAction(found, check)], true) }, check
           ? facts([

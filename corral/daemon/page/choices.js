@@ -30,10 +30,14 @@ export function choice(name, label, choices, ifNone) {
 }
 
 /** Any account can publish an image under any name, so an image shows its owner unless that is an administrator. @param {Row} image */
-export const imageName = (image) => (image.account && image.accounttype !== ADMINISTRATOR ? `${image.account}: ${image.name}` : image.name);
+export function imageName({ name, project, account, accounttype }) {
+  const owner = project ?? account;
+  return owner && accounttype !== ADMINISTRATOR ? `${owner}: ${name}` : name;
+}
 
-export async function imageField() {
-  const images = await list("listTemplates", { templatefilter: "executable" });
+/** @param {Parameters} owner The owner of the VM. A project's VM cannot use the private images of the user's account. */
+export async function imageField({ projectid }) {
+  const images = await list("listTemplates", { templatefilter: "executable", projectid });
   return choice("templateid", "Image", options(images, imageName), "No image is ready. Add one on the Images page.");
 }
 
@@ -44,7 +48,7 @@ export async function sizeField(current) {
   return { ...field, value: (sizes.find((size) => size.id === current) ?? sizes.find((size) => size.name === "small"))?.id };
 }
 
-/** The networks that an account's VMs can join. @param {Parameters} [owner] */
+/** The networks that the VMs of an account or a project can join. @param {Parameters} owner */
 export const usableNetworks = (owner) => list("listNetworks", { ...owner, canusefordeploy: true });
 
 /** @param {Row} network */
@@ -58,7 +62,7 @@ export const networkLabel = (network) => `${network.name} (${network.cidr})`;
 export async function machineField(filter) {
   const { total, rows } = await listPage("listVirtualMachines", { ...filter, state: "Present", pagesize: 100 });
   if (total > rows.length) return { name: "machine", label: "VM", required: true, placeholder: "The VM's name" };
-  return choice("machine", "VM", wordOptions(rows.map((vm) => vm.name).sort()), "There is no suitable VM. It must belong to the same account, and be in the same network.");
+  return choice("machine", "VM", wordOptions(rows.map((vm) => vm.name).sort()), "There is no suitable VM. It must have the same owner, and be in the same network.");
 }
 
 /** @param {Parameters} filter @param {string} name @returns {Promise<string>} */

@@ -79,8 +79,8 @@ export const list = async (name, parameters) => (await listPage(name, parameters
 /** @param {string} name @param {Parameters} parameters @returns {Promise<Row | undefined>} */
 export const first = async (name, parameters) => (await list(name, parameters))[0];
 
-/** The parameters that name the account of a resource. @param {Row} row */
-export const ownerOf = ({ account, domainid }) => ({ account, domainid });
+/** The parameters that name the project or the account of a resource. @param {Row} row @returns {Parameters} */
+export const ownerOf = ({ projectid, account, domainid }) => (projectid ? { projectid } : { account, domainid });
 
 /** Converts a timestamp of the CloudStack API to milliseconds. @param {string} text */
 export const parseTime = (text) => Date.parse(text.replace(/(\d\d)(\d\d)$/, "$1:$2"));

@@ -15,6 +15,9 @@ import { openImages } from "./images.js";
 import { openKeys } from "./keys.js";
 import { openMachines } from "./machines.js";
 import { openNetworks } from "./networks.js";
+import { startProjectSelector } from "./project-selector.js";
+import { openProjects } from "./projects.js";
+import { refreshProjects, restoreProject } from "./scope.js";
 import { openSettings } from "./settings.js";
 import { openStorage } from "./storage.js";
 import { badge } from "./widgets.js";
@@ -23,6 +26,7 @@ import { badge } from "./widgets.js";
 
 /** @returns {Promise<import("./frame.js").Health>} */
 async function loadHealth() {
+  refreshProjects();
   const summary = await get("summary").catch((error) => {
     // The session has ended, and the reloaded page shows the login form.
     if (statusOf(error) === 401) location.reload();
@@ -40,6 +44,7 @@ async function loadHealth() {
 
 settings.base = "v1/";
 await enter();
+await restoreProject();
 await startFrame({
   product: "Corral",
   pages: [
@@ -53,6 +58,7 @@ await startFrame({
     { name: "storage", title: "Storage", icon: "volume", open: openStorage, group: "Resources" },
     { name: "alerts", title: "Alerts", icon: "bell", open: openAlerts, group: "Operations", visible: () => may("listAlerts") },
     { name: "jobs", title: "Jobs and events", icon: "jobs", open: openActivity, group: "Operations" },
+    { name: "projects", title: "Projects", icon: "folder", open: openProjects, group: "Operations" },
     { name: "accounts", title: "Accounts", icon: "users", open: openAccounts, group: "Operations" },
     { name: "settings", title: "Settings", icon: "settings", open: openSettings, group: "Operations", visible: () => may("listConfigurations") },
   ],
@@ -60,3 +66,4 @@ await startFrame({
   openLogin: openUserDialog,
   health: { interval: 5000, load: loadHealth },
 });
+startProjectSelector();

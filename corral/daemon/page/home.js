@@ -10,6 +10,7 @@ import { hostTiles } from "./host-parts.js";
 import { link, mib, withCode } from "./labels.js";
 import { machineList } from "./machine-list.js";
 import { newMachine } from "./new-machine.js";
+import { routeScope, scope, seesOtherAccounts } from "./scope.js";
 import { page } from "./views.js";
 import { card, figures, notice, pageHeader, section } from "./widgets.js";
 
@@ -22,16 +23,17 @@ const RECENT_MAX = 6;
 /** @type {Record<string, import("./widgets.js").Tone>} */
 const SEVERITIES = { error: "bad", warning: "warn", notice: "info" };
 
-/** What an account uses, with its quotas. @param {Row} account */
-function accountFigures(account) {
+/** What an account or a project uses, with its quotas. @param {Row} owner */
+function quotaFigures(owner) {
+  const href = `#/${scope.project ? "projects" : "accounts"}/${owner.id}`;
   /** @type {(label: string, icon: string, field: string, format: (amount: number) => string) => import("./widgets.js").Figure} */
   const figure = (label, icon, field, format) => {
-    const [used, limit] = [account[`${field}total`], Number(account[`${field}limit`])];
+    const [used, limit] = [owner[`${field}total`], Number(owner[`${field}limit`])];
     const quota = limit >= 0 ? { share: limit > 0 ? used / limit : 1, detail: `of ${format(limit)}` } : { detail: "no quota" };
-    return { label, icon, href: `#/accounts/${account.id}`, value: format(used), ...quota };
+    return { label, icon, href, value: format(used), ...quota };
   };
   return [
-    ...Number(account.vmlimit) >= 0 ? [figure("Total VMs", "vm", "vm", count)] : [],
+    ...Number(owner.vmlimit) >= 0 ? [figure("Total VMs", "vm", "vm", count)] : [],
     figure("CPUs", "cpu", "cpu", count), figure("Memory", "memory", "memory", mib), figure("Volume storage", "volume", "primarystorage", (gib) => mib(gib * 1024)),
   ];
 }
@@ -44,7 +46,7 @@ function totals({ machines, hosts, openJobs }, account) {
   const running = states.find(({ state }) => state === "Running")?.count ?? 0;
   const vms = { label: "Running VMs", icon: "vm", href: "#/machines", value: count(running), detail: others.join(", ") || "none stopped" };
   const jobs = { label: "Jobs in progress", icon: "jobs", href: "#/jobs", value: count(openJobs) };
-  if (!hosts) return figures([vms, ...account ? accountFigures(account) : [], jobs]);
+  if (!hosts) return figures([vms, ...account ? quotaFigures(account) : [], jobs]);
   const { total, up, maintenance, room, allocated } = hosts;
   const share = (/** @type {string} */ what) => (room[what] ? allocated[what] / room[what] : 0);
   const remarks = [up < total && `${count(total - up)} down`, maintenance > 0 && `${count(maintenance)} in maintenance`].filter(Boolean);
@@ -56,6 +58,12 @@ function totals({ machines, hosts, openJobs }, account) {
     jobs,
   ]);
 }
+
+/** The totals of one account or project. The summary cannot give them, because it counts all that the user may access. @param {Row} owner */
+const ownerTotals = (owner) => figures([
+  { label: "Running VMs", icon: "vm", href: "#/machines", value: count(owner.vmrunning), detail: owner.vmstopped > 0 ? `${count(owner.vmstopped)} not running` : "none stopped" },
+  ...quotaFigures(owner),
+]);
 
 /** @param {Row} summary */
 function problemList({ problems, problemCount }) {
@@ -74,19 +82,23 @@ async function hostSection() {
 }
 
 export const openHome = page(() => {
-  const machines = me.isAdministrator ? null : machineList({});
+  const { project } = scope;
+  const showsCloud = me.isAdministrator && !project;
+  const machines = showsCloud ? null : machineList({});
+  const loadOwner = () => (project ? first("listProjects", { id: project.id }) : first("listAccounts", { id: me.accountId }));
   return async () => {
-    const [summary, { jobs }, resources, account] = await Promise.all([
-      get("summary"), get("jobs", { limit: RECENT_MAX }), machines ? machines().then((list) => section({ title: "VMs" }, list)) : hostSection(),
-      me.isAdministrator ? undefined : first("listAccounts", { id: me.accountId }),
+    const [summary, { jobs }, resources, owner] = await Promise.all([
+      get("summary"), get("jobs", { project: routeScope(), limit: RECENT_MAX }), machines ? machines().then((list) => section({ title: "VMs" }, list)) : hostSection(),
+      showsCloud ? undefined : loadOwner(),
     ]);
+    const isNarrowed = project || (scope.projects.length > 0 && !seesOtherAccounts());
     const recentJobs = jobs.map((/** @type {Row} */ job) => ({ time: job.asked, text: [`${jobVerb(job)} `, link("machines", job.machine, jobTarget(job, jobs))], aside: jobState(job) }));
     // After a host's failure, all moves have the same explanation. The VM's history has it in full.
     const moves = summary.moves.slice(0, RECENT_MAX)
       .map((/** @type {Row} */ move) => ({ time: move.time, text: [link("machines", move.machine, move.name), ` · ${move.what.split(/(?<=\.) /)[0]}`] }));
     return [
       pageHeader({ title: "Overview", subtitle: summary.isSimulated ? "This cloud is simulated: its VMs have states and addresses, but run nothing." : undefined, actions: actionButtons([newMachine]) }),
-      totals(summary, account),
+      isNarrowed && owner ? ownerTotals(owner) : totals(summary, owner),
       problemList(summary),
       resources,
       h("div", { class: "columns", key: "recent" },

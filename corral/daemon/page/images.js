@@ -5,7 +5,8 @@ import { imageName, wordOptions } from "./choices.js";
 import { filled, me } from "./commands.js";
 import { counted } from "./format.js";
 import { explainedState, mib, stateOf } from "./labels.js";
-import { accountColumn, actionColumn, commandList, timeColumn } from "./lists.js";
+import { actionColumn, commandList, ownerColumn, timeColumn } from "./lists.js";
+import { findProject, listScope, newOwner, scope, selectedOwner } from "./scope.js";
 import { page, tabbed, titled } from "./views.js";
 import { named } from "./widgets.js";
 
@@ -20,7 +21,7 @@ function imageState({ isready, status }) {
 /** @param {Row} image @returns {import("./actions.js").Actions} */
 function imageActions(image) {
   const { id, name, ispublic } = image;
-  if (!me.isAdministrator && image.accountid !== me.accountId) return [];
+  if (!me.isAdministrator && image.accountid !== me.accountId && !findProject(image.projectid)) return [];
   return [
     withForm({
       label: "Rename", icon: "edit", command: "updateTemplate", parameters: { id }, title: `Rename ${name}`, done: `Renamed ${name}`,
@@ -31,13 +32,14 @@ function imageActions(image) {
     confirmed({
       label: ispublic ? "Make private" : "Make public", icon: "eye", command: "updateTemplatePermissions", parameters: { id, ispublic: !ispublic },
       title: `Make ${name} ${ispublic ? "private" : "public"}`, done: `${name} is ${ispublic ? "private" : "public"}`,
-      text: ispublic ? "Only its own account can create VMs from the image." : "Every account can create VMs from the image, and so read all data in it.",
+      text: ispublic ? "Only its owner can create VMs from the image." : "Every account can create VMs from the image, and so read all data in it.",
     }),
     deletion("deleteTemplate", image, "No new VMs can be created from the image. Existing VMs keep their disks."),
   ];
 }
 
-const addImage = withForm({
+const addImage = () => withForm({
+  ...newOwner(),
   label: "Add image", icon: "plus", primary: true, command: "registerTemplate", title: "Add an image", submit: "Add", done: "The image is being downloaded",
   fields: [
     { name: "name", label: "Name", required: true },
@@ -50,20 +52,20 @@ const addImage = withForm({
   convert: ({ uefi, ...values }) => ({ ...filled(values), hypervisor: "KVM", "details[0].UEFI": uefi ? "LEGACY" : null }),
 });
 
-/** @param {string} templatefilter */
-function images(templatefilter) {
+/** @param {string} templatefilter @param {import("./commands.js").Parameters} owners */
+function images(templatefilter, owners) {
   const columns = /** @type {import("./lists.js").Column[]} */ ([
     { title: "Image", value: imageName, cell: (image) => named(imageName(image), { detail: image.displaytext === image.name ? undefined : image.displaytext }) },
     { title: "State", narrow: "aside", value: (image) => image.status, cell: imageState },
     { title: "Size", kind: "number", narrow: "line", value: (image) => image.size, cell: (image) => (image.size ? mib(image.size / 2 ** 20) : "–") },
     { title: "Access", narrow: "line", value: (image) => (image.ispublic ? "Public" : "Private") },
-    ...accountColumn(),
+    ...ownerColumn(),
     timeColumn(),
     actionColumn(imageActions),
   ]);
   const empty = { icon: "image", title: "No images", text: "An image is the disk that a new VM starts with." };
-  const all = commandList({ label: "Images", command: "listTemplates", parameters: { templatefilter }, search: "Search images", empty, columns });
-  return () => all([addImage]);
+  const all = commandList({ label: "Images", command: "listTemplates", parameters: { templatefilter, ...owners }, search: "Search images", empty, columns });
+  return () => all([addImage()]);
 }
 
 const newSize = withForm({
@@ -97,9 +99,12 @@ function sizes() {
   return () => all([newSize]);
 }
 
+/** Whether the list of images has those of all owners, in every state. */
+const showsAll = () => me.isAdministrator && !scope.project;
+
 export const openImages = page(([tab]) => titled("Images and sizes", tabbed("#/images", tab, [
-  { name: "", title: "Images", create: () => images(me.isAdministrator ? "all" : "executable") },
-  // Only this list of a user has the images that are still downloading or have failed.
-  { name: "own", title: "Your images", create: () => images("self"), hidden: me.isAdministrator },
+  { name: "", title: "Images", create: () => images(showsAll() ? "all" : "executable", listScope()) },
+  // Otherwise, only this list has the images that are still downloading or have failed.
+  { name: "own", title: scope.project ? "Project's images" : "Your images", create: () => images("self", selectedOwner()), hidden: showsAll() },
   { name: "sizes", title: "Sizes", create: sizes },
 ])));

@@ -3,7 +3,8 @@
 import { deletion, withForm } from "./actions.js";
 import { ownerOf } from "./commands.js";
 import { h } from "./dom.js";
-import { accountColumn, actionColumn, commandList } from "./lists.js";
+import { actionColumn, commandList, ownerColumn } from "./lists.js";
+import { listScope, newOwner } from "./scope.js";
 import { page, titled } from "./views.js";
 import { named } from "./widgets.js";
 
@@ -14,7 +15,8 @@ export function checkPublicKey(text) {
   }
 }
 
-const addKey = withForm({
+const addKey = () => withForm({
+  ...newOwner(),
   label: "Add SSH key", icon: "plus", primary: true, command: "registerSSHKeyPair", title: "Add an SSH key", submit: "Add", done: "Added the SSH key",
   fields: [
     { name: "name", label: "Name", required: true },
@@ -30,15 +32,16 @@ export const openKeys = page(() => {
   const keys = commandList({
     label: "SSH keys",
     command: "listSSHKeyPairs",
+    parameters: listScope(),
     sortBy: "Key",
     search: "Search keys",
     empty: { icon: "key", title: "No SSH keys", text: "Add your public key to log in to new VMs with it." },
     columns: [
       { title: "Key", value: (key) => key.name, cell: (key) => named(key.name) },
       { title: "Fingerprint", cell: (key) => h("span", { class: "mono" }, key.fingerprint) },
-      ...accountColumn(),
+      ...ownerColumn(),
       actionColumn((key) => [deletion("deleteSSHKeyPair", key, "VMs that already have the key keep it.", { parameters: { name: key.name, ...ownerOf(key) } })]),
     ],
   });
-  return titled("SSH keys", () => keys([addKey]));
+  return titled("SSH keys", () => keys([addKey()]));
 });

@@ -3,7 +3,7 @@
 import { parseTime } from "./commands.js";
 import { h } from "./dom.js";
 import { bytes, counted } from "./format.js";
-import { meter, status, timeAgo } from "./widgets.js";
+import { badge, meter, status, timeAgo } from "./widgets.js";
 
 /** @typedef {import("./commands.js").Row} Row */
 /** @typedef {import("./widgets.js").Tone} Tone */
@@ -12,7 +12,7 @@ import { meter, status, timeAgo } from "./widgets.js";
 const TONES = [
   ["good", ["running", "up", "ready", "active", "enabled", "implemented", "backedup", "done"]],
   ["info", ["starting", "stopping", "migrating", "creating", "uploading", "downloading", "add", "initialized", "in progress", "reverting"]],
-  ["warn", ["draining", "maintenance", "disabled", "locked", "destroyed", "destroy", "expunging", "warning", "agent stopped"]],
+  ["warn", ["draining", "maintenance", "disabled", "locked", "suspended", "destroyed", "destroy", "expunging", "warning", "agent stopped"]],
   ["bad", ["error", "down", "failed", "uploaderror", "critical"]],
 ];
 
@@ -45,6 +45,9 @@ export const space = (used, total) => (total ? meter(used / total, `${mib(used)}
 
 /** A link to a resource's page. @param {string} page @param {string | undefined} id @param {string | undefined} name */
 export const link = (page, id, name) => (id ? h("a", { href: `#/${page}/${id}` }, name ?? id) : "–");
+
+/** The project or the account that owns a resource. @param {Row} row */
+export const ownerLabel = ({ projectid, project, account }) => (projectid ? [link("projects", projectid, project), " ", badge("Project")] : account ?? "–");
 
 /** A link to a VM within a sentence, where colour alone would not mark it. @param {Row} rule A rule or an address that leads to the VM. */
 export const targetLink = (rule) => h("a", { class: "in-text", href: `#/machines/${rule.virtualmachineid}` }, rule.virtualmachinename);

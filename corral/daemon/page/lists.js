@@ -1,10 +1,11 @@
 // Lists that the server filters and pages, so that a refresh costs the same in a cloud of any size.
 
 import { actionButtons, actionMenu } from "./actions.js";
-import { listPage, may } from "./commands.js";
+import { listPage } from "./commands.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
-import { since } from "./labels.js";
+import { ownerLabel, since } from "./labels.js";
+import { seesOtherAccounts } from "./scope.js";
 import { createTable } from "./table.js";
 import { refresh } from "./views.js";
 import { button, emptyState, searchField, section } from "./widgets.js";
@@ -73,7 +74,7 @@ export const toolbar = (filters, actions) => h("div", { class: "list-bar", key: 
 export const actionColumn = (actions, name = (row) => row.name) => ({ title: "Actions", kind: "actions", cell: (row) => actionMenu(name(row), actions(row)) });
 
 /** The owner of a resource, for those who see several accounts. @returns {Column[]} */
-export const accountColumn = () => (may("createAccount") || may("listHosts") ? [{ title: "Account", value: (row) => row.account ?? "–" }] : []);
+export const ownerColumn = () => (seesOtherAccounts() ? [{ title: "Owner", value: (row) => row.project ?? row.account, cell: ownerLabel }] : []);
 
 /** @param {string} [title] @param {string} [field] @returns {Column} */
 export const timeColumn = (title = "Created", field = "created") => ({ title, kind: "nowrap", value: (row) => row[field] ?? "", cell: (row) => since(row[field]) });

@@ -136,7 +136,7 @@ export function configurationActions({ id, name, state }) {
       done: `Reset the SSH keys of ${name}`, text: "cloud-init replaces the keys at the next start.",
       fields: async () => {
         const keys = await list("listSSHKeyPairs", ownerOf(await record()));
-        return [{ ...choice("keypairs", "SSH keys", wordOptions(keys.map((key) => key.name)), "The VM's account has no SSH keys."), type: "checkboxes", required: false }];
+        return [{ ...choice("keypairs", "SSH keys", wordOptions(keys.map((key) => key.name)), "The VM's owner has no SSH keys."), type: "checkboxes", required: false }];
       },
       // Without an owner, the API prefers the caller's own keys of the same names.
       convert: async (values) => ({ ...filled(values), ...ownerOf(await record()) }),
@@ -144,7 +144,10 @@ export function configurationActions({ id, name, state }) {
     withForm({
       label: "Reinstall", icon: "image", danger: true, command: "restoreVirtualMachine", parameters: { virtualmachineid: id }, title: `Reinstall ${name}`,
       done: `Reinstalled ${name}`, text: "The root volume is replaced by a new one, and all data on it is lost. A running VM is powered off first.",
-      fields: async () => [{ ...await imageField(), value: (await record()).templateid }],
+      fields: async () => {
+        const vm = await record();
+        return [{ ...await imageField(ownerOf(vm)), value: vm.templateid }];
+      },
     }),
   ];
 }

@@ -6,8 +6,9 @@ import { may, me } from "./commands.js";
 import { h } from "./dom.js";
 import { count } from "./format.js";
 import { explainedState, link, size, stateOf } from "./labels.js";
-import { Cursor, accountColumn, actionColumn, toolbar } from "./lists.js";
+import { Cursor, actionColumn, ownerColumn, toolbar } from "./lists.js";
 import { bulkActions, configurationActions, migration, stateActions } from "./machine-actions.js";
+import { routeScope } from "./scope.js";
 import { createTable } from "./table.js";
 import { refresh } from "./views.js";
 import { named, timeAgo } from "./widgets.js";
@@ -20,6 +21,9 @@ const ON_HOST = ["Running", "Starting", "Stopping", "Migrating"];
 /** A link to the host on which a VM runs now. @param {Row} vm */
 export const hostLink = (vm) => link("hosts", ON_HOST.includes(vm.state) ? vm.hostId : undefined, vm.host);
 
+/** Adds the fields with which the CloudStack API names a project. @param {Row} vm */
+const withProject = (vm) => (vm.projectId ? { ...vm, projectid: vm.projectId, project: vm.account } : vm);
+
 /** @param {Row} vm */
 function rowActions(vm) {
   const changes = stateActions(vm);
@@ -28,7 +32,9 @@ function rowActions(vm) {
 
 /** @param {{host?: string, state?: string}} filter @returns {import("./views.js").View} */
 export function machineList({ host, state = "" }) {
-  const cursor = new Cursor(me.isAdministrator ? "Name, address, host or account" : "Name or address");
+  const cursor = new Cursor(me.isAdministrator ? "Name, address, host or owner" : "Name or address");
+  // A host's page must show every VM that an action on the host affects.
+  const project = host ? undefined : routeScope();
   let order = { by: "Name", descending: false };
   const table = createTable({
     label: "VMs",
@@ -46,7 +52,7 @@ export function machineList({ host, state = "" }) {
       { title: "Address", kind: "nowrap", narrow: "line", value: (vm) => vm.address ?? "–" },
       { title: "Size", kind: "nowrap", narrow: "line", value: (vm) => size(vm.cpus, vm.asked.memoryMib) },
       ...me.isAdministrator && !host ? [{ title: "Host", value: (/** @type {Row} */ vm) => vm.host, cell: hostLink }] : [],
-      ...accountColumn(),
+      ...ownerColumn(),
       { title: "Created", kind: "nowrap", value: (vm) => vm.created, cell: (vm) => timeAgo(vm.created) },
       actionColumn(rowActions),
     ],
@@ -56,12 +62,13 @@ export function machineList({ host, state = "" }) {
     cursor.moveTo(0);
   };
   return async () => {
+    const sort = order.by === "Owner" ? "account" : order.by.toLowerCase();
     const { total, machines } = await cursor.load(() =>
-      get("machines", { text: cursor.text, host, state, sort: order.by.toLowerCase(), descending: order.descending, offset: cursor.offset, limit: cursor.limit }));
+      get("machines", { text: cursor.text, host, project, state, sort, descending: order.descending, offset: cursor.offset, limit: cursor.limit }));
     const empty = state || host
       ? { icon: "vm", title: `No ${state.toLowerCase()} VMs${host ? " on this host" : ""}` }
       : { icon: "vm", title: "No VMs", text: may("deployVirtualMachine") ? "Choose New VM to create one." : undefined };
-    const rows = table(machines, cursor.empty(empty));
+    const rows = table(machines.map(withProject), cursor.empty(empty));
     const selected = table.selected();
     const filter = h("select", { "aria-label": "State", key: "state", onchange: choose },
       h("option", { value: "" }, "All states"), STATES.map((each) => h("option", { value: each, selected: each === state }, each)));

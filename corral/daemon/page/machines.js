@@ -8,11 +8,12 @@ import { first, may, me, ownerOf } from "./commands.js";
 import { serialConsole, serialLog, vncDetails } from "./consoles.js";
 import { h } from "./dom.js";
 import { bytes, counted, moment, percent } from "./format.js";
-import { explainedState, link, mib, size, stateOf, toneOf, withCode } from "./labels.js";
+import { explainedState, link, mib, ownerLabel, size, stateOf, toneOf, withCode } from "./labels.js";
 import { actionColumn, commandList, timeColumn } from "./lists.js";
 import { configurationActions, migration, stateActions } from "./machine-actions.js";
 import { hostLink, isRoutine, machineList } from "./machine-list.js";
 import { newMachine } from "./new-machine.js";
+import { ANY_OWNER } from "./scope.js";
 import { usagePlots } from "./usage.js";
 import { notFound, page, tabbed } from "./views.js";
 import { attachExisting, newVolume, volumeList } from "./volumes.js";
@@ -55,7 +56,7 @@ function summary(id) {
           record.securitygroup?.length ? ["Security groups", names(record.securitygroup)] : null,
           record.affinitygroup?.length ? ["Affinity groups", names(record.affinitygroup)] : null,
           ["High availability", record.haenable ? "On" : "Off"],
-          ["Account", vm.account ?? "–"],
+          ["Owner", ownerLabel(record)],
           ["Created", moment(vm.created)],
           ["ID", h("span", { class: "mono" }, id)],
         ])),
@@ -66,7 +67,7 @@ function summary(id) {
 
 /** @param {string} id @returns {Tab} */
 function volumes(id) {
-  const attached = volumeList({ virtualmachineid: id });
+  const attached = volumeList({ ...ANY_OWNER, virtualmachineid: id });
   return (_, record) => attached([attachExisting(record), newVolume(record)]);
 }
 
@@ -120,7 +121,7 @@ function nics(id) {
     fields: async () => {
       const others = (await usableNetworks(ownerOf(record))).filter((network) => !record.nic.some((/** @type {Row} */ nic) => nic.networkid === network.id));
       return [
-        choice("networkid", "Network", options(others, networkLabel), "The VM is already in every network of its account."),
+        choice("networkid", "Network", options(others, networkLabel), "The VM is already in every network of its owner."),
         { name: "ipaddress", label: "Address", placeholder: "Chosen by Corral" },
       ];
     },

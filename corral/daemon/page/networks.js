@@ -5,9 +5,10 @@ import { choice, machineField, machineId, networkLabel, options, usableNetworks 
 import { first, list, me } from "./commands.js";
 import { h } from "./dom.js";
 import { counted } from "./format.js";
-import { explainedState, link, stateOf, targetLink } from "./labels.js";
-import { accountColumn, actionColumn, commandList } from "./lists.js";
+import { explainedState, link, ownerLabel, stateOf, targetLink } from "./labels.js";
+import { actionColumn, commandList, ownerColumn } from "./lists.js";
 import { egressRules, firewallRules, forwardingRules, groupRules, machinesBehind } from "./rules.js";
+import { ANY_OWNER, listScope, newOwner } from "./scope.js";
 import { isId, notFound, page, tabbed, titled } from "./views.js";
 import { card, facts, named, pageHeader, section } from "./widgets.js";
 
@@ -28,7 +29,8 @@ function subnet(range) {
   return { gateway: dotted(start + 1), netmask: dotted(2 ** 32 - size) };
 }
 
-const newNetwork = withForm({
+const newNetwork = () => withForm({
+  ...newOwner(),
   label: "New network", icon: "plus", primary: true, command: "createNetwork", title: "New isolated network", submit: "Create", done: "Created the network",
   fields: async () => {
     const offerings = (await list("listNetworkOfferings", { guestiptype: "Isolated" })).sort((a, b) => b.egressdefaultpolicy - a.egressdefaultpolicy);
@@ -59,6 +61,7 @@ function networks() {
   const all = commandList({
     label: "Networks",
     command: "listNetworks",
+    parameters: listScope(),
     search: "Search networks",
     empty: { icon: "network", title: "No networks" },
     columns: [
@@ -66,11 +69,11 @@ function networks() {
       { title: "State", narrow: "aside", cell: networkState },
       { title: "Range", narrow: "line", value: (network) => network.cidr },
       { title: "Gateway", cell: (network) => network.gateway },
-      ...accountColumn(),
+      ...ownerColumn(),
       actionColumn(networkActions),
     ],
   });
-  return () => all([newNetwork]);
+  return () => all([newNetwork()]);
 }
 
 /** @param {string} id @returns {View} */
@@ -90,19 +93,21 @@ function networkPage(id) {
       { title: "VM", value: (vm) => vm.name, cell: (vm) => named(vm.name, { href: `#/machines/${vm.id}` }) },
       { title: "State", narrow: "aside", value: (vm) => vm.state, cell: (vm) => stateOf(vm.state) },
       { title: "Address", narrow: "line", cell: (vm) => vm.nic.find((/** @type {Row} */ nic) => nic.networkid === id)?.ipaddress ?? "–" },
-      ...accountColumn(),
+      ...ownerColumn(),
     ],
   });
   return async () => {
     const network = isId(id) && await first("listNetworks", { id });
     if (!network) return notFound("Network", back);
+    // An isolated network has the resources of one owner, who need not be the selected one.
+    const owners = network.type === "Shared" ? listScope() : ANY_OWNER;
     return [
       pageHeader({ title: network.name, back, actions: actionMenu(network.name, networkActions(network), "Actions") }),
       card({ title: "Details" }, facts([
         ["State", networkState(network)], ["Type", network.type], ["Range", network.cidr], ["DNS suffix", network.networkdomain ?? "–"],
-        ["Gateway", network.gateway + (network.gatewayhostname ? ` on ${network.gatewayhostname}` : "")], network.account ? ["Account", network.account] : null,
+        ["Gateway", network.gateway + (network.gatewayhostname ? ` on ${network.gatewayhostname}` : "")], network.type === "Shared" ? null : ["Owner", ownerLabel(network)],
       ])),
-      await Promise.all([machines(), addresses([acquireAddress(network)]), network.type === "Isolated" ? egress(network) : null]),
+      await Promise.all([machines([], null, owners), addresses([acquireAddress(network)], null, owners), network.type === "Isolated" ? egress(network) : null]),
     ];
   };
 }
@@ -110,8 +115,16 @@ function networkPage(id) {
 /** @param {Row} [network] */
 function acquireAddress(network) {
   const action = { label: "Acquire address", icon: "plus", command: "associateIpAddress", title: "Acquire a public address", submit: "Acquire", done: "Acquired an address" };
-  if (network) return confirmed({ ...action, parameters: { networkid: network.id }, text: "All ports of the new address are closed until a rule opens them." });
-  return withForm({ ...action, primary: true, fields: async () => [choice("networkid", "Network", options(await usableNetworks(), networkLabel), "There is no network.")] });
+  if (network) {
+    // An address in an isolated network belongs to the network's owner.
+    const { parameters, text } = network.type === "Shared" ? newOwner() : { parameters: {}, text: undefined };
+    return confirmed({ ...action, parameters: { ...parameters, networkid: network.id }, text: `All ports of the new address are closed until a rule opens them. ${text ?? ""}`.trim() });
+  }
+  const owner = newOwner();
+  return withForm({
+    ...action, ...owner, primary: true,
+    fields: async () => [choice("networkid", "Network", options(await usableNetworks(owner.parameters), networkLabel), "There is no network.")],
+  });
 }
 
 /** @param {Row} address */
@@ -139,7 +152,7 @@ function addressActions(address) {
   ];
 }
 
-/** @param {{associatednetworkid?: string}} parameters */
+/** @param {import("./commands.js").Parameters} parameters */
 const addressList = (parameters) => commandList({
   label: "Public addresses",
   command: "listPublicIpAddresses",
@@ -151,7 +164,7 @@ const addressList = (parameters) => commandList({
     { title: "Address", value: (address) => address.ipaddress, cell: (address) => named(address.ipaddress, { href: `#/networks/addresses/${address.id}` }) },
     { title: "Use", narrow: "line", cell: addressUse },
     { title: "Network", narrow: "aside", value: (address) => address.associatednetworkname, cell: (address) => link("networks", address.associatednetworkid, address.associatednetworkname) },
-    ...accountColumn(),
+    ...ownerColumn(),
     actionColumn(addressActions, (address) => address.ipaddress),
   ],
 });
@@ -165,7 +178,7 @@ function addressPage(id) {
     if (!address) return notFound("Address", back);
     return [
       pageHeader({ title: address.ipaddress, back, actions: actionButtons(addressActions(address)) }),
-      card({ title: "Details" }, facts([["Use", addressUse(address)], ["Network", link("networks", address.associatednetworkid, address.associatednetworkname)], ["Account", address.account]])),
+      card({ title: "Details" }, facts([["Use", addressUse(address)], ["Network", link("networks", address.associatednetworkid, address.associatednetworkname)], ["Owner", ownerLabel(address)]])),
       await Promise.all([forwarding(address), firewall()]),
     ];
   };
@@ -181,6 +194,7 @@ function groups() {
   const all = commandList({
     label: "Security groups",
     command: "listSecurityGroups",
+    parameters: listScope(),
     sortBy: "Group",
     search: "Search groups",
     empty: { icon: "shield", title: "No security groups", text: "A security group filters the traffic of its VMs in the network guests." },
@@ -188,11 +202,12 @@ function groups() {
       { title: "Group", value: (group) => group.name, cell: (group) => named(group.name, { href: `#/networks/groups/${group.id}`, detail: group.description }) },
       { title: "Rules", kind: "number", narrow: "line", value: ruleCount, cell: (group) => counted(ruleCount(group), "rule") },
       { title: "VMs", kind: "number", narrow: "line", value: (group) => group.virtualmachinecount, cell: (group) => counted(group.virtualmachinecount, "VM") },
-      ...accountColumn(),
+      ...ownerColumn(),
       actionColumn((group) => [deleteGroup(group)]),
     ],
   });
   return () => all([withForm({
+    ...newOwner(),
     label: "New security group", icon: "plus", primary: true, command: "createSecurityGroup", title: "New security group", submit: "Create", done: "Created the security group",
     fields: [{ name: "name", label: "Name", required: true }, { name: "description", label: "Description" }],
   })]);
@@ -220,7 +235,7 @@ export const openNetworks = page(([part, id]) => {
   if (part === "groups" && id) return groupPage(id);
   if (part && !["addresses", "groups"].includes(part)) return networkPage(part);
   const addresses = () => {
-    const all = addressList({});
+    const all = addressList(listScope());
     return () => all([acquireAddress()]);
   };
   return titled("Networks", tabbed("#/networks", part, [

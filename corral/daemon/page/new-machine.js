@@ -7,6 +7,7 @@ import { command, filled, first, list, me, run } from "./commands.js";
 import { openForm } from "./form.js";
 import { checkPublicKey } from "./keys.js";
 import { reportJobs } from "./machine-actions.js";
+import { newOwner } from "./scope.js";
 
 /** @typedef {import("./commands.js").Parameters} Parameters */
 /** @typedef {import("./commands.js").Row} Row */
@@ -17,9 +18,11 @@ const ANTI_AFFINITY = "host anti-affinity";
 /** @param {Uint8Array} data */
 const base64 = (data) => btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join(""));
 
-/** @param {Row[]} networks @returns {Promise<Field[]>} */
-async function fields(networks) {
-  const [image, size, keys, groups] = await Promise.all([imageField(), sizeField(), list("listSSHKeyPairs"), list("listSecurityGroups")]);
+/** @param {Parameters} owner @returns {Promise<Field[]>} */
+async function fields(owner) {
+  const [image, size, networks, keys, groups] = await Promise.all([
+    imageField(owner), sizeField(), usableNetworks(owner), list("listSSHKeyPairs", owner), list("listSecurityGroups", owner),
+  ]);
   const shared = networks.find((network) => network.type === "Shared")?.id;
   /** @type {(Field | false)[]} */
   const all = [
@@ -43,42 +46,42 @@ async function fields(networks) {
   return all.flatMap((field) => (field ? [field] : []));
 }
 
-/** Returns the name of a key pair with this public key, and registers one if necessary. @param {string} publickey */
-async function keyName(publickey) {
+/** Returns the name of a key pair with this public key, and registers one if necessary. @param {string} publickey @param {Parameters} owner */
+async function keyName(publickey, owner) {
   checkPublicKey(publickey);
   const [, data, comment] = publickey.trim().split(/\s+/);
   // The same key always gets the same name, so a corrected form or a second VM finds the earlier key pair.
   const name = `${(comment ?? "key").replace(/[^\w@.-]/g, "-")}-${data.replace(/[^A-Za-z0-9]/g, "").slice(-8)}`;
-  if (!await first("listSSHKeyPairs", { name })) await command("registerSSHKeyPair", { name, publickey });
+  if (!await first("listSSHKeyPairs", { ...owner, name })) await command("registerSSHKeyPair", { ...owner, name, publickey });
   return name;
 }
 
-/** Returns the ID of an anti-affinity group, and creates the group if necessary. @param {string} name */
-async function groupId(name) {
-  const group = await first("listAffinityGroups", { name }) ?? (await run("createAffinityGroup", { name, type: ANTI_AFFINITY })).affinitygroup;
+/** Returns the ID of an anti-affinity group, and creates the group if necessary. @param {string} name @param {Parameters} owner */
+async function groupId(name, owner) {
+  const group = await first("listAffinityGroups", { ...owner, name }) ?? (await run("createAffinityGroup", { ...owner, name, type: ANTI_AFFINITY })).affinitygroup;
   if (group.type !== ANTI_AFFINITY) throw new Error(`The group ${name} has the type ${group.type}. Choose another name.`);
   return group.id;
 }
 
-/** @param {Row} values @returns {Promise<Parameters>} */
-async function parametersOf(values) {
+/** @param {Row} values @param {Parameters} owner @returns {Promise<Parameters>} */
+async function parametersOf(values, owner) {
   /** @type {string[]} */
   const networks = values.networks;
   if (networks.length === 0) throw new Error("Choose at least one network.");
-  const keys = new Set([...values.keypairs ?? [], ...values.publickey ? [await keyName(values.publickey)] : []]);
+  const keys = new Set([...values.keypairs ?? [], ...values.publickey ? [await keyName(values.publickey, owner)] : []]);
   const nics = networks.flatMap((id, index) => [[`iptonetworklist[${index}].networkid`, id], [`iptonetworklist[${index}].ip`, values[`address-${id}`]]]);
   return filled({
-    zoneid: me.zoneId, templateid: values.templateid, serviceofferingid: values.serviceofferingid, rootdisksize: values.rootdisksize,
+    ...owner, zoneid: me.zoneId, templateid: values.templateid, serviceofferingid: values.serviceofferingid, rootdisksize: values.rootdisksize,
     keypairs: [...keys], securitygroupids: values.securitygroupids, userdata: base64(new TextEncoder().encode(values.userdata)),
-    affinitygroupids: values.spread && await groupId(values.spread), ...Object.fromEntries(nics), ...values.uefi && { boottype: "UEFI", bootmode: "LEGACY" },
+    affinitygroupids: values.spread && await groupId(values.spread, owner), ...Object.fromEntries(nics), ...values.uefi && { boottype: "UEFI", bootmode: "LEGACY" },
   });
 }
 
-/** @param {Row} values */
-async function create(values) {
+/** @param {Row} values @param {Parameters} owner */
+async function create(values, owner) {
   const [name, count] = [values.name, Number(values.count)];
   if (count > 1 && !name) throw new Error("Enter a name. The VMs are named NAME-1, NAME-2 and so on.");
-  const parameters = await parametersOf(values);
+  const parameters = await parametersOf(values, owner);
   if (count === 1) return perform("deployVirtualMachine", { ...parameters, name: name || null }, { title: `Create ${name || "a VM"}`, done: `Created ${name || "a VM"}` });
   const [jobs, refusals] = [/** @type {{name: string, answer: Row}[]} */ ([]), /** @type {string[]} */ ([])];
   for (let number = 1; number <= count; number += 1) {
@@ -98,7 +101,8 @@ async function create(values) {
 export const newMachine = {
   label: "New VM", icon: "plus", primary: true, command: "deployVirtualMachine",
   run: async () => {
-    const all = await fields(await usableNetworks());
-    return openForm({ title: "New VM", submit: "Create", fields: all, run: (values) => create(shownValues(all, values)) });
+    const { parameters: owner, text } = newOwner();
+    const all = await fields(owner);
+    return openForm({ title: "New VM", text, submit: "Create", fields: all, run: (values) => create(shownValues(all, values), owner) });
   },
 };

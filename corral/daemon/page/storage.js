@@ -3,7 +3,8 @@
 import { confirmed, deletion, immediate, withForm } from "./actions.js";
 import { may, me, ownerOf } from "./commands.js";
 import { explainedState, mib, space } from "./labels.js";
-import { accountColumn, actionColumn, commandList, timeColumn } from "./lists.js";
+import { actionColumn, commandList, ownerColumn, timeColumn } from "./lists.js";
+import { listScope } from "./scope.js";
 import { page, tabbed, titled } from "./views.js";
 import { newVolume, volumeList } from "./volumes.js";
 import { named } from "./widgets.js";
@@ -13,7 +14,7 @@ import { named } from "./widgets.js";
 const MIB = 2 ** 20;
 
 function volumes() {
-  const all = volumeList({});
+  const all = volumeList(listScope());
   return () => all([newVolume()]);
 }
 
@@ -35,6 +36,7 @@ function snapshotActions(snapshot) {
 const snapshots = () => commandList({
   label: "Snapshots",
   command: "listSnapshots",
+  parameters: listScope(),
   search: "Search snapshots",
   empty: { icon: "snapshot", title: "No snapshots", text: "Choose Take snapshot in the menu of a volume." },
   columns: [
@@ -42,7 +44,7 @@ const snapshots = () => commandList({
     { title: "State", narrow: "aside", value: (row) => row.state, cell: (row) => explainedState(row.state === "BackedUp" ? "Ready" : row.state, row.state === "Error" ? row.status : null) },
     { title: "Volume", narrow: "line", value: (row) => row.volumename ?? "–" },
     { title: "Size", kind: "number", narrow: "line", value: (row) => row.virtualsize, cell: (row) => mib((row.virtualsize ?? 0) / MIB) },
-    ...accountColumn(),
+    ...ownerColumn(),
     timeColumn(),
     actionColumn(snapshotActions),
   ],

@@ -4,7 +4,8 @@ import { confirmed, deletion, immediate, withForm } from "./actions.js";
 import { choice, machineField, machineId, options, volumeSizeFields } from "./choices.js";
 import { filled, list, me, ownerOf } from "./commands.js";
 import { explainedState, link, mib } from "./labels.js";
-import { accountColumn, actionColumn, commandList } from "./lists.js";
+import { actionColumn, commandList, ownerColumn } from "./lists.js";
+import { newOwner } from "./scope.js";
 import { named } from "./widgets.js";
 
 /** @typedef {import("./commands.js").Row} Row */
@@ -14,7 +15,7 @@ const GIB = 2 ** 30;
 /** @param {Row} [vm] The VM to attach the volume to. */
 export const newVolume = (vm) => withForm({
   label: "New volume", icon: "plus", primary: true, command: "createVolume", title: "New volume", submit: "Create", done: "Created the volume",
-  parameters: { zoneid: me.zoneId, ...vm && { virtualmachineid: vm.id, ...ownerOf(vm) } },
+  ...vm ? { parameters: { zoneid: me.zoneId, virtualmachineid: vm.id, ...ownerOf(vm) } } : newOwner({ zoneid: me.zoneId }),
   fields: async () => [{ name: "name", label: "Name", required: true }, ...await volumeSizeFields()],
 });
 
@@ -24,7 +25,7 @@ export const attachExisting = (vm) => withForm({
   done: "Attached the volume",
   fields: async () => {
     const free = (await list("listVolumes", { ...ownerOf(vm), type: "DATADISK" })).filter((volume) => !volume.virtualmachineid && !volume.destroyed);
-    return [choice("id", "Volume", options(free, (volume) => `${volume.name} (${mib(volume.size / 2 ** 20)})`), "The VM's account has no detached volume.")];
+    return [choice("id", "Volume", options(free, (volume) => `${volume.name} (${mib(volume.size / 2 ** 20)})`), "The VM's owner has no detached volume.")];
   },
 });
 
@@ -75,14 +76,14 @@ function volumeActions(volume) {
   ];
 }
 
-/** @param {{virtualmachineid?: string}} parameters */
+/** @param {import("./commands.js").Parameters} parameters */
 export const volumeList = (parameters) => commandList({
   label: "Volumes",
   command: "listVolumes",
   sortBy: "Volume",
   parameters,
   search: parameters.virtualmachineid ? undefined : "Search volumes",
-  empty: { icon: "volume", title: "No volumes", text: "Every VM has a root volume. Data volumes can be attached to any VM of their account." },
+  empty: { icon: "volume", title: "No volumes", text: "Every VM has a root volume. Data volumes can be attached to any VM of their owner." },
   columns: [
     { title: "Volume", value: (volume) => volume.name, cell: (volume) => named(volume.name, { detail: volume.type === "ROOT" ? "Root volume" : "Data volume" }) },
     {
@@ -95,7 +96,7 @@ export const volumeList = (parameters) => commandList({
       /** @type {import("./lists.js").Column} */ ({
         title: "VM", narrow: "line", value: (volume) => volume.vmname ?? "", cell: (volume) => link("machines", volume.virtualmachineid, volume.vmname),
       }),
-      ...accountColumn(),
+      ...ownerColumn(),
     ],
     actionColumn(volumeActions),
   ],
