@@ -1,11 +1,15 @@
 //! Identities: domains, accounts and users.
 
+use alloc::borrow::Cow;
+use alloc::boxed::Box;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
 use crate::id::{AccountId, DomainId, UserId};
+use crate::project::Project;
 use crate::resource::{Directory, plain_resource};
 use crate::secret::Secret;
 
@@ -30,11 +34,11 @@ pub struct Domain {
     pub created_ms: i64,
 }
 
-/// An owner of resources. All users of an account share its resources.
+/// An owner of resources. All users of an account share its resources. A [`Project`] is an account without users.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredAccount", into = "StoredAccount")]
 pub struct Account {
-    /// The account's name, unique within its domain.
+    /// The name, unique among the domain's ordinary accounts, or among its projects.
     pub name: String,
     /// The domain that contains the account.
     pub domain: DomainId,
@@ -42,10 +46,23 @@ pub struct Account {
     pub role: Role,
     /// Whether the users may only view what `role` can view. Requires version 3 of the cluster state format.
     pub is_read_only: bool,
-    /// Whether the account is enabled, locked or disabled.
+    /// Whether the account is enabled, locked or disabled. A suspended project is disabled.
     pub standing: AccessState,
+    /// The project's own data, or `None` for an ordinary account. A project has the role [`Role::User`].
+    pub project: Option<Box<Project>>,
     /// The creation time, in milliseconds since 1970.
     pub created_ms: i64,
+}
+
+impl Account {
+    /// Returns the name for places that list accounts and projects together. A project's name gets CloudStack's prefix.
+    pub fn account_name(&self) -> Cow<'_, str> {
+        if self.project.is_some() {
+            format!("PrjAcct-{}", self.name).into()
+        } else {
+            self.name.as_str().into()
+        }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -58,29 +75,34 @@ struct StoredAccount {
     created_ms: i64,
 }
 
-/// A read-only role is not a separate field, which an earlier version would ignore. That version cannot decode this form,
-/// and so refuses the account's users.
+/// Read-only roles and projects are not separate fields, which an earlier version would ignore. That version cannot decode
+/// these forms. It therefore refuses a read-only account's users, and can neither change a project nor add a user to it.
 #[derive(Serialize, Deserialize)]
 #[serde(untagged)]
 enum StoredRole {
     Full(Role),
     ReadOnly { viewer_of: Role },
+    Project { project: Box<Project> },
 }
 
 impl From<StoredAccount> for Account {
     fn from(StoredAccount { name, domain, role, standing, created_ms }: StoredAccount) -> Self {
-        let (role, is_read_only) = match role {
-            StoredRole::Full(role) => (role, false),
-            StoredRole::ReadOnly { viewer_of } => (viewer_of, true),
+        let (role, is_read_only, project) = match role {
+            StoredRole::Full(role) => (role, false, None),
+            StoredRole::ReadOnly { viewer_of } => (viewer_of, true, None),
+            StoredRole::Project { project } => (Role::User, false, Some(project)),
         };
-        Self { name, domain, role, is_read_only, standing, created_ms }
+        Self { name, domain, role, is_read_only, standing, project, created_ms }
     }
 }
 
 impl From<Account> for StoredAccount {
-    fn from(Account { name, domain, role, is_read_only, standing, created_ms }: Account) -> Self {
-        let role =
-            if is_read_only { StoredRole::ReadOnly { viewer_of: role } } else { StoredRole::Full(role) };
+    fn from(Account { name, domain, role, is_read_only, standing, project, created_ms }: Account) -> Self {
+        let role = match project {
+            Some(project) => StoredRole::Project { project },
+            None if is_read_only => StoredRole::ReadOnly { viewer_of: role },
+            None => StoredRole::Full(role),
+        };
         Self { name, domain, role, standing, created_ms }
     }
 }
@@ -199,11 +221,22 @@ mod tests {
                 role: Role::Admin,
                 is_read_only,
                 standing,
+                project: None,
                 created_ms: 0,
             };
             let stored = json!(account);
             assert_eq!(Role::deserialize(&stored["role"]).is_err(), is_read_only);
             assert_eq!(Account::deserialize(&stored).unwrap(), account);
         }
+    }
+
+    #[test]
+    fn project_is_stored_as_a_role_that_earlier_versions_cannot_decode() {
+        let members = json!([{ "account": DomainId::ROOT, "role": "admin" }]);
+        let role = json!({ "project": { "display_text": "Shop", "members": members } });
+        let stored = json!({ "name": "shop", "domain": DomainId::ROOT, "role": role, "standing": "enabled", "created_ms": 0 });
+        let account = Account::deserialize(&stored).unwrap();
+        assert_eq!((account.role, &*account.account_name()), (Role::User, "PrjAcct-shop"));
+        assert_eq!(json!(account), stored);
     }
 }

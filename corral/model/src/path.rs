@@ -8,6 +8,8 @@
 //! /catalog/KIND/ID                           Zone, Offering, Template, KeyPair, Group, Domain, Account, User
 //! /catalog/KIND/ID.removed                   Tombstone of an offering or template
 //! /catalog/names/KIND:OWNER:NAME             reserves a name; holds the id
+//! /catalog/domains/ID/project:NAME           reserves a project's name; holds the id
+//! /catalog/accounts|users/ID/project.ID      marks a member of a project
 //! /settings/…                                a copy of the settings as plain text, for other programs
 //! /ZONE/leader/…                             the controllers' election
 //! /ZONE/alerter/…                            the election of the process that raises and sends alerts
@@ -59,6 +61,7 @@
 //! /ZONE/receipts/HH/ID                       Receipt
 //! /ZONE/events/HH/ID                         LogEntry; HH: the last two digits of the id, which begins with the time
 //! /ZONE/quotas/ID                            Quota of the account or domain ID
+//! /ZONE/quotas/ID.project                    Quota of the project ID
 //! /ZONE/quotaturns/ID                        QuotaTurn
 //! ```
 
@@ -80,6 +83,7 @@ use crate::job::Receipt;
 use crate::migration::Destination;
 use crate::network::Lease;
 use crate::pool::Pool;
+use crate::project::ProjectMember;
 use crate::public_address::PublicRange;
 use crate::resource::Resource;
 use crate::scope::Scope;
@@ -163,7 +167,22 @@ pub fn group(group: GroupId) -> String {
 /// Returns the path of the znode that reserves a resource's name, so that one owner cannot have two resources
 /// of the same `kind` with that name.
 pub fn catalog_name(kind: &str, owner: impl Display, name: &str) -> String {
-    let start = format!("/catalog/names/{kind}:{owner}:");
+    with_name(format!("/catalog/names/{kind}:{owner}:"), name)
+}
+
+/// Returns the path of the znode that reserves a project's name, ignoring case. It is a child of the domain's znode, so
+/// that no version of Corral can delete a domain that has a project.
+pub fn project_name(home: DomainId, name: &str) -> String {
+    with_name(format!("{}/project:", domain(home)), &name.to_lowercase())
+}
+
+/// Returns the path of the znode that marks a member of a project. It is a child of the member's znode, so that no version
+/// of Corral can delete the account or user without removing it from the project.
+pub fn membership(member: &ProjectMember, project: AccountId) -> String {
+    format!("{}/project.{project}", member.user.map_or_else(|| account(member.account), user))
+}
+
+fn with_name(start: String, name: &str) -> String {
     name.bytes().fold(start, |mut path, byte| {
         // Names may contain characters that are not allowed in a path.
         if byte.is_ascii_alphanumeric() || b"-_.@ ".contains(&byte) {
@@ -392,6 +411,11 @@ mod tests {
             name(ZONE, ID.into(), "web"),
             lease(ZONE, Lease([10, 77, 0, 2].into())),
             catalog_name("users", DomainId::ROOT, "../a"),
+            project_name(DomainId::ROOT, "../a"),
+            membership(
+                &ProjectMember { account: ID.into(), user: None, role: crate::ProjectRole::Admin },
+                ID.into(),
+            ),
         ];
         for path in parents(ZONE).chain(guards) {
             assert_eq!(World::default().version(&path), None, "{path}");

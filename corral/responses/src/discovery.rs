@@ -53,6 +53,7 @@ pub struct Capabilities {
     pub kvmsnapshotenabled: bool,
     pub userpublictemplateenabled: bool,
     pub projectinviterequired: bool,
+    pub allowusercreateprojects: bool,
     pub customdiskofferingminsize: u64,
     pub customdiskofferingmaxsize: u64,
     pub allowuserexpungerecovervolume: bool,

@@ -6,11 +6,17 @@ use serde::{Deserialize, Serialize};
 use crate::field_group::group;
 use crate::quota::Quotas;
 
-/// The account that owns a resource.
+/// The account or project that owns a resource.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Owner {
+    /// Empty, and omitted from the response, if a project owns the resource.
+    #[serde(skip_serializing_if = "String::is_empty")]
     pub account: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub projectid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     pub domainid: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub domain: Option<String>,

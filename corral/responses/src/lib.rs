@@ -24,6 +24,7 @@ mod job;
 mod metrics;
 mod network;
 mod offering;
+mod project;
 mod quota;
 mod rebalance;
 mod rule;
@@ -57,6 +58,7 @@ pub use network::{
     RouterHost,
 };
 pub use offering::{DiskOffering, ServiceOffering};
+pub use project::{Project, ProjectAccount, ProjectOwner};
 pub use quota::{QuotaScope, Quotas, ResourceCount, ResourceLimit};
 pub use rebalance::{HostLoad, RebalancePlan, RebalanceStep};
 pub use rule::{

@@ -48,7 +48,7 @@ pub struct Quotas<Count: Default> {
     pub secondarystorageavailable: String,
 }
 
-/// One quota of an account or a domain.
+/// One quota of an account, a project or a domain.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ResourceLimit {
@@ -61,7 +61,7 @@ pub struct ResourceLimit {
     pub corralused: Option<u64>,
 }
 
-/// The usage of one resource type by an account or a domain.
+/// The usage of one resource type by an account, a project or a domain.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct ResourceCount {
@@ -71,13 +71,17 @@ pub struct ResourceCount {
     pub resourcecount: u64,
 }
 
-/// The account or domain and the resource type to which a quota applies.
+/// The account, project or domain and the resource type to which a quota applies.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct QuotaScope {
-    /// Omitted for the quota of a domain.
+    /// Omitted for the quota of a project or a domain.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub account: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub projectid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     pub domainid: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub domain: Option<String>,

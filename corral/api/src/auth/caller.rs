@@ -1,6 +1,6 @@
 //! The authenticated caller and their access rights.
 
-use corral_model::{AccessState, AccountId, DomainId, Role, UserId, World};
+use corral_model::{AccessState, AccountId, DomainId, ProjectRole, Role, UserId, World};
 
 use crate::error::ApiError;
 
@@ -20,8 +20,10 @@ impl Caller {
     pub(crate) fn new(world: &World, id: UserId) -> Result<Self, ApiError> {
         let user = world.users.get(&id).filter(|user| user.standing == AccessState::Enabled);
         let user = user.ok_or_else(ApiError::unauthorized)?;
-        let account =
-            world.accounts.get(&user.account).filter(|account| account.standing == AccessState::Enabled);
+        let account = world
+            .accounts
+            .get(&user.account)
+            .filter(|it| it.standing == AccessState::Enabled && it.project.is_none());
         let account = account.ok_or_else(ApiError::unauthorized)?;
         Ok(Self {
             user: id,
@@ -32,15 +34,21 @@ impl Caller {
         })
     }
 
-    /// Returns whether the caller may view and change the resources of an account.
+    /// Returns whether the caller may view and change the resources of an account or a project.
     pub(crate) fn may_use(&self, world: &World, owner: AccountId) -> bool {
-        let is_below =
-            || world.accounts.get(&owner).is_some_and(|owner| is_within(world, owner.domain, self.domain));
-        match self.role {
-            Role::Admin => true,
-            Role::DomainAdmin => owner == self.account || is_below(),
-            Role::User => owner == self.account,
-        }
+        self.may_administer(world, owner) || self.project_role(world, owner).is_some()
+    }
+
+    /// Like [`may_use`](Self::may_use), but false for a regular member of a project.
+    pub(crate) fn may_administer(&self, world: &World, owner: AccountId) -> bool {
+        self.role == Role::Admin
+            || owner == self.account
+            || world.accounts.get(&owner).is_some_and(|owner| self.may_manage(world, owner.domain))
+            || self.project_role(world, owner) == Some(ProjectRole::Admin)
+    }
+
+    fn project_role(&self, world: &World, project: AccountId) -> Option<ProjectRole> {
+        world.project(project)?.role_of(self.account, self.user)
     }
 
     /// Returns whether the caller may read the jobs and events of an account. Those of a root administrator can

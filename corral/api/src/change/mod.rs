@@ -2,11 +2,12 @@
 
 pub(crate) mod audit;
 pub(crate) mod operation;
+pub(crate) mod project;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use corral_model::{DomainId, JobId, LogEntry, Receipt, Transaction, World, path};
+use corral_model::{AccountId, DomainId, JobId, LogEntry, Receipt, Transaction, World, path};
 use corral_planner::quota::{self, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
@@ -67,9 +68,19 @@ impl Change {
         transaction: Transaction,
         result: Answer,
     ) -> Result<Self, ApiError> {
+        Self::with_receipt_about(request, request.caller.account, transaction, result)
+    }
+
+    /// Like [`with_receipt`](Self::with_receipt), for a result that shows a resource of `owner`, which may be a project.
+    pub(crate) fn with_receipt_about(
+        request: &Request<'_>,
+        owner: AccountId,
+        transaction: Transaction,
+        result: Answer,
+    ) -> Result<Self, ApiError> {
         let (zone, _) = request.zone()?;
         let (id, command, account): (JobId, _, _) =
-            (Uuid::new_v4().into(), request.label.command.into(), request.caller.account);
+            (Uuid::new_v4().into(), request.label.command.into(), request.job_owner(owner));
         let receipt = Receipt {
             command,
             account,
@@ -140,7 +151,7 @@ impl Api {
             .map_or(Ok(()), |failure| Err((&failure).into()))
     }
 
-    /// Adds the events of the running command to its change, and checks the change against the quotas.
+    /// Adds the events of the running command to its change, and checks the change against quotas and suspended projects.
     fn complete(&self, world: &World, change: Change) -> Result<Planned, ApiError> {
         let Some(acting) = &self.acting else { return Ok(Planned::Free(change)) };
         // This guards against a command that is wrongly declared to only read.
@@ -151,7 +162,7 @@ impl Api {
         let (Change { transaction, answer }, now_ms) = (change, now_ms());
         let written = quota::written_by(&transaction);
         let claims = match quota::admit(world, &written, now_ms) {
-            Ok(claims) => claims.writes,
+            Ok(claims) => project::admit(world, &written, claims)?.writes,
             Err(Refusal::Exceeded(text)) => return Err(ApiError::over_quota(text)),
             Err(Refusal::Stale) => return Ok(Planned::Stale),
         };

@@ -61,11 +61,12 @@ impl Operation {
         transaction: Transaction,
         result: Answer,
     ) -> Result<Change, ApiError> {
-        let (zone, _) = request.zone()?;
+        let ((zone, _), mut job) = (request.zone()?, job.clone());
         let receipt = Receipt { has_job: true, ..self.receipt(request, result.into_fields().into()) };
+        job.account = receipt.account;
         // The job comes last, so that the controller sees the change before it sees the job.
         let transaction =
-            transaction.create(path::receipt(zone, id), &receipt).create(job.znode(zone, id), job);
+            transaction.create(path::receipt(zone, id), &receipt).create(job.znode(zone, id), &job);
         Ok(Change { transaction, answer: Answer::job(id) })
     }
 
@@ -102,7 +103,7 @@ impl Operation {
             user: request.user_name(),
             description: self.description,
         };
-        let (command, account) = (request.label.command.into(), request.caller.account);
+        let (command, account) = (request.label.command.into(), request.job_owner(self.owner));
         Receipt { command, account, at_ms: now_ms(), result, has_job: false, event: Some(event) }
     }
 }

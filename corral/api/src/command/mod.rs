@@ -12,8 +12,8 @@ pub(crate) mod summary;
 pub(crate) use self::check::check;
 pub(crate) use self::declaration::{Action, Command, HandlerFuture};
 pub(crate) use self::parameter::{
-    COUNT_ONLY, Kind, OWNER, OWNERS, PAGE, Parameter, date, flag, id, list, long, map, number, parameter,
-    text,
+    ACCOUNT, COUNT_ONLY, Kind, OWNER, OWNERS, PAGE, Parameter, date, flag, id, list, long, map, number,
+    parameter, text,
 };
+pub(crate) use self::restriction::NO_THROTTLING;
 pub(crate) use self::restriction::Restriction::{Fixed, Ignored, Unsupported};
-pub(crate) use self::restriction::{NO_PROJECT, NO_THROTTLING};

@@ -165,11 +165,20 @@ pub(crate) const fn date(name: &'static str) -> Parameter {
 pub(crate) const PAGE: &[Parameter] = &[text("keyword"), number("page"), number("pagesize")];
 
 /// The parameters that filter a list by owner.
-pub(crate) const OWNERS: &[Parameter] =
-    &[text("account"), id("domainid"), flag("isrecursive"), flag("listall"), id("projectid")];
+pub(crate) const OWNERS: &[Parameter] = &[
+    text("account"),
+    id("domainid"),
+    flag("isrecursive"),
+    flag("listall"),
+    id("projectid")
+        .about("The ID of a project, or -1 for all projects that the caller may use (see listProjects)"),
+];
 
 /// The list parameter that requests only the number of matching rows, without the rows.
 pub(crate) const COUNT_ONLY: Parameter = flag("retrieveonlyresourcecount");
 
 /// The parameters that select the owner of a new resource.
-pub(crate) const OWNER: &[Parameter] = &[text("account"), id("domainid")];
+pub(crate) const OWNER: &[Parameter] = &[text("account"), id("domainid"), id("projectid")];
+
+/// Like [`OWNER`], for the commands to which CloudStack gives no `projectid`. Another resource decides their owner.
+pub(crate) const ACCOUNT: &[Parameter] = &[text("account"), id("domainid")];

@@ -19,8 +19,6 @@ impl Restriction {
     }
 }
 
-pub(crate) const NO_PROJECT: Restriction = Restriction::Unsupported(&["projectid"]);
-
 /// Corral does not throttle disks.
 pub(crate) const NO_THROTTLING: Restriction = Restriction::Fixed(
     &[

@@ -21,6 +21,7 @@ pub(crate) const HARMLESS: &[&str] = &[
     "provider",
     "resourceids",
     "resourcetype",
+    "roletype",
     "startdate",
     "type",
     "username",

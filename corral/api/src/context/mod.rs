@@ -5,6 +5,7 @@ pub(crate) mod api;
 pub(crate) mod console_access;
 pub(crate) mod image_source;
 pub(crate) mod networks;
+pub(crate) mod projects;
 pub(crate) mod request;
 pub(crate) mod stored;
 pub(crate) mod user_data;

@@ -1,8 +1,8 @@
 //! The context passed to command handlers, with helpers for lookups and access checks.
 
 use corral_model::{
-    Account, AccountId, DomainId, HasSecret, HostId, Job, JobCommand, JobId, Purpose, Transaction, Versioned,
-    Vm, VmId, World, Zone, ZoneId, path,
+    Account, AccountId, DomainId, HasSecret, HostId, Job, JobCommand, JobId, Purpose, Role, Transaction,
+    Versioned, Vm, VmCommand, VmId, World, Zone, ZoneId, path,
 };
 use corral_store::Sealer;
 use uuid::Uuid;
@@ -12,6 +12,9 @@ use crate::context::acting::Label;
 use crate::context::api::Api;
 use crate::error::ApiError;
 use crate::parameters::Parameters;
+
+/// The value of `projectid` with which a list shows the resources of all projects that the caller may use.
+pub(crate) const ALL_PROJECTS: &str = "-1";
 
 /// A command's parameters, its caller, and the current cluster state.
 #[derive(Clone, Copy)]
@@ -75,18 +78,29 @@ impl<'a> Request<'a> {
         }
     }
 
-    /// Extends `transaction` so that it also creates an asynchronous job that runs `command` on the resource
-    /// `target` and is owned by the caller. Returns the job's ID and the transaction.
-    pub(crate) fn add_job<C: JobCommand>(
+    /// Extends `transaction` so that it also creates an asynchronous job that runs `command` on an existing VM.
+    /// Returns the job's ID and the transaction.
+    pub(crate) fn add_job(
         &self,
         transaction: Transaction,
-        target: C::Target,
-        command: &C,
+        vm: VmId,
+        command: &VmCommand,
         created_ms: i64,
     ) -> Result<(JobId, Transaction), ApiError> {
         let (id, (zone, _)) = (Uuid::new_v4().into(), self.zone()?);
-        let job = self.new_job(target, command, created_ms);
+        let mut job = self.new_job(vm, command, created_ms);
+        job.account = self.world.vms.spec(vm).map_or(job.account, |vm| self.job_owner(vm.account));
         Ok((id, transaction.create(job.znode(zone, id), &job)))
+    }
+
+    /// Returns the owner of a job on a resource of `owner`. A member's job belongs to the project, so that the member
+    /// cannot read its result after leaving. An administrator's result can show hosts, which members must not see.
+    pub(crate) fn job_owner(&self, owner: AccountId) -> AccountId {
+        if self.caller.role == Role::User && self.world.is_project(owner) {
+            owner
+        } else {
+            self.caller.account
+        }
     }
 
     /// Returns the record of a job that runs `command` on `target` and is owned by the caller.
@@ -103,6 +117,10 @@ impl<'a> Request<'a> {
     pub(crate) fn check_access(&self, owner: AccountId) -> Result<(), ApiError> {
         if self.caller.may_use(self.world, owner) {
             Ok(())
+        } else if self.world.is_project(owner) {
+            Err(ApiError::denied(
+                "you are not a member of the project; ask one of its administrators to add you",
+            ))
         } else {
             Err(ApiError::denied("the resource belongs to another account, which you may not manage"))
         }
@@ -122,9 +140,12 @@ impl<'a> Request<'a> {
         Ok((id, vm))
     }
 
-    /// Returns the owner for a new resource: the account given by `account` and `domainid`, or else the
-    /// caller's.
+    /// Returns the owner for a new resource: the project given by `projectid`, the account given by `account` and
+    /// `domainid`, or else the caller's account.
     pub(crate) fn owner(&self) -> Result<AccountId, ApiError> {
+        if self.names_project()? {
+            return self.project_id("projectid");
+        }
         match (self.parameters.text("account")?, self.parameters.id("domainid")?) {
             (Some(name), Some(domain)) => self.account(name, domain),
             (None, None) => Ok(self.caller.account),
@@ -132,18 +153,60 @@ impl<'a> Request<'a> {
         }
     }
 
+    /// Returns whether the request has `account` or `projectid`.
+    pub(crate) fn names_owner(&self) -> bool {
+        self.parameters.is_set("account") || self.parameters.is_set("projectid")
+    }
+
+    /// Returns whether the request has `projectid`. Fails if it also has `account`.
+    pub(crate) fn names_project(&self) -> Result<bool, ApiError> {
+        match (self.parameters.is_set("projectid"), self.parameters.is_set("account")) {
+            (true, true) => Err(ApiError::parameter("account and projectid are mutually exclusive")),
+            (has_project, _) => Ok(has_project),
+        }
+    }
+
+    /// Reads the ID of a project from parameter `name`, and checks that the caller may use the project.
+    pub(crate) fn project_id(&self, name: &str) -> Result<AccountId, ApiError> {
+        let id = self.parameters.required_id(name)?;
+        if !self.world.is_project(id) {
+            return Err(ApiError::no_such(name, id));
+        }
+        self.check_access(id).map(|()| id)
+    }
+
+    /// Fails if a resource of `user` would use one of `owner`, and either is a project. Data could otherwise pass between
+    /// a project and a member, who may access both. `resource` names the resource of `owner`.
+    pub(crate) fn check_same_project(
+        &self,
+        user: AccountId,
+        owner: AccountId,
+        resource: &str,
+    ) -> Result<(), ApiError> {
+        if user != owner && (self.world.is_project(user) || self.world.is_project(owner)) {
+            return Err(ApiError::denied(format_args!(
+                "{resource} has another owner; a project's resources cannot be combined with those outside the project"
+            )));
+        }
+        Ok(())
+    }
+
     /// Looks up an account by name and domain, and checks that the caller may access it.
     pub(crate) fn account(&self, name: &str, domain: DomainId) -> Result<AccountId, ApiError> {
-        let is_it = |account: &Versioned<Account>| account.name == name && account.domain == domain;
-        let account = self.world.accounts.iter().find(|(_, account)| is_it(account));
+        let id = self.find_account(name, domain)?;
+        self.check_access(id).map(|()| id)
+    }
+
+    /// Looks up an account by name and domain. Never returns a project.
+    pub(crate) fn find_account(&self, name: &str, domain: DomainId) -> Result<AccountId, ApiError> {
+        let is_it = |it: &Versioned<Account>| it.name == name && it.domain == domain && it.project.is_none();
+        let account = self.world.accounts.specs().find(|(_, account)| is_it(account));
         let no_such = || ApiError::parameter(format_args!("there is no account {name} in domain {domain}"));
-        let (&id, _) = account.ok_or_else(no_such)?;
-        self.check_access(id)?;
-        Ok(id)
+        account.map(|(id, _)| id).ok_or_else(no_such)
     }
 
     /// Returns the filter that selects whose resources a list command shows, based on the `account`,
-    /// `domainid`, `isrecursive` and `listall` parameters.
+    /// `domainid`, `isrecursive`, `listall` and `projectid` parameters.
     pub(crate) fn owners(&self) -> Result<Owners<'a>, ApiError> {
         self.owners_by(&["id", "ids"])
     }
@@ -160,19 +223,25 @@ impl<'a> Request<'a> {
             return Err(ApiError::no_such("domainid", domain));
         }
         let names_one = ids.iter().any(|name| parameters.has(name));
-        let shown = match (parameters.text("projectid")?, parameters.text("account")?, domain) {
-            // `projectid=-1` means all projects. Corral has no projects, so nothing matches.
-            (Some("-1"), _, _) => OwnerScope::Nothing,
-            (Some(project), _, _) => return Err(ApiError::no_such("projectid", project)),
-            (None, Some(name), Some(domain)) => OwnerScope::Account(self.account(name, domain)?),
-            (None, Some(_), None) => return Err(ApiError::parameter("account requires domainid")),
-            (None, None, Some(domain)) if parameters.flag("isrecursive", false) => OwnerScope::Below(domain),
-            (None, None, Some(domain)) => OwnerScope::Domain(domain),
+        let (has_project, lists_all) = (self.names_project()?, parameters.flag("listall", false));
+        let has_all_projects = parameters.text("projectid")? == Some(ALL_PROJECTS);
+        let shown = match (parameters.text("account")?, domain) {
+            _ if has_project && !has_all_projects => OwnerScope::Account(self.project_id("projectid")?),
+            (Some(name), Some(domain)) => OwnerScope::Account(self.account(name, domain)?),
+            (Some(_), None) => return Err(ApiError::parameter("account requires domainid")),
+            (None, Some(domain)) if parameters.flag("isrecursive", false) => OwnerScope::Below(domain),
+            (None, Some(domain)) => OwnerScope::Domain(domain),
             // A resource requested by ID is listed regardless of its owner, if the caller may access it.
-            (None, None, None) if names_one || parameters.flag("listall", false) => OwnerScope::Everything,
-            (None, None, None) => OwnerScope::Account(self.caller.account),
+            (None, None) if names_one || lists_all || has_all_projects => OwnerScope::Everything,
+            (None, None) => OwnerScope::Account(self.caller.account),
         };
-        Ok(Owners { world: self.world, caller: self.caller, shown })
+        Ok(Owners {
+            world: self.world,
+            caller: self.caller,
+            shown,
+            has_accounts: !has_all_projects || lists_all,
+            has_projects: has_project || ids.iter().any(|name| parameters.is_set(name)),
+        })
     }
 }
 
@@ -183,11 +252,12 @@ pub(crate) struct Owners<'a> {
     world: &'a World,
     caller: Caller,
     shown: OwnerScope,
+    has_accounts: bool,
+    has_projects: bool,
 }
 
 #[derive(Clone, Copy)]
 enum OwnerScope {
-    Nothing,
     Account(AccountId),
     Domain(DomainId),
     Below(DomainId),
@@ -195,15 +265,22 @@ enum OwnerScope {
 }
 
 impl Owners<'_> {
+    /// Makes `listall` and `domainid` include projects, even without `projectid`.
+    pub(crate) const fn with_projects(self) -> Self {
+        Self { has_projects: true, ..self }
+    }
+
     pub(crate) fn include(&self, owner: AccountId) -> bool {
-        let domain = self.world.accounts.get(&owner).map(|account| account.domain);
+        let account = self.world.accounts.get(&owner);
+        let (domain, is_project) =
+            (account.map(|it| it.domain), account.is_some_and(|it| it.project.is_some()));
         let is_shown = match self.shown {
-            OwnerScope::Nothing => false,
             OwnerScope::Account(account) => owner == account,
             OwnerScope::Domain(shown) => domain == Some(shown),
             OwnerScope::Below(shown) => domain.is_some_and(|domain| is_within(self.world, domain, shown)),
             OwnerScope::Everything => true,
         };
-        is_shown && self.caller.may_use(self.world, owner)
+        let has_kind = if is_project { self.has_projects } else { self.has_accounts };
+        is_shown && has_kind && self.caller.may_use(self.world, owner)
     }
 }

@@ -217,10 +217,10 @@ impl<'a> Request<'a> {
     /// Returns the owner of a copy of data that belongs to `source`. Not even an administrator may hand one
     /// account's data to another.
     pub(crate) fn owner_of_copy(&self, source: AccountId) -> Result<AccountId, ApiError> {
-        let names_owner = self.parameters.is_set("account") || self.parameters.is_set("domainid");
+        let names_owner = self.names_owner() || self.parameters.is_set("domainid");
         if names_owner && self.owner()? != source {
             return Err(ApiError::denied(
-                "a copy must belong to the same account as its source; omit account and domainid",
+                "a copy must belong to the same account as its source; omit account, domainid and projectid",
             ));
         }
         Ok(source)

@@ -1,5 +1,7 @@
 //! Accounts, which own all other resources.
 
+use std::collections::BTreeMap;
+
 use corral_model::{
     AccessState, Account, AccountId, PasswordHash, Role, Transaction, Versioned, VmCommand, VmState, World,
     path,
@@ -15,6 +17,7 @@ use super::user::{describe_user, state_name};
 use crate::auth::caller::Caller;
 use crate::auth::password;
 use crate::change::Change;
+use crate::change::project::started_vm;
 use crate::command::{Command, HandlerFuture, PAGE, Unsupported, flag, id, number, text};
 use crate::context::api::Api;
 use crate::context::networks::{NetworkView, is_held, security_groups};
@@ -98,7 +101,8 @@ pub(super) const COMMANDS: &[Command] = &[
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, owners) = (request.world, request.owners()?);
-    let mut accounts: Vec<_> = world.accounts.iter().filter(|(id, _)| owners.include(**id)).collect();
+    let mut accounts: Vec<_> =
+        world.accounts.iter().filter(|(id, it)| it.project.is_none() && owners.include(**id)).collect();
     accounts.sort_by_key(|(id, account)| (account.created_ms, **id));
     let usage = Usage::new(world, now_ms());
     let rows = accounts.into_iter().map(|(id, account)| describe_account(world, &usage, *id, account));
@@ -141,7 +145,7 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
     let home = parameters.id("domainid")?.unwrap_or(request.caller.domain);
     domain::managed_domain(request, "domainid", home)?;
     let name = parameters.text("account")?.unwrap_or(parameters.required("username")?);
-    if world.accounts.values().any(|account| account.domain == home && account.name == name) {
+    if request.find_account(name, home).is_ok() {
         return Err(ApiError::parameter(format_args!("an account named {name} already exists")));
     }
     let (role, is_read_only) = chosen_role(request)?;
@@ -151,6 +155,7 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
         role,
         is_read_only,
         standing: AccessState::Enabled,
+        project: None,
         created_ms: now_ms(),
     };
     let id: AccountId = Uuid::new_v4().into();
@@ -169,7 +174,7 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
 }
 
 /// Builds a minimal cluster state with only the domains, the settings and the new account, for rendering the response.
-fn with_account(world: &World, id: AccountId, account: &Account) -> World {
+pub(super) fn with_account(world: &World, id: AccountId, account: &Account) -> World {
     let account = Versioned::new(account.clone(), 0);
     World {
         domains: world.domains.clone(),
@@ -186,7 +191,8 @@ fn target_account<'a>(request: &Request<'a>) -> Result<(AccountId, &'a Versioned
         Some(id) => id,
         None => request.owner()?,
     };
-    let account = request.world.accounts.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
+    let account = request.world.accounts.get(&id).filter(|it| it.project.is_none());
+    let account = account.ok_or_else(|| ApiError::no_such("id", id))?;
     request.check_access(id)?;
     if id == request.caller.account {
         return Err(ApiError::parameter("you cannot enable, lock, disable or delete your own account"));
@@ -223,25 +229,42 @@ fn disable(request: &Request<'_>) -> Result<Change, ApiError> {
     let locks = request.parameters.flag("lock", false);
     let (id, mut transaction, answer) =
         set_access_state(request, if locks { AccessState::Locked } else { AccessState::Disabled })?;
-    let world = request.world;
-    let runs = |state| matches!(state, VmState::Running | VmState::Starting | VmState::Migrating);
-    let own = world.vms.iter().filter(|(_, entry)| entry.spec.as_ref().is_some_and(|vm| vm.account == id));
-    for (&vm, _) in own.filter(|(id, _)| !locks && runs(VmState::of(world, **id))) {
-        (_, transaction) = request.add_job(transaction, vm, &VmCommand::Stop { forced: false }, now_ms())?;
+    if !locks {
+        transaction.writes.extend(stop_vms(request, id)?.writes);
     }
     Change::with_receipt(request, transaction, answer)
 }
 
-fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
-    let ((id, known), world, (zone, _)) = (target_account(request)?, request.world, request.zone()?);
+/// Returns a transaction with one job for each VM of an account or project that runs or is about to start.
+pub(super) fn stop_vms(request: &Request<'_>, owner: AccountId) -> Result<Transaction, ApiError> {
+    let (world, mut transaction, mut starts_ms) = (request.world, Transaction::default(), BTreeMap::new());
+    for job in world.jobs.values().filter(|job| job.outcome.is_none()) {
+        if let Some(vm) = started_vm(job) {
+            let latest_ms = starts_ms.entry(vm).or_insert(job.created_ms);
+            *latest_ms = job.created_ms.max(*latest_ms);
+        }
+    }
+    for (id, _) in world.vms.specs().filter(|(_, vm)| vm.account == owner) {
+        let runs =
+            matches!(VmState::of(world, id), VmState::Running | VmState::Starting | VmState::Migrating);
+        // Jobs run in the order of their times, and another server's clock may be ahead.
+        if let Some(start_ms) = starts_ms.get(&id).copied().or(runs.then_some(0)) {
+            let (stop, created_ms) = (VmCommand::Stop { forced: false }, now_ms().max(start_ms + 1));
+            (_, transaction) = request.add_job(transaction, id, &stop, created_ms)?;
+        }
+    }
+    Ok(transaction)
+}
+
+/// Fails if an account or project owns a resource. `owner` names it in the error.
+pub(super) fn check_owns_nothing(world: &World, id: AccountId, owner: &str) -> Result<(), ApiError> {
     let has_things = world.vms.values().any(|entry| entry.spec.as_ref().is_some_and(|vm| vm.account == id))
         || world.templates.values().any(|template| template.account == id)
         || world.key_pairs.values().any(|pair| pair.account == id)
         || world.groups.values().any(|group| group.account == id);
     if has_things {
         let text = format_args!(
-            "the account {} still has VMs, templates, SSH key pairs or affinity groups; remove them first",
-            known.name
+            "{owner} still has VMs, templates, SSH key pairs or affinity groups; remove them first"
         );
         return Err(ApiError::in_use(text));
     }
@@ -249,8 +272,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         || world.snapshots.specs().any(|(_, snapshot)| snapshot.account == id)
     {
         return Err(ApiError::in_use(format_args!(
-            "the account {} still has volumes or snapshots; delete them first",
-            known.name
+            "{owner} still has volumes or snapshots; delete them first"
         )));
     }
     let has_networking = NetworkView::all_isolated(world).any(|network| network.account == Some(id))
@@ -261,11 +283,17 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         || security_groups(world).any(|(_, group)| group.account == id);
     if has_networking {
         return Err(ApiError::in_use(format_args!(
-            "the account {} still has networks, public addresses or security groups; remove them first",
-            known.name
+            "{owner} still has networks, public addresses or security groups; remove them first"
         )));
     }
-    let transaction = Transaction::default()
+    Ok(())
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let ((id, known), world, (zone, _)) = (target_account(request)?, request.world, request.zone()?);
+    check_owns_nothing(world, id, &format!("the account {}", known.name))?;
+    let transaction = request
+        .leave_projects(|member| member.account == id)?
         .check(path::account(id), known)
         .delete(path::account(id))
         .delete(path::catalog_name("accounts", known.domain, &known.name))
@@ -277,10 +305,14 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     Change::with_receipt(request, transaction, Answer::success())
 }
 
+/// Returns the number of VMs of an account or project, and the number of those that are running.
+pub(super) fn count_vms(world: &World, owner: AccountId) -> (usize, usize) {
+    let vms = || world.vms.specs().filter(|(_, vm)| vm.account == owner);
+    (vms().count(), vms().filter(|(id, _)| VmState::of(world, *id) == VmState::Running).count())
+}
+
 fn describe_account(world: &World, usage: &Usage, id: AccountId, account: &Account) -> responses::Account {
-    let vms = || world.vms.iter().filter(|(_, entry)| entry.spec.as_ref().is_some_and(|vm| vm.account == id));
-    let total = vms().count();
-    let running = vms().filter(|(id, _)| VmState::of(world, **id) == VmState::Running).count();
+    let (total, running) = count_vms(world, id);
     let users = world.users.iter().filter(|(_, user)| user.account == id);
     responses::Account {
         id: id.to_string(),

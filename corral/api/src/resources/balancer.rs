@@ -14,7 +14,7 @@ use super::rule::{ACTIVE, Address, Found, new_rule, public_ip};
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{
-    Command, Fixed, OWNER, OWNERS, PAGE, Parameter, Unsupported, flag, id, list, map, number, text,
+    ACCOUNT, Command, Fixed, OWNERS, PAGE, Parameter, Unsupported, flag, id, list, map, number, text,
 };
 use crate::context::networks::{NetworkView, address_in, has_overlay};
 use crate::context::request::Request;
@@ -77,7 +77,7 @@ pub(super) const COMMANDS: &[Command] = &[
             id("networkid"),
             id("zoneid"),
         ])
-        .shares(&[OWNER])
+        .shares(&[ACCOUNT])
         .serialized()
         .asynchronous()
         .restricts(&[Fixed(&["fordisplay"], "true")])

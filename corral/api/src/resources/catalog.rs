@@ -4,6 +4,8 @@
 use corral_model::World;
 use corral_responses as responses;
 
+use super::project;
+use crate::auth::caller::Caller;
 use crate::command::{Command, PAGE, flag, id, list, text};
 use crate::context::networks::has_overlay;
 use crate::context::request::Request;
@@ -39,14 +41,13 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::empty_list("listNetworkACLLists"),
     // CloudStack's Kubernetes provider calls this in every network when a service loses a port.
     Command::empty_list("listNetworkACLs"),
-    Command::empty_list("listProjects"),
     Command::empty_list("listUserData"),
     Command::empty_list("listVPCOfferings"),
     Command::empty_list("listVPCs"),
 ];
 
 fn capabilities(request: &Request<'_>) -> Result<Answer, ApiError> {
-    Ok(Answer::named("capability", &describe_capabilities(request.world)))
+    Ok(Answer::named("capability", &describe_capabilities(request.world, request.caller)))
 }
 
 fn hypervisors(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -69,7 +70,7 @@ fn os_types(request: &Request<'_>) -> Result<Answer, ApiError> {
     filtered("ostype", rows, request.parameters)
 }
 
-fn describe_capabilities(world: &World) -> responses::Capabilities {
+fn describe_capabilities(world: &World, caller: Caller) -> responses::Capabilities {
     responses::Capabilities {
         cloudstackversion: RELEASE.into(),
         securitygroupsenabled: has_overlay(world),
@@ -80,6 +81,7 @@ fn describe_capabilities(world: &World) -> responses::Capabilities {
         kvmsnapshotenabled: has_volumes(world),
         userpublictemplateenabled: true,
         projectinviterequired: false,
+        allowusercreateprojects: project::may_create(world, caller),
         customdiskofferingminsize: 1,
         customdiskofferingmaxsize: SIZE_MAX_GIB,
         allowuserexpungerecovervolume: true,

@@ -244,6 +244,7 @@ fn edit(request: &Request<'_>, change: fn(&LogEntry) -> LogEntry) -> Result<Chan
             && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&entry.kind))
             && period.contains(&entry.at_ms)
             && request.caller.may_read_jobs(world, entry.owner)
+            && request.caller.may_administer(world, entry.owner)
     });
     let found: BTreeSet<_> = selected.iter().map(|entry| entry.id).collect();
     if let Some(missing) = ids.difference(&found).next() {

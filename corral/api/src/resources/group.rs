@@ -5,7 +5,7 @@ use corral_responses as responses;
 use uuid::Uuid;
 
 use crate::change::Change;
-use crate::command::{Command, NO_PROJECT, OWNER, OWNERS, PAGE, id, text};
+use crate::command::{Command, OWNER, OWNERS, PAGE, id, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
@@ -31,7 +31,6 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .shares(&[OWNER])
         .asynchronous()
-        .restricts(&[NO_PROJECT])
         .event("AG.CREATE", "AffinityGroup")
         .returns::<responses::AffinityGroup>(),
     Command::change(
@@ -42,7 +41,6 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[id("id"), text("name")])
     .shares(&[OWNER])
     .asynchronous()
-    .restricts(&[NO_PROJECT])
     .event("AG.DELETE", "AffinityGroup")
     .returns::<responses::Success>(),
 ];
@@ -98,7 +96,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let transaction =
         Transaction::default().create(unique_name_path(account, name), &id).create(path::group(id), &group);
     let result = Answer::named("affinitygroup", &describe::affinity_group(request.world, id, &group));
-    Ok(Change::with_receipt(request, transaction, result)?.with_id(id))
+    Ok(Change::with_receipt_about(request, account, transaction, result)?.with_id(id))
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {

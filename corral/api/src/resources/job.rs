@@ -149,7 +149,8 @@ fn is_finished_job(receipt: &Receipt) -> bool {
 }
 
 fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let (world, owners) = (request.world, request.owners()?);
+    // CloudStack gives this command no `projectid`, because its jobs always belong to the member's account.
+    let (world, owners) = (request.world, request.owners()?.with_projects());
     let is_shown = |owner| owners.include(owner) && request.caller.may_read_jobs(world, owner);
     let jobs = world.jobs.iter().filter(|(_, job)| is_shown(job.account));
     let receipts =

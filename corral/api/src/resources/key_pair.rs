@@ -8,7 +8,7 @@ use ssh_key::private::{Ed25519Keypair, PrivateKey};
 use uuid::Uuid;
 
 use crate::change::Change;
-use crate::command::{Command, NO_PROJECT, OWNER, OWNERS, PAGE, id, text};
+use crate::command::{Command, OWNER, OWNERS, PAGE, id, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
@@ -29,7 +29,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[text("name").required()])
         .grants_access()
         .shares(&[OWNER])
-        .restricts(&[NO_PROJECT])
         .event("REGISTER.SSH.KEYPAIR", "SSHKeyPair")
         .returns::<responses::SshKeyPair>(),
     Command::change("registerSSHKeyPair", "Registers a public key", register)
@@ -38,7 +37,6 @@ pub(super) const COMMANDS: &[Command] = &[
             text("publickey").about("A public key, as one line of an authorized_keys file").required(),
         ])
         .shares(&[OWNER])
-        .restricts(&[NO_PROJECT])
         .event("REGISTER.SSH.KEYPAIR", "SSHKeyPair")
         .returns::<responses::SshKeyPair>(),
     Command::change(
@@ -48,7 +46,6 @@ pub(super) const COMMANDS: &[Command] = &[
     )
     .takes(&[text("name").required()])
     .shares(&[OWNER])
-    .restricts(&[NO_PROJECT])
     .event("SSH.KEYPAIR.DELETE", "SSHKeyPair")
     .returns::<responses::Success>(),
 ];

@@ -27,6 +27,8 @@ mod offering;
 mod pool;
 mod port_forward;
 mod power;
+mod project;
+mod project_member;
 mod public_address;
 mod public_range;
 mod quota;
@@ -93,6 +95,8 @@ pub(crate) const TABLES: &[&[Command]] = &[
     tag::COMMANDS,
     domain::COMMANDS,
     account::COMMANDS,
+    project::COMMANDS,
+    project_member::COMMANDS,
     role::COMMANDS,
     quota::COMMANDS,
     user::COMMANDS,

@@ -16,8 +16,7 @@ use super::tag::TagFilter;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{
-    COUNT_ONLY, Command, Fixed, Ignored, NO_PROJECT, OWNER, OWNERS, PAGE, Unsupported, flag, id, list, map,
-    text,
+    COUNT_ONLY, Command, Fixed, Ignored, OWNER, OWNERS, PAGE, Unsupported, flag, id, list, map, text,
 };
 use crate::context::networks::{NetworkView, has_overlay, is_attached};
 use crate::context::request::Request;
@@ -78,7 +77,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[OWNER])
         .serialized()
         .restricts(&[
-            NO_PROJECT,
             Unsupported(&[
                 "aclid",
                 "asnumber",

@@ -15,9 +15,7 @@ use super::rule::{Address, public_ports};
 use super::tag::TagFilter;
 use crate::change::Change;
 use crate::change::operation::Operation;
-use crate::command::{
-    COUNT_ONLY, Command, Fixed, NO_PROJECT, OWNER, OWNERS, PAGE, Unsupported, flag, id, map, text,
-};
+use crate::command::{COUNT_ONLY, Command, Fixed, OWNER, OWNERS, PAGE, Unsupported, flag, id, map, text};
 use crate::context::networks::{NetworkView, address_in, has_overlay, is_held};
 use crate::context::request::Request;
 use crate::derived_id::derived_id;
@@ -73,7 +71,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .serialized()
         .asynchronous()
         .restricts(&[
-            NO_PROJECT,
             Unsupported(&["regionid", "vpcid"]),
             Fixed(&["isportable"], "false"),
             Fixed(&["fordisplay"], "true"),
@@ -281,7 +278,7 @@ fn associate(request: &Request<'_>) -> Result<Change, ApiError> {
         Some(_) => request.network("networkid")?,
     };
     let account = match network.account {
-        Some(owner) if !parameters.is_set("account") => owner,
+        Some(owner) if !request.names_owner() => owner,
         _ => request.owner()?,
     };
     network.check_usable_by(account)?;

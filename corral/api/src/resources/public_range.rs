@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use crate::change::Change;
 use crate::change::operation::Operation;
-use crate::command::{Command, Fixed, NO_PROJECT, PAGE, Unsupported, flag, id, text};
+use crate::command::{Command, Fixed, PAGE, Unsupported, flag, id, text};
 use crate::context::networks::NetworkView;
 use crate::context::request::Request;
 use crate::describe::PHYSICAL_NETWORK;
@@ -41,7 +41,6 @@ pub(super) const COMMANDS: &[Command] = &[
         .only_for(Role::Admin)
         .serialized()
         .restricts(&[
-            NO_PROJECT,
             Unsupported(&[
                 "account",
                 "domainid",
@@ -51,6 +50,7 @@ pub(super) const COMMANDS: &[Command] = &[
                 "networkid",
                 "physicalnetworkid",
                 "podid",
+                "projectid",
                 "provider",
                 "startipv6",
             ]),

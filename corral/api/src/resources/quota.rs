@@ -1,15 +1,13 @@
-//! The quotas of accounts and domains, which CloudStack calls resource limits.
+//! The quotas of accounts, projects and domains, which CloudStack calls resource limits.
 
-use corral_model::{DomainId, Quota, Resource as _, Role, Transaction, World};
-use corral_planner::quota::{Holder, ResourceType, Usage};
+use corral_model::{DomainId, Role, Transaction, World};
+use corral_planner::quota::{self, Holder, ResourceType, Usage};
 use corral_responses as responses;
 
 use super::domain::managed_domain;
 use crate::change::Change;
-use crate::command::{
-    Command, NO_PROJECT, OWNER, PAGE, Parameter, Unsupported, flag, id, long, number, text,
-};
-use crate::context::request::Request;
+use crate::command::{Command, OWNER, PAGE, Parameter, Unsupported, flag, id, long, number, text};
+use crate::context::request::{ALL_PROJECTS, Request};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::fields::{domain_name, domain_path};
@@ -17,24 +15,23 @@ use crate::output::rows::Page;
 use crate::time::now_ms;
 
 const RESOURCE_TYPE: Parameter = number("resourcetype").about(
-"0 VMs, 1 public addresses, 2 volumes, 3 snapshots, 4 templates, 6 networks, 8 CPUs, 9 memory, 10 primary storage \
-     or 11 secondary storage",
+"0 VMs, 1 public addresses, 2 volumes, 3 snapshots, 4 templates, 5 projects, 6 networks, 8 CPUs, 9 memory, \
+     10 primary storage or 11 secondary storage",
 );
 
 pub(super) const COMMANDS: &[Command] = &[
-    Command::read("listResourceLimits", "Lists the quotas of an account or a domain", list)
+    Command::read("listResourceLimits", "Lists the quotas of an account, a project or a domain", list)
         .takes(&[
             RESOURCE_TYPE,
             text("resourcetypename").about("The name of a resource type, such as user_vm or primary_storage"),
             long("id").never(),
             text("tag").never(),
-            id("projectid").never(),
             flag("isrecursive"),
             flag("listall"),
         ])
         .shares(&[OWNER, PAGE])
         .returns::<responses::ResourceLimit>(),
-    Command::change("updateResourceLimit", "Sets a quota of an account or a domain", update)
+    Command::change("updateResourceLimit", "Sets a quota of an account, a project or a domain", update)
         .takes(&[
             RESOURCE_TYPE.required(),
             long("max").about("The limit, or -1 for none; memory is in MiB and storage in GiB"),
@@ -42,21 +39,22 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .shares(&[OWNER])
         .only_for(Role::DomainAdmin)
-        .restricts(&[NO_PROJECT, Unsupported(&["tag"])])
+        .restricts(&[Unsupported(&["tag"])])
         .event("RESOURCE.LIMIT.UPDATE", "Account")
         .returns::<responses::ResourceLimit>(),
     // Usage is computed from the records, so there is nothing to update.
-    Command::read("updateResourceCount", "Returns the usage of an account or a domain", count)
-        .takes(&[id("domainid").required(), text("account"), RESOURCE_TYPE])
+    Command::read("updateResourceCount", "Returns the usage of an account, a project or a domain", count)
+        .takes(&[id("domainid").required(), text("account"), id("projectid"), RESOURCE_TYPE])
         .only_for(Role::DomainAdmin)
-        .restricts(&[NO_PROJECT, Unsupported(&["tag"])])
+        .restricts(&[Unsupported(&["tag"])])
         .returns::<responses::ResourceCount>(),
 ];
 
-/// Returns the account or domain that the parameters name, and checks that the caller may see it.
+/// Returns the account, project or domain that the parameters name, and checks that the caller may see it.
 fn holder(request: &Request<'_>) -> Result<Option<Holder>, ApiError> {
     let (name, domain) = (request.parameters.text("account")?, request.parameters.id("domainid")?);
     Ok(match (name, domain) {
+        _ if request.names_project()? => Some(Holder::Account(request.project_id("projectid")?)),
         (Some(name), _) => {
             Some(Holder::Account(request.account(name, domain.unwrap_or(request.caller.domain))?))
         }
@@ -84,6 +82,9 @@ fn chosen_types(request: &Request<'_>) -> Result<Vec<ResourceType>, ApiError> {
 }
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
+    if request.parameters.text("projectid")? == Some(ALL_PROJECTS) {
+        return Ok(Answer::default());
+    }
     let (world, holder) =
         (request.world, holder(request)?.unwrap_or(Holder::Account(request.caller.account)));
     let (mut kinds, usage) = (chosen_types(request)?, Usage::new(world, now_ms()).of(holder));
@@ -119,10 +120,10 @@ fn count(request: &Request<'_>) -> Result<Answer, ApiError> {
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
     world.require_format_3("quotas").map_err(ApiError::parameter)?;
-    parameters.reject_empty(&["account", "domainid", "max"])?;
+    parameters.reject_empty(&["account", "domainid", "max", "projectid"])?;
     let kind = chosen_types(request)?[0];
-    let holder =
-        holder(request)?.ok_or_else(|| ApiError::parameter("pass domainid, or account and domainid"))?;
+    let holder = holder(request)?
+        .ok_or_else(|| ApiError::parameter("pass projectid, domainid, or account and domainid"))?;
     let limit = match (parameters.read::<i64>("max")?, parameters.flag("corralreset", false)) {
         (Some(..-1), _) => return Err(ApiError::parameter("max must be at least 0, or -1 for no limit")),
         (Some(_), true) => return Err(ApiError::parameter("pass either max or corralreset")),
@@ -130,13 +131,12 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         (limit, false) => Some(limit.unwrap_or(-1)),
     };
     check_may_set(request, holder, kind, limit.unwrap_or(-1))?;
-    let known = world.quotas.get(&holder.id());
-    let mut quota = known.map(|known| known.record.clone()).unwrap_or_default();
+    let (known, mut quota) = (world.quotas.get(&holder.id()), quota::record(world, holder.id()));
     match limit {
         Some(limit) => quota.limits.insert(kind.name().into(), limit),
         None => quota.limits.remove(kind.name()),
     };
-    let transaction = Transaction::default().put(Quota::path(zone, holder.id()), known, &quota);
+    let transaction = Transaction::default().put(quota.znode(zone, holder.id()), known, &quota);
     let max = limit.unwrap_or_else(|| max(holder.default_limit(world, kind)));
     let answer = responses::ResourceLimit { scope: scope(world, holder, kind), max, corralused: None };
     Ok(Change { transaction, answer: Answer::named("resourcelimit", &answer) })
@@ -182,14 +182,17 @@ fn check_may_set(
 
 /// Returns the fields that identify one limit.
 fn scope(world: &World, holder: Holder, kind: ResourceType) -> responses::QuotaScope {
-    let (account, domain) = match holder {
+    let (name, domain) = match holder {
         Holder::Account(id) => {
             world.accounts.get(&id).map_or((None, DomainId::ROOT), |it| (Some(it.name.clone()), it.domain))
         }
         Holder::Domain(id) => (None, id),
     };
+    let is_project = matches!(holder, Holder::Account(id) if world.is_project(id));
     responses::QuotaScope {
-        account,
+        account: name.clone().filter(|_| !is_project),
+        projectid: is_project.then(|| holder.id().to_string()),
+        project: name.filter(|_| is_project),
         domainid: domain.to_string(),
         domain: domain_name(world, domain),
         domainpath: domain_path(world, domain),

@@ -48,8 +48,7 @@ fn routers(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (is_admin, has_network) =
         (request.caller.role == Role::Admin, field_filter(parameters, "networkid")?);
     // No account owns the shared network.
-    let names_owner = ["account", "projectid"].iter().any(|name| parameters.is_set(name));
-    let shared = NetworkView::shared(world).filter(|_| is_admin && !names_owner);
+    let shared = NetworkView::shared(world).filter(|_| is_admin && !request.names_owner());
     let isolated = NetworkView::all_isolated(world)
         .filter(|network| network.account.is_some_and(|it| owners.include(it)));
     let networks = shared.into_iter().chain(isolated).filter(|network| has_network(Some(network.id)));

@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::tag::TagFilter;
 use crate::change::Change;
 use crate::change::operation::Operation;
-use crate::command::{Command, NO_PROJECT, OWNER, OWNERS, PAGE, Parameter, id, list, map, number, text};
+use crate::command::{Command, OWNER, OWNERS, PAGE, Parameter, id, list, map, number, text};
 use crate::context::networks::{find_security_group, has_overlay, security_groups};
 use crate::context::request::Request;
 use crate::describe;
@@ -53,14 +53,12 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[text("name").required(), text("description")])
         .shares(&[OWNER])
         .serialized()
-        .restricts(&[NO_PROJECT])
         .event("SG.CREATE", "SecurityGroup")
         .returns::<responses::SecurityGroup>(),
     Command::change("deleteSecurityGroup", "Deletes a security group that is not in use", delete)
         .takes(&[id("id"), text("name")])
         .shares(&[OWNER])
         .serialized()
-        .restricts(&[NO_PROJECT])
         .event("SG.DELETE", "SecurityGroup")
         .returns::<responses::Success>(),
     Command::change(
@@ -72,7 +70,6 @@ pub(super) const COMMANDS: &[Command] = &[
     .shares(&[OWNER])
     .serialized()
     .asynchronous()
-    .restricts(&[NO_PROJECT])
     .event("SG.AUTH.INGRESS", "SecurityGroup")
     .returns::<responses::SecurityGroup>(),
     Command::change(
@@ -84,7 +81,6 @@ pub(super) const COMMANDS: &[Command] = &[
     .shares(&[OWNER])
     .serialized()
     .asynchronous()
-    .restricts(&[NO_PROJECT])
     .event("SG.AUTH.EGRESS", "SecurityGroup")
     .returns::<responses::SecurityGroup>(),
     Command::change("revokeSecurityGroupIngress", "Deletes an ingress rule of a security group", |request| {
@@ -300,6 +296,7 @@ fn requested_remotes(request: &Request<'_>, owner: AccountId) -> Result<Vec<Remo
             Some((account, owner)) => request.account(account, owner.domain)?,
             None => owner,
         };
+        request.check_same_project(owner, account, &format!("the security group {name}"))?;
         remotes.push(Remote::Group(find_by_name(world, account, name)?.0));
     }
     if remotes.is_empty() {
@@ -392,7 +389,9 @@ fn describe_rule(world: &World, id: RuleId, rule: &GroupRule) -> responses::Secu
         traffic: describe::traffic(rule.traffic),
         cidr: cidr.map(|it| it.to_string()),
         securitygroupname: group.map(|group| group.name.clone()),
-        account: group.and_then(|group| Some(world.accounts.get(&group.account)?.name.clone())),
+        account: group.and_then(|group| {
+            Some(world.accounts.get(&group.account).filter(|it| it.project.is_none())?.name.clone())
+        }),
         tags: Vec::new(),
     }
 }

@@ -16,7 +16,7 @@ use super::volume;
 use crate::auth::caller::Caller;
 use crate::change::Change;
 use crate::change::operation::Operation;
-use crate::command::{Command, Fixed, OWNER, OWNERS, PAGE, Unsupported, flag, id, list, map, text};
+use crate::command::{ACCOUNT, Command, Fixed, OWNERS, PAGE, Unsupported, flag, id, list, map, text};
 use crate::context::request::Request;
 use crate::context::volumes::{VolumeView, describe_location, source_api_id};
 use crate::describe::{self, OS_NAME, OS_TYPE};
@@ -52,7 +52,7 @@ pub(super) const COMMANDS: &[Command] = &[
             list("zoneids"),
             flag("asyncbackup").about("Has no effect, because snapshots stay in the storage of their volume"),
         ])
-        .shares(&[OWNER])
+        .shares(&[ACCOUNT])
         .asynchronous()
         .restricts(&[
             Unsupported(&["policyid", "storageids"]),

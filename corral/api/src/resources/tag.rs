@@ -1,4 +1,4 @@
-//! Tags: key-value pairs that owners attach to VMs, templates, and networking and storage resources.
+//! Tags: key-value pairs that owners attach to projects, VMs, templates, and networking and storage resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +12,7 @@ use uuid::Uuid;
 use crate::change::Change;
 use crate::command::{Command, OWNERS, PAGE, list, map, text};
 use crate::context::networks::{NetworkView, is_held, security_groups};
+use crate::context::projects::ProjectView;
 use crate::context::request::Request;
 use crate::context::volumes::{VolumeRecord, VolumeView};
 use crate::describe;
@@ -60,8 +61,11 @@ fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {
     let templates = templates.map(|(id, template)| {
         describe::tags(world, template.account, "Template", &id.to_string(), &template.notes)
     });
+    let projects =
+        ProjectView::all(world).map(|it| (Some(it.id), "Project", it.id.into(), &it.project.notes));
     let others = networking_notes(world)
         .chain(storage_notes(world))
+        .chain(projects)
         .filter(|(owner, ..)| owner.is_none_or(|owner| owners.include(owner)));
     let others =
         others.map(|(owner, kind, id, notes)| describe::tags(world, owner, kind, &id.to_string(), notes));
@@ -182,6 +186,12 @@ impl TagEdit<'_> {
                 let vm = world.vms.spec(id.into()).ok_or_else(no_such)?;
                 self.record(path::vm(zone, id.into()), Some(vm.account), vm, |vm| &mut vm.notes)
             }
+            "project" => {
+                let view = ProjectView::find(world, id.into()).ok_or_else(no_such)?;
+                self.record(path::account(view.id), Some(view.id), view.account, |account| {
+                    &mut account.project.as_mut().expect("the account should be a project").notes
+                })
+            }
             "template" => {
                 let template = world.templates.spec(id.into()).ok_or_else(no_such)?;
                 self.record(path::template(id.into()), Some(template.account), template, |template| {
@@ -227,7 +237,7 @@ impl TagEdit<'_> {
             }
             "volume" | "snapshot" | "vmsnapshot" | "snapshotpolicy" => self.storage_resource(kind, id),
             other => Err(ApiError::parameter(format_args!(
-                "resourcetype={other}: only UserVm, Template, Volume, Snapshot, VMSnapshot, SnapshotPolicy, \
+                "resourcetype={other}: only Project, UserVm, Template, Volume, Snapshot, VMSnapshot, SnapshotPolicy, \
                  Network, PublicIpAddress, FirewallRule, PortForwardingRule, \
                  LoadBalancer and SecurityGroup resources can have tags"
             ))),

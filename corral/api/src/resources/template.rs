@@ -15,8 +15,7 @@ use super::{tombstone, volume};
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{
-    Command, Fixed, Ignored, NO_PROJECT, OWNER, OWNERS, PAGE, Parameter, Unsupported, flag, id, list, map,
-    number, text,
+    Command, Fixed, Ignored, OWNER, OWNERS, PAGE, Parameter, Unsupported, flag, id, list, map, number, text,
 };
 use crate::context::image_source::{image_format, image_url};
 use crate::context::request::Request;
@@ -74,7 +73,6 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .shares(&[OWNER, RECORDED, RECORDED_ON_REGISTER, EXTRACTABLE])
         .restricts(&[
-            NO_PROJECT,
             Unsupported(&["extensionid", "externaldetails"]),
             Fixed(&["arch"], "x86_64"),
             Fixed(&["bootable"], "true"),
@@ -102,7 +100,6 @@ pub(super) const COMMANDS: &[Command] = &[
     .shares(&[OWNER, RECORDED_ON_CREATE])
     .asynchronous()
     .restricts(&[
-        NO_PROJECT,
         Unsupported(&["url", "virtualmachineid"]),
         Fixed(&["arch"], "x86_64"),
         Fixed(&["isdynamicallyscalable", "passwordenabled"], "false"),
@@ -183,7 +180,8 @@ fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
             // A template is either public or private, and is never shared with specific accounts.
             "sharedexecutable" => false,
             "executable" => template.public || is_own || owners.include(template.account),
-            _ => !names_owner || is_own,
+            _ if names_owner => is_own,
+            _ => template.public || !world.is_project(template.account) || owners.include(template.account),
         }
     };
     let mut templates: Vec<_> = world.templates.iter().filter(|(_, template)| fits(template)).collect();

@@ -304,7 +304,8 @@ fn disable(request: &Request<'_>) -> Result<Change, ApiError> {
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = other_user(request)?;
     let account = request.world.accounts.get(&known.account).ok_or_else(|| ApiError::no_such("id", id))?;
-    let transaction = Transaction::default()
+    let transaction = request
+        .leave_projects(|member| member.user == Some(id))?
         .check(path::user(id), known)
         .delete(path::user(id))
         .delete(path::catalog_name("users", account.domain, &known.name));

@@ -139,6 +139,7 @@ fn with_admin(records: Transaction, sealer: &Sealer, account: AccountId, created
         role: Role::Admin,
         is_read_only: false,
         standing: AccessState::Enabled,
+        project: None,
         created_ms,
     };
     let id: UserId = Uuid::new_v4().into();

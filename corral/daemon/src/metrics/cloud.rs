@@ -1,5 +1,6 @@
 //! The metrics that are computed from the cluster state.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use corral_api::{balancer_summaries, domain_path};
@@ -12,12 +13,16 @@ use super::catalog as m;
 use super::exposition::Exposition;
 
 /// The name and the domain of each account.
-struct Owners<'a>(BTreeMap<AccountId, (&'a str, String)>);
+struct Owners<'a>(BTreeMap<AccountId, (Cow<'a, str>, String)>);
 
 impl<'a> Owners<'a> {
     fn new(world: &'a World) -> Self {
         Self(
-            world.accounts.specs().map(|(id, it)| (id, (&*it.name, domain_path(world, it.domain)))).collect(),
+            world
+                .accounts
+                .specs()
+                .map(|(id, it)| (id, (it.account_name(), domain_path(world, it.domain))))
+                .collect(),
         )
     }
 

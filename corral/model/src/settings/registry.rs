@@ -201,6 +201,32 @@ declare! {
     MAX_ACCOUNT_TEMPLATES: i64 = default_quota("max.account.templates", "Account Defaults");
     /// The default quota of an account: the size of the snapshots and templates in GiB, or -1 for no limit.
     MAX_ACCOUNT_SECONDARY_STORAGE: i64 = default_quota("max.account.secondary.storage", "Account Defaults");
+    /// The default quota of an account: the number of projects that it administers, or -1 for no limit.
+    MAX_ACCOUNT_PROJECTS: i64 = default_quota("max.account.projects", "Account Defaults");
+    /// The default quota of a project: the number of VMs, or -1 for no limit.
+    MAX_PROJECT_USER_VMS: i64 = default_quota("max.project.user.vms", "Project Defaults");
+    /// The default quota of a project: the number of virtual CPUs, or -1 for no limit.
+    MAX_PROJECT_CPUS: i64 = default_quota("max.project.cpus", "Project Defaults");
+    /// The default quota of a project: the memory in MiB, or -1 for no limit.
+    MAX_PROJECT_MEMORY: i64 = default_quota("max.project.memory", "Project Defaults");
+    /// The default quota of a project: the number of public addresses, or -1 for no limit.
+    MAX_PROJECT_PUBLIC_IPS: i64 = default_quota("max.project.public.ips", "Project Defaults");
+    /// The default quota of a project: the number of isolated networks, or -1 for no limit.
+    MAX_PROJECT_NETWORKS: i64 = default_quota("max.project.networks", "Project Defaults");
+    /// The default quota of a project: the number of volumes, or -1 for no limit.
+    MAX_PROJECT_VOLUMES: i64 = default_quota("max.project.volumes", "Project Defaults");
+    /// The default quota of a project: the size of the volumes in GiB, or -1 for no limit.
+    MAX_PROJECT_PRIMARY_STORAGE: i64 = default_quota("max.project.primary.storage", "Project Defaults");
+    /// The default quota of a project: the number of snapshots, or -1 for no limit.
+    MAX_PROJECT_SNAPSHOTS: i64 = default_quota("max.project.snapshots", "Project Defaults");
+    /// The default quota of a project: the number of templates, or -1 for no limit.
+    MAX_PROJECT_TEMPLATES: i64 = default_quota("max.project.templates", "Project Defaults");
+    /// The default quota of a project: the size of the snapshots and templates in GiB, or -1 for no limit.
+    MAX_PROJECT_SECONDARY_STORAGE: i64 = default_quota("max.project.secondary.storage", "Project Defaults");
+    /// Whether users who are not administrators may create projects. A project's resources do not count toward the
+    /// quotas of its members.
+    ALLOW_USER_CREATE_PROJECTS: bool =
+        Setting::boolean("allow.user.create.projects", "false").per(TENANTS).category("Project Defaults");
     /// The default quota of a domain: the number of VMs, or -1 for no limit.
     MAX_DOMAIN_USER_VMS: i64 = default_quota("max.domain.user.vms", "Domain Defaults");
     /// The default quota of a domain: the number of virtual CPUs, or -1 for no limit.
@@ -221,6 +247,8 @@ declare! {
     MAX_DOMAIN_TEMPLATES: i64 = default_quota("max.domain.templates", "Domain Defaults");
     /// The default quota of a domain: the size of the snapshots and templates in GiB, or -1 for no limit.
     MAX_DOMAIN_SECONDARY_STORAGE: i64 = default_quota("max.domain.secondary.storage", "Domain Defaults");
+    /// The default quota of a domain: the number of projects, or -1 for no limit.
+    MAX_DOMAIN_PROJECTS: i64 = default_quota("max.domain.projects", "Domain Defaults");
     /// How many days events are kept.
     EVENT_PURGE_DELAY: u64 = Setting::integer("event.purge.delay", "7", 1, 3650);
     /// How many events are kept. Beyond that, the account that made the most changes loses its oldest events.

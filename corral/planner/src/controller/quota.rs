@@ -128,6 +128,6 @@ fn remove(round: &mut Round<'_>, id: QuotaId, record: &Versioned<Quota>) {
     let removal = Transaction::default()
         .check_absent(path::account(holder.into()))
         .check_absent(path::domain(holder.into()))
-        .delete_unchanged(Quota::path(zone, id), record);
+        .delete_unchanged(record.znode(zone, id), record);
     round.push(record.turn.into_iter().fold(removal, |all, turn| all.delete(QuotaTurn::path(zone, turn))));
 }

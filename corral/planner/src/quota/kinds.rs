@@ -20,7 +20,7 @@ pub enum ResourceType {
     Snapshot,
     /// Templates.
     Template,
-    /// Projects, which Corral does not have.
+    /// The projects in a domain, or those that an account administers.
     Project,
     /// Isolated networks.
     Network,
@@ -100,25 +100,29 @@ impl ResourceType {
         }
     }
 
-    /// Returns the settings with the default limits of accounts and of domains.
-    pub(super) const fn defaults(self) -> Option<[&'static Setting<i64>; 2]> {
-        Some(match self {
-            Self::Vm => [&settings::MAX_ACCOUNT_USER_VMS, &settings::MAX_DOMAIN_USER_VMS],
-            Self::PublicIp => [&settings::MAX_ACCOUNT_PUBLIC_IPS, &settings::MAX_DOMAIN_PUBLIC_IPS],
-            Self::Volume => [&settings::MAX_ACCOUNT_VOLUMES, &settings::MAX_DOMAIN_VOLUMES],
-            Self::Snapshot => [&settings::MAX_ACCOUNT_SNAPSHOTS, &settings::MAX_DOMAIN_SNAPSHOTS],
-            Self::Template => [&settings::MAX_ACCOUNT_TEMPLATES, &settings::MAX_DOMAIN_TEMPLATES],
-            Self::Network => [&settings::MAX_ACCOUNT_NETWORKS, &settings::MAX_DOMAIN_NETWORKS],
-            Self::Cpu => [&settings::MAX_ACCOUNT_CPUS, &settings::MAX_DOMAIN_CPUS],
-            Self::Memory => [&settings::MAX_ACCOUNT_MEMORY, &settings::MAX_DOMAIN_MEMORY],
+    /// Returns the settings with the default limits of accounts, of domains and, if it can have the type, of a project.
+    pub(super) const fn defaults(self) -> &'static [&'static Setting<i64>] {
+        use settings::*;
+        match self {
+            Self::Vm => &[&MAX_ACCOUNT_USER_VMS, &MAX_DOMAIN_USER_VMS, &MAX_PROJECT_USER_VMS],
+            Self::PublicIp => &[&MAX_ACCOUNT_PUBLIC_IPS, &MAX_DOMAIN_PUBLIC_IPS, &MAX_PROJECT_PUBLIC_IPS],
+            Self::Volume => &[&MAX_ACCOUNT_VOLUMES, &MAX_DOMAIN_VOLUMES, &MAX_PROJECT_VOLUMES],
+            Self::Snapshot => &[&MAX_ACCOUNT_SNAPSHOTS, &MAX_DOMAIN_SNAPSHOTS, &MAX_PROJECT_SNAPSHOTS],
+            Self::Template => &[&MAX_ACCOUNT_TEMPLATES, &MAX_DOMAIN_TEMPLATES, &MAX_PROJECT_TEMPLATES],
+            Self::Network => &[&MAX_ACCOUNT_NETWORKS, &MAX_DOMAIN_NETWORKS, &MAX_PROJECT_NETWORKS],
+            Self::Cpu => &[&MAX_ACCOUNT_CPUS, &MAX_DOMAIN_CPUS, &MAX_PROJECT_CPUS],
+            Self::Memory => &[&MAX_ACCOUNT_MEMORY, &MAX_DOMAIN_MEMORY, &MAX_PROJECT_MEMORY],
             Self::PrimaryStorage => {
-                [&settings::MAX_ACCOUNT_PRIMARY_STORAGE, &settings::MAX_DOMAIN_PRIMARY_STORAGE]
+                &[&MAX_ACCOUNT_PRIMARY_STORAGE, &MAX_DOMAIN_PRIMARY_STORAGE, &MAX_PROJECT_PRIMARY_STORAGE]
             }
-            Self::SecondaryStorage => {
-                [&settings::MAX_ACCOUNT_SECONDARY_STORAGE, &settings::MAX_DOMAIN_SECONDARY_STORAGE]
-            }
-            Self::Project | Self::Vpc => return None,
-        })
+            Self::SecondaryStorage => &[
+                &MAX_ACCOUNT_SECONDARY_STORAGE,
+                &MAX_DOMAIN_SECONDARY_STORAGE,
+                &MAX_PROJECT_SECONDARY_STORAGE,
+            ],
+            Self::Project => &[&MAX_ACCOUNT_PROJECTS, &MAX_DOMAIN_PROJECTS],
+            Self::Vpc => &[],
+        }
     }
 }
 

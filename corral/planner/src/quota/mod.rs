@@ -17,12 +17,12 @@ use corral_model::{
 use uuid::Uuid;
 
 pub use self::kinds::{Amounts, ResourceType};
-pub use self::usage::Usage;
+pub use self::usage::{Usage, affected};
 
 /// An account or domain that has a quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
-    /// An account.
+    /// An account or a project.
     Account(AccountId),
     /// A domain, with all its accounts and subdomains.
     Domain(DomainId),
@@ -50,10 +50,11 @@ impl Holder {
 
     /// Returns the limit that the holder has without one of its own.
     pub fn default_limit(self, world: &World, kind: ResourceType) -> Option<u64> {
-        let default = |index: usize| Some(world.setting(kind.defaults()?[index], Scope::Cloud));
+        let default = |index: usize| Some(world.setting(kind.defaults().get(index)?, Scope::Cloud));
         let limit = match self {
             Self::Account(id) if is_exempt(world, id) => None,
             Self::Domain(DomainId::ROOT) => None,
+            Self::Account(id) if world.is_project(id) => default(2),
             Self::Account(_) => default(0),
             Self::Domain(id) => {
                 let mut ancestors = lineage(world, id).skip(1);
@@ -69,7 +70,10 @@ impl Holder {
 
     fn describe(self, world: &World) -> String {
         match self {
-            Self::Account(id) => format!("the account {}", world.accounts.get(&id).map_or("", |it| &it.name)),
+            Self::Account(id) => {
+                let kind = if world.is_project(id) { "project" } else { "account" };
+                format!("the {kind} {}", world.accounts.get(&id).map_or("", |it| &it.name))
+            }
             Self::Domain(id) => format!("the domain {}", world.domains.get(&id).map_or("", |it| &it.name)),
         }
     }
@@ -104,9 +108,15 @@ pub fn limiting(world: &World, account: AccountId, kinds: &[ResourceType]) -> Ve
     all.filter(|holder| kinds.iter().any(|&kind| holder.limit(world, kind).is_some())).collect()
 }
 
+/// Returns whether the API caps one of `kinds` for an account even without a quota. The API checks that cap against its
+/// cache, so the change must claim the account's quota. Format version 2 has no quota records.
+fn is_capped(world: &World, account: AccountId, kinds: &[ResourceType]) -> bool {
+    kinds.contains(&ResourceType::PublicIp) && world.has_format_3() && !is_exempt(world, account)
+}
+
 /// Returns whether any account or domain may have a limit.
 fn is_in_use(world: &World) -> bool {
-    let mut defaults = ResourceType::ALL.into_iter().filter_map(ResourceType::defaults).flatten();
+    let mut defaults = ResourceType::ALL.into_iter().flat_map(ResourceType::defaults);
     !world.quotas.is_empty() || defaults.any(|setting| world.setting(setting, Scope::Cloud) >= 0)
 }
 
@@ -139,16 +149,29 @@ pub fn check(world: &World, usage: &Usage, holders: &[Holder], growth: Amounts) 
     Ok(())
 }
 
+/// Returns a copy of a quota's record, or an empty record if there is none yet.
+pub fn record(world: &World, id: QuotaId) -> Quota {
+    let empty = || Quota { is_of_project: world.is_project(Uuid::from(id).into()), ..Quota::default() };
+    world.quotas.get(&id).map_or_else(empty, |known| known.record.clone())
+}
+
+/// Returns a transaction that fails unless the cache holds all resources that were added with a [`claim`] on a quota.
+pub fn check_unclaimed(world: &World, zone: ZoneId, id: QuotaId) -> Transaction {
+    let quota = record(world, id);
+    let unchanged = Transaction::default().check_same(quota.znode(zone, id), world.quotas.get(&id));
+    let missing = quota.turn.into_iter().filter(|turn| !world.quota_turns.contains_key(turn));
+    missing.fold(unchanged, |all, turn| all.check_absent(QuotaTurn::path(zone, turn)))
+}
+
 /// Returns the writes that take the turn of a quota. They must follow the writes that add to the usage. `change` may
 /// modify the quota's record.
 pub fn claim(world: &World, zone: ZoneId, id: QuotaId, change: impl FnOnce(&mut Quota)) -> Transaction {
-    let known = world.quotas.get(&id);
-    let mut quota = known.map(|known| known.record.clone()).unwrap_or_default();
+    let (known, mut quota) = (world.quotas.get(&id), record(world, id));
     change(&mut quota);
     let previous = quota.turn;
     let turn = derive_id(previous.map_or(Uuid::from(id), Uuid::from), 0);
     quota.turn = Some(turn);
-    let claimed = Transaction::default().put(Quota::path(zone, id), known, &quota);
+    let claimed = Transaction::default().put(quota.znode(zone, id), known, &quota);
     let claimed = previous.into_iter().fold(claimed, |all, old| all.delete(QuotaTurn::path(zone, old)));
     claimed.create(QuotaTurn::path(zone, turn), &QuotaTurn {})
 }
@@ -172,9 +195,12 @@ pub fn written_by(transaction: &Transaction) -> World {
 /// A limit would be exceeded, or the cache is stale.
 pub fn admit(world: &World, written: &World, now_ms: i64) -> Result<Transaction, Refusal> {
     let mut claims = Transaction::default();
-    let Some((zone, _)) = world.zone().filter(|_| is_in_use(world)) else { return Ok(claims) };
-    let mut affected = usage::affected(world, written);
-    affected.retain(|&account, kinds| !limiting(world, account, kinds).is_empty());
+    let may_be_limited = is_in_use(world) || written.public_addresses.specs().next().is_some();
+    let Some((zone, _)) = world.zone().filter(|_| may_be_limited) else { return Ok(claims) };
+    let mut affected = affected(world, written);
+    affected.retain(|&account, kinds| {
+        is_capped(world, account, kinds) || !limiting(world, account, kinds).is_empty()
+    });
     if affected.is_empty() {
         return Ok(claims);
     }
@@ -203,7 +229,7 @@ pub fn admit(world: &World, written: &World, now_ms: i64) -> Result<Transaction,
         };
         let downloads: Vec<_> = written.templates.keys().copied().filter(is_download).collect();
         let own = Holder::Account(account);
-        if !downloads.is_empty() && !holders.contains(&own) {
+        if (!downloads.is_empty() || is_capped(world, account, kinds)) && !holders.contains(&own) {
             check(world, &before, &[own], Amounts::default())?;
             holders.push(own);
         }

@@ -220,3 +220,22 @@ fn downloaded_template_fails_if_it_exceeds_the_quota() {
     assert!(!world.quotas.contains_key(&Holder::Account(ADA).id()));
     assert_eq!(world.quota_turns.len(), world.quotas.len());
 }
+
+#[test]
+fn quota_of_a_project_has_its_own_znode_and_reveals_a_claim_that_the_cache_lacks() {
+    let (mut world, project) = (cloud(), AccountId::from_bytes([77; 16]));
+    let role = json!({ "project": { "display_text": "", "members": [{ "account": ADA, "role": "admin" }] } });
+    apply(&mut world, &record(path::account(project), json!({ "domain": TEAM, "role": role })));
+    let id = Holder::Account(project).id();
+    let claimed = claim(&world, ZONE, id, |_| {});
+    assert_eq!(claimed.writes[0].path(), Quota::path(ZONE, id) + ".project");
+    let checks = |world: &World, write: &Write| {
+        check_unclaimed(world, ZONE, id).writes.iter().any(|check| check.path() == write.path())
+    };
+    assert!(checks(&world, &claimed.writes[0]));
+
+    apply(&mut world, &Transaction { writes: claimed.writes[..1].to_vec() });
+    assert!(checks(&world, &claimed.writes[1]), "the cache lacks the marker");
+    apply(&mut world, &claimed);
+    assert!(checks(&world, &claimed.writes[0]) && !checks(&world, &claimed.writes[1]));
+}

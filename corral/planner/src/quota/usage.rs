@@ -4,7 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use corral_model::{
-    AccountId, Job, NetworkId, QuotaId, Resource, SnapshotCommand, SnapshotId, SnapshotState, Table,
+    Account, AccountId, Job, NetworkId, QuotaId, Resource, SnapshotCommand, SnapshotId, SnapshotState, Table,
     TargetState, TemplateId, TemplateState, VmCommand, VmId, VolumeCommand, VolumeId, VolumeOrigin, World,
 };
 
@@ -102,8 +102,20 @@ impl Usage {
                 *usage.0.entry(holder.id()).or_default() += amounts;
             }
         }
+        // A project counts once for its domain, however many administrators it has.
+        for (_, account) in specs(&world.accounts, &written.accounts).filter(|(_, it)| it.project.is_some()) {
+            let domains = lineage(world, account.domain).map(Holder::Domain);
+            for holder in domains.chain(admins(account).into_iter().map(Holder::Account)) {
+                *usage.0.entry(holder.id()).or_default() += Amounts::new(&[(Project, 1)]);
+            }
+        }
         usage
     }
+}
+
+/// Returns the accounts that administer a project.
+fn admins(account: &Account) -> BTreeSet<AccountId> {
+    account.project.iter().flat_map(|project| project.admins()).map(|member| member.account).collect()
 }
 
 /// Iterates over the specs of both tables. Those in `written` take precedence.
@@ -216,7 +228,7 @@ impl Pending {
 
 /// Returns the accounts whose usage may grow through the records in `written`, each with the types that may grow. The
 /// time needed does not depend on the size of the cloud.
-pub(super) fn affected(world: &World, written: &World) -> BTreeMap<AccountId, Vec<ResourceType>> {
+pub fn affected(world: &World, written: &World) -> BTreeMap<AccountId, Vec<ResourceType>> {
     let mut affected: BTreeMap<AccountId, Vec<ResourceType>> = BTreeMap::new();
     let mut add = |account, kinds: &[ResourceType]| affected.entry(account).or_default().extend(kinds);
     for (account, _) in changed(&world.vms, &written.vms, |it| (it.account, it.size)) {
@@ -237,6 +249,9 @@ pub(super) fn affected(world: &World, written: &World) -> BTreeMap<AccountId, Ve
     }
     for account in changed(&world.public_addresses, &written.public_addresses, |it| it.account) {
         add(account, &[PublicIp]);
+    }
+    for account in changed(&world.accounts, &written.accounts, admins).flatten() {
+        add(account, &[Project]);
     }
     for job in written.jobs.values() {
         let (volume, kinds): (_, &[_]) = match (job.decode::<VmCommand>(), job.decode::<VolumeCommand>()) {

@@ -84,8 +84,9 @@ pub(crate) fn describe(
     if !details.is_empty() {
         description = format!("{description}: {}", details.join(", "));
     }
-    // Nobody but a root administrator sees the events of a deleted account.
-    let owner = subject.as_ref().and_then(|it| it.owner).filter(|_| acting.command != "deleteAccount");
+    // Nobody but a root administrator sees the events of a deleted account or project.
+    let deletes_owner = ["deleteAccount", "deleteProject"].contains(&acting.command);
+    let owner = subject.as_ref().and_then(|it| it.owner).filter(|_| !deletes_owner);
     let owner = owner.unwrap_or(acting.caller.account);
     let event = LogEntry::new(Uuid::new_v4(), now_ms, acting.event.name, owner, description);
     let event = LogEntry { actor: actor(world, acting.caller.user), ..event };

@@ -1,6 +1,6 @@
 //! Finds the resource that a change is about.
 
-use corral_model::{AccountId, Transaction, VolumeId, World, Write};
+use corral_model::{AccountId, Quota, Transaction, VolumeId, World, Write};
 use uuid::Uuid;
 
 use crate::context::acting::Acting;
@@ -22,7 +22,8 @@ impl<'a> Subject<'a> {
         transaction: &Transaction,
     ) -> Option<Self> {
         let changes = transaction.writes.iter().filter(|write| !matches!(write, Write::Check { .. }));
-        let written = changes.filter_map(|write| write.path().rsplit(['/', '.']).next()?.parse().ok());
+        let paths = changes.map(|write| write.path().trim_end_matches(Quota::PROJECT_SUFFIX));
+        let written = paths.filter_map(|path| path.rsplit(['/', '.']).next()?.parse().ok());
         let is_job = |id: &Uuid| {
             worlds[0].jobs.contains_key(&(*id).into()) || worlds[0].receipts.contains_key(&(*id).into())
         };
@@ -43,6 +44,9 @@ impl<'a> Subject<'a> {
                     return Some(found($kind, $name, $owner));
                 }
             )+};
+        }
+        if let Some(project) = world.accounts.spec(id.into()).filter(|it| it.project.is_some()) {
+            return Some(found("Project", Some(&project.name), Some(id.into())));
         }
         search! {
             vms, "VirtualMachine", |it| Some(&it.name), Some(it.account);

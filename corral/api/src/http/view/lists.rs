@@ -7,7 +7,7 @@ use std::net::Ipv4Addr;
 use corral_model::{HostEntry, HostId, Role, Vm, VmId, VmState, World};
 
 use super::listing::{Listing, compare_names};
-use super::lookup::{HostNames, visible};
+use super::lookup::{HostNames, project_filter, visible};
 use super::responses::{host, machine};
 use super::types::{Guest, HostTile, Hosts, Machines};
 use crate::auth::caller::Caller;
@@ -53,7 +53,8 @@ pub(super) fn machines(world: &World, caller: Caller, listing: &Listing) -> Resu
     let (order, names) = (listing.order(VM_ORDERS)?, HostNames::new(world));
     let wanted_host: Option<HostId> = listing.value("host", "the ID of a host")?;
     let wanted_state = listing.get("state");
-    let rows = visible(world, caller).filter_map(|(id, vm)| {
+    let is_wanted = project_filter(world, listing)?;
+    let rows = visible(world, caller).filter(|(_, vm)| is_wanted(vm.account)).filter_map(|(id, vm)| {
         let (place, state) = (world.vms.status(id), VmState::of(world, id));
         let host = place.and_then(|place| place.host).filter(|_| caller.role == Role::Admin);
         let row = VmRow {

@@ -2,14 +2,30 @@
 
 use std::collections::BTreeMap;
 
-use corral_model::{HostEntry, HostId, Vm, VmId, World};
+use corral_model::{AccountId, HostEntry, HostId, Vm, VmId, World};
 
+use super::listing::Listing;
 use crate::auth::caller::Caller;
+use crate::error::ApiError;
 
 /// Returns the VMs that the caller may see.
 pub(super) fn visible(world: &World, caller: Caller) -> impl Iterator<Item = (VmId, &Vm)> {
     let vms = world.vms.iter().filter_map(|(&id, entry)| Some((id, &entry.spec.as_ref()?.record)));
     vms.filter(move |(_, vm)| caller.may_use(world, vm.account))
+}
+
+/// Returns a predicate that checks a resource's owner against the parameter `project`.
+pub(super) fn project_filter<'a>(
+    world: &'a World,
+    listing: &Listing,
+) -> Result<impl Fn(AccountId) -> bool + use<'a>, ApiError> {
+    let excludes_projects = listing.get("project") == Some("none");
+    let wanted: Option<AccountId> =
+        if excludes_projects { None } else { listing.value("project", "the ID of a project, or none")? };
+    Ok(move |owner| match wanted {
+        Some(wanted) => owner == wanted && world.is_project(owner),
+        None => !(excludes_projects && world.is_project(owner)),
+    })
 }
 
 /// Returns a host's display name. Appends the start of its ID if the name is not unique, and returns only the

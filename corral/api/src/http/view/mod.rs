@@ -130,7 +130,7 @@ async fn machine(State(view): State<View>, headers: HeaderMap, RawQuery(query): 
 
 async fn jobs(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
     view.respond_authenticated(&headers, |view, caller| {
-        Ok(responses::jobs(&view.api.cache.world(), caller, &Listing::parse(query.as_deref())?))
+        responses::jobs(&view.api.cache.world(), caller, &Listing::parse(query.as_deref())?)
     })
 }
 

@@ -10,6 +10,11 @@ use super::types::{
 const OFFSET: Parameter = ("offset", false, "The number of rows to skip.");
 const LIMIT: Parameter =
     ("limit", false, "The number of rows to return. The default and the maximum is 500.");
+const PROJECT: Parameter = (
+    "project",
+    false,
+    "Returns only the rows of the project with this ID. `none` returns those of no project.",
+);
 const DESCENDING: Parameter = ("descending", false, "`true` reverses the order.");
 
 fn described(schemas: &mut SchemaGenerator) -> Vec<RouteDescription> {
@@ -64,6 +69,7 @@ fn described(schemas: &mut SchemaGenerator) -> Vec<RouteDescription> {
                 ),
                 ("state", false, "Returns only VMs in this state."),
                 ("host", false, "Returns only the VMs that run on the host with this ID."),
+                PROJECT,
                 (
                     "sort",
                     false,
@@ -84,7 +90,7 @@ fn described(schemas: &mut SchemaGenerator) -> Vec<RouteDescription> {
         look(
             "/client/v1/jobs",
             "Lists the jobs on VMs of the last day, newest first",
-            &[DESCENDING, OFFSET, LIMIT],
+            &[PROJECT, DESCENDING, OFFSET, LIMIT],
             schema::<Jobs>(schemas),
         ),
         RouteDescription {

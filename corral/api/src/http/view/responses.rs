@@ -12,13 +12,14 @@ use corral_planner::controller::{PoolState, impairment, pool_state};
 
 use super::journal::Journal;
 use super::listing::{Listing, ROWS_MAX};
-use super::lookup::{HostNames, visible};
+use super::lookup::{HostNames, project_filter, visible};
 use super::problems::problems;
 use super::types::{
     Amount, Cloud, Host, Job, Jobs, Machine, MachineDetails, Presence, Progress, StateCount, Step,
     StorageHost,
 };
 use crate::auth::caller::Caller;
+use crate::error::ApiError;
 use crate::output::host_names::hide_host_names;
 
 /// The maximum number of recent VM moves between hosts that the console's overview lists.
@@ -69,7 +70,9 @@ pub(super) fn details(world: &World, caller: Caller, id: VmId, journal: &Journal
     let step = |time, what| Step { time, machine: id.to_string(), name: vm.name.clone(), state: None, what };
     for known in world.jobs.values().filter(|job| job.target.id() == Some(id)) {
         let Some((_, command)) = known.decode::<VmCommand>() else { continue };
-        let who = account_name(world, known.account).unwrap_or_else(|| "A deleted account".to_owned());
+        let member = known.user.clone().filter(|_| world.is_project(known.account));
+        let who = member.or_else(|| account_name(world, known.account));
+        let who = who.unwrap_or_else(|| "A deleted account".to_owned());
         // Scripts may compare the verbs in the list of jobs, so only these sentences use the common terms.
         let verb = match command_verb(command) {
             "make" => "create",
@@ -98,11 +101,19 @@ pub(super) fn details(world: &World, caller: Caller, id: VmId, journal: &Journal
     Some(MachineDetails { machine: machine(world, caller, &HostNames::new(world), id, vm), life })
 }
 
-pub(super) fn jobs(world: &World, caller: Caller, listing: &Listing) -> Jobs {
-    let jobs: Vec<_> = vm_jobs(world, caller).collect();
+pub(super) fn jobs(world: &World, caller: Caller, listing: &Listing) -> Result<Jobs, ApiError> {
+    let is_wanted = project_filter(world, listing)?;
+    let owner = |job: &JobRecord| {
+        let removed = job.outcome.as_ref().and_then(|outcome| Some(outcome.remains.as_ref()?.vm.account));
+        job.target.id().and_then(|vm| Some(world.vms.spec(vm)?.account)).or(removed).unwrap_or(job.account)
+    };
+    let jobs: Vec<_> = vm_jobs(world, caller).filter(|(_, job)| is_wanted(owner(job))).collect();
     let total = jobs.len();
     let page = listing.page(jobs, |(a_id, a), (b_id, b)| (b.created_ms, b_id).cmp(&(a.created_ms, a_id)));
-    Jobs { total, jobs: page.into_iter().filter_map(|(id, known)| job(world, caller, id, known)).collect() }
+    Ok(Jobs {
+        total,
+        jobs: page.into_iter().filter_map(|(id, known)| job(world, caller, id, known)).collect(),
+    })
 }
 
 /// Returns the jobs on VMs that the caller may see.
@@ -198,6 +209,7 @@ pub(super) fn machine(world: &World, caller: Caller, names: &HostNames, id: VmId
         asked: vm.size.running().into(),
         image: world.template_name(vm.template).map(str::to_owned),
         account: account_name(world, vm.account),
+        project_id: world.is_project(vm.account).then(|| vm.account.to_string()),
         created: vm.created_ms,
         starts: place.map_or(0, |place| place.epoch.0),
     }

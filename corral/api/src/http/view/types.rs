@@ -272,8 +272,10 @@ pub(crate) struct Machine {
     pub(crate) asked: Amount,
     /// The name of the image that the VM's disk was created from.
     pub(crate) image: Option<String>,
-    /// The account that owns the VM.
+    /// The name of the account or project that owns the VM.
     pub(crate) account: Option<String>,
+    /// The ID of the project that owns the VM, or null if an account owns it.
+    pub(crate) project_id: Option<String>,
     /// The creation time.
     pub(crate) created: i64,
     /// The number of times the VM was started.
@@ -338,7 +340,7 @@ pub(crate) struct Job {
     pub(crate) machine: String,
     /// The VM's name.
     pub(crate) name: String,
-    /// The account that requested the job.
+    /// The account that requested the job, or the project whose member did.
     pub(crate) account: Option<String>,
     /// The job's status.
     pub(crate) progress: Progress,

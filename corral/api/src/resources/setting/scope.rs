@@ -17,7 +17,7 @@ pub(super) fn requested(request: &Request<'_>) -> Result<Option<Scope>, ApiError
             "hostid" => Some(Scope::Host(id.into())),
             "storageid" => Some(Scope::Pool(id.into())),
             "domainid" => Some(Scope::Domain(id.into())),
-            _ => Some(Scope::Account(id.into())),
+            _ => (!request.world.is_project(id.into())).then_some(Scope::Account(id.into())),
         };
         let scope = scope.filter(|&scope| request.world.scope_name(scope).is_some());
         if let Some((other, _)) = found.replace((name, scope.ok_or_else(|| ApiError::no_such(name, id))?)) {

@@ -33,7 +33,8 @@ struct DeployOptions {
 
 pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
     let parameters = request.parameters;
-    let (account, chosen) = (request.owner()?, choose(request)?);
+    let account = request.owner()?;
+    let chosen = choose(request, account)?;
     let id: VmId = Uuid::new_v4().into();
     let name = match parameters.text("name")? {
         Some(name) => check_vm_name(request, account, name)?.to_owned(),
@@ -72,7 +73,7 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
     security_group::check_applicable(zone, id, &vm)?;
     let command = VmCommand::Deploy { start: parameters.flag("startvm", true), host: chosen_host(request)? };
     let created = checks.create(guard, &id).create(path::vm(zone, id), &vm);
-    let (job_id, transaction) = add_start_job(request, created, id, command, created_ms)?;
+    let (job_id, transaction) = add_start_job(request, created, (id, account), command, created_ms)?;
     let transaction = add_data_volume(request, job_id, (id, &vm), transaction)?;
     // Unlike the other asynchronous commands, this one sends `id` first.
     let mut answer = Answer::named("id", &id);
@@ -84,7 +85,7 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
 pub(super) fn add_start_job(
     request: &Request<'_>,
     transaction: Transaction,
-    vm: VmId,
+    (vm, owner): (VmId, AccountId),
     command: VmCommand,
     created_ms: i64,
 ) -> Result<(JobId, Transaction), ApiError> {
@@ -100,7 +101,7 @@ pub(super) fn add_start_job(
     }
     // Earlier versions ignore `area`. In a cloud that they can join, the only pod and cluster hold all hosts.
     let (id, mut job) = (Uuid::new_v4().into(), request.new_job(vm, &command, created_ms));
-    job.area = area;
+    (job.area, job.account) = (area, request.job_owner(owner));
     Ok((id, transaction.create(job.znode(request.zone()?.0, id), &job)))
 }
 
@@ -141,7 +142,7 @@ pub(super) fn chosen_host(request: &Request<'_>) -> Result<Option<HostId>, ApiEr
     }
 }
 
-fn choose(request: &Request<'_>) -> Result<DeployOptions, ApiError> {
+fn choose(request: &Request<'_>, account: AccountId) -> Result<DeployOptions, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
     let (zone, template, offering) = (
         parameters.required_id::<ZoneId>("zoneid")?,
@@ -152,7 +153,7 @@ fn choose(request: &Request<'_>) -> Result<DeployOptions, ApiError> {
         return Err(ApiError::no_such("zoneid", zone));
     }
     let offered = crate::resources::offering::usable(world, offering)?;
-    let disk_mib = disk_mib(request, template, root_disk_gib(parameters)?, offered.size.disk_mib)?;
+    let disk_mib = disk_mib(request, account, template, root_disk_gib(parameters)?, offered.size.disk_mib)?;
     let size = Size { disk_mib, ..offered.size };
     let (restart, labels) = (offered.restart, host_tags(world, offered, template));
     Ok(DeployOptions { zone, template, offering, size, restart, labels, storage: offered.storage.clone() })
@@ -182,9 +183,10 @@ pub(super) fn root_disk_gib(parameters: &Parameters) -> Result<Option<u32>, ApiE
 }
 
 /// Returns the root disk size in MiB: `asked_gib` if given, or else the larger of `usual_mib` and the
-/// template's size. Fails unless the template is ready and the caller may use it.
+/// template's size. Fails unless the template is ready and the caller may use it for a VM of `account`.
 pub(super) fn disk_mib(
     request: &Request<'_>,
+    account: AccountId,
     template: TemplateId,
     asked_gib: Option<u32>,
     usual_mib: u64,
@@ -193,6 +195,11 @@ pub(super) fn disk_mib(
         request.world.templates.get(&template).ok_or_else(|| ApiError::no_such("templateid", template))?;
     if !image.public {
         request.check_access(image.account)?;
+        request.check_same_project(
+            account,
+            image.account,
+            &format!("the private template {}", image.name),
+        )?;
     }
     let image_mib = match &image.state {
         TemplateState::Ready { disk_mib, .. } => *disk_mib,

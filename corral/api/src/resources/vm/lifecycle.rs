@@ -9,7 +9,7 @@ use super::volumes::destroy_data_volumes;
 use crate::auth::caller::Caller;
 use crate::change::Change;
 use crate::command::{
-    Command, Fixed, HandlerFuture, Ignored, NO_PROJECT, OWNER, Unsupported, flag, id, list, long, map, text,
+    Command, Fixed, HandlerFuture, Ignored, OWNER, Unsupported, flag, id, list, long, map, text,
 };
 use crate::context::api::Api;
 use crate::context::request::Request;
@@ -58,7 +58,6 @@ pub(crate) const COMMANDS: &[Command] = &[
         .shares(&[OWNER])
         .asynchronous()
         .restricts(&[
-            NO_PROJECT,
             Unsupported(&[
                 "customid",
                 "datadiskofferinglist",
@@ -189,7 +188,7 @@ fn start(request: &Request<'_>) -> Result<Change, ApiError> {
     let command = VmCommand::Start { host: deploy::chosen_host(request)? };
     let ((vm, known), (zone, _)) = (request.vm("id")?, request.zone()?);
     let exists = Transaction::default().check(path::vm(zone, vm), known);
-    let (id, transaction) = deploy::add_start_job(request, exists, vm, command, now_ms())?;
+    let (id, transaction) = deploy::add_start_job(request, exists, (vm, known.account), command, now_ms())?;
     Ok(Change { transaction, answer: Answer::job(id) })
 }
 
@@ -203,7 +202,8 @@ fn reboot(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, vm), parameters) = (request.vm("virtualmachineid")?, request.parameters);
-    if request.world.accounts.get(&vm.account).is_some_and(|owner| owner.standing == AccessState::Disabled) {
+    let account = request.world.accounts.get(&vm.account).filter(|it| it.project.is_none());
+    if account.is_some_and(|account| account.standing == AccessState::Disabled) {
         return Err(ApiError::denied("the VM's account is disabled; enable it first"));
     }
     let asked_gib = deploy::root_disk_gib(parameters)?;
@@ -213,7 +213,7 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
             "the VM's template was removed; pass another template as templateid",
         ));
     }
-    let disk_mib = deploy::disk_mib(request, template, asked_gib, vm.size.disk_mib)?;
+    let disk_mib = deploy::disk_mib(request, vm.account, template, asked_gib, vm.size.disk_mib)?;
     if template != vm.template
         && let Some(tag) = deploy::template_tags(request.world, template).difference(&vm.labels).next()
     {

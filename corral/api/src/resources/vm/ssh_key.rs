@@ -6,7 +6,7 @@ use super::deploy;
 use super::update::replace_stopped;
 use crate::change::Change;
 use crate::change::operation::Operation;
-use crate::command::{Command, NO_PROJECT, OWNER, id, list, text};
+use crate::command::{Command, OWNER, id, list, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
@@ -17,7 +17,6 @@ pub(crate) const COMMANDS: &[Command] =
         .takes(&[id("id").required(), text("keypair"), list("keypairs")])
         .shares(&[OWNER])
         .asynchronous()
-        .restricts(&[NO_PROJECT])
         .event("VM.RESETSSHKEY", "VirtualMachine")
         .returns::<responses::VirtualMachine>()];
 
@@ -25,9 +24,16 @@ fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = request.vm("id")?;
     // A host with an earlier release would start the VM with its old keys still in effect.
     request.world.require_format_3("resets of SSH keys").map_err(ApiError::parameter)?;
-    // Ansible names no account, even if the VM and its key pairs belong to another one.
-    let keys = match deploy::keys(request, request.owner()?) {
-        Err(_) if !request.parameters.is_set("account") => deploy::keys(request, known.account)?,
+    // Ansible names no owner, even if the VM and its key pairs belong to another account or to a project.
+    let is_implied = !request.names_owner();
+    let owner = if is_implied && request.world.is_project(known.account) {
+        known.account
+    } else {
+        request.owner()?
+    };
+    request.check_same_project(known.account, owner, "the key pair")?;
+    let keys = match deploy::keys(request, owner) {
+        Err(_) if is_implied => deploy::keys(request, known.account)?,
         keys => keys?,
     };
     if keys.is_empty() {

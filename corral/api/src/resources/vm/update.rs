@@ -130,14 +130,14 @@ fn change_service(request: &Request<'_>) -> Result<Change, ApiError> {
 fn scale(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), vm) = (request.vm("id")?, resized(request)?);
     let transaction = replace_stopped(request, id, known, &vm)?;
-    Change::with_receipt(request, transaction, answer(request, id, &vm))
+    Change::with_receipt_about(request, vm.account, transaction, answer(request, id, &vm))
 }
 
 fn regroup(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = request.vm("id")?;
     let vm = Vm { groups: deploy::groups(request, known.account)?, ..known.record.clone() };
     let transaction = replace_stopped(request, id, known, &vm)?;
-    Change::with_receipt(request, transaction, answer(request, id, &vm))
+    Change::with_receipt_about(request, vm.account, transaction, answer(request, id, &vm))
 }
 
 /// Returns the VM with the requested offering applied. The disk size does not change.

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::job::operation;
 use crate::change::Change;
-use crate::command::{Command, Fixed, NO_PROJECT, OWNER, Unsupported, id, long, text};
+use crate::command::{Command, Fixed, OWNER, Unsupported, id, long, text};
 use crate::context::image_source::{image_format, image_url};
 use crate::context::request::Request;
 use crate::context::volumes::{VolumeView, size_mib};
@@ -36,7 +36,6 @@ pub(crate) const COMMANDS: &[Command] = &[
         .shares(&[OWNER])
         .asynchronous()
         .restricts(&[
-            NO_PROJECT,
             Unsupported(&["customid"]),
             Fixed(&["maxiops", "miniops"], "0"),
             Fixed(&["displayvolume"], "true"),
@@ -54,7 +53,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         ])
         .shares(&[OWNER])
         .asynchronous()
-        .restricts(&[NO_PROJECT, Unsupported(&["imagestoreuuid"])])
+        .restricts(&[Unsupported(&["imagestoreuuid"])])
         .event("VOLUME.UPLOAD", "Volume")
         .returns::<responses::Volume>(),
 ];
@@ -127,7 +126,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (mut spec, mut checks) = if parameters.is_set("snapshotid") {
         from_snapshot(request)?
     } else {
-        let account = match vm.filter(|_| !parameters.is_set("account")) {
+        let account = match vm.filter(|_| !request.names_owner()) {
             Some((_, vm)) => vm.account,
             None => request.owner()?,
         };

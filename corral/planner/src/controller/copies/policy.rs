@@ -70,7 +70,8 @@ fn advance(round: &mut Round<'_>, id: SnapshotPolicyId, policy: &Versioned<Snaps
     // A time repeats if the clock was set back.
     let is_new = !world.jobs.contains_key(&job) && !world.snapshots.contains_key(&snapshot);
     let can_be_taken = is_due && is_new && check_snapshot(world, policy.volume).is_ok();
-    let volume = world.volume(policy.volume).filter(|_| can_be_taken);
+    let volume =
+        world.volume(policy.volume).filter(|volume| can_be_taken && !world.is_suspended(volume.account));
     let verdict = volume.map(|volume| {
         let growth = [(ResourceType::Snapshot, 1), (ResourceType::SecondaryStorage, volume.size_mib)];
         quota::admit(round, volume.account, Amounts::new(&growth))

@@ -1,0 +1,76 @@
+//! Projects: accounts without users, whose resources the members share.
+
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use serde::{Deserialize, Serialize};
+
+use crate::id::{AccountId, UserId};
+use crate::identity::AccessState;
+use crate::notes::Notes;
+use crate::world::World;
+
+/// The part of a project that an ordinary [`Account`](crate::Account) lacks. The project's id, name, domain and state are
+/// those of the account that holds it. Requires version 3 of the cluster state format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Project {
+    /// The project's description.
+    pub display_text: String,
+    /// The members, in the order in which they joined. At least one is an administrator.
+    pub members: Vec<ProjectMember>,
+    /// The project's tags.
+    #[serde(default, skip_serializing_if = "Notes::is_empty")]
+    pub notes: Notes,
+}
+
+/// A member of a project: all users of an account, or one of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProjectMember {
+    /// The member's account, which is in the project's domain.
+    pub account: AccountId,
+    /// The user, or `None` if the whole account is a member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<UserId>,
+    /// The member's permissions.
+    pub role: ProjectRole,
+}
+
+/// The permissions of a project's member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProjectRole {
+    /// May use the project's resources.
+    Regular,
+    /// May also change the project and its members.
+    Admin,
+}
+
+impl Project {
+    /// Returns the role of a user of `account`, or `None` if neither the user nor the account is a member.
+    pub fn role_of(&self, account: AccountId, user: UserId) -> Option<ProjectRole> {
+        let covers = |it: &&ProjectMember| it.account == account && it.user.is_none_or(|only| only == user);
+        self.members.iter().find(covers).map(|member| member.role)
+    }
+
+    /// Iterates over the members that are administrators.
+    pub fn admins(&self) -> impl Iterator<Item = &ProjectMember> {
+        self.members.iter().filter(|member| member.role == ProjectRole::Admin)
+    }
+}
+
+impl World {
+    /// Looks up a project. Returns `None` for an ordinary account.
+    pub fn project(&self, id: AccountId) -> Option<&Project> {
+        self.accounts.get(&id)?.project.as_deref()
+    }
+
+    /// Returns whether an owner of resources is a project.
+    pub fn is_project(&self, id: AccountId) -> bool {
+        self.project(id).is_some()
+    }
+
+    /// Returns whether an owner of resources is a suspended project.
+    pub fn is_suspended(&self, id: AccountId) -> bool {
+        self.accounts.get(&id).is_some_and(|it| it.project.is_some() && it.standing != AccessState::Enabled)
+    }
+}
