@@ -162,6 +162,7 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
     // Create an account without VMs, for which `listZones` with `available=false` returns no zone.
     let newcomer = admin.create_account("newcomer");
     let balancer = create_networking(&admin, vm);
+    let project = admin.create_project("name=shop");
     let root = crate::networks::id(&admin.send("listVolumes")["volume"][0]);
     admin.send(&format!("createSnapshot volumeid={root}"));
     admin.send(&format!("createVMSnapshot virtualmachineid={vm}"));
@@ -179,6 +180,7 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
             "listTemplates" => (&admin, vec![("templatefilter", "all")]),
             "listNics" => (&admin, vec![("virtualmachineid", vm)]),
             "listLoadBalancerRuleInstances" => (&admin, vec![("id", &*balancer)]),
+            "listProjectAccounts" => (&admin, vec![("projectid", &*project)]),
             "listStorageProviders" => (&admin, vec![("type", "primary")]),
             "listZones" => (&newcomer, vec![]),
             _ => (&admin, vec![]),

@@ -1,4 +1,8 @@
-//! Tests of quotas, the read-only roles and the event log.
+//! Tests of quotas, the read-only roles, the event log and the isolation of projects.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -8,7 +12,7 @@ use crate::user::{User, text, until};
 
 impl User {
     /// Creates an account with further parameters, such as its role, and returns a client for its user.
-    fn create_account_with(&self, name: &str, more: &str) -> Self {
+    pub(crate) fn create_account_with(&self, name: &str, more: &str) -> Self {
         let person = format!("username={name} password=s3cret-{name} firstname=a lastname=b email=c");
         let account = self.send(&format!("createAccount {person} {more}"));
         let keys = self.send(&format!("registerUserKeys id={}", id(&account["account"]["user"][0])));
@@ -16,8 +20,13 @@ impl User {
         self.with_keys(key, secret)
     }
 
+    fn custom_disk_offering(&self) -> String {
+        let offerings = self.send("listDiskOfferings")["diskoffering"].as_array().unwrap().clone();
+        id(offerings.iter().find(|offering| offering["iscustomized"] == true).unwrap())
+    }
+
     /// Returns the command line of a deployment of a tiny VM.
-    fn deploy_line(&self) -> String {
+    pub(crate) fn deploy_line(&self) -> String {
         let ids = self.tiny_vm().map(|(name, id)| format!("{name}={id}"));
         format!("deployVirtualMachine {}", ids.join(" "))
     }
@@ -132,8 +141,7 @@ fn check_quotas(boss: &User, ada: &User, web: &str) -> String {
     let network = ada.create_network("name=app");
     let root = id(&ada.send(&format!("listVolumes virtualmachineid={vm}"))["volume"][0]);
     let large = id(&ada.send("listServiceOfferings name=large")["serviceoffering"][0]);
-    let custom = ada.send("listDiskOfferings")["diskoffering"].as_array().unwrap().clone();
-    let custom = id(custom.iter().find(|offering| offering["iscustomized"] == true).unwrap());
+    let custom = ada.custom_disk_offering();
     let zone = ada.zone();
     let image = format!("name=a format=RAW url=http://images.invalid/a zoneid={zone}");
     let offering =
@@ -292,4 +300,200 @@ fn quota_holds_under_concurrent_requests_to_several_api_servers() {
     until("each VM has one event", || {
         (admin.count("listEvents type=VM.CREATE listall=true") == 76).then_some(())
     });
+}
+
+#[test]
+fn only_members_reach_the_resources_of_a_project() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let [acme, rival] =
+        ["acme", "rival"].map(|name| id(&admin.send(&format!("createDomain name={name}"))["domain"]));
+    let [ada, bob, eve] =
+        ["ada", "bob", "eve"].map(|name| admin.create_account_with(name, &format!("domainid={acme}")));
+    let [boss, stranger] = [("boss", &acme), ("stranger", &rival)]
+        .map(|(name, domain)| admin.create_account_with(name, &format!("accounttype=2 domainid={domain}")));
+    let auditor = admin.create_account_with(
+        "auditor",
+        &format!("roleid=00000000-0000-4000-8000-000000000020 domainid={acme}"),
+    );
+    let project = boss.create_project(&format!("name=shop account=ada domainid={acme}"));
+    ada.send(&format!("addAccountToProject projectid={project} account=bob"));
+    ada.send(&format!("addAccountToProject projectid={project} account=auditor roletype=Admin"));
+    let vm = id(&bob.deploy(&[("projectid", &project), ("name", "web")]));
+    let own = id(&bob.deploy(&[("name", "web")]));
+
+    for (filter, counts) in [
+        ("", [1, 0, 0, 0, 0, 0]),
+        ("listall=true", [1, 0, 1, 1, 0, 0]),
+        (&format!("domainid={acme}"), [1, 0, 1, 1, 0, 0]),
+        ("projectid=-1", [1, 1, 1, 1, 0, 0]),
+        ("projectid=-1 listall=true", [2, 1, 2, 2, 0, 0]),
+        (&format!("id={vm}"), [1, 1, 1, 1, 0, 0]),
+    ] {
+        for list in ["listVirtualMachines", "listVirtualMachinesMetrics"] {
+            let users = [&bob, &auditor, &boss, &admin, &eve, &stranger];
+            assert_eq!(users.map(|user| user.count(&format!("{list} {filter}"))), counts, "{list} {filter}");
+        }
+    }
+    for outsider in [&eve, &stranger] {
+        check_has_no_access(outsider, &project, &vm);
+    }
+    ada.refused(&format!("stopVirtualMachine id={own}"), 531, "another account");
+    for line in [format!("stopVirtualMachine id={vm}"), format!("suspendProject id={project}")] {
+        auditor.refused(&line, 432, "not available");
+    }
+    for (query, total) in [("", 2), (&*project, 1), ("none", 1)] {
+        for list in ["machines", "jobs"] {
+            let (_, body) = crate::http_limits::get(&bob, &format!("/client/v1/{list}?project={query}"));
+            assert_eq!(serde_json::from_str::<Value>(&body).unwrap()["total"], total, "{list} {query}");
+        }
+    }
+    let event = id(&bob.send(&format!("listEvents projectid={project} type=VM.CREATE"))["event"][0]);
+    bob.refused(&format!("archiveEvents ids={event}"), 431, "does not exist");
+    let by_root = admin.call("rebootVirtualMachine", &[("id", &vm)]).unwrap();
+    bob.refused(&format!("queryAsyncJobResult jobid={}", text(&by_root["jobid"])), 531, "another account");
+
+    check_project_is_no_account(&admin, &project, &acme);
+    check_resources_stay_apart(&bob, &project, &acme, [&vm, &own]);
+    check_removed_member(&ada, &bob, &project, &vm);
+}
+
+fn check_has_no_access(user: &User, project: &str, vm: &str) {
+    for line in [
+        format!("listVirtualMachines projectid={project}"),
+        format!("listEvents projectid={project}"),
+        format!("listResourceLimits projectid={project}"),
+        format!("listProjectAccounts projectid={project}"),
+        format!("createSSHKeyPair name=a projectid={project}"),
+        format!("createTags resourceids={project} resourcetype=Project tags[0].a=b"),
+        format!("deleteProject id={project}"),
+        format!("stopVirtualMachine id={vm}"),
+        format!("getVirtualMachineUserData virtualmachineid={vm}"),
+        format!("createConsoleEndpoint virtualmachineid={vm} type=log"),
+    ] {
+        user.refused(&line, 531, "not a member");
+    }
+    assert_eq!(user.count(&format!("listProjects id={project}")), 0);
+    for list in ["listVirtualMachines", "listVolumes", "listEvents", "listAsyncJobs", "listTags"] {
+        assert!(
+            !user.send(&format!("{list} projectid=-1 listall=true")).to_string().contains(project),
+            "{list}"
+        );
+    }
+    assert_eq!(crate::http_limits::get(user, &format!("/client/v1/machine?id={vm}")).0, 404);
+}
+
+fn check_project_is_no_account(admin: &User, project: &str, domain: &str) {
+    for filter in [format!("id={project}"), format!("projectid={project}"), "name=shop listall=true".into()] {
+        assert_eq!(admin.count(&format!("listAccounts {filter}")), 0, "{filter}");
+    }
+    let user = format!("username=mole password=s3cret firstname=a lastname=b email=c domainid={domain}");
+    for name in ["shop", "PrjAcct-shop"] {
+        admin.refused(&format!("createUser account={name} {user}"), 431, "there is no account");
+    }
+    for line in [
+        format!("deleteAccount id={project}"),
+        format!("lockAccount id={project}"),
+        format!("createProject name=inner accountid={project}"),
+        format!("updateConfiguration name=vm.restart.limit value=1 accountid={project}"),
+    ] {
+        admin.refused(&line, 431, "does not exist");
+    }
+    // An account with the project's name is another owner.
+    let namesake = admin.create_account_with("shop", &format!("domainid={domain}"));
+    assert_eq!(namesake.count("listVirtualMachines projectid=-1 listall=true"), 0);
+}
+
+/// Leaves both VMs stopped.
+fn check_resources_stay_apart(member: &User, project: &str, domain: &str, [vm, own]: [&str; 2]) {
+    let (inside, deploy) = (format!("projectid={project}"), member.deploy_line());
+    let (without_template, custom) =
+        (deploy.split_once(" templateid=").unwrap().0, member.custom_disk_offering());
+    let account = format!("account=bob domainid={domain}");
+    for (vm, owner, other_vm, other) in [(vm, &inside, own, &account), (own, &account, vm, &inside)] {
+        member.send(&format!("stopVirtualMachine id={vm}"));
+        let root = id(&member.send(&format!("listVolumes virtualmachineid={vm} {owner}"))["volume"][0]);
+        let template =
+            id(&member.send(&format!("createTemplate name=copy volumeid={root} {owner}"))["template"]);
+        let volume =
+            id(&member.send(&format!("createVolume diskofferingid={custom} size=1 {owner}"))["volume"]);
+        let network = member.create_network(&format!("name=app {owner}"));
+        let group = id(&member.send(&format!("createSecurityGroup name=web {owner}"))["securitygroup"]);
+        member.send(&format!("createSSHKeyPair name=laptop {owner}"));
+        for (line, code, reason) in [
+            (format!("{without_template} templateid={template} {other}"), 531, "cannot be combined"),
+            (
+                format!("restoreVirtualMachine virtualmachineid={other_vm} templateid={template}"),
+                531,
+                "cannot be combined",
+            ),
+            (
+                format!("resetSSHKeyForVirtualMachine id={other_vm} keypair=laptop {owner}"),
+                531,
+                "cannot be combined",
+            ),
+            (format!("{deploy} networkids={network} {other}"), 531, "another account"),
+            (format!("associateIpAddress networkid={network} {other}"), 531, "another account"),
+            (format!("{deploy} securitygroupids={group} {other}"), 431, "does not exist"),
+            (format!("attachVolume id={volume} virtualmachineid={other_vm}"), 531, "same account"),
+            (
+                format!("createVolume diskofferingid={custom} size=1 virtualmachineid={vm} {other}"),
+                531,
+                "same account",
+            ),
+            (format!("createTemplate name=leak volumeid={root} {other}"), 531, "same account"),
+        ] {
+            member.refused(&line, code, reason);
+        }
+    }
+    let peer = "usersecuritygrouplist[0].group=web usersecuritygrouplist[0].account=bob";
+    let rule = format!("authorizeSecurityGroupIngress securitygroupname=web {inside} protocol=all {peer}");
+    member.refused(&rule, 531, "cannot be combined");
+    member.refused(&format!("{deploy} {inside} {account}"), 431, "mutually exclusive");
+}
+
+/// Sends a GET request, and returns the connection.
+fn get(url: &str, headers: &str) -> TcpStream {
+    let (host, path) = url.split_once("://").unwrap().1.split_once('/').unwrap();
+    let mut stream = TcpStream::connect(host).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    write!(stream, "GET /{path} HTTP/1.1\r\nHost: {host}\r\n{headers}\r\n").unwrap();
+    stream
+}
+
+#[track_caller]
+fn read_until(stream: &TcpStream, expected: &str) {
+    let mut received = Vec::new();
+    while !received.ends_with(expected.as_bytes()) {
+        let count = stream.take(1).read_to_end(&mut received).unwrap_or(0);
+        assert_eq!(count, 1, "{expected:?} is not in {:?}", String::from_utf8_lossy(&received));
+    }
+}
+
+fn check_removed_member(owner: &User, member: &User, project: &str, vm: &str) {
+    let custom = member.custom_disk_offering();
+    let create = format!("createVolume diskofferingid={custom} size=1 virtualmachineid={vm}");
+    let volume = id(&member.send(&create)["volume"]);
+    let download =
+        member.send(&format!("extractVolume id={volume} zoneid={} mode=HTTP_DOWNLOAD", member.zone()));
+    let download = || get(text(&download["volume"]["url"]), "Connection: close\r\n");
+    read_until(&download(), "HTTP/1.1 200");
+    member.send(&format!("updateVMAffinityGroup id={vm} affinitygroupids="));
+    member.send(&format!("startVirtualMachine id={vm}"));
+    let ticket = member.send(&format!("createConsoleEndpoint virtualmachineid={vm} type=serial"));
+    let upgrade = "Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: a2V5\r\n";
+    let console = get(text(&ticket["consoleendpoint"]["url"]), upgrade);
+    read_until(&console, "simulated");
+    let jobs = member.send("listAsyncJobs listall=true")["asyncjobs"].as_array().unwrap().clone();
+    let jobs: Vec<_> = jobs.iter().filter(|job| job.to_string().contains(project)).collect();
+    assert!(jobs.len() >= 7, "{jobs:?}");
+
+    owner.send(&format!("deleteAccountFromProject projectid={project} account=bob"));
+    read_until(&console, "no longer have access");
+    read_until(&download(), "HTTP/1.1 404");
+    for job in jobs {
+        member.refused(&format!("queryAsyncJobResult jobid={}", text(&job["jobid"])), 531, "not a member");
+    }
+    check_has_no_access(member, project, vm);
 }

@@ -13,6 +13,7 @@ use zabra_testkit::free_ports;
 
 use crate::cloud::Cloud;
 use crate::encryption::{answers_plaintext, connect};
+use crate::user::User;
 
 const KEY: &str = "the key of this test";
 
@@ -389,6 +390,40 @@ fn hosts_running_the_old_version_ignore_volume_jobs() {
     let [vm_job_path, _] = Job::possible_znodes(zone, JobId::from_bytes([8; 16]));
     create(vm_job_path);
     site.until("the old host logs the unreadable record", || site.log(Old).contains(UNREADABLE));
+}
+
+#[test]
+#[ignore = "needs the binary of an earlier release"]
+fn rolling_upgrade_keeps_old_hosts_from_changing_a_project_or_giving_access_to_it() {
+    let site = TestCloud::new(1);
+    let (old, new) = (site.start(Old, "0", "agent,api,controller"), site.start(New, "new", "api"));
+    if site.read(path::CLOUD)["layout"] == 2 {
+        return assert!(new.line_err("api createProject name=shop").contains("format version 2"));
+    }
+    let (admin, old_admin) = (User::admin(&new), User::admin(&old));
+    let ada = admin.create_account("ada");
+    let account = &ada.send("listAccounts")["account"][0];
+    let (account, domain) = (text(&account["id"]), text(&account["domainid"]));
+    let project = admin.create_project(&format!("name=shop accountid={account}"));
+    admin.send(&format!("updateResourceLimit projectid={project} resourcetype=0 max=1"));
+    let vm = ada.deploy(&[("projectid", &project)]);
+    let vm = text(&vm["id"]);
+    site.until("the old host has the VM", || old_admin.count(&format!("listVirtualMachines id={vm}")) == 1);
+
+    let user = format!("username=mole password=s3cret firstname=a lastname=b email=c domainid={domain}");
+    old_admin.refused(&format!("createUser account=shop {user}"), 431, "no account");
+    old_admin.refused(&format!("deleteAccount id={project}"), 431, "does not exist");
+    old_admin.refused(&format!("deleteAccount id={account}"), 530, "conflicted");
+    let old_ada = old_admin.with_keys(ada.key.clone(), ada.secret.clone());
+    old_ada.refused(&format!("stopVirtualMachine id={vm}"), 531, "another account");
+    assert_eq!(old_ada.count("listAsyncJobs listall=true"), 0);
+
+    ada.refused(&format!("{} projectid={project}", ada.deploy_line()), 535, "quota of VMs");
+    ada.send(&format!("suspendProject id={project}"));
+    site.until("the VM has stopped", || {
+        ada.count(&format!("listVirtualMachines id={vm} state=Stopped")) == 1
+    });
+    assert!(!site.log(Old).contains("/quotas/"), "{}", site.log(Old));
 }
 
 #[test]
