@@ -14,6 +14,7 @@ This page is generated from the declarations of the commands. [CloudStack API](.
 
 Each entry names the lowest role that may call the command, its event, and the type of its response in the crate `corral-responses`.
 Required parameters are **bold**. Omitting a parameter marked with † widens the change, so an empty value is refused.
+The mark ‡ means the same, except that an empty value can count as omitted.
 
 | Term | Meaning |
 |---|---|
@@ -62,7 +63,12 @@ fn parameters(command: &Command) -> String {
     }
     let own = own.into_iter().map(|parameter| {
         let bold = if parameter.is_required { "**" } else { "" };
-        format!("{bold}`{}`{bold}{}", parameter.name, if parameter.is_narrowing { "†" } else { "" })
+        let mark = match (parameter.is_narrowing && !command.is_reading, parameter.may_be_empty) {
+            (false, _) => "",
+            (true, false) => "†",
+            (true, true) => "‡",
+        };
+        format!("{bold}`{}`{bold}{mark}", parameter.name)
     });
     own.chain(groups).collect::<Vec<_>>().join(", ")
 }

@@ -93,7 +93,7 @@ fn reject_unknown(command: &Command, parameters: &Parameters) -> Result<(), ApiE
 
 fn check_value(parameter: &Parameter, parameters: &Parameters) -> Result<(), ApiError> {
     let name = parameter.name;
-    if parameter.is_narrowing {
+    if parameter.is_narrowing && !parameter.may_be_empty {
         parameters.reject_empty(&[name])?;
     }
     let is_flag = |text: &str| ["true", "false"].iter().any(|word| word.eq_ignore_ascii_case(text.trim()));

@@ -53,6 +53,8 @@ pub(crate) struct Parameter {
     pub(crate) is_required: bool,
     /// Whether a request without the parameter changes more resources, or leaves them more exposed.
     pub(crate) is_narrowing: bool,
+    /// Whether an empty value counts as omitted although the parameter narrows.
+    pub(crate) may_be_empty: bool,
     description: Option<&'static str>,
     rows: Rows,
 }
@@ -81,6 +83,12 @@ impl Parameter {
     pub(crate) const fn narrows(mut self) -> Self {
         self.is_narrowing = true;
         self
+    }
+
+    /// Like [`narrows`](Self::narrows), for a parameter that real clients send empty to select the wider change.
+    pub(crate) const fn narrows_unless_empty(mut self) -> Self {
+        self.may_be_empty = true;
+        self.narrows()
     }
 
     /// Describes the parameter, instead of the line for its name in `descriptions.txt`. A description that ends with
@@ -126,7 +134,15 @@ impl Parameter {
 }
 
 pub(crate) const fn parameter(name: &'static str, kind: Kind) -> Parameter {
-    Parameter { name, kind, is_required: false, is_narrowing: false, description: None, rows: Rows::Vary }
+    Parameter {
+        name,
+        kind,
+        is_required: false,
+        is_narrowing: false,
+        may_be_empty: false,
+        description: None,
+        rows: Rows::Vary,
+    }
 }
 
 pub(crate) const fn text(name: &'static str) -> Parameter {
@@ -178,7 +194,8 @@ pub(crate) const OWNERS: &[Parameter] = &[
 pub(crate) const COUNT_ONLY: Parameter = flag("retrieveonlyresourcecount");
 
 /// The parameters that select the owner of a new resource.
-pub(crate) const OWNER: &[Parameter] = &[text("account"), id("domainid"), id("projectid")];
+pub(crate) const OWNER: &[Parameter] =
+    &[text("account").narrows(), id("domainid").narrows(), id("projectid").narrows()];
 
 /// Like [`OWNER`], for the commands to which CloudStack gives no `projectid`. Another resource decides their owner.
 pub(crate) const ACCOUNT: &[Parameter] = &[text("account"), id("domainid")];

@@ -54,9 +54,9 @@ pub(super) const COMMANDS: &[Command] = &[
             text("email").required(),
             text("timezone"),
             text("account"),
-            number("accounttype"),
-            id("roleid").about("The ID of a role (see listRoles)"),
-            id("domainid"),
+            number("accounttype").narrows(),
+            id("roleid").narrows().about("The ID of a role (see listRoles)"),
+            id("domainid").narrows(),
         ])
         .only_for(Role::DomainAdmin)
         .restricts(&[Unsupported(&["accountdetails", "accountid", "networkdomain", "userid"])])

@@ -27,7 +27,8 @@ const MANUAL_MAX: usize = 200;
 const DESCRIPTION_MAX: usize = 999;
 
 const FILTERS: &[Parameter] = &[id("id"), text("name"), text("type")];
-const SELECTION: &[Parameter] = &[list("ids"), text("type"), date("startdate"), date("enddate")];
+const SELECTION: &[Parameter] =
+    &[list("ids").narrows(), text("type").narrows(), date("startdate").narrows(), date("enddate").narrows()];
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listAlerts", "Lists the current alerts", |request| {
@@ -99,7 +100,6 @@ fn alerts(request: &Request<'_>, is_listed: fn(&Alert) -> bool) -> Result<Answer
 /// Returns the alerts that the parameters of `archiveAlerts` or `deleteAlerts` select.
 fn selected<'a>(request: &Request<'a>) -> Result<Vec<(AlertId, &'a Versioned<Alert>)>, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
-    parameters.reject_empty(&["ids", "type", "startdate", "enddate"])?;
     let (ids, wanted) = (parameters.ids::<AlertId>("ids", CHANGED_MAX)?, parameters.text("type")?);
     let (has_start, has_end) = (parameters.is_set("startdate"), parameters.is_set("enddate"));
     if has_start && !has_end {

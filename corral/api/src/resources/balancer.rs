@@ -72,8 +72,8 @@ pub(super) const COMMANDS: &[Command] = &[
             id("publicipid"),
             text("description"),
             text("protocol"),
-            list("cidrlist"),
-            flag("openfirewall"),
+            list("cidrlist").narrows_unless_empty(),
+            flag("openfirewall").narrows(),
             id("networkid"),
             id("zoneid"),
         ])

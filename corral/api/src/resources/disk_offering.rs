@@ -12,7 +12,8 @@ use uuid::Uuid;
 use super::recorded;
 use crate::change::Change;
 use crate::command::{
-    Command, Fixed, NO_THROTTLING, OWNERS, PAGE, Parameter, Unsupported, flag, id, list, long, number, text,
+    Command, Fixed, Ignored, NO_THROTTLING, OWNERS, PAGE, Parameter, Unsupported, flag, id, list, long,
+    number, text,
 };
 use crate::context::request::Request;
 use crate::context::volumes::size_mib;
@@ -57,6 +58,8 @@ pub(super) const COMMANDS: &[Command] = &[
             Fixed(&["customizediops", "encrypt"], "false"),
             Fixed(&["maxiops", "miniops"], "0"),
             Fixed(&["displayoffering"], "true"),
+            // CloudStack's web UI sends `isMirrored=false`.
+            Ignored(&["ismirrored"]),
         ])
         .event("DISK.OFFERING.CREATE", "DiskOffering")
         .returns::<responses::DiskOffering>(),

@@ -24,7 +24,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::change("createDomain", "Creates a domain", create)
         .takes(&[
             text("name").required(),
-            id("parentdomainid").about("The ID of the parent domain (see listDomains)"),
+            id("parentdomainid").narrows().about("The ID of the parent domain (see listDomains)"),
         ])
         .only_for(Role::DomainAdmin)
         .restricts(&[Unsupported(&["domainid", "networkdomain"])])

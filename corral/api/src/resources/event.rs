@@ -61,7 +61,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .returns::<responses::Success>(),
 ];
 
-const SELECTION: &[Parameter] = &[list("ids"), text("type"), date("startdate"), date("enddate")];
+const SELECTION: &[Parameter] =
+    &[list("ids").narrows(), text("type").narrows(), date("startdate").narrows(), date("enddate").narrows()];
 
 /// The maximum number of events that one command archives or deletes. It keeps the transaction small.
 const SELECTED_MAX: usize = 500;
@@ -230,7 +231,6 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 /// Rewrites the selected events. A derived event gets an entry, which then takes its place.
 fn edit(request: &Request<'_>, change: fn(&LogEntry) -> LogEntry) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
-    parameters.reject_empty(&["ids", "type", "startdate", "enddate"])?;
     if parameters.is_set("startdate") && !parameters.is_set("enddate") {
         return Err(ApiError::parameter("startdate requires enddate"));
     }

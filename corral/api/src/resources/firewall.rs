@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::rule::{ACTIVE, Address, Found, check_rule_count, new_rule, public_ip};
 use crate::change::Change;
 use crate::change::operation::Operation;
-use crate::command::{Command, Fixed, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
+use crate::command::{Command, Fixed, Ignored, OWNERS, PAGE, Parameter, flag, id, list, map, number, text};
 use crate::context::networks::{NetworkView, has_overlay};
 use crate::context::request::Request;
 use crate::derived_id::derived_id;
@@ -26,8 +26,8 @@ const MATCH: &[Parameter] = &[
     list("cidrlist").narrows(),
     number("startport").narrows(),
     number("endport").narrows(),
-    number("icmptype"),
-    number("icmpcode"),
+    number("icmptype").narrows(),
+    number("icmpcode").narrows(),
 ];
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -40,7 +40,12 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[MATCH])
         .serialized()
         .asynchronous()
-        .restricts(&[Fixed(&["fordisplay"], "true"), Fixed(&["type"], "User")])
+        .restricts(&[
+            Fixed(&["fordisplay"], "true"),
+            Fixed(&["type"], "User"),
+            // Marvin and CloudStack's web UI send a network, which the address determines.
+            Ignored(&["networkid"]),
+        ])
         .event("FIREWALL.OPEN", "FirewallRule")
         .returns::<responses::FirewallRule>(),
     Command::change("deleteFirewallRule", "Deletes a firewall rule", delete_ingress)
@@ -62,7 +67,7 @@ pub(super) const COMMANDS: &[Command] = &[
     .takes(&[
         id("networkid").required(),
         text("protocol").required(),
-        list("destcidrlist").about("Destination address ranges in CIDR notation"),
+        list("destcidrlist").narrows().about("Destination address ranges in CIDR notation"),
     ])
     .shares(&[MATCH])
     .serialized()

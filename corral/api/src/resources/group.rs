@@ -5,7 +5,7 @@ use corral_responses as responses;
 use uuid::Uuid;
 
 use crate::change::Change;
-use crate::command::{Command, OWNER, OWNERS, PAGE, id, text};
+use crate::command::{Command, Ignored, OWNER, OWNERS, PAGE, id, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
@@ -31,6 +31,8 @@ pub(super) const COMMANDS: &[Command] = &[
         ])
         .shares(&[OWNER])
         .asynchronous()
+        // Marvin always sends a display text.
+        .restricts(&[Ignored(&["displaytext"])])
         .event("AG.CREATE", "AffinityGroup")
         .returns::<responses::AffinityGroup>(),
     Command::change(

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use super::rule::{ACTIVE, Address, Found, new_rule, public_ip};
 use crate::change::Change;
 use crate::change::operation::Operation;
-use crate::command::{Command, Fixed, OWNERS, PAGE, Unsupported, flag, id, map, number, text};
+use crate::command::{Command, Fixed, Ignored, OWNERS, PAGE, Unsupported, flag, id, map, number, text};
 use crate::context::networks::{address_in, has_overlay};
 use crate::context::request::Request;
 use crate::describe;
@@ -46,11 +46,16 @@ pub(super) const COMMANDS: &[Command] = &[
             number("privateendport"),
             text("vmguestip"),
             id("networkid"),
-            flag("openfirewall"),
+            flag("openfirewall").narrows(),
         ])
         .serialized()
         .asynchronous()
-        .restricts(&[Fixed(&["fordisplay"], "true"), Fixed(&["cidrlist"], "0.0.0.0/0")])
+        .restricts(&[
+            Fixed(&["fordisplay"], "true"),
+            Fixed(&["cidrlist"], "0.0.0.0/0"),
+            // Ansible sends the owner, which the address determines.
+            Ignored(&["account", "domainid"]),
+        ])
         .event("NET.RULEADD", "FirewallRule")
         .returns::<responses::PortForwardingRule>(),
     Command::change(

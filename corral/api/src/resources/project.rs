@@ -47,9 +47,9 @@ pub(super) const COMMANDS: &[Command] = &[
         .takes(&[
             text("name").required(),
             text("displaytext"),
-            text("account").about("The account that administers the project; needs domainid (see listAccounts)"),
-            id("domainid"),
-            id("accountid").about("The ID of the account that administers the project (see listAccounts)"),
+            text("account").narrows().about("The account that administers the project; needs domainid (see listAccounts)"),
+            id("domainid").narrows(),
+            id("accountid").narrows().about("The ID of the account that administers the project (see listAccounts)"),
             id("userid")
                 .about("The ID of the user who administers the project, instead of a whole account (see listUsers)")
                 .narrows(),

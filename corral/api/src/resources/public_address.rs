@@ -15,7 +15,9 @@ use super::rule::{Address, public_ports};
 use super::tag::TagFilter;
 use crate::change::Change;
 use crate::change::operation::Operation;
-use crate::command::{COUNT_ONLY, Command, Fixed, OWNER, OWNERS, PAGE, Unsupported, flag, id, map, text};
+use crate::command::{
+    COUNT_ONLY, Command, Fixed, Ignored, OWNER, OWNERS, PAGE, Unsupported, flag, id, map, text,
+};
 use crate::context::networks::{NetworkView, address_in, has_overlay, is_held};
 use crate::context::request::Request;
 use crate::derived_id::derived_id;
@@ -66,7 +68,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[OWNERS, PAGE])
         .returns::<responses::PublicAddress>(),
     Command::change("associateIpAddress", "Acquires a public address for a network", associate)
-        .takes(&[id("networkid"), id("zoneid"), text("ipaddress")])
+        .takes(&[id("networkid").narrows(), id("zoneid"), text("ipaddress")])
         .shares(&[OWNER])
         .serialized()
         .asynchronous()
@@ -74,6 +76,8 @@ pub(super) const COMMANDS: &[Command] = &[
             Unsupported(&["regionid", "vpcid"]),
             Fixed(&["isportable"], "false"),
             Fixed(&["fordisplay"], "true"),
+            // Libcloud sends `vpc_id=None`.
+            Ignored(&["vpc_id"]),
         ])
         .event("NET.IPASSIGN", "IpAddress")
         .returns::<responses::PublicAddress>(),

@@ -34,8 +34,8 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::change("updateResourceLimit", "Sets a quota of an account, a project or a domain", update)
         .takes(&[
             RESOURCE_TYPE.required(),
-            long("max").about("The limit, or -1 for none; memory is in MiB and storage in GiB"),
-            flag("corralreset").about("Whether to restore the default limit"),
+            long("max").narrows().about("The limit, or -1 for none; memory is in MiB and storage in GiB"),
+            flag("corralreset").narrows().about("Whether to restore the default limit"),
         ])
         .shares(&[OWNER])
         .only_for(Role::DomainAdmin)
@@ -120,7 +120,6 @@ fn count(request: &Request<'_>) -> Result<Answer, ApiError> {
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
     world.require_format_3("quotas").map_err(ApiError::parameter)?;
-    parameters.reject_empty(&["account", "domainid", "max", "projectid"])?;
     let kind = chosen_types(request)?[0];
     let holder = holder(request)?
         .ok_or_else(|| ApiError::parameter("pass projectid, domainid, or account and domainid"))?;

@@ -34,11 +34,11 @@ const VM_GROUPS_MAX: usize = 8;
 const RULE: &[Parameter] = &[
     id("securitygroupid"),
     text("securitygroupname"),
-    text("protocol"),
-    number("startport"),
-    number("endport"),
-    number("icmptype"),
-    number("icmpcode"),
+    text("protocol").narrows(),
+    number("startport").narrows(),
+    number("endport").narrows(),
+    number("icmptype").narrows(),
+    number("icmpcode").narrows(),
     list("cidrlist"),
     map("usersecuritygrouplist")
         .about("Security groups, as usersecuritygrouplist[0].group and usersecuritygrouplist[0].account"),

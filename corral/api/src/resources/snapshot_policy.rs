@@ -11,7 +11,7 @@ use super::snapshot::interval_name;
 use super::tag::initial_notes;
 use super::volume;
 use crate::change::Change;
-use crate::command::{Command, Fixed, OWNERS, PAGE, Unsupported, flag, id, list, map, number, text};
+use crate::command::{Command, Fixed, Ignored, OWNERS, PAGE, Unsupported, flag, id, list, map, number, text};
 use crate::context::request::Request;
 use crate::context::volumes::VolumeView;
 use crate::derived_id::derived_id;
@@ -44,6 +44,8 @@ pub(super) const COMMANDS: &[Command] = &[
         Unsupported(&["storageids"]),
         Fixed(&["usestoragereplication"], "false"),
         Fixed(&["fordisplay"], "true"),
+        // Ansible sends the ID of the policy that the new one replaces.
+        Ignored(&["id"]),
     ])
     .event("SNAPSHOTPOLICY.CREATE", "SnapshotPolicy")
     .returns::<responses::SnapshotPolicy>(),

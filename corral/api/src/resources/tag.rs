@@ -46,7 +46,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .event("CREATE_TAGS", "")
         .returns::<responses::Success>(),
     Command::change("deleteTags", "Removes tags", delete)
-        .takes(&[list("resourceids").required(), text("resourcetype").required(), map("tags")])
+        .takes(&[list("resourceids").required(), text("resourcetype").required(), map("tags").narrows()])
         .asynchronous()
         .event("DELETE_TAGS", "")
         .returns::<responses::Success>(),

@@ -62,7 +62,7 @@ pub(super) const COMMANDS: &[Command] = &[
             text("url").required(),
             text("format").required(),
             text("hypervisor").required(),
-            text("checksum"),
+            text("checksum").narrows(),
             text("displaytext"),
             flag("ispublic"),
             flag("isfeatured"),
@@ -103,6 +103,8 @@ pub(super) const COMMANDS: &[Command] = &[
         Unsupported(&["url", "virtualmachineid"]),
         Fixed(&["arch"], "x86_64"),
         Fixed(&["isdynamicallyscalable", "passwordenabled"], "false"),
+        // Ansible and Marvin send this parameter of `registerTemplate`.
+        Ignored(&["isextractable"]),
     ])
     .event("TEMPLATE.CREATE", "Template")
     .returns::<responses::Template>(),

@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[Command] = &[
             text("lastname").required(),
             text("email").required(),
             text("timezone"),
-            id("domainid"),
+            id("domainid").narrows(),
         ])
         .only_for(Role::DomainAdmin)
         .restricts(&[Unsupported(&["userid"])])

@@ -5,7 +5,7 @@ use corral_responses as responses;
 
 use super::topology::{allocation_state, is_disabled};
 use crate::change::Change;
-use crate::command::{Command, Fixed, PAGE, Parameter, Unsupported, flag, id, list, map, text};
+use crate::command::{Command, Fixed, Ignored, PAGE, Parameter, Unsupported, flag, id, list, map, text};
 use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
@@ -30,6 +30,27 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::change("createZone", "Always fails, because a Corral cloud has exactly one zone", create)
         .takes(&[text("name")])
         .only_for(Role::Admin)
+        // The handler explains why no zone can be created, whatever the request says.
+        .restricts(&[Ignored(&[
+            "allocationstate",
+            "dhcpprovider",
+            "dns1",
+            "dns2",
+            "domain",
+            "domainid",
+            "guestcidraddress",
+            "internaldns1",
+            "internaldns2",
+            "ip6dns1",
+            "ip6dns2",
+            "ipv6dns1",
+            "ipv6dns2",
+            "isedge",
+            "localstorageenabled",
+            "networktype",
+            "securitygroupenabled",
+            "storageaccessgroups",
+        ])])
         .event("ZONE.CREATE", "Zone")
         .returns::<responses::Zone>(),
     Command::change("updateZone", "Renames, enables or disables the zone", update)
@@ -48,6 +69,8 @@ pub(super) const COMMANDS: &[Command] = &[
             ]),
             Fixed(&["ispublic"], "true"),
             Fixed(&["sortkey"], "0"),
+            // Ansible always sends the network type, which CloudStack ignores here too.
+            Ignored(&["networktype"]),
         ])
         .event("ZONE.EDIT", "Zone")
         .returns::<responses::Zone>(),

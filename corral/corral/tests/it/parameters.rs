@@ -60,6 +60,17 @@ const WITHOUT_EFFECT: &[&str] = &[
     "updateNetwork.forced",
 ];
 
+/// The parameters that Corral adds to CloudStack's commands.
+const EXTENSIONS: &[(&str, &str)] = &[
+    ("createConsoleEndpoint", "forced"),
+    ("createConsoleEndpoint", "type"),
+    ("listConfigurations", "hostid"),
+    ("lockAccount", "id"),
+    ("resetConfiguration", "hostid"),
+    ("updateConfiguration", "hostid"),
+    ("updateResourceLimit", "corralreset"),
+];
+
 /// Returns the names and types of the parameters that CloudStack defines for each API command.
 fn reference() -> BTreeMap<&'static str, BTreeMap<&'static str, &'static str>> {
     let lines = include_str!("cloudstack-parameters.txt").lines().filter(|line| !line.starts_with('#'));
@@ -113,8 +124,7 @@ fn list_apis_parameter_names_and_types_match_cloudstack() {
     for (command, parameters) in reference() {
         for parameter in declared(&admin, command) {
             let (name, kind) = (text(&parameter["name"]), text(&parameter["type"]));
-            // CloudStack has no settings for single hosts.
-            let is_extension = name == "hostid" && command.contains("Configuration");
+            let is_extension = EXTENSIONS.contains(&(command, name));
             if parameters.get(name) != Some(&kind) && !is_extension {
                 wrong.push(format!("{command} {name}: {kind} instead of {:?}", parameters.get(name)));
             }
@@ -219,7 +229,9 @@ fn every_cloudstack_setting_is_supported_or_rejected() {
                 || WITHOUT_EFFECT.iter().any(|known| *known == name || *known == format!("{command}.{name}"));
             let is_refused = |probe: &Vec<(String, &str)>| {
                 let refusal = admin.call(command, &with(&base, probe)).err();
-                refusal.is_some_and(|(_, text)| text.starts_with(&format!("Corral does not support {name}")))
+                let reasons =
+                    [&format!("Corral does not support {name}"), "a Corral cloud has exactly one zone"];
+                refusal.is_some_and(|(_, text)| reasons.iter().any(|reason| text.starts_with(reason)))
             };
             if !is_known && !probes(name, kind).iter().any(is_refused) {
                 ignored.push(format!("{command} {name}"));

@@ -79,7 +79,7 @@ fn scopes_inherit_and_reset(cloud: &Cloud, admin: &User, host: &str) {
         (format!("updateConfiguration {factor} value=2 hostid="), "hostid is empty"),
         ("updateConfiguration name=vm.restart.limit value=2 accountid=".into(), "accountid is empty"),
         (format!("resetConfiguration {factor} clusterid="), "clusterid is empty"),
-        ("updateConfiguration name=vm.restart.limit value=2 account=ada".into(), "pass accountid"),
+        ("updateConfiguration name=vm.restart.limit value=2 account=ada".into(), "did you mean accountid"),
         (format!("resetConfiguration {factor} host={host}"), "pass hostid"),
         ("archiveAlerts ids= enddate=2100-01-01".into(), "ids is empty"),
         ("resetConfiguration name=storage.volumes".into(), "cannot be reset"),

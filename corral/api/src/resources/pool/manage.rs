@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             text("name").required(),
             text("url").required(),
             id("zoneid").required(),
-            long("capacitybytes"),
+            long("capacitybytes").narrows(),
             text("tags"),
         ])
         .only_for(Role::Admin)

@@ -33,9 +33,6 @@ const UPLINK: &str = NETWORK_UPLINK.definition.name;
 const VOLUMES: &str = STORAGE_VOLUMES.definition.name;
 const FORMAT: &str = CLOUD_FORMAT_VERSION.definition.name;
 
-/// The parameters without which a change applies to the whole cloud.
-const NARROW_SCOPES: &[&str] = &["clusterid", "hostid", "storageid", "domainid", "accountid"];
-
 pub(super) fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     // An empty value clears a setting, but a missing one is a mistake.
     if !request.parameters.has("value") {
@@ -43,8 +40,9 @@ pub(super) fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let (setting, scope) = target(request)?;
     // The first release had these settings, and accepted CloudStack's scope parameters if they were empty.
-    let is_released = [CPU_FACTOR, MEMORY_FACTOR, BALANCE, STRATEGY].contains(&setting.name);
-    request.parameters.reject_empty(if is_released { &["hostid"] } else { NARROW_SCOPES })?;
+    if ![CPU_FACTOR, MEMORY_FACTOR, BALANCE, STRATEGY].contains(&setting.name) {
+        request.parameters.reject_empty(&["clusterid", "storageid", "domainid", "accountid"])?;
+    }
     let text = request.parameters.long_text("value", TEXT_MAX)?.unwrap_or_default();
     if text.ends_with(['\r', '\n']) {
         return Err(ApiError::parameter(format_args!(
@@ -63,7 +61,6 @@ pub(super) fn update(request: &Request<'_>) -> Result<Change, ApiError> {
 
 pub(super) fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
     let (setting, scope) = target(request)?;
-    request.parameters.reject_empty(NARROW_SCOPES)?;
     // This refuses a read-only setting.
     setting.normalize(setting.default).map_err(ApiError::parameter)?;
     if [VOLUMES, FORMAT].contains(&setting.name) {
@@ -95,7 +92,6 @@ fn target(request: &Request<'_>) -> Result<(&'static Definition, Scope), ApiErro
             "there is no setting {name}{hint}; `corral set` and listConfigurations list the settings"
         ))
     })?;
-    scope::reject_names(request)?;
     let scope = scope::requested(request)?.unwrap_or(Scope::Cloud);
     if !setting.allows(scope.kind()) {
         let others: String = setting.scopes.iter().flat_map(|kind| [" or one ", kind.name()]).collect();

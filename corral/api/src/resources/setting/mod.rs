@@ -13,11 +13,21 @@ use crate::command::{Command, PAGE, Parameter, Unsupported, id, text};
 /// The parameters that select a scope. CloudStack has no `hostid`.
 const SCOPE: &[Parameter] = &[
     id("zoneid"),
-    id("clusterid"),
-    id("hostid"),
-    id("storageid"),
-    id("domainid"),
-    id("accountid").about("The ID of an account (see listAccounts)"),
+    id("clusterid").narrows(),
+    id("hostid").narrows(),
+    id("storageid").narrows(),
+    id("domainid").narrows(),
+    id("accountid").narrows().about("The ID of an account (see listAccounts)"),
+];
+
+/// Like [`SCOPE`], for `updateConfiguration`. Its handler accepts empty scopes only for the settings of the first release.
+const UPDATED_SCOPE: &[Parameter] = &[
+    id("zoneid"),
+    id("clusterid").narrows_unless_empty(),
+    id("hostid").narrows(),
+    id("storageid").narrows_unless_empty(),
+    id("domainid").narrows_unless_empty(),
+    id("accountid").narrows_unless_empty().about("The ID of an account (see listAccounts)"),
 ];
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -44,7 +54,7 @@ pub(super) const COMMANDS: &[Command] = &[
     .returns::<responses::SettingChange>(),
     Command::change("updateConfiguration", "Changes a setting", change::update)
         .takes(&[text("name").required(), text("value")])
-        .shares(&[SCOPE])
+        .shares(&[UPDATED_SCOPE])
         .serialized()
         .only_for(Role::Admin)
         .restricts(&[Unsupported(&["imagestoreuuid", "managementserverid"])])

@@ -27,26 +27,6 @@ pub(super) fn requested(request: &Request<'_>) -> Result<Option<Scope>, ApiError
     Ok(found.map(|(_, scope)| scope))
 }
 
-/// Refuses a scope that is given by name. Ignoring it like other unknown parameters would change a wider scope.
-pub(super) fn reject_names(request: &Request<'_>) -> Result<(), ApiError> {
-    for (name, meant) in [
-        ("account", "accountid"),
-        ("cluster", "clusterid"),
-        ("domain", "domainid"),
-        ("host", "hostid"),
-        ("pool", "storageid"),
-        ("poolid", "storageid"),
-        ("storage", "storageid"),
-    ] {
-        if request.parameters.is_set(name) {
-            return Err(ApiError::parameter(format_args!(
-                "{name} does not select a setting's scope; pass {meant}"
-            )));
-        }
-    }
-    Ok(())
-}
-
 /// Returns CloudStack's name for a kind of scope. Only `resetConfiguration` answers with the capital letters.
 pub(super) const fn cloudstack_name(kind: ScopeKind) -> &'static str {
     match kind {

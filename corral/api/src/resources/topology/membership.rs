@@ -32,6 +32,8 @@ pub(crate) const COMMANDS: &[Command] =
             Unsupported(&["externaldetails", "storageaccessgroups"]),
             Fixed(&["hypervisor"], "KVM"),
             Ignored(&["password", "username"]),
+            // Marvin sends the type of the host's cluster.
+            Ignored(&["clustertype"]),
         ])
         .event("HOST.ADD", "Host")
         .returns::<responses::Host>()];

@@ -26,7 +26,7 @@ pub(crate) const COMMANDS: &[Command] = &[Command::wait(
 )
 .takes(&[
     id("virtualmachineid").required(),
-    text("type").about("vnc, serial or log; the default is vnc"),
+    text("type").narrows().about("vnc, serial or log; the default is vnc"),
     flag("forced").about("Whether to disconnect another user of the serial console"),
 ])
 .grants_access()

@@ -36,7 +36,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             text("userdata"),
             list("affinitygroupids"),
             list("affinitygroupnames"),
-            flag("startvm").about("Whether to start the VM; the default is true"),
+            flag("startvm").narrows().about("Whether to start the VM; the default is true"),
             long("rootdisksize"),
             id("diskofferingid"),
             long("size"),
@@ -47,13 +47,14 @@ pub(crate) const COMMANDS: &[Command] = &[
             id("podid"),
             id("clusterid"),
             list("networkids")
+                .narrows()
                 .about("The IDs of the VM's networks, the default network first (see listNetworks)"),
             text("ipaddress"),
-            map("iptonetworklist").about(
+            map("iptonetworklist").narrows().about(
                 "The VM's networks and addresses, as iptonetworklist[0].networkid and iptonetworklist[0].ip",
             ),
-            list("securitygroupids"),
-            list("securitygroupnames"),
+            list("securitygroupids").narrows(),
+            list("securitygroupnames").narrows(),
         ])
         .shares(&[OWNER])
         .asynchronous()

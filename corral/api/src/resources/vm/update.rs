@@ -71,7 +71,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         .returns::<responses::VirtualMachine>(),
 ];
 
-const RECORDED: &[Parameter] = &[flag("deleteprotection")];
+const RECORDED: &[Parameter] = &[flag("deleteprotection").narrows()];
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), parameters) = (request.vm("id")?, request.parameters);

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::job::operation;
 use crate::change::Change;
-use crate::command::{Command, Fixed, OWNER, Unsupported, id, long, text};
+use crate::command::{Command, Fixed, Ignored, OWNER, Unsupported, id, long, text};
 use crate::context::image_source::{image_format, image_url};
 use crate::context::request::Request;
 use crate::context::volumes::{VolumeView, size_mib};
@@ -39,6 +39,8 @@ pub(crate) const COMMANDS: &[Command] = &[
             Unsupported(&["customid"]),
             Fixed(&["maxiops", "miniops"], "0"),
             Fixed(&["displayvolume"], "true"),
+            // Marvin sends `ispublic=False`.
+            Ignored(&["ispublic"]),
         ])
         .event("VOLUME.CREATE", "Volume")
         .returns::<responses::Volume>(),
@@ -48,7 +50,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             text("url").required(),
             text("format").required(),
             id("zoneid").required(),
-            text("checksum"),
+            text("checksum").narrows(),
             id("diskofferingid"),
         ])
         .shares(&[OWNER])
