@@ -55,6 +55,25 @@ pub struct Tombstone {
     pub extractable_only_by: Option<AccountId>,
 }
 
+impl Tombstone {
+    /// Returns the tombstone of a template that is removed at `removed_ms`.
+    pub fn of_template(template: &Template, removed_ms: i64) -> Self {
+        Self {
+            name: template.name.clone(),
+            display_text: Some(template.display_text.clone()),
+            removed_ms,
+            extractable_only_by: template.extractable_only_by(),
+        }
+    }
+}
+
+impl Template {
+    /// Returns the owner if other accounts may not extract the template, or `None` if every account may.
+    pub fn extractable_only_by(&self) -> Option<AccountId> {
+        self.notes.settings.get("isextractable").is_none_or(|it| *it != true).then_some(self.account)
+    }
+}
+
 /// The root record of the cloud.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cloud {

@@ -96,6 +96,8 @@ define_ids! {
     KeyPairId = "SshKeyPair",
     /// The id of a network.
     NetworkId = "Network",
+    /// The id of a network offering.
+    NetworkOfferingId = "NetworkOffering",
     /// The key of an entry of the event log.
     LogEntryId = "Event",
     /// The id of a quota, which is that of its account or domain.

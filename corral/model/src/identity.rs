@@ -48,6 +48,8 @@ pub struct Account {
     pub is_read_only: bool,
     /// Whether the account is enabled, locked or disabled. A suspended project is disabled.
     pub standing: AccessState,
+    /// Whether a job deletes the account with its resources. See [`is_being_deleted`](Self::is_being_deleted).
+    pub is_deleting: bool,
     /// The project's own data, or `None` for an ordinary account. A project has the role [`Role::User`].
     pub project: Option<Box<Project>>,
     /// The creation time, in milliseconds since 1970.
@@ -55,6 +57,12 @@ pub struct Account {
 }
 
 impl Account {
+    /// Returns whether the account is marked for deletion. Enabling the account cancels the deletion, even in an earlier
+    /// release, which does not know the mark.
+    pub fn is_being_deleted(&self) -> bool {
+        self.is_deleting && self.standing == AccessState::Disabled
+    }
+
     /// Returns the name for places that list accounts and projects together. A project's name gets CloudStack's prefix.
     pub fn account_name(&self) -> Cow<'_, str> {
         if self.project.is_some() {
@@ -72,6 +80,8 @@ struct StoredAccount {
     role: StoredRole,
     #[serde(default)]
     standing: AccessState,
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    is_deleting: bool,
     created_ms: i64,
 }
 
@@ -86,24 +96,26 @@ enum StoredRole {
 }
 
 impl From<StoredAccount> for Account {
-    fn from(StoredAccount { name, domain, role, standing, created_ms }: StoredAccount) -> Self {
+    fn from(StoredAccount { name, domain, role, standing, is_deleting, created_ms }: StoredAccount) -> Self {
         let (role, is_read_only, project) = match role {
             StoredRole::Full(role) => (role, false, None),
             StoredRole::ReadOnly { viewer_of } => (viewer_of, true, None),
             StoredRole::Project { project } => (Role::User, false, Some(project)),
         };
-        Self { name, domain, role, is_read_only, standing, project, created_ms }
+        Self { name, domain, role, is_read_only, standing, is_deleting, project, created_ms }
     }
 }
 
 impl From<Account> for StoredAccount {
-    fn from(Account { name, domain, role, is_read_only, standing, project, created_ms }: Account) -> Self {
+    fn from(
+        Account { name, domain, role, is_read_only, standing, is_deleting, project, created_ms }: Account,
+    ) -> Self {
         let role = match project {
             Some(project) => StoredRole::Project { project },
             None if is_read_only => StoredRole::ReadOnly { viewer_of: role },
             None => StoredRole::Full(role),
         };
-        Self { name, domain, role, standing, created_ms }
+        Self { name, domain, role, standing, is_deleting, created_ms }
     }
 }
 
@@ -221,6 +233,7 @@ mod tests {
                 role: Role::Admin,
                 is_read_only,
                 standing,
+                is_deleting: false,
                 project: None,
                 created_ms: 0,
             };

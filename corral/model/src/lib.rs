@@ -18,6 +18,7 @@ mod catalog;
 mod ceph;
 mod cidr;
 mod console;
+mod deletion;
 mod disk;
 mod encryption;
 mod event_log;
@@ -35,6 +36,7 @@ mod live_move;
 mod measurement;
 mod migration;
 mod network;
+mod network_offering;
 mod network_records;
 mod nic;
 mod notes;
@@ -82,6 +84,7 @@ pub use catalog::{
 pub use ceph::{CephAccess, CephKey, Monitor};
 pub use cidr::Cidr;
 pub use console::{ConsoleKind, ConsoleTicket};
+pub use deletion::{AccountCommand, DomainCommand};
 pub use disk::{
     AttachedDisk, Disk, DiskSource, MAX_DEVICE, ROOT_DEVICE, SharedExport, StoredSnapshot, Upload,
     VolumeLocation,
@@ -104,7 +107,7 @@ pub use id::{
     RebalanceId, ResourceId, RuleId, ScopeId, SecurityGroupId, SnapshotId, SnapshotPolicyId, TaskId,
     TemplateId, UserId, VmId, VmSnapshotId, VolumeId, WebhookId, ZoneId,
 };
-pub use id::{LogEntryId, QuotaId, QuotaTurnId};
+pub use id::{LogEntryId, NetworkOfferingId, QuotaId, QuotaTurnId};
 pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
 pub use job::{Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
 pub use live_move::{LiveMove, Mirror, MirrorPhase, MirrorReport, MirrorState, MoveStage, SavedMirror};
@@ -114,6 +117,7 @@ pub use measurement::{
 };
 pub use migration::{Departure, Destination, Migration, MigrationRole, MigrationState};
 pub use network::{Lease, Network};
+pub use network_offering::NetworkOffering;
 pub use network_records::{
     Endpoint, EndpointOwner, Gateway, GatewayAddress, NetworkAllocation, NetworkCommand, NetworkCounters,
     NetworkEntry, NetworkSpec, Page,

@@ -6,6 +6,7 @@
 //! ```text
 //! /cloud                                     Cloud
 //! /catalog/KIND/ID                           Zone, Offering, Template, KeyPair, Group, Domain, Account, User
+//! /catalog/networkofferings/ID               NetworkOffering
 //! /catalog/KIND/ID.removed                   Tombstone of an offering or template
 //! /catalog/names/KIND:OWNER:NAME             reserves a name; holds the id
 //! /catalog/domains/ID/project:NAME           reserves a project's name; holds the id

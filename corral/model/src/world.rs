@@ -10,6 +10,7 @@ use crate::id::{NetworkId, OfferingId, PoolId, TemplateId, VmId, VolumeId, ZoneI
 use crate::identity::{Account, Domain, User};
 use crate::job::{Job, Receipt};
 use crate::network::Network;
+use crate::network_offering::NetworkOffering;
 use crate::network_records::{EndpointOwner, NetworkCounters, NetworkSpec};
 use crate::nic::Nic;
 use crate::peer::PeerPage;
@@ -121,6 +122,8 @@ define_world! {
     zones: Zone,
     /// Service offerings.
     offerings: Offering,
+    /// The network offerings that are not built in.
+    network_offerings: NetworkOffering,
     /// Templates.
     templates: Template,
     /// Tombstones of removed offerings that VMs may still refer to.

@@ -85,7 +85,10 @@ pub struct NetworkOffering {
     pub specifyvlan: bool,
     pub ispersistent: bool,
     pub conservemode: bool,
-    /// The offerings are built in and have no creation time, but Terraform fails without this field.
+    /// `IPv4` for an offering that is not built in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub internetprotocol: Option<String>,
+    /// The built-in offerings have no creation time, but Terraform fails without this field.
     #[schemars(extend("cloudstackType" = "date"))]
     pub created: String,
 }

@@ -43,7 +43,7 @@ def check_snapshots(cs: CloudStack, zone: str, vm: str, volume: str) -> None:
 
 def check_template(cs: CloudStack, zone: str, vm: str) -> None:
     [root] = cs.listVolumes(virtualmachineid=vm, type="ROOT", fetch_list=True)
-    [system] = cs.listOsTypes(fetch_list=True)
+    [system] = cs.listOsTypes(description="Other Linux (64-bit)", fetch_list=True)
     template = cs.createTemplate(name="golden", volumeid=root["id"], ostypeid=system["id"])["template"]
     clone = deploy(cs, zone, templateid=template["id"])
     assert (clone["state"], clone["templatename"]) == ("Running", "golden"), clone

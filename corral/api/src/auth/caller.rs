@@ -48,7 +48,8 @@ impl Caller {
     }
 
     fn project_role(&self, world: &World, project: AccountId) -> Option<ProjectRole> {
-        world.project(project)?.role_of(self.account, self.user)
+        let account = world.accounts.get(&project).filter(|it| !it.is_being_deleted())?;
+        account.project.as_ref()?.role_of(self.account, self.user)
     }
 
     /// Returns whether the caller may read the jobs and events of an account. Those of a root administrator can

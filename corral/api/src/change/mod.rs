@@ -1,6 +1,7 @@
 //! Commits the transactions of commands that change the cluster state.
 
 pub(crate) mod audit;
+mod deletion;
 pub(crate) mod operation;
 pub(crate) mod project;
 
@@ -161,6 +162,7 @@ impl Api {
         acting.has_planned.store(true, Ordering::Relaxed);
         let (Change { transaction, answer }, now_ms) = (change, now_ms());
         let written = quota::written_by(&transaction);
+        let checks = deletion::admit(world, &written)?;
         let claims = match quota::admit(world, &written, now_ms) {
             Ok(claims) => project::admit(world, &written, claims)?.writes,
             Err(Refusal::Exceeded(text)) => return Err(ApiError::over_quota(text)),
@@ -169,6 +171,7 @@ impl Api {
         let events = audit::events(acting, (world, &written), (&transaction, &answer), now_ms);
         let mut transaction = audit::with_events(world, transaction, events);
         let planned = if claims.is_empty() { Planned::Free } else { Planned::Limited };
+        transaction.writes.splice(..0, checks.writes);
         transaction.writes.extend(claims);
         Ok(planned(Change { transaction, answer }))
     }
@@ -230,6 +233,9 @@ impl Api {
                 Ok(Err(error)) if error.may_have_happened() => false,
                 Ok(Err(error)) => return Err(error.into()),
             };
+            // Another server can replace a quota's marker before this cache has seen it, so do not wait for the marker.
+            let mut transaction = transaction;
+            transaction.writes.retain(|write| !write.path().contains("/quotaturns/"));
             return match timeout(WRITE_TIMEOUT, self.cache.until(|world| world.reflects(&transaction))).await
             {
                 Ok(known) => known.map(|()| answer).map_err(ApiError::from),

@@ -41,7 +41,7 @@ pub(crate) fn started_vm(job: &Job) -> Option<VmId> {
 }
 
 /// Returns the owners that get a resource, a larger resource or a running VM.
-fn growing_owners(world: &World, written: &World) -> BTreeSet<AccountId> {
+pub(super) fn growing_owners(world: &World, written: &World) -> BTreeSet<AccountId> {
     let mut owners: BTreeSet<_> = quota::affected(world, written).into_keys().collect();
     // Quotas do not count the following.
     let started = written.jobs.values().filter_map(|job| started_vm(job));

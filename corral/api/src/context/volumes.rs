@@ -1,8 +1,8 @@
 //! Looks up volumes and snapshots, and checks who may use them.
 
 use corral_model::{
-    AccountId, Cloud, HostId, Job, Notes, Resource as _, Role, Snapshot, SnapshotId, Template, Transaction,
-    Versioned, Vm, VmId, Volume, VolumeAllocation, VolumeId, VolumeLocation, VolumeSpec, World, ZoneId, path,
+    AccountId, Cloud, HostId, Job, Notes, Resource as _, Role, Snapshot, SnapshotId, Transaction, Versioned,
+    Vm, VmId, Volume, VolumeAllocation, VolumeId, VolumeLocation, VolumeSpec, World, ZoneId, path,
 };
 use serde_json::Value;
 use uuid::Uuid;
@@ -92,10 +92,7 @@ impl<'a> VolumeView<'a> {
 
     pub(crate) fn check_unprotected(&self) -> Result<(), ApiError> {
         if self.is_protected() {
-            return Err(ApiError::parameter(format_args!(
-                "the volume {} is protected from deletion; call updateVolume with deleteprotection=false first",
-                self.name()
-            )));
+            return Err(ApiError::protected(format_args!("the volume {}", self.name()), "updateVolume"));
         }
         Ok(())
     }
@@ -111,7 +108,7 @@ impl<'a> VolumeView<'a> {
     /// decides this for the root volumes that other accounts create from the template.
     pub(crate) fn is_extractable(&self, world: &World) -> bool {
         let only_account = self.volume.template.and_then(|id| match world.templates.get(&id) {
-            Some(template) => extractable_only_by(template),
+            Some(template) => template.extractable_only_by(),
             None => world.removed_templates.get(&id)?.extractable_only_by,
         });
         only_account.is_none_or(|account| account == self.volume.account)
@@ -217,17 +214,11 @@ impl<'a> Request<'a> {
     /// Returns the owner of a copy of data that belongs to `source`. Not even an administrator may hand one
     /// account's data to another.
     pub(crate) fn owner_of_copy(&self, source: AccountId) -> Result<AccountId, ApiError> {
-        let names_owner = self.names_owner() || self.parameters.is_set("domainid");
-        if names_owner && self.owner()? != source {
+        if self.owner_or(source)? != source {
             return Err(ApiError::denied(
                 "a copy must belong to the same account as its source; omit account, domainid and projectid",
             ));
         }
         Ok(source)
     }
-}
-
-/// Returns the owner of a template that other accounts may not extract, or `None` if every account may.
-pub(crate) fn extractable_only_by(template: &Template) -> Option<AccountId> {
-    (template.notes.settings.get("isextractable") != Some(&Value::Bool(true))).then_some(template.account)
 }

@@ -1,6 +1,6 @@
 //! The constants that stand for things of which Corral has only one.
 
-/// The id of the only OS type. Corral treats all guest systems alike.
+/// The id of the default OS type.
 pub(crate) const OS_TYPE: &str = "00000000-0000-4000-8000-000000000002";
 
 pub(crate) const OS_NAME: &str = "Other Linux (64-bit)";

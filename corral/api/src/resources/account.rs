@@ -3,13 +3,15 @@
 use std::collections::BTreeMap;
 
 use corral_model::{
-    AccessState, Account, AccountId, PasswordHash, Role, Transaction, Versioned, VmCommand, VmState, World,
-    path,
+    AccessState, Account, AccountCommand, AccountId, PasswordHash, Role, Transaction, Versioned, VmCommand,
+    VmState, World, path,
 };
+use corral_planner::controller::DeletionScope;
 use corral_planner::quota::{Holder, Usage};
 use corral_responses as responses;
 use uuid::Uuid;
 
+use super::cleanup::{self, CLEANUP};
 use super::domain;
 use super::role::{ROLES, role_id, role_name, role_number};
 use super::user;
@@ -56,7 +58,8 @@ pub(super) const COMMANDS: &[Command] = &[
             text("account"),
             number("accounttype").narrows(),
             id("roleid").narrows().about("The ID of a role (see listRoles)"),
-            id("domainid").narrows(),
+            // Terraform sends an empty value for the caller's own domain.
+            id("domainid"),
         ])
         .only_for(Role::DomainAdmin)
         .restricts(&[Unsupported(&["accountdetails", "accountid", "networkdomain", "userid"])])
@@ -89,10 +92,10 @@ pub(super) const COMMANDS: &[Command] = &[
     .returns::<responses::Account>(),
     Command::change(
         "deleteAccount",
-        "Deletes an account together with its users; the account must own no resources",
+        "Deletes an account together with its users; with cleanup=true, also deletes its resources",
         delete,
     )
-    .takes(&[id("id").required()])
+    .takes(&[id("id").required(), CLEANUP])
     .only_for(Role::DomainAdmin)
     .asynchronous()
     .event("ACCOUNT.DELETE", "Account")
@@ -155,6 +158,7 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
         role,
         is_read_only,
         standing: AccessState::Enabled,
+        is_deleting: false,
         project: None,
         created_ms: now_ms(),
     };
@@ -209,7 +213,13 @@ fn set_access_state(
     standing: AccessState,
 ) -> Result<(AccountId, Transaction, Answer), ApiError> {
     let (id, known) = target_account(request)?;
-    let account = Account { standing, ..known.record.clone() };
+    if known.is_being_deleted() && standing != AccessState::Enabled {
+        return Err(ApiError::denied(format_args!(
+            "the account {} is being deleted; enable it to stop the deletion",
+            known.name
+        )));
+    }
+    let account = Account { standing, is_deleting: false, ..known.record.clone() };
     let transaction = Transaction::default().set(path::account(id), known, &account);
     let answer = describe_account(request.world, &Usage::new(request.world, now_ms()), id, &account);
     Ok((id, transaction, Answer::named("account", &answer)))
@@ -264,7 +274,7 @@ pub(super) fn check_owns_nothing(world: &World, id: AccountId, owner: &str) -> R
         || world.groups.values().any(|group| group.account == id);
     if has_things {
         let text = format_args!(
-            "{owner} still has VMs, templates, SSH key pairs or affinity groups; remove them first"
+            "{owner} still has VMs, templates, SSH key pairs or affinity groups; remove them first, or pass cleanup=true"
         );
         return Err(ApiError::in_use(text));
     }
@@ -272,7 +282,7 @@ pub(super) fn check_owns_nothing(world: &World, id: AccountId, owner: &str) -> R
         || world.snapshots.specs().any(|(_, snapshot)| snapshot.account == id)
     {
         return Err(ApiError::in_use(format_args!(
-            "{owner} still has volumes or snapshots; delete them first"
+            "{owner} still has volumes or snapshots; delete them first, or pass cleanup=true"
         )));
     }
     let has_networking = NetworkView::all_isolated(world).any(|network| network.account == Some(id))
@@ -283,7 +293,7 @@ pub(super) fn check_owns_nothing(world: &World, id: AccountId, owner: &str) -> R
         || security_groups(world).any(|(_, group)| group.account == id);
     if has_networking {
         return Err(ApiError::in_use(format_args!(
-            "{owner} still has networks, public addresses or security groups; remove them first"
+            "{owner} still has networks, public addresses or security groups; remove them first, or pass cleanup=true"
         )));
     }
     Ok(())
@@ -291,7 +301,12 @@ pub(super) fn check_owns_nothing(world: &World, id: AccountId, owner: &str) -> R
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), world, (zone, _)) = (target_account(request)?, request.world, request.zone()?);
-    check_owns_nothing(world, id, &format!("the account {}", known.name))?;
+    let is_empty = check_owns_nothing(world, id, &format!("the account {}", known.name));
+    if cleanup::is_requested(request) && (is_empty.is_err() || known.is_being_deleted()) {
+        let scope = DeletionScope::of_account(world, id);
+        return cleanup::begin(request, &scope, ("Account", &known.name), id, &AccountCommand::Delete);
+    }
+    is_empty?;
     let transaction = request
         .leave_projects(|member| member.account == id)?
         .check(path::account(id), known)

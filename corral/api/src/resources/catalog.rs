@@ -4,16 +4,16 @@
 use corral_model::World;
 use corral_responses as responses;
 
-use super::project;
+use super::{project, template};
 use crate::auth::caller::Caller;
 use crate::command::{Command, PAGE, flag, id, list, text};
 use crate::context::networks::has_overlay;
 use crate::context::request::Request;
 use crate::context::volumes::{SIZE_MAX_GIB, has_volumes};
-use crate::describe::{OS_NAME, OS_TYPE, RELEASE};
+use crate::describe::{OsType, RELEASE};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, keep, to_rows};
+use crate::output::rows::{filtered, to_rows};
 
 pub(super) const CAPABILITIES: &[Command] =
     &[Command::read("listCapabilities", "Lists the capabilities of this cloud", capabilities)
@@ -59,14 +59,19 @@ fn hypervisors(request: &Request<'_>) -> Result<Answer, ApiError> {
 }
 
 fn os_types(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let only = responses::OsType {
-        id: OS_TYPE.into(),
-        name: OS_NAME.into(),
-        description: OS_NAME.into(),
+    let wanted = request.parameters.text("description")?.unwrap_or_default().to_lowercase();
+    // Terraform and Packer need a single match, so a complete name does not also match the longer ones.
+    let is_complete = OsType::all().iter().any(|os| os.name.to_lowercase() == wanted);
+    let found = OsType::all().iter().filter(|os| {
+        let name = os.name.to_lowercase();
+        if is_complete { name == wanted } else { name.contains(&wanted) }
+    });
+    let rows = to_rows(found.map(|os| responses::OsType {
+        id: os.id.clone(),
+        name: os.name.clone(),
+        description: os.name.clone(),
         isuserdefined: false,
-    };
-    let mut rows = to_rows([only]);
-    keep(&mut rows, request.parameters, &["description"])?;
+    }));
     filtered("ostype", rows, request.parameters)
 }
 
@@ -79,7 +84,7 @@ fn describe_capabilities(world: &World, caller: Caller) -> responses::Capabiliti
         allowuserexpungerecovervm: true,
         defaultuipagesize: 20,
         kvmsnapshotenabled: has_volumes(world),
-        userpublictemplateenabled: true,
+        userpublictemplateenabled: template::may_publish(world, caller, caller.account),
         projectinviterequired: false,
         allowusercreateprojects: project::may_create(world, caller),
         customdiskofferingminsize: 1,

@@ -1,10 +1,12 @@
 //! Domains, which group accounts in a hierarchy.
 
-use corral_model::{Domain, DomainId, Role, Transaction, Versioned, World, path};
+use corral_model::{Domain, DomainCommand, DomainId, Role, Transaction, Versioned, World, path};
+use corral_planner::controller::DeletionScope;
 use corral_planner::quota::{Holder, Usage};
 use corral_responses as responses;
 use uuid::Uuid;
 
+use super::cleanup::{self, CLEANUP};
 use crate::auth::caller::is_within;
 use crate::change::Change;
 use crate::command::{Command, PAGE, Unsupported, flag, id, number, text};
@@ -36,12 +38,16 @@ pub(super) const COMMANDS: &[Command] = &[
         .restricts(&[Unsupported(&["networkdomain"])])
         .event("DOMAIN.UPDATE", "Domain")
         .returns::<responses::Domain>(),
-    Command::change("deleteDomain", "Deletes an empty domain", delete)
-        .takes(&[id("id").required()])
-        .only_for(Role::DomainAdmin)
-        .asynchronous()
-        .event("DOMAIN.DELETE", "Domain")
-        .returns::<responses::Success>(),
+    Command::change(
+        "deleteDomain",
+        "Deletes a domain; with cleanup=true, also deletes all that it contains",
+        delete,
+    )
+    .takes(&[id("id").required(), CLEANUP])
+    .only_for(Role::DomainAdmin)
+    .asynchronous()
+    .event("DOMAIN.DELETE", "Domain")
+    .returns::<responses::Success>(),
 ];
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -100,9 +106,13 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let parent = parent_of(known)?;
     let is_used = world.accounts.values().any(|account| account.domain == id)
         || world.domains.values().any(|domain| domain.parent == Some(id));
+    if is_used && cleanup::is_requested(request) {
+        let scope = DeletionScope::of_domain(world, id);
+        return cleanup::begin(request, &scope, ("Domain", &known.name), id, &DomainCommand::Delete);
+    }
     if is_used {
         return Err(ApiError::in_use(format_args!(
-            "the domain {} still has accounts or subdomains; remove them first",
+            "the domain {} still has accounts, projects or subdomains; remove them first, or pass cleanup=true",
             known.name
         )));
     }

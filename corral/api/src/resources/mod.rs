@@ -8,6 +8,7 @@ mod alert_webhook;
 mod balancer;
 mod capacity;
 mod catalog;
+mod cleanup;
 mod disk_offering;
 mod domain;
 mod event;

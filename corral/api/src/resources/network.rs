@@ -10,7 +10,7 @@ use corral_planner::controller::network_obstacle;
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::network_offering::NetworkOffering;
+use super::network_offering::OfferingView;
 use super::public_address;
 use super::tag::TagFilter;
 use crate::change::Change;
@@ -185,7 +185,7 @@ fn networks(request: &Request<'_>) -> Result<Answer, ApiError> {
     let has_id = id_filter(parameters)?;
     let found = shared.into_iter().chain(found).filter(|network| has_id(network.id.into()));
     let found = found.filter(|network| {
-        let offering = NetworkOffering::of(network, network.spec().is_none_or(|spec| spec.egress_allowed));
+        let offering = OfferingView::built_in(network, network.spec().map(|spec| &spec.record));
         tags.matches(network.spec().map_or(&no_notes, |spec| &spec.notes))
             && offering.has_requested_services(parameters, has_overlay(world))
     });
@@ -202,14 +202,14 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     request.require_overlay("isolated networks")?;
     request.check_zone()?;
     let (parameters, (zone, _), account) = (request.parameters, request.zone()?, request.owner()?);
-    let (name, offering) = (parameters.required("name")?, NetworkOffering::requested(parameters)?);
+    let name = parameters.required("name")?;
     let (range, router) = match addressing::subnet(parameters, 16..=29)? {
         Some((range, router)) => check_range(request.world, range).map(|()| (range, router))?,
         None => unused_range(request.world, account)?,
     };
     check_name(request.world, name)?;
     check_whole_range(request, range, router)?;
-    let spec = NetworkSpec {
+    let mut spec = NetworkSpec {
         name: name.into(),
         display_text: parameters.text("displaytext")?.unwrap_or(name).into(),
         account: Some(account),
@@ -217,11 +217,12 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         router,
         domain: addressing::dns_suffix(parameters)?.unwrap_or_else(|| DEFAULT_DOMAIN.into()),
         mtu: NetworkSpec::MTU,
-        egress_allowed: offering.egress_allowed,
+        egress_allowed: false,
         deleted: false,
         created_ms: now_ms(),
         notes: Notes::default(),
     };
+    OfferingView::apply_requested(request, &mut spec)?;
     let id: NetworkId = Uuid::new_v4().into();
     let network = NetworkView::isolated(zone, id, &spec);
     // Every network has a source NAT address, so the limit on addresses also limits the number of networks.
@@ -316,7 +317,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     spec.display_text = parameters.text("displaytext")?.map_or(spec.display_text, Into::into);
     spec.domain = addressing::dns_suffix(parameters)?.unwrap_or(spec.domain);
     if parameters.is_set("networkofferingid") {
-        spec.egress_allowed = NetworkOffering::requested(parameters)?.egress_allowed;
+        OfferingView::apply_requested(request, &mut spec)?;
     }
     if spec.egress_allowed != known.egress_allowed
         && network.rules().any(|(_, rule)| matches!(rule.action, RuleAction::Egress(_)))
@@ -402,7 +403,7 @@ fn describe_network(
     spec: Option<&NetworkSpec>,
 ) -> responses::Network {
     let world = request.world;
-    let offering = NetworkOffering::of(network, spec.is_none_or(|spec| spec.egress_allowed));
+    let offering = OfferingView::of(world, network, spec);
     let state = match (network.account, network.gateway()) {
         (None, _) => "Implemented",
         (_, None) => "Allocated",
@@ -414,9 +415,9 @@ fn describe_network(
         spec.map(|spec| describe::tags(world, spec.account, "Network", &network.id.to_string(), &spec.notes));
     let overlay = spec.map(|spec| responses::Overlay {
         networkdomain: spec.domain.clone(),
-        networkofferingdisplaytext: offering.display_text.into(),
+        networkofferingdisplaytext: offering.record.display_text.clone(),
         networkofferingavailability: offering.availability().into(),
-        egressdefaultpolicy: offering.egress_allowed,
+        egressdefaultpolicy: offering.record.egress_allowed,
         privatemtu: spec.mtu,
         dns1: network.router.to_string(),
         related: network.id.to_string(),
@@ -426,7 +427,7 @@ fn describe_network(
         specifyipranges: false,
         created: time(spec.created_ms),
     });
-    let isolated = spec.filter(|_| offering.is_isolated);
+    let isolated = spec.filter(|_| offering.is_isolated());
     responses::Network {
         id: network.id.to_string(),
         name: network.name.into(),
@@ -440,12 +441,13 @@ fn describe_network(
         zoneid: network.zone.to_string(),
         zonename: world.zone().map(|(_, zone)| zone.name.clone()),
         canusefordeploy: true,
-        networkofferingid: offering.id.into(),
-        networkofferingname: offering.name.into(),
+        networkofferingid: offering.id.to_string(),
+        networkofferingname: offering.record.name.clone(),
         issystem: false,
-        isdefault: !offering.is_isolated,
-        acltype: if offering.is_isolated { "Account" } else { "Domain" }.into(),
-        service: offering.services(has_overlay(world)),
+        isdefault: !offering.is_isolated(),
+        acltype: if offering.is_isolated() { "Account" } else { "Domain" }.into(),
+        // A network has all services, whichever its offering lists. Clients open its firewall only if they see it here.
+        service: OfferingView::built_in(network, spec).services(has_overlay(world)),
         tags: tags.unwrap_or_default(),
         overlay,
         owner: network.account.and_then(|account| describe::owner(world, account)),

@@ -1,19 +1,31 @@
-//! The built-in network offerings, which are the CloudStack presets from which networks are created.
+//! Network offerings, which are the CloudStack presets from which networks are created. An administrator's own offerings
+//! give the same networks as the built-in ones.
 
-use corral_model::NetworkId;
+use std::sync::LazyLock;
+
+use corral_model::{
+    NetworkId, NetworkOffering, NetworkOfferingId, NetworkSpec, Notes, Resource as _, Role, Transaction,
+    Versioned, World,
+};
 use corral_responses as responses;
+use uuid::Uuid;
 
-use crate::command::{Command, PAGE, flag, id, list, text};
+use super::recorded;
+use crate::change::Change;
+use crate::command::{
+    Command, Fixed, Ignored, PAGE, Parameter, Unsupported, flag, id, list, map, number, text,
+};
 use crate::context::networks::{NetworkView, has_overlay};
 use crate::context::request::Request;
+use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
-use crate::time::time;
+use crate::time::{now_ms, time};
 
-pub(super) const COMMANDS: &[Command] =
-    &[Command::read("listNetworkOfferings", "Lists network offerings", offerings)
+pub(super) const COMMANDS: &[Command] = &[
+    Command::read("listNetworkOfferings", "Lists network offerings", offerings)
         .takes(&[
             id("id"),
             text("name"),
@@ -30,101 +42,236 @@ pub(super) const COMMANDS: &[Command] =
             flag("istagged").about("Whether the offering has tags").always("false"),
             flag("specifyipranges").always("false"),
             flag("specifyvlan").about("Whether networks are created with a VLAN").always("false"),
-            text("state").always("Enabled"),
+            text("state"),
             text("traffictype").always("Guest"),
             text("routingmode").never(),
             text("tags").never(),
         ])
         .shares(&[PAGE])
-        .returns::<responses::NetworkOffering>()];
+        .returns::<responses::NetworkOffering>(),
+    Command::change("createNetworkOffering", "Creates an offering for isolated networks with source NAT", create)
+        .takes(&[
+            text("name").required(),
+            text("guestiptype").about("Isolated").required(),
+            text("displaytext"),
+            list("supportedservices"),
+            map("serviceproviderlist").about(
+                "The providers, as serviceproviderlist[0].service and serviceproviderlist[0].provider=VirtualRouter",
+            ),
+            map("servicecapabilitylist")
+                .about("The capabilities of services, each with the fields service, capabilitytype and capabilityvalue"),
+            flag("egressdefaultpolicy")
+                .about("Whether outgoing connections are allowed unless a rule blocks them; the default is true")
+                .narrows(),
+            flag("enable").about("Whether the offering can be used at once; the default is false"),
+            list("zoneid"),
+        ])
+        .shares(&[RECORDED])
+        .only_for(Role::Admin)
+        .restricts(&[
+            Unsupported(&[
+                "details",
+                "domainid",
+                "maxconnections",
+                "networkrate",
+                "provider",
+                "serviceofferingid",
+                "tags",
+            ]),
+            Fixed(&["availability"], "Optional"),
+            Fixed(&["internetprotocol"], "IPv4"),
+            Fixed(&["networkmode"], "NATTED"),
+            Fixed(&["routingmode"], "Static"),
+            Fixed(&["traffictype"], "Guest"),
+            Fixed(
+                &[
+                    "fornsx",
+                    "fortungsten",
+                    "forvpc",
+                    "keepaliveenabled",
+                    "nsxsupportlb",
+                    "nsxsupportsinternallb",
+                    "specifyasnumber",
+                    "specifyipranges",
+                    "specifyvlan",
+                ],
+                "false",
+            ),
+            // Ansible sends the state of its task, which CloudStack ignores, and then updates the offering.
+            Ignored(&["state"]),
+        ])
+        .event("NETWORK.OFFERING.CREATE", "NetworkOffering")
+        .returns::<responses::NetworkOffering>(),
+    Command::change("updateNetworkOffering", "Renames, enables or disables a network offering", update)
+        .takes(&[
+            id("id").required(),
+            text("name"),
+            text("displaytext"),
+            text("state").about("Enabled or Disabled"),
+            text("zoneid"),
+        ])
+        .shares(&[SORT_KEY])
+        .only_for(Role::Admin)
+        .restricts(&[
+            Unsupported(&["maxconnections", "tags"]),
+            Fixed(&["availability"], "Optional"),
+            Fixed(&["domainid"], "public"),
+            Fixed(&["keepaliveenabled"], "false"),
+        ])
+        .event("NETWORK.OFFERING.EDIT", "NetworkOffering")
+        .returns::<responses::NetworkOffering>(),
+    Command::change("deleteNetworkOffering", "Deletes a network offering that no network uses", delete)
+        .takes(&[id("id").required()])
+        .only_for(Role::Admin)
+        .event("NETWORK.OFFERING.DELETE", "NetworkOffering")
+        .returns::<responses::Success>(),
+];
 
-pub(super) struct NetworkOffering {
-    pub(super) id: &'static str,
-    pub(super) name: &'static str,
-    pub(super) display_text: &'static str,
-    pub(super) is_isolated: bool,
-    pub(super) egress_allowed: bool,
-    is_default: bool,
+const RECORDED: &[Parameter] = &[
+    flag("conservemode").about("Stored without effect"),
+    flag("ispersistent").about("Stored without effect"),
+];
+const SORT_KEY: &[Parameter] = &[number("sortkey")];
+
+/// The key of the offering's ID in the notes of a network.
+const KEY: &str = "corraloffering";
+
+const PROVIDER: &str = "VirtualRouter";
+
+/// The services of all networks.
+const COMMON_SERVICES: [&str; 6] = ["Dhcp", "Dns", "Firewall", "Lb", "PortForwarding", "StaticNat"];
+
+/// The capabilities that isolated networks have, as pairs of type and value.
+const CAPABILITIES: [(&str, &str); 7] = [
+    ("ElasticIp", "false"),
+    ("ElasticLb", "false"),
+    ("InlineMode", "false"),
+    ("LbSchemes", "public"),
+    ("RedundantRouter", "false"),
+    ("SupportedLbIsolation", "dedicated"),
+    ("SupportedSourceNatTypes", "peraccount"),
+];
+
+const SHARED: NetworkOfferingId = built_in_id(0x003);
+const CLOSED_EGRESS: NetworkOfferingId = built_in_id(0x101);
+const OPEN_EGRESS: NetworkOfferingId = built_in_id(0x102);
+
+const fn built_in_id(number: u128) -> NetworkOfferingId {
+    NetworkOfferingId::from_bytes((0x4000_8000_0000_0000_0000 + number).to_be_bytes())
 }
 
-static SHARED: NetworkOffering = NetworkOffering {
-    id: "00000000-0000-4000-8000-000000000003",
-    name: "guests",
-    display_text: "The network of all guests",
-    is_isolated: false,
-    egress_allowed: true,
-    is_default: true,
-};
+static BUILT_IN: LazyLock<[(NetworkOfferingId, NetworkOffering); 3]> = LazyLock::new(|| {
+    let offering = |name: &str, display_text: &str, egress_allowed, service| NetworkOffering {
+        name: name.into(),
+        display_text: display_text.into(),
+        egress_allowed,
+        is_enabled: true,
+        services: COMMON_SERVICES.into_iter().chain([service]).map(Into::into).collect(),
+        created_ms: 0,
+        notes: Notes::default(),
+    };
+    let closed = "An isolated network that blocks outgoing connections unless an egress rule allows them";
+    let open =
+        "An isolated network whose outgoing connections are allowed unless an egress rule forbids them";
+    [
+        (SHARED, offering("guests", "The network of all guests", true, "SecurityGroup")),
+        // The Kubernetes Cluster API provider for CloudStack looks this one up by name.
+        (
+            CLOSED_EGRESS,
+            offering("DefaultIsolatedNetworkOfferingWithSourceNatService", closed, false, "SourceNat"),
+        ),
+        (OPEN_EGRESS, offering("IsolatedNetworkOfferingWithOpenEgress", open, true, "SourceNat")),
+    ]
+});
 
-/// The offering that blocks outgoing connections by default. The Kubernetes Cluster API provider for
-/// CloudStack looks it up by name.
-static CLOSED_EGRESS: NetworkOffering = NetworkOffering {
-    id: "00000000-0000-4000-8000-000000000101",
-    name: "DefaultIsolatedNetworkOfferingWithSourceNatService",
-    display_text: "An isolated network that blocks outgoing connections unless an egress rule allows them",
-    is_isolated: true,
-    egress_allowed: false,
-    is_default: true,
-};
+/// A built-in or stored offering.
+#[derive(Clone, Copy)]
+pub(super) struct OfferingView<'a> {
+    pub(super) id: NetworkOfferingId,
+    pub(super) record: &'a NetworkOffering,
+}
 
-static OPEN_EGRESS: NetworkOffering = NetworkOffering {
-    id: "00000000-0000-4000-8000-000000000102",
-    name: "IsolatedNetworkOfferingWithOpenEgress",
-    display_text: "An isolated network whose outgoing connections are allowed unless an egress rule forbids them",
-    is_isolated: true,
-    egress_allowed: true,
-    is_default: false,
-};
-
-static ALL: [&NetworkOffering; 3] = [&SHARED, &CLOSED_EGRESS, &OPEN_EGRESS];
-
-impl NetworkOffering {
-    pub(super) fn of(network: &NetworkView<'_>, egress_allowed: bool) -> &'static Self {
-        match (network.account, egress_allowed) {
-            (None, _) => &SHARED,
-            (Some(_), false) => &CLOSED_EGRESS,
-            (Some(_), true) => &OPEN_EGRESS,
-        }
+impl<'a> OfferingView<'a> {
+    fn all(world: &'a World) -> impl Iterator<Item = Self> {
+        let built_in = BUILT_IN.iter().map(|(id, record)| Self { id: *id, record });
+        built_in.chain(world.network_offerings.specs().map(|(id, record)| Self { id, record }))
     }
 
-    /// Looks up the offering for isolated networks that the `networkofferingid` parameter selects.
-    pub(super) fn requested(parameters: &Parameters) -> Result<&'static Self, ApiError> {
-        let id = parameters.required("networkofferingid")?;
-        match ALL.into_iter().find(|offering| offering.id == id) {
-            Some(offering) if offering.is_isolated => Ok(offering),
-            Some(_) => Err(ApiError::parameter(format_args!(
+    /// Returns the built-in offering whose services a network has.
+    pub(super) fn built_in(network: &NetworkView<'_>, spec: Option<&NetworkSpec>) -> Self {
+        let isolated = spec.filter(|_| network.account.is_some());
+        let (id, record) = &BUILT_IN[isolated.map_or(0, |spec| 1 + usize::from(spec.egress_allowed))];
+        Self { id: *id, record }
+    }
+
+    /// Returns the offering that was chosen for a network. An earlier release changes a network's egress policy without
+    /// changing the stored ID, so an offering with the other policy does not count.
+    pub(super) fn of(world: &'a World, network: &NetworkView<'_>, spec: Option<&NetworkSpec>) -> Self {
+        let chosen = spec.and_then(|spec| {
+            let id = describe::recorded(&spec.notes, KEY)?;
+            let record =
+                world.network_offerings.get(&id).filter(|it| it.egress_allowed == spec.egress_allowed)?;
+            Some(Self { id, record })
+        });
+        chosen.unwrap_or_else(|| Self::built_in(network, spec))
+    }
+
+    /// Gives `spec` the offering in the `networkofferingid` parameter. A network may keep a disabled offering.
+    pub(super) fn apply_requested(request: &Request<'a>, spec: &mut NetworkSpec) -> Result<(), ApiError> {
+        let id = request.parameters.required_id("networkofferingid")?;
+        let offering = Self::all(request.world).find(|offering| offering.id == id);
+        let record = offering.ok_or_else(|| ApiError::no_such("networkofferingid", id))?.record;
+        if id == SHARED {
+            return Err(ApiError::parameter(format_args!(
                 "a zone has only one shared network; use the offering {} or {}",
-                CLOSED_EGRESS.name, OPEN_EGRESS.name
-            ))),
-            None => Err(ApiError::no_such("networkofferingid", id)),
+                BUILT_IN[1].1.name, BUILT_IN[2].1.name
+            )));
         }
+        if !record.is_enabled && describe::recorded(&spec.notes, KEY) != Some(id) {
+            return Err(ApiError::parameter(format_args!(
+                "the network offering {} is disabled; ask an administrator to call updateNetworkOffering with \
+                 state=Enabled",
+                record.name
+            )));
+        }
+        spec.egress_allowed = record.egress_allowed;
+        spec.notes.settings.remove(KEY);
+        if request.world.network_offerings.contains_key(&id) {
+            spec.notes.settings.insert(KEY.into(), id.to_string().into());
+        }
+        Ok(())
     }
 
-    pub(super) const fn guest_type(&self) -> &'static str {
-        if self.is_isolated { "Isolated" } else { "Shared" }
+    pub(super) fn is_isolated(&self) -> bool {
+        self.id != SHARED
     }
 
-    pub(super) const fn availability(&self) -> &'static str {
-        if self.is_default { "Required" } else { "Optional" }
+    fn is_default(&self) -> bool {
+        [SHARED, CLOSED_EGRESS].contains(&self.id)
     }
 
-    /// Returns the services that networks created from this offering provide, using CloudStack's service
-    /// names.
+    pub(super) fn guest_type(&self) -> &'static str {
+        if self.is_isolated() { "Isolated" } else { "Shared" }
+    }
+
+    pub(super) fn availability(&self) -> &'static str {
+        if self.is_default() { "Required" } else { "Optional" }
+    }
+
+    /// Returns the offering's services, of which there are none without overlay networking.
     pub(super) fn services(&self, overlay: bool) -> Vec<responses::NetworkService> {
-        let own = if self.is_isolated { "SourceNat" } else { "SecurityGroup" };
-        let names = ["Dhcp", "Dns", "Firewall", "Lb", "PortForwarding", "StaticNat", own];
-        let service = |name: &str| responses::NetworkService {
-            name: name.into(),
-            provider: vec![responses::NetworkServiceProvider { name: "VirtualRouter".into() }],
+        let service = |name: &String| responses::NetworkService {
+            name: name.clone(),
+            provider: vec![responses::NetworkServiceProvider { name: PROVIDER.into() }],
             capability: Vec::new(),
         };
-        names.into_iter().filter(|_| overlay).map(service).collect()
+        self.record.services.iter().filter(|_| overlay).map(service).collect()
     }
 
     /// Returns whether the offering has every service in the `supportedservices` parameter.
     pub(super) fn has_requested_services(&self, parameters: &Parameters, overlay: bool) -> bool {
-        let services = self.services(overlay);
-        let has = |name: &&str| services.iter().any(|service| service.name.eq_ignore_ascii_case(name));
+        let has =
+            |name: &&str| overlay && self.record.services.iter().any(|it| it.eq_ignore_ascii_case(name));
         parameters.list("supportedservices").iter().all(has)
     }
 }
@@ -136,35 +283,178 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
     // `networkid` selects the offerings that the network can be changed to.
     let network =
         parameters.id::<NetworkId>("networkid")?.map(|_| request.network("networkid")).transpose()?;
-    let found = ALL.into_iter().filter(|offering| {
-        (overlay || !offering.is_isolated)
-            && network.is_none_or(|network| network.account.is_some() == offering.is_isolated)
-            && parameters.flag("sourcenatsupported", offering.is_isolated) == offering.is_isolated
+    let fits = |offering: &OfferingView<'_>| {
+        let is_isolated = offering.is_isolated();
+        (overlay || !is_isolated)
+            && network.is_none_or(|it| it.account.is_some() == is_isolated && offering.record.is_enabled)
+            && parameters.flag("sourcenatsupported", is_isolated) == is_isolated
             && offering.has_requested_services(parameters, overlay)
+    };
+    let mut found: Vec<_> = OfferingView::all(request.world).filter(fits).collect();
+    found.sort_by_key(|it| {
+        (describe::recorded(&it.record.notes, "sortkey").unwrap_or(0), it.record.created_ms)
     });
-    let mut rows = to_rows(found.map(|offering| describe_offering(offering, overlay)));
-    keep(&mut rows, parameters, &["displaytext", "availability", "guestiptype", "isdefault"])?;
+    let mut rows = to_rows(found.into_iter().map(|offering| describe_offering(offering, overlay)));
+    keep(&mut rows, parameters, &["displaytext", "availability", "guestiptype", "isdefault", "state"])?;
     filtered("networkoffering", rows, parameters)
 }
 
-fn describe_offering(offering: &NetworkOffering, overlay: bool) -> responses::NetworkOffering {
+fn create(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.require_overlay("network offerings")?;
+    request.check_zone()?;
+    let (parameters, name) = (request.parameters, request.parameters.required("name")?);
+    let kind = parameters.required("guestiptype")?;
+    if !kind.eq_ignore_ascii_case("Isolated") {
+        return Err(ApiError::parameter(format_args!(
+            "Corral does not support guestiptype={kind}, because a zone has one shared network and no L2 networks; \
+             pass guestiptype=Isolated"
+        )));
+    }
+    let mut offering = NetworkOffering {
+        name: check_name(name)?.into(),
+        display_text: parameters.text("displaytext")?.unwrap_or(name).into(),
+        egress_allowed: parameters.flag("egressdefaultpolicy", true),
+        is_enabled: parameters.flag("enable", false),
+        services: chosen_services(parameters)?,
+        created_ms: now_ms(),
+        notes: Notes::default(),
+    };
+    recorded::store(&mut offering.notes, RECORDED, parameters)?;
+    let id = Uuid::new_v4().into();
+    let transaction = Transaction::default().create(NetworkOffering::path(request.zone()?.0, id), &offering);
+    Ok(Change { transaction, answer: answer(id, &offering) })
+}
+
+/// Rejects the name of a built-in offering, because clients look those up by name.
+fn check_name(name: &str) -> Result<&str, ApiError> {
+    if BUILT_IN.iter().any(|(_, offering)| offering.name.eq_ignore_ascii_case(name)) {
+        return Err(ApiError::parameter(format_args!(
+            "{name} is the name of a built-in network offering; choose another name"
+        )));
+    }
+    Ok(name)
+}
+
+/// Reads the services of a new offering. Fails unless isolated networks provide them in the requested way.
+fn chosen_services(parameters: &Parameters) -> Result<Vec<String>, ApiError> {
+    let available = [&COMMON_SERVICES[..], &["SourceNat", "UserData"]].concat();
+    let mut services = Vec::new();
+    for name in parameters.list("supportedservices") {
+        let known =
+            available.iter().find(|known| known.eq_ignore_ascii_case(name.trim())).ok_or_else(|| {
+                ApiError::parameter(format_args!(
+                    "Corral does not support the service {name}; choose from {}",
+                    available.join(", ")
+                ))
+            })?;
+        services.push((*known).to_owned());
+    }
+    services.sort_unstable();
+    services.dedup();
+    if !services.iter().any(|name| name == "SourceNat") {
+        return Err(ApiError::parameter(
+            "supportedservices must include SourceNat, because every isolated network has a gateway with source NAT",
+        ));
+    }
+    for row in parameters.rows("serviceproviderlist")? {
+        let [service, provider] =
+            ["service", "provider"].map(|field| row.get(field).copied().unwrap_or_default());
+        if !services.iter().any(|name| name.eq_ignore_ascii_case(service)) {
+            return Err(ApiError::parameter(format_args!(
+                "serviceproviderlist has the service '{service}', which is not in supportedservices"
+            )));
+        }
+        if !provider.eq_ignore_ascii_case(PROVIDER) {
+            return Err(ApiError::parameter(format_args!(
+                "Corral does not support the provider '{provider}' for {service}; pass {PROVIDER}"
+            )));
+        }
+    }
+    for row in parameters.rows("servicecapabilitylist")? {
+        let [kind, value] =
+            ["capabilitytype", "capabilityvalue"].map(|field| row.get(field).copied().unwrap_or_default());
+        if !CAPABILITIES.iter().any(|it| it.0.eq_ignore_ascii_case(kind) && it.1.eq_ignore_ascii_case(value))
+        {
+            return Err(ApiError::parameter(format_args!(
+                "Corral does not support the capability {kind}={value}; omit it from servicecapabilitylist"
+            )));
+        }
+    }
+    Ok(services)
+}
+
+/// Looks up the stored offering in the `id` parameter.
+fn stored<'a>(
+    request: &Request<'a>,
+) -> Result<(NetworkOfferingId, &'a Versioned<NetworkOffering>), ApiError> {
+    let id = request.parameters.required_id("id")?;
+    if BUILT_IN.iter().any(|(known, _)| *known == id) {
+        return Err(ApiError::parameter("a built-in network offering cannot be changed or deleted"));
+    }
+    Ok((id, request.world.network_offerings.get(&id).ok_or_else(|| ApiError::no_such("id", id))?))
+}
+
+fn update(request: &Request<'_>) -> Result<Change, ApiError> {
+    let ((id, known), parameters) = (stored(request)?, request.parameters);
+    if !parameters.allows("zoneid", "all") {
+        request.check_zone()?;
+    }
+    let mut offering = known.record.clone();
+    offering.name = parameters.text("name")?.map(check_name).transpose()?.map_or(offering.name, Into::into);
+    offering.display_text = parameters.text("displaytext")?.map_or(offering.display_text, Into::into);
+    offering.is_enabled = match parameters.text("state")? {
+        None => known.is_enabled,
+        Some(state) if state.eq_ignore_ascii_case("Enabled") => true,
+        Some(state) if state.eq_ignore_ascii_case("Disabled") => false,
+        Some(state) => {
+            return Err(ApiError::parameter(format_args!("state={state} must be Enabled or Disabled")));
+        }
+    };
+    recorded::store(&mut offering.notes, SORT_KEY, parameters)?;
+    let transaction =
+        Transaction::default().set(NetworkOffering::path(request.zone()?.0, id), known, &offering);
+    Ok(Change { transaction, answer: answer(id, &offering) })
+}
+
+fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    let ((id, known), world) = (stored(request)?, request.world);
+    let uses =
+        |it: &NetworkView<'_>| OfferingView::of(world, it, it.spec().map(|spec| &spec.record)).id == id;
+    if let Some(network) = NetworkView::all_isolated(world).find(uses) {
+        return Err(ApiError::parameter(format_args!(
+            "the network {} uses the offering {}; delete the network, or disable the offering instead",
+            network.name, known.name
+        )));
+    }
+    let transaction =
+        Transaction::default().delete_unchanged(NetworkOffering::path(request.zone()?.0, id), known);
+    Ok(Change { transaction, answer: Answer::success() })
+}
+
+fn answer(id: NetworkOfferingId, record: &NetworkOffering) -> Answer {
+    Answer::named("networkoffering", &describe_offering(OfferingView { id, record }, true))
+}
+
+fn describe_offering(offering: OfferingView<'_>, overlay: bool) -> responses::NetworkOffering {
+    let record = offering.record;
     responses::NetworkOffering {
-        id: offering.id.into(),
-        name: offering.name.into(),
-        displaytext: offering.display_text.into(),
+        id: offering.id.to_string(),
+        name: record.name.clone(),
+        displaytext: record.display_text.clone(),
         guestiptype: offering.guest_type().into(),
         traffictype: "Guest".into(),
-        state: "Enabled".into(),
+        state: if record.is_enabled { "Enabled" } else { "Disabled" }.into(),
         availability: offering.availability().into(),
-        isdefault: offering.is_default,
+        isdefault: offering.is_default(),
         forvpc: false,
         serviceofferingid: String::new(),
         service: offering.services(overlay),
-        egressdefaultpolicy: offering.egress_allowed,
+        egressdefaultpolicy: record.egress_allowed,
         specifyipranges: false,
         specifyvlan: false,
-        ispersistent: true,
-        conservemode: true,
-        created: time(0),
+        ispersistent: describe::recorded(&record.notes, "ispersistent").unwrap_or(true),
+        conservemode: describe::recorded(&record.notes, "conservemode").unwrap_or(true),
+        internetprotocol: (record.created_ms > 0).then(|| "IPv4".into()),
+        created: time(record.created_ms),
     }
 }

@@ -2,14 +2,16 @@
 
 use corral_model::settings::ALLOW_USER_CREATE_PROJECTS;
 use corral_model::{
-    AccessState, Account, AccountId, DomainId, Notes, Project, ProjectMember, ProjectRole, Role, Scope,
-    Transaction, UserId, World, path,
+    AccessState, Account, AccountCommand, AccountId, DomainId, Notes, Project, ProjectMember, ProjectRole,
+    Role, Scope, Transaction, UserId, World, path,
 };
+use corral_planner::controller::DeletionScope;
 use corral_planner::quota::{self, Holder, Usage};
 use corral_responses as responses;
 use uuid::Uuid;
 
 use super::account::{check_owns_nothing, count_vms, stop_vms, with_account};
+use super::cleanup::{self, CLEANUP};
 use super::project_member::{ROLE_TYPE, user_named, with_changed_roles};
 use super::tag::TagFilter;
 use crate::auth::caller::{Caller, is_within};
@@ -83,8 +85,8 @@ pub(super) const COMMANDS: &[Command] = &[
         .asynchronous()
         .event("PROJECT.ACTIVATE", "Project")
         .returns::<responses::Project>(),
-    Command::change("deleteProject", "Deletes a project; the project must own no resources", delete)
-        .takes(&[id("id").required(), flag("cleanup").about("Whether to delete the project's resources too")])
+    Command::change("deleteProject", "Deletes a project; with cleanup=true, also deletes its resources", delete)
+        .takes(&[id("id").required(), CLEANUP])
         .asynchronous()
         .event("PROJECT.DELETE", "Project")
         .returns::<responses::Success>(),
@@ -178,6 +180,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         role: Role::User,
         is_read_only: false,
         standing: AccessState::Enabled,
+        is_deleting: false,
         project: Some(project.clone().into()),
         created_ms: now_ms(),
     };
@@ -234,14 +237,20 @@ fn suspend(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn activate(request: &Request<'_>) -> Result<Change, ApiError> {
     let view = request.administered_project("id")?;
-    let account = Account { standing: AccessState::Enabled, ..view.account.record.clone() };
+    let account =
+        Account { standing: AccessState::Enabled, is_deleting: false, ..view.account.record.clone() };
     respond(request, view.id, &account, view.replace(request, &account)?)
 }
 
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let (ProjectView { id, account, project }, (zone, _)) =
         (request.administered_project("id")?, request.zone()?);
-    check_owns_nothing(request.world, id, &format!("the project {}", account.name))?;
+    let is_empty = check_owns_nothing(request.world, id, &format!("the project {}", account.name));
+    if cleanup::is_requested(request) && (is_empty.is_err() || account.is_being_deleted()) {
+        let scope = DeletionScope::of_account(request.world, id);
+        return cleanup::begin(request, &scope, ("Project", &account.name), id, &AccountCommand::Delete);
+    }
+    is_empty?;
     let removal = quota::check_unclaimed(request.world, zone, Holder::Account(id).id())
         .delete_unchanged(path::account(id), account)
         .delete(path::names(zone, id));

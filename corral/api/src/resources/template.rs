@@ -1,8 +1,10 @@
 //! Templates: the disk images that VMs are created from.
 
+use corral_model::settings::ALLOW_PUBLIC_USER_TEMPLATES;
 use corral_model::{
-    AccountId, ImageFormat, Notes, Purpose, Resource as _, Role, Secret, Snapshot, SnapshotCommand, Template,
-    TemplateId, TemplateState, Tombstone, Transaction, Versioned, VolumeCommand, VolumeId, World, path,
+    AccountId, ImageFormat, Notes, Purpose, Resource as _, Role, Scope, Secret, Snapshot, SnapshotCommand,
+    Template, TemplateId, TemplateState, Tombstone, Transaction, Versioned, VolumeCommand, VolumeId, World,
+    path,
 };
 use corral_planner::controller::copies::check_snapshot_ready;
 use corral_responses as responses;
@@ -12,6 +14,7 @@ use uuid::Uuid;
 use super::recorded;
 use super::role::role_number;
 use super::{tombstone, volume};
+use crate::auth::caller::Caller;
 use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{
@@ -20,8 +23,7 @@ use crate::command::{
 use crate::context::image_source::{image_format, image_url};
 use crate::context::request::Request;
 use crate::context::stored;
-use crate::context::volumes::extractable_only_by;
-use crate::describe::{self, OS_NAME, OS_TYPE};
+use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{Row, filtered, keep};
@@ -176,6 +178,10 @@ fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
         let is_own =
             if names_owner { owners.include(template.account) } else { template.account == caller.account };
         match filter.as_str() {
+            // As in CloudStack, an ID overrides the filter.
+            _ if parameters.is_set("id") && !names_owner => {
+                template.public || owners.include(template.account)
+            }
             "featured" => template.public && template.featured,
             "community" => template.public && !template.featured,
             "self" | "selfexecutable" => is_own,
@@ -221,7 +227,7 @@ fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
 /// Registers a template and responds immediately. The image is downloaded in the background.
 fn register(request: &Request<'_>) -> Result<Change, ApiError> {
     let (parameters, is_admin) = (request.parameters, request.caller.role == Role::Admin);
-    check_os_type(request)?;
+    let os = OsType::requested(parameters)?;
     let is_in_all_zones = check_zones(request)?;
     let name = parameters.required("name")?;
     let url = image_url(request, "register templates")?;
@@ -235,6 +241,9 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
         recorded::store(&mut notes, settings, parameters)?;
     }
     store_details(request, &mut notes)?;
+    if let Some(os) = os {
+        os.store_for_template(&mut notes);
+    }
     if is_in_all_zones {
         notes.settings.insert("crossZones".into(), true.into());
     }
@@ -257,6 +266,7 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
         created_ms: now_ms(),
         notes,
     };
+    check_publishing(request, &template)?;
     let id: TemplateId = Uuid::new_v4().into();
     let row = describe_template(request, id, &template);
     let transaction = Transaction::default().create(path::template(id), &request.protect(template));
@@ -267,7 +277,6 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
     request.require_volumes("templates from volumes and snapshots")?;
-    check_os_type(request)?;
     check_zones(request)?;
     let id: TemplateId = Uuid::new_v4().into();
     let (template, job, checks) = match (parameters.is_set("snapshotid"), parameters.is_set("volumeid")) {
@@ -287,6 +296,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         }
         _ => return Err(ApiError::parameter("a template needs either snapshotid or volumeid, but not both")),
     };
+    check_publishing(request, &template)?;
     let operation = Operation {
         resource: ("Template", id.into()),
         owner: template.account,
@@ -311,6 +321,11 @@ fn copy_of(
         notes.settings.insert("details".into(), json!({ "UEFI": "LEGACY" }));
     }
     store_details(request, &mut notes)?;
+    let inherited =
+        || vm.map(|vm| OsType::of_vm(world, vm)).or_else(|| Some(OsType::of_template(world, parent?)));
+    if let Some(os) = OsType::requested(parameters)?.or_else(inherited) {
+        os.store_for_template(&mut notes);
+    }
     recorded::store(&mut notes, RECORDED_ON_CREATE, parameters)?;
     Ok(Template {
         name: name.into(),
@@ -362,13 +377,18 @@ fn check_zones(request: &Request<'_>) -> Result<bool, ApiError> {
     }
 }
 
-/// Returns an error if the `ostypeid` parameter is set and is not `OS_TYPE`, the only OS type that Corral
-/// supports.
-fn check_os_type(request: &Request<'_>) -> Result<(), ApiError> {
-    match request.parameters.text("ostypeid")? {
-        Some(kind) if kind != OS_TYPE => Err(ApiError::no_such("ostypeid", kind)),
-        _ => Ok(()),
+/// Returns whether the caller may make a template of `owner` public.
+pub(super) fn may_publish(world: &World, caller: Caller, owner: AccountId) -> bool {
+    caller.role == Role::Admin || world.setting(&ALLOW_PUBLIC_USER_TEMPLATES, Scope::Account(owner))
+}
+
+fn check_publishing(request: &Request<'_>, template: &Template) -> Result<(), ApiError> {
+    if template.public && !may_publish(request.world, request.caller, template.account) {
+        return Err(ApiError::denied(
+            "only root administrators can make a template public, because allow.public.user.templates is false",
+        ));
     }
+    Ok(())
 }
 
 /// Looks up the template given by the `id` parameter, and checks that the caller may change it.
@@ -395,8 +415,10 @@ pub(super) fn answer(request: &Request<'_>, id: TemplateId, template: &Template)
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), parameters) = (owned_template(request)?, request.parameters);
-    check_os_type(request)?;
     let mut template = known.record.clone();
+    if let Some(os) = OsType::requested(parameters)? {
+        os.store_for_template(&mut template.notes);
+    }
     for settings in [RECORDED, SORT_KEY] {
         recorded::store(&mut template.notes, settings, parameters)?;
     }
@@ -427,6 +449,9 @@ fn update_permissions(request: &Request<'_>) -> Result<Change, ApiError> {
         featured: featured.unwrap_or(known.featured),
         ..known.record.clone()
     };
+    if !known.public {
+        check_publishing(request, &template)?;
+    }
     recorded::store(&mut template.notes, EXTRACTABLE, parameters)?;
     let Change { transaction, .. } = replace(request, id, known, &template);
     Ok(Change { transaction, answer: Answer::success() })
@@ -443,12 +468,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
             known.name
         )));
     }
-    let kept = Tombstone {
-        name: known.name.clone(),
-        display_text: Some(known.display_text.clone()),
-        removed_ms: now_ms(),
-        extractable_only_by: extractable_only_by(known),
-    };
+    let kept = Tombstone::of_template(known, now_ms());
     let transaction = tombstone::for_template(request.world, id, &kept)
         .check(path::template(id), known)
         .delete(path::template(id));
@@ -457,7 +477,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn describe_template(request: &Request<'_>, id: TemplateId, template: &Template) -> responses::Template {
     let (world, notes) = (request.world, &template.notes);
-    let zone = world.zone();
+    let (zone, os) = (world.zone(), OsType::in_notes(notes));
     let (status, size, file) = match &template.state {
         TemplateState::Fetching => ("Downloading".to_owned(), None, None),
         TemplateState::Copying => ("Creating".to_owned(), None, None),
@@ -497,8 +517,8 @@ fn describe_template(request: &Request<'_>, id: TemplateId, template: &Template)
         bootable: true,
         cross_zones: describe::recorded(notes, "crossZones").unwrap_or(false),
         templatetype: "USER".into(),
-        ostypeid: OS_TYPE.into(),
-        ostypename: OS_NAME.into(),
+        ostypeid: os.id.clone(),
+        ostypename: os.name.clone(),
         accountid: template.account.to_string(),
         zoneid: zone.map(|(id, _)| id.to_string()),
         zonename: zone.map(|(_, zone)| zone.name.clone()),

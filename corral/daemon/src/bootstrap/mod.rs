@@ -139,6 +139,7 @@ fn with_admin(records: Transaction, sealer: &Sealer, account: AccountId, created
         role: Role::Admin,
         is_read_only: false,
         standing: AccessState::Enabled,
+        is_deleting: false,
         project: None,
         created_ms,
     };

@@ -103,6 +103,9 @@ declare! {
             .per(&[ScopeKind::Pool])
             .category("Storage")
             .needs_format_3();
+    /// Whether accounts other than root administrators may make their templates public.
+    ALLOW_PUBLIC_USER_TEMPLATES: bool =
+        Setting::boolean("allow.public.user.templates", "true").per(TENANTS).needs_format_3();
     /// How long the download URL of a volume is valid.
     EXTRACT_URL_EXPIRATION_INTERVAL: Duration =
         Setting::seconds("extract.url.expiration.interval", "14400", 60, 604_800).per(TENANTS);

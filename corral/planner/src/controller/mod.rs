@@ -25,6 +25,7 @@
 //! | `leftovers` | which leftover VM instances a host must stop or forget |
 //! | `job` | the order of jobs, and their expiry |
 //! | `quota` | whether scheduled snapshots, uploads and downloaded templates fit their quotas |
+//! | `deletion` | the deletion of accounts, projects and domains together with their resources |
 //! | `event_log` | the deletion of old events |
 //! | `settings` | the deletion of unused settings and old history |
 //!
@@ -35,6 +36,7 @@ pub mod alerts;
 mod ceph;
 mod conflict;
 pub mod copies;
+mod deletion;
 mod event_log;
 mod garbage;
 mod host;
@@ -64,6 +66,7 @@ use alloc::vec::Vec;
 use corral_model::{HostId, Lease, Target, Transaction, World};
 
 pub use conflict::{Conflict, conflicts};
+pub use deletion::DeletionScope;
 pub use event_log::event_cutoff_ms;
 pub use network::network_obstacle;
 use round::Round;
@@ -93,6 +96,7 @@ const PASSES: &[fn(&mut Round<'_>)] = &[
     job::plan,
     quota::plan,
     settings::plan,
+    deletion::plan,
     vm::balance,
     event_log::plan,
 ];

@@ -11,7 +11,7 @@ use crate::change::Change;
 use crate::command::{Command, Fixed, Ignored, Parameter, Unsupported, flag, id, list, text};
 use crate::context::request::Request;
 use crate::context::user_data;
-use crate::describe::{self, OS_TYPE};
+use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::resources::{recorded, security_group};
@@ -75,10 +75,9 @@ const RECORDED: &[Parameter] = &[flag("deleteprotection").narrows()];
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), parameters) = (request.vm("id")?, request.parameters);
-    if parameters.text("ostypeid")?.is_some_and(|kind| kind != OS_TYPE) {
-        return Err(ApiError::no_such("ostypeid", parameters.required("ostypeid")?));
-    }
     let mut vm = known.record.clone();
+    let os = OsType::requested(parameters)?.filter(|os| os.id != OsType::of_vm(request.world, known).id);
+    vm.notes.settings.extend(os.map(|os| os.vm_setting(known.template)));
     if let Some(name) = parameters.text("displayname")? {
         vm.display_name = name.into();
     }
