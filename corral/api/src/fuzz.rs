@@ -21,12 +21,13 @@ use crate::output::response::{ResponseFormat, respond};
 use crate::parameters::Parameters;
 
 /// The id shared by all resources in the fuzz target's initial cluster state.
-const ID: Uuid = Uuid::from_bytes([1; 16]);
+pub(crate) const ID: Uuid = Uuid::from_bytes([1; 16]);
 
 /// The id of the data volume, which must differ from the VM's.
-const VOLUME: Uuid = Uuid::from_bytes([2; 16]);
+pub(crate) const VOLUME: Uuid = Uuid::from_bytes([2; 16]);
 
-static CLOUD: LazyLock<World> = LazyLock::new(|| {
+/// Returns the paths and the records of a small cloud.
+pub(crate) fn initial_records() -> impl Iterator<Item = (String, Value)> {
     let root = corral_model::DomainId::ROOT;
     let size = json!({ "cpus": 1, "mhz": 500, "memory_mib": 512, "disk_mib": 0 });
     let ready = json!({ "ready": { "disk_mib": 1024, "file_bytes": 1 } });
@@ -88,10 +89,16 @@ static CLOUD: LazyLock<World> = LazyLock::new(|| {
             json!({ "display_text": "a", "url": "", "format": "raw", "state": ready }),
         ),
     ];
-    let mut world = World::default();
-    for (path, mut record) in records {
+    records.into_iter().map(|(path, mut record)| {
         (record["name"], record["account"], record["created_ms"]) =
             ("a".into(), ID.to_string().into(), 0.into());
+        (path, record)
+    })
+}
+
+static CLOUD: LazyLock<World> = LazyLock::new(|| {
+    let mut world = World::default();
+    for (path, record) in initial_records() {
         world
             .apply_znode(&path, Some((record.to_string().as_bytes(), 0)))
             .expect("the initial record should be valid");
@@ -119,7 +126,7 @@ pub fn fuzz_commands(bytes: &[u8]) {
     }
 }
 
-fn caller(role: Role) -> Caller {
+pub(crate) fn caller(role: Role) -> Caller {
     Caller {
         user: ID.into(),
         account: ID.into(),

@@ -24,6 +24,8 @@ mod parameters;
 mod reference;
 mod resources;
 mod time;
+#[cfg(test)]
+mod widening;
 
 pub use auth::signature::sign;
 pub use auth::throttle::set_client_address;

@@ -68,6 +68,7 @@ fn reject_unknown(command: &Command, parameters: &Parameters) -> Result<(), ApiE
             Some(_) => true,
             None => {
                 restricted().any(|known| known == name)
+                    || sent == "projectid" && names_a_resource(command)
                     || [HARMLESS, &retry::TRANSPORT, &[retry::PARAMETER, "customjobid"]]
                         .concat()
                         .contains(&sent)
@@ -91,10 +92,21 @@ fn reject_unknown(command: &Command, parameters: &Parameters) -> Result<(), ApiE
     Ok(())
 }
 
+/// Returns whether a command requires the ID of a resource, which then determines the project. CloudStack's web UI adds
+/// `projectid` to every request in a project's view.
+fn names_a_resource(command: &Command) -> bool {
+    let is_resource = |it: &Parameter| it.kind == Kind::Id && it.name != "zoneid" || it.name == "resourceids";
+    command.all_parameters().any(|parameter| parameter.is_required && is_resource(parameter))
+}
+
 fn check_value(parameter: &Parameter, parameters: &Parameters) -> Result<(), ApiError> {
     let name = parameter.name;
-    if parameter.is_narrowing && !parameter.may_be_empty {
+    if parameter.is_narrowing && !parameter.may_be_empty || parameter.kind == Kind::Flag {
         parameters.reject_empty(&[name])?;
+    }
+    // Only the last value would count. A list or a map would silently lose items.
+    if parameter.is_narrowing || matches!(parameter.kind, Kind::Flag | Kind::List | Kind::Map) {
+        parameters.reject_ambiguous(name)?;
     }
     let is_flag = |text: &str| ["true", "false"].iter().any(|word| word.eq_ignore_ascii_case(text.trim()));
     match parameter.kind {

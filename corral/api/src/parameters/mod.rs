@@ -34,15 +34,21 @@ struct RawParameter {
     /// `details[0].cpuNumber` are case-sensitive.
     name: String,
     value: String,
+    /// Whether the request also has the name with another value.
+    is_ambiguous: bool,
 }
 
 impl Parameters {
     /// Collects name-value pairs. If a name is repeated, the last value wins.
     pub(crate) fn new(pairs: &[(String, String)]) -> Self {
-        let given = |(name, value): &(String, String)| {
-            (name.to_ascii_lowercase(), RawParameter { name: name.clone(), value: value.clone() })
-        };
-        Self { values: pairs.iter().map(given).collect(), origin: String::new() }
+        let mut values = BTreeMap::<String, RawParameter>::new();
+        for (name, value) in pairs {
+            let key = name.to_ascii_lowercase();
+            let is_ambiguous =
+                values.get(&key).is_some_and(|earlier| earlier.is_ambiguous || earlier.value != *value);
+            values.insert(key, RawParameter { name: name.clone(), value: value.clone(), is_ambiguous });
+        }
+        Self { values, origin: String::new() }
     }
 
     pub(crate) fn with_origin(self, origin: String) -> Self {
@@ -120,7 +126,8 @@ impl Parameters {
         value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
     }
 
-    /// Reads a boolean parameter. Any value other than `true` (case-insensitive) is false.
+    /// Reads a boolean parameter. Any value other than `true` (case-insensitive) is false, but `command::check` lets
+    /// only `true` and `false` reach a changing command.
     pub(crate) fn flag(&self, name: &str, default: bool) -> bool {
         self.maybe_flag(name).unwrap_or(default)
     }
@@ -139,7 +146,8 @@ impl Parameters {
         for row in rows.values() {
             match row.get("key") {
                 Some(key) => {
-                    pairs.insert((*key).into(), row.get("value").copied().unwrap_or_default().into());
+                    let value = row.iter().find(|(field, _)| field.eq_ignore_ascii_case("value"));
+                    pairs.insert((*key).into(), value.map_or("", |(_, value)| *value).into());
                 }
                 None => pairs.extend(row.iter().map(|(key, value)| ((*key).into(), (*value).into()))),
             }
@@ -205,8 +213,39 @@ impl Parameters {
         }
     }
 
-    /// Rejects parameters that are present but empty. Use this where omitting a parameter widens a change, because an
-    /// empty value usually comes from an unset variable in a script.
+    /// Fails if the parameter, or a field of the map `name`, was sent more than once with different values.
+    pub(crate) fn reject_ambiguous(&self, name: &str) -> Result<(), ApiError> {
+        let is_it = |key: &str| key.split('[').next() == Some(name);
+        if self.values.iter().any(|(key, given)| given.is_ambiguous && is_it(key)) {
+            return Err(ApiError::parameter(format_args!(
+                "{name} was sent twice with different values; send it once"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Fails if a row of the map `name` has an empty field, or has `required` and a field other than `optional`. Use
+    /// this where a row without `optional` selects something else.
+    pub(crate) fn check_rows(&self, name: &str, [required, optional]: [&str; 2]) -> Result<(), ApiError> {
+        for (index, row) in self.raw_rows(name)? {
+            let has_required = row.keys().any(|field| field.eq_ignore_ascii_case(required));
+            for (field, value) in row {
+                if has_required && ![required, optional].iter().any(|it| it.eq_ignore_ascii_case(field)) {
+                    return Err(ApiError::parameter(format_args!(
+                        "{name} has no field {field}; its fields are {required} and {optional}"
+                    )));
+                }
+                if value.is_empty() {
+                    return Err(ApiError::parameter(format_args!(
+                        "{name}[{index}].{field} is empty; pass a value"
+                    )));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Rejects parameters that are present but empty.
     pub(crate) fn reject_empty(&self, names: &[&str]) -> Result<(), ApiError> {
         let is_empty = |name: &str| match self.values.get(name) {
             Some(given) => given.value.chars().all(|it| it == ',' || it.is_whitespace()),

@@ -143,7 +143,7 @@ fn conflict(new: Traffic, id: RuleId, existing: Traffic) -> ApiError {
 }
 
 fn create_ingress(request: &Request<'_>) -> Result<Change, ApiError> {
-    let address = Address::requested(request, "ipaddressid")?;
+    let address = Address::find(request, "ipaddressid", request.parameters.required_id("ipaddressid")?)?;
     let traffic = addressing::traffic(request.parameters, 1)?;
     let mut sources = addressing::ranges(request.parameters, "cidrlist")?;
     if sources.is_empty() {

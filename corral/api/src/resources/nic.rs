@@ -74,7 +74,10 @@ fn requested_networks<'a>(
         networks.push((request.network_by_id("networkids", id)?, None));
     }
     for row in rows {
-        if let Some(field) = row.keys().find(|field| !["networkid", "ip"].contains(&field.as_str())) {
+        // Ansible also sends the name of the network.
+        if let Some(field) =
+            row.keys().find(|field| !["networkid", "ip", "network"].contains(&field.as_str()))
+        {
             return Err(ApiError::parameter(format_args!(
                 "Corral does not support {field} in iptonetworklist; omit it"
             )));

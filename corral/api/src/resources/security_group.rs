@@ -288,6 +288,7 @@ fn requested_remotes(request: &Request<'_>, owner: AccountId) -> Result<Vec<Remo
     let world = request.world;
     let mut remotes: Vec<_> =
         addressing::ranges(request.parameters, "cidrlist")?.into_iter().map(Remote::Range).collect();
+    request.parameters.check_rows("usersecuritygrouplist", ["group", "account"])?;
     for row in request.parameters.rows("usersecuritygrouplist")? {
         let name = row.get("group").ok_or_else(|| {
             ApiError::parameter("each row of the usersecuritygrouplist parameter needs a group")

@@ -138,6 +138,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
 
 /// Deletes the given tags, or all tags if none are given. A tag given without a value matches any value.
 fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
+    request.parameters.check_rows("tags", ["key", "value"])?;
     let gone = request.parameters.pairs("tags")?;
     change(request, |Notes { tags, customers, .. }| {
         let before = tags.len();

@@ -4,6 +4,9 @@
 
 mod accounts;
 mod alerts;
+mod catalog;
+mod cleanup;
+mod client_faults;
 mod clients;
 mod cloud;
 mod consoles;
@@ -14,15 +17,18 @@ mod host_health;
 mod hosts;
 mod http_limits;
 mod https;
+mod identity_commands;
 mod imports;
 mod input;
 mod mirror;
+mod mistakes;
 mod monitoring;
 mod network_clients;
 mod network_commands;
 mod networks;
 mod parameters;
 mod power;
+mod projects;
 mod released;
 mod replicas;
 mod restored_state;

@@ -39,7 +39,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "automigrate",
     "dynamicscalingenabled",
     "shrinkok",
-    // Corral stores no `details` maps to clean up, has only one OS type, and has no system templates.
+    // Corral stores no `details` maps to clean up, treats all OS types alike, and has no system templates.
     "cleanupdetails",
     "cleanupexternaldetails",
     "deleteTemplate.issystem",
@@ -64,6 +64,7 @@ const WITHOUT_EFFECT: &[&str] = &[
 const EXTENSIONS: &[(&str, &str)] = &[
     ("createConsoleEndpoint", "forced"),
     ("createConsoleEndpoint", "type"),
+    ("deleteAccount", "cleanup"),
     ("listConfigurations", "hostid"),
     ("lockAccount", "id"),
     ("resetConfiguration", "hostid"),
@@ -411,7 +412,7 @@ fn vm_disk_size_host_tags_and_delete_protection_take_effect() {
     let protect =
         |value| admin.ok("updateVirtualMachine", &[("id", text(&vm["id"])), ("deleteprotection", value)]);
     assert_eq!(protect("true")["virtualmachine"]["deleteprotection"], true);
-    assert!(cloud.run_err(&["rm", "web"]).contains("protected from deletion"));
+    assert!(cloud.run_err(&["rm", "web"]).contains("has delete protection enabled"));
     protect("false");
     cloud.run_ok(&["rm", "web"]);
 }

@@ -80,7 +80,7 @@ fn scopes_inherit_and_reset(cloud: &Cloud, admin: &User, host: &str) {
         ("updateConfiguration name=vm.restart.limit value=2 accountid=".into(), "accountid is empty"),
         (format!("resetConfiguration {factor} clusterid="), "clusterid is empty"),
         ("updateConfiguration name=vm.restart.limit value=2 account=ada".into(), "did you mean accountid"),
-        (format!("resetConfiguration {factor} host={host}"), "pass hostid"),
+        (format!("resetConfiguration {factor} host={host}"), "did you mean hostid"),
         ("archiveAlerts ids= enddate=2100-01-01".into(), "ids is empty"),
         ("resetConfiguration name=storage.volumes".into(), "cannot be reset"),
         ("resetConfiguration name=network.encryption.status".into(), "read-only"),

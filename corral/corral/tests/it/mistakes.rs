@@ -1,0 +1,160 @@
+//! Tests that mistaken requests are refused instead of widened, and that the requests of real clients still succeed.
+
+use crate::cloud::Cloud;
+use crate::networks::id;
+use crate::user::{User, text};
+
+const PERSON: &str = "username=eve password=secret firstname=a lastname=b email=c";
+
+fn deployment(user: &User) -> String {
+    user.tiny_vm()
+        .iter()
+        .fold("deployVirtualMachine".into(), |line, (name, id)| format!("{line} {name}={id}"))
+}
+
+#[test]
+fn misspelt_empty_and_malformed_parameters_are_refused_and_change_nothing() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    admin.create_account("ada");
+    let ada = &admin.send("listAccounts name=ada listall=true")["account"][0];
+    let (account, domain) = (id(ada), text(&ada["domainid"]));
+    let network = admin.create_network("name=app");
+    let address = admin.acquire(&network);
+    let group = id(&admin.send("createSecurityGroup name=web")["securitygroup"]);
+    let vm = id(&admin.deploy(&[("startvm", "false")]));
+    let tagged = format!("resourceids={vm} resourcetype=UserVm");
+    admin.send(&format!("createTags {tagged} tags[0].a=1 tags[0].b=2"));
+    admin.send(&format!("updateVirtualMachine id={vm} deleteprotection=true"));
+    let limit = format!("updateResourceLimit resourcetype=0 domainid={domain}");
+    admin.send(&format!("{limit} account=ada max=5"));
+
+    let deploy = deployment(&admin);
+    let firewall = format!("createFirewallRule ipaddressid={address} protocol=tcp");
+    let authorize = format!("authorizeSecurityGroupIngress securitygroupid={group} protocol=tcp");
+    let peer = "usersecuritygrouplist[0].group=web usersecuritygrouplist[0]";
+    let update = format!("updateVirtualMachine id={vm}");
+    for (line, reason) in [
+        (format!("{deploy} networkid={network}"), "did you mean networkids?"),
+        (format!("{deploy} networkids="), "networkids is empty"),
+        (format!("{deploy} iptonetworklist[0].networkid="), "needs a networkid"),
+        (format!("{deploy} securitygroupid={group}"), "did you mean securitygroupids?"),
+        (format!("{deploy} projectid="), "projectid is empty"),
+        (format!("{firewall} port=22 cidr=192.0.2.0/24"), "did you mean cidrlist?"),
+        (format!("{firewall} startport=22 cidrlist="), "cidrlist is empty"),
+        (format!("{firewall} endport=22"), "endport requires startport"),
+        (format!("{firewall} cidrlist=192.0.2.0/24 cidrlist=0.0.0.0/0"), "with different values"),
+        (format!("{authorize} port=22 cidrlist=192.0.2.0/24"), "has no parameter port"),
+        (format!("{authorize} {peer}.acount=ada"), "has no field acount"),
+        (format!("{authorize} {peer}.account="), "account is empty"),
+        (format!("createAccount {PERSON} accounttype=1 roleid="), "roleid is empty"),
+        (format!("createAccount {PERSON} accounttype=2 domainid="), "domainid is empty"),
+        (format!("{limit} account=ada limit=50"), "has no parameter limit"),
+        (format!("{limit} accountid={account} max=50"), "did you mean account?"),
+        (
+            format!("updateConfiguration name=vm.restart.limit value=0 acountid={account}"),
+            "did you mean accountid?",
+        ),
+        (format!("deleteTags {tagged} tags[0].key=a tags[0].value="), "value is empty"),
+        (format!("deleteTags {tagged} tags[0].key=a tags[0].vlue=2"), "has no field vlue"),
+        (format!("{update} deleteprotection=yes"), "pass true or false"),
+        (format!("{update} deleteprotection="), "deleteprotection is empty"),
+    ] {
+        admin.refused(&line, 431, reason);
+    }
+    admin.refused(&format!("deleteTags {tagged} tags=a"), 430, "tags is a map");
+    let mut creation = crate::networks::split(PERSON);
+    creation.extend([("accounttype", "1"), ("role", "Read-Only Admin - Default")]);
+    assert!(admin.call("createAccount", &creation).unwrap_err().1.contains("did you mean roleid?"));
+
+    let lists =
+        ["listVirtualMachines", "listFirewallRules", "listTags", "listUsers listall=true username=eve"];
+    assert_eq!(lists.map(|line| admin.count(line)), [1, 0, 2, 0]);
+    assert_eq!(admin.send("listVirtualMachines")["virtualmachine"][0]["deleteprotection"], true);
+    let limits = admin.send(&format!("listResourceLimits resourcetype=0 account=ada domainid={domain}"));
+    assert_eq!(limits["resourcelimit"][0]["max"], 5);
+}
+
+#[test]
+fn unknown_and_empty_parameters_that_real_clients_send_are_accepted() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let (zone, network) = (admin.zone(), admin.create_network("name=app"));
+    let domain = id(&admin.send("listDomains")["domain"][0]);
+    let project = admin.create_project("name=shop");
+
+    // Libcloud
+    let address =
+        id(&admin.send(&format!("associateIpAddress networkid={network} vpc_id=None"))["ipaddress"]);
+    let spare = admin.create_network("name=spare");
+    admin.send(&format!("deleteNetwork id={spare} forced=None"));
+    // Ansible's rows, Libcloud's flags, and the empty list of CloudStack's web UI
+    let row = format!("iptonetworklist[0].network=app iptonetworklist[0].networkid={network}");
+    let deployed = admin.send(&format!("{} {row} startvm=False affinitygroupids=", deployment(&admin)));
+    assert_eq!(deployed["virtualmachine"]["nic"][0]["networkid"], network);
+    let (vm, offering) =
+        (id(&deployed["virtualmachine"]), text(&deployed["virtualmachine"]["serviceofferingid"]));
+    let root = id(&admin.send("listVolumes")["volume"][0]);
+    // The Kubernetes provider
+    let ports = "protocol=tcp privateport=80";
+    let balancer = id(&admin.send(&format!(
+        "createLoadBalancerRule publicipid={address} name=a algorithm=source {ports} publicport=80 cidrlist="
+    ))["loadbalancer"]);
+    let policy =
+        format!("createSnapshotPolicy volumeid={root} intervaltype=monthly schedule=0:0:1 timezone=UTC");
+    let first_policy = id(&admin.send(&format!("{policy} maxsnaps=1"))["snapshotpolicy"]);
+    let tagged = format!("resourceids={vm} resourcetype=UserVm");
+    admin.send(&format!("createTags {tagged} tags[0].key=a tags[0].value=1"));
+    for line in [
+        format!("updateLoadBalancerRule id={balancer} cidrlist= description="),
+        // Terraform
+        format!("assignToLoadBalancerRule id={balancer} virtualmachineids="),
+        format!("updateVMAffinityGroup id={vm} affinitygroupids="),
+        format!("updateVirtualMachine id={vm} group= displayname="),
+        format!("updateServiceOffering id={offering} hosttags= storagetags="),
+        format!("updateNetwork id={network} networkdomain="),
+        // Ansible
+        format!("updateZone id={zone} networktype=Basic"),
+        format!("updateVirtualMachine id={vm} securitygroupnames="),
+        format!("{policy} maxsnaps=2 id={first_policy}"),
+        format!(
+            "createPortForwardingRule ipaddressid={address} virtualmachineid={vm} {ports} publicport=81 \
+             account=admin domainid={domain}"
+        ),
+        // Libcloud
+        format!("deleteTags {tagged} tags[0].key=a"),
+        // Marvin
+        format!(
+            "scaleVirtualMachine id={vm} serviceofferingid={offering} details[0].cpuNumber= details[0].memory="
+        ),
+        "createAffinityGroup name=web type=host+affinity displayText=web".into(),
+        // CloudStack's web UI
+        "createDiskOffering name=disk disksize=1 isMirrored=false".into(),
+        format!(
+            "createFirewallRule ipaddressid={address} protocol=udp networkid={address} projectid={project}"
+        ),
+        // Cluster API
+        format!("createEgressFirewallRule networkid={network} protocol=icmp icmptype=-1 icmpcode=-1"),
+        // Scripts for the first release
+        "updateConfiguration name=cpu.overprovisioning.factor value=2 clusterid= accountid=".into(),
+    ] {
+        let mut words = line.split(' ').map(|word| word.replace('+', " "));
+        let (command, words): (_, Vec<_>) = (words.next().unwrap(), words.collect());
+        admin.ok(&command, &words.iter().map(|word| word.split_once('=').unwrap()).collect::<Vec<_>>());
+    }
+    // These get past the check of their parameters, and fail for another reason.
+    let unknown = "11111111-1111-4111-8111-111111111111";
+    admin.refused(&format!("createVolume snapshotid={unknown} ispublic=False"), 431, "snapshotid");
+    admin.refused(
+        &format!("createTemplate name=a snapshotid={unknown} isextractable=False"),
+        431,
+        "snapshotid",
+    );
+    admin.refused(
+        "createZone name=b dns1=192.0.2.1 internaldns1=192.0.2.1 networktype=Basic",
+        431,
+        "exactly one zone",
+    );
+}
