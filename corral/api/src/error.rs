@@ -31,6 +31,20 @@ impl ApiError {
         ))
     }
 
+    /// Like [`no_such`](Self::no_such), for a VM. The Kubernetes Cluster API provider recognizes a removed VM only by the
+    /// second sentence.
+    pub(crate) fn no_such_vm(name: &str, id: impl fmt::Display) -> Self {
+        Self::parameter(format_args!("{}. Unable to find UUID for id {id}", Self::no_such(name, &id).text))
+    }
+
+    /// Creates the error for a resource that has `deleteprotection`, which the command `update` turns off. Terraform's
+    /// tests match on the first sentence.
+    pub(crate) fn protected(resource: impl fmt::Display, update: &str) -> Self {
+        Self::parameter(format_args!(
+            "{resource} has delete protection enabled and cannot be deleted. Call {update} with deleteprotection=false first"
+        ))
+    }
+
     /// Authentication failed. The message deliberately does not say which credential was wrong.
     pub(crate) fn unauthorized() -> Self {
         Self { code: 401, text: "unable to verify user credentials and/or request signature".into() }

@@ -33,6 +33,16 @@ pub struct Host {
     pub memorytotal: Option<u64>,
     pub memoryallocated: u64,
     pub cpuallocatedvalue: u64,
+    /// The allocated share of the physical CPUs, such as `12.50%`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpuallocated: Option<String>,
+    /// CloudStack's newer name for `cpuallocated`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cpuallocatedpercentage: Option<String>,
+    /// CloudStack's newer name for `memoryallocated`.
+    pub memoryallocatedbytes: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub memoryallocatedpercentage: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disksizetotal: Option<u64>,
     pub disksizeallocated: u64,

@@ -67,8 +67,6 @@ pub struct HostMetrics {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cputotalghz: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub cpuallocated: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
     pub cpuallocatedghz: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cpuused: Option<String>,

@@ -86,6 +86,11 @@ pub struct VirtualMachine {
     pub diskofferingid: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub diskofferingname: Option<String>,
+    /// This field and the next are present only in the result of a job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jobid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub jobstatus: Option<u8>,
     /// The user who deployed the VM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub userid: Option<String>,

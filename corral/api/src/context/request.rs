@@ -11,6 +11,7 @@ use crate::auth::caller::{Caller, is_within};
 use crate::context::acting::Label;
 use crate::context::api::Api;
 use crate::error::ApiError;
+use crate::output::rows::is_same_text;
 use crate::parameters::Parameters;
 
 /// The value of `projectid` with which a list shows the resources of all projects that the caller may use.
@@ -135,21 +136,33 @@ impl<'a> Request<'a> {
     pub(crate) fn vm(&self, name: &str) -> Result<(VmId, &'a Versioned<Vm>), ApiError> {
         let id: VmId = self.parameters.required_id(name)?;
         let vm = self.world.vms.spec(id);
-        let vm = vm.ok_or_else(|| ApiError::no_such(name, id))?;
+        let vm = vm.ok_or_else(|| ApiError::no_such_vm(name, id))?;
         self.check_access(vm.account)?;
         Ok((id, vm))
     }
 
     /// Returns the owner for a new resource: the project given by `projectid`, the account given by `account` and
-    /// `domainid`, or else the caller's account.
+    /// `domainid`, or else the caller's account. The default domain is the caller's.
     pub(crate) fn owner(&self) -> Result<AccountId, ApiError> {
+        self.owner_or(self.caller.account)
+    }
+
+    /// Like [`owner`](Self::owner), for a request in which another resource implies the owner. `account` or `domainid`
+    /// alone selects `implied` if it matches. The caller must have checked the access to `implied`.
+    pub(crate) fn owner_or(&self, implied: AccountId) -> Result<AccountId, ApiError> {
         if self.names_project()? {
             return self.project_id("projectid");
         }
-        match (self.parameters.text("account")?, self.parameters.id("domainid")?) {
-            (Some(name), Some(domain)) => self.account(name, domain),
-            (None, None) => Ok(self.caller.account),
-            _ => Err(ApiError::parameter("account and domainid must be passed together")),
+        let record = self.world.accounts.get(&implied);
+        match (self.parameters.text("account")?, self.parameters.id::<DomainId>("domainid")?) {
+            (Some(name), None) if record.is_some_and(|it| it.name == name && it.project.is_none()) => {
+                Ok(implied)
+            }
+            (Some(name), domain) => self.account(name, domain.unwrap_or(self.caller.domain)),
+            (None, Some(domain)) if record.is_none_or(|it| it.domain != domain) => Err(ApiError::parameter(
+                "domainid requires account; pass the name of an account in that domain",
+            )),
+            (None, _) => Ok(implied),
         }
     }
 
@@ -197,6 +210,18 @@ impl<'a> Request<'a> {
         self.check_access(id).map(|()| id)
     }
 
+    /// Like [`account`](Self::account), for the filter of a list. The name may differ in case if that is unambiguous.
+    fn listed_account(&self, name: &str, domain: DomainId) -> Result<AccountId, ApiError> {
+        let mut similar =
+            self.world.accounts.specs().filter(|(_, it)| {
+                it.domain == domain && it.project.is_none() && is_same_text(&it.name, name)
+            });
+        match (similar.next(), similar.next()) {
+            (Some((id, _)), None) => self.check_access(id).map(|()| id),
+            _ => self.account(name, domain),
+        }
+    }
+
     /// Looks up an account by name and domain. Never returns a project.
     pub(crate) fn find_account(&self, name: &str, domain: DomainId) -> Result<AccountId, ApiError> {
         let is_it = |it: &Versioned<Account>| it.name == name && it.domain == domain && it.project.is_none();
@@ -227,8 +252,9 @@ impl<'a> Request<'a> {
         let has_all_projects = parameters.text("projectid")? == Some(ALL_PROJECTS);
         let shown = match (parameters.text("account")?, domain) {
             _ if has_project && !has_all_projects => OwnerScope::Account(self.project_id("projectid")?),
-            (Some(name), Some(domain)) => OwnerScope::Account(self.account(name, domain)?),
-            (Some(_), None) => return Err(ApiError::parameter("account requires domainid")),
+            (Some(name), _) => {
+                OwnerScope::Account(self.listed_account(name, domain.unwrap_or(self.caller.domain))?)
+            }
             (None, Some(domain)) if parameters.flag("isrecursive", false) => OwnerScope::Below(domain),
             (None, Some(domain)) => OwnerScope::Domain(domain),
             // A resource requested by ID is listed regardless of its owner, if the caller may access it.

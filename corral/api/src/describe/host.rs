@@ -7,7 +7,7 @@ use corral_responses as responses;
 
 use super::catalog::RELEASE;
 use super::power::{host_ha, power};
-use crate::output::fields::comma_list;
+use crate::output::fields::{comma_list, percent};
 
 pub(crate) fn host(world: &World, usage: &StorageUsage, id: HostId) -> Option<responses::Host> {
     host_with_record(world, usage, id, world.hosts.spec(id)?)
@@ -29,6 +29,8 @@ pub(crate) fn host_with_record(
         Hypervisor::Qemu => "hvm,emulated",
         Hypervisor::Pretended => "pretended",
     });
+    let cpuallocated =
+        facts.and_then(|facts| percent(granted.mhz as f64, f64::from(facts.cpus) * f64::from(facts.mhz)));
     Some(responses::Host {
         id: id.to_string(),
         name: host.name.clone(),
@@ -46,6 +48,11 @@ pub(crate) fn host_with_record(
         memorytotal: facts.map(|facts| facts.memory_mib << 20),
         memoryallocated: granted.memory_mib << 20,
         cpuallocatedvalue: granted.mhz,
+        cpuallocatedpercentage: cpuallocated.clone(),
+        cpuallocated,
+        memoryallocatedbytes: granted.memory_mib << 20,
+        memoryallocatedpercentage: facts
+            .and_then(|facts| percent(granted.memory_mib as f64, facts.memory_mib as f64)),
         disksizetotal: facts.map(|facts| facts.disk_mib << 20),
         disksizeallocated: usage.allocated_mib(VolumeLocation::Host(id)) << 20,
         zoneid: zone.map(|(id, _)| id.to_string()),

@@ -5,9 +5,9 @@ use corral_planner::controller::impairment;
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::catalog::{OS_NAME, OS_TYPE};
 use super::group::{affinity_group, security_groups_of};
 use super::nic::nics;
+use super::os_type::OsType;
 use super::owner::owner;
 use super::recorded::recorded;
 use super::tag::tags;
@@ -54,6 +54,7 @@ pub(crate) fn vm_in_state(
     // The allocation of an expunged VM comes from its job, so the NIC cannot be looked up in `world`.
     let nics = allocation.map(|allocation| nics(world, id, allocation));
     let impaired = impairment(world, id).filter(|_| matches!(state, VmState::Running | VmState::Migrating));
+    let os = OsType::of_vm(world, vm);
     responses::VirtualMachine {
         id: id.to_string(),
         name: vm.name.clone(),
@@ -71,13 +72,15 @@ pub(crate) fn vm_in_state(
         templatename: world.template_name(vm.template).map(Into::into),
         templatedisplaytext: world.template_display_text(vm.template).map(Into::into),
         serviceofferingid: vm.offering.to_string(),
-        serviceofferingname: world.offering_name(vm.offering).map(Into::into),
+        serviceofferingname: world
+            .offering_name(vm.offering)
+            .map(|name| super::offering_name(vm.offering, name)),
         cpunumber: vm.size.cpus,
         cpuspeed: vm.size.mhz,
         memory: vm.size.memory_mib,
-        guestosid: OS_TYPE.into(),
-        ostypeid: OS_TYPE.into(),
-        osdisplayname: OS_NAME.into(),
+        guestosid: os.id.clone(),
+        ostypeid: os.id.clone(),
+        osdisplayname: os.name.clone(),
         hypervisor: "KVM".into(),
         arch: "x86_64".into(),
         rootdeviceid: 0,
@@ -101,7 +104,11 @@ pub(crate) fn vm_in_state(
         deleteprotection: recorded(&vm.notes, "deleteprotection").unwrap_or(false),
         owner: owner(world, vm.account),
         diskofferingid: recorded(&vm.notes, "diskofferingid"),
-        diskofferingname: recorded(&vm.notes, "diskofferingname"),
+        diskofferingname: recorded::<String>(&vm.notes, "diskofferingid")
+            .zip(recorded::<String>(&vm.notes, "diskofferingname"))
+            .map(|(id, name)| super::offering_name(id, &name)),
+        jobid: None,
+        jobstatus: None,
         userid: recorded(&vm.notes, "userid"),
         late_details: None,
         userdata: None,

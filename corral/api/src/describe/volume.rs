@@ -71,7 +71,9 @@ pub(crate) fn volume(
         templateid: volume.template.map(|id| id.to_string()),
         templatename: volume.template.and_then(|id| world.template_name(id)).map(Into::into),
         diskofferingid: diskofferingid.map(|id| id.to_string()),
-        diskofferingname: offering.map(|offering| offering.name.clone()),
+        diskofferingname: diskofferingid
+            .zip(offering)
+            .map(|(id, offering)| super::offering_name(id, &offering.name)),
         diskofferingdisplaytext: offering.map(|offering| offering.display_text.clone()),
         snapshotid: spec
             .and_then(|spec| match spec.origin {

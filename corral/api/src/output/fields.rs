@@ -33,3 +33,8 @@ pub fn domain_path(world: &World, id: DomainId) -> String {
     names.reverse();
     names.join("/")
 }
+
+/// Formats a share, as in `12.50%`. Returns `None` if `whole` is zero.
+pub(crate) fn percent(part: f64, whole: f64) -> Option<String> {
+    (whole > 0.0).then(|| format!("{:.2}%", 100.0 * part / whole))
+}

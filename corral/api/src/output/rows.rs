@@ -1,5 +1,7 @@
 //! Filtering and pagination for list commands.
 
+use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 
@@ -17,15 +19,34 @@ pub(crate) fn filtered(key: &str, mut rows: Vec<Row>, parameters: &Parameters) -
     let page = Page::from_parameters(parameters)?;
     let (id, ids, name) = (parameters.text("id")?, parameters.list("ids"), parameters.text("name")?);
     search(&mut rows, parameters, &["name", "displayname", "displaytext", "state"])?;
-    let fits = |row: &Row| {
-        let has = |field: &str, wanted: Option<&str>| {
-            wanted.is_none_or(|wanted| row.field(field).as_str() == Some(wanted))
-        };
-        has("id", id)
-            && (ids.is_empty() || row.field("id").as_str().is_some_and(|id| ids.contains(&id)))
-            && has("name", name)
-    };
-    Ok(page.of(key, rows.into_iter().filter(fits).collect()))
+    rows.retain(|row| {
+        let is = |wanted: &str| row.field("id").as_str().is_some_and(|id| id.eq_ignore_ascii_case(wanted));
+        id.is_none_or(is) && (ids.is_empty() || ids.iter().copied().any(is))
+    });
+    keep_named(&mut rows, name, |row| row.field("name").as_str().unwrap_or_default().into());
+    Ok(page.of(key, rows))
+}
+
+/// Compares two texts as CloudStack's database does, ignoring case.
+pub(crate) fn is_same_text(one: &str, other: &str) -> bool {
+    one.chars().flat_map(char::to_lowercase).eq(other.chars().flat_map(char::to_lowercase))
+}
+
+/// Returns whether `tags` include all of `wanted`, ignoring case.
+pub(crate) fn has_tags(tags: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
+    wanted
+        .iter()
+        .all(|wanted| tags.iter().any(|tag| is_same_text(tag.0, wanted.0) && is_same_text(tag.1, wanted.1)))
+}
+
+/// Keeps the items named `wanted`. Case is ignored unless an item has exactly that name. Corral allows names that differ
+/// only in case, and clients change or delete the first row of a list. Apply this filter after all others.
+pub(crate) fn keep_named<T>(items: &mut Vec<T>, wanted: Option<&str>, name: impl Fn(&T) -> Cow<'_, str>) {
+    let Some(wanted) = wanted else { return };
+    items.retain(|item| is_same_text(&name(item), wanted));
+    if items.iter().any(|item| name(item) == wanted) {
+        items.retain(|item| name(item) == wanted);
+    }
 }
 
 /// Returns a predicate that checks a resource's ID against the `id` parameter. Clients often list a single
@@ -61,6 +82,7 @@ impl<'a> CommonFilter<'a> {
     }
 
     /// Returns whether a resource matches. `describe` returns its name and state, and is called only if needed.
+    /// Names match in any case, so pass the matches to [`keep_named`] if a client may select one by its name.
     pub(crate) fn matches<N: AsRef<str>>(
         &self,
         id: Uuid,
@@ -69,8 +91,8 @@ impl<'a> CommonFilter<'a> {
         if self.id.is_some() || !self.ids.is_empty() {
             let mut buffer = Uuid::encode_buffer();
             let id = &*id.hyphenated().encode_lower(&mut buffer);
-            if self.id.is_some_and(|wanted| wanted != id) || !(self.ids.is_empty() || self.ids.contains(&id))
-            {
+            let is = |wanted: &str| wanted.eq_ignore_ascii_case(id);
+            if !self.id.is_none_or(is) || !(self.ids.is_empty() || self.ids.iter().copied().any(is)) {
                 return false;
             }
         }
@@ -81,7 +103,7 @@ impl<'a> CommonFilter<'a> {
         let name = name.as_ref();
         let mentions =
             |keyword: &String| [name, state].iter().any(|text| text.to_lowercase().contains(keyword));
-        self.name.is_none_or(|wanted| wanted == name)
+        self.name.is_none_or(|wanted| is_same_text(wanted, name))
             && self.state.is_none_or(|wanted| wanted.eq_ignore_ascii_case(state))
             && self.keyword.as_ref().is_none_or(mentions)
     }
@@ -115,7 +137,7 @@ pub(crate) fn keep(rows: &mut Vec<Row>, parameters: &Parameters, names: &[&str])
     for name in names {
         if let Some(wanted) = parameters.text(name)? {
             rows.retain(|row| match row.field(name) {
-                Value::String(text) => text.eq_ignore_ascii_case(wanted),
+                Value::String(text) => is_same_text(text, wanted),
                 Value::Bool(flag) => parameters.maybe_flag(name) == Some(*flag),
                 Value::Null => false,
                 other => wanted.eq_ignore_ascii_case(&other.to_string()),

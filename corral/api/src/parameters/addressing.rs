@@ -4,7 +4,7 @@
 use std::net::Ipv4Addr;
 use std::ops::RangeInclusive;
 
-use corral_model::{Cidr, Ports, Traffic, Transport};
+use corral_model::{Cidr, Notes, Ports, Traffic, Transport};
 
 use crate::error::ApiError;
 use crate::parameters::Parameters;
@@ -53,6 +53,12 @@ pub(crate) fn subnet(
     Ok(Some((range, router)))
 }
 
+/// Parses `ADDRESS/PREFIX`. As in CloudStack, host bits are ignored, so `192.0.2.7/24` means `192.0.2.0/24`.
+fn parse_range(text: &str) -> Option<Cidr> {
+    let (range, address): (Cidr, Ipv4Addr) = (text.parse().ok()?, text.split_once('/')?.0.parse().ok()?);
+    (format!("{address}/{}", range.prefix()) == text).then_some(range)
+}
+
 /// Reads a comma-separated list of ranges, keeping their order and dropping duplicates.
 pub(crate) fn ranges(parameters: &Parameters, name: &str) -> Result<Vec<Cidr>, ApiError> {
     let texts = parameters.list(name);
@@ -61,22 +67,41 @@ pub(crate) fn ranges(parameters: &Parameters, name: &str) -> Result<Vec<Cidr>, A
     }
     let mut ranges = Vec::new();
     for text in texts {
-        let shown: String = text.chars().take(50).collect();
-        let range: Cidr = text.parse().map_err(|_| {
-            ApiError::parameter(format_args!("{name}: {shown:?} is not an IPv4 range like 10.1.0.0/16"))
+        let range = parse_range(text).ok_or_else(|| {
+            let shown: String = text.chars().take(50).collect();
+            ApiError::parameter(format_args!(
+                "{name}: {shown:?} is not an IPv4 range like 10.1.0.0/16; use /32 for a single address"
+            ))
         })?;
-        // `10.0.0.5/24` may mean one address or 256. Guessing could open more than the user intended, and clients that
-        // compare the text would create the rule again on every run.
-        if range.to_string() != text {
-            return Err(ApiError::parameter(format_args!(
-                "{name}: {shown:?} has host bits set (bits beyond the prefix length); write it as {range}, or use /32 for a single address"
-            )));
-        }
         if !ranges.contains(&range) {
             ranges.push(range);
         }
     }
     Ok(ranges)
+}
+
+/// Stores the text of the parameter `name` if one of its [`ranges`] has host bits. Terraform and the Kubernetes provider
+/// replace a rule whose ranges they do not read back as they sent them.
+pub(crate) fn keep_spelling(notes: &mut Notes, parameters: &Parameters, name: &str) {
+    let texts = parameters.list(name);
+    if texts.iter().any(|text| parse_range(text).is_some_and(|range| range.to_string() != *text)) {
+        notes.settings.insert(name.into(), texts.join(",").into());
+    } else if parameters.has(name) {
+        notes.settings.remove(name);
+    }
+}
+
+/// Joins `ranges` as the client wrote them. The stored text is ignored if it describes other ranges, because a host of
+/// an earlier release changes a rule without updating that text.
+pub(crate) fn spelled(notes: &Notes, name: &str, ranges: &[Cidr]) -> String {
+    let is_current = |text: &&str| {
+        let written: Option<Vec<_>> = text.split(',').map(parse_range).collect();
+        written.is_some_and(|written| {
+            written.iter().all(|it| ranges.contains(it)) && ranges.iter().all(|it| written.contains(it))
+        })
+    };
+    let stored = notes.settings.get(name).and_then(|text| text.as_str());
+    stored.filter(is_current).map_or_else(|| join_ranges(ranges), Into::into)
 }
 
 pub(crate) fn join_ranges(ranges: &[Cidr]) -> String {
@@ -245,8 +270,11 @@ mod tests {
     proptest! {
         #[test]
         fn valid_cidr_list_is_unchanged_after_parsing_and_formatting(text in "[0-9]{1,3}(\\.(0|[0-9]{1,3})){3}(/[+0]?[0-9]{1,2})?") {
-            if let Ok(found) = ranges(&parameters(&[("cidrlist", &text)]), "cidrlist") {
-                prop_assert_eq!(join_ranges(&found), text);
+            let (sent, mut notes) = (parameters(&[("cidrlist", &text)]), Notes::default());
+            if let Ok(found) = ranges(&sent, "cidrlist") {
+                keep_spelling(&mut notes, &sent, "cidrlist");
+                prop_assert_eq!(spelled(&notes, "cidrlist", &[]), "");
+                prop_assert_eq!(spelled(&notes, "cidrlist", &found), text);
             }
         }
 

@@ -23,7 +23,7 @@ use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{Page, filtered, keep, to_rows};
 use crate::parameters::Parameters;
-use crate::parameters::addressing::{self, join_ranges, required_port};
+use crate::parameters::addressing::{self, required_port};
 
 /// The maximum number of members of one load balancer.
 const MEMBERS_MAX: usize = 500;
@@ -181,7 +181,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     request.require_overlay("load balancers")?;
     request.check_zone()?;
     let (address, parameters) = (Address::requested(request, "publicipid")?, request.parameters);
-    if parameters.is_set("account") && request.owner()? != address.spec.account {
+    if parameters.is_set("account") && request.owner_or(address.spec.account)? != address.spec.account {
         return Err(ApiError::denied(format_args!(
             "the address {} belongs to another account; use an address of the account that you passed in the account parameter",
             address.ip
@@ -201,7 +201,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     check_supported(&action)?;
     let id: RuleId = Uuid::new_v4().into();
-    let rule = new_rule(address.spec.account, RuleAction::Balance(action.clone()));
+    let mut rule = new_rule(address.spec.account, RuleAction::Balance(action.clone()));
+    addressing::keep_spelling(&mut rule.notes, parameters, "cidrlist");
     let transaction = address.create_listener(request, id, &rule, &action.sources)?;
     let answer = describe_balancer(request.world, &address.network, id, &rule, &action);
     let operation = operation(id, &rule, &action, "creating");
@@ -225,7 +226,8 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         action.sources = addressing::ranges(parameters, "cidrlist")?;
     }
     check_supported(&action)?;
-    let rule = found.with_action(RuleAction::Balance(action.clone()));
+    let mut rule = found.with_action(RuleAction::Balance(action.clone()));
+    addressing::keep_spelling(&mut rule.notes, parameters, "cidrlist");
     let unchanged_rules = address.write(address.spec.record.clone(), &[], &BTreeSet::new());
     let mut transaction = address.check_ports_free(found.id, &rule.action, unchanged_rules)?.set(
         found.path(),
@@ -437,7 +439,7 @@ fn describe_balancer(
         publicip: public_ip(world, action.address).map(|it| it.to_string()),
         publicport: action.public_port.to_string(),
         privateport: action.private_port.to_string(),
-        cidrlist: join_ranges(&action.sources).replace(',', " "),
+        cidrlist: addressing::spelled(&rule.notes, "cidrlist", &action.sources).replace(',', " "),
         networkid: network.id.to_string(),
         zoneid: network.zone.to_string(),
         zonename: world.zone().map(|(_, zone)| zone.name.clone()),

@@ -126,7 +126,7 @@ pub fn with_default_disk_offerings(transaction: Transaction, zone: ZoneId, creat
     })
 }
 
-/// Returns the path of the znode that keeps the name of an active offering unique.
+/// Returns the path of the znode that keeps the stored name of an active offering unique.
 fn name_path(name: &str) -> String {
     path::catalog_name("diskofferings", "all", name)
 }
@@ -249,7 +249,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     for settings in [RECORDED, RECORDED_ON_CREATE] {
         recorded::store(&mut offering.notes, settings, parameters)?;
     }
-    save(request, Uuid::new_v4().into(), None, &offering)
+    save(request, Uuid::new_v4().into(), None, offering)
 }
 
 fn named<'a>(request: &Request<'a>) -> Result<(DiskOfferingId, &'a Versioned<DiskOffering>), ApiError> {
@@ -280,7 +280,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     for settings in [RECORDED, SORT_KEY] {
         recorded::store(&mut offering.notes, settings, parameters)?;
     }
-    save(request, id, Some(known), &offering)
+    save(request, id, Some(known), offering)
 }
 
 /// Deletes an offering. One that volumes still use becomes inactive instead, so that they can show its name.
@@ -290,7 +290,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     if request.world.data_volumes.specs().any(|(_, volume)| volume.offering == Some(id)) {
         let mut offering = known.record.clone();
         set_active(&mut offering, false);
-        transaction = save(request, id, Some(known), &offering)?.transaction;
+        transaction = save(request, id, Some(known), offering)?.transaction;
     } else {
         transaction = transaction.delete_unchanged(DiskOffering::path(request.zone()?.0, id), known);
         if is_active(known) {
@@ -304,8 +304,13 @@ fn save(
     request: &Request<'_>,
     id: DiskOfferingId,
     known: Option<&Versioned<DiskOffering>>,
-    offering: &DiskOffering,
+    mut offering: DiskOffering,
 ) -> Result<Change, ApiError> {
+    let mut others = request.world.disk_offerings.specs().filter(|(other, _)| *other != id);
+    if is_active(&offering) && others.any(|(_, other)| is_active(other) && other.name == offering.name) {
+        offering.name = describe::repeated_offering_name(id, &offering.name);
+    }
+    let offering = &offering;
     let mut transaction =
         Transaction::default().put(DiskOffering::path(request.zone()?.0, id), known, offering);
     let old_name = known.filter(|known| is_active(known)).map(|known| &known.name);
@@ -314,9 +319,6 @@ fn save(
         transaction = transaction.delete(name_path(name));
     }
     if let Some(name) = new_name.filter(|_| old_name != new_name) {
-        if request.world.disk_offerings.values().any(|other| is_active(other) && other.name == *name) {
-            return Err(ApiError::parameter(format_args!("a disk offering named {name} already exists")));
-        }
         transaction = transaction.create(name_path(name), &id);
     }
     Ok(Change { transaction, answer: Answer::named("diskoffering", &describe_offering(id, offering)) })
@@ -326,7 +328,7 @@ fn describe_offering(id: DiskOfferingId, offering: &DiskOffering) -> responses::
     let notes = &offering.notes;
     responses::DiskOffering {
         id: id.to_string(),
-        name: offering.name.clone(),
+        name: describe::offering_name(id, &offering.name),
         displaytext: offering.display_text.clone(),
         disksize: offering.size_mib.unwrap_or(0) / 1024,
         iscustomized: offering.size_mib.is_none(),

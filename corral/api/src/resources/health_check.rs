@@ -67,11 +67,12 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
             .filter(|found| found.rule.account == request.caller.account)
             .collect(),
     };
-    let (id, keyword) = (parameters.id::<RuleId>("id")?, parameters.text("keyword")?.unwrap_or_default());
+    let (id, keyword) =
+        (parameters.id::<RuleId>("id")?, parameters.text("keyword")?.unwrap_or_default().to_lowercase());
     let checks = balancers.iter().filter_map(|found| Some((found, found.action.health_check.as_ref()?)));
     let checks = checks.filter(|(_, check)| {
         id.is_none_or(|id| id == check.id)
-            && (check.path.contains(keyword) || check.description.contains(keyword))
+            && [&check.path, &check.description].iter().any(|text| text.to_lowercase().contains(&keyword))
     });
     let rows = checks.map(|(found, check)| describe_policies(request.world, found, check)).collect();
     Ok(Page::from_parameters(parameters)?.of("healthcheckpolicies", rows))

@@ -192,7 +192,7 @@ fn describe_job(request: &Request<'_>, id: JobId, job: &Job) -> responses::Job {
         jobprocstatus: if result.is_none() { progress(world, id) } else { 0 },
         jobresultcode: if failed { 530 } else { 0 },
         jobresulttype: result.is_some().then(|| "object".into()),
-        jobresult: result,
+        jobresult: result.map(|result| with_job(id, result)),
         cmd: command_name(world, id, job).map(Into::into),
         jobinstancetype: Some(job.target.kind().into()),
         jobinstanceid: Some(instance_id(world, job).to_string()),
@@ -212,7 +212,7 @@ fn describe_receipt(request: &Request<'_>, id: JobId, receipt: &Receipt) -> resp
         jobprocstatus: 0,
         jobresultcode: 0,
         jobresulttype: Some("object".into()),
-        jobresult: Some(JobResult::Succeeded(result)),
+        jobresult: Some(with_job(id, JobResult::Succeeded(result))),
         cmd: Some(receipt.command.clone()),
         jobinstancetype: None,
         jobinstanceid: None,
@@ -220,6 +220,19 @@ fn describe_receipt(request: &Request<'_>, id: JobId, receipt: &Receipt) -> resp
         created: time(receipt.at_ms),
         completed: Some(time(receipt.at_ms)),
     }
+}
+
+/// Adds the job's ID and status to the VM or volume in its result. A volume that has another job by now keeps that one.
+fn with_job(id: JobId, mut result: JobResult) -> JobResult {
+    if let JobResult::Succeeded(fields) = &mut result {
+        for kind in ["virtualmachine", "volume"] {
+            if let Some(resource) = fields.get_mut(kind).and_then(|it| it.as_object_mut()) {
+                resource.entry("jobid").or_insert_with(|| id.to_string().into());
+                resource.entry("jobstatus").or_insert_with(|| 1.into());
+            }
+        }
+    }
+    result
 }
 
 /// Returns a job's result, or `None` while the job is still running.

@@ -229,9 +229,10 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     // Older hosts would ignore the storage type, so it is only recorded until the storage features are on.
     storage.is_local &= has_volumes(request.world);
+    let id: OfferingId = Uuid::new_v4().into();
     let offering = Offering {
         storage,
-        name: parameters.required("name")?.into(),
+        name: stored_name(request.world, id, parameters.required("name")?),
         display_text: parameters.text("displaytext")?.map(Into::into),
         size: Size {
             cpus: size("cpunumber")?,
@@ -244,8 +245,6 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         created_ms: now_ms(),
         notes,
     };
-    check_name(request.world, &offering.name)?;
-    let id: OfferingId = Uuid::new_v4().into();
     let transaction = Transaction::default()
         .create(path::catalog_name("offerings", "all", &offering.name), &id)
         .create(path::offering(id), &offering);
@@ -255,11 +254,13 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     })
 }
 
-fn check_name(world: &World, name: &str) -> Result<(), ApiError> {
-    if world.offerings.values().any(|other| other.name == name) {
-        return Err(ApiError::parameter(format_args!("an offering named {name} already exists")));
+/// Returns the unique name under which the offering `id` is stored.
+fn stored_name(world: &World, id: OfferingId, name: &str) -> String {
+    if world.offerings.iter().any(|(other, offering)| *other != id && offering.name == name) {
+        describe::repeated_offering_name(id, name)
+    } else {
+        name.into()
     }
-    Ok(())
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -267,11 +268,12 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: OfferingId = parameters.required_id("id")?;
     let known = world.offerings.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
     let (mut offering, mut transaction) = (known.record.clone(), Transaction::default());
-    if let Some(name) = parameters.text("name")?.filter(|name| *name != known.name) {
-        check_name(world, name)?;
-        offering.name = name.into();
+    if let Some(name) = parameters.text("name")? {
+        offering.name = stored_name(world, id, name);
+    }
+    if offering.name != known.name {
         transaction = transaction
-            .create(path::catalog_name("offerings", "all", name), &id)
+            .create(path::catalog_name("offerings", "all", &offering.name), &id)
             .delete(path::catalog_name("offerings", "all", &known.name));
     }
     offering.display_text = parameters.text("displaytext")?.map(Into::into).or(offering.display_text);
@@ -332,10 +334,11 @@ fn describe_offering(world: &World, id: OfferingId, offering: &Offering) -> resp
     let uses_pools = world.pools.specs().next().is_some() || !offering.storage.tags.is_empty();
     let is_shared = has_volumes(world) && !offering.storage.is_local && uses_pools;
     let (notes, storage_type) = (&offering.notes, if is_shared { "shared" } else { "local" });
+    let name = describe::offering_name(id, &offering.name);
     responses::ServiceOffering {
         id: id.to_string(),
-        name: offering.name.clone(),
-        displaytext: offering.display_text.as_ref().unwrap_or(&offering.name).clone(),
+        displaytext: offering.display_text.as_ref().unwrap_or(&name).clone(),
+        name,
         cpunumber: offering.size.cpus,
         cpuspeed: offering.size.mhz,
         memory: offering.size.memory_mib,

@@ -200,7 +200,7 @@ fn free_addresses(world: &World) -> impl Iterator<Item = (Ipv4Addr, Option<Publi
 }
 
 /// Fails if the account has reached its limit of public IP addresses. The caller skips this check for
-/// root administrators.
+/// root administrators. [`corral_planner::quota::admit`] makes concurrent requests of one account conflict.
 fn check_quota(world: &World, account: AccountId) -> Result<(), ApiError> {
     let own = || world.public_addresses.specs().map(|(_, spec)| spec).filter(|spec| spec.account == account);
     let quota = Holder::Account(account).limit(world, ResourceType::PublicIp);
@@ -283,7 +283,8 @@ fn associate(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     let account = match network.account {
         Some(owner) if !request.names_owner() => owner,
-        _ => request.owner()?,
+        Some(owner) => request.owner_or(owner)?,
+        None => request.owner()?,
     };
     network.check_usable_by(account)?;
     let (id, address) = new(request, account, &network, "ipaddress")?;

@@ -22,7 +22,7 @@ use crate::context::volumes::{VolumeView, describe_location, source_api_id};
 use crate::describe::{self, OS_NAME, OS_TYPE};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{CommonFilter, Page, field_filter};
+use crate::output::rows::{CommonFilter, Page, field_filter, keep_named};
 use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -103,6 +103,7 @@ fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
             && (parameters.allows("snapshottype", kind)
                 || parameters.allows("snapshottype", interval_name(snapshot.interval)))
     });
+    keep_named(&mut found, parameters.text("name")?, |(_, snapshot)| snapshot.name.as_str().into());
     found.sort_unstable_by_key(|(id, snapshot)| (snapshot.created_ms, *id));
     Ok(Page::from_parameters(parameters)?.render("snapshot", found, |(id, snapshot)| {
         let mut answer = describe_snapshot(world, request.caller, id, snapshot);

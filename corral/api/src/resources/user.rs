@@ -20,7 +20,7 @@ use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::fields::domain_name;
-use crate::output::rows::{Page, keep, search, to_rows};
+use crate::output::rows::{Page, keep, keep_named, search, to_rows};
 use crate::parameters::Parameters;
 use crate::time::{now_ms, time};
 
@@ -126,12 +126,14 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut users: Vec<_> = world.users.iter().filter(|(_, user)| is_shown(user)).collect();
     users.sort_by_key(|(id, user)| (user.created_ms, **id));
     let mut rows = to_rows(users.into_iter().map(|(id, user)| describe_user(world, *id, user)));
-    keep(&mut rows, request.parameters, &["id", "username", "state", "accounttype"])?;
+    keep(&mut rows, request.parameters, &["id", "state", "accounttype"])?;
     search(
         &mut rows,
         request.parameters,
         &["username", "firstname", "lastname", "email", "account", "state"],
     )?;
+    let name = request.parameters.text("username")?;
+    keep_named(&mut rows, name, |row| row.field("username").as_str().unwrap_or_default().into());
     Ok(Page::from_parameters(request.parameters)?.of("user", rows))
 }
 

@@ -18,7 +18,7 @@ use crate::context::volumes::VolumeView;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{CommonFilter, Page, field_filter};
+use crate::output::rows::{CommonFilter, Page, field_filter, keep_named};
 use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -79,6 +79,7 @@ fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
             && has_vm(Some(snapshot.vm))
             && tags.matches(&snapshot.notes)
     });
+    keep_named(&mut found, parameters.text("name")?, |(_, snapshot)| snapshot.name.as_str().into());
     found.sort_unstable_by_key(|(id, snapshot)| (snapshot.created_ms, *id));
     let describe = |(id, snapshot): (_, &Versioned<VmSnapshot>)| describe_snapshot(world, id, snapshot);
     // CloudStack writes this key with a capital S in lists only.

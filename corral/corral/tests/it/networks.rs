@@ -534,7 +534,7 @@ fn network_api_rejects_invalid_parameters_and_states_the_reason() {
         (format!("{open} protocol=tcp startport=0"), "from 1 to 65535"),
         (format!("{open} protocol=tcp startport=90 endport=80"), "lower than"),
         (format!("{open} protocol=tcp cidrlist=::/0"), "not an IPv4 range"),
-        (format!("{open} protocol=tcp cidrlist=10.0.0.5/24"), "10.0.0.0/24"),
+        (format!("{open} protocol=tcp cidrlist=10.0.0.5"), "use /32"),
         (format!("{open} protocol=tcp cidrlist={many}"), "at most 50"),
         (
             format!("createEgressFirewallRule networkid={network} protocol=all cidrlist=10.5.0.0/16"),

@@ -100,7 +100,7 @@ fn data_volume_can_be_attached_grown_detached_destroyed_and_recovered() {
     let detached = &admin.send(&format!("detachVolume virtualmachineid={vm} deviceid=5"))["volume"];
     assert_eq!(fields(detached, &["attached", "virtualmachineid"]), json!([null, null]));
     admin.send(&format!("updateVolume id={volume} name=kept deleteprotection=true"));
-    admin.refused(&format!("destroyVolume id={volume}"), 431, "kept is protected");
+    admin.refused(&format!("destroyVolume id={volume}"), 431, "kept has delete protection");
     admin.send(&format!("updateVolume id={volume} deleteprotection=false"));
     assert_eq!(admin.send(&format!("destroyVolume id={volume}"))["volume"]["state"], "Destroy");
     admin.fails(&attach, "destroyed");
@@ -130,7 +130,7 @@ fn vm_is_deployed_and_destroyed_with_a_data_volume() {
         let destroy = format!("destroyVirtualMachine id={vm} expunge={expunge}");
         admin.refused(&format!("{destroy} volumeids={root}"), 431, "not a data volume of this VM");
         admin.send(&format!("updateVolume id={root} deleteprotection=true"));
-        admin.refused(&destroy, 431, "protected from deletion");
+        admin.refused(&destroy, 431, "has delete protection enabled");
         admin.send(&format!("updateVolume id={root} deleteprotection=false"));
         admin.send(&format!("{destroy} volumeids={volume}"));
         let state = if expunge == "true" { Value::Null } else { json!("Destroy") };
@@ -169,7 +169,6 @@ fn deleted_disk_offering_stays_visible_on_its_volumes() {
         ("name=a", "either disksize or customized"),
         ("name=a disksize=1 customized=true", "either disksize or customized"),
         ("name=a disksize=1 storagetype=remote", "one of local, shared"),
-        ("name=small disksize=1", "already exists"),
     ] {
         admin.refused(&format!("createDiskOffering {parameters}"), 431, reason);
     }
@@ -185,9 +184,8 @@ fn deleted_disk_offering_stays_visible_on_its_volumes() {
     assert_eq!((admin.count("listDiskOfferings"), admin.count("listDiskOfferings state=all")), (4, 5));
     admin.refused(&format!("{create_volume} size=1"), 431, "inactive");
     let second = id(&admin.send(create)["diskoffering"]);
-    admin.refused(&format!("updateDiskOffering id={offering} state=Active"), 431, "already exists");
-    admin.send(&format!("deleteDiskOffering id={second}"));
     admin.send(&format!("updateDiskOffering id={offering} state=Active"));
+    admin.send(&format!("deleteDiskOffering id={second}"));
     assert_eq!(admin.disk_offering("fixed"), offering);
 }
 

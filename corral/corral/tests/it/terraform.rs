@@ -206,7 +206,6 @@ fn offerings(provider: &Provider, zone: &str) {
         &json!({ "displaytext": "B", "hosttags": null, "storagetags": "z,a", "zoneid": null, "memory": 64 }),
     );
     let admin = &provider.admin;
-    admin.refused(&format!("updateServiceOffering id={offering} name=tiny"), 431, "already exists");
     provider.one(&format!("updateServiceOffering id={offering} state=Inactive"));
     assert_eq!(
         ["name=b", "name=b state=Inactive"].map(|it| admin.count(&format!("listServiceOfferings {it}"))),

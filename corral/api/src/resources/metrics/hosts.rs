@@ -10,6 +10,7 @@ use crate::auth::caller::Caller;
 use crate::command::{Command, HandlerFuture};
 use crate::context::api::Api;
 use crate::context::request::Request;
+use crate::output::fields::percent;
 use crate::parameters::Parameters;
 use crate::resources::{host, topology, zone};
 
@@ -84,10 +85,6 @@ fn ghz(mhz: f64) -> String {
     format!("{:.2} Ghz", mhz / 1000.0)
 }
 
-fn percent(part: f64, whole: f64) -> Option<String> {
-    (whole > 0.0).then(|| format!("{:.2}%", 100.0 * part / whole))
-}
-
 fn describe_host(
     world: &World,
     host: responses::Host,
@@ -112,7 +109,6 @@ fn describe_host(
         powerstate: Some(host.outofbandmanagement.powerstate.clone()),
         host,
         cputotalghz: Some(ghz(cpu.total)),
-        cpuallocated: percent(cpu.allocated, cpu.total),
         cpuallocatedghz: Some(ghz(cpu.allocated)),
         cpuused: cpu.used.and_then(|used| percent(used, cpu.total)),
         cpuusedghz: cpu.used.map(ghz),

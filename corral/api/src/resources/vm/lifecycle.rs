@@ -244,10 +244,7 @@ fn check_unprotected(request: &Request<'_>) -> Result<(), ApiError> {
     let (id, vm) = request.vm("id")?;
     check_root_unprotected(request.world, id)?;
     if vm.notes.settings.get("deleteprotection") == Some(&Value::Bool(true)) {
-        return Err(ApiError::parameter(format_args!(
-            "{} is protected from deletion; call updateVirtualMachine with deleteprotection=false first",
-            vm.name
-        )));
+        return Err(ApiError::protected(format_args!("the VM {}", vm.name), "updateVirtualMachine"));
     }
     Ok(())
 }

@@ -1,5 +1,7 @@
 //! Lists of VMs, and their filters.
 
+use std::collections::BTreeMap;
+
 use corral_model::{
     Area, GroupId, HostId, OfferingId, PoolId, Role, TemplateId, Vm, VmId, VmState, World, ZoneId,
 };
@@ -12,7 +14,7 @@ use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::Page;
+use crate::output::rows::{Page, has_tags, is_same_text, keep_named};
 use crate::parameters::Parameters;
 use crate::resources::topology::area_filter;
 use crate::time::now_ms;
@@ -99,7 +101,7 @@ struct Filter<'a> {
     key: Option<&'a str>,
     /// The user who deployed the VM.
     user: Option<&'a str>,
-    tags: Vec<(String, String)>,
+    tags: BTreeMap<String, String>,
     restart: Option<bool>,
     network: Option<&'a str>,
     security_group: Option<&'a str>,
@@ -127,7 +129,7 @@ impl<'a> Filter<'a> {
             group: parameters.id("affinitygroupid")?,
             key: parameters.text("keypair")?,
             user: parameters.text("userid")?,
-            tags: parameters.pairs("tags")?.into_iter().collect(),
+            tags: parameters.pairs("tags")?,
         })
     }
 
@@ -135,7 +137,9 @@ impl<'a> Filter<'a> {
         // The state takes several look-ups, and most requests do not filter by it.
         let is = || VmState::of(world, id);
         let state = |wanted: &str| match wanted {
-            "Present" => !matches!(is(), VmState::Destroyed | VmState::Expunging),
+            _ if wanted.eq_ignore_ascii_case("Present") => {
+                !matches!(is(), VmState::Destroyed | VmState::Expunging)
+            }
             wanted => wanted.eq_ignore_ascii_case(&is().to_string()),
         };
         let mentions = |part: &String| {
@@ -152,7 +156,7 @@ impl<'a> Filter<'a> {
                 .security_group
                 .is_none_or(|group| group.parse().is_ok_and(|group| vm.security_groups.contains(&group)))
             && self.instance_group.is_none_or(|group| describe::vm_group_id(vm) == Some(group))
-            && self.name.is_none_or(|name| name == vm.name)
+            && self.name.is_none_or(|name| is_same_text(name, &vm.name))
             && self.keyword.as_ref().is_none_or(mentions)
             && self.state.is_none_or(state)
             && self.location.fits(world, id)
@@ -160,9 +164,15 @@ impl<'a> Filter<'a> {
             && self.template.is_none_or(|template| template == vm.template)
             && self.offering.is_none_or(|offering| offering == vm.offering)
             && self.group.is_none_or(|group| vm.groups.contains(&group))
-            && self.key.is_none_or(|key| vm.seed.keys.iter().any(|known| known.name == key))
-            && self.user.is_none_or(|user| vm.notes.settings.get("userid").is_some_and(|known| known == user))
-            && self.tags.iter().all(|(key, value)| vm.notes.tags.get(key) == Some(value))
+            && self.key.is_none_or(|key| vm.seed.keys.iter().any(|known| is_same_text(&known.name, key)))
+            && self.user.is_none_or(|user| {
+                vm.notes
+                    .settings
+                    .get("userid")
+                    .and_then(|known| known.as_str())
+                    .is_some_and(|known| known.eq_ignore_ascii_case(user))
+            })
+            && has_tags(&vm.notes.tags, &self.tags)
     }
 }
 
@@ -172,6 +182,7 @@ fn matching<'a>(request: &Request<'a>, filter: &Filter<'_>) -> Result<Vec<(VmId,
     let vms = world.vms.iter().filter_map(|(&id, entry)| Some((id, &entry.spec.as_ref()?.record)));
     let vms = vms.filter(|(id, vm)| owners.include(vm.account) && filter.fits(world, *id, vm));
     let mut vms: Vec<_> = vms.collect();
+    keep_named(&mut vms, filter.name, |(_, vm)| vm.name.as_str().into());
     vms.sort_by_cached_key(|(id, vm)| (vm.created_ms, *id));
     Ok(vms)
 }

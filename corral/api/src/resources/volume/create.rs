@@ -128,7 +128,8 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (mut spec, mut checks) = if parameters.is_set("snapshotid") {
         from_snapshot(request)?
     } else {
-        let account = match vm.filter(|_| !request.names_owner()) {
+        let account = match vm {
+            Some((_, vm)) if request.names_owner() => request.owner_or(vm.account)?,
             Some((_, vm)) => vm.account,
             None => request.owner()?,
         };

@@ -11,7 +11,7 @@ use crate::context::volumes::{VolumeRecord, VolumeView, describe_location};
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{CommonFilter, Page, field_filter};
+use crate::output::rows::{CommonFilter, Page, field_filter, keep_named};
 use crate::resources::tag::TagFilter;
 use crate::resources::topology::area_filter;
 
@@ -80,6 +80,7 @@ fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
             && storage.is_none_or(|id| location.is_some_and(|it| describe_location(world, it).0 == id))
     };
     let mut views: Vec<_> = VolumeView::all(world).filter(fits).collect();
+    keep_named(&mut views, parameters.text("name")?, |view| view.name().into());
     views.sort_unstable_by_key(|view| (view.spec().map(|spec| spec.created_ms), view.volume.id));
     let explains = caller.role == Role::Admin && parameters.has("id");
     Ok(Page::from_parameters(parameters)?.render("volume", views, |view| {

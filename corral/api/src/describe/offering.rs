@@ -1,0 +1,17 @@
+//! The names of service offerings and disk offerings.
+//!
+//! Clients may give several offerings one name. The stored names stay unique, because earlier releases delete the znode
+//! that reserves a name together with its offering. A repeated name is therefore stored as `NAME (ID)`.
+
+use std::fmt::Display;
+
+/// Returns the name to store for the offering `id` if another offering has `name`.
+pub(crate) fn repeated_offering_name(id: impl Display, name: &str) -> String {
+    format!("{name} ({id})")
+}
+
+/// Returns the name that clients see for the offering `id`.
+pub(crate) fn offering_name(id: impl Display, stored: &str) -> String {
+    let repeated = stored.strip_suffix(')').and_then(|rest| rest.strip_suffix(&format!(" ({id}")));
+    repeated.unwrap_or(stored).into()
+}
