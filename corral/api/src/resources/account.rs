@@ -58,7 +58,6 @@ pub(super) const COMMANDS: &[Command] = &[
             text("account"),
             number("accounttype").narrows(),
             id("roleid").narrows().about("The ID of a role (see listRoles)"),
-            // Terraform sends an empty value for the caller's own domain.
             id("domainid"),
         ])
         .only_for(Role::DomainAdmin)
@@ -152,6 +151,10 @@ fn plan_create(request: &Request<'_>, password: &PasswordHash) -> Result<Change,
         return Err(ApiError::parameter(format_args!("an account named {name} already exists")));
     }
     let (role, is_read_only) = chosen_role(request)?;
+    // Terraform sends an empty value for the caller's own domain. An administrator there would manage too much.
+    if role > Role::User {
+        parameters.reject_empty(&["domainid"])?;
+    }
     let account = Account {
         name: name.into(),
         domain: home,
