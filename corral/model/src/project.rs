@@ -6,9 +6,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{AccountId, UserId};
-use crate::identity::AccessState;
 use crate::notes::Notes;
-use crate::world::World;
 
 /// The part of a project that an ordinary [`Account`](crate::Account) lacks. The project's id, name, domain and state are
 /// those of the account that holds it. Requires version 3 of the cluster state format.
@@ -55,22 +53,5 @@ impl Project {
     /// Iterates over the members that are administrators.
     pub fn admins(&self) -> impl Iterator<Item = &ProjectMember> {
         self.members.iter().filter(|member| member.role == ProjectRole::Admin)
-    }
-}
-
-impl World {
-    /// Looks up a project. Returns `None` for an ordinary account.
-    pub fn project(&self, id: AccountId) -> Option<&Project> {
-        self.accounts.get(&id)?.project.as_deref()
-    }
-
-    /// Returns whether an owner of resources is a project.
-    pub fn is_project(&self, id: AccountId) -> bool {
-        self.project(id).is_some()
-    }
-
-    /// Returns whether an owner of resources is a suspended project.
-    pub fn is_suspended(&self, id: AccountId) -> bool {
-        self.accounts.get(&id).is_some_and(|it| it.project.is_some() && it.standing != AccessState::Enabled)
     }
 }

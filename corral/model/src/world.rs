@@ -6,8 +6,8 @@ use crate::encryption::{Member, TunnelPeer};
 use crate::event_log::LogEntry;
 use crate::host::{GuestReport, GuestState, Host, HostEntry};
 use crate::host_network::{GatewayReport, HostNetworkPlan, HostNetworkReport};
-use crate::id::{NetworkId, OfferingId, PoolId, TemplateId, VmId, VolumeId, ZoneId};
-use crate::identity::{Account, Domain, User};
+use crate::id::{AccountId, NetworkId, OfferingId, PoolId, TemplateId, VmId, VolumeId, ZoneId};
+use crate::identity::{AccessState, Account, Domain, User};
 use crate::job::{Job, Receipt};
 use crate::network::Network;
 use crate::network_offering::NetworkOffering;
@@ -16,6 +16,7 @@ use crate::nic::Nic;
 use crate::peer::PeerPage;
 use crate::pool::{Pool, PoolEntry, VolumeReport, VolumeState};
 use crate::power::PowerSpec;
+use crate::project::Project;
 use crate::public_address::{PublicAddress, PublicRange};
 use crate::quota::{Quota, QuotaTurn};
 use crate::rebalance::Rebalance;
@@ -226,6 +227,21 @@ impl World {
     /// Iterates over the NICs of all VMs.
     pub fn nics(&self) -> impl Iterator<Item = Nic> {
         self.vms.keys().flat_map(|&vm| self.nics_of(vm))
+    }
+
+    /// Looks up a project. Returns `None` for an ordinary account.
+    pub fn project(&self, id: AccountId) -> Option<&Project> {
+        self.accounts.get(&id)?.project.as_deref()
+    }
+
+    /// Returns whether an owner of resources is a project.
+    pub fn is_project(&self, id: AccountId) -> bool {
+        self.project(id).is_some()
+    }
+
+    /// Returns whether an owner of resources is a suspended project.
+    pub fn is_suspended(&self, id: AccountId) -> bool {
+        self.accounts.get(&id).is_some_and(|it| it.project.is_some() && it.standing != AccessState::Enabled)
     }
 
     /// Looks up a volume.
