@@ -288,14 +288,19 @@ fn requested_remotes(request: &Request<'_>, owner: AccountId) -> Result<Vec<Remo
     let world = request.world;
     let mut remotes: Vec<_> =
         addressing::ranges(request.parameters, "cidrlist")?.into_iter().map(Remote::Range).collect();
-    request.parameters.check_rows("usersecuritygrouplist", ["group", "account"])?;
+    // A project's rule can refer only to the project's own groups. Terraform sends an empty account for them.
+    if !world.is_project(owner) {
+        request.parameters.check_rows("usersecuritygrouplist", ["group", "account"])?;
+    }
     for row in request.parameters.rows("usersecuritygrouplist")? {
         let name = row.get("group").ok_or_else(|| {
             ApiError::parameter("each row of the usersecuritygrouplist parameter needs a group")
         })?;
         let account = match row.get("account").zip(world.accounts.get(&owner)) {
-            Some((account, owner)) => request.account(account, owner.domain)?,
-            None => owner,
+            Some((account, owner)) if *account != owner.account_name() => {
+                request.account(account, owner.domain)?
+            }
+            _ => owner,
         };
         request.check_same_project(owner, account, &format!("the security group {name}"))?;
         remotes.push(Remote::Group(find_by_name(world, account, name)?.0));

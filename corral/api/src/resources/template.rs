@@ -173,13 +173,14 @@ fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
         return Err(ApiError::denied("only root administrators can list all templates"));
     }
     let owners = request.owners()?;
-    let names_owner = parameters.has("account") || parameters.has("domainid") || parameters.has("projectid");
+    let names_account = parameters.has("account") || parameters.has("domainid");
+    let names_owner = names_account || parameters.has("projectid");
     let fits = |template: &Template| {
         let is_own =
             if names_owner { owners.include(template.account) } else { template.account == caller.account };
         match filter.as_str() {
             // As in CloudStack, an ID overrides the filter.
-            _ if parameters.is_set("id") && !names_owner => {
+            _ if parameters.is_set("id") && !names_account => {
                 template.public || owners.include(template.account)
             }
             "featured" => template.public && template.featured,
@@ -188,7 +189,8 @@ fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
             // A template is either public or private, and is never shared with specific accounts.
             "sharedexecutable" => false,
             "executable" => template.public || is_own || owners.include(template.account),
-            _ if names_owner => is_own,
+            _ if names_account => is_own,
+            _ if names_owner => template.public || is_own,
             _ => template.public || !world.is_project(template.account) || owners.include(template.account),
         }
     };

@@ -334,3 +334,41 @@ fn conflicting_requests_to_two_api_servers_have_one_winner() {
         assert_eq!(stops, u64::from(is_deployed));
     }
 }
+
+#[test]
+fn template_lists_of_a_project_include_public_templates_and_find_an_id() {
+    let (_cloud, admin, data) = start();
+    let project = admin.create_project("name=shop");
+    let public = id(&admin.register(data.path(), "debian", &[("ispublic", "true")]));
+    let own = id(&admin.register(data.path(), "app", &[("projectid", &project), ("ispublic", "false")]));
+    admin.register(data.path(), "private", &[("ispublic", "false")]);
+    for (filter, count) in [
+        ("all name=debian".to_owned(), 1),
+        ("all name=app".to_owned(), 1),
+        ("all name=private".to_owned(), 0),
+        (format!("self id={public}"), 1),
+        (format!("featured id={own}"), 1),
+    ] {
+        assert_eq!(
+            admin.count(&format!("listTemplates projectid={project} templatefilter={filter}")),
+            count,
+            "{filter}"
+        );
+    }
+}
+
+#[test]
+fn rule_of_a_project_refers_to_its_other_group_with_an_empty_account() {
+    let (_cloud, admin, _data) = start();
+    let project = admin.create_project("name=shop");
+    let [web, _] = ["web", "proxy"].map(|name| {
+        id(&admin.send(&format!("createSecurityGroup name={name} projectid={project}"))["securitygroup"])
+    });
+    for (port, account) in [(80, ""), (81, "PrjAcct-shop")] {
+        let added = admin.send(&format!(
+            "authorizeSecurityGroupIngress securitygroupid={web} protocol=tcp startport={port} endport={port} \
+             usersecuritygrouplist[0].group=proxy usersecuritygrouplist[0].account={account}"
+        ));
+        assert_eq!(added["securitygroup"]["ingressrule"][0]["securitygroupname"], "proxy");
+    }
+}
