@@ -6,10 +6,11 @@ import http.client
 import json
 import socket
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 from networks.cloud import CLOSED_EGRESS, SERVER, WORK, Guest, Host, Rig, bare_scenario, mac, scenario
-from networks.guests import ROUTER, control
+from networks.guests import ROUTER, control, frame, is_seen
 from networks.services import balance, forward, gateway_host, source_nat_address
 from rig import cloud_init
 from rig.node import Node, add_node, run, until
@@ -17,6 +18,7 @@ from rig.scenarios import registrar
 
 GATEWAY = "10.1.0.1"
 PORTS = (80, 8080, 290)
+LLMNR, MDNS, NETBIOS = 5355, 5353, 137
 
 
 def get(client: Node, server: str, path: str = "/latest/user-data", port: int = 80) -> tuple[int, str] | None:
@@ -76,7 +78,10 @@ def own_data(rig: Rig) -> None:
         assert read(guest, guest.leases[0]["serverid"], "/latest/meta-data/instance-id") == guest.id
         assert read(guest, guest.leases[0]["serverid"], "/", 8080) == "saved_password"
 
-    assert first.resolve("data-server") == GATEWAY
+    deploy(rig, "data-server", rig.h1, one)
+    later = deploy(rig, "later", rig.h1, one)
+    until(lambda: first.resolve("later") == later.address, "the gateway publishes the names of both VMs")
+    assert first.resolve("data-server") == GATEWAY, "a VM took the name of the metadata service"
     assert read(first, GATEWAY, "/latest/public-ipv4") == source_nat_address(rig, one)["ipaddress"]
     assert get(first, GATEWAY, "/latest/meta-data/unknown")[0] == 404
     assert read(rig.deploy("plain", rig.h3), ROUTER) == ""
@@ -149,9 +154,44 @@ def plug_into_libvirt_bridge(host: Host, name: str, address: str, tap_address: s
     return node
 
 
+def passes(sender: Node, receiver: Node, source: str, target: str, port: int, target_mac: str = "") -> bool:
+    """Returns whether a UDP datagram crosses corral0. By default, the frame is a broadcast."""
+    with sender.open_socket(socket.SOCK_RAW, socket.AF_PACKET) as raw:
+        raw.bind(("e0", 0))
+        macs = raw.getsockname()[4].hex(":"), target_mac or "ff:ff:ff:ff:ff:ff"
+        return is_seen(receiver, lambda data: raw.send(frame(*macs, source, target, port, data)))
+
+
+def assert_no_answers_from_neighbor(host: Host, web: Node, web_address: str, db: Node, db_address: str) -> None:
+    """Checks that db can neither answer the name lookups of web, nor act as its DHCP or DNS server."""
+    web.serve(LLMNR, 9)
+    forbidden: dict[str, Callable[[], object]] = {
+        "an LLMNR query": lambda: passes(web, db, web_address, "224.0.0.252", LLMNR),
+        "a NetBIOS query": lambda: passes(web, db, web_address, "10.77.0.255", NETBIOS),
+        "LLMNR over TCP": lambda: db.ask(web_address, LLMNR),
+        "a routed LLMNR answer": lambda: passes(db, web, db_address, web_address, LLMNR, mac(ROUTER)),
+        "a DHCP offer": lambda: passes(db, web, "192.0.2.1", "255.255.255.255", 68),
+        "a datagram from the router's address": lambda: passes(db, web, ROUTER, web_address, 9, mac(web_address)),
+    }
+    assert db.reach(web_address, 9).name == "web"
+    assert passes(web, db, web_address, "224.0.0.251", MDNS), "mDNS should pass"
+    for what, succeeds in forbidden.items():
+        assert not succeeds(), f"{what} passes"
+    for what, succeeds in forbidden.items():
+        control(lambda: host.nft("flush table bridge corral_metadata"), succeeds, f"{what} passes")
+
+    with host.open_socket() as listener:
+        listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.bind(("", 80))
+        listener.listen()
+        until(lambda: f"listens on {ROUTER}:80;" in host.log.read_text(), "the host's server displaces the service")
+        assert not forbidden["an LLMNR query"](), "LLMNR passes while the host uses port 80"
+    assert read(web, ROUTER) == "web"
+
+
 @bare_scenario
 def without_overlay(rig: Rig) -> None:
-    """On libvirt's own bridge, only a VM's tap gets its data, even if no other filter checks the addresses."""
+    """On libvirt's own bridge, only a VM's tap gets its data and only the router answers it, without other filters."""
     # A cloud starts without the overlay if the first host's nft fails.
     (rig.s.bin / "nft").symlink_to("/bin/false")
     rig.start("--no-encryption")
@@ -164,6 +204,7 @@ def without_overlay(rig: Rig) -> None:
     web = plug_into_libvirt_bridge(rig.h1, "web", web_address, web_address)
     db = plug_into_libvirt_bridge(rig.h1, "db", db_address, db_address)
     assert (read(web, ROUTER), read(db, ROUTER)) == ("web", "db")
+    assert_no_answers_from_neighbor(rig.h1, web, web_address, db, db_address)
 
     web.ip("link set e0 down")
     db.ip(f"link set e0 address {mac(web_address)}", "address flush dev e0", f"address add {web_address}/24 dev e0")

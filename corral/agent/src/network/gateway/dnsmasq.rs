@@ -74,13 +74,10 @@ addn-hosts={directory}/names
 servers-file={directory}/servers
 "
     );
-    let mut names: Vec<_> =
-        plan.guests.values().filter_map(|guest| Some((guest.lease.0, guest.name.as_deref()?))).collect();
-    // The network's owner may have given this name to a VM, which then keeps it.
-    if names.iter().all(|&(_, name)| name != METADATA_NAME) {
-        names.push((inner, METADATA_NAME));
-    }
-    let names = names.iter().map(|(ip, name)| format!("{ip} {name}.{domain} {name}\n"));
+    let vms = plan.guests.values().filter_map(|guest| Some((guest.lease.0, guest.name.as_deref()?)));
+    // A VM with the metadata service's name could send user data and SSH keys to the other VMs.
+    let names = vms.filter(|&(_, name)| name != METADATA_NAME).chain([(inner, METADATA_NAME)]);
+    let names = names.map(|(ip, name)| format!("{ip} {name}.{domain} {name}\n"));
     let servers = match plan.primary() {
         Some(address) if address.is_on_uplink && !plan.site.resolvers.is_empty() => {
             plan.site.resolvers.clone()

@@ -398,6 +398,16 @@ fn gateway_deletes_interfaces_addresses_and_routing_rules_that_are_not_in_its_pl
 }
 
 #[test]
+fn name_of_the_metadata_service_belongs_to_the_gateway_and_not_to_a_vm() {
+    let mut records = Records::new([]);
+    records.endpoint(2).name = "Data-Server".into();
+    let config = dnsmasq::dns(&records.plan(), Path::new("/run/g"));
+    let lines = config.tables.iter().flat_map(|(_, table)| table.lines());
+    let entries: Vec<_> = lines.filter(|line| line.contains("data-server")).collect();
+    assert_eq!(entries, ["10.1.0.1 data-server.web.internal data-server"]);
+}
+
+#[test]
 fn loopback_and_ipv6_resolvers_are_skipped() {
     let file = "# nameserver 203.0.113.1\nnameserver 127.0.0.53\nnameserver ::1\nnameserver\t203.0.113.53\nnameserver\n";
     assert_eq!(dnsmasq::resolvers(file), [Ipv4Addr::new(203, 0, 113, 53)]);

@@ -32,6 +32,9 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(10);
 /// The name of the nftables tables, of which the host has two and the shared network's namespace has one.
 const TABLE: &str = "corral_metadata";
 
+const LLMNR_PORT: u16 = 5355;
+const NETBIOS_NAME_PORT: u16 = 137;
+
 pub(super) async fn run(
     server: &Arc<Server>,
     names: Option<&Names>,
@@ -48,7 +51,7 @@ pub(super) async fn run(
             Err(error) => error,
         };
         log.update(Some(format!("cannot listen on {}:{METADATA_LISTEN_PORT}: {error}", network.router)));
-        remove_rules(namespace.as_deref()).await;
+        replace_rules(namespace.as_deref(), &neighbor_rules(&network, None)).await;
         sleep(REPAIR_INTERVAL).await;
     };
     let taps = Mutex::new(Some(Taps::new()));
@@ -89,7 +92,7 @@ impl Redirection<'_> {
         // cloud-init sets any text from port 8080 as the password, so port 80 must not be served without that port.
         if let Some(port) = [METADATA_PORT, PASSWORD_PORT].into_iter().find(|&port| is_used(router, port)) {
             if self.is_due(&(String::new(), None)) {
-                remove_rules(self.namespace.as_deref()).await;
+                replace_rules(self.namespace.as_deref(), &neighbor_rules(&self.network, None)).await;
                 self.loaded = Some(((String::new(), None), Instant::now()));
             }
             return Err(io::Error::other(format!(
@@ -99,7 +102,7 @@ impl Redirection<'_> {
         let known = self.taps.lock().clone().unwrap_or_default();
         let taps = if is_overlay { None } else { Some(taps::refresh(self.server, &known).await?) };
         let identity = self.namespace.as_deref().and_then(program::namespace_identity);
-        let wanted = (host_rules(router, taps.as_ref()), identity);
+        let wanted = (host_rules(&self.network, taps.as_ref()), identity);
         if !self.is_due(&wanted) {
             *self.taps.lock() = taps;
             return Ok(());
@@ -128,12 +131,17 @@ fn is_used(router: Ipv4Addr, port: u16) -> bool {
 
 /// Removes the rules from the host and from the shared network's namespace, if they exist.
 pub(in crate::network) async fn remove_rules(namespace: Option<&str>) {
+    replace_rules(namespace, "").await;
+}
+
+/// Removes the rules, and loads `script` on the host in the same transaction.
+async fn replace_rules(namespace: Option<&str>, script: &str) {
     let mut result = Ok(());
     if namespace.is_some_and(program::is_mounted) {
         result = program::nft(namespace, &removal("ip")).await;
     }
-    if let Err(error) = result.and(program::nft(None, &(removal("ip") + &removal("bridge"))).await) {
-        tracing::debug!(%error, "failed to remove the nftables tables {TABLE}");
+    if let Err(error) = result.and(program::nft(None, &(removal("ip") + &removal("bridge") + script)).await) {
+        tracing::debug!(%error, "failed to replace the nftables tables {TABLE}");
     }
 }
 
@@ -145,7 +153,8 @@ fn removal(family: &str) -> String {
 /// bridge. That port is the address's tap, or without `taps` the link to the shared network's namespace.
 ///
 /// libvirt's own filter does not suffice, because a VM can run without it, and the bridge floods frames.
-pub(super) fn host_rules(router: Ipv4Addr, taps: Option<&Taps>) -> String {
+pub(super) fn host_rules(network: &Network, taps: Option<&Taps>) -> String {
+    let router = network.router;
     let stranger = |interface: &str, address: &str| match taps {
         None => format!("{interface}name != \"{NAT_INTERFACE}\""),
         Some(_) => format!("{interface} . ip {address} != @taps"),
@@ -178,11 +187,56 @@ table bridge {TABLE} {{
     ip saddr {router} tcp sport {{ {public}, {own} }} {} drop
   }}
 }}
-"#,
+{}"#,
         removal("ip"),
         removal("bridge"),
         stranger("iif", "saddr"),
         stranger("oif", "daddr"),
+        neighbor_rules(network, taps),
+    )
+}
+
+/// Returns the script that keeps a guest on libvirt's bridge from answering for the service's name. cloud-init takes
+/// its data from any address to which that name resolves.
+///
+/// Resolvers look up a name without a domain by LLMNR or NetBIOS. They use mDNS only for `.local`, so mDNS may pass.
+/// The chain `routed` stops answers that a guest sends through the router. `from_guest` repeats the parts of libvirt's
+/// filter that keep a guest from acting as the DHCP or DNS server.
+///
+/// The hooks see all bridges of the host, and not every kernel can match a bridge's name. The rules therefore select
+/// frames by address or by tap.
+pub(super) fn neighbor_rules(network: &Network, taps: Option<&Taps>) -> String {
+    let (router, range) = (network.router, format!("{}/{}", network.address, network.prefix));
+    let indexes: Vec<_> = taps.into_iter().flatten().map(|(_, (index, _))| index.to_string()).collect();
+    let from_taps = match indexes.join(", ") {
+        list if list.is_empty() => list,
+        list => format!("iif {{ {list} }} jump from_guest"),
+    };
+    format!(
+        r"table bridge {TABLE} {{
+  chain name_lookups {{
+    udp dport {{ {NETBIOS_NAME_PORT}, {LLMNR_PORT} }} drop
+    udp sport {{ {NETBIOS_NAME_PORT}, {LLMNR_PORT} }} drop
+    tcp dport {LLMNR_PORT} drop
+  }}
+  chain from_guest {{
+    ether type != {{ ip, arp }} drop
+    arp saddr ip {router} drop
+    ip saddr {router} drop
+    udp dport 68 drop
+  }}
+  chain bridged {{
+    type filter hook forward priority 0;
+    ip saddr {range} jump name_lookups
+    ip daddr {range} jump name_lookups
+    {from_taps}
+  }}
+  chain routed {{
+    type filter hook input priority 0;
+    ip daddr {range} ip daddr != {router} jump name_lookups
+  }}
+}}
+"
     )
 }
 

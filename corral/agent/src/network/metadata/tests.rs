@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use corral_model::{
-    Endpoint, EndpointOwner, Epoch, HostId, HostReport, Instance, Lease, NetworkEntry, NetworkId, NicId,
-    Page, Secret, Versioned, Vm, VmId, World, ZoneId, path,
+    Endpoint, EndpointOwner, Epoch, HostId, HostReport, Instance, Lease, Network, NetworkEntry, NetworkId,
+    NicId, Page, Secret, Versioned, Vm, VmId, World, ZoneId, path,
 };
 use corral_store::Sealer;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::claim::Claim;
 use super::document::Document;
 use super::limits::{BURST, INTERVAL, Limits, OPEN_MAX, OPEN_PER_VM_MAX};
-use super::taps;
+use super::{shared, taps};
 use crate::network::links;
 use crate::network::view::View;
 
@@ -191,6 +191,25 @@ fn damaged_user_data_fails_only_its_own_url() {
     let vm = Sealer::new("another key").sealed(spec());
     get(&vm, "/latest/user-data").unwrap_err();
     assert_eq!(get(&vm, "/latest/local-hostname").unwrap().unwrap(), b"web");
+}
+
+#[test]
+fn guests_on_the_libvirt_bridge_cannot_answer_name_lookups_or_act_as_the_router() {
+    let (address, router) = ([10, 77, 0, 0].into(), [10, 77, 0, 1].into());
+    let network = Network { id: SHARED, zone: ZONE, address, prefix: 24, router };
+    let script = shared::host_rules(&network, Some(&[(LEASE, (12, INSTANCE))].into()));
+    for rule in [
+        "ip saddr 10.77.0.0/24 jump name_lookups",
+        "udp dport { 137, 5355 } drop",
+        "tcp dport 5355 drop",
+        "iif { 12 } jump from_guest",
+        "ip saddr 10.77.0.1 drop",
+        "udp dport 68 drop",
+    ] {
+        assert!(script.lines().any(|line| line.trim() == rule), "{rule} is missing from {script}");
+    }
+    // nft rejects an empty set.
+    assert!(!shared::neighbor_rules(&network, Some(&taps::Taps::new())).contains("iif"));
 }
 
 #[test]
