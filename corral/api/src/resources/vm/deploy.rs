@@ -14,6 +14,7 @@ use super::volumes::add_data_volume;
 use crate::change::Change;
 use crate::context::request::Request;
 use crate::context::user_data;
+use crate::describe::OsType;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::parameters::Parameters;
@@ -64,7 +65,7 @@ pub(super) fn deploy(request: &Request<'_>) -> Result<Change, ApiError> {
         notes: Notes {
             group: parameters.text("group")?.map(Into::into),
             tags: tags.unwrap_or_default(),
-            settings: recorded_fields(request)?,
+            settings: recorded_fields(request, chosen.template)?,
             ..Notes::default()
         },
         nics,
@@ -106,8 +107,9 @@ pub(super) fn add_start_job(
 }
 
 /// Returns the fields that a VM's responses repeat from its deployment.
-fn recorded_fields(request: &Request<'_>) -> Result<BTreeMap<String, Value>, ApiError> {
+fn recorded_fields(request: &Request<'_>, template: TemplateId) -> Result<BTreeMap<String, Value>, ApiError> {
     let mut fields = BTreeMap::from([("userid".into(), request.caller.user.to_string().into())]);
+    fields.extend([OsType::of_template(request.world, template).vm_setting(template)]);
     // Terraform replaces a VM whose response lacks the disk offering that it was deployed with.
     if let Some(id) = request.parameters.id::<DiskOfferingId>("diskofferingid")?
         && let Some(offering) = request.world.disk_offerings.get(&id)
