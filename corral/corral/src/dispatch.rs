@@ -3,21 +3,22 @@
 use std::path::Path;
 
 use corral_daemon::Failure;
-use corral_responses::{self as responses, Alert, StoragePool, VirtualMachine, VmSnapshot};
+use corral_responses::{self as responses, Alert, ApiCommand, StoragePool, VirtualMachine, VmSnapshot};
 use zabra_cli::escape::one_field;
 
 use crate::cli::{Command, Host, Image};
 use crate::client::lookup::{find_machine, require_root_admin};
-use crate::client::{Client, Parameters};
+use crate::client::{Client, PROJECT_ID, Parameters};
 use crate::commands::hosts::{power, rebalance, topology};
+use crate::commands::identity::{account, domain, project, user};
 use crate::commands::monitoring::{alerts, events, metrics};
 use crate::commands::network::{address, balancer, group, net, rule};
-use crate::commands::quota;
 use crate::commands::settings::{encryption_status, set};
 use crate::commands::storage::{image, pool, snapshot, volume};
-use crate::commands::vm::key_pair;
 use crate::commands::vm::run::{self, print_row};
+use crate::commands::vm::{key_pair, ssh_key};
 use crate::commands::vm_console::{attach, log, vnc};
+use crate::commands::{offering, quota};
 use crate::output::{Cell as _, print_json, print_notice, say, table};
 
 /// Runs a command and prints its output.
@@ -112,21 +113,40 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Rule(command) => rule::run(client, command)?,
         Command::Lb(command) => balancer::run(client, command)?,
         Command::Sg(command) => group::run(client, command)?,
+        Command::SshKey(command) => ssh_key::run(client, command)?,
+        Command::Size(command) => offering::run_size(client, command)?,
+        Command::DiskOffering(command) => offering::run_disk(client, command)?,
+        Command::Account(command) => account::run(client, command)?,
+        Command::User(command) => user::run(client, command)?,
+        Command::Domain(command) => domain::run(client, command)?,
+        Command::Project(command) => project::run(client, command)?,
         Command::Quota(arguments) => quota::run(client, &arguments)?,
         Command::Events(arguments) => events::run(client, &arguments)?,
-        Command::Api { command, parameters } => {
-            let pairs = parameters.iter().map(|pair| pair.split_once('=').ok_or(pair));
-            let pairs: Result<Vec<_>, _> = pairs.collect();
-            let pairs =
-                pairs.map_err(|pair| Failure::Refused(format!("{pair:?} is not of the form NAME=VALUE")))?;
-            print_json(&client.send(&command, &pairs)?);
-        }
+        Command::Api { command, parameters } => call_api(client, &command, &parameters)?,
     }
     Ok(())
 }
 
 const fn text(flag: bool) -> &'static str {
     if flag { "true" } else { "false" }
+}
+
+fn call_api(client: &Client, command: &str, parameters: &[String]) -> Result<(), Failure> {
+    let pairs: Result<Vec<_>, _> = parameters.iter().map(|pair| pair.split_once('=').ok_or(pair)).collect();
+    let mut pairs =
+        pairs.map_err(|pair| Failure::Refused(format!("{pair:?} is not of the form NAME=VALUE")))?;
+    if let Some(project) = client.project() {
+        if pairs.iter().any(|(name, _)| name.eq_ignore_ascii_case(PROJECT_ID)) {
+            return Err(Failure::Refused(format!("pass either --project or {PROJECT_ID}")));
+        }
+        let declared = client.first::<ApiCommand>(&[("name", command)])?;
+        if declared.is_some_and(|it| it.params.iter().all(|parameter| parameter.name != PROJECT_ID)) {
+            return Err(Failure::Refused(format!("{command} has no parameter {PROJECT_ID}; omit --project")));
+        }
+        pairs.push((PROJECT_ID, &project.id));
+    }
+    print_json(&client.send(command, &pairs)?);
+    Ok(())
 }
 
 fn change_maintenance(client: &Client, command: &str, host: &str) -> Result<(), Failure> {
@@ -149,7 +169,7 @@ fn run_vm_command(
 }
 
 fn print_machines(client: &Client, all: bool, json: bool) -> Result<(), Failure> {
-    let machines = client.list::<VirtualMachine>(&[("listall", text(all))])?;
+    let machines = client.list_owned::<VirtualMachine>(all, &[])?;
     table!(machines, json, |vm| {
         "name" => vm.name, "state" => vm.state, "ipaddress" => vm.ipaddress, "host" => vm.hostname,
         "serviceoffering" => vm.serviceofferingname, "template" => vm.templatename,

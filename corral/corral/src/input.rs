@@ -1,11 +1,12 @@
-//! Reads secrets and other short texts from files that any editor may have written.
+//! Reads secrets and other short texts from the terminal, and from files that any editor may have written.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, IsTerminal as _, Read, Write as _};
 use std::path::Path;
 
 use corral_daemon::Failure;
 use corral_daemon::files::{BOM, is_utf16};
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 
 /// The maximum size of an input in bytes.
 const INPUT_MAX: usize = 1 << 20;
@@ -29,6 +30,63 @@ pub(crate) fn read_text(file: &Path) -> Result<String, Failure> {
 pub(crate) fn read_secret(file: &Path) -> Result<String, Failure> {
     let text = read_text(file)?;
     if text.is_empty() { Err(Failure::Refused(format!("{} is empty", name(file)))) } else { Ok(text) }
+}
+
+/// Reads the first line of a file. A password is not an argument, because other users could read it in the process list.
+pub(crate) fn read_password(file: &Path) -> Result<String, Failure> {
+    let text = read_secret(file)?;
+    let password = text.lines().next().filter(|line| !line.is_empty());
+    password.map(Into::into).ok_or_else(|| Failure::Refused(format!("{} holds no password", name(file))))
+}
+
+/// Reads a password from `file`, which `option` names, or else from the terminal. The terminal shows each of the
+/// `prompts`, and all answers must be equal.
+pub(crate) fn ask_password(file: Option<&Path>, option: &str, prompts: &[&str]) -> Result<String, Failure> {
+    let is_terminal = io::stdin().is_terminal();
+    match file {
+        Some(file) if file != Path::new(STDIN) || !is_terminal => return read_password(file),
+        None if !is_terminal => {
+            return Err(Failure::Refused(format!(
+                "cannot ask for the password without a terminal; pass {option} FILE, or {option} - for standard input"
+            )));
+        }
+        _ => {}
+    }
+    let mut password = None;
+    for prompt in prompts {
+        let typed = read_hidden(prompt).map_err(Failure::file("read", "the terminal"))?;
+        let typed = typed.ok_or_else(|| Failure::Refused("no password was entered".into()))?;
+        if *password.get_or_insert_with(|| typed.clone()) != typed {
+            return Err(Failure::Refused("the passwords differ; run the command again".into()));
+        }
+    }
+    Ok(password.unwrap_or_default())
+}
+
+/// Reads a line from the terminal without echo. Returns `None` for an empty line, Ctrl-C and Ctrl-D.
+fn read_hidden(prompt: &str) -> io::Result<Option<String>> {
+    let before = tcgetattr(io::stdin())?;
+    let mut hidden = before.clone();
+    // Ctrl-C ends the line instead of the process, which would leave the echo off.
+    hidden.local_modes = (before.local_modes | LocalModes::ICANON) - LocalModes::ECHO - LocalModes::ISIG;
+    hidden.special_codes[SpecialCodeIndex::VEOL] = before.special_codes[SpecialCodeIndex::VINTR];
+    tcsetattr(io::stdin(), OptionalActions::Now, &hidden)?;
+    let _ = write!(io::stderr(), "{prompt}: ");
+    // A terminal returns one line for each read, and limits a line to this size.
+    let mut line = [0; 4096];
+    let length = io::stdin().read(&mut line);
+    tcsetattr(io::stdin(), OptionalActions::Now, &before)?;
+    let _ = writeln!(io::stderr());
+    let line = str::from_utf8(&line[..length?]).map_err(io::Error::other)?;
+    Ok(line.strip_suffix('\n').filter(|line| !line.is_empty()).map(Into::into))
+}
+
+/// Refuses a name that would be invisible in lists.
+pub(crate) fn parse_name(name: &str) -> Result<String, &'static str> {
+    if name.is_empty() || name.trim() != name {
+        return Err("a name must not be empty, or begin or end with a space");
+    }
+    Ok(name.into())
 }
 
 fn name(file: &Path) -> String {

@@ -15,6 +15,7 @@ use std::process::ExitCode;
 use corral_daemon::{CloudKey, Failure, doctor};
 
 use crate::cli::{Command, config, manual};
+use crate::client::Client;
 use crate::commands::monitoring::top;
 use crate::commands::{down, mirror};
 use crate::output::say;
@@ -27,11 +28,9 @@ fn main() -> ExitCode {
     let cli = config::parse(std::env::args_os().collect(), installed).unwrap_or_else(|error| error.exit());
     let data = &cli.data.clone().unwrap_or_else(|| config::default_data(&cli.command, installed));
     let client = || {
-        if cli.data.is_some() {
-            client::Client::from_data_dir(data)
-        } else {
-            client::Client::from_environment(data)
-        }
+        let client =
+            if cli.data.is_some() { Client::from_data_dir(data) } else { Client::from_environment(data) }?;
+        client.in_project(cli.project.as_deref())
     };
     let done = match cli.command {
         Command::Up(options) => corral_daemon::run(data, &options),
@@ -53,7 +52,7 @@ fn main() -> ExitCode {
         }
         Command::Mirror(arguments) => client().and_then(|client| mirror::run(client, &arguments)),
         Command::Top(options) => client().and_then(|client| top::run(client, &options)),
-        Command::Env => client().map(|client| client.print_environment()),
+        Command::Env => client().map(|client| client.print_environment(client.keys())),
         Command::Console => client().and_then(|client| client.print_console()),
         command => client().and_then(|client| dispatch::run(&client, data, command)),
     };

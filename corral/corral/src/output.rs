@@ -49,7 +49,7 @@ impl<T: Cell> Cell for Option<T> {
 
 impl Cell for Owner {
     fn text(&self) -> String {
-        self.account.text()
+        self.project.as_ref().map_or_else(|| self.account.clone(), |name| format!("project:{name}"))
     }
 }
 

@@ -137,7 +137,7 @@ fn load(file: &Path) -> Result<(PathBuf, Up), Failure> {
     let mut arguments = Vec::from(["corral", "up", "--config"].map(OsString::from));
     arguments.push(file.into());
     match config::parse(arguments, None) {
-        Ok(Cli { data: Some(data), command: Command::Up(options) }) => Ok((data, *options)),
+        Ok(Cli { data: Some(data), command: Command::Up(options), .. }) => Ok((data, *options)),
         Ok(_) => unreachable!("a configuration file should set the data directory of `corral up`"),
         Err(error) => Err(Failure::Local(error.to_string().trim_start_matches("error: ").trim().into())),
     }

@@ -21,6 +21,16 @@ pub(crate) fn parse_capacity_gib(text: &str) -> Result<u64, String> {
     if text.trim() == "0" || text.trim().eq_ignore_ascii_case("auto") { Ok(0) } else { parse_gib(text) }
 }
 
+/// Parses an amount of memory into MiB. The unit is required, because `512` could mean MiB or GiB.
+pub(crate) fn parse_memory_mib(text: &str) -> Result<u32, &'static str> {
+    match to_gib(text).filter(|_| text.trim().ends_with(char::is_alphabetic)).map(|gib| gib * 1024.0) {
+        Some(mib) if mib > f64::from(u32::MAX) => Err("the size is too large"),
+        Some(mib) if mib.fract() == 0.0 => Ok(mib as u32),
+        Some(_) => Err("the memory must be a whole number of MiB"),
+        None => Err("write the memory with a unit, like 512M or 4G"),
+    }
+}
+
 /// Converts a size such as `20`, `512M`, `20 GiB` or `1.5T` to GiB.
 pub(crate) fn to_gib(text: &str) -> Option<f64> {
     let text = text.trim().to_ascii_lowercase();

@@ -12,7 +12,7 @@ use zabra_cli::aliases::with_synonyms;
 use zabra_cli::escape::escaped;
 use zabra_config::properties::{Entry, Properties};
 
-use super::{Cli, Command, help};
+use super::{Cli, Command, help, project};
 
 /// The configuration file of the systemd service.
 pub(crate) const INSTALLED: &str = "/etc/corral/corral.conf";
@@ -41,7 +41,9 @@ pub(crate) fn parse(mut arguments: Vec<OsString>, installed: Option<&Path>) -> R
     let command = with_synonyms(help::grouped(Cli::command()))
         .mut_subcommand("set", |set| set.override_usage("corral set [OPTIONS] [NAME] [VALUE]"));
     let matches = command.try_get_matches_from(&arguments)?;
-    let cli = Cli::from_arg_matches(&matches)?;
+    let project = project::select(&matches, std::env::var_os(project::VARIABLE))
+        .map_err(|problem| clap::Error::raw(ErrorKind::ArgumentConflict, format!("{problem}\n")))?;
+    let cli = Cli { project, ..Cli::from_arg_matches(&matches)? };
     let (Command::Up(options) | Command::Doctor { options, .. }, Some((name, given))) =
         (&cli.command, matches.subcommand())
     else {

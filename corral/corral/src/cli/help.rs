@@ -5,16 +5,32 @@ use std::fmt::Write as _;
 use clap::Command;
 
 /// The headings and their commands. A command that is in no group is listed under [`OTHERS`].
-const GROUPS: [(&str, &[&str]); 6] = [
+const GROUPS: [(&str, &[&str]); 7] = [
     ("Setup commands", &["up", "down", "doctor", "setup", "key", "set"]),
     (
         "VM commands",
-        &["run", "ls", "start", "stop", "reboot", "move", "rm", "why", "log", "attach", "vnc", "reset-key"],
+        &[
+            "run",
+            "ls",
+            "start",
+            "stop",
+            "reboot",
+            "move",
+            "rm",
+            "why",
+            "log",
+            "attach",
+            "vnc",
+            "reset-key",
+            "ssh-key",
+            "size",
+        ],
     ),
-    ("Storage commands", &["image", "volume", "snapshot", "pool"]),
+    ("Storage commands", &["image", "volume", "snapshot", "pool", "disk-offering"]),
     ("Network commands", &["net", "ip", "rule", "lb", "sg"]),
     ("Host commands", &["hosts", "host", "cluster", "pod", "rebalance"]),
-    ("Monitoring commands", &["console", "top", "events", "alerts", "metrics", "quota"]),
+    ("Account commands", &["account", "user", "domain", "project", "quota"]),
+    ("Monitoring commands", &["console", "top", "events", "alerts", "metrics"]),
 ];
 const OTHERS: &str = "Other commands";
 

@@ -3,6 +3,7 @@
 pub(crate) mod config;
 mod help;
 pub(crate) mod manual;
+mod project;
 
 use std::path::PathBuf;
 
@@ -10,13 +11,15 @@ use clap::{Args, Parser, Subcommand};
 use corral_daemon::Up;
 
 use crate::commands::hosts::{power, rebalance, topology};
+use crate::commands::identity::{self, account, domain, user};
 use crate::commands::monitoring::{alerts, events, metrics, top};
 use crate::commands::network::{address, balancer, group, net, rule};
 use crate::commands::settings::set;
 use crate::commands::storage::{pool, snapshot, volume};
-use crate::commands::vm::run;
+use crate::commands::vm::{run, ssh_key};
 use crate::commands::vm_console::{attach, vnc};
-use crate::commands::{mirror, quota};
+use crate::commands::{mirror, offering, quota};
+use crate::input::parse_name;
 
 /// Runs VMs through a CloudStack-compatible API, and never runs the same VM twice.
 #[derive(Debug, Parser)]
@@ -26,6 +29,9 @@ pub(crate) struct Cli {
     /// CLOUDSTACK_ENDPOINT.
     #[arg(long, global = true, value_name = "DIR", env = "CORRAL_DATA")]
     pub(crate) data: Option<PathBuf>,
+    /// Creates, lists and looks up resources in this project, given by name or ID (default: CORRAL_PROJECT)
+    #[arg(long, global = true, value_name = "NAME", value_parser = parse_name)]
+    pub(crate) project: Option<String>,
     #[command(subcommand)]
     pub(crate) command: Command,
 }
@@ -58,7 +64,7 @@ pub(crate) enum Command {
     /// Lists VMs
     #[command(alias = "ps")]
     Ls {
-        /// Includes the VMs of other accounts; refer to those by ID in other commands
+        /// Includes the VMs of other accounts and of projects; refer to those by ID in other commands
         #[arg(long)]
         all: bool,
         /// Prints JSON instead of a table
@@ -112,6 +118,12 @@ pub(crate) enum Command {
         #[arg(required = true, value_name = "FILE-OR-NAME")]
         keys: Vec<String>,
     },
+    /// Manages the SSH keys that VMs can be given
+    #[command(subcommand, alias = "keypair")]
+    SshKey(ssh_key::Command),
+    /// Manages the sizes of VMs, which CloudStack calls service offerings
+    #[command(subcommand, alias = "service-offering")]
+    Size(offering::SizeCommand),
     /// Lists hosts
     Hosts {
         /// Prints JSON instead of a table
@@ -150,6 +162,9 @@ pub(crate) enum Command {
     /// Manages storage pools
     #[command(subcommand)]
     Pool(pool::Command),
+    /// Manages disk offerings, which select the size and the storage of data volumes
+    #[command(subcommand)]
+    DiskOffering(offering::DiskCommand),
     /// Manages isolated networks and the NICs of VMs
     #[command(subcommand, alias = "network")]
     Net(net::Command),
@@ -165,7 +180,19 @@ pub(crate) enum Command {
     /// Manages security groups
     #[command(subcommand)]
     Sg(group::Command),
-    /// Shows the usage and the quota of an account or a domain, or sets a limit
+    /// Manages accounts, which own resources and have one or more users
+    #[command(subcommand)]
+    Account(account::Command),
+    /// Manages users, their passwords and their API keys
+    #[command(subcommand)]
+    User(user::Command),
+    /// Manages domains, which are groups of accounts and projects
+    #[command(subcommand)]
+    Domain(domain::Command),
+    /// Manages projects, whose resources several accounts share
+    #[command(subcommand)]
+    Project(identity::project::Command),
+    /// Shows the usage and the quota of an account, a project or a domain, or sets a limit
     Quota(quota::Arguments),
     /// Lists the latest events: who changed what, and when
     Events(events::Arguments),

@@ -1,18 +1,26 @@
 //! Lists resources, and finds one by its name or ID.
 
 use corral_daemon::Failure;
-use corral_responses::{ApiCommand, VirtualMachine, Zone};
+use corral_responses::{ApiCommand, Project, VirtualMachine, Zone};
 use serde::de::DeserializeOwned;
 use zabra_cli::escape::one_field;
 
 use super::resources::{Listed, Named};
 use super::response::{self, Row};
-use super::{Client, Parameters};
+use super::{Client, PROJECT_ID, Parameters};
 
 /// The API's largest page.
 pub(crate) const PAGE_SIZE: usize = 500;
 
+/// The filter that selects everything that the caller may see, except for the resources of projects.
+pub(crate) const ALL: &Parameters = &[("listall", "true")];
+
 impl Client {
+    /// Makes the client work in the project with this name or ID.
+    pub(crate) fn in_project(self, name: Option<&str>) -> Result<Self, Failure> {
+        Ok(Self { project: name.map(|name| find_project(&self, name)).transpose()?, ..self })
+    }
+
     /// Returns all rows that match `filters`.
     pub(crate) fn list<T: Listed>(&self, filters: &Parameters) -> Result<Vec<Row<T>>, Failure> {
         self.list_with(T::COMMAND, filters)
@@ -25,6 +33,27 @@ impl Client {
         filters: &Parameters,
     ) -> Result<Vec<Row<T>>, Failure> {
         response::rows(&self.send(command, &[filters, &[("pagesize", "-1")]].concat())?)
+    }
+
+    /// Lists the caller's resources, or with `of_all` those of all accounts and projects that the caller may see. A
+    /// client in a project lists only that project's resources.
+    pub(crate) fn list_owned<T: Listed>(
+        &self,
+        of_all: bool,
+        filters: &Parameters,
+    ) -> Result<Vec<Row<T>>, Failure> {
+        self.list(&[filters, self.owner_filters(of_all)?].concat())
+    }
+
+    /// Returns the filters that [`list_owned`](Self::list_owned) adds.
+    pub(crate) fn owner_filters(&self, of_all: bool) -> Result<&'static Parameters<'static>, Failure> {
+        if !of_all || self.project.is_some() {
+            return Ok(&[]);
+        }
+        // `listall` omits the resources of projects unless `projectid` is -1, for which a server of an earlier release
+        // lists nothing at all.
+        let has_projects = !self.page::<Project>(ALL, 1)?.is_empty();
+        Ok(if has_projects { &[("listall", "true"), (PROJECT_ID, "-1")] } else { ALL })
     }
 
     /// Returns up to [`PAGE_SIZE`] rows. The first page has the number 1.
@@ -97,6 +126,10 @@ pub(crate) fn pick<T: Named>(rows: Vec<Row<T>>, name: &str) -> Result<Row<T>, Fa
 pub(super) fn available<'a>(names: impl Iterator<Item = &'a str>) -> String {
     let names: Vec<_> = names.map(one_field).collect();
     if names.is_empty() { "there are none".into() } else { format!("available: {}", names.join(", ")) }
+}
+
+pub(crate) fn find_project(client: &Client, name: &str) -> Result<Row<Project>, Failure> {
+    pick(client.list(ALL)?, name)
 }
 
 /// Returns a VM's ID.

@@ -1,6 +1,7 @@
 //! The CLI's client for the Corral API. It uses the same public API as any other client.
 
 pub(crate) mod lookup;
+mod project;
 mod resources;
 mod response;
 pub(crate) mod scope;
@@ -14,13 +15,14 @@ use base64::engine::general_purpose::STANDARD;
 use corral_daemon::api_file::{self, Access};
 use corral_daemon::https::{Trust, agent};
 use corral_daemon::{Failure, web_console};
-use corral_responses::{ErrorResponse, Job, JobResult, QueuedJob};
+use corral_responses::{ErrorResponse, Job, JobResult, Project, QueuedJob};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use ureq::Body;
 use ureq::http::Response;
 use zabra_cli::escape::one_field;
 
+pub(crate) use self::project::PROJECT_ID;
 pub(crate) use self::resources::{Listed, Named};
 pub(crate) use self::response::Row;
 use crate::output::{self, say};
@@ -55,6 +57,8 @@ pub(crate) struct Client {
     access: Access,
     key: String,
     secret: String,
+    /// The project in which the client creates and lists resources.
+    project: Option<Row<Project>>,
 }
 
 /// Quotes `text` for a POSIX shell if it contains special characters.
@@ -94,7 +98,12 @@ impl Client {
             (Some(key), Some(secret)) => {
                 let authority =
                     variable("VERIFY").filter(|word| !word.eq_ignore_ascii_case("true")).map(PathBuf::from);
-                return Ok(Some(Self { access: Access { endpoint, authority, direct: None }, key, secret }));
+                return Ok(Some(Self {
+                    access: Access { endpoint, authority, direct: None },
+                    key,
+                    secret,
+                    project: None,
+                }));
             }
             (Some(_), None) => "CLOUDSTACK_SECRET",
             (None, Some(_)) => "CLOUDSTACK_KEY",
@@ -108,7 +117,11 @@ impl Client {
     /// Creates a client for the local cloud in `data`.
     pub(crate) fn from_data_dir(data: &Path) -> Result<Self, Failure> {
         let (access, [key, secret]) = api_file::load(data)?;
-        Ok(Self { access, key, secret })
+        Ok(Self { access, key, secret, project: None })
+    }
+
+    pub(crate) fn project(&self) -> Option<&Project> {
+        self.project.as_deref()
     }
 
     /// Returns the API's URL.
@@ -137,12 +150,12 @@ impl Client {
         Ok((agent(url, &trust)?, url))
     }
 
-    /// Prints shell `export` lines with the API endpoint and keys, for CloudStack clients such as the `cs`
+    /// Prints shell `export` lines with the API endpoint and these keys, for CloudStack clients such as the `cs`
     /// CLI, Ansible and Terraform.
-    pub(crate) fn print_environment(&self) {
+    pub(crate) fn print_environment(&self, [key, secret]: [&str; 2]) {
         say!("export CLOUDSTACK_ENDPOINT={} CLOUDSTACK_API_URL={}", self.endpoint(), self.endpoint());
-        say!("export CLOUDSTACK_KEY={} CLOUDSTACK_API_KEY={}", self.key, self.key);
-        say!("export CLOUDSTACK_SECRET={} CLOUDSTACK_SECRET_KEY={}", self.secret, self.secret);
+        say!("export CLOUDSTACK_KEY={key} CLOUDSTACK_API_KEY={key}");
+        say!("export CLOUDSTACK_SECRET={secret} CLOUDSTACK_SECRET_KEY={secret}");
         if let Some(file) = &self.access.authority {
             say!("export CLOUDSTACK_VERIFY={}", shell_word(&file.to_string_lossy()));
         }
@@ -181,7 +194,10 @@ impl Client {
 
     /// Sends a signed CloudStack API command, and returns the JSON object under the response's root key.
     pub(crate) fn send(&self, command: &str, parameters: &Parameters) -> Result<Value, Failure> {
-        let all = self.signed(command, parameters);
+        let is_implied =
+            project::COMMANDS.contains(&command) && parameters.iter().all(|(name, _)| *name != PROJECT_ID);
+        let project = self.project().filter(|_| is_implied).map(|project| (PROJECT_ID, &*project.id));
+        let all = self.signed(command, &[parameters, project.as_slice()].concat());
         let form = all.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let (agent, url) = self.connection()?;
         let answer = self.parse_response(agent.post(url).send_form(form))?;
@@ -302,6 +318,11 @@ impl Client {
         }
         Ok(response.into_body())
     }
+}
+
+/// Returns the parameters that have a value.
+pub(crate) fn given<'a>(parameters: &[(&'a str, Option<&'a str>)]) -> Vec<(&'a str, &'a str)> {
+    parameters.iter().filter_map(|&(name, value)| Some((name, value?))).collect()
 }
 
 /// Calls `check` repeatedly until it returns a value or an error.

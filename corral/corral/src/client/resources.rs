@@ -64,6 +64,8 @@ resources! {
     NetworkOffering: "listNetworkOfferings";
     Pod: "listPods", "pod", id, name;
     PortForwardingRule: "listPortForwardingRules";
+    Project: "listProjects", "project", id, name;
+    ProjectAccount: "listProjectAccounts";
     PublicAddress: "listPublicIpAddresses";
     PublicRange: "listVlanIpRanges";
     RebalancePlan: "listClusterDrsPlan";
@@ -78,6 +80,7 @@ resources! {
     SshKeyPair: "listSSHKeyPairs", "SSH key", id, name;
     StoragePool: "listStoragePools", "storage pool", id, name;
     Template: "listTemplates", "template", id, name;
+    User: "listUsers", "user", id, username;
     VirtualMachine: "listVirtualMachines", "VM", id, name;
     VirtualMachineMetrics: "listVirtualMachinesMetrics";
     VmSnapshot: "listVMSnapshot";

@@ -1,11 +1,11 @@
-//! Finds the domain and the account that `--domain` and `--account` name.
+//! Finds domains, and the accounts and users in them.
 
 use corral_daemon::Failure;
-use corral_responses::{Account, Domain};
+use corral_responses::{Account, Domain, User};
 use zabra_cli::escape::one_field;
 
-use super::lookup::available;
-use super::{Client, Named as _, Row};
+use super::lookup::{ALL, available};
+use super::{Client, Named, Row};
 
 /// An account or a domain, as the API lists it.
 pub(crate) enum Holder {
@@ -20,16 +20,19 @@ impl Holder {
         account: Option<&str>,
         domain: Option<&str>,
     ) -> Result<Option<Self>, Failure> {
-        // An unset shell variable must not select a wider scope.
-        for (flag, value) in [("--account", account), ("--domain", domain)] {
-            if value.is_some_and(|value| value.trim().is_empty()) {
-                return Err(Failure::Refused(format!("{flag} must not be empty")));
-            }
+        Ok(match account {
+            Some(name) if name.trim().is_empty() => return Err(empty("--account")),
+            Some(name) => Some(Self::Account(find_account(client, name, domain)?.into())),
+            None => find_domain_option(client, domain)?.map(Box::new).map(Self::Domain),
+        })
+    }
+
+    /// Returns the API's parameters that select the holder.
+    pub(crate) fn parameters(&self) -> Vec<(&str, &str)> {
+        match self {
+            Self::Account(row) => vec![("account", &row.name), ("domainid", &row.domainid)],
+            Self::Domain(row) => vec![("domainid", &row.id)],
         }
-        let all = [("listall", "true")];
-        let domain = domain.map(|name| pick_domain(&client.list(&all)?, name)).transpose()?;
-        let Some(name) = account else { return Ok(domain.map(Box::new).map(Self::Domain)) };
-        Ok(Some(Self::Account(pick_account(&client.list(&all)?, name, domain.as_deref())?.into())))
     }
 
     /// Names the holder in a sentence.
@@ -38,6 +41,58 @@ impl Holder {
             Self::Account(row) => format!("account {} in {}", row.name, row.domainpath),
             Self::Domain(row) => format!("domain {}", row.path),
         })
+    }
+}
+
+/// An unset shell variable must not select a wider scope.
+fn empty(option: &str) -> Failure {
+    Failure::Refused(format!("{option} must not be empty"))
+}
+
+pub(crate) fn find_domain(client: &Client, name: &str) -> Result<Row<Domain>, Failure> {
+    pick_domain(&client.list(ALL)?, name)
+}
+
+/// Returns the domain that `--domain` names.
+pub(crate) fn find_domain_option(
+    client: &Client,
+    name: Option<&str>,
+) -> Result<Option<Row<Domain>>, Failure> {
+    if name.is_some_and(|name| name.trim().is_empty()) {
+        return Err(empty("--domain"));
+    }
+    name.map(|name| find_domain(client, name)).transpose()
+}
+
+pub(crate) fn find_account(
+    client: &Client,
+    name: &str,
+    domain: Option<&str>,
+) -> Result<Row<Account>, Failure> {
+    let domain = find_domain_option(client, domain)?;
+    pick_in(&client.list(ALL)?, name, domain.as_deref())
+}
+
+pub(crate) fn find_user(client: &Client, name: &str, domain: Option<&str>) -> Result<Row<User>, Failure> {
+    let domain = find_domain_option(client, domain)?;
+    pick_in(&client.list(ALL)?, name, domain.as_deref())
+}
+
+/// A resource whose name is unique only within its domain.
+trait InDomain: Named + Clone {
+    /// Returns the domain's ID, and a value for `--domain`.
+    fn domain(&self) -> (&str, &str);
+}
+
+impl InDomain for Account {
+    fn domain(&self) -> (&str, &str) {
+        (&self.domainid, &self.domainpath)
+    }
+}
+
+impl InDomain for User {
+    fn domain(&self) -> (&str, &str) {
+        (self.domainid.as_deref().unwrap_or_default(), self.domain.as_deref().unwrap_or_default())
     }
 }
 
@@ -67,23 +122,19 @@ fn pick_domain(domains: &[Row<Domain>], name: &str) -> Result<Row<Domain>, Failu
     }
 }
 
-fn pick_account(
-    accounts: &[Row<Account>],
-    name: &str,
-    domain: Option<&Domain>,
-) -> Result<Row<Account>, Failure> {
-    let inside = || accounts.iter().filter(|row| domain.is_none_or(|it| row.domainid == it.id));
-    let found: Vec<_> = inside().filter(|row| row.is(name)).collect();
+fn pick_in<T: InDomain>(rows: &[Row<T>], name: &str, domain: Option<&Domain>) -> Result<Row<T>, Failure> {
+    let inside = || rows.iter().filter(|row| domain.is_none_or(|it| row.domain().0 == it.id));
+    let (found, noun) = (inside().filter(|row| row.is(name)).collect::<Vec<_>>(), T::NOUN);
     match found[..] {
         [row] => Ok(row.clone()),
         [] => {
             let place = domain.map(|it| format!(" in {}", one_field(&it.path))).unwrap_or_default();
-            let others = available(inside().map(|row| &*row.name));
-            Err(Failure::Refused(format!("no account{place} is named {name}; {others}")))
+            let others = available(inside().map(|row| row.name()));
+            Err(Failure::Refused(format!("no {noun}{place} is named {name}; {others}")))
         }
         _ => Err(Failure::Refused(format!(
-            "several accounts are named {name}; add --domain with one of: {}",
-            joined(found.iter().map(|row| &*row.domainpath))
+            "several {noun}s are named {name}; add --domain with one of: {}",
+            joined(found.iter().map(|row| row.domain().1))
         ))),
     }
 }
@@ -109,8 +160,8 @@ mod tests {
         let accounts = [1, 2]
             .map(|n| json!({ "name": "ada", "domainid": domains[n].id, "domainpath": domains[n].path }));
         let accounts: Vec<Row<Account>> = from_value(json!(accounts)).unwrap();
-        assert_eq!(pick_account(&accounts, "ada", Some(&*domains[2])).unwrap(), accounts[1]);
-        let error = |domain| pick_account(&accounts, "ada", domain).unwrap_err().to_string();
+        assert_eq!(pick_in(&accounts, "ada", Some(&*domains[2])).unwrap(), accounts[1]);
+        let error = |domain| pick_in(&accounts, "ada", domain).unwrap_err().to_string();
         assert!(error(None).ends_with("ROOT/a, ROOT/b"));
         assert!(error(Some(&*domains[4])).contains("no account in ROOT/a/c"));
     }

@@ -80,7 +80,7 @@ fn stop_all(client: &Client, force: bool, process: i32) -> Result<(), Failure> {
     loop {
         // List jobs before VMs, so that the VM list reflects any job that finishes in between.
         let is_busy = client.list::<Job>(&[("listall", "true")])?.iter().any(|job| job.jobstatus == 0);
-        let mut active = client.list::<VirtualMachine>(&[("listall", "true")])?;
+        let mut active = client.list_owned::<VirtualMachine>(true, &[])?;
         active.retain(|machine| ["Starting", "Migrating", "Running", "Stopping"].contains(&&*machine.state));
         if !is_busy {
             if active.is_empty() {

@@ -2,9 +2,11 @@
 
 pub(crate) mod down;
 pub(crate) mod hosts;
+pub(crate) mod identity;
 pub(crate) mod mirror;
 pub(crate) mod monitoring;
 pub(crate) mod network;
+pub(crate) mod offering;
 pub(crate) mod quota;
 pub(crate) mod settings;
 pub(crate) mod storage;

@@ -1,8 +1,9 @@
-//! `corral quota`: shows and sets the quotas of accounts and domains.
+//! `corral quota`: shows and sets the quotas of accounts, projects and domains.
 
 use clap::{Args, Subcommand, ValueEnum};
 use corral_daemon::Failure;
 use corral_responses::ResourceLimit;
+use zabra_cli::escape::one_field;
 
 use crate::client::Client;
 use crate::client::scope::Holder;
@@ -11,7 +12,7 @@ use crate::size;
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
-    /// The account. `corral quota` without --account and --domain shows your own
+    /// The account. `corral quota` without --account, --project and --domain shows your own
     #[arg(long, global = true, value_name = "NAME")]
     account: Option<String>,
     /// The domain, by path such as acme/web, unique name or ID. With --account, the account's domain
@@ -26,7 +27,7 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Sets one limit of the account or domain
+    /// Sets one limit of the account, project or domain
     Set {
         #[arg(ignore_case = true)]
         resource: Resource,
@@ -49,6 +50,7 @@ enum Resource {
     Snapshots = 3,
     Templates = 4,
     SecondaryStorage = 11,
+    Projects = 5,
 }
 
 impl Resource {
@@ -97,22 +99,21 @@ impl Resource {
 
 pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
     let named = Holder::find(client, arguments.account.as_deref(), arguments.domain.as_deref())?;
-    let holder = match &named {
-        Some(Holder::Account(row)) => vec![("account", &*row.name), ("domainid", &row.domainid)],
-        Some(Holder::Domain(row)) => vec![("domainid", &*row.id)],
-        None => Vec::new(),
-    };
+    let holder = named.as_ref().map(Holder::parameters).unwrap_or_default();
     let mut shown = Resource::value_variants();
     if let Some(Command::Set { resource, limit }) = &arguments.command {
-        let Some(named) = &named else {
-            return Err(Failure::Refused("name the quota's holder with --account or --domain".into()));
+        let project = client.project().map(|project| format!("project {}", one_field(&project.name)));
+        let Some(described) = named.as_ref().map(Holder::describe).or(project) else {
+            return Err(Failure::Refused(
+                "name the quota's holder with --account, --project or --domain".into(),
+            ));
         };
         let (name, value) = resource.parse(limit).map_err(Failure::Refused)?;
         let number = (*resource as u8).to_string();
         let change = [("resourcetype", number.as_str()), (name, value.as_str())];
         client.call("updateResourceLimit", &[&holder[..], &change[..]].concat())?;
         if !arguments.json {
-            say!("Changed the quota of the {}.", named.describe());
+            say!("Changed the quota of the {described}.");
         }
         shown = std::slice::from_ref(resource);
     }
@@ -125,7 +126,9 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     }
     let row =
         |resource: Resource| limits.iter().find(|row| row.scope.resourcetype == (resource as u8).to_string());
-    let rows: Vec<_> = shown.iter().filter_map(|&resource| Some((resource, row(resource)?))).collect();
+    let mut rows: Vec<_> = shown.iter().filter_map(|&resource| Some((resource, row(resource)?))).collect();
+    // Most holders have no use for this limit.
+    rows.retain(|(resource, row)| *resource != Resource::Projects || row.max >= 0 || shown.len() == 1);
     if arguments.json {
         print_json(&rows.iter().map(|(_, row)| row).collect::<Vec<_>>());
         return Ok(());

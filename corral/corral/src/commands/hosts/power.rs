@@ -1,6 +1,6 @@
 //! The commands for the power of hosts: `corral host power` and `corral host off`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 use corral_daemon::Failure;
@@ -9,7 +9,7 @@ use serde::Serialize;
 use zabra_cli::escape::one_field;
 
 use crate::client::Client;
-use crate::input::read_secret;
+use crate::input::read_password;
 use crate::output::{Cell as _, print_notice, say, table};
 
 #[derive(Debug, Subcommand)]
@@ -220,11 +220,4 @@ fn list(client: &Client, json: bool) -> Result<(), Failure> {
         "name" => it.name, "state" => it.state, "bmc" => it.bmc, "power" => it.power, "ha" => it.ha, "problem" => it.problem,
     });
     Ok(())
-}
-
-/// Reads the first line of a file. The password is not an argument, because other users could read it in the process list.
-fn read_password(file: &Path) -> Result<String, Failure> {
-    let text = read_secret(file)?;
-    let password = text.lines().next().filter(|line| !line.is_empty());
-    password.map(Into::into).ok_or_else(|| Failure::Refused(format!("{} holds no password", file.display())))
 }

@@ -1,11 +1,13 @@
 //! `corral events`: lists the event log.
 
+use std::collections::BTreeSet;
+
 use clap::Args;
 use corral_daemon::Failure;
 use corral_responses::{Event, EventType, VirtualMachine};
 
 use crate::client::lookup::{PAGE_SIZE, pick};
-use crate::client::{Client, Row};
+use crate::client::{Client, Parameters, Row, given};
 use crate::output::{Cell as _, print_notice, table};
 
 #[derive(Debug, Args)]
@@ -44,26 +46,14 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         Err(_) => find_vm(client, name, arguments),
     };
     let (resource, json) = (arguments.resource.as_ref().map(find).transpose()?, arguments.json);
-    let optional = [
+    let filters = given(&[
         ("resourceid", resource.as_deref()),
         ("type", arguments.kind.as_deref()),
         ("level", arguments.level.as_deref()),
         ("startdate", arguments.since.as_deref()),
         ("archived", arguments.archived.then_some("true")),
-        ("listall", arguments.all.then_some("true")),
-    ];
-    let filters: Vec<_> = optional.into_iter().filter_map(|(name, value)| Some((name, value?))).collect();
-    let (mut events, mut seen) = (Vec::new(), std::collections::BTreeSet::new());
-    for page in 1.. {
-        let rows = client.page::<Event>(&filters, page)?;
-        let is_last = rows.len() < PAGE_SIZE;
-        let is_wanted = |row: &Row<Event>| arguments.user.is_none() || row.username == arguments.user;
-        // New events move the rows of one page to the next.
-        events.extend(rows.into_iter().filter(is_wanted).filter(|row| seen.insert(row.id.clone())));
-        if is_last || events.len() > arguments.count {
-            break;
-        }
-    }
+    ]);
+    let mut events = newest(client, &[&filters, client.owner_filters(arguments.all)?].concat(), arguments)?;
     if let Some(kind) = arguments.kind.as_deref().filter(|kind| events.is_empty() || kind.is_empty()) {
         require_known_type(client, kind)?;
     }
@@ -71,7 +61,8 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         print_notice(format_args!("showing only the newest {} events; use -n for more", arguments.count));
     }
     if events.is_empty() && !arguments.all && (arguments.user.is_some() || resource.is_some()) {
-        print_notice(format_args!("your account has no such events; --all includes those of other accounts"));
+        let owner = if client.project().is_some() { "the project" } else { "your account" };
+        print_notice(format_args!("{owner} has no such events; --all includes those of other accounts"));
     }
     events.truncate(arguments.count);
     events.reverse();
@@ -82,14 +73,29 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     Ok(())
 }
 
+/// Returns the newest events first, and more than were asked for if there are more.
+fn newest(client: &Client, filters: &Parameters, arguments: &Arguments) -> Result<Vec<Row<Event>>, Failure> {
+    let (mut events, mut seen) = (Vec::new(), BTreeSet::new());
+    for page in 1.. {
+        let rows = client.page::<Event>(filters, page)?;
+        let is_last = rows.len() < PAGE_SIZE;
+        let is_wanted = |row: &Row<Event>| arguments.user.is_none() || row.username == arguments.user;
+        // New events move the rows of one page to the next.
+        events.extend(rows.into_iter().filter(is_wanted).filter(|row| seen.insert(row.id.clone())));
+        if is_last || events.len() > arguments.count {
+            break;
+        }
+    }
+    Ok(events)
+}
+
 /// Returns the ID of the caller's VM with this name, or else of the VM that had the name in the newest event.
 fn find_vm(client: &Client, name: &str, arguments: &Arguments) -> Result<String, Failure> {
     let vms = client.list::<VirtualMachine>(&[])?;
     if !vms.iter().any(|vm| vm.name == name) {
         let mut filters = vec![("resourcetype", "VirtualMachine")];
-        filters.extend(arguments.all.then_some(("listall", "true")));
         filters.extend(arguments.archived.then_some(("archived", "true")));
-        let events = client.list::<Event>(&filters)?;
+        let events = client.list_owned::<Event>(arguments.all, &filters)?;
         if let Some(event) = events.iter().find(|event| event.resourcename.as_deref() == Some(name)) {
             return Ok(event.resourceid.text());
         }

@@ -9,18 +9,16 @@ use clap::Subcommand;
 use corral_daemon::files::write_private;
 use corral_daemon::metrics::{AUTHORITY, METRICS, PortKind, TARGETS, Target};
 use corral_daemon::{CloudKey, Failure};
-use corral_responses::{Account, Role, UserKeys};
+use corral_responses::{Account, UserKeys};
 use serde_json::Value;
 use zabra_cli::escape::one_field;
 
 use crate::client::{Client, shell_word};
+use crate::commands::identity::account::Role;
 use crate::output::{Cell as _, say};
 
 const RULES: &str = include_str!("../../../monitoring/rules.yml");
 const DASHBOARD: &str = include_str!("../../../monitoring/dashboard.json");
-
-/// The role of the account with which Prometheus logs in.
-const ROLE: &str = "Read-Only Admin - Default";
 
 /// The maximum number of hosts that Prometheus asks for the list of hosts.
 const DISCOVERY_HOSTS_MAX: usize = 5;
@@ -124,16 +122,11 @@ fn set_up(client: &Client, directory: &Path, account: &str) -> Result<(), Failur
 /// Returns the API keys of a read-only account in the root domain. Creates the account and keys if they are
 /// missing.
 fn read_only_keys(client: &Client, name: &str) -> Result<UserKeys, Failure> {
-    let role = client.first::<Role>(&[("name", ROLE)])?.ok_or_else(|| {
-        Failure::Refused(
-            "this cloud has no read-only accounts yet. Upgrade all hosts, then run `corral set cloud.format.version 3`"
-                .into(),
-        )
-    })?;
+    let role = Role::ReadOnlyAdmin.id(client)?;
     let domain = corral_model::DomainId::ROOT.to_string();
     let accounts = client.list::<Account>(&[("name", name), ("domainid", &domain)])?;
     let account = match accounts.into_iter().find(|account| account.name == name) {
-        Some(account) if account.roleid == role.id => account,
+        Some(account) if account.roleid == role => account,
         Some(_) => {
             return Err(Failure::Refused(format!(
                 "the account {name} exists and is not a read-only administrator; choose another name with --account"
@@ -144,7 +137,7 @@ fn read_only_keys(client: &Client, name: &str) -> Result<UserKeys, Failure> {
             let password = CloudKey::generate();
             let mut parameters =
                 ["username", "firstname", "lastname", "email"].map(|field| (field, name)).to_vec();
-            parameters.extend([("password", password.expose()), ("roleid", &role.id), ("domainid", &domain)]);
+            parameters.extend([("password", password.expose()), ("roleid", &role), ("domainid", &domain)]);
             client.call_for("createAccount", &parameters)?
         }
     };

@@ -76,7 +76,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             say!("{}  in {network}", address.ipaddress.text());
         }
         Command::Ls { all, json } => {
-            let addresses = client.list::<PublicAddress>(&[("listall", &all.to_string())])?;
+            let addresses = client.list_owned::<PublicAddress>(all, &[])?;
             table!(addresses, json, |it| {
                 "ipaddress" => it.ipaddress,
                 "associatednetwork" => it.association.as_ref().map(|to| &to.associatednetworkname),

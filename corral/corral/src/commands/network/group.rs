@@ -9,7 +9,7 @@ use super::address::cidr_list;
 use super::ports::{PortSpec, borrowed};
 use super::range::exact_range;
 use crate::client::Client;
-use crate::output::{Cell as _, print_json, say, table};
+use crate::output::{print_json, say, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -90,9 +90,8 @@ fn allow(client: &Client, options: &Allow) -> Result<(), Failure> {
     let mut parameters = options.ports.parameters();
     parameters.push(("securitygroupid", client.find_id::<SecurityGroup>(&options.name)?));
     if let Some(peer) = &options.group {
-        let peer = &client.find::<SecurityGroup>(peer)?.summary;
-        parameters.push(("usersecuritygrouplist[0].account", peer.owner.text()));
-        parameters.push(("usersecuritygrouplist[0].group", peer.name.clone()));
+        let peer = client.find::<SecurityGroup>(peer)?;
+        parameters.push(("usersecuritygrouplist[0].group", peer.summary.name.clone()));
     } else {
         parameters.push(("cidrlist", cidr_list(&options.from)));
     }

@@ -71,7 +71,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Create { name, range, closed } => create(client, &name, range, closed)?,
         Command::Ls { all, json } => {
-            let networks = client.list::<Network>(&[("listall", &all.to_string())])?;
+            let networks = client.list_owned::<Network>(all, &[])?;
             table!(networks, json, |it| {
                 "name" => it.name, "type" => it.kind, "cidr" => it.cidr, "state" => it.state,
                 "account" if all => it.owner, "id" if all => it.id,

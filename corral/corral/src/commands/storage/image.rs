@@ -23,7 +23,7 @@ const ADMIN: u8 = 1;
 type Images = Vec<Row<Template>>;
 
 fn list(client: &Client, filter: &str) -> Result<Images, Failure> {
-    client.list(&[("templatefilter", filter)])
+    client.list_owned(filter == "all", &[("templatefilter", filter)])
 }
 
 /// The caller's own images, and the images of other accounts that the caller may use.
@@ -175,6 +175,8 @@ pub(crate) fn add(client: &Client, name: &str, source: &Source, uefi: bool) -> R
     check_name_is_free(client, name)?;
     let mut parameters = vec![("name", name), ("hypervisor", "KVM")];
     parameters.extend(source.parameters());
+    // The API would otherwise publish an administrator's image to all accounts.
+    parameters.extend(client.project().map(|_| ("ispublic", "false")));
     parameters.extend(uefi.then_some(("details[0].UEFI", "LEGACY")));
     let id = client.call_for::<Template>("registerTemplate", &parameters)?.id;
     loop {

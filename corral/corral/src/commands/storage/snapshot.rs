@@ -8,9 +8,10 @@ use zabra_cli::escape::one_field;
 use super::image;
 use super::pool::find_pool;
 use super::schedule::{self, Interval};
-use super::volume::{self, find_volume, parse_name};
+use super::volume::{self, find_volume};
 use crate::client::Client;
 use crate::client::lookup::find_machine;
+use crate::input::parse_name;
 use crate::output::{Cell as _, print_notice, say, table};
 use crate::size;
 
@@ -172,10 +173,9 @@ fn create(client: &Client, volume: &str, name: Option<&str>) -> Result<(), Failu
 }
 
 fn list(client: &Client, volume: Option<&str>, of_all: bool, json: bool) -> Result<(), Failure> {
-    let (volume, listall) = (volume.map(|name| find_volume(client, name)).transpose()?, of_all.to_string());
-    let mut filters = vec![("listall", &*listall)];
-    filters.extend(volume.as_ref().map(|volume| ("volumeid", &*volume.id)));
-    let snapshots = client.list::<Snapshot>(&filters)?;
+    let volume = volume.map(|name| find_volume(client, name)).transpose()?;
+    let filter = volume.as_ref().map(|volume| ("volumeid", &*volume.id));
+    let snapshots = client.list_owned::<Snapshot>(of_all, filter.as_slice())?;
     table!(snapshots, json, |it| {
         "name" => it.name,
         // CloudStack's name for this state suggests a backup, which a snapshot is not.

@@ -11,6 +11,7 @@ use super::image::Source;
 use super::{download, pool};
 use crate::client::lookup::{find_machine, id_filter, pick, zone};
 use crate::client::{Client, Row};
+use crate::input::parse_name;
 use crate::output::{Cell as _, say, table};
 use crate::size;
 
@@ -190,14 +191,6 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Refuses a name that would be invisible in lists.
-pub(super) fn parse_name(name: &str) -> Result<String, &'static str> {
-    if name.is_empty() || name.trim() != name {
-        return Err("a name must not be empty, or begin or end with a space");
-    }
-    Ok(name.into())
-}
-
 /// Calls `createVolume`, and attaches the new volume to `vm`.
 pub(super) fn create(client: &Client, parameters: &[(&str, &str)], vm: Option<&str>) -> Result<(), Failure> {
     let zone = zone(client)?;
@@ -244,7 +237,7 @@ fn custom_offering(client: &Client) -> Result<String, Failure> {
     let advice = if offerings.is_empty() {
         "this cloud has no disk offerings; if it was upgraded, enable volumes with `corral set storage.volumes true`"
     } else {
-        "this cloud has no disk offering for any size; choose one with --offering (`corral api listDiskOfferings`)"
+        "this cloud has no disk offering for any size; choose one with --offering (`corral disk-offering ls`)"
     };
     custom_like(&offerings, &DiskOffering { storagetype: "shared".into(), ..DiskOffering::default() })
         .ok_or_else(|| Failure::Refused(advice.into()))
@@ -269,7 +262,7 @@ fn grow(client: &Client, volume: &Volume, gib: u64) -> Result<(), Failure> {
 }
 
 fn list(client: &Client, all: bool, json: bool) -> Result<(), Failure> {
-    let volumes = client.list::<Volume>(&[("listall", &all.to_string())])?;
+    let volumes = client.list_owned::<Volume>(all, &[])?;
     table!(volumes, json, |it| {
         "name" => it.name,
         "state" => match &*it.state { "UploadOp" => "Uploading", "Destroy" => "Destroyed", state => state },

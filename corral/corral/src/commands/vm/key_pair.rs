@@ -28,11 +28,7 @@ fn resolve(client: &Client, key: &str, registered: &mut Vec<String>) -> Result<S
         }
         return Ok(key.to_owned());
     }
-    let bytes = std::fs::read(file).map_err(Failure::file("read", file))?;
-    // Parse the key locally, so that a private key passed by mistake is never sent to the server.
-    let key: PublicKey = String::from_utf8_lossy(&bytes)
-        .parse()
-        .map_err(|error| Failure::Refused(format!("{} is {error}", file.display())))?;
+    let key = read_public_key(file)?;
     let (known, fingerprint) = (client.list::<SshKeyPair>(&[])?, key.fingerprint());
     if let Some(same) = known.iter().find(|pair| pair.fingerprint == fingerprint) {
         return Ok(same.name.clone());
@@ -47,6 +43,13 @@ fn resolve(client: &Client, key: &str, registered: &mut Vec<String>) -> Result<S
     client.call("registerSSHKeyPair", &[("name", &name), ("publickey", &key.to_string())])?;
     registered.push(name.clone());
     Ok(name)
+}
+
+/// Parses the key locally, so that a private key passed by mistake is never sent to the server.
+pub(super) fn read_public_key(file: &Path) -> Result<PublicKey, Failure> {
+    let bytes = std::fs::read(file).map_err(Failure::file("read", file))?;
+    let parsed = String::from_utf8_lossy(&bytes).parse();
+    parsed.map_err(|error| Failure::Refused(format!("{} is {error}", file.display())))
 }
 
 /// Replaces the SSH keys of a stopped VM.

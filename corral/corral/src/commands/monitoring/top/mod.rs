@@ -52,8 +52,7 @@ impl Source {
             true => self.client.list(host("id").as_slice())?,
             false => Vec::new(),
         };
-        let filters: Vec<_> = host("hostid").into_iter().chain([("listall", "true")]).collect();
-        Ok(Frame::new(&hosts, &self.client.list(&filters)?))
+        Ok(Frame::new(&hosts, &self.client.list_owned(true, host("hostid").as_slice())?))
     }
 }
 

@@ -1,0 +1,7 @@
+//! The commands for accounts, users, domains and projects.
+
+pub(crate) mod account;
+pub(crate) mod domain;
+pub(crate) mod project;
+mod removal;
+pub(crate) mod user;

@@ -1,0 +1,165 @@
+//! `corral size` and `corral disk-offering`: the offerings for VMs and for data volumes.
+
+use clap::{Args, Subcommand};
+use corral_daemon::Failure;
+use corral_responses::{DiskOffering, ServiceOffering};
+
+use crate::client::{Client, given};
+use crate::input::parse_name;
+use crate::output::{say, table};
+use crate::size;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum SizeCommand {
+    /// Adds a size, for use with `corral run --size`. Only for root administrators
+    #[command(alias = "create")]
+    Add(NewSize),
+    /// Lists sizes
+    Ls {
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Removes a size. VMs that use it keep their CPUs and memory
+    Rm {
+        /// The size's name or ID
+        name: String,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct NewSize {
+    /// The number of virtual CPUs
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    cpus: u32,
+    /// The memory, such as 512M or 4G
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_memory_mib)]
+    memory: u32,
+    /// The size of the root volume, such as 40G (default: the size of the image)
+    #[arg(long, value_name = "SIZE", value_parser = size::parse_volume_gib)]
+    disk: Option<u64>,
+    /// The speed that each CPU reserves on its host
+    #[arg(long, value_name = "MHZ", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..))]
+    mhz: u32,
+    /// Leaves the VMs stopped after a crash or the loss of their host
+    #[arg(long)]
+    no_ha: bool,
+    /// Comma-separated tags that a VM's host must have
+    #[arg(long, value_name = "TAGS", value_parser = parse_name)]
+    host_tags: Option<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum DiskCommand {
+    /// Adds a disk offering, for use with `corral volume create --offering`. Only for root administrators
+    #[command(alias = "create")]
+    Add {
+        #[command(flatten)]
+        common: Common,
+        /// The fixed size of the volumes, such as 20G (default: users choose the size)
+        #[arg(long, value_name = "SIZE", value_parser = size::parse_volume_gib)]
+        size: Option<u64>,
+    },
+    /// Lists disk offerings
+    Ls {
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Removes a disk offering. Volumes that use it keep their size
+    Rm {
+        /// The offering's name or ID
+        name: String,
+    },
+}
+
+// The options of both kinds of offering.
+#[derive(Debug, Args)]
+pub(crate) struct Common {
+    /// The offering's name
+    #[arg(value_parser = parse_name)]
+    name: String,
+    /// Comma-separated tags that a volume's storage pool must have
+    #[arg(long, value_name = "TAGS", value_parser = parse_name)]
+    storage_tags: Option<String>,
+    /// Puts the volumes on the local storage of the VM's host, instead of in a pool
+    #[arg(long)]
+    local: bool,
+    /// A description, which the web console and other clients show
+    #[arg(long, value_name = "TEXT")]
+    description: Option<String>,
+}
+
+impl Common {
+    fn create(&self, client: &Client, command: &str, own: &[(&str, Option<&str>)]) -> Result<(), Failure> {
+        let common = [
+            ("name", Some(&*self.name)),
+            ("displaytext", self.description.as_deref()),
+            ("tags", self.storage_tags.as_deref()),
+            ("storagetype", self.local.then_some("local")),
+        ];
+        client.call(command, &given(&[&common, own].concat()))?;
+        say!("{}  added", self.name);
+        Ok(())
+    }
+}
+
+/// Formats a size in GiB. The API reports 0 for a size that the offering leaves open.
+fn fixed_size(gib: u64) -> String {
+    size::show_unless_zero(gib.saturating_mul(1 << 30))
+}
+
+pub(crate) fn run_size(client: &Client, command: SizeCommand) -> Result<(), Failure> {
+    match command {
+        SizeCommand::Add(NewSize { cpus, memory, disk, mhz, no_ha, host_tags, common }) => {
+            let [cpus, memory, mhz] = [cpus, memory, mhz].map(|number| number.to_string());
+            let (disk, has_ha) = (disk.map(|gib| gib.to_string()), (!no_ha).to_string());
+            let parameters = [
+                ("cpunumber", Some(&*cpus)),
+                ("cpuspeed", Some(&*mhz)),
+                ("memory", Some(&*memory)),
+                ("offerha", Some(&*has_ha)),
+                ("rootdisksize", disk.as_deref()),
+                ("hosttags", host_tags.as_deref()),
+            ];
+            common.create(client, "createServiceOffering", &parameters)?;
+        }
+        SizeCommand::Ls { json } => {
+            let sizes = client.list::<ServiceOffering>(&[])?;
+            table!(sizes, json, |it| {
+                "name" => it.name, "cpus" => it.cpunumber, "memory" => size::show(u64::from(it.memory) << 20),
+                "disk" => fixed_size(it.rootdisksize), "ha" => it.offerha, "storage" => it.storagetype,
+                "hosttags" => it.hosttags, "storagetags" => it.storagetags,
+            });
+        }
+        SizeCommand::Rm { name } => {
+            client.call("deleteServiceOffering", &[("id", &client.find_id::<ServiceOffering>(&name)?)])?;
+            say!("{name}  gone");
+        }
+    }
+    Ok(())
+}
+
+pub(crate) fn run_disk(client: &Client, command: DiskCommand) -> Result<(), Failure> {
+    match command {
+        DiskCommand::Add { common, size } => {
+            let gib = size.map(|gib| gib.to_string());
+            let parameters = [("disksize", gib.as_deref()), ("customized", gib.is_none().then_some("true"))];
+            common.create(client, "createDiskOffering", &parameters)?;
+        }
+        DiskCommand::Ls { json } => {
+            let offerings = client.list::<DiskOffering>(&[])?;
+            table!(offerings, json, |it| {
+                "name" => it.name, "size" => if it.iscustomized { "any".into() } else { fixed_size(it.disksize) },
+                "storage" => it.storagetype, "storagetags" => it.tags,
+            });
+        }
+        DiskCommand::Rm { name } => {
+            client.call("deleteDiskOffering", &[("id", &client.find_id::<DiskOffering>(&name)?)])?;
+            say!("{name}  gone");
+        }
+    }
+    Ok(())
+}
