@@ -17,7 +17,7 @@ use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{Page, keep, search, to_rows};
-use crate::parameters::addressing::{self, describe_traffic, join_ranges, ports_overlap};
+use crate::parameters::addressing::{self, describe_traffic, ports_overlap, spelled};
 
 const FILTERS: &[Parameter] =
     &[id("id"), id("ipaddressid"), id("networkid"), map("tags"), flag("fordisplay").always("true")];
@@ -156,7 +156,8 @@ fn create_ingress(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let action = FirewallRule { address: address.id, traffic, sources, opened_by: None };
     let id: RuleId = Uuid::new_v4().into();
-    let rule = new_rule(address.spec.account, RuleAction::Firewall(action.clone()));
+    let mut rule = new_rule(address.spec.account, RuleAction::Firewall(action.clone()));
+    addressing::keep_spelling(&mut rule.notes, request.parameters, "cidrlist");
     let answer = describe_ingress(request.world, &address.network, id, &rule, &action);
     let description = format!("opening {} on {}", describe_traffic(traffic), address.ip);
     let operation = operation(id, &rule, description);
@@ -207,7 +208,10 @@ fn create_egress(request: &Request<'_>) -> Result<Change, ApiError> {
     check_rule_count(&network, account, 1)?;
     // Identical rules get the same ID, so two servers cannot both create one.
     let id: RuleId = derived_id(&format!("{} {}", network.id, serde_json::json!(action))).into();
-    let rule = new_rule(account, RuleAction::Egress(action.clone()));
+    let mut rule = new_rule(account, RuleAction::Egress(action.clone()));
+    for name in ["cidrlist", "destcidrlist"] {
+        addressing::keep_spelling(&mut rule.notes, parameters, name);
+    }
     let transaction = network
         .check_unchanged(Transaction::default())
         .create(NetworkSpec::rule_path(network.zone, network.id, id), &rule);
@@ -247,7 +251,7 @@ fn describe_ingress(
     responses::FirewallRule {
         id: id.to_string(),
         traffic: describe::traffic(action.traffic),
-        cidrlist: join_ranges(&action.sources),
+        cidrlist: spelled(&rule.notes, "cidrlist", &action.sources),
         destcidrlist: None,
         ipaddressid: Some(action.address.to_string()),
         ipaddress: public_ip(world, action.address).map(|it| it.to_string()),
@@ -271,9 +275,9 @@ fn describe_egress(
         cidrlist: if action.sources.is_empty() {
             network.range.to_string()
         } else {
-            join_ranges(&action.sources)
+            spelled(&rule.notes, "cidrlist", &action.sources)
         },
-        destcidrlist: Some(join_ranges(&action.destinations)),
+        destcidrlist: Some(spelled(&rule.notes, "destcidrlist", &action.destinations)),
         ipaddressid: None,
         ipaddress: None,
         networkid: network.id.to_string(),

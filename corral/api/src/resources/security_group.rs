@@ -339,6 +339,16 @@ fn authorize(request: &Request<'_>, direction: Direction) -> Result<Change, ApiE
         }
         rules.insert(rule_id, rule);
         direction.rules_mut(&mut added).insert(rule_id, rule);
+        // Terraform compares the range that it reads back with the one that it sent.
+        if let Remote::Range(range) = remote
+            && let Some(text) =
+                request.parameters.list("cidrlist").into_iter().find(|text| text.parse() == Ok(range))
+            && text != range.to_string()
+        {
+            for notes in [&mut group.notes, &mut added.notes] {
+                notes.settings.insert(rule_id.to_string(), text.into());
+            }
+        }
     }
     let transaction = transaction.set(NetworkSpec::group_path(zone, id), known, &group);
     // The result is stored in a znode, so it omits the list of VMs, whose length has no limit.
@@ -360,6 +370,7 @@ fn revoke(request: &Request<'_>, direction: Direction) -> Result<Change, ApiErro
     request.check_access(known.account)?;
     let mut group = known.record.clone();
     direction.rules_mut(&mut group).remove(&rule);
+    group.notes.settings.remove(&rule.to_string());
     let transaction =
         Transaction::default().set(NetworkSpec::group_path(request.zone()?.0, id), known, &group);
     operation(id, known, "revoking a rule of").complete(request, transaction, Answer::success())
@@ -372,7 +383,11 @@ fn operation(id: SecurityGroupId, group: &SecurityGroup, doing: &str) -> Operati
 
 fn describe_group(world: &World, id: SecurityGroupId, group: &SecurityGroup) -> responses::SecurityGroup {
     let rules = |direction: Direction| {
-        direction.rules(group).iter().map(|(&id, rule)| describe_rule(world, id, rule)).collect()
+        direction
+            .rules(group)
+            .iter()
+            .map(|(&id, rule)| describe_rule(world, &group.notes, id, rule))
+            .collect()
     };
     let members: Vec<_> = members(world, id).map(|(vm, _)| vm.to_string()).collect();
     responses::SecurityGroup {
@@ -385,7 +400,7 @@ fn describe_group(world: &World, id: SecurityGroupId, group: &SecurityGroup) -> 
     }
 }
 
-fn describe_rule(world: &World, id: RuleId, rule: &GroupRule) -> responses::SecurityGroupRule {
+fn describe_rule(world: &World, notes: &Notes, id: RuleId, rule: &GroupRule) -> responses::SecurityGroupRule {
     let (cidr, group) = match rule.remote {
         Remote::Range(range) => (Some(range), None),
         Remote::Group(group) => (None, find_security_group(world, group)),
@@ -393,7 +408,7 @@ fn describe_rule(world: &World, id: RuleId, rule: &GroupRule) -> responses::Secu
     responses::SecurityGroupRule {
         ruleid: id.to_string(),
         traffic: describe::traffic(rule.traffic),
-        cidr: cidr.map(|it| it.to_string()),
+        cidr: cidr.map(|range| addressing::spelled(notes, &id.to_string(), &[range])),
         securitygroupname: group.map(|group| group.name.clone()),
         account: group.and_then(|group| {
             Some(world.accounts.get(&group.account).filter(|it| it.project.is_none())?.name.clone())

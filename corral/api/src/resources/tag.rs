@@ -18,7 +18,7 @@ use crate::context::volumes::{VolumeRecord, VolumeView};
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, keep, search, to_rows};
+use crate::output::rows::{Page, has_tags, keep, search, to_rows};
 use crate::parameters::Parameters;
 
 /// The maximum number of tags on one resource.
@@ -313,6 +313,6 @@ impl TagFilter {
     }
 
     pub(super) fn matches(&self, notes: &Notes) -> bool {
-        self.0.iter().all(|(key, value)| notes.tags.get(key) == Some(value))
+        has_tags(&notes.tags, &self.0)
     }
 }

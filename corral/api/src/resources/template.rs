@@ -26,7 +26,7 @@ use crate::context::stored;
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Row, filtered, keep};
+use crate::output::rows::{Row, filtered, has_tags, keep};
 use crate::parameters::checksum;
 use crate::time::{now_ms, time};
 
@@ -66,11 +66,12 @@ pub(super) const COMMANDS: &[Command] = &[
             text("hypervisor").required(),
             text("checksum").narrows(),
             text("displaytext"),
-            flag("ispublic"),
+            // A root administrator's template is public by default unless the request has a zone or an OS type.
+            flag("ispublic").narrows(),
             flag("isfeatured"),
-            id("ostypeid"),
-            id("zoneid"),
-            list("zoneids"),
+            id("ostypeid").narrows(),
+            id("zoneid").narrows(),
+            list("zoneids").narrows(),
             map("details"),
         ])
         .shares(&[OWNER, RECORDED, RECORDED_ON_REGISTER, EXTRACTABLE])
@@ -196,8 +197,7 @@ fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
     };
     let mut templates: Vec<_> = world.templates.iter().filter(|(_, template)| fits(template)).collect();
     let tags = parameters.pairs("tags")?;
-    templates
-        .retain(|(_, template)| tags.iter().all(|(key, value)| template.notes.tags.get(key) == Some(value)));
+    templates.retain(|(_, template)| has_tags(&template.notes.tags, &tags));
     templates.sort_by_key(|(id, template)| {
         let key = template.notes.settings.get("sortkey").and_then(Value::as_i64);
         (key.unwrap_or(0), template.created_ms, **id)

@@ -225,7 +225,7 @@ fn default_address_limit_holds_under_concurrent_requests_to_two_api_servers() {
 }
 
 #[test]
-fn range_with_host_bits_is_accepted() {
+fn range_with_host_bits_is_returned_as_it_was_sent() {
     let (_cloud, admin, _data) = start();
     let network = admin.create_network("name=app");
     let address = admin.acquire(&network);
@@ -243,6 +243,16 @@ fn range_with_host_bits_is_accepted() {
         assert_eq!(column(&admin, "listLoadBalancerRules", "cidrlist"), json!([shown]));
     }
     let open = format!("createFirewallRule ipaddressid={address} protocol=tcp startport=22");
-    admin.send(&format!("{open} cidrlist=192.0.2.7/24"));
+    let rule = id(&admin.send(&format!("{open} cidrlist=192.0.2.7/24"))["firewallrule"]);
+    assert_eq!(column(&admin, &format!("listFirewallRules id={rule}"), "cidrlist"), json!(["192.0.2.7/24"]));
+    admin.send(&format!(
+        "createEgressFirewallRule networkid={network} protocol=all destcidrlist=192.0.2.7/24"
+    ));
+    assert_eq!(column(&admin, "listEgressFirewallRules", "destcidrlist"), json!(["192.0.2.7/24"]));
+    admin.send("createSecurityGroup name=web");
+    admin.send(
+        "authorizeSecurityGroupIngress securitygroupname=web protocol=tcp startport=22 cidrlist=192.0.2.7/24",
+    );
+    assert_eq!(column(&admin, "listSecurityGroups", "ingressrule")[0][0]["cidr"], "192.0.2.7/24");
     admin.refused(&format!("{open} cidrlist=192.0.2.0/24"), 537, "conflicts with rule");
 }

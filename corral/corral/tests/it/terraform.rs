@@ -63,7 +63,7 @@ impl Provider {
             };
             assert!(
                 fits,
-                "{command} returns {name}: {value}, but discovery/responses.txt has the type {kind:?}"
+                "{command} returns {name}: {value}, but listApis has the type {kind:?}"
             );
         }
     }
