@@ -33,7 +33,7 @@ const newNetwork = () => withForm({
   ...newOwner(),
   label: "New network", icon: "plus", primary: true, command: "createNetwork", title: "New isolated network", submit: "Create", done: "Created the network",
   fields: async () => {
-    const offerings = (await list("listNetworkOfferings", { guestiptype: "Isolated" })).sort((a, b) => b.egressdefaultpolicy - a.egressdefaultpolicy);
+    const offerings = (await list("listNetworkOfferings", { guestiptype: "Isolated", state: "Enabled" })).sort((a, b) => b.egressdefaultpolicy - a.egressdefaultpolicy);
     const label = (/** @type {Row} */ offering) => (offering.egressdefaultpolicy ? "Allowed, unless a rule blocks them" : "Blocked, unless a rule allows them");
     return [
       { name: "name", label: "Name", required: true },

@@ -251,7 +251,7 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     // CloudStack's default is private, whatever its API reference says, and Terraform omits `ispublic=false`.
     // `corral image add` publishes an administrator's image with a short request that CloudStack would reject.
-    let is_short = !["zoneid", "zoneids", "ostypeid"].iter().any(|name| parameters.is_set(name));
+    let is_short = !["zoneid", "zoneids", "ostypeid", "projectid"].iter().any(|name| parameters.is_set(name));
     let template = Template {
         name: name.into(),
         display_text: parameters.text("displaytext")?.unwrap_or(name).into(),

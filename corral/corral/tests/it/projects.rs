@@ -340,7 +340,12 @@ fn template_lists_of_a_project_include_public_templates_and_find_an_id() {
     let (_cloud, admin, data) = start();
     let project = admin.create_project("name=shop");
     let public = id(&admin.register(data.path(), "debian", &[("ispublic", "true")]));
-    let own = id(&admin.register(data.path(), "app", &[("projectid", &project), ("ispublic", "false")]));
+    let own = id(&admin.register(data.path(), "app", &[("projectid", &project)]));
+    assert_eq!(
+        admin.count("listTemplates templatefilter=community name=app"),
+        0,
+        "a project's template is private"
+    );
     admin.register(data.path(), "private", &[("ispublic", "false")]);
     for (filter, count) in [
         ("all name=debian".to_owned(), 1),

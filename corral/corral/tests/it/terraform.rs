@@ -61,10 +61,7 @@ impl Provider {
                 Some("responseobject") => value.is_object(),
                 _ => false,
             };
-            assert!(
-                fits,
-                "{command} returns {name}: {value}, but listApis has the type {kind:?}"
-            );
+            assert!(fits, "{command} returns {name}: {value}, but listApis has the type {kind:?}");
         }
     }
 
