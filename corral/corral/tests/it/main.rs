@@ -29,6 +29,7 @@ mod networks;
 mod parameters;
 mod power;
 mod projects;
+mod recorded_clients;
 mod released;
 mod replicas;
 mod restored_state;
