@@ -225,7 +225,8 @@ fn headline(name: &str, machine: &VirtualMachine) -> String {
 
 fn why(client: &Client, name: &str) -> Result<(), Failure> {
     let machine = match client.find_any::<VirtualMachine>(name) {
-        Ok(machine) => machine,
+        // The API explains what a VM waits for only if the request selects the VM by its ID.
+        Ok(machine) => client.get::<VirtualMachine>(&machine.id)?,
         Err(error) => {
             return match net::find_network(client, name) {
                 Ok(network) => net::explain(client, &network),

@@ -207,7 +207,8 @@ fn host_has_its_allocation_and_job_result_has_the_job() {
 #[test]
 fn default_address_limit_holds_under_concurrent_requests_to_two_api_servers() {
     let hosts = JoinedCloud::new();
-    let servers = [hosts.start("records", "api,controller,storage"), hosts.start("api", "api")];
+    // Without an agent the jobs would fail, and each failure would make room for another request.
+    let servers = [hosts.start("records", "agent,api,controller,storage"), hosts.start("api", "api")];
     let admin = User::admin(&servers[0]);
     for name in ["a", "b", "c", "d", "e", "f"] {
         let user = admin.create_account(name);
