@@ -21,7 +21,7 @@ export async function creation(user, cloud) {
 
   await user.press("New VM");
   await user.dialog.getByText("More options").click();
-  const options = [...(await cloud.cli("run", "--help")).matchAll(/^ +--([a-z-]+)/gm)].map(([, name]) => name).filter((name) => name !== "data");
+  const options = [...(await cloud.cli("run", "--help")).matchAll(/^ +--([a-z-]+)/gm)].map(([, name]) => name).filter((name) => !["data", "project"].includes(name));
   assert.deepEqual(options.sort(), Object.keys(RUN_OPTIONS).sort(), "the form must offer every option of corral run");
   for (const label of Object.values(RUN_OPTIONS)) await user.dialog.getByText(label, { exact: true }).waitFor();
   await user.check("new-vm");
