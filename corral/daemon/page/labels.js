@@ -47,7 +47,7 @@ export const space = (used, total) => (total ? meter(used / total, `${mib(used)}
 export const link = (page, id, name) => (id ? h("a", { href: `#/${page}/${id}` }, name ?? id) : "–");
 
 /** The project or the account that owns a resource. @param {Row} row */
-export const ownerLabel = ({ projectid, project, account }) => (projectid ? [link("projects", projectid, project), " ", badge("Project")] : account ?? "–");
+export const ownerLabel = ({ projectid, project, account }) => (projectid ? [h("a", { class: "in-text", href: `#/projects/${projectid}` }, project), " ", badge("Project")] : account ?? "–");
 
 /** A link to a VM within a sentence, where colour alone would not mark it. @param {Row} rule A rule or an address that leads to the VM. */
 export const targetLink = (rule) => h("a", { class: "in-text", href: `#/machines/${rule.virtualmachineid}` }, rule.virtualmachinename);
