@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use corral_model::{
-    AccessState, Account, AccountCommand, AccountId, PasswordHash, Role, Transaction, Versioned, VmCommand,
-    VmState, World, path,
+    AccessState, Account, AccountCommand, AccountId, DomainId, PasswordHash, Role, Transaction, Versioned,
+    VmCommand, VmState, World, path,
 };
 use corral_planner::controller::DeletionScope;
 use corral_planner::quota::{Holder, Usage};
@@ -306,6 +306,12 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, known), world, (zone, _)) = (target_account(request)?, request.world, request.zone()?);
     let is_empty = check_owns_nothing(world, id, &format!("the account {}", known.name));
     if cleanup::is_requested(request) && (is_empty.is_err() || known.is_being_deleted()) {
+        // This account owns everything that was created with the hosts' own command line.
+        if known.domain == DomainId::ROOT && known.name == "admin" && known.role == Role::Admin {
+            return Err(ApiError::parameter(
+                "cleanup=true cannot delete the built-in account admin; remove its resources one by one",
+            ));
+        }
         let scope = DeletionScope::of_account(world, id);
         return cleanup::begin(request, &scope, ("Account", &known.name), id, &AccountCommand::Delete);
     }

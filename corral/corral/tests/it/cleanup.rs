@@ -176,3 +176,19 @@ fn deletion_of_a_domain_ends_access_first_and_outlasts_the_api_process() {
     assert_eq!((inventory(&admin), admin.count("listDomains")), (before, 1));
     admin.send("createDomain name=acme");
 }
+
+#[test]
+fn built_in_admin_account_is_not_deleted_with_its_resources() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    admin.deploy(&[("startvm", "false")]);
+    let built_in = id(&admin.send("listAccounts name=admin")["account"][0]);
+    let created =
+        admin.send("createAccount accounttype=1 username=ada password=ada firstname=a lastname=b email=c");
+    let keys = admin.send(&format!("registerUserKeys id={}", id(&created["account"]["user"][0])));
+    let [key, secret] = ["apikey", "secretkey"].map(|field| text(&keys["userkeys"][field]).to_owned());
+    let ada = admin.with_keys(key, secret);
+    ada.refused(&format!("deleteAccount id={built_in} cleanup=true"), 431, "built-in account admin");
+    assert_eq!(admin.count("listVirtualMachines"), 1);
+}
