@@ -47,23 +47,10 @@ impl ServerSource {
 
     /// Starts the server, if necessary, with its data under `data_root`.
     pub(crate) fn start(&self, data_root: Option<&Path>) -> Result<Contender, Box<dyn Error>> {
-        self.start_with(data_root, None)
-    }
-
-    /// Like [`Self::start`], with one more setting.
-    pub(crate) fn start_with(
-        &self,
-        data_root: Option<&Path>,
-        setting: Option<(&str, &str)>,
-    ) -> Result<Contender, Box<dyn Error>> {
         Ok(match self {
             Self::Running(addr) => Contender { name: addr.to_string(), addr: *addr, server: None },
             Self::Start { name, program } => {
-                let mut spec = spec(program, data_root);
-                if let Some((key, value)) = setting {
-                    spec = spec.with(key, value);
-                }
-                let server = spec.start()?;
+                let server = spec(program, data_root).start()?;
                 Contender { name: name.clone(), addr: server.addr(), server: Some(server) }
             }
         })

@@ -8,17 +8,16 @@ mod archive;
 mod availability;
 mod awake;
 mod contender;
+mod etcd;
 mod failover;
-mod fairness;
 mod floor;
 mod growth;
 mod instructions;
-mod listing;
+mod links;
 mod memory;
 mod rejoin;
 mod report;
 mod rows;
-mod scale;
 mod side;
 mod snapshots;
 mod steady;
@@ -50,11 +49,6 @@ enum Command {
     Instructions(instructions::Args),
     /// Measure ZooKeeper and Zabra in turn against every performance target, and print a comparison table.
     Table(table::Args),
-    /// Measure the cost of many sessions and watches.
-    Scale(scale::Args),
-    /// Measure many clients connecting at once, reconnecting after a restart, pinging and receiving one watch
-    /// event.
-    Storm(storm::Args),
     /// Measure the effect of snapshots on client latency.
     Snapshots(snapshots::Args),
     /// Kill ensemble leaders and measure how long writes are unavailable.
@@ -67,15 +61,11 @@ enum Command {
     Growth(growth::Args),
     /// Restart a follower with a large tree and measure the effect on write latency.
     Rejoin(rejoin::Args),
-    /// Measure a modest client's latency beside greedy connections, and the accuracy of a rate limit.
-    Fairness(fairness::Args),
     /// Measure handshakes, gets and sets with and without TLS.
     Tls(tls::Args),
     /// Measure the throughput cost of continuous archiving, the writes lost when all servers fail, and the
     /// duration of a restore.
     Archive(archive::Args),
-    /// Measure reading many children with their data, in one listing and with pipelined single reads.
-    Listing(listing::Args),
     /// Run the minimal baseline server, which only logs and answers requests, until stdin closes.
     #[command(hide = true)]
     Floor(floor::Args),
@@ -91,18 +81,14 @@ fn main() -> ExitCode {
         Command::Report(args) => report::run(&args, &mut out),
         Command::Instructions(args) => instructions::run(&args, &mut out),
         Command::Table(args) => table::table(&args, rows::PARTS, &mut out),
-        Command::Scale(args) => scale::scale(&args, &mut out),
         Command::Snapshots(args) => snapshots::snapshots(&args, &mut out),
-        Command::Storm(args) => storm::run(&args, &mut out),
         Command::Failover(args) => failover::failover(&args, &mut out),
         Command::Availability(args) => availability::run(&args, &mut out),
         Command::Steady(args) => steady::run(&args, &mut out),
         Command::Growth(args) => growth::growth(&args, &mut out),
         Command::Rejoin(args) => rejoin::rejoin(&args, &mut out),
-        Command::Fairness(args) => fairness::run(&args, &mut out),
         Command::Tls(args) => tls::run(&args, &mut out),
         Command::Archive(args) => archive::run(&args, &mut out),
-        Command::Listing(args) => listing::run(&args, &mut out),
         Command::Floor(args) => floor::serve(&args, &mut out),
         Command::Spin => awake::spin(),
     };

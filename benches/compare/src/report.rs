@@ -2,19 +2,27 @@
 //! alternating rounds, and can regenerate the tables and the chart in the documentation.
 
 mod chart;
+mod cloud;
+mod crowd;
 mod disk;
-pub(crate) mod etcd;
+mod fairness;
 mod figures;
 mod idle;
+mod listing;
 mod load;
 mod markdown;
 mod memory;
 mod parts;
 mod publish;
+mod restart;
 mod results;
 mod rounds;
 mod rows;
+mod saved;
 mod servers;
+mod sessions;
+mod stalls;
+mod targets;
 mod terminal;
 mod usage;
 
@@ -24,9 +32,8 @@ use crate::table::{Machine, build_zabra, first_output_line};
 use results::{Contender, Environment, Results};
 use rounds::Rounds;
 use servers::Programs;
-use std::fs;
 use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// The root of the checkout that this program was built from.
@@ -54,21 +61,24 @@ pub(crate) struct Args {
     /// The time for which ZooKeeper runs each operation before it is measured, in seconds.
     #[arg(long, default_value_t = 15)]
     warm_up: u16,
-    /// The number of znodes in the memory row.
+    /// The number of znodes in the memory row. The stall, restart, footprint and listing rows scale with it.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1000..))]
     znodes: u32,
+    /// The requests per second in the cloud and kafka rows.
+    #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(100..=100_000))]
+    rate: u32,
     /// Keep idle cores spinning at the lowest priority, which steadies the results on a busy hypervisor.
     #[arg(long)]
     keep_awake: bool,
     /// The directory for the servers' data.
     #[arg(long, value_name = "DIR", default_value_os_t = std::env::temp_dir())]
     data_root: PathBuf,
-    /// Save the results and every round to this file.
+    /// Save the results and every round to this file, after each row.
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Read the results from a file saved with --json, and measure nothing.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["json", "baseline"])]
-    from: Option<PathBuf>,
+    /// Read the results from files saved with --json, and measure nothing. Later files replace rows.
+    #[arg(long, value_name = "FILE", value_delimiter = ',', conflicts_with_all = ["json", "baseline"])]
+    from: Vec<PathBuf>,
     /// Write the results into the README, the performance page and its chart.
     #[arg(long, conflicts_with_all = ["rows", "contenders"])]
     publish: bool,
@@ -79,13 +89,12 @@ pub(crate) struct Args {
 
 /// Measures or loads the results, prints them, and publishes them if asked to.
 pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
-    let results = match &args.from {
-        Some(path) => {
-            let results = read(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
-            writeln!(out, "{}", terminal::all(&results))?;
-            results
-        }
-        None => measure(args, out)?,
+    let results = if args.from.is_empty() {
+        measure(args, out)?
+    } else {
+        let results = saved::read(&args.from)?;
+        writeln!(out, "{}", terminal::all(&results))?;
+        results
     };
     if !results.failures.is_empty() {
         return Err(format!("these measurements failed:\n{}", results.failures.join("\n")).into());
@@ -98,10 +107,6 @@ pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     Ok(())
 }
 
-fn read(path: &Path) -> Result<Results, Failure> {
-    Ok(serde_json::from_slice(&fs::read(path)?)?)
-}
-
 fn measure(args: &Args, out: &mut impl Write) -> Result<Results, Failure> {
     let rows = rows::select(&args.rows)?;
     let mut contenders = args.contenders.clone();
@@ -109,6 +114,8 @@ fn measure(args: &Args, out: &mut impl Write) -> Result<Results, Failure> {
     contenders.sort();
     contenders.dedup();
     build_zabra()?;
+    // The servers inherit the limit on open files that this raises.
+    zabra_load::connections_max();
     let programs = Programs::find(&contenders, args.baseline.as_deref(), &args.data_root)?;
     let spinner = args.keep_awake.then(Spinner::start).transpose()?;
     if let Some(spinner) = &spinner {
@@ -125,18 +132,15 @@ fn measure(args: &Args, out: &mut impl Write) -> Result<Results, Failure> {
         round: Duration::from_millis(args.millis.unwrap_or(if has_peers { 800 } else { 300 }).into()),
         warm_up: Duration::from_secs(args.warm_up.into()),
         znodes: args.znodes as usize,
+        rate: args.rate,
         kept_awake: args.keep_awake,
         fsync_us: Vec::new(),
     };
     writeln!(out, "{}", terminal::head(&environment))?;
     let begun = Instant::now();
-    let mut rounds = Rounds::new(environment, &args.data_root, out);
+    let mut rounds = Rounds::new(environment, &args.data_root, args.json.as_deref(), out);
     parts::measure(&programs, &rows, &mut rounds);
-    let results = rounds.finish();
+    let results = rounds.finish()?;
     writeln!(out, "{}\nfinished in {} s", terminal::foot(&results), begun.elapsed().as_secs())?;
-    if let Some(path) = &args.json {
-        fs::write(path, serde_json::to_string_pretty(&results)?)
-            .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
-    }
     Ok(results)
 }

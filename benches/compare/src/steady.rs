@@ -1,14 +1,14 @@
 //! Counts the elections of an ensemble that has no fault, but runs under bad conditions.
 
 use std::io::Write;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
-use zabra_testkit::{Ensemble, EnsembleSpec, Proxy};
+use zabra_testkit::{EnsembleSpec, Proxy};
 
 use crate::Failure;
 use crate::availability::writer::{Product, while_writing};
 use crate::awake::Spinner;
+use crate::links::proxy_links;
 use crate::side::Side;
 
 /// The number of busy threads for each core.
@@ -41,7 +41,9 @@ enum Condition {
 pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
     let spec = EnsembleSpec::new(Side::Zabra.spec(0, &std::env::temp_dir())?, 3);
     let mut ensemble = spec.with("tickTime", "2000").create()?;
-    let _proxies = (args.condition == Condition::Delay).then(|| delay_links(&mut ensemble)).transpose()?;
+    let delay = |target| Proxy::to(target).delay_up_to(DELAY_MAX).start();
+    let _proxies =
+        (args.condition == Condition::Delay).then(|| proxy_links(&mut ensemble, delay)).transpose()?;
     ensemble.start()?;
     let addresses: Vec<_> = ensemble.members().map(|member| member.server().addr()).collect();
     let epoch = || {
@@ -73,21 +75,4 @@ pub(crate) fn run(args: &Args, out: &mut impl Write) -> Result<(), Failure> {
         );
     }
     Ok(())
-}
-
-/// Makes each member reach the others through proxies that delay all data.
-fn delay_links(ensemble: &mut Ensemble) -> Result<Vec<Proxy>, Failure> {
-    let start =
-        |port| Proxy::to(SocketAddr::from((Ipv4Addr::LOCALHOST, port))).delay_up_to(DELAY_MAX).start();
-    let mut proxies = Vec::new();
-    for id in 1..=3 {
-        let member = ensemble.member(id);
-        let (quorum, election) = (start(member.quorum_port())?, start(member.election_port())?);
-        let address = member.address(quorum.addr().port(), election.addr().port());
-        for other in ensemble.members_mut().filter(|other| other.id() != id) {
-            other.set_address_of(id, &address);
-        }
-        proxies.extend([quorum, election]);
-    }
-    Ok(proxies)
 }

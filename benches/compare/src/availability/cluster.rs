@@ -14,7 +14,7 @@ use zabra_testkit::{Host, Lab, LabError, Program, ZooCfg, signal, write_myid};
 
 use super::writer::{Product, Status};
 use crate::Failure;
-use crate::report::etcd;
+use crate::etcd;
 use crate::side::{HEAP_ENSEMBLE_MIB, Side};
 
 const CLIENT_PORT: u16 = 2181;
@@ -48,7 +48,7 @@ impl<'a> Cluster<'a> {
             Product::ZooKeeper => self.configure(host, Side::ZooKeeper)?,
             Product::Etcd => {
                 let peers: Vec<_> = self.lab.hosts().map(|host| self.address(host, PEER_PORT)).collect();
-                etcd::command_line(host.0, self.client_address(host), &peers)
+                etcd::command_line(host.0, self.client_address(host), peers[host.0], &peers)
             }
         };
         let log = File::options().create(true).append(true).open(self.home.path().join("log"))?;

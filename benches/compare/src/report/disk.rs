@@ -48,16 +48,8 @@ pub(super) struct FsyncDelay {
 impl FsyncDelay {
     /// Compiles the library. It delays nothing at first.
     pub(super) fn build() -> Result<Self, Failure> {
-        let directory = tempfile::tempdir()?;
-        fs::write(directory.path().join("delay.c"), include_str!("fsync_delay.c"))?;
-        let status = Command::new("cc")
-            .args(["-O2", "-shared", "-fPIC", "-o", "delay.so", "delay.c", "-ldl"])
-            .current_dir(directory.path())
-            .status()
-            .map_err(|error| format!("cannot run cc, which the disk rows need: {error}"))?;
-        if !status.success() {
-            return Err("cc could not compile the library that delays fsync".into());
-        }
+        let directory =
+            compile(include_str!("fsync_delay.c"), &["-shared", "-fPIC", "-o", "delay.so", "-ldl"])?;
         let delay = Self { control: File::create_new(directory.path().join("control"))?, directory };
         delay.set(Disk::Fast)?;
         Ok(delay)
@@ -89,6 +81,22 @@ impl FsyncDelay {
         self.control.read_exact_at(&mut count, 16)?;
         Ok(u64::from_ne_bytes(count))
     }
+}
+
+/// Compiles C code in a new directory.
+pub(super) fn compile(source: &str, options: &[&str]) -> Result<TempDir, Failure> {
+    let directory = tempfile::tempdir()?;
+    fs::write(directory.path().join("delay.c"), source)?;
+    let status = Command::new("cc")
+        .args(["-O2", "delay.c"])
+        .args(options)
+        .current_dir(directory.path())
+        .status()
+        .map_err(|error| format!("cannot run cc, which the rows with a slow disk need: {error}"))?;
+    if !status.success() {
+        return Err("cc could not compile the code that delays fsync".into());
+    }
+    Ok(directory)
 }
 
 /// Measures the reader's p99 latency, and on a stalling disk also its p99.9 latency.

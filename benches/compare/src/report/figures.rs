@@ -20,10 +20,17 @@ pub(super) fn rounded(value: f64, digits: i32) -> String {
     text
 }
 
+/// Formats a whole number with all its digits.
+pub(super) fn count(number: usize) -> String {
+    rounded(number as f64, number.max(1).ilog10() as i32 + 1)
+}
+
 /// Formats a figure with its unit. Operations per second have no unit.
 pub(super) fn figure(value: f64, kind: Kind) -> String {
     match kind {
-        Kind::Throughput | Kind::Scaling => rounded(value, 3),
+        Kind::Throughput | Kind::Scaling | Kind::Rate => rounded(value, 3),
+        Kind::Share => percent(value),
+        Kind::Microseconds if value >= 1e6 => format!("{} s", rounded(value / 1e6, 2)),
         Kind::Microseconds if value >= 1000.0 => format!("{} ms", rounded(value / 1000.0, 2)),
         Kind::Microseconds => format!("{} µs", rounded(value, 2)),
         Kind::Times => format!("{value:.2}×"),
@@ -59,5 +66,6 @@ mod tests {
             assert_eq!(rounded(value, digits), text);
         }
         assert_eq!(figure(51_234.0, Kind::Microseconds), "51 ms");
+        assert_eq!([5, 1000, 18_001].map(count), ["5", "1,000", "18,001"]);
     }
 }

@@ -1,10 +1,10 @@
 //! A closed-loop load, and its measurement on any contender.
 
-use super::etcd;
 use super::results::Contender;
 use super::servers::Servers;
 use super::usage::{Meter, wait_until_idle};
 use crate::Failure;
+use crate::etcd;
 use crate::table::Round;
 use std::io;
 use std::time::Duration;

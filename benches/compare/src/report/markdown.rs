@@ -1,12 +1,13 @@
 //! Formats the results for the documentation.
 
-use super::figures::{figure, percent, rounded, times};
+use super::figures::{count, figure, percent, rounded, times};
 use super::results::Contender::{self, Etcd, Floor, Zabra, ZooKeeper};
 use super::results::{Cell, Kind, Line, Results};
 
 /// The contenders that the documentation shows.
 pub(super) const PUBLISHED: [Contender; 4] = [Zabra, ZooKeeper, Etcd, Floor];
-/// The README shows these two rows, and the weakest of all.
+const TYPICAL: [&str; 5] = ["cloud-read", "cloud-read-p99", "cloud-write", "cloud-write-p99", "cloud-cpu"];
+/// The README shows these throughput rows, and the weakest of all.
 const HEADLINES: [&str; 3] = ["get-64x1", "get-16x32", "set-32x32"];
 const LEGEND: &str = "\n`16x32` means 16 connections with 32 requests in flight on each. The last row is the load with the lowest ratio.\n";
 const ABSENT: &str = "–";
@@ -61,13 +62,29 @@ pub(super) fn cpu_time(results: &Results) -> String {
     })
 }
 
-/// Formats the rows in which less is better.
-pub(super) fn costs(results: &Results) -> String {
-    let kinds = [Kind::Microseconds, Kind::Times, Kind::PercentOfCore, Kind::Bytes];
-    let lines = kinds.into_iter().flat_map(|kind| results.of_kind(kind));
-    table(&["Measurement", "Zabra", "ZooKeeper", "etcd"], lines, |line| {
-        [Zabra, ZooKeeper, Etcd].map(|contender| value(line, contender)).into()
-    })
+/// Formats the lines whose names start with one of `prefixes`, except those of the throughput table. A contender
+/// without a figure gets no column.
+pub(super) fn section(results: &Results, title: &str, prefixes: &[&str]) -> String {
+    let named = |prefix| results.lines.iter().filter(move |line| line.name.starts_with(prefix));
+    let lines = prefixes.iter().copied().flat_map(named).filter(|line| line.kind != Kind::Throughput);
+    side_by_side(title, &lines.collect::<Vec<_>>())
+}
+
+fn side_by_side(title: &str, lines: &[&Line]) -> String {
+    let columns = || PUBLISHED.into_iter().filter(|it| lines.iter().any(|line| line.cells.contains_key(it)));
+    let titles: Vec<_> = std::iter::once(title).chain(columns().map(|it| it.name())).collect();
+    table(&titles, lines.iter().copied(), |line| columns().map(|contender| value(line, contender)).collect())
+}
+
+/// Returns the title of a table of the cloud deployment.
+pub(super) fn at_rate(results: &Results) -> String {
+    format!("At {} requests per second", count(results.environment.rate as usize))
+}
+
+/// Formats the main figures of the cloud deployment for the README.
+pub(super) fn typical(results: &Results) -> String {
+    let lines = results.lines.iter().filter(|line| TYPICAL.contains(&line.name.as_str()));
+    side_by_side(&at_rate(results), &lines.collect::<Vec<_>>())
 }
 
 pub(super) fn threads(results: &Results) -> String {
@@ -109,7 +126,7 @@ pub(super) fn environment(results: &Results) -> String {
     )
 }
 
-/// Formats the rows for the README. The first is a typical load, and the last is the load with Zabra's smallest lead over ZooKeeper.
+/// Formats the throughput rows for the README. The last is the load with Zabra's smallest lead over ZooKeeper.
 pub(super) fn headlines(results: &Results) -> String {
     let ratio = |line: &Line| line.ratio(ZooKeeper).unwrap_or(f64::INFINITY);
     let all = || results.of_kind(Kind::Throughput);
@@ -127,7 +144,6 @@ pub(super) fn headlines(results: &Results) -> String {
 mod tests {
     use super::*;
     use crate::report::results::Environment;
-    use std::time::Duration;
 
     #[test]
     fn headlines_end_with_the_weakest_load_and_omit_the_baseline() {
@@ -142,12 +158,7 @@ mod tests {
         let environment = Environment {
             machine: serde_json::json!({ "cores": 2 }),
             versions: [(ZooKeeper, "3.9.5".to_owned())].into(),
-            rounds: 1,
-            round: Duration::ZERO,
-            warm_up: Duration::ZERO,
-            znodes: 0,
-            kept_awake: false,
-            fsync_us: Vec::new(),
+            ..Environment::default()
         };
         let lines = [("get-1x1", 2000.0), ("set-1x1", 900.0), ("set-32x32", 8000.0), ("get-16x32", 25_000.0)];
         let results = Results { environment, lines: lines.map(line).into(), failures: Vec::new() };

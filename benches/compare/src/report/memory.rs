@@ -1,18 +1,21 @@
-//! The memory that a znode, or a key of etcd, takes.
+//! The memory that a znode, a key of etcd, a session or a watch takes.
 
-use super::etcd;
+use super::crowd::{Crowd, WATCHED_ZNODES, WATCHES_EACH};
+use super::load::HANDSHAKE;
 use super::results::{Contender, Kind, Line};
 use super::rounds::Rounds;
 use super::servers::{Programs, Servers};
 use super::usage::wait_until_idle;
 use crate::Failure;
+use crate::etcd;
 use crate::memory::live_heap;
 use crate::table::Round;
 use serde_json::json;
 use std::time::Duration;
-use zabra_load::{Process, fill};
+use zabra_load::{Process, fill, fill_flat};
 
 const DATA_LEN: usize = 100;
+const SESSIONS: usize = 5000;
 
 /// Fills a fresh server of each contender. One round is enough, because the result hardly varies.
 pub(super) fn measure(programs: &Programs, rounds: &mut Rounds<'_>) -> Result<(), Failure> {
@@ -33,6 +36,34 @@ pub(super) fn measure(programs: &Programs, rounds: &mut Rounds<'_>) -> Result<()
             foreign_cpus: None,
             details: json!({ "empty_bytes": empty, "filled_bytes": filled, "resident_bytes": resident }),
         }])
+    })
+}
+
+/// Connects sessions to a fresh server, and then sets their watches.
+pub(super) fn footprint(programs: &Programs, rounds: &mut Rounds<'_>) -> Result<(), Failure> {
+    let sessions = rounds.environment().scaled(SESSIONS);
+    let mut entrants: Vec<_> =
+        programs.contenders(Contender::is_complete).into_iter().map(|it| (it, it)).collect();
+    let lines = ["session", "watch"]
+        .map(|it| Line::new(format!("footprint-{it}"), format!("Memory per {it}"), Kind::Bytes));
+    rounds.alternate(1, lines.into(), &mut entrants, |&mut contender, _| {
+        let servers = programs.for_crowds(contender)?;
+        let addr = servers.routes[0].addr();
+        fill_flat(addr, WATCHED_ZNODES)?;
+        let empty = memory(&servers)?;
+        let mut crowd = Crowd::connect(addr, sessions, HANDSHAKE.timeout_ms)?;
+        let connected = memory(&servers)?;
+        crowd.set_watches()?;
+        let each = |before: u64, after: u64, count: usize| Round {
+            values: vec![(after as f64 - before as f64) / count as f64],
+            cpu_us_per_op: None,
+            foreign_cpus: None,
+            details: json!({ "bytes_before": before, "bytes_after": after }),
+        };
+        Ok(vec![
+            each(empty, connected, sessions),
+            each(connected, memory(&servers)?, sessions * WATCHES_EACH),
+        ])
     })
 }
 

@@ -6,16 +6,11 @@ use super::results::{Contender, Kind, Line};
 use super::rounds::Rounds;
 use super::rows::{Row, Subject};
 use super::servers::{Programs, Servers};
-use super::{idle, memory};
+use super::{cloud, fairness, idle, listing, memory, restart, sessions, stalls};
 use crate::Failure;
 use crate::table::Round;
 use std::time::Duration;
 use zabra_load::{Op, Route};
-
-/// The warm-up time of servers that have no JIT compiler, which only have to fill their caches and buffers.
-const NATIVE_WARM_UP: Duration = Duration::from_millis(300);
-/// The most rounds for a row that needs long rounds and varies little.
-const LONG_ROUNDS_MAX: usize = 3;
 
 /// Measures `rows`. A failure is recorded, and the other rows are still measured.
 pub(super) fn measure(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) {
@@ -26,29 +21,38 @@ pub(super) fn measure(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>
             rounds.note(name, outcome);
         }
     };
+    part("cloud deployment", deployment, |it| matches!(it, Subject::Cloud(_)));
     part("one server", standalone, |it| {
         matches!(it, Subject::Standalone(_) | Subject::Reader(_) | Subject::Idle)
     });
     part("three servers", ensemble, |it| matches!(it, Subject::Ensemble(_)));
     part("TLS", tls, |it| matches!(it, Subject::Tls(_)));
     part("threads", threads, |it| matches!(it, Subject::Threads(_)));
-    part(
-        "memory",
-        |programs, _, rounds| memory::measure(programs, rounds),
-        |it| matches!(it, Subject::Memory),
-    );
+    for row in rows {
+        let outcome = match row.subject {
+            Subject::Memory => memory::measure(programs, rounds),
+            Subject::Footprint => memory::footprint(programs, rounds),
+            Subject::Fairness(clients) => fairness::measure(row.name, clients, programs, rounds),
+            Subject::Connects => sessions::connects(programs, rounds),
+            Subject::Watchers => sessions::watchers(programs, rounds),
+            Subject::Listing => listing::measure(programs, rounds),
+            Subject::Stall(stall) => stalls::measure(row.name, stall, programs, rounds),
+            Subject::Restart => restart::measure(programs, rounds),
+            _ => continue,
+        };
+        rounds.note(row.name, outcome);
+    }
 }
 
 /// Measures rows that share their servers.
 type Part = fn(&Programs, &[Row], &mut Rounds<'_>) -> Result<(), Failure>;
 
-/// Returns whether `contender` is Zabra or ZooKeeper, which support every row.
-const fn is_complete(contender: Contender) -> bool {
-    matches!(contender, Contender::Zabra | Contender::Baseline | Contender::ZooKeeper)
-}
-
-fn warm_up_time(contender: Contender, rounds: &Rounds<'_>) -> Duration {
-    if contender == Contender::ZooKeeper { rounds.environment().warm_up } else { NATIVE_WARM_UP }
+fn deployment(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Result<(), Failure> {
+    let workloads = rows.iter().filter_map(|row| match row.subject {
+        Subject::Cloud(workload) => Some((row.name, workload)),
+        _ => None,
+    });
+    cloud::measure(programs, &workloads.collect::<Vec<_>>(), rounds)
 }
 
 fn standalone(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Result<(), Failure> {
@@ -66,18 +70,18 @@ fn standalone(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Res
     }
     let supports = |row: &Row, contender| match row.subject {
         Subject::Standalone(load) => load.runs_on(contender),
-        _ => is_complete(contender),
+        _ => contender.is_complete(),
     };
     let mut all = Vec::new();
     for contender in programs.contenders(|contender| rows.iter().any(|row| supports(row, contender))) {
         let servers = programs.standalone(contender, &variables)?;
         for load in warm_ups.iter().filter(|load| load.runs_on(contender)) {
             load.prepare(&servers)?;
-            load.warm_up(&servers, &servers.routes, warm_up_time(contender, rounds))?;
+            load.warm_up(&servers, &servers.routes, rounds.environment().warm_up_of(contender))?;
         }
         all.push(servers);
     }
-    let long_rounds = rounds.environment().rounds.min(LONG_ROUNDS_MAX);
+    let long_rounds = rounds.environment().long_rounds();
     for row in rows {
         let entrants: Vec<&Servers> = all.iter().filter(|servers| supports(row, servers.contender)).collect();
         let outcome = match (row.subject, &delay) {
@@ -115,7 +119,7 @@ fn ensemble(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Resul
             let servers = programs.ensemble(contender)?;
             load.prepare(&servers)?;
             // Three JVMs compile their code on the same cores.
-            load.warm_up(&servers, &servers.routes, warm_up_time(contender, rounds) * 2)?;
+            load.warm_up(&servers, &servers.routes, rounds.environment().warm_up_of(contender) * 2)?;
             all.push(servers);
         }
         let label = format!("{}, three servers", load.label());
@@ -145,14 +149,14 @@ fn tls(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Result<(),
         })
     };
     let mut entrants = Vec::new();
-    for contender in programs.contenders(is_complete) {
+    for contender in programs.contenders(Contender::is_complete) {
         let (servers, secure) = programs.with_tls(contender)?;
         for (_, load) in loads() {
             load.prepare(&servers)?;
             load.warm_up(
                 &servers,
                 &[secure.clone(), servers.routes[0].clone()],
-                warm_up_time(contender, rounds),
+                rounds.environment().warm_up_of(contender),
             )?;
         }
         entrants.push((contender, (servers, secure)));

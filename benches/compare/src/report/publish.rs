@@ -1,5 +1,6 @@
 //! Writes the results into the documentation, between marker comments.
 
+use super::markdown::{at_rate, section};
 use super::results::Results;
 use super::{chart, markdown, rows};
 use crate::Failure;
@@ -13,14 +14,20 @@ const END: &str = "<!-- end of generated text -->";
 type Block = (&'static str, fn(&Results) -> String);
 
 const PAGES: [(&str, &[Block]); 2] = [
-    ("README.md", &[("headlines", markdown::headlines)]),
+    ("README.md", &[("typical", markdown::typical), ("headlines", markdown::headlines)]),
     (
         "docs/reference/performance.md",
         &[
             ("chart", |_| "![Bar charts of the throughput table below](performance.svg)\n".to_owned()),
             ("throughput", markdown::throughput),
             ("cpu", markdown::cpu_time),
-            ("costs", markdown::costs),
+            ("cloud", |it| section(it, &at_rate(it), &["cloud"])),
+            ("kafka", |it| section(it, &at_rate(it), &["kafka"])),
+            ("costs", |it| section(it, "Measurement", &["disk", "tls", "idle", "memory"])),
+            ("sessions", |it| section(it, "Measurement", &["connects", "watchers", "footprint", "restart"])),
+            ("stalls", |it| section(it, "Operation", &["stall"])),
+            ("fairness", |it| section(it, "Measurement", &["fair"])),
+            ("listing", |it| section(it, "Measurement", &["listing"])),
             ("threads", markdown::threads),
             ("environment", markdown::environment),
         ],
@@ -30,11 +37,11 @@ const PAGES: [(&str, &[Block]); 2] = [
 /// Updates the pages and the chart in `checkout`, and returns their paths. Nothing is written unless the
 /// results are complete and every marker is found.
 pub(super) fn publish(results: &Results, checkout: &Path) -> Result<Vec<PathBuf>, Failure> {
-    let measured = |name| results.lines.iter().any(|line| line.name.starts_with(name));
-    let complete = rows::select(&[])?.iter().all(|row| measured(row.name))
-        && markdown::PUBLISHED.iter().all(|contender| results.environment.versions.contains_key(contender));
-    if !complete {
-        return Err("only a run of all rows and contenders can be published".into());
+    let mut missing = rows::missing(results);
+    let absent = markdown::PUBLISHED.into_iter().filter(|it| !results.environment.versions.contains_key(it));
+    missing.extend(absent.map(|contender| contender.name()));
+    if !missing.is_empty() {
+        return Err(format!("cannot publish without the results of {}", missing.join(",")).into());
     }
     let checkout = checkout.canonicalize().map_err(|error| format!("{}: {error}", checkout.display()))?;
     let mut files = vec![(checkout.join(CHART), chart::chart(results))];

@@ -5,6 +5,13 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The warm-up time of servers that have no JIT compiler, which only have to fill their caches and buffers.
+const NATIVE_WARM_UP: Duration = Duration::from_millis(300);
+/// The most rounds for a row that needs long rounds and varies little.
+const LONG_ROUNDS_MAX: usize = 3;
+/// The value of `--znodes` at which the rows have the sizes for which their targets were set.
+pub(super) const FULL_SIZE: usize = 1_000_000;
+
 /// A server under test. Each has its own column.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
@@ -21,6 +28,15 @@ pub(super) enum Contender {
 }
 
 impl Contender {
+    pub(super) const fn is_zabra(self) -> bool {
+        matches!(self, Self::Zabra | Self::Baseline)
+    }
+
+    /// Returns whether the contender implements all of ZooKeeper's operations.
+    pub(super) const fn is_complete(self) -> bool {
+        self.is_zabra() || matches!(self, Self::ZooKeeper)
+    }
+
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Zabra => "Zabra",
@@ -40,8 +56,12 @@ pub(super) enum Kind {
     Throughput,
     /// Operations per second with a fixed number of network threads.
     Scaling,
+    /// Operations per second, outside the throughput table.
+    Rate,
+    /// The quotient of two rates.
+    Share,
     Microseconds,
-    /// The quotient of two CPU times.
+    /// The quotient of two times.
     Times,
     PercentOfCore,
     Bytes,
@@ -56,7 +76,7 @@ pub(super) struct Results {
 }
 
 /// The machine, the programs and the settings of a run.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Environment {
     pub(super) machine: Value,
     /// The contenders of the run, and their versions.
@@ -66,6 +86,8 @@ pub(super) struct Environment {
     /// The time for which ZooKeeper runs each operation before it is measured.
     pub(super) warm_up: Duration,
     pub(super) znodes: usize,
+    /// The requests per second in the cloud deployment.
+    pub(super) rate: u32,
     /// Whether idle cores were kept spinning.
     pub(super) kept_awake: bool,
     /// The median time of an fsync, measured before each row.
@@ -123,6 +145,19 @@ impl Results {
 }
 
 impl Environment {
+    pub(super) fn warm_up_of(&self, contender: Contender) -> Duration {
+        if contender == Contender::ZooKeeper { self.warm_up } else { NATIVE_WARM_UP }
+    }
+
+    pub(super) fn long_rounds(&self) -> usize {
+        self.rounds.min(LONG_ROUNDS_MAX)
+    }
+
+    /// Scales the size of a row in proportion to `--znodes`.
+    pub(super) const fn scaled(&self, size: usize) -> usize {
+        (size * self.znodes).div_ceil(FULL_SIZE)
+    }
+
     /// Returns the contender's name with its version, such as `etcd 3.4.16`.
     pub(super) fn title(&self, contender: Contender) -> String {
         match self.versions.get(&contender).filter(|version| !version.is_empty()) {

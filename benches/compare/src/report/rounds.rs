@@ -12,19 +12,31 @@ use zabra_load::{micros, sync_time};
 pub(super) struct Rounds<'a> {
     results: Results,
     data_root: &'a Path,
+    json: Option<&'a Path>,
     out: &'a mut dyn Write,
 }
 
 impl<'a> Rounds<'a> {
-    pub(super) fn new(environment: Environment, data_root: &'a Path, out: &'a mut dyn Write) -> Self {
-        Self { results: Results { environment, lines: Vec::new(), failures: Vec::new() }, data_root, out }
+    pub(super) fn new(
+        environment: Environment,
+        data_root: &'a Path,
+        json: Option<&'a Path>,
+        out: &'a mut dyn Write,
+    ) -> Self {
+        Self {
+            results: Results { environment, lines: Vec::new(), failures: Vec::new() },
+            data_root,
+            json,
+            out,
+        }
     }
 
     pub(super) const fn environment(&self) -> &Environment {
         &self.results.environment
     }
 
-    /// Calls `measure` `count` times for each entrant. Each call returns one [`Round`] for each of `lines`.
+    /// Calls `measure` `count` times for each entrant. Each call returns one [`Round`] for each of `lines`,
+    /// or none to skip the round.
     /// Every round starts with another entrant, so that none always runs first.
     pub(super) fn alternate<T>(
         &mut self,
@@ -56,7 +68,13 @@ impl<'a> Rounds<'a> {
             writeln!(self.out, "{}", terminal::line(&self.results.environment, &line))?;
             self.results.lines.push(line);
         }
-        Ok(())
+        self.save()
+    }
+
+    fn save(&self) -> Result<(), Failure> {
+        let Some(path) = self.json else { return Ok(()) };
+        std::fs::write(path, serde_json::to_string_pretty(&self.results)?)
+            .map_err(|error| format!("cannot write {}: {error}", path.display()).into())
     }
 
     /// Records a failure, so that the other rows can still be measured.
@@ -69,8 +87,9 @@ impl<'a> Rounds<'a> {
         }
     }
 
-    pub(super) fn finish(self) -> Results {
-        self.results
+    pub(super) fn finish(self) -> Result<Results, Failure> {
+        self.save()?;
+        Ok(self.results)
     }
 }
 

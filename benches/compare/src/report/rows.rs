@@ -1,8 +1,11 @@
-//! The rows of the report and their targets.
+//! The rows of the report.
 
+use super::cloud::Workload;
 use super::disk::Disk;
+use super::fairness::Clients;
 use super::load::Load;
-use super::results::{Contender, Line};
+use super::results::Results;
+use super::stalls::Stall;
 use crate::Failure;
 use zabra_load::Op;
 
@@ -26,8 +29,17 @@ pub(super) enum Subject {
     Threads(Load),
     /// The latency of a reader beside a writer.
     Reader(Disk),
+    Cloud(Workload),
     Idle,
     Memory,
+    /// The memory per session and per watch.
+    Footprint,
+    Fairness(Clients),
+    Connects,
+    Watchers,
+    Listing,
+    Stall(Stall),
+    Restart,
 }
 
 const fn load(op: Op, connections: usize, depth: usize) -> Load {
@@ -38,9 +50,11 @@ const fn row(name: &'static str, subject: Subject) -> Row {
     Row { name, subject }
 }
 
-/// All rows, in the order in which they run. Those that share servers are adjacent. The idle row comes first,
-/// before other rows leave sessions behind, and the creates come last, because they leave the most garbage.
-const ROWS: [Row; 20] = [
+/// All rows, in the order in which they run. Those that share servers are adjacent. The idle row comes first
+/// on its servers, before other rows leave sessions behind. The creates come last, as they leave the most garbage.
+const ROWS: [Row; 38] = [
+    row("cloud", Subject::Cloud(Workload::Synthetic)),
+    row("kafka", Subject::Cloud(Workload::Kafka)),
     row("idle", Subject::Idle),
     row("get-1x1", Subject::Standalone(load(Op::Get, 1, 1))),
     row("get-64x1", Subject::Standalone(load(Op::Get, 64, 1))),
@@ -61,6 +75,22 @@ const ROWS: [Row; 20] = [
     row("threads-64x1", Subject::Threads(load(Op::Get, 64, 1))),
     row("threads-16x32", Subject::Threads(load(Op::Get, 16, 32))),
     row("memory", Subject::Memory),
+    row("footprint", Subject::Footprint),
+    row("fair-reader", Subject::Fairness(Clients { modest: Op::Get, greedy: Op::Set })),
+    row("fair-writer", Subject::Fairness(Clients { modest: Op::Set, greedy: Op::Set })),
+    row("fair-turns", Subject::Fairness(Clients { modest: Op::Get, greedy: Op::Get })),
+    row("connects", Subject::Connects),
+    row("watchers", Subject::Watchers),
+    row("listing", Subject::Listing),
+    row("stall-close", Subject::Stall(Stall::Close)),
+    row("stall-reconnect", Subject::Stall(Stall::Reconnect)),
+    row("stall-expiry", Subject::Stall(Stall::Expiry)),
+    row("stall-delete", Subject::Stall(Stall::Delete)),
+    row("stall-listing", Subject::Stall(Stall::Listing)),
+    row("stall-growth", Subject::Stall(Stall::Growth)),
+    row("stall-dump", Subject::Stall(Stall::Dump)),
+    row("stall-wchc", Subject::Stall(Stall::Wchc)),
+    row("restart", Subject::Restart),
 ];
 
 /// Lists the rows for `--help`.
@@ -70,9 +100,7 @@ pub(super) fn help() -> String {
 
 /// Returns the rows whose names start with the words of a pattern, or all rows if there is no pattern.
 pub(super) fn select(patterns: &[String]) -> Result<Vec<Row>, Failure> {
-    let matches = |row: &Row, pattern: &str| {
-        row.name.strip_prefix(pattern).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
-    };
+    let matches = |row: &Row, pattern: &str| starts_with_words(row.name, pattern);
     if let Some(unknown) = patterns.iter().find(|pattern| !ROWS.iter().any(|row| matches(row, pattern))) {
         return Err(format!("there is no row {unknown:?}. {}", help()).into());
     }
@@ -80,36 +108,19 @@ pub(super) fn select(patterns: &[String]) -> Result<Vec<Row>, Failure> {
     Ok(ROWS.into_iter().filter(wanted).collect())
 }
 
-/// A goal for Zabra's figure.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Target {
-    /// At least this multiple of another contender's figure.
-    AtLeast(f64, Contender),
-    AtMost(f64),
+fn starts_with_words(name: &str, words: &str) -> bool {
+    name.strip_prefix(words).is_some_and(|rest| rest.is_empty() || rest.starts_with('-'))
 }
 
-impl Target {
-    pub(super) fn of(line: &Line) -> Option<Self> {
-        Some(match line.name.as_str() {
-            "get-1x1" | "get-64x1" | "set-1x1" | "set-64x1" => Self::AtLeast(0.9, Contender::Floor),
-            "get-16x32" => Self::AtLeast(0.5, Contender::Floor),
-            "set-16x32" => Self::AtLeast(0.45, Contender::Floor),
-            "set-32x32" | "create-32x32" | "churn-32x32" => Self::AtLeast(8.0, Contender::ZooKeeper),
-            "set-1k-32x32" => Self::AtLeast(4.0, Contender::ZooKeeper),
-            "ensemble-30x32" => Self::AtLeast(9.0, Contender::ZooKeeper),
-            "tls-get-cpu" | "tls-set-cpu" => Self::AtMost(1.3),
-            "memory" => Self::AtMost(170.0),
-            _ => return None,
-        })
-    }
+/// Returns the position of the row that measures the line with this name.
+pub(super) fn position(line: &str) -> Option<usize> {
+    ROWS.iter().position(|row| starts_with_words(line, row.name))
+}
 
-    /// Returns whether the target is met, or `None` if a contender that it needs was not measured.
-    pub(super) fn is_met(self, line: &Line) -> Option<bool> {
-        Some(match self {
-            Self::AtLeast(ratio, other) => line.ratio(other)? >= ratio,
-            Self::AtMost(limit) => line.value(Contender::Zabra)? <= limit,
-        })
-    }
+/// Returns the names of the rows that have no result.
+pub(super) fn missing(results: &Results) -> Vec<&'static str> {
+    let is_measured = |name| results.lines.iter().any(|line| starts_with_words(&line.name, name));
+    ROWS.iter().map(|row| row.name).filter(|&name| !is_measured(name)).collect()
 }
 
 #[cfg(test)]

@@ -1,18 +1,24 @@
 //! Finds the contenders' programs and starts them.
 
-use super::etcd;
 use super::results::Contender;
 use crate::Failure;
+use crate::etcd;
 use crate::floor::FloorProcess;
+use crate::links::proxy_links;
 use crate::side::{HEAP_ENSEMBLE_MIB, HEAP_MIB, Side};
 use crate::table::first_output_line;
 use crate::tls::start_with_tls;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use zabra_load::{Process, Route};
-use zabra_testkit::{EnsembleSpec, Program, ServerProcess, ServerSpec, ZooKeeperInstall};
+use zabra_testkit::{Ensemble, EnsembleSpec, Program, Proxy, ServerProcess, ServerSpec, ZooKeeperInstall};
+
+/// Millions of watches do not fit into the usual heap.
+const HEAP_CROWD_MIB: u32 = 3072;
 
 /// The programs of the selected contenders.
 #[derive(Debug)]
@@ -82,7 +88,7 @@ impl Programs {
         self.versions.keys().copied().filter(|&contender| supports(contender)).collect()
     }
 
-    fn spec(&self, contender: Contender, heap_mib: u32) -> Result<ServerSpec, Failure> {
+    pub(super) fn spec(&self, contender: Contender, heap_mib: u32) -> Result<ServerSpec, Failure> {
         match (contender, &self.baseline) {
             (Contender::ZooKeeper, _) => Side::ZooKeeper.spec(heap_mib, &self.data_root),
             (Contender::Zabra, _) => Side::Zabra.spec(heap_mib, &self.data_root),
@@ -101,7 +107,7 @@ impl Programs {
         variables: &[OsString],
     ) -> Result<Servers, Failure> {
         match contender {
-            Contender::Etcd => self.etcd(1),
+            Contender::Etcd => self.etcd(1, &[], Ok),
             Contender::Floor => {
                 let floor = FloorProcess::start(&self.data_root, 100)?;
                 let (routes, pids) = (vec![floor.addr().into()], vec![floor.pid()]);
@@ -116,6 +122,19 @@ impl Programs {
         }
     }
 
+    /// Starts a standalone server for thousands of clients. With ZooKeeper's default backlog of 50, the
+    /// benchmark would measure the kernel's delay before it repeats a connection attempt.
+    pub(super) fn for_crowds(&self, contender: Contender) -> Result<Servers, Failure> {
+        Servers::one(
+            contender,
+            self.spec(contender, HEAP_CROWD_MIB)?.with("clientPortListenBacklog", "4096").start()?,
+        )
+    }
+
+    pub(super) fn unpaced(&self, contender: Contender) -> Result<Servers, Failure> {
+        Servers::one(contender, self.spec(contender, HEAP_MIB)?.with("paceGreedyWrites", "false").start()?)
+    }
+
     /// Starts a standalone server with a TLS port, and also returns the route to that port.
     pub(super) fn with_tls(&self, contender: Contender) -> Result<(Servers, Route), Failure> {
         let (server, secure) = start_with_tls(self.spec(contender, HEAP_MIB)?)?;
@@ -125,18 +144,49 @@ impl Programs {
     /// Starts three servers.
     pub(super) fn ensemble(&self, contender: Contender) -> Result<Servers, Failure> {
         if contender == Contender::Etcd {
-            return self.etcd(3);
+            return self.etcd(3, &[], Ok);
         }
-        let spec = EnsembleSpec::new(self.spec(contender, HEAP_ENSEMBLE_MIB)?, 3);
-        // Use the tick time of ZooKeeper's sample configuration.
-        let ensemble = spec.with("tickTime", "2000").start()?;
-        let routes = ensemble.members().map(|member| member.server().addr().into()).collect();
-        let pids = ensemble.members().filter_map(|member| member.server().pid()).collect();
-        Ok(Servers { contender, routes, pids, _owner: Box::new(ensemble) })
+        Ok(Servers::three(contender, self.ensemble_spec(contender)?.start()?))
     }
 
-    fn etcd(&self, size: usize) -> Result<Servers, Failure> {
-        let cluster = etcd::Cluster::start(size, &self.data_root)?;
+    /// Starts three servers under the command `wrapper`. They reach each other through the proxies of `link_to`.
+    pub(super) fn distant_ensemble(
+        &self,
+        contender: Contender,
+        wrapper: &[OsString],
+        link_to: impl Fn(SocketAddr) -> io::Result<Proxy>,
+    ) -> Result<Servers, Failure> {
+        let mut links = Vec::new();
+        let servers = if contender == Contender::Etcd {
+            self.etcd(3, wrapper, |peer| {
+                let link = link_to(peer)?;
+                let addr = link.addr();
+                links.push(link);
+                Ok(addr)
+            })?
+        } else {
+            let mut spec = self.ensemble_spec(contender)?;
+            argv(&mut spec.server).splice(..0, wrapper.iter().cloned());
+            let mut ensemble = spec.create()?;
+            links = proxy_links(&mut ensemble, link_to)?;
+            ensemble.start()?;
+            Servers::three(contender, ensemble)
+        };
+        Ok(Servers { _owner: Box::new((servers._owner, links)), ..servers })
+    }
+
+    fn ensemble_spec(&self, contender: Contender) -> Result<EnsembleSpec, Failure> {
+        // Use the tick time of ZooKeeper's sample configuration.
+        Ok(EnsembleSpec::new(self.spec(contender, HEAP_ENSEMBLE_MIB)?, 3).with("tickTime", "2000"))
+    }
+
+    fn etcd(
+        &self,
+        size: usize,
+        wrapper: &[OsString],
+        route: impl FnMut(SocketAddr) -> io::Result<SocketAddr>,
+    ) -> Result<Servers, Failure> {
+        let cluster = etcd::Cluster::start(size, &self.data_root, wrapper, route)?;
         let routes = cluster.addrs().iter().map(|&addr| addr.into()).collect();
         Ok(Servers { contender: Contender::Etcd, routes, pids: cluster.pids(), _owner: Box::new(cluster) })
     }
@@ -152,6 +202,12 @@ impl Servers {
     fn one(contender: Contender, server: ServerProcess) -> Result<Self, Failure> {
         let pids = vec![server.pid().ok_or("the server is not running")?];
         Ok(Self { contender, routes: vec![server.addr().into()], pids, _owner: Box::new(server) })
+    }
+
+    fn three(contender: Contender, ensemble: Ensemble) -> Self {
+        let routes = ensemble.members().map(|member| member.server().addr().into()).collect();
+        let pids = ensemble.members().filter_map(|member| member.server().pid()).collect();
+        Self { contender, routes, pids, _owner: Box::new(ensemble) }
     }
 
     pub(super) fn processes(&self) -> Vec<Process> {

@@ -2,10 +2,10 @@
 
 use super::figures::{figure, percent, rounded, times};
 use super::results::{Cell, Contender, Environment, Kind, Line, Results};
-use super::rows::Target;
+use super::targets::Target;
 use std::fmt::Write;
 
-const NAME_WIDTH: usize = 18;
+const NAME_WIDTH: usize = 24;
 const CELL_WIDTH: usize = 20;
 const RATIO_WIDTH: usize = 11;
 
@@ -50,10 +50,14 @@ pub(super) fn line(environment: &Environment, line: &Line) -> String {
         });
         let _ = write!(text, "{:>RATIO_WIDTH$}", ratio.unwrap_or_default());
     }
-    if let Some((target, met)) = Target::of(line).and_then(|target| Some((target, target.is_met(line)?))) {
+    if let Some((target, met)) =
+        Target::of(line, environment).and_then(|target| Some((target, target.is_met(line)?)))
+    {
         let goal = match target {
             Target::AtLeast(ratio, Contender::Floor) => format!("{} of the floor", percent(ratio)),
             Target::AtLeast(ratio, other) => format!("{} {}", times(ratio), other.name()),
+            Target::Fraction(divisor, other) => format!("at most 1/{divisor} of {}", other.name()),
+            Target::Minimum(limit) => format!("at least {}", figure(limit, line.kind)),
             Target::AtMost(limit) => format!("at most {}", figure(limit, line.kind)),
         };
         let _ = write!(text, "  {} ({goal})", if met { "met" } else { "MISSED" });

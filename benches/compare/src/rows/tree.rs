@@ -4,15 +4,12 @@
 use super::TablePart;
 use crate::Failure;
 use crate::side::{HEAP_MIB, Side, StandaloneServer};
+use crate::storm::first_read;
 use crate::table::{Case, ForeignCpuMeter, Round, RunSettings, Runner, Target};
 use serde_json::json;
 use std::collections::BTreeMap;
-use std::io;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use zabra_load::requests::get;
-use zabra_load::{Engine, Layout, Queue, StopCondition, fill_as, renew_after_restart};
-use zabra_types::SessionId;
+use zabra_load::{Layout, fill_as};
 
 /// The group of benchmarks that measure memory use and startup time with a large tree.
 pub(super) const PART: TablePart =
@@ -25,7 +22,6 @@ const BYTES_MAX: f64 = 220.0;
 /// faster than ZooKeeper. `START_SECONDS_MAX` is the absolute limit in seconds.
 const START_TIMES: f64 = 10.0;
 const START_SECONDS_MAX: f64 = 0.5;
-const SESSION_TIMEOUT_MS: i32 = 30_000;
 
 /// The layout and data size of a test tree.
 #[derive(Clone, Copy, Debug)]
@@ -105,13 +101,4 @@ fn measure(runner: &mut Runner<'_>, shape: TreeShape) -> Result<(), Failure> {
             details: json!({ "resident_bytes": server.process()?.resident()? }),
         })
     })
-}
-
-/// Retries connecting to a starting server, then reads `path`.
-fn first_read(addr: SocketAddr, path: &str) -> io::Result<()> {
-    let stream = renew_after_restart(addr, SessionId::NONE, SESSION_TIMEOUT_MS)?;
-    let mut engine = Engine::over(vec![stream], 1)?;
-    let read = std::iter::once(get(path, false));
-    let sample = engine.run(&mut Queue { requests: read }, StopCondition::Done, || ())?;
-    if sample.errors > 0 { Err(io::Error::other(format!("{path} does not exist"))) } else { Ok(()) }
 }

@@ -42,6 +42,7 @@ type Hook = Box<dyn FnMut(Direction, &[u8]) -> Verdict + Send>;
 pub struct ProxyBuilder {
     target: SocketAddr,
     connect_timeout: Duration,
+    delay: Duration,
     delay_max: Duration,
     new_hook: Box<dyn Fn() -> Hook + Send + Sync>,
 }
@@ -52,6 +53,13 @@ impl ProxyBuilder {
     #[must_use]
     pub const fn wait_for_target(mut self, timeout: Duration) -> Self {
         self.connect_timeout = timeout;
+        self
+    }
+
+    /// Delays each chunk of data by a fixed time, in addition to any random delay.
+    #[must_use]
+    pub const fn delay_by(mut self, delay: Duration) -> Self {
+        self.delay = delay;
         self
     }
 
@@ -109,7 +117,13 @@ impl Proxy {
     /// Returns a builder for a proxy to `target`.
     pub fn to(target: SocketAddr) -> ProxyBuilder {
         let new_hook = Box::new(|| Box::new(|_, _: &[u8]| Verdict::Forward) as Hook);
-        ProxyBuilder { target, connect_timeout: Duration::ZERO, delay_max: Duration::ZERO, new_hook }
+        ProxyBuilder {
+            target,
+            connect_timeout: Duration::ZERO,
+            delay: Duration::ZERO,
+            delay_max: Duration::ZERO,
+            new_hook,
+        }
     }
 
     /// Returns the address that clients connect to.
@@ -263,8 +277,8 @@ impl Shared {
             Direction::ToServer => (client, server),
             Direction::ToClient => (server, client),
         };
-        let delay_max = self.options.delay_max;
-        if delay_max.is_zero() {
+        let ProxyBuilder { delay, delay_max, .. } = self.options;
+        if (delay + delay_max).is_zero() {
             self.read_chunks(from, direction, hook, |chunk| to.write_all(chunk).is_ok());
         } else {
             let (queue, delayed) = mpsc::channel::<(Instant, Vec<u8>)>();
@@ -277,7 +291,7 @@ impl Shared {
                     })
                 });
                 self.read_chunks(from, direction, hook, move |chunk| {
-                    let delay = delay_max * rng.below(1001) as u32 / 1000;
+                    let delay = delay + delay_max * rng.below(1001) as u32 / 1000;
                     queue.send((Instant::now() + delay, chunk.to_vec())).is_ok()
                 });
             });

@@ -133,10 +133,19 @@ fn write(stream: &mut TcpStream, out: &mut Vec<u8>) -> io::Result<()> {
     Ok(())
 }
 
+/// A frame that has arrived on a stream.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Progress {
+    Data,
+    End { reply_len: usize },
+}
+
 /// The protocol state of a connection, without its socket.
-struct Connection {
-    inbox: Vec<u8>,
-    out: Vec<u8>,
+pub(crate) struct Connection {
+    pub(crate) inbox: Vec<u8>,
+    pub(crate) out: Vec<u8>,
+    /// The methods in the server's header table, oldest first.
+    methods: Vec<String>,
     message: Vec<u8>,
     next_stream: u32,
     /// The reply bytes received so far on each open stream.
@@ -148,7 +157,7 @@ struct Connection {
 }
 
 impl Connection {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut out = PREFACE.to_vec();
         put_frame(&mut out, SETTINGS, 0, 0, &[]);
         put_frame(&mut out, WINDOW_UPDATE, 0, 0, &RECEIVE_WINDOW.to_be_bytes());
@@ -156,6 +165,7 @@ impl Connection {
             inbox: Vec::new(),
             out,
             message: Vec::new(),
+            methods: Vec::new(),
             next_stream: 1,
             in_flight: HashMap::new(),
             send_window: INITIAL_WINDOW,
@@ -173,27 +183,62 @@ impl Connection {
                 self.finished = true;
                 break;
             }
-            if self.message.len() > FRAME_LEN_MAX {
-                return Err(io::Error::new(ErrorKind::InvalidInput, "a request does not fit into one frame"));
-            }
-            let len = (self.message.len() - MESSAGE_PREFIX_LEN) as u32;
-            self.message[1..MESSAGE_PREFIX_LEN].copy_from_slice(&len.to_be_bytes());
-            let stream = self.next_stream;
-            if stream == 1 {
-                put_frame(&mut self.out, HEADERS, END_HEADERS, stream, &first_headers(calls.method));
-            } else {
-                put_frame(&mut self.out, HEADERS, END_HEADERS, stream, &LATER_HEADERS);
-            }
-            put_frame(&mut self.out, DATA, END_STREAM, stream, &self.message);
-            self.send_window -= self.message.len();
-            self.in_flight.insert(stream, 0);
-            self.next_stream += 2;
+            self.start(calls.method, END_STREAM)?;
         }
         Ok(())
     }
 
-    /// Handles the complete frames in the inbox.
+    /// Starts one call and returns its stream, which stays open unless the call `is_unary`.
+    pub(crate) fn call(&mut self, method: &str, message: &[u8], is_unary: bool) -> io::Result<u32> {
+        self.message = [&[0; MESSAGE_PREFIX_LEN], message].concat();
+        self.start(method, if is_unary { END_STREAM } else { 0 })
+    }
+
+    fn start(&mut self, method: &str, flags: u8) -> io::Result<u32> {
+        if self.message.len() > FRAME_LEN_MAX.min(self.send_window) {
+            return Err(io::Error::new(ErrorKind::InvalidInput, "a request does not fit into one frame"));
+        }
+        let len = (self.message.len() - MESSAGE_PREFIX_LEN) as u32;
+        self.message[1..MESSAGE_PREFIX_LEN].copy_from_slice(&len.to_be_bytes());
+        let stream = self.next_stream;
+        let headers = self.headers(method);
+        put_frame(&mut self.out, HEADERS, END_HEADERS, stream, &headers);
+        put_frame(&mut self.out, DATA, flags, stream, &self.message);
+        self.send_window -= self.message.len();
+        self.in_flight.insert(stream, 0);
+        self.next_stream += 2;
+        Ok(stream)
+    }
+
+    /// Encodes the headers as references to the server's table. Real clients do this too, and it is cheapest for
+    /// the server.
+    fn headers(&mut self, method: &str) -> Vec<u8> {
+        let known = self.methods.iter().position(|known| known == method);
+        if known.is_none() {
+            self.methods.push(method.to_owned());
+        }
+        // The newest entry has the index 62, and each further method moves the older entries up.
+        let te = 0x80 | (61 + self.methods.len() as u8);
+        let path: &[u8] = match known {
+            None if self.methods.len() == 1 => return first_headers(method),
+            None => &[&[0x44, method.len() as u8], method.as_bytes()].concat(),
+            Some(0) => &[te + 3],
+            Some(at) => &[te - at as u8],
+        };
+        [&[0x83, 0x86], path, &[te + 2, te + 1, te]].concat()
+    }
+
     fn receive(&mut self, reply_len_min: usize, count: &mut Count) -> io::Result<()> {
+        self.receive_with(|_, progress| {
+            if let Progress::End { reply_len } = progress {
+                count.calls += 1;
+                count.errors += u64::from(reply_len < reply_len_min);
+            }
+        })
+    }
+
+    /// Handles the complete frames in the inbox, and reports each with its stream.
+    pub(crate) fn receive_with(&mut self, mut report: impl FnMut(u32, Progress)) -> io::Result<()> {
         let mut at = 0;
         while let Some((header, rest)) = self.inbox[at..].split_first_chunk::<FRAME_HEADER_LEN>() {
             let len = u32::from_be_bytes([0, header[0], header[1], header[2]]);
@@ -204,11 +249,11 @@ impl Connection {
                 DATA => {
                     self.in_flight.entry(stream).and_modify(|received| *received += payload.len());
                     self.received += len;
+                    report(stream, Progress::Data);
                 }
                 HEADERS if flags & END_STREAM != 0 => {
                     let received = self.in_flight.remove(&stream).unwrap_or(0);
-                    count.calls += 1;
-                    count.errors += u64::from(received < MESSAGE_PREFIX_LEN + reply_len_min);
+                    report(stream, Progress::End { reply_len: received.saturating_sub(MESSAGE_PREFIX_LEN) });
                 }
                 SETTINGS if flags & ACK == 0 => put_frame(&mut self.out, SETTINGS, ACK, 0, &[]),
                 PING if flags & ACK == 0 => put_frame(&mut self.out, PING, ACK, 0, payload),
@@ -257,9 +302,6 @@ fn first_headers(method: &str) -> Vec<u8> {
     block
 }
 
-/// The same headers as references to the table. Real clients do this too, and it is cheapest for the server.
-const LATER_HEADERS: [u8; 6] = [0x83, 0x86, 0x80 | 65, 0x80 | 64, 0x80 | 63, 0x80 | 62];
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -289,6 +331,15 @@ mod tests {
             connection.receive(10, &mut count).unwrap();
         }
         assert_eq!((count.calls, count.errors, connection.in_flight.len()), (3, 2, 5));
+    }
+
+    #[test]
+    fn second_method_moves_the_entries_of_the_header_table() {
+        let mut connection = Connection::new();
+        let [_, again, _, first, second] = ["/a", "/a", "/b", "/a", "/b"].map(|it| connection.headers(it));
+        assert_eq!(again[2..], [65, 64, 63, 62].map(|index| 0x80 | index));
+        assert_eq!(first[2..], [66, 65, 64, 63].map(|index| 0x80 | index));
+        assert_eq!(second[2], 0x80 | 62);
     }
 
     #[test]

@@ -3,8 +3,8 @@
 mod cluster;
 mod grpc;
 
-pub(crate) use cluster::command_line;
-pub(super) use cluster::{Cluster, version};
+pub(crate) use cluster::{Cluster, command_line, version};
+pub(crate) use grpc::{Connection, Progress};
 
 use grpc::{Calls, Count};
 use std::io;
@@ -12,15 +12,17 @@ use std::net::SocketAddr;
 use std::time::SystemTime;
 use zabra_load::{Op, StopCondition, WorkloadSpec, filled_node, node};
 
-const RANGE: &str = "/etcdserverpb.KV/Range";
-const PUT: &str = "/etcdserverpb.KV/Put";
-const TXN: &str = "/etcdserverpb.KV/Txn";
+pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
+pub(crate) const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
+pub(crate) const WATCH: &str = "/etcdserverpb.Watch/Watch";
+pub(crate) const TXN: &str = "/etcdserverpb.KV/Txn";
 /// Field 7 of a `RangeRequest`, set to true. It asks for a read from the server's local data, as in ZooKeeper.
-const SERIALIZABLE: [u8; 2] = [7 << 3, 1];
+pub(crate) const SERIALIZABLE: [u8; 2] = [7 << 3, 1];
 const PUTS_PER_TXN: usize = 100;
 
 /// Appends a length-delimited Protocol Buffers field.
-fn put_field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
+pub(crate) fn put_field(out: &mut Vec<u8>, number: u8, bytes: &[u8]) {
     out.push(number << 3 | 2);
     let mut len = bytes.len();
     while len >= 0x80 {
@@ -38,7 +40,7 @@ fn put_request(out: &mut Vec<u8>, key: &str, value: &[u8]) {
 }
 
 /// Runs a workload on one connection to each of `addrs`. A create is a put of a new key.
-pub(super) fn drive(
+pub(crate) fn drive(
     addrs: &[SocketAddr],
     depth: usize,
     spec: WorkloadSpec,
@@ -70,14 +72,14 @@ pub(super) fn drive(
 }
 
 /// Writes the keys that a workload reads and writes.
-pub(super) fn prepare(addr: SocketAddr, spec: WorkloadSpec) -> io::Result<()> {
+pub(crate) fn prepare(addr: SocketAddr, spec: WorkloadSpec) -> io::Result<()> {
     let value = vec![b'x'; spec.data_len];
     let mut keys = (0..spec.nodes).map(node);
     write_all(addr, PUT, |out| keys.next().map(|key| put_request(out, &key, &value)).is_some())
 }
 
 /// Writes `count` keys with the paths and the data of [`zabra_load::fill`].
-pub(super) fn fill(addr: SocketAddr, count: usize, data_len: usize) -> io::Result<()> {
+pub(crate) fn fill(addr: SocketAddr, count: usize, data_len: usize) -> io::Result<()> {
     let value = vec![b'x'; data_len];
     let mut keys = (0..count).map(filled_node).peekable();
     write_all(addr, TXN, |out| {

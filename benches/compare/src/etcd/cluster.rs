@@ -29,14 +29,20 @@ pub(crate) fn version() -> Result<String, Failure> {
     Ok(said.strip_prefix("etcd Version: ").ok_or(missing)?.to_owned())
 }
 
-/// Returns the command line of the member that serves clients at `addr` and has the address `peers[n]`.
-pub(crate) fn command_line(n: usize, addr: SocketAddr, peers: &[SocketAddr]) -> Vec<OsString> {
+/// Returns the command line of the member that listens for clients at `addr` and for peers at `listen`. Its peers
+/// reach it at `peers[n]`.
+pub(crate) fn command_line(
+    n: usize,
+    addr: SocketAddr,
+    listen: SocketAddr,
+    peers: &[SocketAddr],
+) -> Vec<OsString> {
     let members: Vec<_> = peers.iter().enumerate().map(|(n, peer)| format!("e{n}=http://{peer}")).collect();
     let arguments = [
         format!("--name=e{n}"),
         format!("--listen-client-urls=http://{addr}"),
         format!("--advertise-client-urls=http://{addr}"),
-        format!("--listen-peer-urls=http://{}", peers[n]),
+        format!("--listen-peer-urls=http://{listen}"),
         format!("--initial-advertise-peer-urls=http://{}", peers[n]),
         format!("--initial-cluster={}", members.join(",")),
         // Under load, etcd would spend time on a warning for each request that takes over 100 ms.
@@ -55,17 +61,24 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts `size` servers and waits until each is healthy.
-    pub(crate) fn start(size: usize, data_root: &Path) -> Result<Self, Failure> {
+    /// Starts `size` servers and waits until each is healthy. `wrapper` precedes each command line, and `route`
+    /// returns the address through which a peer port is reached.
+    pub(crate) fn start(
+        size: usize,
+        data_root: &Path,
+        wrapper: &[OsString],
+        route: impl FnMut(SocketAddr) -> io::Result<SocketAddr>,
+    ) -> Result<Self, Failure> {
         let free_addr = |_| free_port().map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let free_addrs = || (0..size).map(free_addr).collect::<io::Result<Vec<_>>>();
         let (addrs, peers) = (free_addrs()?, free_addrs()?);
+        let routes = peers.iter().copied().map(route).collect::<io::Result<Vec<_>>>()?;
         let home = tempfile::Builder::new().prefix("etcd-").tempdir_in(data_root)?;
         let log_path = home.path().join("log");
         let log = File::create(&log_path)?;
         let mut cluster = Self { addrs, children: Vec::new(), home };
         for (n, &addr) in cluster.addrs.iter().enumerate() {
-            let argv = command_line(n, addr, &peers);
+            let argv = [wrapper, &command_line(n, addr, peers[n], &routes)].concat();
             let child = Command::new(&argv[0])
                 .args(&argv[1..])
                 .current_dir(cluster.home.path())
