@@ -7,7 +7,6 @@
 mod archive;
 mod availability;
 mod awake;
-mod contender;
 mod etcd;
 mod failover;
 mod floor;

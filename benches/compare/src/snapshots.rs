@@ -1,7 +1,7 @@
 //! Measures the effect of snapshots on client latency. The same fixed-rate load runs on a large tree, first
 //! without snapshots and then with back-to-back snapshots.
 
-use crate::contender::ServerSource;
+use crate::side::{HEAP_MIB, Side};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 use std::error::Error;
@@ -23,8 +23,8 @@ const FOUR_LETTER_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
     /// The server to measure: genuine (ZooKeeper) or zabra. It is started three times on the same data.
-    #[arg(long, default_value = "zabra")]
-    server: String,
+    #[arg(long, value_enum, default_value = "zabra")]
+    server: Side,
     #[command(flatten)]
     load: Load,
     /// The number of writes between snapshots. A snapshot starts only after the previous one has finished.
@@ -82,10 +82,7 @@ pub(crate) struct Phase {
 
 /// Fills a server with znodes, measures latency without and then with snapshots, and prints the results.
 pub(crate) fn snapshots(args: &Args, out: &mut impl Write) -> Result<(), Box<dyn Error>> {
-    let source = ServerSource::parse(&args.server)?;
-    let spec = source
-        .spec(args.data_root.as_deref())
-        .ok_or("this benchmark restarts the server, so --server cannot be an address")?;
+    let spec = args.server.spec(HEAP_MIB, &args.data_root.clone().unwrap_or_else(std::env::temp_dir))?;
     let spec = args.property.iter().try_fold(spec, |spec, line| {
         let (key, value) = line.split_once('=').ok_or_else(|| format!("{line:?} is not KEY=VALUE"))?;
         Ok::<_, String>(spec.with_property(&format!("zookeeper.{key}"), value))
@@ -94,7 +91,7 @@ pub(crate) fn snapshots(args: &Args, out: &mut impl Write) -> Result<(), Box<dyn
     progress(&format!("filling {} nodes", args.load.nodes));
     fill(server.addr(), args.load.nodes, args.load.size)?;
     let every =
-        if args.server == "zabra" { args.snap_every / ZABRA_SNAP_COUNT_FACTOR } else { args.snap_every };
+        if args.server == Side::Zabra { args.snap_every / ZABRA_SNAP_COUNT_FACTOR } else { args.snap_every };
     let mut phases = Vec::new();
     for (name, snap_count) in [("no snapshots", NEVER), ("snapshots", every)] {
         progress(&format!("phase: {name}"));
@@ -106,7 +103,7 @@ pub(crate) fn snapshots(args: &Args, out: &mut impl Write) -> Result<(), Box<dyn
     if args.json {
         let phases: Vec<_> = phases.iter().map(Phase::json).collect();
         let all = json!({
-            "server": args.server, "nodes": args.load.nodes, "data_len": args.load.size, "rate": args.load.rate,
+            "server": args.server.name(), "nodes": args.load.nodes, "data_len": args.load.size, "rate": args.load.rate,
             "reads_percent": args.load.reads, "connections": args.load.connections, "seconds": args.load.seconds,
             "load_average": load_average(), "phases": phases,
         });
@@ -230,7 +227,7 @@ fn table(args: &Args, phases: &[Phase], out: &mut impl Write) -> io::Result<()> 
     writeln!(
         out,
         "{}: {} nodes of {} B; {} requests/s on {} connections, {}% gets; load average {}",
-        args.server,
+        args.server.name(),
         args.load.nodes,
         args.load.size,
         args.load.rate,

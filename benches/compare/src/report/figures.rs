@@ -30,8 +30,8 @@ pub(super) fn figure(value: f64, kind: Kind) -> String {
     match kind {
         Kind::Throughput | Kind::Scaling | Kind::Rate => rounded(value, 3),
         Kind::Share => percent(value),
-        Kind::Microseconds if value >= 1e6 => format!("{} s", rounded(value / 1e6, 2)),
-        Kind::Microseconds if value >= 1000.0 => format!("{} ms", rounded(value / 1000.0, 2)),
+        Kind::Microseconds if value >= 995_000.0 => format!("{} s", rounded(value / 1e6, 2)),
+        Kind::Microseconds if value >= 995.0 => format!("{} ms", rounded(value / 1000.0, 2)),
         Kind::Microseconds => format!("{} µs", rounded(value, 2)),
         Kind::Times => format!("{value:.2}×"),
         Kind::PercentOfCore => format!("{}%", rounded(value, 2)),
@@ -66,6 +66,7 @@ mod tests {
             assert_eq!(rounded(value, digits), text);
         }
         assert_eq!(figure(51_234.0, Kind::Microseconds), "51 ms");
+        assert_eq!(figure(998.0, Kind::Microseconds), "1.0 ms");
         assert_eq!([5, 1000, 18_001].map(count), ["5", "1,000", "18,001"]);
     }
 }

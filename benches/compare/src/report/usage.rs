@@ -31,7 +31,9 @@ struct Reading {
 
 impl Reading {
     fn of(process: Process) -> io::Result<Self> {
-        Ok(Self { coarse: process.cpu()?, precise: process.cpu_exact()? })
+        // The read fails if a thread exits between the opening of its file and the read.
+        let precise = process.cpu_exact().or_else(|_| process.cpu_exact())?;
+        Ok(Self { coarse: process.cpu()?, precise })
     }
 
     /// Uses the precise clock unless the coarse one shows that a thread has taken its time away with it.
