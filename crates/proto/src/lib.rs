@@ -28,6 +28,7 @@ mod request_body;
 mod response;
 mod txn;
 mod txn_compat;
+mod xid64;
 
 pub use acl::{AclEntry, AclList, read_acl_vector};
 pub use codec::{DecodeError, DecodeReason, FieldLimit, Put, Reader};
@@ -68,3 +69,4 @@ pub use txn::{
     normalize_txn, put_sub_txn, put_txn_digest, put_txn_header, put_txn_record, txn_record_len,
 };
 pub use txn_compat::{TxnCompatibility, txn_for_3_4, txn_for_3_5};
+pub use xid64::{Xid64Request, Xid64Translator};

@@ -20,5 +20,6 @@ mod task;
 pub(crate) mod testing;
 mod turns;
 mod write_outcome;
+mod xid64;
 
 pub(crate) use lifecycle::serve;

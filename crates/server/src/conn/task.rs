@@ -22,6 +22,7 @@ use super::login::Login;
 use super::pace::Pace;
 use super::send_buffer::SendBuffer;
 use super::turns::{self, Turns};
+use super::xid64::Xid64;
 use super::{admit, handshake};
 use crate::operator::admin::client_port;
 use crate::operator::four_letter;
@@ -158,6 +159,7 @@ struct Task<'a> {
     stage: Stage,
     /// The client's SASL exchange.
     login: Login,
+    xid64: Xid64,
     /// Buffered input: a partial frame, or requests that cannot be handled yet.
     read_ahead: ReadAheadBuffer<'a>,
     /// The request longer than `jute.maxbuffer` whose remaining bytes are being read and discarded, if any.
@@ -216,6 +218,7 @@ impl<'a> Task<'a> {
             conn,
             stage: Stage::AwaitingConnect,
             login: None,
+            xid64: Xid64::default(),
             read_ahead: ReadAheadBuffer::new(&core.admission.read_ahead),
             skipped: None,
             held_back: None,
@@ -352,6 +355,7 @@ impl<'a> Task<'a> {
                             self.conn.record_activity(self.core.clock.now());
                         }
                         let Outbox { bytes, inserts, .. } = &mut *outbox;
+                        self.xid64.widen(bytes, inserts);
                         self.sending.swap_in(bytes, inserts);
                         outbox.events_len = 0;
                         self.is_last = is_over;
@@ -370,6 +374,7 @@ impl<'a> Task<'a> {
                 // Set `task_is_idle` while the output buffer is locked. Other threads read it to decide
                 // whether to write to the socket directly or to wake this task.
                 outbox.task_is_idle = self.sending.is_empty()
+                    && !self.xid64.is_active()
                     && self.wants_input
                     && !self.is_paused
                     && !self.awaits_lease
@@ -501,6 +506,13 @@ impl<'a> Task<'a> {
 
     fn handle_input(&mut self, bytes: &[u8]) -> Result<(), Closed> {
         self.core.stats.bytes_received_count.add(bytes.len() as u64);
+        if self.stage == Stage::AwaitingConnect
+            && !self.xid64.negotiate(self.core, self.conn, &mut self.read_ahead, bytes)
+        {
+            self.stage = Stage::Closing;
+            return Ok(());
+        }
+        let bytes = &*self.xid64.narrow(bytes);
         let now = std::time::Instant::now();
         self.conn.record_activity(self.core.clock.at(now));
         self.pace.record_input(self.conn.id(), now);

@@ -7,3 +7,4 @@ mod members;
 mod operators;
 mod serving;
 mod tls;
+mod xid64;

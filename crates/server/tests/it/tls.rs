@@ -280,3 +280,10 @@ fn pending_tls_handshakes_do_not_count_towards_the_connection_limit() {
     assert!(matches!(second.receive(TIMEOUT), Ok(Received::Closed) | Err(_)));
     drop(silent);
 }
+
+#[test]
+fn tls_port_serves_xid64_session() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = TestServer::start(config(dir.path(), ClientAuth::None));
+    crate::xid64::check_session(server.tunnel(server.secure(), client_tls(None)));
+}

@@ -69,3 +69,9 @@ fn session_stays_alive_when_its_client_pings_a_learner() {
     }
     assert!(exists(&mut kept, "/kept"));
 }
+
+#[test]
+fn leader_and_followers_serve_xid64_sessions() {
+    let members = Members::start(|_| {});
+    (0..3).for_each(|at| crate::xid64::check_session(members.addr(at)));
+}

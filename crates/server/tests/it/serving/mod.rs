@@ -9,6 +9,7 @@ mod malformed_input;
 mod order;
 mod sessions;
 mod slow;
+mod xid64;
 
 use std::net::SocketAddr;
 use std::path::Path;
