@@ -117,7 +117,7 @@ impl Set {
     /// attempt was applied, returns the node's `Stat`. Otherwise returns the original error, `refusal`.
     async fn recover_earlier_set(&self, refusal: Error) -> Result<Stat, Error> {
         let (data, stat) = self.client.get(&self.path).or_null().send().await?;
-        let is_own = stat.version == self.version.wrapping_add(1) && data == self.data;
+        let is_own = is_next_version(self.version, stat.version) && data == self.data;
         if is_own { Ok(stat) } else { Err(refusal) }
     }
 }
@@ -126,4 +126,21 @@ sendable!(Set => Stat);
 
 pub(crate) fn stat(reply: &Reply, context: &mut RequestContext) -> Result<Stat, Error> {
     context.read(reply, get_stat)
+}
+
+/// Returns whether one write can change a version from `before` to `after`. Zabra skips -1, but ZooKeeper 3.9
+/// does not.
+fn is_next_version(before: i32, after: i32) -> bool {
+    after == before.wrapping_add(1) || (before, after) == (-2, 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn next_version_may_skip_only_the_wildcard() {
+        assert!(is_next_version(-2, -1) && is_next_version(-2, 0) && is_next_version(i32::MAX, i32::MIN));
+        assert!(!is_next_version(-3, -1) && !is_next_version(0, 2));
+    }
 }

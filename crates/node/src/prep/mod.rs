@@ -465,7 +465,8 @@ fn parent_of(path: &str) -> Result<&str, KeeperError> {
 /// Checks the version in a request (-1 matches any) and returns the next version.
 fn next_version(current: i32, expected: i32) -> Result<i32, KeeperError> {
     if expected == -1 || expected == current {
-        Ok(current.wrapping_add(1))
+        // Skip -1, because a client cannot make a write conditional on that version.
+        Ok(if current == -2 { 0 } else { current.wrapping_add(1) })
     } else {
         Err(KeeperError::BadVersion)
     }

@@ -359,3 +359,11 @@ fn session_moved_error_closes_the_connection_without_a_reply() {
     assert_eq!(proposal(&Txn::Multi(subs)), (AfterReply::CloseSilently, 0));
     assert_eq!(proposal(&Txn::Error { code: -101 }), (AfterReply::Keep, 20));
 }
+
+#[test]
+fn wrapping_version_skips_the_wildcard() {
+    for (current, next) in [(i32::MAX, i32::MIN), (-3, -2), (-2, 0), (-1, 0), (0, 1)] {
+        assert_eq!(super::next_version(current, current), Ok(next));
+        assert_eq!(super::next_version(current, -1), Ok(next));
+    }
+}
