@@ -150,10 +150,11 @@ pub(super) static SWITCHES: &[Key] = &[
         Bool(|d, on| {
             d.config.client_tls.fips = on;
             d.config.quorum_tls.fips = on;
+            d.config.access.sasl.fips_requested = on;
         }),
     )
     .default("true")
-    .about("As in ZooKeeper, `true` disables host name verification between servers; set it to `false` for `ssl.quorum.hostnameVerification` to take effect. It does not enable FIPS-validated cryptography."),
+    .about("As in ZooKeeper, `true` disables host name verification between servers; set it to `false` for `ssl.quorum.hostnameVerification` to take effect. It does not enable FIPS-validated cryptography or disable DIGEST-MD5."),
     Key::new(
         "jdk.tls.server.enableStatusRequestExtension",
         Bool(|d, on| {

@@ -167,6 +167,8 @@ pub struct Sasl {
     pub section: Option<String>,
     /// Whether a session stays open after SASL authentication fails (`allowSaslFailedClients`).
     pub allow_failed_clients: bool,
+    /// Whether the operator has set `fips-mode=true`, as opposed to leaving it at that default.
+    pub fips_requested: bool,
     /// The password of the user `super` in DIGEST-MD5 (`SASLAuthenticationProvider.superPassword`).
     pub super_password: Option<Secret>,
     /// Whether to remove the host from `name/host@REALM` (`kerberos.removeHostFromPrincipal`).
@@ -192,6 +194,7 @@ impl Default for Sasl {
             login_config: None,
             section: None,
             allow_failed_clients: false,
+            fips_requested: false,
             super_password: None,
             remove_host: false,
             remove_realm: false,

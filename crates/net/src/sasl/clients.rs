@@ -71,6 +71,13 @@ impl ClientAuthenticator {
         let mut proof = AcceptedCredentials::of(modules)?;
         let names = match &mut proof {
             AcceptedCredentials::Password(users) => {
+                // A refusal would lock out every client of a configuration that works with ZooKeeper 3.9.5.
+                if config.fips_requested {
+                    warn!(
+                        "fips-mode=true is set, but the JAAS file lets clients log in with DIGEST-MD5, which is \
+                         not FIPS-approved; use Kerberos or client certificates instead"
+                    );
+                }
                 // The configured super password overrides the one in the file.
                 if let (Some(password), Some(known)) = (&config.super_password, users.0.get_mut("super")) {
                     *known = vec![password.expose().to_owned()];
