@@ -62,7 +62,7 @@ pub enum Input {
     /// until the state machine emits [`crate::Output::AdoptSnapshot`].
     SnapshotReceived(LinkId),
     /// The transfer of a snapshot or of transactions from the on-disk log to the learner on this connection
-    /// has finished, successfully or not.
+    /// has finished. A failed transfer closes the connection.
     HistorySent(LinkId),
 
     /// All transactions appended up to this zxid are on disk.

@@ -25,6 +25,7 @@ use crate::{CloseReason, LinkId, Membership, Output, Role, Ticket};
 #[cfg(test)]
 mod arbitrary_input;
 mod broadcast;
+mod catch_up;
 mod compare;
 mod confirm;
 mod discovery;
@@ -228,6 +229,8 @@ impl Leader {
             (Phase::Syncing(syncing), PacketKind::Ack) if syncing.is_complete() => {
                 self.acknowledge_sync(ctx, link, packet.zxid)
             }
+            // Only committed transactions have been sent so far.
+            (Phase::CatchingUp(_), PacketKind::Ack) => Ok(()),
             (Phase::Acked(_), PacketKind::Ack) => self.acknowledge_early(ctx, link, packet.zxid),
             // Allow replies to pings sent before UPTODATE, which a ZooKeeper server reads late.
             (Phase::Acked(_), PacketKind::Ping) => Ok(()),

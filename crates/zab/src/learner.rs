@@ -170,6 +170,11 @@ impl Learner {
         }
     }
 
+    /// Returns whether this server is synchronizing, and appends what it receives to its log.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        matches!(&self.phase, Phase::Synchronization(sync) if sync.is_logging())
+    }
+
     pub(crate) fn handle_connected(&mut self, ctx: &mut Context<'_>, link: LinkId) -> Verdict {
         match self.leader_link.as_mut().filter(|line| line.link == link) {
             Some(line) if matches!(self.phase, Phase::Connecting(_)) => {

@@ -54,7 +54,7 @@ pub struct Options {
     pub history_bytes: usize,
     /// The maximum backlog, in bytes, that the leader sends to a synchronizing learner from memory. A learner
     /// that is further behind is first sent the on-disk log, repeatedly if needed, so that little is buffered
-    /// in memory for a slow learner.
+    /// in memory for a slow learner. A learner likewise limits what it has not yet flushed or applied.
     pub catch_up_bytes: usize,
     /// Whether the leader may synchronize a learner from the on-disk log when the learner needs transactions
     /// that are no longer in memory (`snapshotSizeFactor` is not negative). The handler of

@@ -262,6 +262,10 @@ pub enum CloseReason {
     AckOverdue(Zxid),
     /// The learner did not complete discovery or synchronization in time.
     TooSlow,
+    /// The learner receives the log more slowly than the log grows.
+    FallingBehind,
+    /// A reconfiguration was committed while the learner was far behind.
+    MissedReconfiguration,
     /// The learner's history is more recent than this leader's. Contains the learner's epoch and last zxid.
     AheadOfLeader(Epoch, Zxid),
     /// The learner has a newer membership than this leader.
@@ -308,6 +312,8 @@ impl fmt::Display for CloseReason {
             Self::Silent => f.write_str("read timed out (initLimit during sync, then syncLimit)"),
             Self::AckOverdue(zxid) => write!(f, "proposal {zxid} was not acknowledged in time (syncLimit)"),
             Self::TooSlow => f.write_str("synchronization timed out (initLimit)"),
+            Self::MissedReconfiguration => f.write_str("the membership changed while the learner was catching up; it will reconnect"),
+            Self::FallingBehind => f.write_str("the learner is not catching up, because clients write faster than it receives the log; check its disk and network"),
             Self::AheadOfLeader(epoch, zxid) => {
                 write!(f, "the learner is ahead of this leader: epoch {epoch}, last transaction {zxid}")
             }

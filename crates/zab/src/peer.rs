@@ -463,6 +463,14 @@ impl Peer {
         leader.into_iter().flat_map(|leader| leader.learners(&self.data.membership))
     }
 
+    /// Returns whether this server is catching up with its leader, and has received much that it has not
+    /// flushed. The driver should stop reading from the leader until that changes, to limit the memory used.
+    pub fn is_log_backlogged(&self) -> bool {
+        let state = &self.data.state;
+        matches!(&self.role_state, RoleState::Learning(learner) if learner.is_catching_up())
+            && state.history.exceeds(state.flushed, self.data.options.catch_up_bytes)
+    }
+
     /// Returns the server that this one receives transactions from: its leader or its observer master.
     pub fn learner_master(&self) -> Option<ServerId> {
         match &self.role_state {

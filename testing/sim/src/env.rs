@@ -101,6 +101,8 @@ pub struct Counts {
     pub crashes: u64,
     /// Number of snapshots sent to learners.
     pub snaps: u64,
+    /// Number of log transfers to learners that had written a snapshot and acknowledged NEWLEADER.
+    pub catch_ups: u64,
     /// Number of log truncations.
     pub truncs: u64,
     /// Number of sessions with read-only servers.
@@ -152,6 +154,7 @@ impl Counts {
             epochs,
             crashes,
             snaps,
+            catch_ups,
             truncs,
             read_only,
             relayed,
@@ -176,6 +179,7 @@ impl Counts {
         self.epochs += epochs;
         self.crashes += crashes;
         self.snaps += snaps;
+        self.catch_ups += catch_ups;
         self.truncs += truncs;
         self.read_only += read_only;
         self.relayed += relayed;
@@ -205,6 +209,7 @@ impl fmt::Display for Counts {
             epochs,
             crashes,
             snaps,
+            catch_ups,
             truncs,
             read_only,
             relayed,
@@ -225,7 +230,8 @@ impl fmt::Display for Counts {
         write!(
             f,
             "{steps} steps, {decided} transactions, {acknowledged} acknowledged, {reads} reads, {epochs} epochs, \
-             {crashes} crashes, {snaps} SNAP, {truncs} TRUNC, {read_only} read-only sessions, {relayed} observers via followers, \
+             {crashes} crashes, {snaps} SNAP, {catch_ups} log transfers after NEWLEADER, \
+             {truncs} TRUNC, {read_only} read-only sessions, {relayed} observers via followers, \
              {granted} oracle grants, {runs} packet runs, {corruptions} corruptions, {forgeries} forgeries, {reloads} reloads, \
              {repairs} repairs by SNAP, {deposed} leaders deposed, {undecidable} undecidable, {depositions} silent leaders left, \
              {transfers} transfers, {kept} connections kept, {held} replies held, longest recovery {recovery:.1?}"

@@ -81,6 +81,10 @@ pub trait HistoryStore: Send + Sync {
     /// Prevents old logs from being purged until the returned guard is dropped.
     fn suspend_purge(&self) -> Option<Suspension>;
 
+    /// Returns whether this server should stop receiving until its log has caught up. Unlike the methods that
+    /// transfer data, this one is called on an async task.
+    fn is_log_backlogged(&self) -> bool;
+
     /// Calls `each` for every transaction in the on-disk log between `after` and `before`, both exclusive.
     ///
     /// # Errors
@@ -320,8 +324,9 @@ impl Links {
     }
 
     fn send_item(&self, link: LinkId, item: Item) {
+        let purge_suspension = self.inner.history.suspend_purge();
         if let Some(link) = self.inner.links.lock().get(&link)
-            && link.queue.push_item(item)
+            && link.queue.push_item(item, purge_suspension)
         {
             self.inner.queues_to_flush.lock().push(Arc::clone(&link.queue));
         }

@@ -67,6 +67,11 @@ impl HistoryStore for ServerHistory {
         Some(self.0.upgrade()?.storage.purge_suspensions.begin())
     }
 
+    fn is_log_backlogged(&self) -> bool {
+        let Some(core) = self.0.upgrade().filter(|core| !core.is_established()) else { return false };
+        core.serving_state.lock().member.as_ref().is_some_and(|member| member.peer.is_log_backlogged())
+    }
+
     fn read_log(
         &self,
         after: Zxid,

@@ -360,7 +360,7 @@ impl Leader {
 impl Learner {
     /// Notifies the learner that the commit point moved from `before` to `committed`, with COMMIT for a
     /// follower or INFORM for an observer.
-    fn notify_committed(
+    pub(super) fn notify_committed(
         &mut self,
         ctx: &mut Context<'_>,
         link: LinkId,

@@ -84,6 +84,9 @@ pub(super) enum Phase {
     Searching { last: Zxid, ticket: Ticket },
     /// Sending the history and waiting for the learner to acknowledge NEWLEADER.
     Syncing(Syncing),
+    /// The learner has written a snapshot and acknowledged NEWLEADER. It is being sent the transactions that
+    /// it missed meanwhile, from the on-disk log.
+    CatchingUp(CatchUp),
     /// The learner has acknowledged NEWLEADER and is waiting for the epoch to be established.
     Acked(BroadcastProgress),
     /// The learner is serving clients.
@@ -111,12 +114,33 @@ pub(super) struct Syncing {
     /// were still in memory. Sending them this way reduces the backlog that the leader must send together
     /// with NEWLEADER.
     pub(super) short_rounds: u32,
+    /// Whether all transactions after `base` are withheld until the learner has acknowledged NEWLEADER.
+    pub(super) is_paused: bool,
 }
 
 impl Syncing {
     /// Returns whether NEWLEADER has been sent.
     pub(super) fn is_complete(&self) -> bool {
         self.sending.is_none()
+    }
+}
+
+/// A learner's progress between its ACK of NEWLEADER and UPTODATE, if it was sent a snapshot.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct CatchUp {
+    /// The last zxid that the ACK of NEWLEADER covers.
+    pub(super) base: Zxid,
+    /// The last zxid that has been sent or is being sent. It is committed.
+    pub(super) sent: Zxid,
+    /// The number of transactions in the latest log transfer.
+    pub(super) transfer_len: i64,
+    /// The number of log transfers that were no shorter than the previous one.
+    pub(super) setbacks: u32,
+}
+
+impl CatchUp {
+    pub(super) fn after(base: Zxid) -> Self {
+        Self { base, sent: base, transfer_len: i64::MAX, setbacks: 0 }
     }
 }
 
@@ -129,7 +153,7 @@ pub(super) struct BroadcastProgress {
     /// The last zxid the learner has persisted. Learners acknowledge in order, so one zxid covers all earlier
     /// ones.
     pub(super) acked: Zxid,
-    /// The zxid of the last COMMIT sent to the learner. The leader sends no COMMITs between NEWLEADER and
+    /// The zxid of the last COMMIT sent to the learner. The leader forwards no COMMITs between NEWLEADER and
     /// UPTODATE, because followers running ZooKeeper 3.8.5, 3.8.6 or 3.9.2 disconnect if, during that period,
     /// they receive a COMMIT for a proposal sent before NEWLEADER.
     pub(super) last_commit_sent: Zxid,
@@ -234,20 +258,19 @@ impl Learner {
         matches!(self.phase, Phase::Active(_))
     }
 
-    /// Returns whether NEWLEADER has been sent, after which all proposals and commits are forwarded to the
-    /// learner.
+    /// Returns whether new proposals and commits are forwarded to the learner.
     pub(super) fn is_forwarding(&self) -> bool {
         match &self.phase {
-            Phase::Syncing(syncing) => syncing.is_complete(),
+            Phase::Syncing(syncing) => syncing.is_complete() && !syncing.is_paused,
             Phase::Acked(_) | Phase::Active(_) => true,
             _ => false,
         }
     }
 
-    /// Returns whether a snapshot or log segment is still being sent to the learner. If so, transactions that
-    /// are committed during the transfer must be sent after it.
+    /// Returns whether the learner is still receiving or writing a snapshot or log segment. If so, transactions
+    /// that are committed now must be sent later.
     pub(super) fn is_behind(&self) -> bool {
-        matches!(&self.phase, Phase::Syncing(syncing) if !syncing.is_complete())
+        matches!(self.phase, Phase::Syncing(_) | Phase::CatchingUp(_)) && !self.is_forwarding()
     }
 
     /// Resets the inactivity timer after a packet from the learner.
@@ -269,6 +292,7 @@ impl Learner {
             }
             Phase::Searching { .. } => (LearnerPhase::Synchronization, None, None),
             Phase::Syncing(syncing) => (LearnerPhase::Synchronization, Some(syncing.mode), None),
+            Phase::CatchingUp(_) => (LearnerPhase::Synchronization, Some(SyncMode::Snap), None),
             Phase::Acked(flow) => (LearnerPhase::Synced, Some(flow.mode), Some(flow.acked)),
             Phase::Active(flow) => (LearnerPhase::Broadcast, Some(flow.mode), Some(flow.acked)),
         };
@@ -293,6 +317,9 @@ impl Learner {
                         && syncing.base <= syncing.early_ack
                         && syncing.early_ack <= last
                 );
+            }
+            Phase::CatchingUp(progress) => {
+                assert!(progress.base <= progress.sent && progress.sent <= committed)
             }
             Phase::Acked(flow) | Phase::Active(flow) => {
                 assert!(flow.acked <= last && flow.last_commit_sent <= committed);

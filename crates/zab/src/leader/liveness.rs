@@ -140,7 +140,11 @@ impl Learner {
         match &mut self.phase {
             // No timeout applies here: the learner is waiting for the leader or the leader's disk, or is
             // still being sent history. The leader has its own timeout.
-            Phase::Introduced | Phase::Promised { .. } | Phase::Searching { .. } | Phase::Acked(_) => None,
+            Phase::Introduced
+            | Phase::Promised { .. }
+            | Phase::Searching { .. }
+            | Phase::CatchingUp(_)
+            | Phase::Acked(_) => None,
             Phase::Syncing(syncing) if !syncing.is_complete() => None,
             Phase::Connected | Phase::Offered | Phase::Syncing(_) => {
                 (silent >= limits.init).then_some(CloseReason::TooSlow)

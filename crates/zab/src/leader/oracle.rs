@@ -8,7 +8,7 @@ use crate::context::Context;
 
 impl Leader {
     /// Returns whether this leader, one of two voters, needs the quorum oracle's permission to continue
-    /// without `partner`, the other voter. The permission is no longer needed once NEWLEADER has been sent to
+    /// without `partner`, the other voter. The permission is no longer needed once proposals are forwarded to
     /// the partner. A leader that both voters elected does not use the oracle until its epoch is established.
     pub(crate) fn needs_oracle(&self, ctx: &Context<'_>, partner: ServerId) -> bool {
         let mut learners = self.learners.values();

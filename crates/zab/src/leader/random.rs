@@ -72,6 +72,8 @@ struct LearnerModel {
     committed: Zxid,
     /// The zxid of the last transaction that is included in the snapshot received from the leader.
     contains: Zxid,
+    /// The last zxid that arrived before NEWLEADER.
+    before_new_leader: Zxid,
     inbox: VecDeque<ToLearner>,
     outbox: VecDeque<ToLeader>,
 }
@@ -91,6 +93,7 @@ impl LearnerModel {
             stage: Stage::Discovery,
             committed: Zxid::ZERO,
             contains: Zxid::ZERO,
+            before_new_leader: Zxid::ZERO,
             inbox: VecDeque::new(),
             outbox: VecDeque::new(),
         }
@@ -150,6 +153,10 @@ impl LearnerModel {
                 assert!(self.stage != Stage::Serving || !self.is_observer);
                 self.commit(zxid);
             }
+            (Stage::Holding, PacketKind::Commit) => {
+                assert!(zxid > self.before_new_leader, "ZooKeeper 3.9.2 has forgotten the proposal {zxid}");
+                self.commit(zxid);
+            }
             (Stage::Receiving | Stage::Holding | Stage::Serving, PacketKind::Inform) => {
                 assert!(self.is_observer);
                 self.append(zxid, disk);
@@ -160,6 +167,7 @@ impl LearnerModel {
                 let stale = self.stale.iter().max().copied().unwrap_or_default();
                 assert!(self.committed >= stale, "{stale} would be replayed behind the snapshot");
                 self.stage = Stage::Holding;
+                self.before_new_leader = self.last();
                 self.current = zxid.epoch();
                 self.outbox.push_back(ToLeader::NewLeader);
                 if !self.is_observer {

@@ -105,6 +105,13 @@ impl World for LeaderWorld {
                 })
             }
             "propose" => self.propose(command),
+            "change" => {
+                let ScriptZxid(zxid) = command.value(0)?;
+                self.call(|leader, _| {
+                    leader.broadcast.note_change(zxid, id(1));
+                    Verdict::Stay
+                })
+            }
             "sync" => self.sync(command),
             "beat" => self.beat(command),
             "learners" => Ok(self.learners()),
@@ -122,6 +129,7 @@ impl LeaderWorld {
     fn set_options(&mut self, command: &Command<'_>) -> Result<Vec<String>, String> {
         let options = &mut self.options;
         options.history_len = command.option("history")?.unwrap_or(options.history_len);
+        options.history_bytes = command.option("memory")?.unwrap_or(options.history_bytes);
         options.catch_up_bytes = command.option("near")?.unwrap_or(options.catch_up_bytes);
         options.log_sync = command.option("log")?.unwrap_or(options.log_sync);
         options.force_snapshot = command.option("force")?.unwrap_or(options.force_snapshot);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use zabra_proto::{PacketKind, QuorumPacket};
 use zabra_types::{Epoch, Zxid};
 
-use super::learner::{BroadcastProgress, Contact, Syncing};
+use super::learner::{BroadcastProgress, CatchUp, Contact, Syncing};
 use super::sync::{SyncChoice, SyncStart, SyncView, is_beginning_of_epoch};
 use super::{Leader, Phase, Stage, SyncMode};
 use crate::context::Context;
@@ -61,7 +61,7 @@ impl Leader {
     }
 
     /// Returns the last zxid that may be sent to learners from the on-disk log.
-    fn last_sendable_from_log(&self, ctx: &Context<'_>) -> Zxid {
+    pub(super) fn last_sendable_from_log(&self, ctx: &Context<'_>) -> Zxid {
         self.broadcast.committed().min(ctx.state.flushed)
     }
 
@@ -123,8 +123,8 @@ impl Leader {
         };
         let base = self.broadcast.committed();
         let sending = Some(ctx.state.applied);
-        learner
-            .enter(Phase::Syncing(Syncing { mode, sending, base, early_ack: base, short_rounds: 0 }), beat);
+        let syncing = Syncing { mode, sending, base, early_ack: base, short_rounds: 0, is_paused: false };
+        learner.enter(Phase::Syncing(syncing), beat);
         if let Some(has) = has {
             self.continue_sync(ctx, link, has, in_log);
         }
@@ -138,6 +138,8 @@ impl Leader {
     /// known to be in memory but may be missing from the log.
     fn continue_sync(&mut self, ctx: &mut Context<'_>, link: LinkId, has: Zxid, in_log: bool) {
         let (committed, logged) = (self.broadcast.committed(), self.last_sendable_from_log(ctx));
+        // NEWLEADER announces a pending reconfiguration, so the proposal for it must not be withheld.
+        let may_pause = self.is_broadcasting() && ctx.membership.proposed().is_none();
         let Some(learner) = self.learners.get_mut(&link) else { return };
         let is_observer = learner.is_observer();
         let Phase::Syncing(syncing) = &mut learner.phase else { return };
@@ -153,7 +155,11 @@ impl Leader {
             return ctx.out.push(Output::SendLog { link, after: has, before: exclusive_end(logged) });
         }
         syncing.sending = None;
-        send_history(ctx, link, has, committed, is_observer);
+        syncing.is_paused = may_pause && syncing.mode == SyncMode::Snap;
+        // After a pause, COMMITs precede UPTODATE. They must not be for proposals from before NEWLEADER; see
+        // `BroadcastProgress::last_commit_sent`.
+        let only_committed = is_observer || syncing.is_paused;
+        send_history(ctx, link, has, committed, only_committed);
         self.send_new_leader(ctx, link);
     }
 
@@ -198,6 +204,7 @@ impl Leader {
             let counts = self.learners.values().filter(|learner| match &learner.phase {
                 Phase::Searching { .. } => !snaps,
                 Phase::Syncing(syncing) => snaps == (syncing.mode == SyncMode::Snap),
+                Phase::CatchingUp(_) => snaps,
                 _ => false,
             });
             u32::try_from(counts.count()).unwrap_or(u32::MAX)
@@ -215,10 +222,10 @@ impl Leader {
 
     /// Continues synchronization after a snapshot or log segment has been sent.
     pub(crate) fn handle_history_sent(&mut self, ctx: &mut Context<'_>, link: LinkId) -> Verdict {
-        if let Some(learner) = self.learners.get_mut(&link)
-            && let Phase::Syncing(syncing) = &learner.phase
-            && let Some(has) = syncing.sending
-        {
+        let Some(learner) = self.learners.get_mut(&link) else { return Verdict::Stay };
+        if let Phase::CatchingUp(progress) = learner.phase {
+            self.catch_up(ctx, link, progress);
+        } else if let Phase::Syncing(Syncing { sending: Some(has), .. }) = learner.phase {
             learner.record_activity(self.beats.count());
             // The finished transfer contained every transaction from before it started. Later ones were
             // appended by this leader, so they are in its log.
@@ -263,6 +270,11 @@ impl Leader {
             }
             return Ok(());
         }
+        if syncing.is_paused {
+            let progress = CatchUp::after(syncing.base);
+            self.catch_up(ctx, link, progress);
+            return Ok(());
+        }
         // Of the transactions sent before NEWLEADER, only the committed ones are certain to be on the
         // learner's disk. The rest are acknowledged separately.
         let flow = BroadcastProgress {
@@ -305,7 +317,7 @@ impl Leader {
 
     /// Sends a learner UPTODATE, which allows it to serve clients, and then the COMMITs that the leader has
     /// withheld since NEWLEADER.
-    fn activate(&mut self, ctx: &mut Context<'_>, link: LinkId) {
+    pub(super) fn activate(&mut self, ctx: &mut Context<'_>, link: LinkId) {
         let committed = self.broadcast.committed();
         let Some(learner) = self.learners.get_mut(&link) else { return };
         let is_observer = learner.is_observer();
@@ -352,12 +364,12 @@ pub(super) fn acknowledged(
     Ok(Some(zxid))
 }
 
-/// Sends PROPOSAL and COMMIT for each committed in-memory transaction after `after`. Followers also get the
-/// uncommitted proposals.
-fn send_history(ctx: &mut Context<'_>, link: LinkId, after: Zxid, committed: Zxid, is_observer: bool) {
+/// Sends PROPOSAL and COMMIT for each committed in-memory transaction after `after`. The uncommitted
+/// proposals follow, unless `only_committed` is set.
+fn send_history(ctx: &mut Context<'_>, link: LinkId, after: Zxid, committed: Zxid, only_committed: bool) {
     for entry in ctx.state.history.after_zxid(after) {
         let is_committed = entry.zxid <= committed;
-        if !is_committed && is_observer {
+        if !is_committed && only_committed {
             break;
         }
         let proposal = QuorumPacket::with_data(PacketKind::Proposal, entry.zxid, entry.payload.clone());
@@ -372,12 +384,12 @@ fn send_history(ctx: &mut Context<'_>, link: LinkId, after: Zxid, committed: Zxi
 /// Returns whether a learner is so far behind that the leader should send it transactions from the on-disk
 /// log rather than from memory. `has` is the learner's last zxid, and `logged` is the last zxid that can be
 /// sent from the log.
-fn is_far_behind(ctx: &Context<'_>, has: Zxid, logged: Zxid) -> bool {
+pub(super) fn is_far_behind(ctx: &Context<'_>, has: Zxid, logged: Zxid) -> bool {
     has < logged && ctx.state.history.exceeds(has, ctx.options.catch_up_bytes)
 }
 
 /// Returns the exclusive upper bound of a range that ends at `last`.
-fn exclusive_end(last: Zxid) -> Zxid {
+pub(super) fn exclusive_end(last: Zxid) -> Zxid {
     Zxid::from_raw(last.raw().saturating_add(1))
 }
 

@@ -76,6 +76,14 @@ impl ProposalTracker {
         }
     }
 
+    /// Drops the queued ACKs for committed proposals, except the last. Only a Zabra leader accepts that one in
+    /// place of the others.
+    pub(super) fn merge_committed_acks(&mut self) {
+        while self.unacknowledged.get(1).is_some_and(|next| *next <= self.committed) {
+            self.unacknowledged.pop_front();
+        }
+    }
+
     /// Sends the queued ACKs for proposals that have been flushed.
     pub(super) fn acknowledge(&mut self, ctx: &mut Context<'_>, line: &LeaderLink) {
         // The start of an epoch is never logged, so treat it as flushed.

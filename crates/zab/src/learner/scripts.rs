@@ -34,6 +34,7 @@ struct LearnerWorld {
     is_observer: bool,
     /// Overrides the number of transactions kept in memory.
     history_len: Option<usize>,
+    catch_up_bytes: Option<usize>,
     /// Whether reconfiguration is enabled.
     reconfig: bool,
     disk: Disk,
@@ -77,6 +78,9 @@ impl World for LearnerWorld {
                 self.disk.crash();
             }
             "wait" => self.wait(command.value(0)?)?,
+            "backlogged" => self
+                .lines
+                .push(format!("backlogged: {}", self.peer.as_ref().is_some_and(Peer::is_log_backlogged))),
             "state" => return self.state(),
             other => return Err(format!("no command {other}")),
         }
@@ -99,6 +103,7 @@ impl LearnerWorld {
         self.disk.is_missing = command.text("missing").is_some();
         self.is_observer = command.text("observer").is_some();
         self.history_len = command.option("history")?;
+        self.catch_up_bytes = command.option("near")?;
         self.reconfig = command.text("reconfig").is_some();
         Ok(())
     }
@@ -110,6 +115,7 @@ impl LearnerWorld {
         self.tree = tree;
         self.link = None;
         let mut options = testing::options(id);
+        options.catch_up_bytes = self.catch_up_bytes.unwrap_or(options.catch_up_bytes);
         options.reconfig = self.reconfig;
         options.history_len = self.history_len.unwrap_or(options.history_len);
         self.peer = Some(Peer::new(options, members, durable, recent, 7));
@@ -232,6 +238,9 @@ fn parse_packet(command: &Command<'_>) -> Result<QuorumPacket, String> {
                 PacketKind::Proposal => testing::reconfiguration(zxid, members),
                 _ => members.to_string().into(),
             })
+        }
+        (PacketKind::LeaderInfo, None) if command.text("extended").is_some() => {
+            Some(Bytes::copy_from_slice(&zabra_proto::PROTOCOL_VERSION_EXTENDED.to_be_bytes()))
         }
         (PacketKind::LeaderInfo, None) => Some(Bytes::from_static(&[0, 1, 0, 0])),
         (PacketKind::Proposal | PacketKind::Inform, None) => Some(payload(zxid)),

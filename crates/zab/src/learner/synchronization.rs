@@ -39,6 +39,8 @@ use crate::{CloseReason, IntegrityEvent, LinkId, Output, StoreOp, Ticket};
 pub(super) struct Synchronization {
     base: SyncBase,
     stage: Stage,
+    /// The total payload size of the transactions received so far.
+    received_bytes: usize,
     /// Transactions received from the leader that are buffered until the log has been truncated or the
     /// leader's snapshot has been installed.
     collected: VecDeque<Entry>,
@@ -128,7 +130,16 @@ impl Synchronization {
 
     fn begin(base: SyncBase, decisions: ProposalTracker, last: Zxid) -> Self {
         let (stage, collected) = (Stage::Receiving, VecDeque::new());
-        Self { base, stage, collected, collected_bytes: 0, proposals: decisions, last, members: None }
+        Self {
+            base,
+            stage,
+            received_bytes: 0,
+            collected,
+            collected_bytes: 0,
+            proposals: decisions,
+            last,
+            members: None,
+        }
     }
 
     fn epoch(&self) -> Epoch {
@@ -156,24 +167,24 @@ impl Synchronization {
             (PacketKind::Proposal, _) => self.handle_proposal(ctx, packet.zxid, body(packet.data)?)?,
             (PacketKind::Commit, _) => {
                 self.proposals.commit(packet.zxid)?;
-                self.apply_ahead(ctx, line.link);
+                self.release_committed(ctx, line.link);
             }
             (PacketKind::CommitAndActivate, _) => {
                 let designated = designated_leader(packet.data.as_ref())?;
                 self.proposals.commit(packet.zxid)?;
-                self.apply_ahead(ctx, line.link);
+                self.release_committed(ctx, line.link);
                 if !ctx.state.has(Sabotage::ActivateOnlyInBroadcast) {
                     return Ok(activate(ctx, line, packet.zxid, designated));
                 }
             }
             (PacketKind::Inform, LearnerKind::Observer) => {
                 self.handle_inform(ctx, packet.zxid, body(packet.data)?)?;
-                self.apply_ahead(ctx, line.link);
+                self.release_committed(ctx, line.link);
             }
             (PacketKind::InformAndActivate, LearnerKind::Observer) => {
                 let designated = designated_leader(packet.data.as_ref())?;
                 self.handle_inform(ctx, packet.zxid, body_after_leader_id(packet.data)?)?;
-                self.apply_ahead(ctx, line.link);
+                self.release_committed(ctx, line.link);
                 if !ctx.state.has(Sabotage::ActivateOnlyInBroadcast) {
                     return Ok(activate(ctx, line, packet.zxid, designated));
                 }
@@ -229,6 +240,7 @@ impl Synchronization {
         }
         note_proposal(ctx, &payload)?;
         self.last = zxid;
+        self.received_bytes = self.received_bytes.saturating_add(payload.len());
         self.proposals.propose(zxid);
         self.acknowledge_later(zxid);
         match self.base {
@@ -241,6 +253,28 @@ impl Synchronization {
     fn collect(&mut self, entry: Entry) {
         self.collected_bytes += entry.payload.len();
         self.collected.push_back(entry);
+    }
+
+    /// Returns whether received transactions go straight to the log, without waiting for a truncation or for a
+    /// snapshot to be written.
+    pub(super) fn is_logging(&self) -> bool {
+        self.base == SyncBase::History && matches!(self.stage, Stage::Receiving | Stage::Acknowledged)
+    }
+
+    /// Applies committed transactions before UPTODATE if there are many, because unapplied ones stay in memory.
+    fn release_committed(&mut self, ctx: &mut Context<'_>, link: LinkId) {
+        if !self.is_logging() {
+            return self.apply_ahead(ctx, link);
+        }
+        // The COMMITs for earlier epochs are provisional until the leader's epoch is established. A commit in that
+        // epoch proves that it is.
+        let committed = self.proposals.committed();
+        if committed > Zxid::new(self.epoch(), 0) && self.received_bytes > ctx.options.catch_up_bytes {
+            ctx.apply_upto(committed);
+            if ctx.state.leader_is_extended {
+                self.proposals.merge_committed_acks();
+            }
+        }
     }
 
     /// Applies buffered committed transactions to the snapshot received from the leader, before that snapshot

@@ -132,7 +132,7 @@ impl Conn {
                     PacketKind::Proposal => {
                         self.uncommitted.push_back(zxid);
                         self.proposed.insert(zxid);
-                        let in_time = !self.observer || self.leader == LeaderPhase::Synchronizing;
+                        let in_time = !self.observer || self.leader < LeaderPhase::Broadcasting;
                         self.advance_to(zxid) && in_time
                     }
                     PacketKind::Commit | PacketKind::CommitAndActivate => {

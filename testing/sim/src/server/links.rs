@@ -33,6 +33,7 @@ pub(super) struct Link {
     /// Whether a snapshot or log transfer is in progress on this connection, blocking the packets queued
     /// behind it.
     busy: bool,
+    has_sent_new_leader: bool,
 }
 
 #[derive(Debug)]
@@ -68,7 +69,10 @@ impl Process {
 
     fn add_link(&mut self, link: LinkId, conn: ConnId, side: Side) {
         self.conns.insert(conn, link);
-        self.links.insert(link, Link { conn, side, queue: VecDeque::new(), busy: false });
+        self.links.insert(
+            link,
+            Link { conn, side, queue: VecDeque::new(), busy: false, has_sent_new_leader: false },
+        );
     }
 
     fn remove_link(&mut self, link: LinkId) -> Option<Link> {
@@ -206,6 +210,7 @@ impl Process {
             match next {
                 Outgoing::Packet(packet) => {
                     let packet = packet.clone();
+                    known.has_sent_new_leader |= packet.kind == PacketKind::NewLeader;
                     known.queue.pop_front();
                     env.observe(&Observation::Sent {
                         conn: conn.0,
@@ -221,6 +226,7 @@ impl Process {
                     break;
                 }
                 Outgoing::Log { .. } => {
+                    env.counts.catch_ups += u64::from(known.has_sent_new_leader);
                     known.busy = true;
                     break;
                 }
@@ -286,7 +292,7 @@ impl Process {
 
     fn abort_transfer(&mut self, env: &mut Env, link: LinkId) {
         self.close(env, link);
-        self.inputs.extend([Input::HistorySent(link), Input::Closed(link)]);
+        self.inputs.extend([Input::Closed(link)]);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::mem;
 use std::sync::Arc;
 
-use zabra_proto::QuorumPacket;
+use zabra_proto::{PacketKind, QuorumPacket};
 use zabra_zab::LinkId;
 
 use super::Inner;
@@ -47,6 +47,9 @@ impl<'a> Batch<'a> {
         let Some(outgoing) = self.outgoing(link) else { return };
         if outgoing.packets == 0 {
             outgoing.bytes = outgoing.queue.take_buffer();
+        }
+        if packet.kind == PacketKind::UpToDate {
+            outgoing.queue.resume_purge();
         }
         outgoing.queue.encode(packet, &mut outgoing.bytes);
         outgoing.packets += 1;

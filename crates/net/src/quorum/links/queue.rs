@@ -14,6 +14,7 @@ use zabra_proto::{PacketKind, QuorumPacket, TxnCompatibility};
 use zabra_types::Zxid;
 
 use super::LinkError;
+use crate::Suspension;
 use crate::transport::WriteHalf;
 
 /// The largest buffer that a queue keeps for reuse.
@@ -63,6 +64,9 @@ struct QueueState {
     /// The total number of packets that have been taken from the send queue to be written to the socket.
     taken: u64,
     ended: Option<LinkError>,
+    /// Held from the first snapshot or log range until UPTODATE, because the learner may be sent everything that
+    /// is logged in between.
+    purge_suspension: Option<Suspension>,
 }
 
 /// The thread or task that is currently writing the queue to the socket. That writer also sends any packets
@@ -145,11 +149,18 @@ impl Queue {
 
     /// Queues a range of the transaction log or a snapshot for sending. Returns whether the queue was empty
     /// before.
-    pub(super) fn push_item(&self, item: Item) -> bool {
+    pub(super) fn push_item(&self, item: Item, purge_suspension: Option<Suspension>) -> bool {
         let mut waiting = self.waiting.lock();
+        waiting.purge_suspension = purge_suspension;
         let is_first = waiting.items.is_empty();
         waiting.items.push_back(item);
         is_first
+    }
+
+    /// Allows old logs to be purged again.
+    #[cold]
+    pub(super) fn resume_purge(&self) {
+        self.waiting.lock().purge_suspension = None;
     }
 
     /// Writes as much of the queue as possible without blocking, unless another writer is active. This makes

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc::{channel, error::SendError};
+use tokio::time::sleep;
 use tracing::debug;
 use zabra_proto::{
     DecodeError, PacketDecoder, PacketKind, PacketRun, QuorumPacket, ReceivedPacket, TxnCompatibility,
@@ -27,6 +28,9 @@ const READ_CHUNK: usize = 64 * 1024;
 const READ_MIN: usize = 4 * 1024;
 /// The size of a packet with a small transaction, used to estimate the number of packets in a read.
 const PACKET_LEN_TYPICAL: usize = 128;
+/// The number of bytes received between two checks of the local log's backlog.
+const BACKLOG_CHECK_LEN: usize = 1 << 20;
+const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Passes received packets to the Zab state machine until the connection ends. `bytes` holds data that was
 /// already received.
@@ -39,6 +43,7 @@ pub(super) async fn run(
     queue: &Queue,
 ) -> LinkError {
     let mut decoder = PacketDecoder::new(inner.options.field_limit);
+    let mut unchecked = 0;
     loop {
         let mut inputs = Vec::with_capacity(bytes.len().min(READ_CHUNK) / PACKET_LEN_TYPICAL);
         let cut = decode_packets(&mut decoder, link, queue, &mut bytes, &mut inputs);
@@ -59,12 +64,18 @@ pub(super) async fn run(
             }
             Err(ended) => return ended,
         }
+        if unchecked >= BACKLOG_CHECK_LEN {
+            unchecked = 0;
+            while inner.history.is_log_backlogged() {
+                sleep(BACKLOG_POLL_INTERVAL).await;
+            }
+        }
         if bytes.capacity() - bytes.len() < READ_MIN {
             bytes.reserve(READ_CHUNK);
         }
         match stream.read_buf(&mut bytes).await {
             Ok(0) => return LinkError::Closed,
-            Ok(_) => {}
+            Ok(len) => unchecked += len,
             Err(error) => return error.into(),
         }
     }

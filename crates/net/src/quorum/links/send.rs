@@ -19,16 +19,8 @@ use crate::transport::WriteHalf;
 /// Runs the writer task of a quorum connection until the connection ends. The task sends the queued items
 /// that could not be written without blocking.
 pub(super) async fn run(inner: Arc<Inner>, link: LinkId, queue: Arc<Queue>, stream: Arc<WriteHalf>) {
-    let mut purge_suspension = None;
     loop {
-        let item = queue.next().await;
-        // After a snapshot or log range, the learner is sent the transactions that were logged in the
-        // meantime. Log purging must therefore stay suspended until the next ordinary packet is sent.
-        purge_suspension = match item {
-            Item::Bytes(_) => None,
-            Item::Log { .. } | Item::Snapshot => purge_suspension.or_else(|| inner.history.suspend_purge()),
-        };
-        let sent = match item {
+        let sent = match queue.next().await {
             Item::Bytes(bytes) => {
                 let sent = write_all(&stream, &bytes, inner.options.stall_max).await;
                 queue.sent(bytes.len());
@@ -39,15 +31,9 @@ pub(super) async fn run(inner: Arc<Inner>, link: LinkId, queue: Arc<Queue>, stre
                 let work = move |history: &dyn HistoryStore, out: ChunkWriter| {
                     send_log(history, &queue, out, after, before)
                 };
-                let sent = send_history(&inner, &stream, work).await;
-                inner.handle_input(Input::HistorySent(link));
-                sent
+                send_history(&inner, link, &stream, work).await
             }
-            Item::Snapshot => {
-                let sent = send_history(&inner, &stream, send_snapshot).await;
-                inner.handle_input(Input::HistorySent(link));
-                sent
-            }
+            Item::Snapshot => send_history(&inner, link, &stream, send_snapshot).await,
         };
         if let Err(ended) = sent {
             queue.end(ended);
@@ -75,9 +61,10 @@ async fn write_all(stream: &WriteHalf, mut bytes: &[u8], stall_max: Duration) ->
 }
 
 /// Runs `work`, which writes a snapshot or a range of the transaction log, on a blocking thread, and sends
-/// its output to the learner.
+/// its output to the learner. Only a complete transfer is reported to the Zab state machine.
 async fn send_history(
     inner: &Inner,
+    link: LinkId,
     stream: &WriteHalf,
     work: impl FnOnce(&dyn HistoryStore, ChunkWriter) -> Result<(), String> + Send + 'static,
 ) -> Result<(), LinkError> {
@@ -88,7 +75,10 @@ async fn send_history(
         write_all(stream, &chunk, inner.options.stall_max).await?;
     }
     match working.await {
-        Ok(Ok(())) => Ok(()),
+        Ok(Ok(())) => {
+            inner.handle_input(Input::HistorySent(link));
+            Ok(())
+        }
         Ok(Err(why)) => Err(LinkError::History(why)),
         Err(error) => Err(LinkError::History(error.to_string())),
     }

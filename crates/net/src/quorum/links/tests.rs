@@ -55,9 +55,9 @@ fn txn_of(kind: TxnType, n: i64, len: usize) -> Bytes {
     payload.into()
 }
 
-/// An in-memory `HistoryStore` for tests: a tree with some sessions, a simulated log of ten transactions, and
-/// a counter of the guards that suspend log purging.
-struct TestHistory(Tree, Arc<Suspensions>);
+/// An in-memory `HistoryStore` for tests: a tree with some sessions, a simulated log of ten transactions,
+/// a counter of the guards that suspend log purging, and the number of checks that will find the log backlogged.
+struct TestHistory(Tree, Arc<Suspensions>, Arc<AtomicU64>);
 
 const OPTIONS: TreeOptions = TreeOptions {
     owner_rules: OwnerRules { extended_types: true, emulate_353_ttl: false },
@@ -78,7 +78,7 @@ impl TestHistory {
             };
             tree.apply(&header, &Txn::CreateSession { timeout_ms: 1000 }, &mut ());
         }
-        Self(tree, Arc::default())
+        Self(tree, Arc::default(), Arc::default())
     }
 }
 
@@ -91,6 +91,10 @@ impl SharedTree for TestHistory {
 impl HistoryStore for TestHistory {
     fn suspend_purge(&self) -> Option<Suspension> {
         Some(self.1.begin())
+    }
+
+    fn is_log_backlogged(&self) -> bool {
+        self.2.fetch_update(Relaxed, Relaxed, |checks| checks.checked_sub(1)).is_ok()
     }
 
     fn read_log(
@@ -383,15 +387,14 @@ async fn learner_receives_snapshots_log_entries_and_packets_in_the_order_they_we
     assert_eq!(leader.next_input().await, Input::HistorySent(theirs));
     assert_eq!(leader.next_input().await, Input::HistorySent(theirs));
 
-    // A gap in the log closes the link, which is reported after `HistorySent`.
+    // A gap in the log closes the link.
     leader.links.send_log(theirs, zxid(8), zxid(20));
     leader.links.flush();
-    assert_eq!(leader.next_input().await, Input::HistorySent(theirs));
     assert_eq!(leader.next_input().await, Input::Closed(theirs));
 }
 
 #[tokio::test]
-async fn log_files_cannot_be_purged_until_both_the_snapshot_and_the_log_are_sent_to_the_learner() {
+async fn log_files_cannot_be_purged_until_the_learner_is_up_to_date() {
     let history = TestHistory::new(3);
     let purge = Arc::clone(&history.1);
     let mut leader = start(history, 0, 1 << 20);
@@ -401,15 +404,27 @@ async fn log_files_cannot_be_purged_until_both_the_snapshot_and_the_log_are_sent
     leader.links.flush();
     assert_eq!(leader.next_input().await, Input::HistorySent(link));
     assert!(purge.any());
-    leader.links.send_log(link, zxid(3), zxid(6));
     leader.links.send(link, &ping(1));
     leader.links.flush();
-    let resumed = async {
-        while purge.any() {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(LONG, resumed).await.unwrap();
+    assert!(purge.any());
+    leader.links.send(link, &QuorumPacket::up_to_date());
+    assert!(!purge.any());
+}
+
+#[tokio::test]
+async fn backlogged_log_delays_receiving() {
+    let history = TestHistory::new(0);
+    let checks = Arc::clone(&history.2);
+    checks.store(10, Relaxed);
+    let mut server = start(history, 0, 1 << 20);
+    let mut other = server.connect().await;
+    server.accepted().await;
+    for n in 1..=30 {
+        let proposal = QuorumPacket::with_data(PacketKind::Proposal, zxid(n), txn(n, 50_000));
+        other.write_all(&bytes_of(&proposal)).await.unwrap();
+        assert_eq!(server.packet().await, proposal);
+    }
+    assert_eq!(checks.load(Relaxed), 0);
 }
 
 #[tokio::test]
@@ -526,7 +541,6 @@ async fn link_is_closed_when_snapshot_transfer_stalls() {
     let link = leader.accepted().await;
     leader.links.send_snapshot(link);
     leader.links.flush();
-    assert_eq!(leader.next_input().await, Input::HistorySent(link));
     assert_eq!(leader.next_input().await, Input::Closed(link));
 }
 

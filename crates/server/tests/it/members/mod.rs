@@ -1,5 +1,6 @@
 //! Tests of in-process ensembles, using raw protocol clients.
 
+mod catch_up;
 mod monitor;
 mod outages;
 mod reconfig;
