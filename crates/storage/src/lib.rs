@@ -25,6 +25,7 @@ mod name;
 mod purge;
 mod recover;
 mod reload;
+mod replay;
 mod scrub;
 mod small_file;
 mod snapshot;

@@ -82,7 +82,7 @@ pub fn recover_member(
     disk: &Arc<dyn Disk>,
     options: &RecoverOptions,
     limits: RecentLimits,
-    mut replayed: impl FnMut(Zxid, &[u8]),
+    mut replayed: impl FnMut(Zxid, &[u8]) + Send,
 ) -> Result<RecoveredMember, MemberError> {
     let mut window = RecentTxnBuffer::new(limits);
     let recovered = recover(disk, options, |zxid, payload| {

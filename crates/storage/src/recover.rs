@@ -1,21 +1,21 @@
 //! Recovers the tree from the files in a data directory. Mirrors `FileTxnSnapLog.restore`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use thiserror::Error;
 use tracing::{info, warn};
-use zabra_proto::{DecodeError, DecodeReason, FieldLimit, decode_txn};
+use zabra_proto::{DecodeError, DecodeReason, FieldLimit};
 use zabra_tree::{DigestCheck, SnapshotDigest, Tree, TreeOptions};
 use zabra_types::Zxid;
 
 use crate::advice::or_resync;
 use crate::error::{DiskOperation, IoContext, StorageError};
 use crate::install::{self, InstallError};
+use crate::replay::replay;
 use crate::{
-    Damage, DamageKind, DataDirs, DirError, Disk, LoadSnapshotError, LoadedSnapshot, LogNotice, LogReader,
-    NamedFile, ReadError, SnapshotOptions, SnapshotProblem, candidates, list_logs, load_snapshot,
-    write_snapshot,
+    Damage, DataDirs, DirError, Disk, LoadSnapshotError, LoadedSnapshot, LogNotice, LogReader, NamedFile,
+    ReadError, SnapshotOptions, SnapshotProblem, candidates, list_logs, load_snapshot, write_snapshot,
 };
 
 /// The maximum number of snapshots to try.
@@ -244,7 +244,7 @@ impl From<ReadError> for RecoverError {
 pub fn recover(
     disk: &Arc<dyn Disk>,
     options: &RecoverOptions,
-    replayed: impl FnMut(Zxid, &[u8]),
+    replayed: impl FnMut(Zxid, &[u8]) + Send,
 ) -> Result<Recovered, RecoverError> {
     let dirs = &options.dirs;
     dirs.prepare(&**disk, options.dir_autocreate)?;
@@ -278,7 +278,7 @@ pub fn recover(
 pub fn restore(
     disk: &Arc<dyn Disk>,
     options: &RecoverOptions,
-    replayed: impl FnMut(Zxid, &[u8]),
+    replayed: impl FnMut(Zxid, &[u8]) + Send,
 ) -> Result<Recovered, RecoverError> {
     if install::is_unfinished(&**disk, &options.dirs)? {
         return Err(RecoverError::Unfinished { dir: options.dirs.snapshots.clone() });
@@ -313,7 +313,7 @@ fn restore_range(
     options: &RecoverOptions,
     last: Option<Zxid>,
     unfit: &mut TooNewSnapshots,
-    mut replayed: impl FnMut(Zxid, &[u8]),
+    replayed: impl FnMut(Zxid, &[u8]) + Send,
 ) -> Result<Recovered, RecoverError> {
     let dirs = &options.dirs;
     let mut rejected = Vec::new();
@@ -361,7 +361,7 @@ fn restore_range(
     if !fuzzy {
         recovered.note_snapshot_digest(recovered.last_zxid);
     }
-    recovered.replay(log_reader(disk, options, recovered.last_zxid, last)?, &dirs.logs, &mut replayed)?;
+    recovered.replay(log_reader(disk, options, recovered.last_zxid, last)?, options.tree, replayed)?;
     let reached = recovered.last_zxid;
     if fuzzy {
         recovered.note_snapshot_digest(snapshot_end.unwrap_or(reached));
@@ -457,27 +457,14 @@ impl Recovered {
     fn replay(
         &mut self,
         mut reader: LogReader,
-        logs: &Path,
-        replayed: &mut impl FnMut(Zxid, &[u8]),
+        options: TreeOptions,
+        mut replayed: impl FnMut(Zxid, &[u8]) + Send,
     ) -> Result<(), RecoverError> {
-        while let Some(entry) = reader.next()? {
-            let (zxid, offset) = (entry.zxid, entry.offset);
-            match decode_txn(entry.payload) {
-                Ok((header, txn, digest)) => {
-                    self.tree.apply(&header, &txn, &mut ());
-                    let check = self.tree.check_digest(zxid, digest);
-                    self.note_digest(zxid, check);
-                    replayed(zxid, entry.payload);
-                }
-                Err(error) => {
-                    let file = reader.file().unwrap_or(logs).to_owned();
-                    let found = DamageKind::BadRecord(error);
-                    let damage = Damage { file, offset, last: self.last_zxid, torn: false, found };
-                    return Err(RecoverError::Log(Box::new(damage)));
-                }
-            }
+        replay(&mut reader, &mut self.tree, options, &mut |zxid, payload, check| {
+            self.report.note_digest(zxid, check);
+            replayed(zxid, payload);
             self.last_zxid = zxid;
-        }
+        })?;
         self.report.replayed = reader.entries();
         self.report.log_notices = reader.notices().to_vec();
         Ok(())
@@ -487,18 +474,20 @@ impl Recovered {
     /// comparison happens during log replay instead of on loading.
     fn note_snapshot_digest(&mut self, zxid: Zxid) {
         if let SnapshotDigest::Compared(check) = self.tree.snapshot_digest() {
-            self.note_digest(zxid, check);
+            self.report.note_digest(zxid, check);
         }
     }
+}
 
+impl RecoveryReport {
     fn note_digest(&mut self, zxid: Zxid, check: DigestCheck) {
         let DigestCheck::Mismatch { expected, actual } = check else { return };
-        self.report.mismatches += 1;
-        if self.report.first_mismatches.len() < MISMATCHES_LISTED_MAX {
+        self.mismatches += 1;
+        if self.first_mismatches.len() < MISMATCHES_LISTED_MAX {
             warn!(
                 "digest mismatch after transaction {zxid}: expected {expected:#x}, but the tree has {actual:#x}"
             );
-            self.report.first_mismatches.push(DigestMismatch { zxid, expected, actual });
+            self.first_mismatches.push(DigestMismatch { zxid, expected, actual });
         }
     }
 }

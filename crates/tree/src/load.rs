@@ -51,8 +51,8 @@ impl core::error::Error for LoadError {}
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NodeHashes {
     /// The hash of the path.
-    hash: u64,
-    digest: u32,
+    pub(crate) hash: u64,
+    pub(crate) digest: u32,
 }
 
 /// Computes the [`NodeHashes`] of each node of a tree.

@@ -10,6 +10,7 @@ mod learners;
 mod log;
 mod recover;
 mod replace;
+mod replay;
 mod snapshot;
 mod timeline;
 mod wire;

@@ -1,14 +1,17 @@
 //! The hash index from paths to nodes.
 
-use super::{BlockRef, Slot};
+use super::{Arena, BlockRef, Slot};
 use alloc::boxed::Box;
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// The number of shards in the index. Each grows independently, so an insertion never rehashes more than one
+/// The initial number of shards. Each grows independently, so an insertion never rehashes more than one
 /// shard. More shards would mean smaller tables, and an outgrown table that is smaller than a page of records
 /// leaves a gap in the heap that little else can use: with 256 shards and a million znodes, 11 MB.
 const SHARDS: usize = 64;
+/// The average number of entries in a shard at which a shard is added. A shard has at most about twice as many,
+/// which bounds the time for rehashing it in a tree of any size.
+const SHARD_LEN: usize = if cfg!(test) { 1 << 7 } else { 1 << 14 };
 /// The minimum capacity of a shard.
 const CAPACITY_MIN: usize = 8;
 
@@ -17,21 +20,51 @@ const CAPACITY_MIN: usize = 8;
 ///
 /// Uses open addressing with linear probing. Each entry stores 32 bits of its hash, so a lookup rarely reads
 /// the wrong node, and growing and removing read no nodes at all.
+///
+/// Shards are added by linear hashing: they are split in turn, each by one more bit of the hash.
 #[derive(Debug)]
 pub(crate) struct Index {
     shards: Vec<Shard>,
+    /// The number of shards rounded up to a power of two, minus 1.
+    mask: usize,
+    len: usize,
 }
 
 impl Index {
     pub(crate) fn new() -> Self {
-        Self { shards: (0..SHARDS).map(|_| Shard::default()).collect() }
+        Self { shards: (0..SHARDS).map(|_| Shard::default()).collect(), mask: SHARDS - 1, len: 0 }
+    }
+
+    /// Returns the shard and the tag for a hash.
+    #[inline(always)]
+    fn locate(&self, hash: u64) -> (usize, u32) {
+        let (group, tag) = parts(hash);
+        (self.shard_of(group, tag), tag)
+    }
+
+    #[inline(always)]
+    fn shard_of(&self, group: usize, tag: u32) -> usize {
+        let shard = ((tag as usize).wrapping_mul(SHARDS) | group) & self.mask;
+        // A branch would be unpredictable.
+        shard & (self.mask >> u32::from(shard >= self.shards.len()))
+    }
+
+    /// Adds a shard, which takes half of the entries of an existing one.
+    #[cold]
+    fn split(&mut self) {
+        let new = self.shards.len();
+        let bit = 1 << new.ilog2();
+        self.mask |= bit;
+        let [low, high] = core::mem::take(&mut self.shards[new - bit]).split((bit / SHARDS) as u32);
+        self.shards[new - bit] = low;
+        self.shards.push(high);
     }
 
     /// Looks up a node by the hash of its path. Hashes can collide, so `confirm` is called with each candidate's
     /// storage block until it returns a value. Returns the node's id and that value.
     #[inline(always)]
     pub(crate) fn find<T>(&self, hash: u64, confirm: impl Fn(BlockRef) -> Option<T>) -> Option<(Slot, T)> {
-        let (shard, tag) = parts(hash);
+        let (shard, tag) = self.locate(hash);
         for (_, entry) in self.shards[shard].probe(tag) {
             if entry.tag == tag
                 && let Some(found) = confirm(entry.block)
@@ -42,25 +75,44 @@ impl Index {
         None
     }
 
+    /// Loads the entries for these groups and tags into the CPU cache. No branch depends on the entries, so the
+    /// cache misses overlap, unlike those of lookups.
+    fn prefetch(&self, hashes: impl Iterator<Item = (usize, u32)>) {
+        let mut sum = 0;
+        for (group, tag) in hashes {
+            let shard = &self.shards[self.shard_of(group, tag)];
+            let home = shard.home(tag);
+            // A probe often continues into the next cache line.
+            for at in [home, home + 64 / size_of::<Entry>()] {
+                sum ^= shard.entries.get(at).map_or(0, |entry| entry.tag);
+            }
+        }
+        core::hint::black_box(sum);
+    }
+
     /// Inserts a node that is not in the index yet.
     pub(crate) fn insert(&mut self, hash: u64, slot: Slot, block: BlockRef) {
-        let (shard, tag) = parts(hash);
+        let (shard, tag) = self.locate(hash);
         self.shards[shard].insert(Entry { tag, slot, block });
+        self.len += 1;
+        if self.len > self.shards.len() * SHARD_LEN {
+            self.split();
+        }
     }
 
     /// Reserves capacity for about this many nodes in total.
     pub(crate) fn reserve(&mut self, nodes: usize) {
-        // Allow each shard a sixteenth more than the average number of nodes, which few shards exceed, at a
-        // load factor of 4/5.
-        let capacity = (nodes / SHARDS * 17 / 16 * 5 / 4 + 1).max(CAPACITY_MIN);
-        for shard in &mut self.shards {
-            if shard.entries.len() < capacity {
-                shard.resize(capacity);
-            }
+        while nodes > self.shards.len() * SHARD_LEN {
+            self.split();
+        }
+        let half = self.mask / 2 + 1;
+        let unsplit = self.shards.len() - half..half;
+        for (at, shard) in self.shards.iter_mut().enumerate() {
+            shard.reserve(if unsplit.contains(&at) { nodes / half } else { nodes / half / 2 });
         }
     }
 
-    /// Inserts a batch of znodes into the path index, one shard at a time for better cache locality. `same`
+    /// Inserts a batch of znodes into the path index, one group at a time for better cache locality. `same`
     /// returns whether two znodes have the same parent and name. On a duplicate, returns the duplicate's id,
     /// and the index must not be used again.
     pub(crate) fn insert_all(
@@ -68,10 +120,13 @@ impl Index {
         batch: &mut IndexBatch,
         same: impl Fn(BlockRef, BlockRef) -> bool,
     ) -> Result<(), Slot> {
-        batch.len = 0;
-        for (shard, fresh) in self.shards.iter_mut().zip(&mut batch.shards) {
-            shard.reserve(fresh.len());
+        self.len += core::mem::take(&mut batch.len);
+        self.reserve(self.len);
+        for (group, fresh) in batch.groups.iter_mut().enumerate() {
+            self.prefetch(fresh.iter().map(|entry| (group, entry.tag)));
             for entry in fresh.drain(..) {
+                let shard = self.shard_of(group, entry.tag);
+                let shard = &mut self.shards[shard];
                 if shard
                     .probe(entry.tag)
                     .any(|(_, other)| other.tag == entry.tag && same(other.block, entry.block))
@@ -86,7 +141,7 @@ impl Index {
 
     /// Updates the entry of a node whose data moved to another block, and returns the node's id.
     pub(crate) fn replace(&mut self, hash: u64, from: BlockRef, to: BlockRef) -> Option<Slot> {
-        let (shard, tag) = parts(hash);
+        let (shard, tag) = self.locate(hash);
         let shard = &mut self.shards[shard];
         let at = shard.position(tag, |entry| entry.block == from)?;
         shard.entries[at].block = to;
@@ -95,27 +150,34 @@ impl Index {
 
     /// Removes a node.
     pub(crate) fn remove(&mut self, hash: u64, slot: Slot) {
-        let (shard, tag) = parts(hash);
-        self.shards[shard].remove(tag, slot);
+        let (shard, tag) = self.locate(hash);
+        self.len -= usize::from(self.shards[shard].remove(tag, slot));
     }
 }
 
-/// A batch of nodes waiting to be inserted into the path [`Index`], grouped by the hash table shard that they
+impl Arena {
+    /// Prepares for looking up or inserting the paths with these hashes; see [`Index::prefetch`].
+    pub(crate) fn prefetch(&self, hashes: &[u64]) {
+        self.index.prefetch(hashes.iter().map(|hash| parts(*hash)));
+    }
+}
+
+/// A batch of nodes waiting to be inserted into the path [`Index`], grouped by the initial shard that they
 /// belong to.
 #[derive(Debug)]
 pub(crate) struct IndexBatch {
-    shards: Vec<Vec<Entry>>,
+    groups: Vec<Vec<Entry>>,
     len: usize,
 }
 
 impl IndexBatch {
     pub(crate) fn new() -> Self {
-        Self { shards: (0..SHARDS).map(|_| Vec::new()).collect(), len: 0 }
+        Self { groups: (0..SHARDS).map(|_| Vec::new()).collect(), len: 0 }
     }
 
     pub(crate) fn push(&mut self, hash: u64, slot: Slot, block: BlockRef) {
-        let (shard, tag) = parts(hash);
-        self.shards[shard].push(Entry { tag, slot, block });
+        let (group, tag) = parts(hash);
+        self.groups[group].push(Entry { tag, slot, block });
         self.len += 1;
     }
 
@@ -125,8 +187,8 @@ impl IndexBatch {
     }
 }
 
-/// Splits a 64-bit path hash into two parts: a shard number, taken from the upper half, and the lower 32
-/// bits, which are stored in the shard's hash table entry.
+/// Splits a path hash into a group and a tag. A group is an initial shard with those that were split from it. The
+/// tag is stored in the entry: its low bits select a shard of the group, and its high bits a position.
 const fn parts(hash: u64) -> (usize, u32) {
     ((hash >> 32) as usize % SHARDS, hash as u32)
 }
@@ -173,9 +235,16 @@ impl Shard {
         })
     }
 
-    /// Reserves capacity for `more` additional entries.
-    fn reserve(&mut self, more: usize) {
-        let len = self.len + more;
+    /// Divides the entries into those without and those with `bit` in their tag.
+    fn split(self, bit: u32) -> [Self; 2] {
+        [(self.entries.clone(), 0), (self.entries, bit)].map(|(mut entries, wanted)| {
+            let half = compact(&mut entries, |tag| tag & bit == wanted);
+            Self::holding(half, (half.len() * 3 / 2).max(CAPACITY_MIN))
+        })
+    }
+
+    /// Reserves capacity for `len` entries in total, and a fifteenth more because shards differ in size.
+    fn reserve(&mut self, len: usize) {
         if len * 5 >= self.entries.len() * 4 {
             self.resize((len * 4 / 3).max(self.entries.len() * 5 / 4).max(CAPACITY_MIN));
         }
@@ -186,24 +255,25 @@ impl Shard {
             self.resize((self.entries.len() * 5 / 4).max(CAPACITY_MIN));
         }
         self.len += 1;
-        self.place_entry(entry);
+        self.entries[self.free_position(entry.tag)] = entry;
     }
 
     #[inline]
-    fn place_entry(&mut self, entry: Entry) {
-        let mut at = self.home(entry.tag);
+    fn free_position(&self, tag: u32) -> usize {
+        let mut at = self.home(tag);
         while self.entries[at].slot != Entry::EMPTY.slot {
             at = self.next_position(at);
         }
-        self.entries[at] = entry;
+        at
     }
 
     fn position(&self, tag: u32, predicate: impl Fn(&Entry) -> bool) -> Option<usize> {
         self.probe(tag).find(|(_, entry)| predicate(entry)).map(|(at, _)| at)
     }
 
-    fn remove(&mut self, tag: u32, slot: Slot) {
-        let Some(mut hole) = self.position(tag, |entry| entry.slot == slot) else { return };
+    /// Returns whether the entry existed.
+    fn remove(&mut self, tag: u32, slot: Slot) -> bool {
+        let Some(mut hole) = self.position(tag, |entry| entry.slot == slot) else { return false };
         self.len -= 1;
         // Shift later entries back into the hole where their home position allows it, so that no probe stops
         // too early.
@@ -220,6 +290,7 @@ impl Shard {
         if self.len * 4 < self.entries.len() && self.entries.len() > CAPACITY_MIN {
             self.resize((self.entries.len() / 2).max(CAPACITY_MIN));
         }
+        true
     }
 
     fn distance(&self, from: usize, to: usize) -> usize {
@@ -227,13 +298,36 @@ impl Shard {
     }
 
     fn resize(&mut self, capacity: usize) {
-        let entries = core::mem::replace(&mut self.entries, vec![Entry::EMPTY; capacity].into_boxed_slice());
-        for entry in entries {
-            if entry.slot != Entry::EMPTY.slot {
-                self.place_entry(entry);
-            }
-        }
+        *self = Self::holding(compact(&mut self.entries, |_| true), capacity);
     }
+
+    /// Builds a shard. Free positions are found in a bitmap, because the branches of probing are unpredictable.
+    fn holding(entries: &[Entry], capacity: usize) -> Self {
+        let mut shard = Self { entries: vec![Entry::EMPTY; capacity].into_boxed_slice(), len: entries.len() };
+        let mut free = vec![u64::MAX; capacity.div_ceil(64)];
+        for entry in entries {
+            let home = shard.home(entry.tag);
+            let ahead = free[home / 64] >> (home % 64);
+            let mut at = home + ahead.trailing_zeros() as usize;
+            if ahead == 0 || at >= capacity {
+                at = shard.free_position(entry.tag);
+            }
+            free[at / 64] &= !(1 << (at % 64));
+            shard.entries[at] = *entry;
+        }
+        shard
+    }
+}
+
+/// Moves the occupied entries whose tag `keeps` accepts to the front, without branching on them, and returns them.
+fn compact(entries: &mut [Entry], keeps: impl Fn(u32) -> bool) -> &[Entry] {
+    let mut len = 0;
+    for at in 0..entries.len() {
+        let entry = entries[at];
+        entries[len] = entry;
+        len += usize::from(entry.slot != Entry::EMPTY.slot) & usize::from(keeps(entry.tag));
+    }
+    &entries[..len]
 }
 
 #[cfg(test)]
@@ -272,6 +366,23 @@ mod tests {
         }
         // The mean is 64 and the standard deviation 8. Allow five standard deviations.
         assert!(shards.iter().chain(&homes).all(|count| (24..=104).contains(count)), "{shards:?} {homes:?}");
+    }
+
+    #[test]
+    fn growing_index_keeps_its_entries_in_small_shards() {
+        let key = HashKey::from([7, 8]);
+        let hash = |number: u32| key.hash(&number.to_le_bytes());
+        let count = (SHARDS * SHARD_LEN * 5) as u32;
+        let (mut index, mut batch) = (Index::new(), IndexBatch::new());
+        (0..count / 3).for_each(|number| batch.push(hash(number), Slot(number), BlockRef::NONE));
+        index.insert_all(&mut batch, |_, _| false).unwrap();
+        (count / 3..count).for_each(|number| index.insert(hash(number), Slot(number), BlockRef::NONE));
+        assert!(index.shards.iter().all(|shard| shard.len < 3 * SHARD_LEN));
+        for number in 0..count {
+            assert!(index.find(hash(number), Some).is_some());
+            index.remove(hash(number), Slot(number));
+        }
+        assert_eq!(index.len, 0);
     }
 
     proptest! {
