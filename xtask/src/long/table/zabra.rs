@@ -12,8 +12,8 @@ pub(super) const INTEROP_SUITES: [(&str, &str); 4] = [
 ];
 
 /// Groups of the checks of `testing/interop/clickhouse/run`.
-pub(super) const CLICKHOUSE_CHECKS: [(&str, &str); 3] =
-    [("requests", "requests large"), ("failover", "failover"), ("mixed", "mixed")];
+pub(super) const CLICKHOUSE_CHECKS: [(&str, &str); 4] =
+    [("requests", "requests large"), ("failover", "failover"), ("mixed", "mixed"), ("xid64", "xid64")];
 
 /// The applications of `testing/applications/run`, each with its test and the guide that the test reads.
 pub(super) const APPLICATIONS: [(&str, [&str; 2]); 10] = [
