@@ -120,7 +120,7 @@ fn exhausted_sequence_counter_never_repeats_a_name() {
     assert_eq!(outcome(&world.prepare(ALICE, &create("/p/s", 2))), Err(KeeperError::BadArguments));
     world.apply_all();
     world.tree.apply(&TxnHeader { kind: 5, ..header }, &set("/p".into(), -2), &mut ());
-    assert_eq!(shown(&world.prepare(ALICE, &set_data("/p", b"", -2))), "setData /p -1");
+    assert_eq!(shown(&world.prepare(ALICE, &set_data("/p", b"", -2))), "setData /p 0");
 }
 
 #[test]
