@@ -375,3 +375,18 @@ fn logs_without_a_snapshot_are_replayed_only_if_they_start_with_the_first_transa
         assert_eq!(digest, is_whole.then(|| server.tree.digest()), "{first:#x}");
     }
 }
+
+#[test]
+fn a_window_forgets_the_ephemeral_znodes_that_a_close_does_not_list() {
+    let mut server = Server::new();
+    for number in 0..20 {
+        server.create(&format!("/{number}"), b"", true);
+        server.commit(TxnType::CloseSession, &Txn::CloseSession { paths: Some(Vec::new()) });
+    }
+    server.create("/0", b"", false);
+    let last = server.commit(TxnType::Delete, &Txn::Delete { path: "/0".into() });
+    let files = server.files();
+    let window = Window::new(&files, 0, limits(last, 2500));
+    assert_eq!(window.deletions(&|_| true).unwrap().paths, ["/0"]);
+    window.excerpt(&|_| true, false).read(Zxid::ZERO, &mut |_| Ok(Continue(()))).unwrap();
+}

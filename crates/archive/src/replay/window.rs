@@ -10,7 +10,7 @@ use std::time::Instant;
 
 use zabra_proto::{AclList, SubTxn, Txn, TxnHeader, TxnType, encode_txn};
 use zabra_storage::{Keep, LoadedSnapshot, SnapshotFilter};
-use zabra_types::{WallTime, Zxid};
+use zabra_types::{SessionId, WallTime, Zxid};
 
 use super::replayer::fuzzy_end;
 use super::source::{Base, Entry, ReplayError, Source, Step, Visit, scan};
@@ -71,18 +71,18 @@ impl<'a> Window<'a> {
         // The rest of the memory is left for an excerpt of these znodes, which also needs their ACLs.
         let cost_max = self.limits.memory_max / 2;
         let (mut deleted, mut cost, mut cut) = (VecDeque::new(), 0, None);
-        let (mut ephemerals, mut ephemerals_cost) = (HashSet::new(), 0);
+        let (mut ephemerals, mut ephemerals_cost) = (Ephemerals::default(), 0);
         let mut note = |header: &TxnHeader, kind: i32, txn: &Txn<'_>| match txn {
             Txn::Create(create)
                 if create.ephemeral && ephemerals_cost < cost_max && includes(&create.path) =>
             {
                 ephemerals_cost += node_cost(&create.path, 0, 0);
-                ephemerals.insert(create.path.to_string());
+                ephemerals.insert(header.session, &create.path);
             }
-            Txn::Delete { path } if ephemerals.remove(&**path) => ephemerals_cost -= node_cost(path, 0, 0),
-            Txn::CloseSession { paths } => {
-                let removed = paths.iter().flatten().filter(|path| ephemerals.remove(&***path));
-                ephemerals_cost -= removed.map(|path| node_cost(path, 0, 0)).sum::<usize>();
+            Txn::Delete { path } if ephemerals.remove(path) => ephemerals_cost -= node_cost(path, 0, 0),
+            Txn::CloseSession { .. } => {
+                ephemerals_cost -=
+                    ephemerals.close(header.session).iter().map(|path| node_cost(path, 0, 0)).sum::<usize>();
             }
             Txn::Delete { path } if kind != TxnType::DeleteContainer.code() && includes(path) => {
                 cost += node_cost(path, 0, 0);
@@ -153,11 +153,43 @@ pub struct Excerpt<'a> {
     loaded: Cell<Option<(Base, Option<Zxid>)>>,
 }
 
+/// The ephemeral znodes that a replay has created. A session's close does not always list all of its znodes.
+#[derive(Default)]
+struct Ephemerals {
+    owners: HashMap<String, SessionId>,
+    paths: HashMap<SessionId, HashSet<String>>,
+}
+
+impl Ephemerals {
+    fn insert(&mut self, session: SessionId, path: &str) {
+        self.remove(path);
+        self.owners.insert(path.to_owned(), session);
+        self.paths.entry(session).or_default().insert(path.to_owned());
+    }
+
+    fn remove(&mut self, path: &str) -> bool {
+        self.owners
+            .remove(path)
+            .and_then(|owner| self.paths.get_mut(&owner))
+            .is_some_and(|paths| paths.remove(path))
+    }
+
+    /// Removes and returns the paths that `session` owns.
+    fn close(&mut self, session: SessionId) -> HashSet<String> {
+        let paths = self.paths.remove(&session).unwrap_or_default();
+        for path in &paths {
+            self.owners.remove(path);
+        }
+        paths
+    }
+}
+
 /// The estimated memory of the znodes that exist at the current point of a replay.
 #[derive(Default)]
 struct Usage {
     /// The lengths of each znode's data and ACL.
     nodes: HashMap<String, (usize, usize)>,
+    ephemerals: Ephemerals,
     total: usize,
 }
 
@@ -207,7 +239,7 @@ impl Excerpt<'_> {
     }
 
     /// Removes from `txn` what is not selected, and returns whether anything remains.
-    fn select(&self, txn: &mut Txn<'_>) -> bool {
+    fn select(&self, session: SessionId, txn: &mut Txn<'_>) -> bool {
         let includes = self.includes;
         let strip = |data: &mut Option<&[u8]>| {
             *data = data.filter(|_| self.with_data);
@@ -218,6 +250,9 @@ impl Excerpt<'_> {
                 if includes(&create.path) =>
             {
                 self.usage.borrow_mut().set(&create.path, strip(&mut create.data), Some(acl_len(create.acl)));
+                if create.ephemeral {
+                    self.usage.borrow_mut().ephemerals.insert(session, &create.path);
+                }
             }
             Txn::SetData { path, data, .. } if includes(path) => {
                 self.usage.borrow_mut().set(path, strip(data), None);
@@ -226,19 +261,25 @@ impl Excerpt<'_> {
                 self.usage.borrow_mut().set(path, None, Some(acl_len(*acl)));
             }
             Txn::Delete { path } if includes(path) => {
-                self.usage.borrow_mut().remove(path);
+                let mut usage = self.usage.borrow_mut();
+                usage.remove(path);
+                usage.ephemerals.remove(path);
             }
             Txn::CloseSession { paths } => {
+                let mut usage = self.usage.borrow_mut();
+                for path in usage.ephemerals.close(session) {
+                    usage.remove(&path);
+                }
                 if let Some(paths) = paths {
                     paths.retain(|path| includes(path));
                     for path in paths {
-                        self.usage.borrow_mut().remove(path);
+                        usage.remove(path);
                     }
                 }
             }
             Txn::CreateSession { .. } => {}
             Txn::Multi(subs) if !has_failed(subs) => {
-                subs.retain_mut(|sub| self.select(&mut sub.txn));
+                subs.retain_mut(|sub| self.select(session, &mut sub.txn));
                 return !subs.is_empty();
             }
             _ => return false,
@@ -271,7 +312,7 @@ impl Source for Excerpt<'_> {
         let mut payload = Vec::new();
         self.window.read(after, &mut |entry| {
             let (mut header, mut txn, _) = entry.decode()?;
-            if !self.select(&mut txn) {
+            if !self.select(header.session, &mut txn) {
                 (header.kind, txn) = (TxnType::Error.code(), Txn::Error { code: 0 });
             }
             self.check_memory()?;
