@@ -8,7 +8,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use hashbrown::HashTable;
-use zabra_tree::{HashKey, Hint, NodeAcl, NodeLocation, NodeRef, Tree};
+use zabra_tree::{HashKey, Hint, NodeAcl, NodeLocation, NodeRef, Siblings, Tree};
 use zabra_types::{EphemeralOwner, OwnerRules, SessionId, StatPersisted, Zxid};
 
 /// The state that a znode will have once all proposed transactions have been applied.
@@ -25,6 +25,13 @@ pub(crate) struct PendingNode {
 }
 
 impl PendingNode {
+    /// Records that transaction `zxid` deletes `count` children of this node.
+    #[inline]
+    pub(crate) fn lose_children(&mut self, count: u32, zxid: Zxid) {
+        self.children = self.children.saturating_sub(count);
+        self.stat.pzxid = self.stat.pzxid.max(zxid.raw());
+    }
+
     /// Copies the state of a node from the tree.
     #[inline(always)]
     fn of(node: NodeRef<'_>) -> Self {
@@ -237,6 +244,11 @@ pub(crate) struct Outstanding {
     /// An index of the changed ephemeral znodes. Only closing a session needs it, so it is built then, and
     /// dropped again once the changes that it was built from have been applied.
     owned: Option<Owned>,
+    /// The sessions whose close is outstanding. Their ephemeral znodes in the tree count as deleted, without
+    /// occupying slots.
+    closing: BTreeSet<SessionId>,
+    /// The same sessions, in the order of the transactions that close them.
+    closes: VecDeque<(Zxid, SessionId)>,
     undo: Undo,
 }
 
@@ -251,6 +263,8 @@ impl Outstanding {
             changes: VecDeque::new(),
             hints: VecDeque::new(),
             owned: None,
+            closing: BTreeSet::new(),
+            closes: VecDeque::new(),
             undo: Undo::default(),
         }
     }
@@ -287,9 +301,46 @@ impl Outstanding {
     ) -> Option<ProjectedNode<'o, 't>> {
         let state = match place.at {
             Some(at) => self.slots[at as usize].node.as_ref().map(State::Pending),
-            None => tree.get(path).map(State::Applied),
+            None => tree
+                .get(path)
+                .filter(|node| self.closes.is_empty() || !self.is_closing(node))
+                .map(State::Applied),
         };
         state.map(|state| ProjectedNode { lookup: place, state })
+    }
+
+    /// Returns whether an outstanding close of a session deletes `node`.
+    #[inline(never)]
+    fn is_closing(&self, node: &NodeRef<'_>) -> bool {
+        // The root stays, even if a snapshot gives it an owner.
+        node.owner().session().is_some_and(|owner| self.closing.contains(&owner)) && !node.name().is_empty()
+    }
+
+    /// Summarizes the ephemeral znodes of `session` that have no outstanding changes.
+    pub(crate) fn unchanged_ephemerals(&self, tree: &Tree, session: SessionId) -> Vec<Siblings> {
+        if self.closing.contains(&session) {
+            return Vec::new();
+        }
+        // Search the smaller of the two sets.
+        let changed: Vec<String> = if tree.ephemeral_count_of(session) < self.changes.len() {
+            tree.ephemerals_of(session).filter(|path| self.is_changed(path)).collect()
+        } else {
+            self.changes.iter().map(|&(_, at)| self.slots[at as usize].path.clone()).collect()
+        };
+        tree.ephemeral_siblings(session, &changed)
+    }
+
+    /// Returns whether the znode at `path` has an entry in this table.
+    pub(crate) fn is_changed(&self, path: &str) -> bool {
+        self.locate(path).at.is_some()
+    }
+
+    /// Marks the [unchanged ephemerals](Self::unchanged_ephemerals) of `session` as deleted by transaction `zxid`.
+    /// The caller must update their parents.
+    pub(crate) fn delete_unchanged_ephemerals(&mut self, zxid: Zxid, session: SessionId) {
+        if self.closing.insert(session) {
+            self.closes.push_back((zxid, session));
+        }
     }
 
     /// Marks the znode at `path` as changed by transaction `zxid`, and returns its pending state for the
@@ -327,20 +378,17 @@ impl Outstanding {
         }
     }
 
-    /// Returns the sorted paths of a session's ephemeral nodes, both applied and outstanding.
-    pub(crate) fn owned_by(&mut self, tree: &Tree, session: SessionId) -> Vec<Box<str>> {
+    /// Returns the paths of the ephemeral znodes of `session` that have outstanding changes.
+    pub(crate) fn changed_ephemerals(&mut self, session: SessionId) -> Vec<Box<str>> {
         let owned = self.owned.take().unwrap_or_else(|| Owned {
             nodes: self.changes.iter().filter_map(|&(_, at)| Some((self.owner(at)?, at))).collect(),
             keep_until: self.changes.back().map_or(Zxid::ZERO, |&(zxid, _)| zxid),
         });
-        let pending = owned
+        let paths = owned
             .nodes
             .range((session, 0)..=(session, u32::MAX))
-            .map(|&(_, at)| self.slots[at as usize].path.as_str().into());
-        let applied = tree.ephemerals_of(session).filter(|path| self.locate(path).at.is_none());
-        let mut paths: Vec<Box<str>> = applied.map(Into::into).chain(pending).collect();
-        // Sort, so that the result does not depend on which changes have been applied already.
-        paths.sort_unstable();
+            .map(|&(_, at)| self.slots[at as usize].path.as_str().into())
+            .collect();
         self.owned = Some(owned);
         paths
     }
@@ -358,6 +406,10 @@ impl Outstanding {
     pub(crate) fn applied(&mut self, zxid: Zxid) {
         if self.owned.as_ref().is_some_and(|owned| owned.keep_until <= zxid) {
             self.owned = None;
+        }
+        while let Some(&(_, session)) = self.closes.front().filter(|(closed, _)| *closed <= zxid) {
+            self.closes.pop_front();
+            self.closing.remove(&session);
         }
         while let Some(&(changed, at)) = self.changes.front() {
             if changed > zxid {

@@ -6,7 +6,7 @@
 //! the section on fuzzy snapshots in `storage-format` for each case.
 
 use crate::arena::{Modification, NewNode, Slot};
-use crate::tree::{node_size, split};
+use crate::tree::split;
 use crate::{
     CONFIG_PATH, ChangeSink, DigestChange, Hint, Outcome, QUOTA_PATH, SubOutcome, Tree, node_digest,
 };
@@ -215,15 +215,11 @@ impl Tree {
     fn remove_leaf(&mut self, slot: Slot, path: &str) {
         let node = self.arena.view(slot);
         let bytes = len(node.data());
-        self.data_size = self.data_size.wrapping_sub(node_size(path, node.data()));
-        let acl = node.acl();
         self.owners.remove(self.owner_of(node.owner()), slot);
-        self.digests.replace(node.digest(), 0);
-        self.release_acl(slot, path, acl);
+        self.subtract_from_totals(slot, path);
         if path == QUOTA_PATH {
             self.quota_root = None;
         }
-        self.ahead.remove(slot);
         self.arena.remove(slot, path);
         self.add_usage(path, -1, -bytes);
     }
@@ -312,10 +308,11 @@ impl Tree {
     }
 
     fn delete_ephemerals(&mut self, session: SessionId, zxid: Zxid, sink: &mut impl ChangeSink) -> u64 {
+        let plain = self.delete_plain_ephemerals(session, zxid, sink);
         let paths: Vec<String> = self.ephemerals_of(session).collect();
         let deleted = paths.iter().filter(|path| self.delete(zxid, path, Hint::NONE, sink).is_ok()).count();
         self.owners.forget(session);
-        deleted as u64
+        plain + deleted as u64
     }
 
     /// Raises each znode's sequence counter (used to name sequential children) to its value in `other`, if

@@ -21,6 +21,7 @@ mod check;
 mod checksum_updates;
 mod checksums;
 mod digest;
+mod ephemerals;
 mod hash_key;
 mod hint;
 mod load;
@@ -41,6 +42,7 @@ pub use digest::{
     Counters, DigestChange, DigestCheck, DigestRecord, SnapshotDigest, digest_after_counter_change,
     node_digest,
 };
+pub use ephemerals::{EphemeralCursor, Siblings};
 pub use hash_key::HashKey;
 pub use hint::{Hint, NodeLocation};
 pub use load::{LoadError, NodeHasher, NodeHashes, TreeLoader};

@@ -3,6 +3,7 @@
 
 use crate::arena::Slot;
 use alloc::collections::{BTreeMap, BTreeSet};
+use core::ops::Bound::{Included, Unbounded};
 use zabra_types::{EphemeralOwner, SessionId};
 
 /// The index of ephemeral, container and TTL nodes.
@@ -56,6 +57,25 @@ impl Owners {
         }
     }
 
+    /// Removes all ephemeral nodes of a session from the index, and returns them.
+    pub(crate) fn take(&mut self, session: SessionId) -> BTreeSet<Slot> {
+        let slots = self.ephemerals.remove(&session).unwrap_or_default();
+        self.ephemeral_count -= slots.len() as u64;
+        slots
+    }
+
+    /// Iterates in order over all ephemeral nodes, or over those from `start` on.
+    pub(crate) fn starting_at(
+        &self,
+        start: Option<(SessionId, Slot)>,
+    ) -> impl Iterator<Item = (SessionId, Slot)> + use<'_> {
+        let first = start.map_or(Unbounded, |(session, _)| Included(session));
+        self.ephemerals.range((first, Unbounded)).flat_map(move |(&session, slots)| {
+            let from = start.filter(|(first, _)| *first == session).map_or(Slot::ROOT, |(_, slot)| slot);
+            slots.range(from..).map(move |&slot| (session, slot))
+        })
+    }
+
     /// Frees the entry of a closed session, if it has no ephemeral nodes left.
     pub(crate) fn forget(&mut self, session: SessionId) {
         if self.count_of(session) == 0 {
@@ -82,7 +102,7 @@ impl Owners {
         (self.containers.len() + self.ttls.len() + ephemerals) as u64
     }
 
-    /// Iterates over the ephemeral nodes of a session.
+    /// Iterates over the ephemeral nodes of a session in ascending order.
     pub(crate) fn of(&self, session: SessionId) -> impl Iterator<Item = Slot> {
         self.ephemerals.get(&session).into_iter().flatten().copied()
     }

@@ -131,7 +131,7 @@ impl Tree {
 
     /// Returns the path of the nearest znode that has a quota, searching `path` and then its ancestors. A
     /// znode has a quota if the corresponding `zookeeper_limits` znode exists.
-    fn find_quota<'p>(&self, path: &'p str) -> Option<&'p str> {
+    pub(crate) fn find_quota<'p>(&self, path: &'p str) -> Option<&'p str> {
         if !self.had_quotas {
             return None;
         }

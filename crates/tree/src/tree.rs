@@ -14,6 +14,7 @@ use crate::{
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
+use core::ops::Range;
 use core::time::Duration;
 use zabra_proto::{AclList, Put, TxnDigest};
 use zabra_types::{
@@ -165,6 +166,16 @@ impl Tree {
         }
     }
 
+    /// Takes a node that is about to be removed out of the data size, the digest and the ACL table.
+    #[inline(always)]
+    pub(crate) fn subtract_from_totals(&mut self, slot: Slot, path: &str) {
+        let node = self.arena.view(slot);
+        self.data_size = self.data_size.wrapping_sub(node_size(path, node.data()));
+        self.digests.replace(node.digest(), 0);
+        self.release_acl(slot, path, node.acl());
+        self.ahead.remove(slot);
+    }
+
     /// Returns the number of nodes as ZooKeeper reports it, counting the root twice (as `/` and as the empty
     /// path).
     pub fn node_count(&self) -> u64 {
@@ -264,6 +275,22 @@ impl Tree {
     ///
     /// If a child is created before the node is deleted, the deletion fails harmlessly.
     pub fn reapable(&self, now: WallTime, never_used: Option<Duration>) -> Vec<String> {
+        self.reapable_among(0..self.id_end(), now, never_used)
+    }
+
+    /// Returns a number above the id of every znode. A znode keeps its id for as long as it exists.
+    pub fn id_end(&self) -> u32 {
+        self.arena.slots()
+    }
+
+    /// Like [`Tree::reapable`], but checks only the znodes with these ids, so that a scan can be split up.
+    pub fn reapable_among(
+        &self,
+        ids: Range<u32>,
+        now: WallTime,
+        never_used: Option<Duration>,
+    ) -> Vec<String> {
+        let slots = Slot(ids.start)..Slot(ids.end);
         let age_ms = |stat: &StatPersisted| now.millis().saturating_sub(stat.mtime);
         let container_is_due = |stat: &StatPersisted| {
             stat.cversion > 0
@@ -277,8 +304,8 @@ impl Tree {
         let due = |slot: Slot, is_due: &dyn Fn(&StatPersisted) -> bool| {
             is_due(&self.arena.view(slot).stat()).then(|| self.arena.path(slot))
         };
-        let containers = self.owners.containers.iter().copied().filter(childless);
-        let ttls = self.owners.ttls.iter().copied().filter(childless);
+        let containers = self.owners.containers.range(slots.clone()).copied().filter(childless);
+        let ttls = self.owners.ttls.range(slots).copied().filter(childless);
         containers
             .filter_map(|slot| due(slot, &container_is_due))
             .chain(ttls.filter_map(|slot| due(slot, &ttl_is_due)))

@@ -375,10 +375,7 @@ impl Preparer {
         origin: ChangeOrigin<'_>,
         leaf: &Leaf<'_>,
     ) -> Option<DigestChange> {
-        let parent = self.change(at, zxid, parent, origin, None, |parent| {
-            parent.children = parent.children.saturating_sub(1);
-            parent.stat.pzxid = parent.stat.pzxid.max(zxid.raw());
-        });
+        let parent = self.change(at, zxid, parent, origin, None, |parent| parent.lose_children(1, zxid));
         self.replace_digest(leaf.digest, 0);
         self.outstanding.put(zxid, leaf.path, leaf.lookup, None);
         parent

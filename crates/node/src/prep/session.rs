@@ -6,8 +6,10 @@ use crate::Owner;
 use alloc::borrow::Cow;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
+use alloc::string::String;
 use alloc::vec::Vec;
 use zabra_proto::{TXN_HEADER_LEN, Txn, TxnType};
+use zabra_tree::{Siblings, Tree};
 use zabra_types::{KeeperError, SessionId, Xid};
 
 impl Preparer {
@@ -82,21 +84,66 @@ impl Preparer {
         draft: &mut Draft,
     ) -> Result<(), KeeperError> {
         let (zxid, session) = (draft.zxid(), draft.header.session);
-        let paths = self.outstanding.owned_by(at.tree, session);
-        let listed = self.options.close_session_txn;
-        let paths_len_max = draft.len_max.saturating_sub(TXN_HEADER_LEN + 4);
-        let txn = Txn::CloseSession {
-            paths: listed.then(|| paths_to_list(&paths, paths_len_max).into_iter().map(Cow::from).collect()),
-        };
-        draft.append_record(TxnType::CloseSession, &txn)?;
-        for path in &paths {
+        let changed = self.outstanding.changed_ephemerals(session);
+        let unchanged = self.outstanding.unchanged_ephemerals(at.tree, session);
+        let paths =
+            self.options.close_session_txn.then(|| self.paths_to_list(at.tree, draft, &changed, &unchanged));
+        draft.append_record(TxnType::CloseSession, &Txn::CloseSession { paths })?;
+        for siblings in &unchanged {
+            let Ok(parent) = parent_of(&siblings.first) else { continue };
+            let Ok(origin) = self.get_node(at, parent).map(|parent| parent.origin()) else { continue };
+            self.change(at, zxid, parent, origin, None, |parent| parent.lose_children(siblings.count, zxid));
+            self.digest = self.digest.wrapping_sub(siblings.digest);
+        }
+        for path in &changed {
             // The node and its parent always exist here, and the node is never the root.
             let (Ok(parent), Ok(node)) = (parent_of(path), self.get_node(at, path)) else { continue };
             let leaf = Leaf::new(path, &node);
             let Ok(origin) = self.get_node(at, parent).map(|parent| parent.origin()) else { continue };
             self.remove(at, zxid, parent, origin, &leaf);
         }
+        if !unchanged.is_empty() {
+            self.outstanding.delete_unchanged_ephemerals(zxid, session);
+        }
         Ok(())
+    }
+
+    /// Selects the paths to list in a closeSession transaction: all of them if they fit.
+    ///
+    /// Every server also deletes the session's unlisted nodes. The list only matters for replay onto a fuzzy
+    /// snapshot that is newer than the close. It shows which parents lost a child, so one node per parent comes
+    /// first. It also removes a later node at the same path, which the replay of an earlier write to that path has
+    /// overwritten, so the nodes that have been written to come next.
+    fn paths_to_list(
+        &self,
+        tree: &Tree,
+        draft: &Draft,
+        changed: &[Box<str>],
+        unchanged: &[Siblings],
+    ) -> Vec<Cow<'static, str>> {
+        let (session, mut left) = (draft.header.session, draft.len_max.saturating_sub(TXN_HEADER_LEN + 4));
+        let total = |of: fn(&Siblings) -> usize| unchanged.iter().map(of).sum::<usize>();
+        let is_unchanged = |path: &String| !self.outstanding.is_changed(path);
+        let count = total(|siblings| siblings.count as usize);
+        let len = changed.iter().map(|path| path.len()).sum::<usize>() + total(|siblings| siblings.paths_len);
+        // Sort, so that a complete list does not depend on which changes have been applied already.
+        let mut paths: BTreeSet<_> = changed.iter().map(|path| String::from(&**path)).collect();
+        if 4 * (changed.len() + count) + len <= left {
+            paths.extend(tree.ephemerals_of(session).filter(is_unchanged).take(count));
+            return paths.into_iter().map(Cow::from).collect();
+        }
+        paths.extend(unchanged.iter().map(|siblings| siblings.first.clone()));
+        let mut parents = BTreeSet::new();
+        let (first, others): (Vec<_>, Vec<_>) =
+            paths.iter().partition(|path| parents.insert(parent_of(path).ok()));
+        let modified = tree
+            .modified_ephemerals_of(session)
+            .filter(is_unchanged)
+            .take(total(|siblings| siblings.modified as usize));
+        let wanted =
+            first.into_iter().chain(others).cloned().chain(modified.filter(|path| !paths.contains(path)));
+        let fits = |path: &String| left.checked_sub(4 + path.len()).inspect(|&rest| left = rest).is_some();
+        wanted.take_while(fits).map(Cow::from).collect()
     }
 
     fn own_draft(
@@ -108,23 +155,4 @@ impl Preparer {
         let from = Submitter { session, xid: Xid::default(), owner: Owner::Here, identities: &[] };
         self.draft(at, &from, kind)
     }
-}
-
-/// Selects the paths to list in a closeSession transaction: all of them, or as many as fit in `len_max`
-/// bytes.
-///
-/// Every server also deletes the session's unlisted nodes. The list only matters for replay onto a fuzzy
-/// snapshot that already lacks the nodes, where it shows which parents lost a child. One node per parent is
-/// therefore listed first.
-fn paths_to_list(paths: &[Box<str>], len_max: usize) -> Vec<&str> {
-    let len = |path: &str| 4 + path.len();
-    if paths.iter().map(|path| len(path)).sum::<usize>() <= len_max {
-        return paths.iter().map(|path| &**path).collect();
-    }
-    let mut parents = BTreeSet::new();
-    let (first, others): (Vec<&str>, Vec<&str>) =
-        paths.iter().map(|path| &**path).partition(|path| parents.insert(parent_of(path).ok()));
-    let mut left = len_max;
-    let fits = |path: &&str| left.checked_sub(len(path)).inspect(|&rest| left = rest).is_some();
-    first.into_iter().chain(others).take_while(fits).collect()
 }

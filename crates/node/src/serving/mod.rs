@@ -44,6 +44,9 @@ pub use leading::{Leading, Revalidated};
 pub use learning::{FromLeader, Learning};
 pub use write::WriteOutcome;
 
+/// The number of ephemeral znodes whose deletion costs about as much as expiring a session without any.
+const EPHEMERALS_PER_EXPIRY: usize = 4;
+
 /// The settings for serving clients.
 #[derive(Clone, Copy, Debug)]
 pub struct ServingOptions {
@@ -402,16 +405,24 @@ impl<W> Serving<W> {
         Applied { waiter, ended }
     }
 
-    /// Expires the sessions whose deadline has passed; see [`SessionTracker::expire`].
+    /// Expires the sessions whose deadline has passed; see [`SessionTracker::expire`]. Their ephemeral
+    /// znodes also count towards `limit`.
     pub fn expire(
         &mut self,
         at: &Context<'_>,
         now: Now,
         limit: usize,
-        last_activity: impl FnMut(ConnId) -> Option<Now>,
+        mut last_activity: impl FnMut(ConnId) -> Option<Now>,
     ) -> Vec<Expired> {
-        let due = self.sessions.expire(now, limit, last_activity);
-        due.into_iter().map(|session| self.close_session(at, session)).collect()
+        let (mut expired, mut cost) = (Vec::new(), 0);
+        while cost < limit && self.sessions.next_deadline().is_some_and(|deadline| deadline <= now) {
+            cost += 1;
+            for session in self.sessions.expire(now, 1, &mut last_activity) {
+                cost += at.tree.ephemeral_count_of(session) / EPHEMERALS_PER_EXPIRY;
+                expired.push(self.close_session(at, session));
+            }
+        }
+        expired
     }
 
     /// Expires a session immediately. Returns `None` if the session is unknown or already closing, or if

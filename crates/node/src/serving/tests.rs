@@ -3,7 +3,7 @@
 use super::*;
 use crate::ClientRequest;
 use crate::testing::Schemes;
-use zabra_proto::OpCode;
+use zabra_proto::{AclList, CreateTxn, OpCode};
 use zabra_tree::TreeOptions;
 use zabra_types::{Epoch, KeeperError, ServerId, Xid};
 
@@ -94,4 +94,31 @@ fn read_only_mode_never_starts_during_synchronization() {
         assert!(serving.change_role(Role::Looking, &tree, at(3600)).group.is_none());
         assert_eq!(serving.read_only_at(), Some(at(3602)));
     }
+}
+
+#[test]
+fn sessions_with_many_ephemerals_expire_in_smaller_batches() {
+    let mut tree = Tree::new(TreeOptions::default());
+    let mut serving = Serving::<()>::standalone(options(), sessions(), &tree, Now::default());
+    for _ in 0..5 {
+        let session = serving.sessions.create(10_000, Now::default());
+        let header = TxnHeader {
+            session,
+            cxid: Xid::default(),
+            zxid: Zxid::ZERO,
+            time: WallTime::from_millis(1),
+            kind: 0,
+        };
+        for number in 0..5 * EPHEMERALS_PER_EXPIRY {
+            let path = alloc::format!("/{session}-{number}").into();
+            let create =
+                CreateTxn { path, data: None, acl: AclList::OPEN, ephemeral: true, parent_cversion: -1 };
+            tree.apply(&header, &Txn::Create(create), &mut ());
+        }
+    }
+    let later = Now::new(Duration::from_secs(60));
+    assert_eq!(
+        [10; 4].map(|limit| serving.expire(&context(&tree), later, limit, |_| None).len()),
+        [2, 2, 1, 0]
+    );
 }

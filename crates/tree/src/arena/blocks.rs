@@ -49,7 +49,7 @@ impl Default for BlockRef {
 
 /// The index of an allocator page that is less than half full. Its remaining blocks must be moved to other
 /// pages so that it can be freed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct SparsePage(u32);
 
 /// A page of equally sized blocks.
@@ -70,6 +70,15 @@ struct Page {
     /// The position of this page in `Blocks::with_room`, which lists the pages that have free blocks for each
     /// block size. Not valid while the page is full.
     listed_at: u32,
+}
+
+impl Page {
+    /// `with_room` lists the pages of the same size class that have free blocks. One of them may stay sparse, so
+    /// that usage near the threshold does not repeatedly allocate and free pages.
+    #[inline]
+    fn is_sparse(&self, with_room: &[u32]) -> bool {
+        self.used < self.capacity / 2 && with_room.len() > 1
+    }
 }
 
 /// The block allocator.
@@ -215,7 +224,7 @@ impl Blocks {
     }
 
     /// Frees a block. Returns its memory page if the page is now less than half full and another page with
-    /// the same block size has room. The caller must then immediately move the page's remaining blocks
+    /// the same block size has room. The caller must then move the page's remaining blocks
     /// elsewhere, starting with [`Blocks::begin_move`].
     #[must_use]
     pub(super) fn remove(&mut self, block: BlockRef) -> Option<SparsePage> {
@@ -238,9 +247,18 @@ impl Blocks {
             page.listed_at = with_room.len() as u32;
             with_room.push(at);
         }
-        // Allow one sparse page per size class, so that usage near the threshold does not repeatedly allocate
-        // and free pages.
-        (page.used < page.capacity / 2 && with_room.len() > 1).then_some(SparsePage(at))
+        page.is_sparse(with_room).then_some(SparsePage(at))
+    }
+
+    /// Returns whether a page that [`Blocks::remove`] has returned should still be released.
+    pub(super) fn is_sparse(&self, SparsePage(at): SparsePage) -> bool {
+        let page = &self.pages[at];
+        page.is_sparse(&self.with_room[usize::from(page.class)])
+    }
+
+    /// Returns the number of live blocks in a page.
+    pub(super) fn used_in(&self, SparsePage(at): SparsePage) -> u16 {
+        self.pages[at].used
     }
 
     /// Stops allocating from a page and returns its live blocks. The caller must copy each to a new block,
@@ -253,6 +271,9 @@ impl Blocks {
             self.pages[moved].listed_at = listed_at as u32;
         }
         let page = &self.pages[at];
+        if page.used == 0 {
+            return Vec::new();
+        }
         let mut is_free = vec![false; page.fresh.into()];
         let mut freed = page.freed;
         while freed != END {

@@ -153,6 +153,17 @@ impl Index {
         let (shard, tag) = self.locate(hash);
         self.len -= usize::from(self.shards[shard].remove(tag, slot));
     }
+
+    /// Removes the nodes that `keep` rejects, by rebuilding every shard.
+    pub(crate) fn retain(&mut self, keep: impl Fn(Slot) -> bool) {
+        for shard in &mut self.shards {
+            let mut entries = core::mem::take(shard).entries.into_vec();
+            entries.retain(|entry| entry.slot != Entry::EMPTY.slot && keep(entry.slot));
+            shard.reserve(entries.len());
+            entries.into_iter().for_each(|entry| shard.insert(entry));
+        }
+        self.len = self.shards.iter().map(|shard| shard.len).sum();
+    }
 }
 
 impl Arena {

@@ -11,6 +11,7 @@ mod blocks;
 mod child_set;
 mod index;
 mod record;
+mod removal;
 mod slab;
 mod view;
 
@@ -21,12 +22,13 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 pub use blocks::RecordPage;
-use blocks::{BlockRef, Blocks};
+use blocks::{BlockRef, Blocks, SparsePage};
 use child_set::{ChildSet, MovedChild};
 use index::Index;
 pub(crate) use index::IndexBatch;
 pub(crate) use record::Modification;
 use record::{Creation, Fields, Link, NewRecord, Record, RecordMut};
+pub(crate) use removal::Removal;
 use slab::Slab;
 pub(crate) use view::NodeView;
 use zabra_proto::Put;
@@ -311,6 +313,11 @@ impl Arena {
         if let Link::Extra(place) = link {
             self.extras.remove(place);
         }
+        self.remove_from_parent(slot, parent, chunk);
+    }
+
+    #[inline]
+    fn remove_from_parent(&mut self, slot: Slot, parent: Slot, chunk: u16) {
         if let Link::Extra(place) = self.record(self.records[parent.0]).link() {
             let (records, blocks) = (&self.records, &self.blocks);
             let name_of = |slot: Slot| Record::new(blocks.get(records[slot.0])).name();
@@ -428,7 +435,13 @@ impl Arena {
     /// Frees a memory block that no longer stores a node. If that leaves the allocator page less than half
     /// full, moves the page's remaining nodes to other pages so that it can be released.
     fn free(&mut self, block: BlockRef) {
-        let Some(sparse) = self.blocks.remove(block) else { return };
+        if let Some(sparse) = self.blocks.remove(block) {
+            self.evacuate(sparse);
+        }
+    }
+
+    /// Moves a page's nodes to other pages, and releases the page.
+    fn evacuate(&mut self, sparse: SparsePage) {
         // Siblings are often adjacent, so reuse the parent's path from one record to the next.
         let (mut path, mut parent, mut parent_len) = (core::mem::take(&mut self.scratch), None, 0);
         for from in self.blocks.begin_move(sparse) {

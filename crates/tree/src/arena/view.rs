@@ -36,6 +36,12 @@ impl<'a> NodeView<'a> {
         super::text(self.record.name())
     }
 
+    /// Like [`Self::name`], but saves the check for UTF-8.
+    #[inline]
+    pub(crate) fn name_bytes(&self) -> &'a [u8] {
+        self.record.name()
+    }
+
     /// Returns whether the last component of `path` is this node's name.
     #[inline]
     pub(crate) fn is_last_component_of(&self, path: &str) -> bool {

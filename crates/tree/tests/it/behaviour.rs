@@ -4,13 +4,14 @@ use core::time::Duration;
 use std::borrow::Cow;
 use zabra_proto::{AclList, CreateTxn, Put, Reader, SubTxn, Txn, TxnDigest, TxnHeader, TxnType};
 use zabra_tree::{
-    ChangeSink, DigestChange, DigestCheck, DigestRecord, Hint, LoadError, NodeAcl, NodeLocation, Outcome,
-    Progress, QuotaUsage, RecordPage, SnapshotCursor, SnapshotDigest, SubOutcome, Tree, TreeLoader,
-    TreeOptions,
+    ChangeSink, DigestChange, DigestCheck, DigestRecord, EphemeralCursor, Hint, LoadError, NodeAcl,
+    NodeLocation, Outcome, Progress, QuotaUsage, RecordPage, SnapshotCursor, SnapshotDigest, SubOutcome,
+    Tree, TreeLoader, TreeOptions,
 };
 use zabra_types::{Acl, EphemeralOwner, OwnerRules, Perms, SessionId, StatPersisted, WallTime, Xid, Zxid};
 
 use crate::common::snapshot::Writer;
+use crate::common::{assert_same, dump, sorted};
 
 const TIME: i64 = 1_000_000;
 
@@ -705,4 +706,69 @@ fn znode_digest_is_recomputed_if_the_precomputed_value_is_stale() {
     let hints = [Hint { location: place, node, parent: None }];
     bench.tree.apply_prepared(&bench.header(), &txn, hints.into_iter(), &mut ());
     assert_eq!(bench.tree.check(), Ok(()));
+}
+
+/// Builds a tree in which session 7 owns all, most or few of the children of each parent.
+fn tree_with_mixed_owners() -> TestTree {
+    let mut bench = new_test_tree();
+    let acl = AclList::encode_entries(&[Acl::world(Perms::READ)]);
+    let parents = [("", 5), ("/all", 10), ("/all/most", 9), ("/few", 2), ("/only", 10), ("/zookeeper", 1)];
+    for (parent, _) in &parents[1..5] {
+        bench.create(parent, b"");
+    }
+    bench.quota("/all");
+    bench.quota("/all/most");
+    for number in 0..700 {
+        for (parent, tenths) in parents {
+            let (path, data) = (format!("{parent}/{number}"), vec![1; [0, 300, 5000][number % 3]]);
+            let acl = if number % 7 == 0 { AclList::from_encoded(&acl).unwrap() } else { AclList::OPEN };
+            bench.session = if number % 10 < tenths {
+                7
+            } else if number < 100 {
+                6
+            } else {
+                8
+            };
+            bench.zxid += 1;
+            let txn = Txn::Create(CreateTxn { ephemeral: true, acl, ..create_txn(&path, &data) });
+            bench.tree.apply(&bench.header(), &txn, &mut ());
+        }
+    }
+    for parent in ["/few", "/all/most"] {
+        bench.tree.get(parent).unwrap().put_children(&mut Vec::new());
+    }
+    bench
+}
+
+#[test]
+fn deleting_unlisted_ephemerals_at_once_equals_deleting_them_one_by_one() {
+    let (mut listed, mut unlisted) = (tree_with_mixed_owners(), tree_with_mixed_owners());
+    for session in [6, 7, 8] {
+        (listed.session, unlisted.session) = (session, session);
+        let paths = listed.tree.ephemerals_of(SessionId::from_raw(session)).map(Cow::from).collect();
+        let (mut expected, mut events) = (RecordingSink::default(), RecordingSink::default());
+        listed.apply_to(&Txn::CloseSession { paths: Some(paths) }, &mut expected);
+        unlisted.apply_to(&Txn::CloseSession { paths: None }, &mut events);
+        assert_same(&dump(&unlisted.tree), &dump(&listed.tree));
+        assert_eq!(sorted(events.0), sorted(expected.0));
+    }
+    assert_eq!(unlisted.tree.ephemeral_count(), 0);
+}
+
+#[test]
+fn scan_of_ephemerals_continues_after_its_position_is_deleted() {
+    let mut bench = tree_with_mixed_owners();
+    let (mut cursor, mut seen) = (EphemeralCursor::default(), Vec::new());
+    assert_eq!(
+        bench.tree.scan_ephemerals(&mut cursor, 100, |session, _| assert_eq!(session.raw(), 6)),
+        Progress::More
+    );
+    for session in [6, 7] {
+        bench.session = session;
+        bench.apply(&Txn::CloseSession { paths: None });
+    }
+    while bench.tree.scan_ephemerals(&mut cursor, 100, |_, path| seen.push(path.to_owned())) == Progress::More
+    {
+    }
+    assert_eq!(seen, Vec::from_iter(bench.tree.ephemerals_of(SessionId::from_raw(8))));
 }

@@ -88,14 +88,19 @@ fn close_session_deletes_all_ephemerals_even_if_path_list_is_truncated() {
             world.set_up(ALICE, &[create(&alloc::format!("{dir}/{n:02}"), 1)]);
         }
     }
+    world.set_up(ALICE, &[set_data("/c/17", b"x", -1)]);
     // Add one more ephemeral znode whose creation is proposed but not yet applied.
     world.prepare(ALICE, &create("/d", 1));
     world.limit = FieldLimit(150);
     let prepared = world.prepare(ALICE, &close());
-    assert!((142..=150).contains(&len(&prepared)), "{}", len(&prepared));
-    // One znode per parent is listed first, so that replaying the transaction onto a snapshot that already
+    // One znode per parent is listed, so that replaying the transaction onto a snapshot that already
     // lacks these znodes still updates each parent.
-    assert_eq!(shown(&prepared), "close /a/00 /b/00 /c/00 /d /a/01 /a/02 /a/03 /a/04 /a/05 /a/06 /a/07");
+    assert_eq!(shown(&prepared), "close /a/00 /b/00 /c/00 /d /c/17");
+    assert!(world.preparer.outstanding.changed_paths().len() < 10, "only the parents should need entries");
+    assert_eq!(shown(&world.prepare(BOB, &delete("/a/39", -1))), "error -101");
+    assert_eq!(shown(&world.prepare(BOB, &create("/a/39", 0))), "create /a/39 41");
+    assert_eq!(shown(&world.prepare(BOB, &delete("/b", -1))), "delete /b");
+    assert_eq!(shown(&world.prepare(ALICE, &close())), "close ");
     world.apply_all();
     assert_eq!((world.tree.ephemeral_count(), world.tree.node_count()), (0, 8));
 }
