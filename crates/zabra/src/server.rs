@@ -155,6 +155,7 @@ fn run_with(
     }
     logging::set_level(config.log_level);
     file_limit::raise_limit();
+    file_limit::reserve_descriptors();
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if let Some(workers) = workers() {
         builder.worker_threads(workers);
