@@ -57,4 +57,4 @@ pub use session::{
     negotiate_timeout,
 };
 pub use throttle::{Admission, AdmissionWeights, ConnectionThrottle, ThrottleOptions};
-pub use watch::{ConnId, Deliver, Events, Fired, WatchKind, WatchSummary, WatchTable};
+pub use watch::{ConnId, Deliver, Events, Fired, WatchCursor, WatchKind, WatchOrder, WatchTable};

@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tracing::{debug, info};
 use zabra_node::{Expired, Reaper};
 use zabra_system::Clock;
+use zabra_types::Zxid;
 
 use crate::disk::{purge, reserve, scrub};
 use crate::quorum::{self, requests};
-use crate::state::Core;
+use crate::state::{Core, yield_to_backlog};
 use crate::{memory, options};
 
 /// Spawns all background tasks. They run until `stop` becomes true.
@@ -21,6 +22,7 @@ pub(crate) fn start(core: &Arc<Core>, stop: &watch::Receiver<bool>) {
     }
     spawn_until_stopped(stop, memory::Monitor::new(Arc::clone(core)).run());
     spawn_until_stopped(stop, expire_sessions(Arc::clone(core)));
+    spawn_until_stopped(stop, remove_stale_watches(Arc::clone(core)));
     spawn_until_stopped(stop, reap(Arc::clone(core)));
     if core.is_member() && core.config.read_only_mode {
         spawn_until_stopped(stop, read_only(Arc::clone(core)));
@@ -54,6 +56,8 @@ pub(crate) fn spawn_until_stopped(
 /// The maximum number of sessions to check for expiry in one batch. The `serving_state` lock is released
 /// between batches.
 const EXPIRY_BATCH_SIZE: usize = 1000;
+/// The longest wait for one batch of expired sessions to be applied before the next batch begins.
+const EXPIRY_BATCH_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// Expires sessions that have been inactive for their timeout. Deadlines are rounded to whole ticks, so
 /// checking twice per tick is enough.
@@ -62,16 +66,22 @@ async fn expire_sessions(core: Arc<Core>) {
     ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticker.tick().await;
-        while expire_batch(&core) {
+        while let Some(zxid) = expire_batch(&core) {
             tokio::task::yield_now().await;
+            // Preparing a close is faster than applying it, so writes would queue behind more and more batches.
+            let deadline = Instant::now() + EXPIRY_BATCH_WAIT_MAX;
+            while core.db.tree.read().last_zxid() < zxid && Instant::now() < deadline {
+                sleep(Duration::from_millis(1)).await;
+            }
         }
     }
 }
 
-/// Expires one batch of overdue sessions. Returns true if more are due.
-fn expire_batch(core: &Core) -> bool {
+/// Expires one batch of overdue sessions. If more are due, returns the zxid that the next batch should wait for.
+fn expire_batch(core: &Core) -> Option<Zxid> {
     let mut serving_state = core.serving_state.lock();
     let now = core.clock.now();
+    let before = serving_state.serving.last_zxid();
     let last_activity = |conn| core.conns.get(conn).map(|conn| conn.last_activity());
     let expired = serving_state.serving.expire(
         &core.rules.context(&core.db.tree.read()),
@@ -87,8 +97,18 @@ fn expire_batch(core: &Core) -> bool {
         }
     }
     let is_due = serving_state.serving.sessions().next_deadline().is_some_and(|deadline| deadline <= now);
+    let after = serving_state.serving.last_zxid();
     quorum::release_and_notify(core, serving_state);
-    is_due
+    is_due.then_some(if after == before { Zxid::ZERO } else { after })
+}
+
+async fn remove_stale_watches(core: Arc<Core>) {
+    loop {
+        core.stale_watches.added.notified().await;
+        while core.stale_watches.step(&core.db.watches, &core.conns) {
+            yield_to_backlog().await;
+        }
+    }
 }
 
 /// How often temporary limit rules are checked for expiry.
@@ -133,10 +153,19 @@ async fn reap(core: Arc<Core>) {
             reaper = Reaper::new(options::reaper(containers), core.clock.now());
             continue;
         }
-        let find = || core.db.tree.read().reapable(Clock::wall(), containers.never_used_max);
-        if let Some(path) = reaper.poll(core.clock.now(), find) {
+        let mut found = Vec::new();
+        if reaper.left() == 0 {
+            let (core, never_used) = (Arc::clone(&core), containers.never_used_max);
+            let scan = tokio::task::spawn_blocking(move || core.db.scan_reapable(Clock::wall(), never_used));
+            found = scan.await.unwrap_or_default();
+        }
+        if let Some(path) = reaper.poll(core.clock.now(), || found) {
             debug!(path, "reaping a container or TTL node");
             let mut serving_state = core.serving_state.lock();
+            // The server may have lost the leadership during the scan.
+            if !serving_state.serving.prepares_writes() {
+                continue;
+            }
             serving_state.serving.delete_container(&core.rules.context(&core.db.tree.read()), &path);
             quorum::release_and_notify(&core, serving_state);
         }

@@ -7,7 +7,7 @@ mod sparse;
 mod table;
 
 pub use events::{Deliver, Events};
-pub use table::{ConnId, Fired, WatchKind, WatchSummary, WatchTable};
+pub use table::{ConnId, Fired, WatchCursor, WatchKind, WatchOrder, WatchTable};
 
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,9 @@ use zabra_tree::HashKey;
 /// kinds.
 pub(super) type Watchers = SparseMap<4>;
 
+/// The number of hash tables. Growing a table rehashes all of its paths while every write waits.
+const SHARDS: usize = 64;
+
 /// Interns watched paths: maps each one to a numeric id and its watchers. A path is stored only while it has
 /// watchers.
 #[derive(Debug)]
@@ -18,7 +21,7 @@ pub(super) struct Paths {
     slots: Vec<Slot>,
     /// The ids of removed paths, available for reuse.
     free: Vec<u32>,
-    index: HashTable<u32>,
+    index: Box<[HashTable<u32>; SHARDS]>,
     key: HashKey,
 }
 
@@ -31,17 +34,29 @@ struct Slot {
 impl Paths {
     /// Creates an empty set that hashes paths with `key`.
     pub(super) fn new(key: HashKey) -> Self {
-        Self { slots: Vec::new(), free: Vec::new(), index: HashTable::new(), key }
+        Self {
+            slots: Vec::new(),
+            free: Vec::new(),
+            index: Box::new([const { HashTable::new() }; SHARDS]),
+            key,
+        }
     }
 
     /// Returns the number of distinct watched paths.
+    #[inline]
     pub(super) fn len(&self) -> usize {
-        self.index.len()
+        self.slots.len() - self.free.len()
+    }
+
+    /// Returns a number above the id of every path.
+    pub(super) fn id_end(&self) -> u32 {
+        self.slots.len() as u32
     }
 
     /// Returns the numeric id of a path, if it is interned.
     pub(super) fn find(&self, text: &str) -> Option<u32> {
-        self.index.find(self.hash(text), |&path| &*self.slots[path as usize].text == text).copied()
+        let hash = self.hash(text);
+        self.index[shard_of(hash)].find(hash, |&path| &*self.slots[path as usize].text == text).copied()
     }
 
     /// Returns the numeric id of a path, interning it if necessary.
@@ -68,7 +83,8 @@ impl Paths {
             }
         };
         let (slots, key, hash) = (&self.slots, &self.key, self.hash(text));
-        self.index.insert_unique(hash, path, |&path| hash_with(key, &slots[path as usize].text));
+        self.index[shard_of(hash)]
+            .insert_unique(hash, path, |&path| hash_with(key, &slots[path as usize].text));
         path
     }
 
@@ -93,17 +109,12 @@ impl Paths {
         if !slot.watchers.is_empty() {
             return;
         }
-        if let Ok(entry) = self.index.find_entry(hash_with(&self.key, &slot.text), |&other| other == path) {
+        let hash = hash_with(&self.key, &slot.text);
+        if let Ok(entry) = self.index[shard_of(hash)].find_entry(hash, |&other| other == path) {
             entry.remove();
             *slot = Slot::default();
             self.free.push(path);
         }
-    }
-
-    /// Iterates over all paths and their watchers in unspecified order.
-    pub(super) fn iter(&self) -> impl Iterator<Item = (&str, &Watchers)> {
-        let used = self.slots.iter().filter(|slot| !slot.watchers.is_empty());
-        used.map(|slot| (&*slot.text, &slot.watchers))
     }
 
     fn hash(&self, text: &str) -> u64 {
@@ -113,4 +124,9 @@ impl Paths {
 
 fn hash_with(key: &HashKey, text: &str) -> u64 {
     key.hash(text.as_bytes())
+}
+
+/// Uses the middle of the hash, because the tables use its lowest and highest bits.
+fn shard_of(hash: u64) -> usize {
+    (hash >> 32) as usize % SHARDS
 }

@@ -141,12 +141,19 @@ impl<const BITS: u32> SparseMap<BITS> {
 
     /// Iterates over the entries as `(number, value)` in ascending order.
     pub(super) fn iter(&self) -> impl Iterator<Item = (u32, u8)> + '_ {
+        self.iter_from(0)
+    }
+
+    /// Like [`Self::iter`], but skips the numbers below `start`.
+    pub(super) fn iter_from(&self, start: u32) -> impl Iterator<Item = (u32, u8)> + '_ {
         let words = match &self.0 {
-            Repr::Words(words) => Some(&words.words),
+            Repr::Words(words) => Some(words.words.range(start / Self::LANES..)),
             _ => None,
         };
-        let entries = self.array().iter().map(|&entry| (entry >> BITS, Self::value(entry)));
-        entries.chain(words.into_iter().flatten().flat_map(|(&word, &bits)| Self::lanes(word, bits)))
+        let (Ok(first) | Err(first)) = self.search(start);
+        let entries = self.array()[first..].iter().map(|&entry| (entry >> BITS, Self::value(entry)));
+        let lanes = words.into_iter().flatten().flat_map(|(&word, &bits)| Self::lanes(word, bits));
+        entries.chain(lanes.filter(move |&(number, _)| number >= start))
     }
 
     fn rewrite_entry(entry: &mut u32, change: &mut impl FnMut(u32, u8) -> u8) -> bool {

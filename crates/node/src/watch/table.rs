@@ -5,6 +5,7 @@ use super::recursive::RecursiveWatches;
 use super::sparse::SparseMap;
 use alloc::vec::Vec;
 use core::fmt;
+use zabra_tree::Progress;
 use zabra_types::WatcherType;
 
 /// The id of an open connection: a small number assigned by the server.
@@ -70,15 +71,56 @@ const DATA_TABLE: u8 = DATA | PERSISTENT | RECURSIVE;
 /// The bit mask of the watch kinds that ZooKeeper keeps in its child watch manager (`DataTree.childWatches`).
 const CHILD_TABLE: u8 = CHILDREN | PERSISTENT;
 
-/// The totals reported by `wchs`. As in ZooKeeper, watches set only by getChildren are not counted.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct WatchSummary {
-    /// The number of connections with at least one watch.
-    pub connections: usize,
-    /// The number of watched paths.
-    pub paths: usize,
-    /// The number of (connection, path) pairs.
-    pub watches: usize,
+/// The position of a scan of the watch table, for `wchc`, `wchp` and `wchs`.
+#[derive(Clone, Copy, Debug)]
+pub struct WatchCursor {
+    order: WatchOrder,
+    /// Whether to visit only one watch of each group.
+    skips_rest: bool,
+    group: u32,
+    member: u32,
+}
+
+/// The key by which a scan groups the watches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WatchOrder {
+    /// The watches of one connection follow each other.
+    ByConn,
+    /// The watches on one path follow each other.
+    ByPath,
+}
+
+impl WatchCursor {
+    /// Starts a scan of all watches.
+    pub const fn all(order: WatchOrder) -> Self {
+        Self { order, skips_rest: false, group: 0, member: 0 }
+    }
+
+    /// Starts a scan that visits one watch of each connection or path.
+    pub const fn one_per_group(order: WatchOrder) -> Self {
+        Self { skips_rest: true, ..Self::all(order) }
+    }
+
+    /// Passes the current group's remaining `members` to `visit`, which returns whether a member counts.
+    fn advance(
+        &mut self,
+        members: impl Iterator<Item = (u32, u8)>,
+        budget: &mut usize,
+        mut visit: impl FnMut(u32, u8) -> bool,
+    ) {
+        for (member, value) in members {
+            if *budget == 0 {
+                self.member = member;
+                return;
+            }
+            *budget -= 1;
+            if visit(member, value) && self.skips_rest {
+                break;
+            }
+        }
+        *budget = budget.saturating_sub(1);
+        (self.group, self.member) = (self.group + 1, 0);
+    }
 }
 
 /// The number of connections whose watches an event triggered, for the `node_…_watch_count` metrics.
@@ -132,6 +174,7 @@ impl WatchTable {
     }
 
     /// Returns whether there are no watches.
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.paths.len() == 0
     }
@@ -174,6 +217,18 @@ impl WatchTable {
         }
     }
 
+    /// Removes a closed connection's watches on up to `max` paths.
+    pub fn remove_some_of(&mut self, conn: ConnId, max: usize) -> Progress {
+        if self.path_count_of(conn) <= max {
+            self.remove_conn(conn);
+            return Progress::Done;
+        }
+        for (path, _) in Vec::from_iter(self.conns[conn.0 as usize].iter().take(max)) {
+            self.change(path, conn.0, self.paths.watchers(path).get(conn.0), 0);
+        }
+        Progress::More
+    }
+
     /// Fires the watches for a node's creation or data change, calling `deliver` once per connection.
     pub fn trigger_data(&mut self, path: &str, deliver: impl FnMut(ConnId)) -> Fired {
         if self.is_empty() {
@@ -200,33 +255,43 @@ impl WatchTable {
         self.fire(path, CHILD_TABLE, deliver)
     }
 
-    /// Returns the totals for `wchs`.
-    pub fn summary(&self) -> WatchSummary {
-        WatchSummary {
-            connections: self.by_conn().count(),
-            paths: self.by_path().count(),
-            watches: self.data_watches,
+    /// Returns the number of watches that [`Self::scan`] would visit.
+    pub fn data_watch_count(&self) -> usize {
+        self.data_watches
+    }
+
+    /// Continues a scan for up to `budget` steps. As in ZooKeeper, watches set only by getChildren are omitted. The
+    /// table may change between calls. A watch that exists during the whole scan is visited once.
+    pub fn scan(
+        &self,
+        cursor: &mut WatchCursor,
+        mut budget: usize,
+        mut visit: impl FnMut(ConnId, &str),
+    ) -> Progress {
+        let mut visit = |conn, path, kinds: u8| {
+            let is_listed = kinds & DATA_TABLE != 0;
+            if is_listed {
+                visit(ConnId(conn), self.paths.text(path));
+            }
+            is_listed
+        };
+        while budget > 0 {
+            let WatchCursor { order, group, member, .. } = *cursor;
+            match order {
+                WatchOrder::ByConn if (group as usize) < self.conns.len() => {
+                    let paths = self.conns[group as usize].iter_from(member);
+                    cursor.advance(paths, &mut budget, |path, _| {
+                        visit(group, path, self.paths.watchers(path).get(group))
+                    });
+                }
+                WatchOrder::ByPath if group < self.paths.id_end() => {
+                    let conns = self.paths.watchers(group).iter_from(member);
+                    cursor.advance(conns, &mut budget, |conn, kinds| visit(conn, group, kinds));
+                }
+                WatchOrder::ByConn | WatchOrder::ByPath => return Progress::Done,
+            }
         }
-    }
-
-    /// Iterates over each path and its connections in unspecified order, for `wchp`. Watches set only by
-    /// getChildren are omitted.
-    pub fn by_path(&self) -> impl Iterator<Item = (&str, impl Iterator<Item = ConnId>)> {
-        self.paths.iter().filter_map(|(text, watchers)| {
-            let mut conns = watchers.iter().filter(|&(_, kinds)| kinds & DATA_TABLE != 0).peekable();
-            conns.peek()?;
-            Some((text, conns.map(|(conn, _)| ConnId(conn))))
-        })
-    }
-
-    /// Iterates over each connection and its paths, for `wchc`. Watches set only by getChildren are omitted.
-    pub fn by_conn(&self) -> impl Iterator<Item = (ConnId, impl Iterator<Item = &str>)> {
-        (0..).zip(&self.conns).filter_map(move |(conn, paths)| {
-            let watched = move |path: u32| self.paths.watchers(path).get(conn) & DATA_TABLE != 0;
-            let mut paths = paths.iter().filter(move |&(path, _)| watched(path)).peekable();
-            paths.peek()?;
-            Some((ConnId(conn), paths.map(|(path, _)| self.paths.text(path))))
-        })
+        Progress::More
     }
 
     /// Iterates over all paths on which a connection has any kind of watch, in unspecified order.

@@ -7,6 +7,7 @@ use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use proptest::prelude::*;
+use zabra_tree::Progress;
 use zabra_types::WatcherType;
 
 const ALL_KINDS: [WatchKind; 4] =
@@ -142,16 +143,14 @@ fn wchs_wchp_and_wchc_reports_omit_child_watches() {
     table.add("/b", ConnId::new(2), WatchKind::Persistent);
     table.add("/b", ConnId::new(4), WatchKind::Data);
     table.add("/c", ConnId::new(4), WatchKind::PersistentRecursive);
-    assert_eq!(table.summary(), WatchSummary { connections: 2, paths: 2, watches: 3 });
-    assert_eq!(table.watch_count(), 5);
-    let by_path: BTreeMap<_, Vec<_>> = table.by_path().map(|(path, conns)| (path, conns.collect())).collect();
-    assert_eq!(
-        by_path.into_iter().collect::<Vec<_>>(),
-        [("/b", vec![ConnId::new(2), ConnId::new(4)]), ("/c", vec![ConnId::new(4)])]
-    );
-    let by_conn: Vec<(_, BTreeSet<_>)> =
-        table.by_conn().map(|(conn, paths)| (conn, paths.collect())).collect();
-    assert_eq!(by_conn, [(ConnId::new(2), ["/b"].into()), (ConnId::new(4), ["/b", "/c"].into())]);
+    assert_eq!((table.data_watch_count(), table.watch_count()), (3, 5));
+    for order in [WatchOrder::ByConn, WatchOrder::ByPath] {
+        assert_eq!(
+            scan(&table, WatchCursor::all(order)),
+            [("/b".into(), 2), ("/b".into(), 4), ("/c".into(), 4)]
+        );
+        assert_eq!(scan(&table, WatchCursor::one_per_group(order)).len(), 2);
+    }
     assert_eq!(table.paths_of(ConnId::new(0)).collect::<Vec<_>>(), ["/a"]);
     assert_eq!(table.paths_of(ConnId::new(9)).count(), 0);
     assert_eq!([0, 9].map(|conn| table.path_count_of(ConnId::new(conn))), [1, 0]);
@@ -299,19 +298,33 @@ proptest! {
                 }
             }
             prop_assert_eq!(table.watch_count(), model.data.len() + model.children.len());
-            let mut pairs: Vec<(String, u32)> = table
-                .by_path()
-                .flat_map(|(path, conns)| conns.map(move |conn| (path.into(), conn.get())))
-                .collect();
-            pairs.sort();
-            prop_assert!(pairs.iter().eq(model.data.keys()));
-            let mut pairs: Vec<(String, u32)> = table
-                .by_conn()
-                .flat_map(|(conn, paths)| paths.map(move |path| (path.into(), conn.get())))
-                .collect();
-            pairs.sort();
-            prop_assert!(pairs.iter().eq(model.data.keys()));
+            for order in [WatchOrder::ByConn, WatchOrder::ByPath] {
+                prop_assert!(scan(&table, WatchCursor::all(order)).iter().eq(model.data.keys()));
+            }
             prop_assert_eq!(table.is_empty(), model.data.is_empty() && model.children.is_empty());
         }
+    }
+}
+
+/// Scans the table in the smallest steps, and returns the sorted paths and connections.
+fn scan(table: &WatchTable, mut cursor: WatchCursor) -> Vec<(String, u32)> {
+    let mut pairs = Vec::new();
+    while table.scan(&mut cursor, 1, |conn, path| pairs.push((path.into(), conn.get()))) == Progress::More {}
+    pairs.sort();
+    pairs
+}
+
+#[test]
+fn many_watches_are_scanned_and_removed_in_steps() {
+    let (mut table, conn) = (WatchTable::default(), ConnId::new(0));
+    for number in 1..=5000 {
+        table.add(&alloc::format!("/{number}"), conn, WatchKind::Data);
+        table.add("/1", ConnId::new(number), WatchKind::Data);
+    }
+    let by_conn = scan(&table, WatchCursor::all(WatchOrder::ByConn));
+    assert_eq!(by_conn.len(), 10_000);
+    assert_eq!(scan(&table, WatchCursor::all(WatchOrder::ByPath)), by_conn);
+    for expected in [(Progress::More, 8000), (Progress::More, 6000), (Progress::Done, 5000)] {
+        assert_eq!((table.remove_some_of(conn, 2000), table.watch_count()), expected);
     }
 }

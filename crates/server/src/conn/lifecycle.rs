@@ -103,10 +103,8 @@ impl Drop for SharedWriteGuard<'_> {
 
 /// Removes a closed connection from the watch table, the session tracker and the connection table.
 pub(super) fn unregister(core: &Core, conn: &Conn) {
-    // The order matters. Discard the queued requests first so that no queued read can add a watch, and free
-    // the connection id only after all its watches are gone.
+    // Discard the queued requests first, so that no queued read can add a watch.
     conn.outbox().gate.clear();
-    core.db.watches.lock().remove_conn(conn.id());
     // Detach the session and remove the connection under one `serving_state` lock, so that no other thread
     // sees a session attached to a closed connection.
     let mut serving_state = core.serving_state.lock();
@@ -115,6 +113,8 @@ pub(super) fn unregister(core: &Core, conn: &Conn) {
     let mut limiter = core.limits.limiter.lock();
     limiter.remove(conn.id());
     core.conns.close(conn.id());
+    drop((limiter, serving_state));
+    core.stale_watches.discard(&core.db.watches, &core.conns, conn.id());
 }
 
 /// Reads and discards input until the client closes the connection.

@@ -21,12 +21,14 @@ use super::limited::{Allowance, answer_pings};
 use super::login::Login;
 use super::pace::Pace;
 use super::send_buffer::SendBuffer;
-use super::turns::{self, Turns};
+use super::turns::{self, Start, Turns};
 use super::xid64::Xid64;
 use super::{admit, handshake};
 use crate::operator::admin::client_port;
 use crate::operator::four_letter;
-use crate::state::{Conn, Core, IDLE_CAPACITY, Outbox, ReadAheadBuffer, ThrottleGuard};
+use crate::state::{
+    Conn, Core, IDLE_CAPACITY, Outbox, ReadAheadBuffer, ThrottleGuard, Ticket, yield_to_backlog,
+};
 
 /// The interval between attempts to write to a client that has stopped reading its replies. If the server has
 /// also paused reading from that client, a successful write is the only way to tell that the client is alive.
@@ -66,6 +68,8 @@ pub(super) async fn run(core: &Arc<Core>, conn: &Arc<Conn>, input: &mut ReadHalf
         if task.can_resume() {
             let turn = task.turns.ticket.take();
             task.has_turn = turn.is_some();
+            let restores_watches =
+                task.turns.restores_watches && turn.as_ref().is_some_and(Ticket::is_granted);
             if let Err(closed) = task.resume() {
                 return closed;
             }
@@ -73,7 +77,11 @@ pub(super) async fn run(core: &Arc<Core>, conn: &Arc<Conn>, input: &mut ReadHalf
                 if let Some(closed) = task.send(input.writer()) {
                     return closed;
                 }
-                turns::give_way(core).await;
+                if restores_watches {
+                    yield_to_backlog().await;
+                } else {
+                    turns::give_way(core).await;
+                }
             }
             drop(turn);
             // The buffer may hold many requests, so yield to other tasks.
@@ -288,7 +296,7 @@ impl<'a> Task<'a> {
     }
 
     fn is_pause_over(&mut self) -> bool {
-        // While the connection has a ticket, the timer only polls for a place, and any wake-up does that too.
+        // While the connection has a ticket, the timer only checks for its turn, and any wake-up does that too.
         self.resume_at.take_if(|at| self.turns.ticket.is_some() || *at <= Instant::now());
         if self.is_full {
             // A client that does not read its replies must not keep others from their turns.
@@ -298,12 +306,11 @@ impl<'a> Task<'a> {
         if self.resume_at.is_some() || self.awaits_earlier && self.is_waiting {
             return false;
         }
-        let Some(ticket) = &self.turns.ticket else { return true };
-        if !ticket.is_granted() {
-            return false;
+        let start = self.turns.start(self.core, self.conn, self.is_waiting);
+        if let Start::AskAfter(delay) = start {
+            self.resume_at = Some(Instant::now() + delay);
         }
-        self.resume_at = self.turns.delay(self.core, self.is_waiting).map(|delay| Instant::now() + delay);
-        self.resume_at.is_none()
+        start == Start::Now
     }
 
     /// Handles buffered input that had to wait.
@@ -369,7 +376,7 @@ impl<'a> Task<'a> {
                     outbox.reserved_len = 0;
                 }
                 self.is_full = outbox.is_full();
-                self.turns.settle(self.is_waiting, self.is_full);
+                self.turns.settle(outbox.gate.len(), self.is_full);
                 self.wants_input = self.wants_input(&outbox);
                 // Set `task_is_idle` while the output buffer is locked. Other threads read it to decide
                 // whether to write to the socket directly or to wake this task.

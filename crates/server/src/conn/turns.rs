@@ -4,9 +4,11 @@
 //! active, or while several groups of clients write at `globalOutstandingLimit`. A write waits behind all
 //! outstanding writes, so that limit is enforced strictly in both cases.
 //!
-//! Beside a modest client, writes are also paced: they pass through a small window, and a timer refills it. The
-//! pauses leave the CPUs and the disk idle for the modest client. Refilling at each commit would use up the CPU
-//! quota of a container or VM, and the kernel would then pause the whole server for many milliseconds.
+//! Beside a modest client that writes, greedy writes are also paced: they pass through a small window, which
+//! bounds the work ahead of that client's next write.
+//!
+//! Clients that restore many watches take turns too, because thousands of them can reconnect together. They do so
+//! even without competition, because a modest client that they have stalled does not look active.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use zabra_proto::{OpClass, OpCode};
 
-use crate::state::{Conn, Core, Reservation, Ticket};
+use crate::state::{Conn, Core, PacedTurn, Reservation, Ticket};
 
 /// The number of requests, arriving together, that makes a connection greedy.
 const GREEDY_FRAMES: usize = 8;
@@ -37,8 +39,17 @@ const BACKLOG_LEN: usize = 64 * 1024;
 const PING_LEN: usize = 12;
 /// How often the connection whose turn it is checks for a free place below `globalOutstandingLimit`.
 const PLACE_POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// The wait at a full write window. Tokio rounds it up to the next whole millisecond of its clock.
-const NEXT_TICK: Duration = Duration::from_micros(1);
+/// The length from which a `setWatches` request takes a turn.
+const LONG_SET_WATCHES_LEN: usize = 512;
+
+/// Whether a connection that has a ticket can begin its turn.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Start {
+    Now,
+    WhenWoken,
+    /// The connection must ask again after this time, or when it is woken.
+    AskAfter(Duration),
+}
 
 /// A connection's part in fair scheduling.
 #[derive(Default)]
@@ -52,6 +63,8 @@ pub(super) struct Turns<'a> {
     pub(super) queues_for_places: bool,
     /// Whether the next turn has writes that are paced.
     is_paced: bool,
+    /// Whether the next turn restores many watches.
+    pub(super) restores_watches: bool,
     /// The part of the write window that the connection's outstanding writes use.
     reservation: Option<Reservation<'a>>,
 }
@@ -63,7 +76,8 @@ impl<'a> Turns<'a> {
         if input.len() >= GREEDY_FRAMES * PING_LEN && is_deep(input) {
             self.greedy_until_ms = now_ms + GREEDY_MS;
         }
-        if now_ms < self.greedy_until_ms {
+        self.restores_watches = input.len() >= LONG_SET_WATCHES_LEN && restores_watches(input);
+        if now_ms < self.greedy_until_ms || self.restores_watches {
             return self.queue_if_contended(core, conn, input, now_ms);
         }
         (self.queues_for_places, self.reservation) = (false, None);
@@ -87,7 +101,7 @@ impl<'a> Turns<'a> {
         }
         // The server reads ahead while a connection queues. Handling that backlog at once would far exceed the limit.
         let has_backlog = self.queues_for_places && input.len() > BACKLOG_LEN;
-        let needs_pacing = fairness.needs_pacing(now_ms) && core.live.paces_writes();
+        let needs_pacing = fairness.modest_writers.holds(now_ms) && core.live.paces_writes();
         // Unpaced writes may never drain, so the reservation cannot wait for them.
         self.reservation.take_if(|_| !needs_pacing);
         self.queues_for_places = (has_backlog || needs_pacing || fairness.rival_groups.holds(now_ms))
@@ -95,7 +109,9 @@ impl<'a> Turns<'a> {
         self.is_paced = needs_pacing && self.queues_for_places;
         let turnstile = if self.queues_for_places {
             &fairness.places
-        } else if fairness.modest_clients.holds(now_ms) && frames(input).next().is_some() {
+        } else if self.restores_watches
+            || fairness.modest_clients.holds(now_ms) && frames(input).next().is_some()
+        {
             &fairness.cpus
         } else {
             return false;
@@ -105,20 +121,36 @@ impl<'a> Turns<'a> {
         true
     }
 
-    /// Returns when a connection whose ticket is granted should ask again, or `None` if its turn can begin.
-    pub(super) fn delay(&self, core: &Core, has_requests_in_flight: bool) -> Option<Duration> {
-        if self.is_paced && core.fairness.write_window.is_full() {
-            return Some(NEXT_TICK);
+    /// Returns whether the connection's turn can begin.
+    pub(super) fn start(&self, core: &Core, conn: &Arc<Conn>, has_requests_in_flight: bool) -> Start {
+        let Some(ticket) = &self.ticket else { return Start::Now };
+        if !ticket.is_granted() {
+            if self.queues_for_places {
+                return Start::WhenWoken;
+            }
+            // A reconnect storm makes this queue long, and a client that timed out in it would only queue again.
+            let deadline_ms = self.queued_ms + patience_ms(conn.timeout_ms());
+            return match deadline_ms.saturating_sub(core.clock.now().millis()) {
+                0 => Start::Now,
+                left_ms => Start::AskAfter(Duration::from_millis(left_ms)),
+            };
+        }
+        if self.is_paced && !core.fairness.write_window.has_room_or_wake(conn) {
+            return Start::WhenWoken;
         }
         // A connection with nothing in flight always proceeds, so that other writers cannot starve the queue.
-        (has_requests_in_flight && self.lacks_places(core)).then_some(PLACE_POLL_INTERVAL)
+        if has_requests_in_flight && self.lacks_places(core) {
+            Start::AskAfter(PLACE_POLL_INTERVAL)
+        } else {
+            Start::Now
+        }
     }
 
     /// Returns whether the pings of a connection that has a ticket are answered before its other requests.
     /// ZooKeeper answers pings in order and pacing is common, so paced writes keep that order unless the
     /// client is in danger of timing out.
     pub(super) fn lets_pings_overtake(&self, now_ms: u64, timeout_ms: i32) -> bool {
-        let patience_ms = if self.is_paced { u64::try_from(timeout_ms / 4).unwrap_or(0) } else { 0 };
+        let patience_ms = if self.is_paced { patience_ms(timeout_ms) } else { 0 };
         self.queues_for_places && now_ms.saturating_sub(self.queued_ms) >= patience_ms
     }
 
@@ -150,7 +182,8 @@ impl<'a> Turns<'a> {
         let (count, cost) = writes.fold((0, 0), |(count, cost), frame| (count + 1, cost + cost_of(frame)));
         // Refused or delayed writes need no room, and say nothing about the commit latency.
         if cost > 0 && has_requests_in_flight {
-            core.fairness.write_window.reserve(&mut self.reservation, cost as u32, now);
+            let turn = PacedTurn { requests: frames(handled).count(), cost: cost as u32, since: now };
+            core.fairness.write_window.reserve(&mut self.reservation, turn);
             core.fairness.paced_count.add(count);
             core.fairness.paced_writes.renew(core.clock.at(now).millis());
         }
@@ -162,16 +195,21 @@ impl<'a> Turns<'a> {
         self.reservation.is_some()
     }
 
-    /// Frees the connection's part of the write window if its requests have completed, or if its client does not
-    /// read the replies.
+    /// Frees the part of the write window that the connection's completed writes used, or all of its part if its
+    /// client does not read the replies.
     #[inline]
-    pub(super) fn settle(&mut self, has_requests_in_flight: bool, is_output_full: bool) {
-        if let Some(reservation) = self.reservation.take_if(|_| !has_requests_in_flight || is_output_full)
-            && !has_requests_in_flight
-        {
-            reservation.complete(Instant::now());
+    pub(super) fn settle(&mut self, unanswered: usize, is_output_full: bool) {
+        let Some(reservation) = &mut self.reservation else { return };
+        reservation.complete(unanswered, Instant::now());
+        if unanswered == 0 || is_output_full {
+            self.reservation = None;
         }
     }
+}
+
+/// Returns how long a client with this session timeout can wait for a turn without danger.
+fn patience_ms(timeout_ms: i32) -> u64 {
+    u64::try_from(timeout_ms / 4).unwrap_or(0)
 }
 
 /// Lets other work run between two turns: first the threads that wait for this CPU, such as the log thread or
@@ -183,6 +221,14 @@ pub(super) async fn give_way(core: &Core) {
         core.fairness.cpu_yield.offer();
     }
     tokio::task::yield_now().await;
+}
+
+/// Returns whether `input` has a long `setWatches` request. Clients send only their credentials before it.
+fn restores_watches(input: &[u8]) -> bool {
+    frames(input).find(|frame| op_of(frame) != Some(OpCode::Auth)).is_some_and(|frame| {
+        frame.len() >= LONG_SET_WATCHES_LEN
+            && matches!(op_of(frame), Some(OpCode::SetWatches | OpCode::SetWatches2))
+    })
 }
 
 fn is_deep(input: &[u8]) -> bool {
@@ -217,9 +263,12 @@ fn cost_of(frame: &[u8]) -> usize {
     1 + frame.len() / 1024
 }
 
+fn op_of(frame: &[u8]) -> Option<OpCode> {
+    OpCode::from_code(i32::from_be_bytes(*frame.get(8..)?.first_chunk()?))
+}
+
 fn is_write(frame: &[u8]) -> bool {
-    let op = frame.get(8..).and_then(<[u8]>::first_chunk).map(|code| i32::from_be_bytes(*code));
-    op.and_then(OpCode::from_code).is_some_and(|op| op.class() == OpClass::Write)
+    op_of(frame).is_some_and(|op| op.class() == OpClass::Write)
 }
 
 /// Returns the group whose share a connection uses: its first verified identity, or else its address. A
@@ -249,7 +298,7 @@ mod tests {
         let (conn, mut turns) = (Client::open(core).conn, Turns::default());
         let input = requests(op, count);
         if turns.must_wait(core, &conn, &input, at_ms) {
-            if turns.delay(core, false).is_some() {
+            if turns.start(core, &conn, false) != Start::Now {
                 return None;
             }
             assert!(turns.ticket.take().unwrap().is_granted());
@@ -266,17 +315,41 @@ mod tests {
         core.fairness.mixed_load.renew(1);
         offer(&core, 1, OpCode::SetData, 1).unwrap();
         let [mut first, mut second] = [2; 2].map(|at_ms| write(at_ms).unwrap());
+        let _others = [2; 8].map(write);
         assert!(write(2).is_none() && core.fairness.paced_writes.holds(2));
         assert!(offer(&core, 2, OpCode::GetData, 100).is_some(), "reads are not paced");
         assert!(offer(&core, 2, OpCode::SetData, 1).is_some(), "modest writes are not paced");
-        first.settle(true, false);
+        first.settle(1, false);
         assert!(write(2).is_none(), "the writes are still outstanding");
-        first.settle(true, true);
+        first.settle(1, true);
         let _third = write(2).expect("a client that reads no replies should not block the window");
-        second.settle(false, false);
+        second.settle(0, false);
         let _more = [2; 2].map(write);
         assert!(!second.has_reservation() && write(2).is_none());
         assert!(write(1000).is_some(), "the modest client has paused");
+    }
+
+    #[test]
+    fn modest_reader_causes_no_pacing() {
+        let core = server(1, |_| {});
+        core.fairness.mixed_load.renew(1);
+        offer(&core, 1, OpCode::GetData, 1).unwrap();
+        assert!(!offer(&core, 2, OpCode::SetData, 100).unwrap().has_reservation());
+    }
+
+    #[test]
+    fn long_set_watches_waits_for_a_turn_but_only_for_a_part_of_the_session_timeout() {
+        let core = server(1, |_| {});
+        let (conn, mut turns) = (Client::open(&core).conn, Turns::default());
+        let header = [1008, -8, OpCode::SetWatches.code()].map(i32::to_be_bytes).concat();
+        let input = [requests(OpCode::Auth, 1), header, vec![0; 1000]].concat();
+        let tickets = std::iter::repeat_with(|| core.fairness.cpus.enter(1, &conn));
+        let _all_cpus: Vec<_> = tickets.take_while(Ticket::is_granted).collect();
+        assert!(turns.must_wait(&core, &conn, &input, 0));
+        conn.attach(conn.session(), i32::MAX);
+        assert!(matches!(turns.start(&core, &conn, false), Start::AskAfter(_)));
+        conn.attach(conn.session(), 0);
+        assert_eq!(turns.start(&core, &conn, false), Start::Now);
     }
 
     #[test]
@@ -319,7 +392,7 @@ mod tests {
         let core = server(1, |config| config.requests.pace_greedy_writes = false);
         core.fairness.mixed_load.renew(1);
         offer(&core, 1, OpCode::SetData, 1).unwrap();
-        assert!([2; 4].map(|at_ms| offer(&core, at_ms, OpCode::SetData, 100)).iter().all(Option::is_some));
+        assert!([2; 12].map(|at_ms| offer(&core, at_ms, OpCode::SetData, 100)).iter().all(Option::is_some));
     }
 
     #[test]

@@ -29,6 +29,8 @@ pub(crate) struct AdmissionControl {
     pub(crate) throttler: Throttler,
     /// This server's limit on outstanding requests: its share of the ensemble-wide `globalOutstandingLimit`.
     pub(crate) outstanding_max: AtomicI64,
+    /// Held while a four-letter word scans the znodes or watches, so that such words use at most one CPU.
+    pub(crate) scan_turn: tokio::sync::Mutex<()>,
     connection_throttle: Mutex<Option<ConnectionThrottle>>,
     /// The number of outstanding requests at which the throttler starts to delay new requests, or 0 if it is
     /// off.
@@ -47,6 +49,7 @@ impl AdmissionControl {
             connection_limiter: ConnectionLimiter::default(),
             handshake_limiter: ConnectionLimiter::default(),
             read_ahead: ReadAheadBudget::new(options::buffer_len(config)),
+            scan_turn: tokio::sync::Mutex::default(),
             throttler: Throttler::default(),
             outstanding_max: AtomicI64::new(options::outstanding_max(config, voters)),
             connection_throttle: Mutex::new(options::connection_throttle(config, now)),

@@ -455,6 +455,7 @@ pub(crate) struct Connections {
 struct Slots {
     conns: Vec<Option<Arc<Conn>>>,
     free: Vec<u32>,
+    open: usize,
 }
 
 impl Connections {
@@ -493,15 +494,21 @@ impl Connections {
             lease: Arc::clone(&self.lease),
         });
         slots.conns[number as usize] = Some(Arc::clone(&conn));
+        slots.open += 1;
         conn
     }
 
-    /// Removes a connection and frees its id for reuse.
+    /// Removes a connection. Its id stays reserved until [`Self::free_id`].
     pub(crate) fn close(&self, id: ConnId) {
         let mut slots = self.slots.write();
         if slots.conns.get_mut(id.get() as usize).and_then(Option::take).is_some() {
-            slots.free.push(id.get());
+            slots.open -= 1;
         }
+    }
+
+    /// Allows the id of a closed connection to be reused.
+    pub(super) fn free_id(&self, id: ConnId) {
+        self.slots.write().free.push(id.get());
     }
 
     /// Returns the open connection with this id, if there is one.
@@ -527,8 +534,7 @@ impl Connections {
 
     /// Returns the number of open connections.
     pub(crate) fn len(&self) -> usize {
-        let slots = self.slots.read();
-        slots.conns.len() - slots.free.len()
+        self.slots.read().open
     }
 }
 

@@ -36,6 +36,7 @@ use super::live::Live;
 use super::memory::MemoryGuard;
 use super::rules::Rules;
 use super::security::ServerSecurity;
+use super::stale_watches::StaleWatches;
 use super::storage::Storage;
 use super::waiter::Waiter;
 use crate::options;
@@ -78,6 +79,8 @@ pub(crate) struct Core {
     pub(crate) feed: Option<Arc<FeedState>>,
     /// The open client connections.
     pub(crate) conns: Connections,
+    /// The closed connections whose watches have yet to be removed.
+    pub(crate) stale_watches: StaleWatches,
     /// The component that sends replies and watch events to clients after each batch of transactions is
     /// applied.
     pub(crate) waker: Flusher,
@@ -143,6 +146,7 @@ impl Core {
                 clock,
                 options::failover(&config).heartbeat_interval(config.sessions.tick_time),
             ),
+            stale_watches: StaleWatches::default(),
             config,
             clock,
             serving_state: Mutex::new(serving_state),

@@ -1,4 +1,4 @@
-//! Lets other threads use the CPU between the turns of greedy connections.
+//! Lets other threads and tasks use the CPU between the turns of greedy connections.
 //!
 //! The kernel would otherwise let the busy thread finish its time slice of several milliseconds, while the log
 //! thread or a local client waits. However, an unrelated busy process takes a whole time slice at each yield, so
@@ -7,11 +7,26 @@
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
+use tokio::task::yield_now;
 
 /// The time over which unused allowance accumulates.
 const BURST: Duration = Duration::from_millis(20);
 /// A longer yield means that the whole process was paused, and counts as this long.
 const COUNTED_MAX: Duration = Duration::from_millis(100);
+
+/// The longest time for which [`yield_to_backlog`] keeps yielding, so that its caller proceeds on a saturated server.
+const BACKLOG_WAIT_MAX: Duration = Duration::from_millis(3);
+
+/// Lets the ready tasks run. A single yield lets only a few dozen run, while a connection storm leaves thousands in
+/// the runtime's global queue, and any client's task can be among them.
+pub(crate) async fn yield_to_backlog() {
+    let start = Instant::now();
+    yield_now().await;
+    while Handle::current().metrics().global_queue_depth() > 0 && start.elapsed() < BACKLOG_WAIT_MAX {
+        yield_now().await;
+    }
+}
 
 /// Yields the CPU for at most half of the time. The value is the time from which yielding is allowed.
 #[derive(Debug)]

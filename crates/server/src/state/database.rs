@@ -2,15 +2,20 @@
 
 use std::sync::PoisonError;
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
 
 use crossbeam_utils::sync::{ShardedLock, ShardedLockReadGuard, ShardedLockWriteGuard};
-use parking_lot::Mutex;
-use zabra_node::WatchTable;
+use parking_lot::{Mutex, MutexGuard};
+use zabra_node::{ConnId, WatchCursor, WatchTable};
 use zabra_storage::SharedTree;
-use zabra_tree::Tree;
-use zabra_types::Zxid;
+use zabra_tree::{EphemeralCursor, Progress, Tree};
+use zabra_types::{SessionId, WallTime, Zxid};
 
 use crate::options;
+
+/// The number of znodes or watches that a scan visits before it releases its lock.
+const SCAN_STEP: usize = 2048;
 
 /// The data that clients read and watch. Lock the tree before the watches.
 #[derive(Debug)]
@@ -39,6 +44,34 @@ impl Database {
     pub(crate) fn reported_zxid(&self, tree: &Tree) -> Zxid {
         tree.last_zxid().max(Zxid::from_raw(self.reported_zxid_min.load(Relaxed)))
     }
+
+    /// Visits the owner and path of every ephemeral znode, ordered by session. Writes continue during the scan.
+    pub(crate) fn scan_ephemerals(&self, mut visit: impl FnMut(&Tree, SessionId, &str)) {
+        let mut cursor = EphemeralCursor::default();
+        let mut step = |tree: &Tree| {
+            tree.scan_ephemerals(&mut cursor, SCAN_STEP, |session, path| visit(tree, session, path))
+        };
+        while self.with_tree(&mut step) == Progress::More {
+            thread::yield_now();
+        }
+    }
+
+    /// Visits the watches that `cursor` selects. Writes continue during the scan.
+    pub(crate) fn scan_watches(&self, mut cursor: WatchCursor, mut visit: impl FnMut(ConnId, &str)) {
+        let mut watches = self.watches.lock();
+        while watches.scan(&mut cursor, SCAN_STEP, &mut visit) == Progress::More {
+            MutexGuard::bump(&mut watches);
+        }
+    }
+
+    /// Returns the paths of the containers and TTL znodes that are due for deletion. Writes continue during the scan.
+    pub(crate) fn scan_reapable(&self, now: WallTime, never_used: Option<Duration>) -> Vec<String> {
+        let step = |start: u32| {
+            thread::yield_now();
+            self.tree.read().reapable_among(start..start.saturating_add(SCAN_STEP as u32), now, never_used)
+        };
+        (0..self.with_tree(Tree::id_end)).step_by(SCAN_STEP).flat_map(step).collect()
+    }
 }
 
 /// The read-write lock around the tree. Readers on different threads lock different shards, so that they do
@@ -64,5 +97,43 @@ impl TreeLock {
 impl SharedTree for Database {
     fn with_tree<R>(&self, read: impl FnOnce(&Tree) -> R) -> R {
         read(&self.tree.read())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use zabra_node::{WatchKind, WatchOrder};
+    use zabra_proto::{AclList, CreateTxn, Txn, TxnHeader};
+    use zabra_tree::TreeOptions;
+    use zabra_types::Xid;
+
+    use super::*;
+
+    #[test]
+    fn scans_of_several_steps_find_everything() {
+        let (db, count) = (Database::new(Tree::new(TreeOptions::default())), 2 * SCAN_STEP + 1);
+        let (session, time) = (SessionId::from_raw(7), WallTime::from_millis(0));
+        let header = TxnHeader { session, cxid: Xid::default(), zxid: Zxid::from_raw(1), time, kind: 0 };
+        let create = |path: String, ephemeral| CreateTxn {
+            path: path.into(),
+            data: None,
+            acl: AclList::OPEN,
+            ephemeral,
+            parent_cversion: -1,
+        };
+        for number in 0..count {
+            db.tree.write().apply(&header, &Txn::Create(create(format!("/e{number}"), true)), &mut ());
+            db.tree.write().apply(
+                &header,
+                &Txn::CreateContainer(create(format!("/c{number}"), false)),
+                &mut (),
+            );
+            db.watches.lock().add(&format!("/e{number}"), ConnId::new(0), WatchKind::Data);
+        }
+        let (mut ephemerals, mut watches) = (0, 0);
+        db.scan_ephemerals(|_, _, _| ephemerals += 1);
+        db.scan_watches(WatchCursor::all(WatchOrder::ByConn), |_, _| watches += 1);
+        let containers = db.scan_reapable(WallTime::from_millis(1), Some(Duration::ZERO)).len();
+        assert_eq!([ephemerals, watches, containers], [count; 3]);
     }
 }

@@ -14,8 +14,6 @@ use crate::stats::Counter;
 
 /// How long turns are enforced after the last sign of competition, in milliseconds.
 const CONTENTION_MS: u64 = 250;
-/// The number of CPUs that greedy writers can keep busy: one each to prepare, log and apply their writes.
-const WRITE_CPUS: usize = 3;
 
 /// A condition that ends by itself unless it is renewed.
 #[derive(Debug, Default)]
@@ -67,18 +65,11 @@ pub(crate) struct Fairness {
     pub(crate) write_window: WriteWindow,
     /// The number of writes that have passed through `write_window`.
     pub(crate) paced_count: Counter,
-    /// Whether greedy writers leave a CPU free for modest readers.
-    has_spare_cpu: bool,
 }
 
 impl Default for Fairness {
     fn default() -> Self {
-        Self::new(std::thread::available_parallelism().map_or(1, NonZeroUsize::get))
-    }
-}
-
-impl Fairness {
-    fn new(cpus: usize) -> Self {
+        let cpus = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
         Self {
             modest_clients: Contention::default(),
             mixed_load: Contention::default(),
@@ -91,13 +82,7 @@ impl Fairness {
             cpu_yield: CpuYield::default(),
             write_window: WriteWindow::default(),
             paced_count: Counter::default(),
-            has_spare_cpu: cpus > WRITE_CPUS,
         }
-    }
-
-    /// Returns whether greedy writers at full speed would delay a modest client.
-    pub(crate) fn needs_pacing(&self, now_ms: u64) -> bool {
-        if self.has_spare_cpu { &self.modest_writers } else { &self.modest_clients }.holds(now_ms)
     }
 }
 
@@ -183,17 +168,6 @@ mod tests {
     use super::super::conns::Connections;
     use super::super::conns::tests::{connected, was_woken};
     use super::*;
-
-    #[test]
-    fn modest_reader_causes_pacing_only_on_a_small_machine() {
-        for (cpus, expected) in [(3, true), (4, false)] {
-            let fairness = Fairness::new(cpus);
-            fairness.modest_clients.renew(0);
-            assert_eq!(fairness.needs_pacing(1), expected);
-            fairness.modest_writers.renew(0);
-            assert!(fairness.needs_pacing(1) && !fairness.needs_pacing(CONTENTION_MS));
-        }
-    }
 
     #[tokio::test]
     async fn turn_passes_over_cancelled_tickets_and_goes_round_the_groups() {

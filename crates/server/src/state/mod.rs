@@ -35,6 +35,7 @@ mod read_ahead;
 mod rules;
 mod security;
 mod snapshots;
+mod stale_watches;
 mod storage;
 mod throttler;
 mod waiter;
@@ -49,6 +50,7 @@ pub(crate) use self::conns::{
     RESERVED_LEN_MAX, inserts_len,
 };
 pub(crate) use self::core::{Core, CoreParts, ServingState};
+pub(crate) use self::cpu_yield::yield_to_backlog;
 pub(crate) use self::database::{Database, TreeReadGuard};
 pub(crate) use self::endpoints::Endpoints;
 pub(crate) use self::ensemble::{Ensemble, LogSearch, Member, Ports, RoleSince};
@@ -71,4 +73,4 @@ pub(crate) use self::security::ServerSecurity;
 pub(crate) use self::storage::Storage;
 pub(crate) use self::throttler::ThrottleGuard;
 pub(crate) use self::waiter::{Origin, Waiter};
-pub(crate) use self::write_window::Reservation;
+pub(crate) use self::write_window::{PacedTurn, Reservation};

@@ -1,17 +1,25 @@
 //! The limit on the outstanding writes of greedy connections while those writes are paced.
 //!
-//! A write completes only after all earlier writes. The window admits about as many writes as the server can
-//! process in a small part of one commit, so they add little to a modest client's wait for the disk or the quorum.
-//! Sizes are costs: 1 for each write, and 1 for each KiB of it.
+//! A write completes only after all earlier writes. The window admits enough writes to keep the CPUs and the disk
+//! busy, and no more, so they add little to a modest client's wait for the disk or the quorum. Sizes are costs: 1
+//! for each write, and 1 for each KiB of it.
 
+use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 
-/// The window holds one write for each such part of the commit latency.
+use super::conns::Conn;
+
+/// The fixed part of the window, which lets one turn be prepared while the log syncs the earlier ones. A larger part
+/// raises the throughput, but also the modest client's p99.
+const SIZE_MIN: u32 = 64;
+/// The window holds one more write for each such part of the commit latency. This must exceed the time that a write
+/// takes to process, or the latency that the window itself causes would keep enlarging it.
 const LATENCY_PER_WRITE: Duration = Duration::from_micros(8);
-/// A lower latency counts as this much, because a full window is checked again only once a millisecond.
-const LATENCY_MIN: Duration = Duration::from_millis(1);
+/// A lower latency counts as this much, so that the estimate can rise again within a few commits.
+const LATENCY_MIN: Duration = Duration::from_micros(256);
 
 #[derive(Debug)]
 pub(crate) struct WriteWindow(Mutex<State>);
@@ -23,76 +31,134 @@ struct State {
     latency: Duration,
     /// When `latency` was last measured.
     measured: Option<Instant>,
+    /// The connection whose turn it is, if it found the window full.
+    waiting: Option<Arc<Conn>>,
+}
+
+impl State {
+    fn has_room(&self) -> bool {
+        self.reserved.saturating_sub(SIZE_MIN) * LATENCY_PER_WRITE < self.latency
+    }
+
+    fn measure(&mut self, since: Instant, now: Instant) {
+        // Writes that have waited for the same commit give one measurement.
+        if self.measured.is_none_or(|measured| measured <= since) {
+            self.latency = (now - since).clamp(LATENCY_MIN, self.latency * 9 / 8);
+            self.measured = Some(now);
+        }
+    }
+
+    fn free(&mut self, cost: u32) {
+        self.reserved -= cost;
+        if self.has_room()
+            && let Some(conn) = self.waiting.take()
+        {
+            conn.wake();
+        }
+    }
 }
 
 impl Default for WriteWindow {
     fn default() -> Self {
-        Self(Mutex::new(State { reserved: 0, latency: LATENCY_MIN, measured: None }))
+        Self(Mutex::new(State { reserved: 0, latency: LATENCY_MIN, measured: None, waiting: None }))
     }
 }
 
 impl WriteWindow {
-    pub(crate) fn is_full(&self) -> bool {
-        let state = self.0.lock();
-        state.reserved * LATENCY_PER_WRITE >= state.latency
+    /// Returns whether the window has room. If not, `conn` is woken when it has. Only the connection whose turn it
+    /// is may call this.
+    pub(crate) fn has_room_or_wake(&self, conn: &Arc<Conn>) -> bool {
+        let mut state = self.0.lock();
+        state.waiting = (!state.has_room()).then(|| Arc::clone(conn));
+        state.waiting.is_none()
     }
 
-    /// Adds writes that begin at `now` to a connection's reservation.
-    pub(crate) fn reserve<'a>(&'a self, held: &mut Option<Reservation<'a>>, cost: u32, now: Instant) {
-        self.0.lock().reserved += cost;
-        let held = held.get_or_insert_with(|| Reservation { window: self, cost: 0, since: now });
-        (held.cost, held.since) = (held.cost + cost, now);
+    /// Adds a turn's writes to a connection's reservation.
+    pub(crate) fn reserve<'a>(&'a self, held: &mut Option<Reservation<'a>>, turn: PacedTurn) {
+        self.0.lock().reserved += turn.cost;
+        let held =
+            held.get_or_insert_with(|| Reservation { window: self, turns: VecDeque::new(), requests: 0 });
+        held.requests += turn.requests;
+        held.turns.push_back(turn);
     }
+}
+
+/// The requests that a connection has started in one turn.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct PacedTurn {
+    /// The number of requests, including reads.
+    pub(crate) requests: usize,
+    /// The cost of the writes.
+    pub(crate) cost: u32,
+    pub(crate) since: Instant,
 }
 
 /// One connection's part of a [`WriteWindow`]. Dropping the reservation frees that part.
 #[derive(Debug)]
 pub(crate) struct Reservation<'a> {
     window: &'a WriteWindow,
-    cost: u32,
-    /// When the newest of the writes began.
-    since: Instant,
+    turns: VecDeque<PacedTurn>,
+    /// The number of requests in `turns`.
+    requests: usize,
 }
 
 impl Reservation<'_> {
-    /// Ends the reservation because its writes have completed at `now`.
-    pub(crate) fn complete(self, now: Instant) {
-        let mut state = self.window.0.lock();
-        // Reservations that have waited for the same commit give one measurement.
-        if state.measured.is_none_or(|measured| measured <= self.since) {
-            state.latency = (now - self.since).clamp(LATENCY_MIN, state.latency * 9 / 8);
-            state.measured = Some(now);
+    /// Frees the turns that have completed, given that only the last `unanswered` requests have not.
+    pub(crate) fn complete(&mut self, unanswered: usize, now: Instant) {
+        while let Some(&turn) = self.turns.front().filter(|turn| self.requests - turn.requests >= unanswered)
+        {
+            self.turns.pop_front();
+            self.requests -= turn.requests;
+            let mut state = self.window.0.lock();
+            state.measure(turn.since, now);
+            state.free(turn.cost);
         }
     }
 }
 
 impl Drop for Reservation<'_> {
     fn drop(&mut self) {
-        self.window.0.lock().reserved -= self.cost;
+        self.window.0.lock().free(self.turns.iter().map(|turn| turn.cost).sum());
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::conns::Connections;
+    use super::super::conns::tests::{connected, was_woken};
     use super::*;
 
-    /// Fills the window with one write for each connection. The writes take `millis`. Returns their number.
-    fn commit(window: &WriteWindow, millis: u64) -> usize {
-        let (mut all, now) = (Vec::new(), window.0.lock().measured.unwrap_or_else(Instant::now));
-        while !window.is_full() {
-            let mut held = None;
-            window.reserve(&mut held, 1, now);
-            all.extend(held);
+    /// Fills the window with writes that take `millis`. Returns their number above the minimum.
+    fn commit(window: &WriteWindow, millis: u64) -> u32 {
+        let (mut held, since) = (None, window.0.lock().measured.unwrap_or_else(Instant::now));
+        while window.0.lock().has_room() {
+            window.reserve(&mut held, PacedTurn { requests: 1, cost: 1, since });
         }
-        let count = all.len();
-        all.into_iter().for_each(|held| held.complete(now + Duration::from_millis(millis)));
-        count
+        let count = window.0.lock().reserved;
+        held.unwrap().complete(0, since + Duration::from_millis(millis));
+        count - SIZE_MIN
     }
 
     #[test]
     fn window_follows_a_slow_disk_but_not_a_single_slow_commit() {
         let window = WriteWindow::default();
-        assert_eq!([0, 500, 0, 0].map(|millis| commit(&window, millis)), [125, 125, 141, 125]);
-        assert_eq!([4; 20].map(|millis| commit(&window, millis))[19], 500);
+        assert_eq!([0, 500, 0, 0].map(|millis| commit(&window, millis)), [32, 32, 36, 32]);
+        assert_eq!([4; 30].map(|millis| commit(&window, millis))[29], 500);
+    }
+
+    #[tokio::test]
+    async fn waiting_connection_is_woken_when_the_oldest_turn_completes() {
+        let (conn, _client) = connected(&Connections::default()).await;
+        let (window, since) = (WriteWindow::default(), Instant::now());
+        let mut held = None;
+        for _ in 0..2 {
+            window.reserve(&mut held, PacedTurn { requests: 10, cost: SIZE_MIN, since });
+        }
+        assert!(!window.has_room_or_wake(&conn));
+        let mut held = held.unwrap();
+        held.complete(11, since);
+        assert!(!was_woken(&conn).await);
+        held.complete(10, since);
+        assert!(was_woken(&conn).await && window.has_room_or_wake(&conn));
     }
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use serde_json::{Map, Value, json};
 use zabra_net::sasl::JaasFile;
-use zabra_node::ConnId;
+use zabra_node::WatchOrder;
 use zabra_storage::list_snapshots;
 use zabra_system::{environment, version};
 use zabra_tls::CertificateRole;
@@ -18,7 +18,7 @@ use super::{members, survey};
 use crate::operator::observe::clients::{ClientView, clients};
 use crate::operator::observe::metrics::{self, FlatValue};
 use crate::operator::observe::sessions::{self, GlobalSessions, TrackedSessions};
-use crate::operator::observe::{self, configuration, sizes};
+use crate::operator::observe::{self, configuration, sizes, watches};
 use crate::state::{ClientPortKind, Connections, Core, Storage};
 use crate::stats::{SizesReading, Span};
 
@@ -146,7 +146,7 @@ pub(super) static COMMANDS: &[Command] = &[
     on_clients(&["transfer_leader"], ClientCommand::TransferLeader),
     while_serving(&["voting_view"], members::voting_view),
     while_serving(&["watch_summary", "wchs"], |core, _| {
-        let summary = core.db.watches.lock().summary();
+        let summary = watches::summary(&core.db);
         fields([
             ("num_connections", summary.connections.into()),
             ("num_paths", summary.paths.into()),
@@ -395,27 +395,25 @@ fn system_properties(core: &Core, _: &Parameters) -> Fields {
 }
 
 fn watches_by_session(core: &Core, _: &Parameters) -> Fields {
-    let watches = core.db.watches.lock();
-    let by_session: Map<_, _> = watches
-        .by_conn()
-        .map(|(conn, paths)| (session_of(&core.conns, conn).to_string(), paths.collect::<Value>()))
-        .collect();
-    fields([("session_id_to_watched_paths", by_session.into())])
+    fields([("session_id_to_watched_paths", grouped_watches(core, WatchOrder::ByConn))])
 }
 
 fn watches_by_path(core: &Core, _: &Parameters) -> Fields {
-    let watches = core.db.watches.lock();
-    let by_path: Map<_, _> = watches
-        .by_path()
-        .map(|(path, conns)| {
-            (path.to_owned(), conns.map(|conn| session_of(&core.conns, conn)).collect::<Value>())
-        })
-        .collect();
-    fields([("path_to_session_ids", by_path.into())])
+    fields([("path_to_session_ids", grouped_watches(core, WatchOrder::ByPath))])
 }
 
-fn session_of(conns: &Connections, conn: ConnId) -> i64 {
-    conns.get(conn).map_or(0, |conn| conn.session().raw())
+fn grouped_watches(core: &Core, order: WatchOrder) -> Value {
+    let (by_path, mut groups) = (order == WatchOrder::ByPath, Vec::<(String, Vec<Value>)>::new());
+    watches::list(core, order, |watch| {
+        let (session, path) = (watch.session.raw(), watch.path);
+        if watch.starts_group {
+            groups.push((if by_path { path.to_owned() } else { session.to_string() }, Vec::new()));
+        }
+        if let Some((_, members)) = groups.last_mut() {
+            members.push(if by_path { session.into() } else { path.into() });
+        }
+    });
+    groups.into_iter().collect()
 }
 
 #[cfg(test)]

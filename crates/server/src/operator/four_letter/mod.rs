@@ -5,6 +5,10 @@
 
 mod text;
 
+use std::sync::Arc;
+
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 use tracing::debug;
 use zabra_config::Config;
 
@@ -108,6 +112,11 @@ impl FourLetterWord {
         }
     }
 
+    /// Returns whether building the response takes a time that grows with the number of znodes or watches.
+    fn is_scan(self) -> bool {
+        matches!(self, Self::Dump | Self::Wchc | Self::Wchp | Self::Wchs)
+    }
+
     fn is_allowed(self, config: &Config) -> bool {
         match self {
             // `srvr` is always allowed, because the `zkServer.sh` script needs it.
@@ -126,31 +135,50 @@ pub(crate) fn recognize(bytes: &[u8]) -> Option<FourLetterWord> {
     FourLetterWord::ALL.into_iter().find(|word| word.bytes() == *head)
 }
 
-/// Appends the response to a four-letter word and marks the connection for closing. Returns `false` if more
+/// Answers a four-letter word, now or on another thread, and marks the connection for closing. Returns `false` if more
 /// input is needed, which happens only when the argument of `stmk` is incomplete.
-pub(crate) fn respond(core: &Core, conn: &Conn, word: FourLetterWord, rest: &[u8]) -> bool {
+pub(crate) fn respond(core: &Arc<Core>, conn: &Arc<Conn>, word: FourLetterWord, rest: &[u8]) -> bool {
     let allowed = word.is_allowed(&core.live.config());
     if allowed && word == FourLetterWord::Stmk && rest.len() < size_of::<i64>() {
         return false;
     }
     debug!(client = %conn.remote(), word = word.name(), allowed, "received a four-letter word");
     core.stats.packets_received.increment();
-    {
-        let mut outbox = conn.outbox();
-        outbox.closing = true;
-        // Count the request before building the response, because `cons` and `stat` include this connection.
-        outbox.stats.received += 1;
+    // Update the connection before building the response, because `cons` and `stat` include this connection.
+    conn.outbox().stats.received += 1;
+    if allowed && word.is_scan() {
+        tokio::spawn(respond_in_background(Arc::clone(core), Arc::clone(conn), word));
+        return true;
     }
+    conn.outbox().closing = true;
     let text = if allowed {
         text::response(core, word, rest)
     } else {
         format!("{} is not executed because it is not in the whitelist.\n", word.name())
     };
+    finish(core, conn, text);
+    true
+}
+
+async fn respond_in_background(core: Arc<Core>, conn: Arc<Conn>, word: FourLetterWord) {
+    // Without a timeout, a monitor that gives up and retries would queue ever more scans.
+    let turn = timeout(core.config.listen.sessionless_timeout, core.admission.scan_turn.lock()).await;
+    let Ok(_turn) = turn else { return conn.abort() };
+    let shared = Arc::clone(&core);
+    match spawn_blocking(move || text::response(&shared, word, &[])).await {
+        Ok(text) => finish(&core, &conn, text),
+        Err(_) => conn.abort(),
+    }
+    conn.wake();
+}
+
+fn finish(core: &Core, conn: &Conn, text: String) {
     let mut outbox = conn.outbox();
-    outbox.bytes.extend_from_slice(text.as_bytes());
+    // The response is the connection's only output.
+    outbox.bytes = text.into_bytes();
+    outbox.closing = true;
     outbox.stats.sent += 1;
     core.stats.packets_sent.increment();
-    true
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::fmt::{Display, Write};
 use std::sync::atomic::Ordering::Relaxed;
 
-use zabra_node::ConnId;
+use zabra_node::WatchOrder;
 use zabra_system::{environment, version};
 use zabra_types::SessionId;
 
@@ -12,8 +12,8 @@ use crate::operator::inspect::public_problems;
 use crate::operator::observe::clients::{ClientView, clients};
 use crate::operator::observe::metrics::{self, FlatValue};
 use crate::operator::observe::sessions::{self, GlobalSessions, TrackedSessions};
-use crate::operator::observe::{self, NOT_SERVING, date, escape, sizes};
-use crate::state::{Connections, Core, Database};
+use crate::operator::observe::{self, NOT_SERVING, date, escape, sizes, watches};
+use crate::state::{Core, Database};
 use crate::stats::Span;
 
 /// Builds the response to a whitelisted four-letter word. `rest` is the input that followed the word.
@@ -67,14 +67,14 @@ pub(super) fn response(core: &Core, word: FourLetterWord, rest: &[u8]) -> String
         FourLetterWord::Srvr => state(core, false, &mut out),
         FourLetterWord::Stat => state(core, true, &mut out),
         FourLetterWord::Wchs => {
-            let summary = core.db.watches.lock().summary();
+            let summary = watches::summary(&core.db);
             out.line(format_args!(
                 "{} connections watching {} paths\nTotal watches:{}",
                 summary.connections, summary.paths, summary.watches
             ));
         }
-        FourLetterWord::Wchc => watches_by_session(&core.db, &core.conns, &mut out),
-        FourLetterWord::Wchp => watches_by_path(&core.db, &core.conns, &mut out),
+        FourLetterWord::Wchc => watches_by_session(core, &mut out),
+        FourLetterWord::Wchp => watches_by_path(core, &mut out),
         FourLetterWord::Mntr => monitor(core, &mut out),
     }
     // Only `srvr+` gets these lines, because programs parse the response to `srvr`.
@@ -284,30 +284,24 @@ fn dump(core: &Core, out: &mut Text) {
     }
 }
 
-fn watches_by_session(db: &Database, conns: &Connections, out: &mut Text) {
-    let watches = db.watches.lock();
-    for (conn, paths) in watches.by_conn() {
-        out.line(session_of(conns, conn));
-        for path in paths {
-            out.line(format_args!("\t{}", escape::line(path)));
+fn watches_by_session(core: &Core, out: &mut Text) {
+    watches::list(core, WatchOrder::ByConn, |watch| {
+        if watch.starts_group {
+            out.line(watch.session);
         }
-    }
+        out.line(format_args!("\t{}", escape::line(watch.path)));
+    });
     out.line("");
 }
 
-fn watches_by_path(db: &Database, conns: &Connections, out: &mut Text) {
-    let watches = db.watches.lock();
-    for (path, watchers) in watches.by_path() {
-        out.line(escape::line(path));
-        for conn in watchers {
-            out.line(format_args!("\t{}", session_of(conns, conn)));
+fn watches_by_path(core: &Core, out: &mut Text) {
+    watches::list(core, WatchOrder::ByPath, |watch| {
+        if watch.starts_group {
+            out.line(escape::line(watch.path));
         }
-    }
+        out.line(format_args!("\t{}", watch.session));
+    });
     out.line("");
-}
-
-fn session_of(conns: &Connections, conn: ConnId) -> SessionId {
-    conns.get(conn).map_or(SessionId::NONE, |conn| conn.session())
 }
 
 fn monitor(core: &Core, out: &mut Text) {

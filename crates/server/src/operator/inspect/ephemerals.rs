@@ -14,9 +14,6 @@ use zabra_types::SessionId;
 use super::Inspector;
 use super::queues::{QUEUES_MAX, claim};
 
-/// The number of ephemeral znodes to scan before the tree lock is released. A batch can be larger, because
-/// all znodes of one session are scanned together.
-const SCAN_BATCH_SIZE: usize = 2000;
 /// The cache lifetime for a scan of all ephemeral znodes, as a multiple of the time that the scan took. This
 /// limits scanning to 2% of one CPU, no matter how many web console pages are open.
 const CACHE_TTL_FACTOR: u32 = 50;
@@ -110,27 +107,16 @@ impl Inspector {
     }
 
     fn find_ephemerals(&self) -> EphemeralsByParent {
-        let mut sessions = self.core.db.tree.read().ephemeral_sessions().collect::<Vec<_>>().into_iter();
         let mut families = EphemeralsByParent::new();
-        while sessions.len() > 0 {
-            let tree = self.core.db.tree.read();
-            let mut seen = 0;
-            while seen < SCAN_BATCH_SIZE
-                && let Some(session) = sessions.next()
-            {
-                for path in tree.ephemerals_of(session) {
-                    seen += 1;
-                    let Some((parent, node)) = path.rsplit_once('/') else { continue };
-                    let parent = if parent.is_empty() { "/" } else { parent };
-                    let ephemeral =
-                        Ephemeral { node: node.to_owned(), session, claim: claim(&tree, parent, node) };
-                    match families.get_mut(parent) {
-                        Some(family) => family.push(ephemeral),
-                        None => drop(families.insert(parent.to_owned(), vec![ephemeral])),
-                    }
-                }
+        self.core.db.scan_ephemerals(|tree, session, path| {
+            let Some((parent, node)) = path.rsplit_once('/') else { return };
+            let parent = if parent.is_empty() { "/" } else { parent };
+            let ephemeral = Ephemeral { node: node.to_owned(), session, claim: claim(tree, parent, node) };
+            match families.get_mut(parent) {
+                Some(family) => family.push(ephemeral),
+                None => drop(families.insert(parent.to_owned(), vec![ephemeral])),
             }
-        }
+        });
         families
     }
 }

@@ -10,6 +10,7 @@ pub(crate) mod escape;
 pub(crate) mod metrics;
 pub(crate) mod sessions;
 pub(crate) mod sizes;
+pub(crate) mod watches;
 
 use std::time::{Duration, SystemTime};
 

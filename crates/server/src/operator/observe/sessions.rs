@@ -107,8 +107,12 @@ pub(crate) fn connections_by_expiry(
 
 /// Returns the ephemeral znodes of each session that owns any.
 pub(crate) fn ephemerals(db: &Database) -> Vec<(SessionId, Vec<String>)> {
-    let tree = db.tree.read();
-    tree.ephemeral_sessions().map(|session| (session, tree.ephemerals_of(session).collect())).collect()
+    let mut all: Vec<(SessionId, Vec<String>)> = Vec::new();
+    db.scan_ephemerals(|_, session, path| match all.last_mut() {
+        Some((owner, paths)) if *owner == session => paths.push(path.to_owned()),
+        _ => all.push((session, vec![path.to_owned()])),
+    });
+    all
 }
 
 /// Converts a past or future monotonic time to wall-clock time.
