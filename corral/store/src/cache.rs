@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use corral_model::{HostId, PoolId, Resource as _, Scope, TunnelPeer, World, ZoneId, path};
+use corral_model::{
+    HostId, PeerPage, PoolId, ProtectedSet, Resource as _, Scope, TunnelPeer, World, ZoneId, path,
+};
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use zabra_recipes::cache::{Cache, CacheEvent, CacheState, CachedNode};
@@ -29,7 +31,7 @@ pub(crate) enum SyncState {
 /// A cache of all or part of the cluster state, kept in sync with the ensemble. Clones share the same data.
 #[derive(Clone, Debug)]
 pub struct StateCache {
-    pub(crate) world: watch::Receiver<World>,
+    world: watch::Receiver<World>,
     pub(crate) sync_state: watch::Receiver<SyncState>,
 }
 
@@ -89,6 +91,18 @@ impl StateCache {
     /// The ensemble cannot be reached.
     pub async fn of_tunnels(store: &Store, zone: ZoneId) -> Result<Self, Error> {
         Self::of_subtrees(store, &[&TunnelPeer::DIRECTORY.znodes(zone)[0]], false).await
+    }
+
+    /// Caches the records that apply to all networks of a zone: the zone itself, the protected set and the addresses of
+    /// all hosts.
+    ///
+    /// # Errors
+    /// The ensemble cannot be reached.
+    pub async fn of_zone_networking(store: &Store, zone: ZoneId) -> Result<Self, Error> {
+        // A restarted agent may be connected to a server that lags. It must not undo what it applied earlier.
+        store.client().sync("/").await?;
+        let (protected, peers) = (ProtectedSet::DIRECTORY.path(zone), PeerPage::DIRECTORY.path(zone));
+        Self::of_subtrees(store, &[path::CLOUD, &path::zone(zone), &protected, &peers], false).await
     }
 
     pub(crate) async fn of_subtrees(

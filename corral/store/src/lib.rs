@@ -28,6 +28,7 @@ pub use alerter::{Attempt, run_alerter};
 pub use cache::StateCache;
 pub use control::control;
 pub use host_key::HostKey;
+pub use networks::{NetworkCache, NetworkRecords};
 pub use power::{BmcAccess, PowerDriver, manage_power};
 pub use publisher::publish_settings;
 pub use sealer::{OpenError, Sealer, hash_session, hash_token};

@@ -60,6 +60,10 @@ impl NetworkReader {
         }
     }
 
+    pub(crate) const fn id(&self) -> NetworkId {
+        self.id
+    }
+
     /// Returns the network's records, if it has a spec and an allocation.
     pub(crate) fn entry(&self) -> Option<&NetworkEntry> {
         self.world.nets.get(&self.id).filter(|entry| entry.spec.is_some() && entry.status.is_some())

@@ -1,155 +1,160 @@
 //! The cache from which an agent programs its host's networks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem::take;
 
-use corral_model::{
-    HostId, NetworkEntry, NetworkId, PeerPage, ProtectedSet, Resource as _, World, ZoneId, path,
-};
-use tokio::sync::{mpsc, oneshot, watch};
-use tokio::task::{AbortHandle, JoinSet};
+use corral_model::{HostId, NetworkEntry, NetworkId, World, ZoneId, path};
+use futures_util::stream::{self, AbortHandle, BoxStream, SelectAll};
+use futures_util::{FutureExt as _, StreamExt as _};
+use tokio::sync::watch;
 
 use crate::cache::StateCache;
 use crate::network_reader::NetworkReader;
 use crate::store::{Error, Store};
 
-impl StateCache {
-    /// Caches the records needed to configure one host's networks: the zone, its public IP ranges, the protected set, the peer
-    /// hosts, the host's plan (desired state), and the networks listed in that plan. Returns once all are
-    /// loaded.
-    ///
-    /// A network is in [`World::nets`] only while it is completely loaded and has a spec and an allocation.
-    /// An agent must leave a planned network alone while it is missing there.
-    ///
-    /// # Errors
-    /// The ensemble cannot be reached.
-    pub async fn of_networks(store: &Store, zone: ZoneId, host: HostId) -> Result<Self, Error> {
-        // A restarted agent may be connected to a server that lags. It must not undo what it applied earlier.
-        store.client().sync("/").await?;
-        let (peers, plan) = (PeerPage::DIRECTORY.path(zone), path::plan(zone, host));
-        let protected = ProtectedSet::DIRECTORY.path(zone);
-        let roots = [path::CLOUD, &path::zone(zone), &path::public_ranges(), &protected, &peers, &plan];
-        let base = Self::of_subtrees(store, &roots, false).await?;
-        let (output, world) = watch::channel(World::default());
-        let (loaded, is_loaded) = oneshot::channel();
-        let cache = Self { world, sync_state: base.sync_state.clone() };
-        let follower = Follower { store: store.clone(), zone, host, output, networks: BTreeMap::new() };
-        tokio::spawn(async move {
-            if let Err(error) = follower.run(base, loaded).await {
-                tracing::debug!(%error, "stopped watching the host's networks");
-            }
-        });
-        is_loaded.await.map_err(|_| zabra_recipes::Error::Closed)?;
-        Ok(cache)
+/// A host's plan (desired state), and the networks listed in that plan.
+#[derive(Debug, Default)]
+pub struct NetworkRecords {
+    /// The records. A network is in [`World::nets`] only while it is completely loaded and has a spec and an
+    /// allocation. An agent must leave a planned network alone while it is missing there.
+    pub world: World,
+    /// A counter that increases with each change.
+    pub revision: u64,
+    /// The revision at which the plan last changed.
+    pub plan_revision: u64,
+    /// The revision at which each network last changed. Networks that are still loading are missing.
+    network_revisions: BTreeMap<NetworkId, u64>,
+}
+
+impl NetworkRecords {
+    /// Iterates over the networks that were added or changed after `revision`.
+    pub fn changed_since(&self, revision: u64) -> impl Iterator<Item = (NetworkId, &NetworkEntry)> {
+        let changed = self.network_revisions.iter().filter(move |(_, last)| **last > revision);
+        changed.filter_map(|(id, _)| Some((*id, self.world.nets.get(id)?)))
+    }
+
+    fn apply(&mut self, (id, entry): Update) {
+        self.revision += 1;
+        self.network_revisions.insert(id, self.revision);
+        match entry {
+            Some(entry) => self.world.nets.insert(id, entry),
+            None => self.world.nets.remove(&id),
+        };
     }
 }
 
-/// Runs one [`NetworkReader`] for each network in a host's plan (desired state), and merges their records.
+/// The [`NetworkRecords`] of one host, kept in sync with the ensemble.
+#[derive(Debug)]
+pub struct NetworkCache(watch::Receiver<NetworkRecords>);
+
+impl NetworkCache {
+    /// Loads the host's plan and all of its networks, and watches them for changes.
+    ///
+    /// # Errors
+    /// The ensemble cannot be reached.
+    pub async fn start(store: &Store, zone: ZoneId, host: HostId) -> Result<Self, Error> {
+        // A restarted agent may be connected to a server that lags. It must not undo what it applied earlier.
+        store.client().sync("/").await?;
+        let mut plan = StateCache::of_subtrees(store, &[&path::plan(zone, host)], false).await?;
+        let (output, mut records) = watch::channel(NetworkRecords::default());
+        let (readers, updates) = (BTreeMap::new(), SelectAll::new());
+        let mut follower = Follower { store: store.clone(), zone, host, output, readers, updates };
+        follower.follow_plan(&plan.world_and_mark_seen());
+        tokio::spawn(follower.run(plan));
+        let is_loaded =
+            |it: &NetworkRecords| it.network_revisions.keys().eq(&planned_networks(&it.world, host));
+        records.wait_for(is_loaded).await.map_err(|_| zabra_recipes::Error::Closed)?;
+        Ok(Self(records))
+    }
+
+    /// Borrows the records. Updates are blocked while the borrow is held, so release it quickly.
+    pub fn records(&self) -> watch::Ref<'_, NetworkRecords> {
+        self.0.borrow()
+    }
+
+    /// Waits until the records are newer than `revision`. This method is cancel safe.
+    ///
+    /// # Errors
+    /// The session with the ensemble was closed.
+    pub async fn until_newer_than(&mut self, revision: u64) -> Result<(), Error> {
+        let newer = self.0.wait_for(|records| records.revision > revision).await;
+        newer.map(drop).map_err(|_| zabra_recipes::Error::Closed.into())
+    }
+}
+
+fn planned_networks(world: &World, host: HostId) -> BTreeSet<NetworkId> {
+    let plan = world.hosts.get(&host).and_then(|host| host.plan.as_ref());
+    plan.map(|plan| plan.network.networks.clone()).unwrap_or_default()
+}
+
+/// The current records of one network.
+type Update = (NetworkId, Option<NetworkEntry>);
+
+/// Runs one [`NetworkReader`] for each network in a host's plan, and merges their records.
+///
+/// The readers share one task. A transaction that changes several networks therefore wakes only one thread, and
+/// usually results in one update of the cache.
 struct Follower {
     store: Store,
     zone: ZoneId,
     host: HostId,
-    output: watch::Sender<World>,
-    networks: BTreeMap<NetworkId, WatchedNetwork>,
-}
-
-struct WatchedNetwork {
-    forwarder: AbortHandle,
-    is_loaded: bool,
-}
-
-/// The current records of one network.
-struct Update {
-    network: NetworkId,
-    /// The task that sent the update. A network that is removed from the host's plan and later added again
-    /// gets a new task.
-    sender: tokio::task::Id,
-    entry: Option<NetworkEntry>,
+    output: watch::Sender<NetworkRecords>,
+    readers: BTreeMap<NetworkId, AbortHandle>,
+    updates: SelectAll<BoxStream<'static, Update>>,
 }
 
 impl Follower {
-    /// Runs until all clones of the [`StateCache`] are dropped, or the session is closed.
-    async fn run(mut self, mut base: StateCache, loaded: oneshot::Sender<()>) -> Result<(), Error> {
-        let (sender, mut receiver) = mpsc::channel(1);
-        let (mut forwarders, mut loaded) = (JoinSet::new(), Some(loaded));
-        let mut has_changed = true;
+    /// Runs until the [`NetworkCache`] is dropped, or the session is closed.
+    async fn run(mut self, mut plan: StateCache) {
         loop {
-            if take(&mut has_changed) {
-                let world = base.world_and_mark_seen().clone();
-                self.follow_plan(world, &mut forwarders, &sender);
-            }
-            if self.networks.values().all(|network| network.is_loaded) {
-                // The caller may have stopped waiting.
-                let _ = loaded.take().map(|loaded| loaded.send(()));
-            }
             tokio::select! {
-                changed = base.changed() => has_changed = changed.map(|()| true)?,
-                Some(update) = receiver.recv() => self.apply(update),
-                Some(ended) = forwarders.join_next() => {
-                    if !ended.is_err_and(|error| error.is_cancelled()) {
-                        return Err(zabra_recipes::Error::Closed.into());
-                    }
+                changed = plan.changed() => match changed {
+                    Ok(()) => self.follow_plan(&plan.world_and_mark_seen()),
+                    Err(error) => return tracing::debug!(%error, "stopped watching the host's networks"),
+                },
+                Some(first) = self.updates.next() => {
+                    let ready = std::iter::from_fn(|| self.updates.next().now_or_never()?);
+                    let batch: Vec<_> = std::iter::once(first).chain(ready.take(self.readers.len())).collect();
+                    self.output.send_modify(|records| batch.into_iter().for_each(|update| records.apply(update)));
                 }
-                () = self.output.closed() => return Ok(()),
+                () = self.output.closed() => return,
             }
         }
     }
 
-    /// Publishes the contents of `base`, and starts and stops watches so that exactly the networks in the
-    /// host's plan are watched.
-    fn follow_plan(&mut self, mut base: World, forwarders: &mut JoinSet<()>, sender: &mpsc::Sender<Update>) {
-        let plan = base.hosts.get(&self.host).and_then(|host| host.plan.as_ref());
-        let planned: BTreeSet<_> = plan.map(|plan| plan.network.networks.clone()).unwrap_or_default();
-        for (_, network) in self.networks.iter().filter(|(id, _)| !planned.contains(id)) {
-            network.forwarder.abort();
-        }
-        self.networks.retain(|id, _| planned.contains(id));
+    /// Publishes the plan in `world`, and starts and stops readers so that exactly its networks are watched.
+    fn follow_plan(&mut self, world: &World) {
+        let planned = planned_networks(world, self.host);
+        self.readers.iter().filter(|(id, _)| !planned.contains(id)).for_each(|(_, reader)| reader.abort());
+        self.readers.retain(|id, _| planned.contains(id));
         for &id in &planned {
-            if !self.networks.contains_key(&id) {
-                let reader = NetworkReader::new(self.store.client().clone(), self.zone, id);
-                let forwarder = forwarders.spawn(forward(id, reader, sender.clone()));
-                self.networks.extend([(id, WatchedNetwork { forwarder, is_loaded: false })]);
-            }
+            self.readers.entry(id).or_insert_with(|| {
+                // The box keeps the large reader from being copied for each update.
+                let reader = Box::new(NetworkReader::new(self.store.client().clone(), self.zone, id));
+                let (updates, handle) = stream::abortable(stream::unfold(reader, next_update));
+                self.updates.push(updates.boxed());
+                handle
+            });
         }
-        self.output.send_modify(|world| {
-            base.nets = take(&mut world.nets);
-            base.nets.retain(|id, _| planned.contains(id));
-            *world = base;
-        });
-    }
-
-    fn apply(&mut self, Update { network: id, sender, entry }: Update) {
-        let Some(network) = self.networks.get_mut(&id).filter(|network| network.forwarder.id() == sender)
-        else {
-            return;
-        };
-        network.is_loaded = true;
-        self.output.send_if_modified(|world| {
-            let is_modified = world.nets.get(&id) != entry.as_ref();
-            match entry {
-                Some(entry) => world.nets.insert(id, entry),
-                None => world.nets.remove(&id),
-            };
-            is_modified
+        self.output.send_modify(|records| {
+            records.revision += 1;
+            records.plan_revision = records.revision;
+            records.world.hosts.clone_from(&world.hosts);
+            records.world.nets.retain(|id, _| planned.contains(id));
+            records.network_revisions.retain(|id, _| planned.contains(id));
         });
     }
 }
 
-/// Runs until the session is closed or the follower has ended.
-async fn forward(network: NetworkId, mut reader: NetworkReader, follower: mpsc::Sender<Update>) {
-    while reader.update().await {
-        let update = Update { network, sender: tokio::task::id(), entry: reader.entry().cloned() };
-        if follower.send(update).await.is_err() {
-            return;
-        }
-    }
+/// Returns `None` if the session was closed.
+async fn next_update(mut reader: Box<NetworkReader>) -> Option<(Update, Box<NetworkReader>)> {
+    reader.update().await.then(|| ((reader.id(), reader.entry().cloned()), reader))
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use corral_model::{HostPlan, NetworkAllocation, NetworkSpec, Notes, Page, Transaction};
+    use corral_model::{HostPlan, NetworkAllocation, NetworkSpec, Notes, Page, Resource as _, Transaction};
 
     use super::*;
 
@@ -193,8 +198,9 @@ mod tests {
 
     /// Waits until the cache contains exactly `networks`. While waiting, asserts that the cache never exposes
     /// a partially loaded network.
-    async fn await_networks(cache: &StateCache, networks: &[NetworkId]) {
-        let has_them = cache.until(|world| {
+    async fn await_networks(cache: &NetworkCache, networks: &[NetworkId]) {
+        let mut records = cache.0.clone();
+        let has_them = records.wait_for(|NetworkRecords { world, .. }| {
             assert!(
                 world
                     .nets
@@ -222,8 +228,8 @@ mod tests {
         }
         plan(&store, &[a, c]).await;
 
-        let cache = StateCache::of_networks(&agent, ZONE, HOST).await.unwrap();
-        assert!(cache.world().nets.keys().eq(&[a]), "the first state should be complete");
+        let mut cache = NetworkCache::start(&agent, ZONE, HOST).await.unwrap();
+        assert!(cache.records().world.nets.keys().eq(&[a]), "the first state should be complete");
         create_network(&store, c).await;
         for _ in 0..5 {
             plan(&store, &[b, c]).await;
@@ -235,12 +241,26 @@ mod tests {
         allocate(&store, c).await;
         await_networks(&cache, &[a, c]).await;
 
-        let page = NetworkSpec::page_path(ZONE, a, 7);
-        let change = Transaction::default().set(page, &cache.world().nets[&a].pages[&7], &Page::default());
+        change_page(&store, &mut cache, a).await;
+
+        // A new cache has no reloads in flight, so only the changed network gets a new revision.
+        let mut cache = NetworkCache::start(&agent, ZONE, HOST).await.unwrap();
+        let before = cache.records().revision;
+        change_page(&store, &mut cache, a).await;
+        assert!(cache.records().changed_since(before).map(|(id, _)| id).eq([a]));
+        assert!(cache.records().plan_revision <= before);
+
+        agent.close().await.unwrap();
+        let closed = tokio::time::timeout(Duration::from_secs(60), cache.until_newer_than(u64::MAX)).await;
+        assert!(closed.unwrap().is_err());
+    }
+
+    async fn change_page(store: &Store, cache: &mut NetworkCache, id: NetworkId) {
+        let before = cache.records().world.nets[&id].pages[&7].clone();
+        let change =
+            Transaction::default().set(NetworkSpec::page_path(ZONE, id, 7), &before, &Page::default());
         store.commit(&change).await.unwrap();
-        tokio::time::timeout(Duration::from_secs(60), cache.until(|world| world.reflects(&change)))
-            .await
-            .unwrap()
-            .unwrap();
+        let reflected = cache.0.wait_for(|records| records.world.reflects(&change));
+        tokio::time::timeout(Duration::from_secs(60), reflected).await.unwrap().unwrap();
     }
 }

@@ -198,9 +198,9 @@ impl Tables {
         loop {
             rescans.extend(std::iter::from_fn(|| self.requests.try_recv().ok()));
             let view = watcher.view();
-            let status = plane.apply(&view, &rescans.iter().map(|rescan| rescan.network).collect()).await;
+            let status = plane.apply(view, &rescans.iter().map(|rescan| rescan.network).collect()).await;
             let has_troubles = !status.troubles.is_empty();
-            let view = View { ready: status.ready.clone(), ..view };
+            let view = View { ready: status.ready.clone(), ..view.clone() };
             publish(&self.status, status);
             self.views.send_if_modified(|known| {
                 let is_new = known.as_ref().is_none_or(|known| !known.is_same(&view));
@@ -238,7 +238,7 @@ impl Tables {
     ) {
         let mut watcher = Watcher::load(&self.store, self.zone, self.host).await;
         loop {
-            let plan = watcher.view().plan;
+            let plan = &watcher.view().plan;
             let report = match &problem {
                 None => watcher.all_applied(),
                 Some(problem) => HostNetworkReport {
