@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::{mpsc, oneshot};
@@ -138,8 +138,11 @@ pub(crate) fn login_procedure(methods: &[u8]) -> Result<Option<i32>, Error> {
 }
 
 async fn write(mut to: OwnedWriteHalf, mut messages: mpsc::UnboundedReceiver<Vec<u8>>) {
-    while let Some(message) = messages.recv().await {
-        if to.write_all(&message).await.is_err() {
+    while let Some(mut batch) = messages.recv().await {
+        while let Ok(message) = messages.try_recv() {
+            batch.extend(message);
+        }
+        if to.write_all(&batch).await.is_err() {
             break;
         }
     }
@@ -148,8 +151,8 @@ async fn write(mut to: OwnedWriteHalf, mut messages: mpsc::UnboundedReceiver<Vec
 }
 
 /// Dispatches replies and events until the connection closes or a message is malformed.
-async fn read(mut from: OwnedReadHalf, calls: Arc<Mutex<Calls>>, events: mpsc::UnboundedSender<DomainEvent>) {
-    let mut lifecycle = Lifecycle::default();
+async fn read(from: OwnedReadHalf, calls: Arc<Mutex<Calls>>, events: mpsc::UnboundedSender<DomainEvent>) {
+    let (mut from, mut lifecycle) = (BufReader::new(from), Lifecycle::default());
     let reason = loop {
         match receive(&mut from).await {
             Ok(Received::Reply { serial, result }) => {
@@ -175,7 +178,7 @@ pub(crate) fn closed(error: std::io::Error) -> Error {
 }
 
 /// Reads one message and nothing more, because a file descriptor may follow it.
-pub(crate) async fn receive(from: &mut OwnedReadHalf) -> Result<Received, Error> {
+pub(crate) async fn receive(from: &mut (impl AsyncRead + Unpin)) -> Result<Received, Error> {
     let mut length = [0; 4];
     from.read_exact(&mut length).await.map_err(closed)?;
     let mut message = vec![0; message::rest_len(length)?];

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use corral_libvirt::{Connection, Domain, DomainEnd, DomainEvent, Pause, Refusal};
 use corral_model::{Ending, Epoch, Facts, GuestHardware, HardwareFacts, Network, VmId, ZoneId};
+use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
@@ -128,11 +129,19 @@ impl Libvirt {
         &mut self,
         vms: &BTreeSet<VmId>,
     ) -> Result<BTreeMap<VmId, RunningGuest>, Error> {
-        let mut domains = Vec::new();
-        for vm in vms {
-            domains.extend(self.connection.running_domain(vm.as_bytes()).await?);
+        // Concurrent calls share their system calls and wake-ups.
+        let found = try_join_all(vms.iter().map(|vm| self.connection.running_domain(vm.as_bytes()))).await?;
+        let domains: Vec<_> = found.into_iter().flatten().collect();
+        let pauses = join_all(domains.iter().map(|domain| self.connection.pause_reason(domain))).await;
+        let mut unpaused = Vec::new();
+        for (domain, pause) in domains.iter().zip(pauses) {
+            match pause {
+                Ok(None) => unpaused.push(domain.clone()),
+                Err(error) if !error.is(Refusal::NO_DOMAIN) => return Err(error.into()),
+                _ => {}
+            }
         }
-        self.guests(&domains, &[]).await
+        self.guests(&domains, &unpaused).await
     }
 
     /// Returns the state of each of `domains` that belongs to this zone. Domains in `unpaused` are known to
