@@ -78,10 +78,13 @@ impl DiskGuard {
             }
             let before = sender.borrow().clone();
             let uses_reserve = reserve.as_mut().is_some_and(|reserve| !reserve.adjust());
-            let now = DiskState {
-                host: check(&data, "disks", uses_reserve, &before.host),
-                pool: check(&data, "volumes", uses_reserve, &before.pool),
+            // The usual case needs only one pass over the file systems.
+            let is_relaxed = reserve.is_none() && has_ample_space(&data);
+            let shortage = |disks, before| {
+                if is_relaxed { Shortage::default() } else { check(&data, disks, uses_reserve, before) }
             };
+            let now =
+                DiskState { host: shortage("disks", &before.host), pool: shortage("volumes", &before.pool) };
             if now != before {
                 if let Some(LowDisk { directory, is_full }) = now.host.low.as_ref().or(now.pool.low.as_ref())
                 {
@@ -90,7 +93,7 @@ impl DiskGuard {
                 }
                 sender.send_replace(now);
             }
-            (!sender.is_closed()).then(|| interval(&data, reserve.is_some()))
+            (!sender.is_closed()).then_some(if is_relaxed { RELAXED_INTERVAL } else { CHECK_INTERVAL })
         };
         update();
         // File system calls can block, and must not wait for a busy runtime either.
@@ -114,11 +117,9 @@ impl DiskGuard {
     }
 }
 
-/// Returns the time until the next check.
-fn interval(data: &Path, has_reserve: bool) -> Duration {
+fn has_ample_space(data: &Path) -> bool {
     let is_ample = |directory: &str| space(&data.join(directory)).is_none_or(|(free, _)| free >= AMPLE_BYTES);
-    let is_relaxed = !has_reserve && ["", "records", "disks", "volumes"].into_iter().all(is_ample);
-    if is_relaxed { RELAXED_INTERVAL } else { CHECK_INTERVAL }
+    ["", "records", "disks", "volumes"].into_iter().all(is_ample)
 }
 
 /// `disks` names the subdirectory of `data` with the disks of VMs.

@@ -41,6 +41,8 @@ struct Shared {
     zone: ZoneId,
     findings: Mutex<BTreeMap<PoolId, Finding>>,
     changed: Notify,
+    /// Notified when the address of a storage host has been read.
+    address_found: Notify,
 }
 
 /// The probes of storage hosts on one host. Dropping this value ends them.
@@ -53,7 +55,13 @@ pub(crate) struct Paths {
 
 impl Paths {
     pub(crate) fn new(store: Store, zone: ZoneId) -> Self {
-        let shared = Arc::new(Shared { store, zone, findings: Mutex::default(), changed: Notify::new() });
+        let shared = Arc::new(Shared {
+            store,
+            zone,
+            findings: Mutex::default(),
+            changed: Notify::new(),
+            address_found: Notify::new(),
+        });
         let mut tasks = JoinSet::new();
         tasks.spawn(keep_connections_alive(shared.clone()));
         Self { shared, tasks, running: BTreeMap::new() }
@@ -119,6 +127,7 @@ async fn watch(shared: Arc<Shared>, id: PoolId) {
                         return update(None, up());
                     }
                     update(address, None);
+                    shared.address_found.notify_one();
                 }
                 Err(error) => {
                     tracing::debug!(pool = %id, %error, "cannot read the address of a storage host")
@@ -151,8 +160,9 @@ async fn keep_connections_alive(shared: Arc<Shared>) {
     loop {
         sleep(KEEPALIVE_SCAN_INTERVAL).await;
         let servers: BTreeSet<_> = shared.findings.lock().values().filter_map(|it| it.address).collect();
-        if !servers.is_empty()
-            && let Ok(Err(error)) = spawn_blocking(move || sockets::keep_alive(&servers)).await
+        if servers.is_empty() {
+            shared.address_found.notified().await;
+        } else if let Ok(Err(error)) = spawn_blocking(move || sockets::keep_alive(&servers)).await
             && !std::mem::replace(&mut has_warned, true)
         {
             tracing::warn!(

@@ -185,15 +185,18 @@ impl Embedded {
     /// Does the work that needs no quorum: answers `corral voters recover`, and stops a server that others have replaced.
     /// Returns only if the process must restart.
     pub(super) async fn watch(&self) -> Failure {
+        let seats = self.server.seats();
+        let interval = move || if seats.borrow().is_some() { POLL_INTERVAL } else { SPARE_POLL_INTERVAL };
+        let mut requests = Recovery::watch(&self.data, interval);
         let answer_requests = async {
-            loop {
-                sleep(if self.server.seat().is_some() { POLL_INTERVAL } else { SPARE_POLL_INTERVAL }).await;
+            while requests.recv().await.is_some() {
                 if let Some(step) = Recovery::take(&self.data)
                     && let Err(error) = Recovery::answer(&self.data, self.recover(step).await)
                 {
                     tracing::warn!(%error, "failed to answer `corral voters recover`");
                 }
             }
+            std::future::pending().await
         };
         tokio::select! {
             never = answer_requests => never,

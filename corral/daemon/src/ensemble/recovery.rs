@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use rustix::fs::{FlockOperation, flock};
+use tokio::sync::mpsc;
 
 use super::records::{read_if_present, remove};
 use crate::failure::Failure;
@@ -79,6 +80,22 @@ impl Recovery {
         }
     }
 
+    /// Checks for a request after each `interval`, and sends a message if there is one, until the receiver is dropped.
+    pub(super) fn watch(data: &Path, interval: impl Fn() -> Duration + Send + 'static) -> mpsc::Receiver<()> {
+        let (files, (sender, receiver)) = (Self::ALL.map(|step| step.file(data)), mpsc::channel(1));
+        // A sleeping thread wakes once for each check. A tokio timer wakes the runtime's threads several times.
+        std::thread::spawn(move || {
+            while !sender.is_closed() {
+                std::thread::sleep(interval());
+                if files.iter().any(|file| file.exists()) {
+                    // If the channel is full, the receiver has yet to handle the previous message.
+                    let _ = sender.try_send(());
+                }
+            }
+        });
+        receiver
+    }
+
     /// Removes and returns the waiting request.
     pub(super) fn take(data: &Path) -> Option<Self> {
         Self::ALL.into_iter().find(|step| std::fs::remove_file(step.file(data)).is_ok())
@@ -86,5 +103,21 @@ impl Recovery {
 
     pub(super) fn answer(data: &Path, result: Result<String, Failure>) -> Result<(), Failure> {
         write_private(&data.join(ANSWER), &serde_json::json!(result.map_err(|it| it.to_string())).to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn watch_reports_each_request_without_removing_it() {
+        let data = tempfile::tempdir().unwrap();
+        for step in Recovery::ALL {
+            let mut requests = Recovery::watch(data.path(), || Duration::from_millis(1));
+            File::create(step.file(data.path())).unwrap();
+            requests.recv().await.unwrap();
+            assert_eq!(Recovery::take(data.path()), Some(step));
+        }
     }
 }

@@ -199,7 +199,7 @@ async fn follow_stage(
         }
         let retries = is_failing || !next.unreachable.is_empty();
         progress.send_if_modified(|known| std::mem::replace(known, next) != *known);
-        sleep(UPDATE_PAUSE).await;
+        let pause_end = Instant::now() + UPDATE_PAUSE;
         let peers_changed = async {
             match keeper.as_mut().and_then(|keeper| keeper.peers.as_mut()) {
                 Some(peers) => peers.changed().await,
@@ -210,6 +210,10 @@ async fn follow_stage(
             Ok(()) = context.cache.until(|world| stage(world) != seen) => {}
             Ok(()) = peers_changed => {}
             () = sleep_until(if retries { Instant::now() + RETRY_DELAY } else { verify_at }) => {}
+        }
+        // The pause overlaps the wait, so that it does not wake an idle host.
+        if Instant::now() < pause_end {
+            sleep_until(pause_end).await;
         }
     }
 }

@@ -5,6 +5,8 @@ use axum::http::StatusCode;
 use corral_agent::{Agent, PoolAgent, Presence};
 use corral_api::Api;
 use corral_store::{keep_secrets_sealed, manage_power};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 
@@ -117,29 +119,42 @@ impl<'a> Process<'a> {
         let console_route = proxy::router(monitoring.api(), host.id, consoles.clone(), console_tls.clone());
         let router = self.router(&monitoring, console_route);
         let mut presence = None;
-        tokio::select! {
-            () = server::serve(listener, security, router, options.max_connections_per_host, ending.clone().wait()) => {}
-            () = controller::supervise(store, cache, zone), if is_controller => {}
-            () = host.publish_settings() => {}
-            () = ensemble.follow_voters(store, cache) => {}
-            () = ensemble.manage_voters(store, cache, zone), if sees_cloud => {}
-            () = log.follow_setting(store, zone, host.id) => {}
-            () = monitoring.run() => {}
-            () = keep_secrets_sealed(store, cache.clone()), if is_controller => {}
-            () = manage_power(store, cache.clone(), Ipmitool), if is_controller => {}
-            () = api_file::follow_keys(host.data, &access, cache, store.sealer()) => {}
-            () = listening.keep_certificate_current() => {}
-            () = encryption.run(sees_cloud) => {}
-            () = host.supervise_agent(agent, &mut presence) => {}
-            () = host.keep_guests_restricted() => {}
-            () = host.supervise_images() => {}
-            () = host.serve_consoles(ensemble.address, console_tls, consoles) => {}
-            () = host.supervise_pool(pool) => {}
-            () = async {
-                ending.wait().await;
-                sleep(SHUTDOWN_TIMEOUT).await;
-            } => {}
+        // Unlike `select!`, this set polls only the component that was woken.
+        let mut running = FuturesUnordered::from_iter([
+            server::serve(
+                listener,
+                security,
+                router,
+                options.max_connections_per_host,
+                ending.clone().wait(),
+            )
+            .boxed_local(),
+            host.publish_settings().boxed_local(),
+            ensemble.follow_voters(store, cache).boxed_local(),
+            log.follow_setting(store, zone, host.id).boxed_local(),
+            monitoring.run().boxed_local(),
+            api_file::follow_keys(host.data, &access, cache, store.sealer()).boxed_local(),
+            listening.keep_certificate_current().boxed_local(),
+            encryption.run(sees_cloud).boxed_local(),
+            host.supervise_agent(agent, &mut presence).boxed_local(),
+            host.keep_guests_restricted().boxed_local(),
+            host.supervise_images().boxed_local(),
+            host.serve_consoles(ensemble.address, console_tls, consoles).boxed_local(),
+            host.supervise_pool(pool).boxed_local(),
+            ending.wait().then(|()| sleep(SHUTDOWN_TIMEOUT)).boxed_local(),
+        ]);
+        if sees_cloud {
+            running.push(ensemble.manage_voters(store, cache, zone).boxed_local());
         }
+        if is_controller {
+            running.extend([
+                controller::supervise(store, cache, zone).boxed_local(),
+                keep_secrets_sealed(store, cache.clone()).boxed_local(),
+                manage_power(store, cache.clone(), Ipmitool).boxed_local(),
+            ]);
+        }
+        running.next().await;
+        drop(running);
         drop(alerter);
         Ok(Registration { _agent: presence, _member: encryption })
     }
