@@ -129,10 +129,17 @@ impl Libvirt {
         &mut self,
         vms: &BTreeSet<VmId>,
     ) -> Result<BTreeMap<VmId, RunningGuest>, Error> {
-        // Concurrent calls share their system calls and wake-ups.
-        let found = try_join_all(vms.iter().map(|vm| self.connection.running_domain(vm.as_bytes()))).await?;
-        let domains: Vec<_> = found.into_iter().flatten().collect();
-        let pauses = join_all(domains.iter().map(|domain| self.connection.pause_reason(domain))).await;
+        /// Concurrent calls share their system calls and wake-ups. By default, libvirtd accepts five from one client.
+        const CONCURRENT_CALLS: usize = 4;
+        let (mut domains, mut pauses) = (Vec::new(), Vec::new());
+        for vms in Vec::from_iter(vms).chunks(CONCURRENT_CALLS) {
+            let found =
+                try_join_all(vms.iter().map(|vm| self.connection.running_domain(vm.as_bytes()))).await?;
+            domains.extend(found.into_iter().flatten());
+        }
+        for domains in domains.chunks(CONCURRENT_CALLS) {
+            pauses.extend(join_all(domains.iter().map(|domain| self.connection.pause_reason(domain))).await);
+        }
         let mut unpaused = Vec::new();
         for (domain, pause) in domains.iter().zip(pauses) {
             match pause {
