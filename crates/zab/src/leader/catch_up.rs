@@ -7,16 +7,11 @@
 
 use zabra_proto::{PacketKind, QuorumPacket};
 
-use super::broadcast::next_in_epoch;
 use super::learner::{BroadcastProgress, CatchUp};
 use super::synchronization::{exclusive_end, is_far_behind};
 use super::{Leader, Phase, SyncMode};
 use crate::context::Context;
 use crate::{CloseReason, LinkId, Output};
-
-/// The number of times that a log transfer may be no shorter than the previous one. Without a limit, a slow
-/// learner would keep the leader from purging its log, and a ZooKeeper learner would run out of memory.
-const SETBACKS_MAX: u32 = 4;
 
 impl Leader {
     /// Sends the next part of the on-disk log, or the rest from memory once that rest is small.
@@ -26,21 +21,20 @@ impl Leader {
         if is_in_memory && !is_far_behind(ctx, sent, logged) {
             return self.finish_catch_up(ctx, link, progress);
         }
-        let len = next_in_epoch(sent, logged.epoch()).map_or(0, |first| logged.raw() - first.raw() + 1);
-        progress.setbacks += u32::from(len >= progress.transfer_len);
+        progress.transfers.record(sent, logged);
         let obstacle = if self.broadcast.changes().last_key_value().is_some_and(|(change, _)| *change > sent)
         {
             // A log transfer has only plain COMMITs, which do not activate a membership.
             Some(CloseReason::MissedReconfiguration)
         } else {
-            (progress.setbacks > SETBACKS_MAX).then_some(CloseReason::FallingBehind)
+            progress.transfers.is_falling_behind().then_some(CloseReason::FallingBehind)
         };
         match obstacle {
             Some(_) if is_in_memory => self.finish_catch_up(ctx, link, progress),
             Some(why) => self.close(ctx, link, why),
             None => {
                 let Some(learner) = self.learners.get_mut(&link) else { return };
-                let progress = CatchUp { sent: logged, transfer_len: len, ..progress };
+                let progress = CatchUp { sent: logged, ..progress };
                 learner.enter(Phase::CatchingUp(progress), self.beats.count());
                 ctx.out.push(Output::SendLog { link, after: sent, before: exclusive_end(logged) });
             }

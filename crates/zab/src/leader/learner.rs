@@ -8,6 +8,10 @@ use zabra_types::{Now, ServerId, Zxid};
 use crate::delay::Delay;
 use crate::{LinkId, Membership, Ticket};
 
+/// The number of times that a log transfer may be no shorter than the previous one. Without a limit, a slow
+/// learner would keep the leader from purging its log, and a ZooKeeper learner would run out of memory.
+const SETBACKS_MAX: u32 = 4;
+
 /// The leader's state for one learner link.
 #[derive(Debug)]
 pub(super) struct Learner {
@@ -116,6 +120,7 @@ pub(super) struct Syncing {
     pub(super) short_rounds: u32,
     /// Whether all transactions after `base` are withheld until the learner has acknowledged NEWLEADER.
     pub(super) is_paused: bool,
+    pub(super) transfers: LogTransfers,
 }
 
 impl Syncing {
@@ -132,15 +137,32 @@ pub(super) struct CatchUp {
     pub(super) base: Zxid,
     /// The last zxid that has been sent or is being sent. It is committed.
     pub(super) sent: Zxid,
-    /// The number of transactions in the latest log transfer.
-    pub(super) transfer_len: i64,
-    /// The number of log transfers that were no shorter than the previous one.
-    pub(super) setbacks: u32,
+    pub(super) transfers: LogTransfers,
 }
 
 impl CatchUp {
     pub(super) fn after(base: Zxid) -> Self {
-        Self { base, sent: base, transfer_len: i64::MAX, setbacks: 0 }
+        Self { base, sent: base, transfers: LogTransfers::default() }
+    }
+}
+
+/// Tracks whether successive log transfers to a learner get shorter.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct LogTransfers {
+    /// The number of transactions in the latest transfer, counting only its last epoch.
+    latest_len: Option<i64>,
+    /// The number of transfers that were no shorter than the previous one.
+    setbacks: u32,
+}
+
+impl LogTransfers {
+    pub(super) fn record(&mut self, after: Zxid, last: Zxid) {
+        let len = last.raw().saturating_sub(after.max(Zxid::new(last.epoch(), 0)).raw());
+        self.setbacks += u32::from(self.latest_len.replace(len).is_some_and(|previous| len >= previous));
+    }
+
+    pub(super) fn is_falling_behind(self) -> bool {
+        self.setbacks > SETBACKS_MAX
     }
 }
 

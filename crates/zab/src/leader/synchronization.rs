@@ -7,7 +7,7 @@ use bytes::Bytes;
 use zabra_proto::{PacketKind, QuorumPacket};
 use zabra_types::{Epoch, Zxid};
 
-use super::learner::{BroadcastProgress, CatchUp, Contact, Syncing};
+use super::learner::{BroadcastProgress, CatchUp, Contact, LogTransfers, Syncing};
 use super::sync::{SyncChoice, SyncStart, SyncView, is_beginning_of_epoch};
 use super::{Leader, Phase, Stage, SyncMode};
 use crate::context::Context;
@@ -123,7 +123,15 @@ impl Leader {
         };
         let base = self.broadcast.committed();
         let sending = Some(ctx.state.applied);
-        let syncing = Syncing { mode, sending, base, early_ack: base, short_rounds: 0, is_paused: false };
+        let syncing = Syncing {
+            mode,
+            sending,
+            base,
+            early_ack: base,
+            short_rounds: 0,
+            is_paused: false,
+            transfers: LogTransfers::default(),
+        };
         learner.enter(Phase::Syncing(syncing), beat);
         if let Some(has) = has {
             self.continue_sync(ctx, link, has, in_log);
@@ -143,13 +151,21 @@ impl Leader {
         let Some(learner) = self.learners.get_mut(&link) else { return };
         let is_observer = learner.is_observer();
         let Phase::Syncing(syncing) = &mut learner.phase else { return };
-        let needs_log = has < ctx.state.history.floor() || in_log && is_far_behind(ctx, has, logged);
+        let is_in_memory = has >= ctx.state.history.floor();
+        let needs_log = !is_in_memory || in_log && is_far_behind(ctx, has, logged);
+        if needs_log {
+            syncing.transfers.record(has, logged);
+        }
+        let is_falling_behind = syncing.transfers.is_falling_behind();
+        if is_falling_behind && !is_in_memory {
+            return self.close(ctx, link, CloseReason::FallingBehind);
+        }
         let is_short_round = !needs_log
             && in_log
             && has < logged
             && syncing.short_rounds < EXTRA_LOG_TRANSFERS_MAX
             && ctx.state.history.exceeds(has, ctx.options.catch_up_bytes / BACKLOG_DIVISOR);
-        if needs_log || is_short_round {
+        if (needs_log || is_short_round) && !is_falling_behind {
             syncing.short_rounds += u32::from(is_short_round);
             syncing.sending = Some(logged);
             return ctx.out.push(Output::SendLog { link, after: has, before: exclusive_end(logged) });
