@@ -12,14 +12,18 @@ use parking_lot::Mutex;
 
 use super::conns::Conn;
 
-/// The fixed part of the window, which lets one turn be prepared while the log syncs the earlier ones. A larger part
-/// raises the throughput, but also the modest client's p99.
+/// The fixed part of the window, which lets one turn be prepared while the log syncs the earlier ones.
 const SIZE_MIN: u32 = 64;
 /// The window holds one more write for each such part of the commit latency. This must exceed the time that a write
 /// takes to process, or the latency that the window itself causes would keep enlarging it.
 const LATENCY_PER_WRITE: Duration = Duration::from_micros(8);
 /// A lower latency counts as this much, so that the estimate can rise again within a few commits.
 const LATENCY_MIN: Duration = Duration::from_micros(256);
+/// The window grows while it is full and its writes complete within this time. No fixed size suits both fast and slow
+/// CPUs. A longer time raises the throughput, but also the modest client's p99.
+const LATENCY_GOAL: Duration = Duration::from_micros(700);
+/// The growth for each such commit.
+const EXTRA_STEP: u32 = 16;
 
 #[derive(Debug)]
 pub(crate) struct WriteWindow(Mutex<State>);
@@ -27,6 +31,8 @@ pub(crate) struct WriteWindow(Mutex<State>);
 #[derive(Debug)]
 struct State {
     reserved: u32,
+    /// The part of the window that has grown under [`LATENCY_GOAL`].
+    extra: u32,
     /// The commit latency. It falls at once but rises slowly, so one slow fsync does not open the window wide.
     latency: Duration,
     /// When `latency` was last measured.
@@ -37,12 +43,17 @@ struct State {
 
 impl State {
     fn has_room(&self) -> bool {
-        self.reserved.saturating_sub(SIZE_MIN) * LATENCY_PER_WRITE < self.latency
+        self.reserved.saturating_sub(SIZE_MIN + self.extra) * LATENCY_PER_WRITE < self.latency
     }
 
     fn measure(&mut self, since: Instant, now: Instant) {
         // Writes that have waited for the same commit give one measurement.
         if self.measured.is_none_or(|measured| measured <= since) {
+            if now - since > LATENCY_GOAL {
+                self.extra = self.extra * 15 / 16;
+            } else if !self.has_room() {
+                self.extra += EXTRA_STEP;
+            }
             self.latency = (now - since).clamp(LATENCY_MIN, self.latency * 9 / 8);
             self.measured = Some(now);
         }
@@ -60,7 +71,7 @@ impl State {
 
 impl Default for WriteWindow {
     fn default() -> Self {
-        Self(Mutex::new(State { reserved: 0, latency: LATENCY_MIN, measured: None, waiting: None }))
+        Self(Mutex::new(State { reserved: 0, extra: 0, latency: LATENCY_MIN, measured: None, waiting: None }))
     }
 }
 
@@ -142,8 +153,18 @@ mod tests {
     #[test]
     fn window_follows_a_slow_disk_but_not_a_single_slow_commit() {
         let window = WriteWindow::default();
-        assert_eq!([0, 500, 0, 0].map(|millis| commit(&window, millis)), [32, 32, 36, 32]);
-        assert_eq!([4; 30].map(|millis| commit(&window, millis))[29], 500);
+        assert_eq!([0, 500, 0, 0].map(|millis| commit(&window, millis)), [32, 48, 51, 63]);
+        assert_eq!([4; 60].map(|millis| commit(&window, millis))[59], 500);
+    }
+
+    #[test]
+    fn window_grows_only_while_it_is_full_and_commits_are_fast() {
+        let (window, since) = (WriteWindow::default(), Instant::now());
+        let mut held = None;
+        window.reserve(&mut held, PacedTurn { requests: 1, cost: 1, since });
+        held.unwrap().complete(0, since);
+        assert_eq!([0; 30].map(|millis| commit(&window, millis))[29], 32 + 29 * EXTRA_STEP);
+        assert_eq!([2; 90].map(|millis| commit(&window, millis))[89], 250);
     }
 
     #[tokio::test]
