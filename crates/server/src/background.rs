@@ -12,7 +12,7 @@ use zabra_types::Zxid;
 
 use crate::disk::{purge, reserve, scrub};
 use crate::quorum::{self, requests};
-use crate::state::{Core, yield_to_backlog};
+use crate::state::Core;
 use crate::{memory, options};
 
 /// Spawns all background tasks. They run until `stop` becomes true.
@@ -103,12 +103,7 @@ fn expire_batch(core: &Core) -> Option<Zxid> {
 }
 
 async fn remove_stale_watches(core: Arc<Core>) {
-    loop {
-        core.stale_watches.added.notified().await;
-        while core.stale_watches.step(&core.db.watches, &core.conns) {
-            yield_to_backlog().await;
-        }
-    }
+    core.stale_watches.run(&core.db.watches, &core.conns).await;
 }
 
 /// How often temporary limit rules are checked for expiry.

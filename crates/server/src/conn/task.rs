@@ -34,6 +34,9 @@ use crate::state::{
 /// also paused reading from that client, a successful write is the only way to tell that the client is alive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The longest time that other tasks get between two turns that restore watches.
+const RESTORE_WAIT_MAX: Duration = Duration::from_millis(3);
+
 /// The stage of a connection's life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -78,7 +81,7 @@ pub(super) async fn run(core: &Arc<Core>, conn: &Arc<Conn>, input: &mut ReadHalf
                     return closed;
                 }
                 if restores_watches {
-                    yield_to_backlog().await;
+                    yield_to_backlog(RESTORE_WAIT_MAX).await;
                 } else {
                     turns::give_way(core).await;
                 }

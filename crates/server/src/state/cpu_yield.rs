@@ -15,15 +15,13 @@ const BURST: Duration = Duration::from_millis(20);
 /// A longer yield means that the whole process was paused, and counts as this long.
 const COUNTED_MAX: Duration = Duration::from_millis(100);
 
-/// The longest time for which [`yield_to_backlog`] keeps yielding, so that its caller proceeds on a saturated server.
-const BACKLOG_WAIT_MAX: Duration = Duration::from_millis(3);
-
 /// Lets the ready tasks run. A single yield lets only a few dozen run, while a connection storm leaves thousands in
-/// the runtime's global queue, and any client's task can be among them.
-pub(crate) async fn yield_to_backlog() {
+/// the runtime's global queue, and any client's task can be among them. `wait_max` lets the caller proceed on a
+/// saturated server.
+pub(crate) async fn yield_to_backlog(wait_max: Duration) {
     let start = Instant::now();
     yield_now().await;
-    while Handle::current().metrics().global_queue_depth() > 0 && start.elapsed() < BACKLOG_WAIT_MAX {
+    while Handle::current().metrics().global_queue_depth() > 0 && start.elapsed() < wait_max {
         yield_now().await;
     }
 }
