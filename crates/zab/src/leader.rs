@@ -32,6 +32,7 @@ mod discovery;
 mod heartbeat;
 mod learner;
 mod liveness;
+mod log_transfers;
 mod observer_master;
 mod oracle;
 #[cfg(test)]

@@ -5,12 +5,9 @@ use core::time::Duration;
 use zabra_proto::BeatReply;
 use zabra_types::{Now, ServerId, Zxid};
 
+use super::log_transfers::LogTransfers;
 use crate::delay::Delay;
 use crate::{LinkId, Membership, Ticket};
-
-/// The number of times that a log transfer may be no shorter than the previous one. Without a limit, a slow
-/// learner would keep the leader from purging its log, and a ZooKeeper learner would run out of memory.
-const SETBACKS_MAX: u32 = 4;
 
 /// The leader's state for one learner link.
 #[derive(Debug)]
@@ -143,26 +140,6 @@ pub(super) struct CatchUp {
 impl CatchUp {
     pub(super) fn after(base: Zxid) -> Self {
         Self { base, sent: base, transfers: LogTransfers::default() }
-    }
-}
-
-/// Tracks whether successive log transfers to a learner get shorter.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct LogTransfers {
-    /// The number of transactions in the latest transfer, counting only its last epoch.
-    latest_len: Option<i64>,
-    /// The number of transfers that were no shorter than the previous one.
-    setbacks: u32,
-}
-
-impl LogTransfers {
-    pub(super) fn record(&mut self, after: Zxid, last: Zxid) {
-        let len = last.raw().saturating_sub(after.max(Zxid::new(last.epoch(), 0)).raw());
-        self.setbacks += u32::from(self.latest_len.replace(len).is_some_and(|previous| len >= previous));
-    }
-
-    pub(super) fn is_falling_behind(self) -> bool {
-        self.setbacks > SETBACKS_MAX
     }
 }
 

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use zabra_proto::{PacketKind, QuorumPacket};
 use zabra_types::{Epoch, Zxid};
 
-use super::learner::{BroadcastProgress, CatchUp, Contact, LogTransfers, Syncing};
+use super::learner::{BroadcastProgress, CatchUp, Contact, Syncing};
+use super::log_transfers::LogTransfers;
 use super::sync::{SyncChoice, SyncStart, SyncView, is_beginning_of_epoch};
 use super::{Leader, Phase, Stage, SyncMode};
 use crate::context::Context;

@@ -1,0 +1,69 @@
+//! Decides whether a learner that receives the log is catching up.
+//!
+//! Each transfer holds the writes made during the previous one, so the transfers to a slow learner grow
+//! exponentially. The leader cannot purge its log meanwhile, and must give up early.
+
+use zabra_types::Zxid;
+
+const SETBACKS_MAX: i64 = 4;
+/// The most that one transfer counts, so that a single burst of writes never ends a synchronization.
+const WEIGHT_MAX: i64 = 3;
+
+/// Lengths are numbers of transactions, and count only a transfer's last epoch.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LogTransfers {
+    latest_len: i64,
+    /// The length below which a transfer shows progress, and clears the setbacks.
+    goal_len: i64,
+    /// The transfers that were no shorter than the previous one, weighted by their growth.
+    setbacks: i64,
+}
+
+impl Default for LogTransfers {
+    fn default() -> Self {
+        Self { latest_len: i64::MAX, goal_len: i64::MAX, setbacks: 0 }
+    }
+}
+
+impl LogTransfers {
+    pub(super) fn record(&mut self, after: Zxid, last: Zxid) {
+        let len = last.raw().saturating_sub(after.max(Zxid::new(last.epoch(), 0)).raw()).max(1);
+        if len < self.goal_len {
+            (self.goal_len, self.setbacks) = (len - len / 8, 0);
+        } else if len >= self.latest_len {
+            self.setbacks += ((len + self.latest_len / 2) / self.latest_len).min(WEIGHT_MAX);
+        }
+        self.latest_len = len;
+    }
+
+    pub(super) fn is_falling_behind(self) -> bool {
+        self.setbacks > SETBACKS_MAX
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the length of the first transfer that the leader would not start.
+    fn refused(lens: &[i64]) -> Option<i64> {
+        let mut transfers = LogTransfers::default();
+        lens.iter().copied().find(|&len| {
+            transfers.record(Zxid::ZERO, Zxid::from_raw(len));
+            transfers.is_falling_behind()
+        })
+    }
+
+    #[test]
+    fn faster_growth_is_refused_sooner() {
+        assert_eq!(refused(&[100, 101, 102, 103, 104, 105, 106]), Some(105));
+        assert_eq!(refused(&[100, 200, 400, 800, 1600]), Some(800));
+        assert_eq!(refused(&[100, 400, 1600, 6400]), Some(1600));
+    }
+
+    #[test]
+    fn uneven_progress_and_a_single_burst_are_accepted() {
+        assert_eq!(refused(&[1000, 1050, 700, 720, 450, 470, 280, 290, 150, 155]), None);
+        assert_eq!(refused(&[0, 9000, 5000, 2000, 900, 400, 200, 100]), None);
+    }
+}
