@@ -53,10 +53,12 @@ def grub(rig: Rig) -> None:
     """A guest boots through GRUB with a graphical terminal. The video card moves none of its devices."""
     rig.run_test_image()
     devices = rig.first.run("readlink /sys/class/net/eth0; readlink /sys/block/vda; readlink /sys/block/vdb")
+    # Linux numbers virtio devices in the order of discovery. Persistent names depend only on the PCI address.
+    devices = re.sub(r"/virtio\d+/", "/", devices)
     for expected in (
-        "00:01.0/0000:01:00.0/virtio0/net/eth0",
-        "00:01.2/0000:03:00.0/virtio1/block/vda",
-        "00:01.3/0000:04:00.0/virtio2/block/vdb",
+        "00:01.0/0000:01:00.0/net/eth0",
+        "00:01.2/0000:03:00.0/block/vda",
+        "00:01.3/0000:04:00.0/block/vdb",
     ):
         assert expected in devices, f"{expected} has moved: {devices}"
 
