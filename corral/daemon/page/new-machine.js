@@ -22,6 +22,11 @@ const CATALOG = "catalog/";
 /** @param {Uint8Array} data */
 const base64 = (data) => btoa(Array.from(data, (byte) => String.fromCharCode(byte)).join(""));
 
+/** @param {string} name @param {string} label @param {string[]} models @returns {Field} */
+const deviceField = (name, label, models) => ({
+  name, label, type: "select", advanced: true, half: true, options: [{ value: "", label: "Default for the image" }, ...wordOptions(models)],
+});
+
 /** The fields that choose an image, a catalog entry or an ISO. @param {Parameters} owner @param {string} [selected] @returns {Promise<Field[]>} */
 async function sourceFields(owner, selected) {
   const [images, catalog, isos] = await Promise.all([list("listTemplates", { ...owner, templatefilter: "executable" }), list("listCatalogImages", owner), usableIsos(owner)]);
@@ -65,6 +70,8 @@ async function fields(owner, selected) {
       name: `address-${network.id}`, label: `IP address on network ${network.name}`, advanced: true, placeholder: "Chosen by Corral",
       when: (values) => values.networks.includes(network.id) && Number(values.count) === 1,
     })),
+    deviceField("diskcontroller", "Disk controller", ["virtio", "sata"]),
+    deviceField("nicmodel", "NIC model", ["virtio", "e1000e", "e1000"]),
     { name: "uefi", label: "Boot with UEFI", type: "checkbox", advanced: true },
   ];
   return all.flatMap((field) => (field ? [field] : []));
@@ -99,6 +106,7 @@ async function parametersOf(values, owner) {
     ...owner, zoneid: me.zoneId, templateid, ...sizeParameters(values), rootdisksize: values.emptydisksize ?? values.rootdisksize,
     keypairs: [...keys], securitygroupids: values.securitygroupids, userdata: base64(new TextEncoder().encode(values.userdata)),
     affinitygroupids: values.spread && await groupId(values.spread, owner), ...Object.fromEntries(nics), ...values.uefi && { boottype: "UEFI", bootmode: "LEGACY" },
+    "details[0].rootDiskController": values.diskcontroller, "details[0].nicAdapter": values.nicmodel,
   });
 }
 

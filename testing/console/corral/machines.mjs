@@ -11,6 +11,7 @@ import { publicKey } from "./example.mjs";
 const RUN_OPTIONS = {
   name: "Name", size: "Size", key: "New SSH public key", "user-data": "User data", net: "Networks", sg: "Security groups", disk: "Root volume in GiB",
   uefi: "Boot with UEFI", count: "Number of VMs", spread: "Anti-affinity group", cpus: "CPUs", memory: "Memory in MiB", iso: "Image",
+  "disk-controller": "Disk controller", "nic-model": "NIC model",
 };
 /** The options that concern the command itself instead of the VM. */
 const COMMAND_OPTIONS = ["data", "project", "wait", "ssh", "timeout", "json"];
@@ -33,9 +34,11 @@ export async function creation(user, cloud) {
   await user.submit("Create", {
     Name: "full", Image: "debian-12", Size: "medium", laptop: true, "New SSH public key": publicKey("desk"), "shop (192.168.7.0/24)": true, "ssh-only": true,
     "User data": script, "Root volume in GiB": 30, "Anti-affinity group": "apart", "IP address on network shop": "192.168.7.77", "Boot with UEFI": true,
+    "Disk controller": "sata", "NIC model": "e1000e",
   });
   const vm = await cloud.vm("full");
   assert.deepEqual([vm.templatename, vm.serviceofferingname, vm.boottype.toUpperCase()], ["debian-12", "medium", "UEFI"]);
+  assert.deepEqual([vm.details.rootDiskController, vm.details.nicAdapter], ["sata", "e1000e"]);
   assert.deepEqual([vm.securitygroup[0].name, vm.affinitygroup[0].name], ["ssh-only", "apart"]);
   assert.match(vm.keypairs.split(",").sort().join(), /^desk-\w+,laptop$/);
   assert.deepEqual(vm.nic.map((nic) => nic.networkname), ["guests", "shop"]);
@@ -199,8 +202,8 @@ export async function nicsAndSnapshots(user, cloud) {
   await user.row("192.168.7.66").waitFor();
   await user.check("vm-nics");
   await user.choose("192.168.7.66", "Add address");
-  await user.submit("Add", { Address: "192.168.7.77" });
-  await user.row("192.168.7.77").waitFor();
+  await user.submit("Add", { Address: "192.168.7.78" });
+  await user.row("192.168.7.78").waitFor();
   await user.choose("192.168.7.66", "Release address");
   await user.submit("Release");
   await cloud.vm("worker-6", "Stopped", (vm) => vm.nic[1].secondaryip.length === 0);
