@@ -79,7 +79,8 @@ async fn frozen_repository_of_format_1_is_restored_without_a_write() {
 #[ignore = "needs restic, jq and qemu-img"]
 async fn commands_in_the_manual_restore_the_frozen_repository() {
     let page = include_str!("../../../../../docs/corral/reference/backups.md");
-    let script: String = page.split("```sh\n").skip(1).filter_map(|it| it.split("```").next()).collect();
+    let section = page.split("\n## ").find(|it| it.starts_with("Restore without Corral")).unwrap();
+    let script: String = section.split("```sh\n").skip(1).filter_map(|it| it.split("```").next()).collect();
     let script = script.replace("backup=ID", &format!("backup={}", backup(2)));
     let home = tempfile::tempdir().unwrap();
     let mut shell = std::process::Command::new("sh");
