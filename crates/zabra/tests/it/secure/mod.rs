@@ -83,6 +83,11 @@ fn tls_clients_work_with_zookeeper() {
     let server =
         with_tls_port(ServerSpec::new(zookeeper.program(&JvmOptions::small())), port).start().unwrap();
     check_tls_clients(port);
+
+    // Netty waits for the five bytes of a TLS record header, so a four-letter word gets no alert.
+    let done = zabra(&["status", &format!("127.0.0.1:{port}")], "");
+    assert!(text(&done.stdout).contains("no answer"), "{done:?}");
+    assert_eq!(done.status.code(), Some(1));
     drop(server);
 }
 
@@ -91,6 +96,14 @@ fn clients_connect_to_zabra_over_tls_and_the_config_check_describes_the_certific
     let port = free_port().unwrap();
     let server = with_tls_port(ServerSpec::new(zabra_program()), port).start().unwrap();
     check_tls_clients(port);
+
+    let done = zabra(&["status", &format!("127.0.0.1:{port}"), &format!("localhost:{port}")], "");
+    let summary = text(&done.stderr);
+    assert!(
+        summary.starts_with("the state of the ensemble is unknown") && !summary.contains("not serving"),
+        "{done:?}"
+    );
+    assert_eq!(done.status.code(), Some(1));
 
     // `--check` describes the certificate without starting the server.
     let config = server.home().join("zoo.cfg");
@@ -215,13 +228,6 @@ fn check_tls_clients(port: u16) {
     assert_eq!(client.get(zabra_load::node(1)).wait().unwrap().0.len(), 100);
     let done = zabra(&["ask", "--secure=false", "--server", &server, "ruok"], &flags);
     assert!(!done.status.success() && done.stdout.is_empty(), "{done:?}");
-    let done = zabra(&["status", &server, &format!("localhost:{port}")], "");
-    let summary = text(&done.stderr);
-    assert!(
-        summary.starts_with("the state of the ensemble is unknown") && !summary.contains("not serving"),
-        "{done:?}"
-    );
-    assert_eq!(done.status.code(), Some(1));
 
     // `tls-check` reports each step of the connection.
     let check = |server: &str, flags: &str| {
