@@ -10,14 +10,15 @@ use zabra_types::{Epoch, Zxid};
 
 use super::*;
 use crate::operators::backup::{SUPER_USER, allow_backups, exact_snapshot, json};
-use crate::operators::http::{HttpResponse, request};
+use crate::operators::http::{HttpResponse, request, try_request};
 
 fn restore(members: &Members, at: usize, snapshot: &[u8]) -> HttpResponse {
     request(members.addr(at), "POST", "/commands/restore?ensemble=true", &[SUPER_USER], snapshot)
 }
 
-fn survey(members: &Members, at: usize) -> serde_json::Value {
-    json(&request(members.addr(at), "GET", "/commands/survey", &[SUPER_USER], b""))
+/// Returns `None` if the member closes the connection, as it does with all connections when it loses its role.
+fn survey(members: &Members, at: usize) -> Option<serde_json::Value> {
+    try_request(members.addr(at), "GET", "/commands/survey", &[SUPER_USER], b"").as_ref().map(json)
 }
 
 /// Starts an ensemble that has `/saved`, an ephemeral znode and `/later`. Returns a snapshot from before
@@ -42,7 +43,7 @@ fn check(members: &Members, session: &Connected, is_restored: bool) {
         assert_eq!(found, [true, !is_restored, !is_restored], "member {at}");
         let id = SessionId::from_raw(session.session);
         assert_eq!(RawClient::renew(members.addr(at), 10_000, id, &session.password).is_ok(), !is_restored);
-        assert_eq!(survey(members, at)["current_epoch"].as_u64().unwrap() > 1 << 16, is_restored);
+        assert_eq!(survey(members, at).unwrap()["current_epoch"].as_u64().unwrap() > 1 << 16, is_restored);
     }
 }
 
@@ -52,7 +53,7 @@ fn restore_on_the_leader_reaches_all_members_including_one_that_was_down() {
     let leader = members.leader();
     let (follower, absent) = ((leader + 1) % 3, (leader + 2) % 3);
     assert_eq!(restore(&members, follower, &snapshot).status, 409);
-    assert_eq!(survey(&members, follower)["leader_id"], leader + 1);
+    assert_eq!(survey(&members, follower).unwrap()["leader_id"], leader + 1);
     assert_eq!(
         request(members.addr(leader), "POST", "/commands/restore", &[SUPER_USER], &snapshot).status,
         500
@@ -118,7 +119,7 @@ fn restore_interrupted_by_a_crash_takes_effect_everywhere_or_nowhere() {
         // The followers can commit the writes before the leader's own log has any of them.
         let is_settled =
             |survey: &serde_json::Value| survey["state"] == "looking" && survey["last_zxid"] != 0;
-        let leaderless = eventually(|| Some(survey(&members, leader)).filter(is_settled));
+        let leaderless = eventually(|| survey(&members, leader).filter(is_settled));
         let epoch = Zxid::from_raw(leaderless["last_zxid"].as_i64().unwrap()).epoch();
         assert!(leaderless["last_write_ms"].is_i64() && leaderless["leader_id"].is_null(), "{leaderless}");
         members.stop(leader);

@@ -35,6 +35,17 @@ pub(crate) fn request(
     headers: &[(&str, &str)],
     body: &[u8],
 ) -> HttpResponse {
+    try_request(address, method, target, headers, body).expect("the server responds")
+}
+
+/// Like [`request`], but returns `None` if the connection ends without a response.
+pub(crate) fn try_request(
+    address: SocketAddr,
+    method: &str,
+    target: &str,
+    headers: &[(&str, &str)],
+    body: &[u8],
+) -> Option<HttpResponse> {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
@@ -42,16 +53,16 @@ pub(crate) fn request(
         "{method} {target} HTTP/1.1\r\nHost: test\r\nConnection: close\r\nContent-Length: {}\r\n{headers}\r\n",
         body.len()
     );
-    stream.write_all(head.as_bytes()).unwrap();
+    stream.write_all(head.as_bytes()).ok()?;
     // The server may respond and close before reading the whole body.
     let _ = stream.write_all(body);
     let mut bytes = Vec::new();
     let _ = stream.read_to_end(&mut bytes);
-    let end = bytes.windows(4).position(|four| four == b"\r\n\r\n").expect("the response has a header");
+    let end = bytes.windows(4).position(|four| four == b"\r\n\r\n")?;
     let head = String::from_utf8(bytes[..end].to_vec()).unwrap();
     let (first, headers) = head.split_once("\r\n").unwrap_or((&head, ""));
     let status = first.split(' ').nth(1).unwrap().parse().unwrap();
-    HttpResponse { status, headers: headers.to_owned(), body: bytes[end + 4..].to_vec() }
+    Some(HttpResponse { status, headers: headers.to_owned(), body: bytes[end + 4..].to_vec() })
 }
 
 /// Sends a GET request without extra headers.
