@@ -16,7 +16,7 @@ fn restore(members: &Members, at: usize, snapshot: &[u8]) -> HttpResponse {
     request(members.addr(at), "POST", "/commands/restore?ensemble=true", &[SUPER_USER], snapshot)
 }
 
-/// Returns `None` if the member closes the connection, as it does with all connections when it loses its role.
+/// Returns `None` if the connection ends. A member that loses its role closes connections without a session.
 fn survey(members: &Members, at: usize) -> Option<serde_json::Value> {
     try_request(members.addr(at), "GET", "/commands/survey", &[SUPER_USER], b"").as_ref().map(json)
 }
