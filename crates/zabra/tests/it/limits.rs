@@ -5,10 +5,10 @@ use std::process::{Command, Output};
 
 use serde_json::Value;
 use zabra_client::Client;
-use zabra_testkit::{EnsembleSpec, Program, RawClient, RawRequest, ServerSpec, zabra_program};
+use zabra_testkit::{EnsembleSpec, Program, RawClient, RawRequest, ServerSpec};
 
 fn spec() -> ServerSpec {
-    ServerSpec::new(zabra_program().unwrap())
+    ServerSpec::new(Program::Native(vec![crate::zabra_bin().into(), "server".into()]))
         .with("DigestAuthenticationProvider.superDigest", "super:lK75jTNcA+U9vtVEw5vB51mj/w4=")
         .with("audit.enable", "true")
 }
