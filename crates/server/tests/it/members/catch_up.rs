@@ -1,5 +1,6 @@
 //! A member that joins with a snapshot while clients write.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
@@ -89,12 +90,26 @@ fn join_during_heavy_writes(role: PeerRole) {
     assert_eq!(link.new_leaders.load(SeqCst), 1, "the member had to synchronize again");
 }
 
+/// The memory limit applies to the whole process, which `cargo test` shares between all tests.
+fn in_own_process(test: impl FnOnce()) {
+    const IS_CHILD: &str = "ZABRA_TEST_OWN_PROCESS";
+    if std::env::var_os(IS_CHILD).is_some() {
+        return test();
+    }
+    let mut child = Command::new(std::env::current_exe().expect("the test binary"));
+    child.args(["--exact", std::thread::current().name().expect("the test's name")]).env(IS_CHILD, "1");
+    let output = child.output().expect("a child process");
+    let report = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    // A name that matches no test would also exit with 0.
+    assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
+}
+
 #[test]
 fn follower_needs_one_snapshot_despite_heavy_writes() {
-    join_during_heavy_writes(PeerRole::Participant);
+    in_own_process(|| join_during_heavy_writes(PeerRole::Participant));
 }
 
 #[test]
 fn observer_needs_one_snapshot_despite_heavy_writes() {
-    join_during_heavy_writes(PeerRole::Observer);
+    in_own_process(|| join_during_heavy_writes(PeerRole::Observer));
 }
