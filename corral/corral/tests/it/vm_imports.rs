@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
@@ -111,7 +111,7 @@ fn interrupted_import_leaves_nothing_behind() {
     until("a data volume is being imported", || {
         admin.ok("listVolumes", &[("type", "DATADISK")])["count"].as_u64()
     });
-    assert!(Command::new("kill").args(["-INT", &import.id().to_string()]).status().unwrap().success());
+    zabra_testkit::signal(import.id(), "INT").unwrap();
     let output = import.wait_with_output().unwrap();
     assert!(
         !output.status.success() && String::from_utf8_lossy(&output.stderr).contains("interrupted"),

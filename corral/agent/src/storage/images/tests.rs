@@ -122,6 +122,7 @@ impl Rig {
 }
 
 #[tokio::test]
+#[ignore = "needs qemu-img"]
 async fn catalog_image_reports_its_progress_and_keeps_the_checksum_that_it_matched() {
     let (mut rig, image) = (Rig::start().await, disk(1));
     let mut response = ok(&image);
@@ -172,6 +173,7 @@ async fn unverified_catalog_image_fails_with_the_reason_and_leaves_no_file() {
 }
 
 #[tokio::test]
+#[ignore = "needs qemu-img"]
 async fn refresh_downloads_only_a_different_build_which_then_takes_the_name() {
     let (mut rig, image, newer) = (Rig::start().await, disk(1), disk(2));
     let first = rig.add(json!({}), vec![sums(&image), ok(&image)]).await;
