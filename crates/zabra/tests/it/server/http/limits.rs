@@ -79,23 +79,24 @@ fn a_host_at_its_connection_limit_is_refused_until_it_closes_one() {
 #[test]
 fn http_connections_beyond_the_accept_queue_limit_get_503() {
     let server = Server::start("", "admin.idleTimeout=600000\nadmin.maxConnectionsPerHost=0");
-    // These requests never send their bodies, so they stay in progress and the server cannot close their
-    // connections to make room.
-    let stalled = head("POST /api/v1/node", &format!("{LOGIN}Content-Length: 10\r\n"));
-    let streams: Vec<_> = (0..460).map(|_| send(server.admin, &stalled)).collect();
+    let unfinished = head("POST /api/v1/node", &format!("{LOGIN}Content-Length: 1000\r\n"));
     let has_response = |stream: &TcpStream| {
         stream.set_nonblocking(true).unwrap();
         let has_response = stream.peek(&mut [0]).is_ok_and(|len| len > 0);
         stream.set_nonblocking(false).unwrap();
         has_response
     };
-    let begun = Instant::now();
+    let (mut streams, begun) = (Vec::<TcpStream>::new(), Instant::now());
     let refused = loop {
         if let Some(stream) = streams.iter().find(|stream| has_response(stream)) {
             break Response::read(stream.try_clone().unwrap());
         }
         assert!(begun.elapsed() < Duration::from_secs(30), "no connection got a refusal");
-        thread::sleep(Duration::from_millis(10));
+        // The server makes room by closing connections that have been idle for a second, so the bodies trickle
+        // in. Small batches of new connections leave a busy server enough time to read them.
+        streams.retain_mut(|stream| stream.write_all(b" ").is_ok());
+        streams.resize_with((streams.len() + 20).min(460), || send(server.admin, &unfinished));
+        thread::sleep(Duration::from_millis(200));
     };
     assert!(refused.status == 503 && refused.text.contains("connections"), "{refused:?}");
 }
