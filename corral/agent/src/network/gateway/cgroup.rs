@@ -7,9 +7,11 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use corral_model::{AccountId, DaemonLimits};
 use rustix::process::Pid;
+use tokio::time::{Instant, sleep};
 
 use crate::error::Error;
 
@@ -129,16 +131,7 @@ impl Groups {
     /// Gives each account in `limits` its group. Other groups are removed, or lose their limits while they have
     /// processes.
     pub(super) fn configure(&self, limits: &BTreeMap<AccountId, DaemonLimits>) -> Result<(), Error> {
-        for entry in self.hierarchy.parents().iter().flat_map(fs::read_dir).flatten().flatten() {
-            let name = entry.file_name().into_string().unwrap_or_default();
-            let account = name.strip_prefix(&self.prefix).and_then(|id| id.parse::<AccountId>().ok());
-            if account.is_some_and(|it| !limits.contains_key(&it)) && fs::remove_dir(entry.path()).is_err() {
-                for (file, value) in self.hierarchy.settings(&name, None) {
-                    // With version 1, the group may be gone from some controllers.
-                    let _ = write(&file, &value);
-                }
-            }
-        }
+        self.remove_others(limits);
         let create = |(account, &limits)| self.hierarchy.create(&format!("{}{account}", self.prefix), limits);
         limits.iter().try_for_each(create).map_err(|error| {
             Error::Network(format!(
@@ -146,6 +139,39 @@ impl Groups {
                  controllers cpu, memory and pids, or set network.gateway.cpu and network.gateway.memory to 0"
             ))
         })
+    }
+
+    /// Removes all groups after their daemons were killed. An exiting process leaves its network namespace before its
+    /// group, so a group can still be busy when the gateway seems to have no processes.
+    pub(super) async fn remove_when_empty(&self, timeout: Duration) {
+        let deadline = Instant::now() + timeout;
+        while !self.remove_others(&BTreeMap::new()) {
+            if Instant::now() >= deadline {
+                tracing::warn!(
+                    prefix = self.prefix,
+                    "cannot remove a gateway's cgroups; end their processes, and remove them with rmdir"
+                );
+                return;
+            }
+            sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Removes the groups of the accounts that are not in `limits`. Returns false if one of them remains.
+    fn remove_others(&self, limits: &BTreeMap<AccountId, DaemonLimits>) -> bool {
+        let mut are_removed = true;
+        for entry in self.hierarchy.parents().iter().flat_map(fs::read_dir).flatten().flatten() {
+            let name = entry.file_name().into_string().unwrap_or_default();
+            let account = name.strip_prefix(&self.prefix).and_then(|id| id.parse::<AccountId>().ok());
+            if account.is_some_and(|it| !limits.contains_key(&it)) && fs::remove_dir(entry.path()).is_err() {
+                are_removed = false;
+                for (file, value) in self.hierarchy.settings(&name, None) {
+                    // With version 1, the group may be gone from some controllers.
+                    let _ = write(&file, &value);
+                }
+            }
+        }
+        are_removed
     }
 
     /// Moves a daemon into its account's group. Its later children start there.
@@ -218,6 +244,25 @@ mod tests {
         assert_eq!((applied, lifted), ([true; 3], [false; 3]));
         assert_eq!(current.matches(&name).count(), groups.hierarchy.parents().len(), "{current}");
         assert!(groups.hierarchy.parents().iter().all(|parent| !parent.join(&name).exists()));
+    }
+
+    #[tokio::test]
+    async fn removal_waits_for_a_busy_group_until_the_timeout() {
+        let root = tempfile::tempdir().unwrap();
+        let groups = Groups { hierarchy: Hierarchy::V2(root.path().into()), prefix: "gw-".into() };
+        let group = root.path().join(format!("gw-{}", AccountId::from_bytes([1; 16])));
+        // An entry makes rmdir fail, as a process does in a real group.
+        let process = group.join("process");
+        fs::create_dir_all(&process).unwrap();
+        groups.remove_when_empty(Duration::ZERO).await;
+        assert!(group.exists());
+
+        let exit = async {
+            tokio::task::yield_now().await;
+            fs::remove_dir(&process).unwrap();
+        };
+        tokio::join!(groups.remove_when_empty(Duration::from_secs(60)), exit);
+        assert!(!group.exists());
     }
 
     #[test]

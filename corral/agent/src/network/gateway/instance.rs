@@ -41,6 +41,9 @@ const UDP_DRAIN: Duration = Duration::from_secs(1);
 /// The number of announcements that are sent in quick succession for a new address.
 const FIRST_ANNOUNCEMENTS: u32 = 3;
 
+/// How long killed daemons may take to leave their cgroups.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+
 const RECORD_FILE: &str = "gateway.json";
 
 /// The facts about a gateway that a restarted agent cannot read from the kernel.
@@ -197,8 +200,10 @@ impl Instance {
             self.ip(&self.observe().await?.delete_all()).await?;
             proxy::stop(&self.home).await?;
             self.home.kill_oldest("dnsmasq", 0).await?;
+            self.groups.remove_when_empty(EXIT_TIMEOUT).await;
+        } else {
+            self.groups.configure(&BTreeMap::new())?;
         }
-        self.groups.configure(&BTreeMap::new())?;
         self.home.remove_directory()?;
         program::delete_namespace(&self.home.namespace).await?;
         *self = Self::open(self.home.clone(), self.wiring.clone());
