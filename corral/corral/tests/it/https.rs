@@ -90,6 +90,9 @@ fn user_supplied_certificate_is_served_and_reloaded() {
         cloud.run_ok(&["ls"]);
         std::thread::sleep(Duration::from_millis(200));
     }
+    // A command that read the trusted certificates just before they changed must have had time to connect.
+    let trusted_since = fs::metadata(data.path().join("host/tls/api-cert.pem")).unwrap().modified().unwrap();
+    assert!(trusted_since.elapsed().unwrap() > Duration::from_secs(4));
     cloud.run_ok(&["ls"]);
 
     // A key that does not match the certificate.

@@ -22,6 +22,10 @@ use crate::tls::keys::{CloudKey, pem_store};
 /// How often the files of `--tls-cert` and `--tls-key` are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 
+/// How long local commands trust a new certificate before the server presents it. A command reads the trusted
+/// certificates before it connects, so it would reject a certificate that appears in between.
+const ACTIVATION_DELAY: Duration = Duration::from_secs(5);
+
 /// How often a certificate from the cloud's CA is replaced.
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
@@ -140,7 +144,8 @@ impl Listening {
             None => Source::CloudCa { key: key.clone(), names },
         };
         let mut certificate = Certificate { directory, source, last: String::new() };
-        certificate.refresh()?;
+        certificate.stage()?;
+        certificate.activate()?;
         let security = Security::Tls(Arc::new(server_context(&certificate.directory.join(IDENTITY))?));
         Ok(Self { access, security, certificate: Some(certificate) })
     }
@@ -152,7 +157,7 @@ impl Listening {
         let mut reported = None;
         loop {
             sleep(if is_own { RENEWAL_INTERVAL } else { RELOAD_INTERVAL }).await;
-            let error = certificate.refresh().err().map(|error| error.to_string());
+            let error = certificate.refresh().await.err().map(|error| error.to_string());
             if error.is_some() && error != reported {
                 tracing::warn!(
                     error,
@@ -166,14 +171,24 @@ impl Listening {
 
 /// The file with the server's private key and certificate chain.
 const IDENTITY: &str = "api.pem";
-/// The name of the file with the API server's current and previous certificates. CLI commands on this host
-/// trust these certificates.
+/// The file that replaces [`IDENTITY`] next.
+const CANDIDATE: &str = "api-new.pem";
+/// The file with the API server's two latest certificates. CLI commands on this host trust them.
 const LEAF: &str = "api-cert.pem";
 /// The file with the certificate of the cloud's CA for the API.
 const AUTHORITY: &str = "api-ca.pem";
 
 impl Certificate {
-    fn refresh(&mut self) -> Result<(), Failure> {
+    async fn refresh(&mut self) -> Result<(), Failure> {
+        if self.stage()? {
+            sleep(ACTIVATION_DELAY).await;
+            self.activate()?;
+        }
+        Ok(())
+    }
+
+    /// Validates the source's certificate, and lets local commands trust it. Returns false if it has not changed.
+    fn stage(&mut self) -> Result<bool, Failure> {
         let read = |file: &Path| std::fs::read_to_string(file).map_err(Failure::file("read", file));
         let identity = match &self.source {
             Source::Files { certificate, key } => format!("{}\n{}", read(certificate)?, read(key)?),
@@ -184,17 +199,22 @@ impl Certificate {
             }
         };
         if identity == self.last {
-            return Ok(());
+            return Ok(false);
         }
         self.last.clone_from(&identity);
-        let (candidate, file) = (self.directory.join("api-new.pem"), self.directory.join(IDENTITY));
+        let candidate = self.directory.join(CANDIDATE);
         write_private(&candidate, &identity)?;
         server_context(&candidate)?;
-        // The server may use the previous certificate for another second.
-        let previous = read(&file).unwrap_or_default();
+        // The server uses the previous certificate for up to a second after the activation.
+        let previous = read(&self.directory.join(IDENTITY)).unwrap_or_default();
         let trusted = [first_certificate(&identity), first_certificate(&previous)].join("\n");
         write_private(&self.directory.join(LEAF), &trusted)?;
-        std::fs::rename(&candidate, &file).map_err(Failure::file("write", file))
+        Ok(true)
+    }
+
+    fn activate(&self) -> Result<(), Failure> {
+        let file = self.directory.join(IDENTITY);
+        std::fs::rename(self.directory.join(CANDIDATE), &file).map_err(Failure::file("write", file))
     }
 }
 
