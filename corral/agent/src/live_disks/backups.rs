@@ -131,7 +131,7 @@ impl LiveGuest {
         loop {
             match self.libvirt.backup(&self.domain).await {
                 Ok(Some(Backup::Running { done, total })) => progress(done, total),
-                Ok(Some(Backup::Completed)) => return self.disks().await.map(drop),
+                Ok(Some(Backup::Completed)) => return self.check_alive().await,
                 Ok(Some(Backup::Failed(reason))) => {
                     return Err(Error::Storage(format!("QEMU could not copy the disk: {reason}")));
                 }
@@ -141,6 +141,19 @@ impl LiveGuest {
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Fails unless the instance's QEMU process still responds.
+    ///
+    /// libvirt records a backup as completed before it closes the targets, and ignores a failure to close them. If QEMU
+    /// dies in between, the targets lack their cached qcow2 tables, and the domain still exists for a moment.
+    async fn check_alive(&self) -> Result<(), Error> {
+        let disk = self.disks().await?.into_iter().find(|disk| disk.kind == DiskKind::File);
+        self.libvirt
+            .block_capacity(&self.domain, &xml::disk_target(disk.ok_or_else(interrupted)?.device))
+            .await?;
+        // Once libvirt has noticed the exit, it reads the size from the file instead of asking QEMU.
+        self.disks().await.map(drop)
     }
 
     /// Aborts the domain's backup, if it has one, and waits until it has ended.

@@ -181,19 +181,7 @@ impl Source {
         progress: &Progress,
     ) -> Result<(), Error> {
         match self {
-            Self::Daemon { server, .. } => loop {
-                let (mut done, mut is_running) = (0, false);
-                for part in parts {
-                    let job = server.backup_progress(part.disk()).await?;
-                    is_running |= job.is_some();
-                    done += job.map_or(100, |(done, total)| done / total.div_ceil(100).max(1));
-                }
-                progress.set(done, 100 * parts.len() as u64);
-                if !is_running {
-                    return Ok(());
-                }
-                sleep(POLL_INTERVAL).await;
-            },
+            Self::Daemon { server, .. } => finish_jobs(server, parts, progress).await,
             Self::Guest(guest) => guest.finish_backup(|done, total| progress.set(done, total)).await,
             Self::Ceph(pool, _) => {
                 for part in parts {
@@ -278,6 +266,25 @@ impl Source {
             Self::Simulated => {}
         }
         Ok(())
+    }
+}
+
+/// Waits until the daemon has copied all disks and closed their targets.
+async fn finish_jobs(server: &Exports, parts: &[Part], progress: &Progress) -> Result<(), Error> {
+    let mut jobs = vec![Some((0, 0)); parts.len()];
+    loop {
+        let mut percents = 0;
+        for (part, job) in parts.iter().zip(&mut jobs) {
+            if job.is_some() {
+                *job = server.poll_backup(part.disk()).await?;
+            }
+            percents += job.map_or(100, |(done, total)| done / total.div_ceil(100).max(1));
+        }
+        progress.set(percents, 100 * parts.len() as u64);
+        if jobs.iter().all(Option::is_none) {
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
     }
 }
 

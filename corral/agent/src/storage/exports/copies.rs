@@ -146,20 +146,10 @@ impl Exports {
         .await
     }
 
-    /// Returns the finished and total work of a disk's backup, or `None` once the backup has succeeded.
-    pub(crate) async fn backup_progress(&self, disk: DiskId) -> Result<Option<(u64, u64)>, Error> {
-        let job = self.with_daemon(move |daemon| Box::pin(daemon.backup_job(disk))).await?;
-        let failed = |reason: &str| Error::Storage(format!("copying the disk failed: {reason}"));
-        let job = job.ok_or_else(|| failed("qemu-storage-daemon was restarted"))?;
-        let number = |key: &str| job[key].as_u64().unwrap_or(0);
-        match job["error"].as_str() {
-            Some("Operation canceled") => {
-                Err(failed("the VM was restarted or moved during the copy; try again"))
-            }
-            Some(reason) => Err(failed(reason)),
-            None if job["status"] == "concluded" => Ok(None),
-            None => Ok(Some((number("current-progress"), number("total-progress")))),
-        }
+    /// Returns the finished and total work of a disk's backup. If the backup has succeeded, closes its files and returns
+    /// `None`. The target is then complete, and the backup cannot be polled again.
+    pub(crate) async fn poll_backup(&self, disk: DiskId) -> Result<Option<(u64, u64)>, Error> {
+        self.with_daemon(move |daemon| Box::pin(daemon.poll_backup(disk))).await
     }
 
     /// Cancels a disk's backup unless it has ended, and closes its files.
@@ -204,6 +194,23 @@ impl Daemon {
         Ok(jobs.as_array().into_iter().flatten().find(|job| job["id"] == name).cloned())
     }
 
+    async fn poll_backup(&mut self, disk: DiskId) -> Result<Option<(u64, u64)>, Error> {
+        let failed = |reason: &str| Error::Storage(format!("copying the disk failed: {reason}"));
+        let job = self.backup_job(disk).await?.ok_or_else(|| failed("qemu-storage-daemon was restarted"))?;
+        let number = |key: &str| job[key].as_u64().unwrap_or(0);
+        match job["error"].as_str() {
+            Some("Operation canceled") => {
+                Err(failed("the VM was restarted or moved during the copy; try again"))
+            }
+            Some(reason) => Err(failed(reason)),
+            None if job["status"] == "concluded" => {
+                self.run("job-dismiss", json!({ "id": job["id"] })).await?;
+                self.close_backup_files(disk).await.map(|()| None)
+            }
+            None => Ok(Some((number("current-progress"), number("total-progress")))),
+        }
+    }
+
     /// Cancels a disk's backup if one is running, and waits until it has ended. Returns whether a job exists.
     pub(super) async fn cancel_backup(&mut self, disk: DiskId) -> Result<bool, Error> {
         let deadline = Instant::now() + CANCEL_TIMEOUT;
@@ -227,11 +234,18 @@ impl Daemon {
             self.run("job-dismiss", json!({ "id": name })).await?;
         }
         if self.has_node(&name).await? {
-            // This fails harmlessly while the disk is exported.
-            let source = self.node(disk.as_bytes()).await?.0;
-            let _ = self.delete_node(&source).await;
+            self.close_backup_files(disk).await?;
         }
-        self.delete_node(&name).await
+        Ok(())
+    }
+
+    /// Fails if the target is not open, as in a restarted daemon. QEMU caches the target's qcow2 tables until it closes
+    /// the file, so a crash can leave a valid image that lacks the copied data.
+    async fn close_backup_files(&mut self, disk: DiskId) -> Result<(), Error> {
+        let source = self.node(disk.as_bytes()).await?.0;
+        // This fails harmlessly while the disk is exported.
+        let _ = self.delete_node(&source).await;
+        self.run("blockdev-del", json!({ "node-name": backup_name(disk) })).await.map(drop)
     }
 }
 

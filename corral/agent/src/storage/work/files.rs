@@ -133,14 +133,13 @@ impl Files<'_> {
         let copy = async {
             server.prepare_backup(disk, &file, partial.path()).await?;
             server.start_backups(vec![BackupJob { disk, file, since: None }], None).await?;
-            while let Some((done, total)) = server.backup_progress(disk).await? {
+            while let Some((done, total)) = server.poll_backup(disk).await? {
                 progress.set(done, total);
                 sleep(POLL_INTERVAL).await;
             }
             Ok(())
         };
         partial.fill(copy).await?;
-        server.end_backup(disk).await?;
         Ok(partial)
     }
 

@@ -5,11 +5,14 @@ pub(in crate::storage) mod bench;
 mod guests;
 
 use std::net::SocketAddr;
+use std::process::Command;
+use std::time::Duration;
 
 use corral_model::{CaptureTask, Epoch, HostId, PoolId, VolumeLocation, WriteGrant};
 
-use self::bench::{Bench, qemu_io, unique};
+use self::bench::{Bench, DISK_MIB, output, qemu_io, unique};
 use crate::storage::export_names::volume_name;
+use crate::storage::exports::BackupJob;
 
 #[tokio::test]
 #[ignore = "needs qemu-img, qemu-io and qemu-storage-daemon"]
@@ -43,4 +46,24 @@ async fn increments_of_an_exported_disk_restore_each_cut() {
     server.close(disk.id, grant).await.unwrap();
     assert_eq!(bench.back_up(second).await.1[&0].parent, first.backup);
     assert_eq!(bench.site.qemu.bitmaps(&file).await.unwrap().len(), 2);
+}
+
+#[tokio::test]
+#[ignore = "needs qemu-img, qemu-io and qemu-storage-daemon"]
+async fn copy_that_is_reported_complete_survives_a_crash_of_the_daemon() {
+    let mut bench = Bench::start().await;
+    let server = bench.serve(SocketAddr::from(([127, 0, 0, 1], zabra_testkit::free_port().unwrap())));
+    let (disk, target) = (bench.overlay().id, bench.site.files().blank(DISK_MIB).await.unwrap());
+    let file = bench.site.disks.disk(disk);
+    server.prepare_backup(disk, &file, target.path()).await.unwrap();
+    server.start_backups(vec![BackupJob { disk, file: file.clone(), since: None }], None).await.unwrap();
+    while server.poll_backup(disk).await.unwrap().is_some() {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+
+    let pid_file = bench.directory.path().join("exports.pid");
+    zabra_testkit::signal(std::fs::read_to_string(&pid_file).unwrap().trim().parse().unwrap(), "KILL")
+        .unwrap();
+    std::fs::remove_file(pid_file).unwrap();
+    output(Command::new("qemu-img").args(["compare", "--force-share"]).arg(file).arg(target.path()));
 }
