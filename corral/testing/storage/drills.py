@@ -72,6 +72,7 @@ class Drill:
         self.disputed: set[str] = set()
         self.partitioned: set[Node] = set()
         self.powered_off: set[Host] = set()
+        self.killed_daemon: list[int] = []
         # The VM's current or last host.
         self.host = rig.h1
         self.repository: Repository | None = None
@@ -99,6 +100,7 @@ class Drill:
             if not self.is_healthy():
                 yield Step("heal")
             if must_repeat:
+                self.await_storage()
                 yield Step(step.action)
                 assert self.has_succeeded, f"{step.action} failed without a fault"
             if is_over:
@@ -358,7 +360,8 @@ class Drill:
             case ["undelete"]:
                 self.undelete()
             case ["crash-daemon"]:
-                send_signal(rig.storage.storage_daemon(), signal.SIGKILL)
+                self.killed_daemon = rig.storage.storage_daemon()
+                send_signal(self.killed_daemon, signal.SIGKILL)
             case ["crash-controller"]:
                 rig.server.kill()
                 rig.server.start()
@@ -392,6 +395,12 @@ class Drill:
     def heal(self) -> None:
         self.repair_hardware()
         self.rig.start_corral()
+        self.await_storage()
+
+    def await_storage(self) -> None:
+        # A pool counts as reachable until its agent notices that the daemon has died, which can take seconds.
+        daemon = self.rig.storage.storage_daemon
+        until(lambda: daemon() not in ([], self.killed_daemon), "the storage daemon runs", TIMEOUT_S, 0.2)
         until(self.are_pools_reachable, "the pools are reachable", TIMEOUT_S, 0.2)
 
     def are_pools_reachable(self) -> bool:
