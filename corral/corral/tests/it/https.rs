@@ -101,5 +101,7 @@ fn user_supplied_certificate_is_served_and_reloaded() {
     up.args(["60", crate::corral_bin(), "up", "--pretend", "--port", "0", "--data"])
         .arg(data.path().join("other"));
     let refused = up.arg("--tls-cert").arg(&certificate).arg("--tls-key").arg(&key).output().unwrap();
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("cannot use --tls-cert"), "{refused:?}");
+    let message = String::from_utf8_lossy(&refused.stderr);
+    assert!(message.contains(&format!("cannot use --tls-cert {}", certificate.display())), "{message}");
+    assert!(message.contains("does not match") && !message.contains("ssl.keyStore"), "{message}");
 }

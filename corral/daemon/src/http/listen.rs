@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::time::sleep;
 use zabra_net::transport::Security;
 use zabra_tls::rustls::pki_types::ServerName;
-use zabra_tls::{ClientAuth, TlsContext, TlsOptions};
+use zabra_tls::{ClientAuth, TlsContext, TlsError, TlsOptions};
 
 use crate::data_dir::api_file::Access;
 use crate::failure::Failure;
@@ -146,7 +146,7 @@ impl Listening {
         let mut certificate = Certificate { directory, source, last: String::new() };
         certificate.stage()?;
         certificate.activate()?;
-        let security = Security::Tls(Arc::new(server_context(&certificate.directory.join(IDENTITY))?));
+        let security = Security::Tls(Arc::new(certificate.load(IDENTITY)?));
         Ok(Self { access, security, certificate: Some(certificate) })
     }
 
@@ -202,14 +202,35 @@ impl Certificate {
             return Ok(false);
         }
         self.last.clone_from(&identity);
-        let candidate = self.directory.join(CANDIDATE);
-        write_private(&candidate, &identity)?;
-        server_context(&candidate)?;
+        write_private(&self.directory.join(CANDIDATE), &identity)?;
+        self.load(CANDIDATE)?;
         // The server uses the previous certificate for up to a second after the activation.
         let previous = read(&self.directory.join(IDENTITY)).unwrap_or_default();
         let trusted = [first_certificate(&identity), first_certificate(&previous)].join("\n");
         write_private(&self.directory.join(LEAF), &trusted)?;
         Ok(true)
+    }
+
+    fn load(&self, name: &str) -> Result<TlsContext, Failure> {
+        let key_store = pem_store(&self.directory.join(name));
+        let options = TlsOptions { key_store, client_auth: ClientAuth::None, ..TlsOptions::client() };
+        let context = TlsContext::load(options).and_then(|context| context.server_config().map(|_| context));
+        context.map_err(|error| {
+            // The error names a ZooKeeper setting and the internal copy, which mean nothing to the operator.
+            let reason = match error {
+                TlsError::Store { fault, .. } => fault.to_string(),
+                other => other.to_string(),
+            };
+            Failure::Local(match &self.source {
+                Source::Files { certificate, key } => format!(
+                    "cannot use --tls-cert {} and --tls-key {}: {reason}. Give a certificate and its unencrypted key \
+                     as PEM files",
+                    certificate.display(),
+                    key.display()
+                ),
+                Source::CloudCa { .. } => format!("cannot use the API certificate from the cloud's CA: {reason}"),
+            })
+        })
     }
 
     fn activate(&self) -> Result<(), Failure> {
@@ -223,15 +244,6 @@ fn first_certificate(pem: &str) -> &str {
     const END: &str = "-----END CERTIFICATE-----";
     let rest = pem.find("-----BEGIN CERTIFICATE-----").map_or("", |start| &pem[start..]);
     rest.find(END).map_or("", |end| &rest[..end + END.len()])
-}
-
-fn server_context(identity: &Path) -> Result<TlsContext, Failure> {
-    let options =
-        TlsOptions { key_store: pem_store(identity), client_auth: ClientAuth::None, ..TlsOptions::client() };
-    let context = TlsContext::load(options).and_then(|context| context.server_config().map(|_| context));
-    context.map_err(|error| {
-        Failure::Local(format!("cannot use --tls-cert and --tls-key: {}", Failure::local(error)))
-    })
 }
 
 #[cfg(test)]
