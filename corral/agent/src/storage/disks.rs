@@ -26,6 +26,7 @@ pub(super) use self::marks::CREATED_ROOTS;
 pub(super) use self::private::{replace, restrict};
 use crate::error::Error;
 use crate::storage::export_names::image_name;
+use crate::storage::qemu_exit::has_succeeded;
 use crate::storage::seed;
 
 /// How long an image copy from another host may make no progress before it is abandoned.
@@ -445,7 +446,7 @@ async fn qemu_img(args: &[&OsStr]) -> Result<Vec<u8>, Error> {
     let failed = |reason| Error::Program { program: "qemu-img", reason };
     let run = Command::new("qemu-img").args(args).stdin(Stdio::null()).kill_on_drop(true).output();
     let output = run.await.map_err(|error| failed(error.to_string()))?;
-    if !output.status.success() {
+    if !has_succeeded(output.status, &output.stderr) {
         return Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
     }
     Ok(output.stdout)

@@ -19,6 +19,7 @@ pub(crate) mod nvram;
 mod own_disks;
 mod paths;
 mod pool;
+mod qemu_exit;
 mod qmp;
 mod reconciler;
 mod repository;

@@ -109,6 +109,8 @@ async fn copy_on_read(
         }
     }
     run("aio_flush").await?;
+    // Unlike `aio_flush`, this command makes the program fail if the qcow2 tables cannot be written.
+    run("flush").await?;
     drop(stdin);
     let status = timeout(READ_TIMEOUT, child.wait()).await.map_err(failed)?.map_err(failed)?;
     if status.success() { Ok(()) } else { Err(failed(status)) }
@@ -143,6 +145,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+    use crate::storage::work::qemu_img::tests::{filled, losing_tables};
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 32, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
@@ -159,6 +162,21 @@ mod tests {
                 let is_changed = changes.iter().any(|it| it.bytes.start < at + CLUSTER && at < it.bytes.end);
                 prop_assert_eq!(reads.iter().filter(|read| read.contains(&at)).count(), usize::from(is_changed));
             }
+        }
+    }
+
+    #[tokio::test]
+    #[ignore = "needs qemu-img and qemu-io"]
+    async fn failed_write_of_the_tables_fails_the_copy() {
+        let directory = tempfile::tempdir().unwrap();
+        let (file, qemu) =
+            (directory.path().join("target"), QemuImg { mark: String::new(), children: Default::default() });
+        for (mut overlay, succeeds) in [(Input::qcow2(&file), true), (losing_tables(&file), false)] {
+            qemu.create(&file, 1, None).await.unwrap();
+            overlay.0["backing"] = filled(&directory.path().join("source")).0;
+            let changes = vec![Change { bytes: 0..CLUSTER, is_hole: false }];
+            let result = copy_on_read(&qemu, &overlay, changes, &Progress::default()).await;
+            assert_eq!(result.is_ok(), succeeds, "{result:?}");
         }
     }
 

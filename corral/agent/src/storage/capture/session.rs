@@ -238,7 +238,7 @@ impl Driver {
             if let Some(target) = part.target.take() {
                 bytes = target.release_unused().await?;
                 if site.disks.is_real() {
-                    site.qemu.check(target.path()).await?;
+                    site.qemu.check_copy(target.path()).await?;
                 }
                 let for_backup = || directory.join(Manifest::disk_file(device));
                 target

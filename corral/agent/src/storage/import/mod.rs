@@ -39,6 +39,7 @@ use tokio::process::Command;
 
 use crate::error::Error;
 use crate::storage::disks::stored_format;
+use crate::storage::qemu_exit::has_succeeded;
 
 /// The extensions of the temporary files for each level of unpacking an imported image. Two levels are enough
 /// for a compressed tar archive.
@@ -181,7 +182,7 @@ impl Import {
     async fn finish(&self, mut command: Command, next: Temporary, limits: Limits) -> Result<(), ImportError> {
         let output = command.output().await.map_err(spawn_failure)?;
         limits.check("qemu-img", &output)?;
-        if !output.status.success() {
+        if !has_succeeded(output.status, &output.stderr) {
             let message = String::from_utf8_lossy(&output.stderr);
             tracing::warn!(image = %self.image.display(), status = %output.status, ?message, "qemu-img convert failed");
             // qemu-img has no exit codes for these causes.

@@ -318,6 +318,7 @@ impl Worker {
             }
             (None, None) => self.copy(attempt, Original::Disk(disk), files.partial()?).await?,
         };
+        files.qemu.check_copy(partial.path()).await?;
         files.commit(partial, &name).await
     }
 

@@ -69,8 +69,7 @@ impl Files<'_> {
         partial.commit(name).await.map(|()| result)
     }
 
-    /// Checks a temporary image and returns its sizes. QEMU does not report write errors that occur while it
-    /// closes an image, but they leave the image inconsistent.
+    /// Checks a temporary image and returns its sizes.
     pub(in crate::storage) async fn verify(&self, partial: &Partial) -> Result<TaskResult, Error> {
         let file = partial.path();
         self.qemu.check(file).await?;

@@ -18,6 +18,7 @@ use tokio::time::timeout;
 use super::orphans;
 use super::progress::Progress;
 use crate::error::Error;
+use crate::storage::qemu_exit::has_succeeded;
 
 /// The number of bytes in a MiB.
 pub(crate) const MIB: u64 = 1 << 20;
@@ -200,9 +201,27 @@ impl QemuImg {
         opened.is_err_and(|error| signs.iter().any(|sign| error.to_string().contains(sign)))
     }
 
-    /// Fails unless the metadata of a qcow2 file is consistent and accounts for all data in the file.
+    /// Fails unless the metadata of a qcow2 file is consistent.
     pub(in crate::storage) async fn check(&self, file: &Path) -> Result<(), Error> {
         self.run(["check", "-q", "-f", "qcow2", &Input::qcow2(file).name()?], None, None).await.map(drop)
+    }
+
+    /// Like [`check`](Self::check), but also fails if the file has data beyond its last used cluster, as it does if QEMU
+    /// could not write its tables. Only for new copies, because a discard leaves such data too.
+    pub(in crate::storage) async fn check_copy(&self, file: &Path) -> Result<(), Error> {
+        let arguments = ["check", "--output=json", "-f", "qcow2", &Input::qcow2(file).name()?];
+        let report =
+            serde_json::from_slice::<Value>(&self.run(arguments, None, None).await?).unwrap_or_default();
+        let end = report["image-end-offset"]
+            .as_u64()
+            .ok_or_else(|| failed("`qemu-img check` printed no size".into()))?;
+        if tokio::fs::metadata(file).await.map_err(Error::file("reading", file))?.len() > end {
+            return Err(Error::Storage(
+                "QEMU could not finish the copy of the disk; check the host for a full or failing disk"
+                    .into(),
+            ));
+        }
+        Ok(())
     }
 
     /// Runs the program and returns its output, or passes the output to `progress`. Fails if the program prints
@@ -244,7 +263,7 @@ impl QemuImg {
         };
         let (output, message) = tokio::try_join!(output, message)?;
         let status = child.wait().await.map_err(io_failure)?;
-        if status.success() {
+        if has_succeeded(status, &message) {
             return Ok(output);
         }
         let message = String::from_utf8_lossy(&message);
@@ -274,8 +293,38 @@ fn io_failure(error: std::io::Error) -> Error {
 }
 
 #[cfg(test)]
-mod tests {
+pub(in crate::storage) mod tests {
     use super::*;
+
+    /// Returns a qcow2 image whose tables cannot be written once it has received data.
+    pub(in crate::storage) fn losing_tables(file: &Path) -> Input {
+        let Input(mut image) = Input::qcow2(file);
+        image["file"] = json!({
+            "driver": "blkdebug", "image": image["file"],
+            "set-state": [{ "event": "write_aio", "state": 1, "new_state": 2 }],
+            "inject-error": [{ "event": "refblock_update_part", "state": 2 }],
+        });
+        Input(image)
+    }
+
+    /// Returns a raw image of 1 MiB that has no zeros.
+    pub(in crate::storage) fn filled(file: &Path) -> Input {
+        std::fs::write(file, vec![7; MIB as usize]).unwrap();
+        Input(json!({ "driver": "raw", "file": { "driver": "file", "filename": file } }))
+    }
+
+    #[tokio::test]
+    #[ignore = "needs qemu-img"]
+    async fn copy_whose_tables_were_not_written_is_rejected() {
+        let directory = tempfile::tempdir().unwrap();
+        let (source, file) = (filled(&directory.path().join("source")), directory.path().join("target"));
+        let qemu = QemuImg { mark: String::new(), children: Children::default() };
+        for (target, is_complete) in [(Input::qcow2(&file), true), (losing_tables(&file), false)] {
+            qemu.create(&file, 1, None).await.unwrap();
+            assert_eq!(qemu.copy(&source, &target, &Progress::default()).await.is_ok(), is_complete);
+            assert_eq!(qemu.check_copy(&file).await.is_ok(), is_complete);
+        }
+    }
 
     #[test]
     fn progress_and_errors_are_read_from_the_output_of_qemu_img() {
