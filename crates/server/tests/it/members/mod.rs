@@ -8,7 +8,7 @@ mod repair;
 mod restore;
 mod sessions;
 
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
@@ -95,8 +95,7 @@ impl Members {
 
     /// Stops a member.
     fn stop(&mut self, at: usize) {
-        let server = self.servers[at].take().expect("the member is running");
-        self.runtime.block_on(server.stop()).expect("the member stops cleanly");
+        stop_member(&self.runtime, self.servers[at].take().expect("the member is running"));
     }
 
     fn addr(&self, at: usize) -> SocketAddr {
@@ -125,6 +124,14 @@ impl Members {
             (0..3).find(leads)
         })
     }
+}
+
+/// Stops a member and waits until its client port is closed. The listener's task can outlive `Server::stop`, and a
+/// restart on the same runtime would then fail to bind the port.
+fn stop_member(runtime: &Runtime, server: Server) {
+    let address = server.client_address().expect("the member serves clients");
+    runtime.block_on(server.stop()).expect("the member stops cleanly");
+    eventually(|| TcpStream::connect(address).err());
 }
 
 /// Polls until the closure returns a value, and panics on timeout.

@@ -126,8 +126,7 @@ impl Ensemble {
     }
 
     fn stop(&mut self, at: usize) {
-        let server = self.servers[at].take().expect("the server is running");
-        self.runtime.block_on(server.stop()).expect("the server stops cleanly");
+        stop_member(&self.runtime, self.servers[at].take().expect("the server is running"));
     }
 
     fn client(&self, at: usize) -> RawClient {
@@ -165,13 +164,13 @@ fn read_member_list(client: &mut RawClient) -> Option<String> {
     String::from_utf8(text).ok()
 }
 
-/// Spawns a thread that creates znodes until `stop` is set and returns the paths that were acknowledged.
+/// Spawns a thread that creates znodes until `stop` is set, and records the paths that were acknowledged.
 fn spawn_writer(
     addresses: Arc<Mutex<Vec<u16>>>,
+    acknowledged: Arc<Mutex<Vec<String>>>,
     stop: Arc<AtomicBool>,
-) -> std::thread::JoinHandle<Vec<String>> {
+) -> std::thread::JoinHandle<()> {
     std::thread::spawn(move || {
-        let mut acknowledged = Vec::new();
         let mut number = 0;
         while !stop.load(SeqCst) {
             let ports = addresses.lock().expect("the lock is not poisoned").clone();
@@ -184,13 +183,12 @@ fn spawn_writer(
                 number += 1;
                 let path = format!("/load-{number}");
                 match client.call(&RawRequest::create(&*path, b"", 0)) {
-                    Ok(reply) if reply.err == 0 => acknowledged.push(path),
+                    Ok(reply) if reply.err == 0 => acknowledged.lock().unwrap().push(path),
                     _ => break,
                 }
                 std::thread::sleep(POLL_INTERVAL);
             }
         }
-        acknowledged
     })
 }
 
@@ -201,7 +199,14 @@ fn ensemble_members_can_be_added_and_removed_under_load() {
     assert_eq!(first, "100000000", "the first leader assigns the configuration version");
     let (addresses, stop) =
         (Arc::new(Mutex::new(ensemble.clients.clone())), Arc::new(AtomicBool::new(false)));
-    let load = spawn_writer(Arc::clone(&addresses), Arc::clone(&stop));
+    let acknowledged = Arc::new(Mutex::new(Vec::new()));
+    let load = spawn_writer(Arc::clone(&addresses), Arc::clone(&acknowledged), Arc::clone(&stop));
+    // On a busy machine, the writer could otherwise miss a whole configuration.
+    let wait_for_write = || {
+        let before = acknowledged.lock().unwrap().len();
+        eventually(|| (acknowledged.lock().unwrap().len() > before).then_some(()));
+    };
+    wait_for_write();
 
     ensemble.configure();
     ensemble.write_file(3);
@@ -218,6 +223,7 @@ fn ensemble_members_can_be_added_and_removed_under_load() {
     let leader = ensemble.leader();
     let mut members: Vec<_> = (0..4).collect();
     for leaving in [leader, (leader + 1) % 4] {
+        wait_for_write();
         ensemble.reconfigure(None, Some(&format!("{}", leaving + 1)));
         members.retain(|at| *at != leaving);
         for at in &members {
@@ -228,9 +234,10 @@ fn ensemble_members_can_be_added_and_removed_under_load() {
         ensemble.stop(leaving);
     }
 
+    wait_for_write();
     stop.store(true, SeqCst);
-    let acknowledged = load.join().expect("the load ends");
-    assert!(!acknowledged.is_empty());
+    load.join().expect("the load ends");
+    let acknowledged = acknowledged.lock().unwrap();
     // Restart the two remaining members from their rewritten configuration files.
     for at in &members {
         ensemble.stop(*at);
@@ -294,7 +301,7 @@ fn reconfig_can_change_the_leaders_address_and_give_it_a_majority_of_the_voting_
         format!("server.{id}=127.0.0.2:{quorum}:{}:participant;127.0.0.1:{client}", port());
     ensemble.reconfigure(Some(&ensemble.lines[moves]), None);
     all.iter().for_each(|at| drop(ensemble.wait_for_members(*at, &all)));
-    eventually(|| std::net::TcpStream::connect(("127.0.0.2", quorum)).ok());
+    eventually(|| TcpStream::connect(("127.0.0.2", quorum)).ok());
 
     let list = format!("{},group.1=1:2:3,weight.{id}=3", ensemble.lines.join(","));
     let succeeds = |ensemble: &Ensemble, request: RawRequest| {
