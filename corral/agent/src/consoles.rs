@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpStream, UnixStream};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::compute::has_namespace_guests;
@@ -23,10 +24,18 @@ use crate::{ssh_relay, xml};
 /// How long to wait for the serial console's previous user, who may just have left.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long libvirt may take to release a serial console whose user is being disconnected.
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(5);
+
 /// The maximum number of used tickets that have not expired yet.
 const USED_MAX: usize = 100_000;
 
 const NOT_RUNNING: &str = "the VM is not running";
+
+const IN_USE: &str = "the serial console is in use; `corral attach --force` takes it over";
+
+const NOT_RELEASED: &str =
+    "libvirt has not released the serial console; close `virsh console` on the VM's host, or restart the VM";
 
 const SIMULATED_GREETING: &[u8] = b"This VM is simulated and runs nothing. Its console echoes the input.\r\n";
 
@@ -40,6 +49,8 @@ pub struct Consoles {
     libvirt: Option<LibvirtOptions>,
     network: NetworkTask,
     used: Mutex<UsedTickets>,
+    /// Removing a VM's entry disconnects the user of its serial console.
+    attached: Mutex<BTreeMap<VmId, oneshot::Sender<()>>>,
 }
 
 /// An open console.
@@ -48,7 +59,8 @@ pub struct OpenConsole(Device);
 
 #[derive(Debug)]
 enum Device {
-    Serial(SerialOutput, SerialInput),
+    /// The receiver completes when another user takes the console over.
+    Serial(SerialOutput, SerialInput, oneshot::Receiver<()>),
     SimulatedSerial,
     Screen(UnixStream),
     Ssh(TcpStream),
@@ -92,7 +104,15 @@ impl Consoles {
         libvirt: Option<LibvirtOptions>,
         network: NetworkTask,
     ) -> Self {
-        Self { store, zone, logs: directory.join("logs"), libvirt, network, used: Mutex::default() }
+        Self {
+            store,
+            zone,
+            logs: directory.join("logs"),
+            libvirt,
+            network,
+            used: Mutex::default(),
+            attached: Mutex::default(),
+        }
     }
 
     /// Uses up a ticket, whose signature the caller has checked, and opens its console.
@@ -145,24 +165,38 @@ impl Consoles {
                 "the VM was started by an earlier release and lacks this console; restart it with `corral reboot`",
             ));
         }
-        let deadline = Instant::now() + RELEASE_TIMEOUT;
+        let (wait, refusal) =
+            if ticket.is_forced { (TAKEOVER_TIMEOUT, NOT_RELEASED) } else { (RELEASE_TIMEOUT, IN_USE) };
+        let deadline = Instant::now() + wait;
         loop {
             let connection = ConsoleConnection::open(&libvirt.socket, &uri).await?;
             if ticket.kind == ConsoleKind::Vnc {
                 return Ok(Ok(Device::Screen(connection.screen(&domain).await?)));
             }
-            match connection.serial(&domain, ticket.is_forced).await {
-                Err(error) if error.is(Refusal::OPERATION_FAILED) && !ticket.is_forced => {
+            match connection.serial(&domain).await {
+                Err(error) if error.is(Refusal::OPERATION_FAILED) => {
                     if Instant::now() > deadline {
-                        return Ok(Err(
-                            "the serial console is in use; `corral attach --force` takes it over",
-                        ));
+                        return Ok(Err(refusal));
+                    }
+                    if ticket.is_forced {
+                        self.attached.lock().remove(&ticket.vm);
                     }
                     sleep(RELEASE_TIMEOUT / 4).await;
                 }
-                opened => return opened.map(|(output, input)| Ok(Device::Serial(output, input))),
+                opened => {
+                    return opened
+                        .map(|(output, input)| Ok(Device::Serial(output, input, self.attach(ticket.vm))));
+                }
             }
         }
+    }
+
+    fn attach(&self, vm: VmId) -> oneshot::Receiver<()> {
+        let (user, taken_over) = oneshot::channel();
+        let mut attached = self.attached.lock();
+        attached.retain(|_, user| !user.is_closed());
+        attached.insert(vm, user);
+        taken_over
     }
 
     async fn follow_log(&self, ticket: ConsoleTicket) -> Result<Device, &'static str> {
@@ -203,7 +237,7 @@ impl OpenConsole {
     pub async fn relay(self, user: impl AsyncRead + AsyncWrite) -> io::Result<()> {
         let (mut from_user, mut to_user) = tokio::io::split(user);
         match self.0 {
-            Device::Serial(mut output, mut input) => {
+            Device::Serial(mut output, mut input, taken_over) => {
                 let show = async {
                     while let Some(data) = output.next().await.map_err(io::Error::other)? {
                         to_user.write_all(&data).await?;
@@ -221,6 +255,7 @@ impl OpenConsole {
                 tokio::select! {
                     ended = show => ended?,
                     ended = type_in => ended?,
+                    _ = taken_over => {}
                 }
             }
             Device::SimulatedSerial => {

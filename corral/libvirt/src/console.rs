@@ -21,9 +21,6 @@ use crate::procedure_ids;
 use crate::xdr::Encoder;
 use crate::{Domain, Error};
 
-/// libvirt's `VIR_DOMAIN_CONSOLE_FORCE` flag, which disconnects another user of the console.
-const FORCE: u32 = 1;
-
 /// libvirt's `VIR_DOMAIN_OPEN_GRAPHICS_SKIPAUTH` flag, with which the VNC server asks for no password.
 const SKIP_AUTHENTICATION: u32 = 1;
 
@@ -72,15 +69,11 @@ impl ConsoleConnection {
     /// Opens the first serial port, which must be of the type `pty`.
     ///
     /// # Errors
-    /// Fails with [`Refusal::OPERATION_FAILED`](crate::Refusal::OPERATION_FAILED) if the console is in use and
-    /// `is_forced` is not set.
-    pub async fn serial(
-        mut self,
-        domain: &Domain,
-        is_forced: bool,
-    ) -> Result<(SerialOutput, SerialInput), Error> {
-        // The optional name of the device is absent (0).
-        let arguments = encode_domain(domain).uint(0).uint(if is_forced { FORCE } else { 0 });
+    /// Fails with [`Refusal::OPERATION_FAILED`](crate::Refusal::OPERATION_FAILED) if the console is in use.
+    pub async fn serial(mut self, domain: &Domain) -> Result<(SerialOutput, SerialInput), Error> {
+        // The optional name of the device is absent (0). The flags never include `VIR_DOMAIN_CONSOLE_FORCE`, because
+        // libvirtd 9.0 can use the previous user's stream after freeing it, and then crashes.
+        let arguments = encode_domain(domain).uint(0).uint(0);
         self.call(procedure_ids::DOMAIN_OPEN_CONSOLE, arguments).await?;
         Ok((SerialOutput(self.reader), SerialInput { writer: self.writer, serial: self.serial }))
     }
@@ -128,7 +121,7 @@ fn receive_descriptor(socket: &UnixStream) -> io::Result<OwnedFd> {
 }
 
 impl SerialOutput {
-    /// Waits for more output. Returns `None` once the domain has stopped or another user has taken the console.
+    /// Waits for more output. Returns `None` once the domain has stopped or another program has taken the console.
     ///
     /// # Errors
     /// Fails if the connection breaks.

@@ -281,6 +281,8 @@ def consoles(rig: Rig) -> None:
     assert console_answers(rig.a), "the guest does not answer through host a"
     user = [f"{HERE}/console-user", *rig.s.program, "web", rig.other.name]
     subprocess.run(rig.s.command("env", f"CORRAL_DATA={rig.s.data}", *user), check=True)
+    for log in rig.work.glob("*/libvirtd.out"):
+        assert "stream had I/O failure" not in log.read_text(), "libvirtd aborted a console, which can crash it"
     rig.settle_unharmed()
     assert console_answers(rig.a), "the guest does not answer through host a after the migration"
     output = rig.work / "attach.log"

@@ -85,7 +85,7 @@ impl LiveDisks {
         let libvirt = self.options.connect().await?;
         let domain = libvirt.create_paused_for_connection(&description).await?;
         let console = ConsoleConnection::open(&self.options.socket, &self.options.uri()).await?;
-        let (mut output, _input) = console.serial(&domain, false).await?;
+        let (mut output, _input) = console.serial(&domain).await?;
         libvirt.resume(&domain).await?;
         let wanted = test.text.as_deref().filter(|text| !text.is_empty());
         let text = wanted.unwrap_or(LOGIN_PROMPT);
