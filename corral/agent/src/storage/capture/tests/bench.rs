@@ -215,6 +215,8 @@ impl Bench {
         let next = |parent| self.capture(&[disk], parent, guest);
 
         write("write -P 1 8M 4M").await;
+        // The estimate is read from the file, so it misses writes whose tables a running QEMU still caches.
+        io("flush").await;
         let full = next(Some(BackupId::from_bytes(unique())));
         let copy = take(&full, 2).await;
         assert!(
