@@ -3,7 +3,8 @@
 //! QEMU flushes all disks when it pauses a guest, but does not report a failure. A guest's own flushes reach only
 //! the old disk. A storage daemon that crashed shortly before the pause could therefore lose acknowledged writes
 //! unnoticed. The agent opens the new disk before the copy begins, and flushes it through that handle during the
-//! pause. The flush fails if the disk had an error or the daemon restarted in between.
+//! pause. The flush fails if the disk had an error or the daemon restarted in between. For a local file, the flush
+//! covers only data that QEMU has passed to the kernel, not qcow2 tables that QEMU failed to write.
 
 use std::io;
 
