@@ -126,7 +126,7 @@ impl LiveDisks {
         live.abort_backup().await?;
         live.begin_backup(vec![(disk, target, None)], None).await?;
         let result = tokio::select! {
-            result = live.finish_backup(|done, total| _ = report.send((done, total))) => result,
+            result = live.finish_backup(|done, total| _ = report.send((done, total))) => result.map(drop),
             () = report.closed() => Err(interrupted()),
         };
         if result.is_err() {

@@ -23,7 +23,10 @@ pub enum Backup {
         total: u64,
     },
     /// The backup is complete.
-    Completed,
+    Completed {
+        /// The number of bytes that have been copied.
+        total: u64,
+    },
     /// The backup failed or was aborted, for the given reason.
     Failed(String),
 }
@@ -87,7 +90,7 @@ fn decode_backup(answer: &[u8]) -> Result<Option<Backup>, Error> {
     })?;
     Ok(is_backup.then(|| match kind {
         1 | 2 => Backup::Running { done, total },
-        3 => Backup::Completed,
+        3 => Backup::Completed { total },
         _ => Backup::Failed(message.unwrap_or_else(|| "the backup was aborted".into())),
     }))
 }
@@ -106,7 +109,7 @@ mod tests {
     fn job_statistics_give_the_state_of_a_backup_and_ignore_other_jobs() {
         let state = |kind, operation| decode_backup(&job(kind, operation)).unwrap();
         assert_eq!(state(2, OPERATION_BACKUP), Some(Backup::Running { done: 2, total: 8 }));
-        assert_eq!(state(3, OPERATION_BACKUP), Some(Backup::Completed));
+        assert_eq!(state(3, OPERATION_BACKUP), Some(Backup::Completed { total: 8 }));
         assert_eq!(state(4, OPERATION_BACKUP), Some(Backup::Failed("No space left on device".into())));
         assert_eq!(state(3, 5), None, "a completed migration is not a backup");
         let bytes = job(2, OPERATION_BACKUP);

@@ -126,12 +126,13 @@ impl LiveGuest {
         Ok(self.libvirt.begin_backup(&self.domain, &xml::backup(&copies), checkpoint.as_deref()).await?)
     }
 
-    /// Waits until the backup has succeeded. `progress` receives the copied and the total number of bytes.
-    pub(crate) async fn finish_backup(&self, mut progress: impl FnMut(u64, u64)) -> Result<(), Error> {
+    /// Waits until the backup has succeeded, and returns the number of bytes that it copied. `progress` receives the
+    /// copied and the total number of bytes.
+    pub(crate) async fn finish_backup(&self, mut progress: impl FnMut(u64, u64)) -> Result<u64, Error> {
         loop {
             match self.libvirt.backup(&self.domain).await {
                 Ok(Some(Backup::Running { done, total })) => progress(done, total),
-                Ok(Some(Backup::Completed)) => return self.check_alive().await,
+                Ok(Some(Backup::Completed { total })) => return self.check_alive().await.map(|()| total),
                 Ok(Some(Backup::Failed(reason))) => {
                     return Err(Error::Storage(format!("QEMU could not copy the disk: {reason}")));
                 }

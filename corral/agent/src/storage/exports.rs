@@ -23,7 +23,7 @@ use tokio::process::Command;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-pub(crate) use self::copies::{BackupJob, Offer, Owner};
+pub(crate) use self::copies::{BackupJob, BackupState, Offer, Owner};
 use crate::error::Error;
 use crate::storage::export_names::{image_name, volume_name};
 use crate::storage::qmp::{EXPORT_DELETED, Qmp};

@@ -18,11 +18,11 @@ use super::site::Site;
 use crate::error::Error;
 use crate::live_disks::LiveGuest;
 use crate::storage::ceph::CephPool;
-use crate::storage::exports::{BackupJob, Exports};
+use crate::storage::exports::{BackupJob, BackupState, Exports};
 use crate::storage::qmp::Qmp;
 use crate::storage::work::files::existing;
 use crate::storage::work::progress::Progress;
-use crate::storage::work::qemu_img::{Input, MIB, Running};
+use crate::storage::work::qemu_img::{Input, MIB, Running, incomplete_copy};
 
 /// How often the progress of the daemon's jobs is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -181,8 +181,13 @@ impl Source {
         progress: &Progress,
     ) -> Result<(), Error> {
         match self {
-            Self::Daemon { server, .. } => finish_jobs(server, parts, progress).await,
-            Self::Guest(guest) => guest.finish_backup(|done, total| progress.set(done, total)).await,
+            Self::Daemon { server, .. } => {
+                check_increments(site, parts, finish_jobs(server, parts, progress).await?).await
+            }
+            Self::Guest(guest) => {
+                let copied = guest.finish_backup(|done, total| progress.set(done, total)).await?;
+                check_increments(site, parts, copied).await
+            }
             Self::Ceph(pool, _) => {
                 for part in parts {
                     let Some(target) = &part.target else { continue };
@@ -269,23 +274,41 @@ impl Source {
     }
 }
 
-/// Waits until the daemon has copied all disks and closed their targets.
-async fn finish_jobs(server: &Exports, parts: &[Part], progress: &Progress) -> Result<(), Error> {
-    let mut jobs = vec![Some((0, 0)); parts.len()];
+/// Waits until the daemon has copied all disks and closed their targets. Returns the number of bytes that it copied.
+async fn finish_jobs(server: &Exports, parts: &[Part], progress: &Progress) -> Result<u64, Error> {
+    let (mut running, mut copied) = (Vec::from_iter(parts), 0);
     loop {
         let mut percents = 0;
-        for (part, job) in parts.iter().zip(&mut jobs) {
-            if job.is_some() {
-                *job = server.poll_backup(part.disk()).await?;
+        for part in std::mem::take(&mut running) {
+            match server.poll_backup(part.disk()).await? {
+                BackupState::Running { done, total } => {
+                    percents += done / total.div_ceil(100).max(1);
+                    running.push(part);
+                }
+                BackupState::Completed { total } => copied += total,
             }
-            percents += job.map_or(100, |(done, total)| done / total.div_ceil(100).max(1));
         }
-        progress.set(percents, 100 * parts.len() as u64);
-        if jobs.iter().all(Option::is_none) {
-            return Ok(());
+        progress.set(percents + 100 * (parts.len() - running.len()) as u64, 100 * parts.len() as u64);
+        if running.is_empty() {
+            return Ok(copied);
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Fails unless the targets define as many bytes as the backup jobs have copied.
+///
+/// QEMU does not report a failure to write a target's tables. The entries of zeroed clusters are then lost without a
+/// trace in the file, and an increment would restore its parent's data there. A full copy has no parent.
+async fn check_increments(site: &Site, parts: &[Part], copied: u64) -> Result<(), Error> {
+    let mut defined = 0;
+    for part in parts {
+        defined += match (&part.since, &part.target) {
+            (Some(_), Some(target)) => site.qemu.defined_bytes(target.path()).await?,
+            _ => part.size_mib * MIB,
+        };
+    }
+    if defined < copied { Err(incomplete_copy()) } else { Ok(()) }
 }
 
 /// The guest's writes never wait for this copy, so it needs no reserved space.

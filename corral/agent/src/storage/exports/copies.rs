@@ -59,6 +59,20 @@ pub(crate) struct BackupJob {
     pub(crate) since: Option<String>,
 }
 
+/// The state of a backup job that has not failed. Amounts are in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum BackupState {
+    Running { done: u64, total: u64 },
+    Completed { total: u64 },
+}
+
+/// A simulated pool has nothing to copy.
+impl Default for BackupState {
+    fn default() -> Self {
+        Self::Completed { total: 0 }
+    }
+}
+
 impl Exports {
     /// Exports a qcow2 file read-only for a task, unless it is exported. Returns `None` if exports are simulated.
     pub(crate) async fn offer(
@@ -146,9 +160,9 @@ impl Exports {
         .await
     }
 
-    /// Returns the finished and total work of a disk's backup. If the backup has succeeded, closes its files and returns
-    /// `None`. The target is then complete, and the backup cannot be polled again.
-    pub(crate) async fn poll_backup(&self, disk: DiskId) -> Result<Option<(u64, u64)>, Error> {
+    /// Returns the state of a disk's backup. If the backup has succeeded, closes its files. The backup cannot be polled
+    /// again after that.
+    pub(crate) async fn poll_backup(&self, disk: DiskId) -> Result<BackupState, Error> {
         self.with_daemon(move |daemon| Box::pin(daemon.poll_backup(disk))).await
     }
 
@@ -194,10 +208,11 @@ impl Daemon {
         Ok(jobs.as_array().into_iter().flatten().find(|job| job["id"] == name).cloned())
     }
 
-    async fn poll_backup(&mut self, disk: DiskId) -> Result<Option<(u64, u64)>, Error> {
+    async fn poll_backup(&mut self, disk: DiskId) -> Result<BackupState, Error> {
         let failed = |reason: &str| Error::Storage(format!("copying the disk failed: {reason}"));
         let job = self.backup_job(disk).await?.ok_or_else(|| failed("qemu-storage-daemon was restarted"))?;
         let number = |key: &str| job[key].as_u64().unwrap_or(0);
+        let total = number("total-progress");
         match job["error"].as_str() {
             Some("Operation canceled") => {
                 Err(failed("the VM was restarted or moved during the copy; try again"))
@@ -205,9 +220,9 @@ impl Daemon {
             Some(reason) => Err(failed(reason)),
             None if job["status"] == "concluded" => {
                 self.run("job-dismiss", json!({ "id": job["id"] })).await?;
-                self.close_backup_files(disk).await.map(|()| None)
+                self.close_backup_files(disk).await.map(|()| BackupState::Completed { total })
             }
-            None => Ok(Some((number("current-progress"), number("total-progress")))),
+            None => Ok(BackupState::Running { done: number("current-progress"), total }),
         }
     }
 

@@ -12,7 +12,7 @@ use super::progress::Progress;
 use super::qemu_img::{Input, MIB, QemuImg};
 use crate::error::Error;
 use crate::storage::disks::Disks;
-use crate::storage::exports::{BackupJob, Exports};
+use crate::storage::exports::{BackupJob, BackupState, Exports};
 
 /// How long a task waits for a VM that is stopping to close a disk.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -132,7 +132,7 @@ impl Files<'_> {
         let copy = async {
             server.prepare_backup(disk, &file, partial.path()).await?;
             server.start_backups(vec![BackupJob { disk, file, since: None }], None).await?;
-            while let Some((done, total)) = server.poll_backup(disk).await? {
+            while let BackupState::Running { done, total } = server.poll_backup(disk).await? {
                 progress.set(done, total);
                 sleep(POLL_INTERVAL).await;
             }

@@ -216,12 +216,34 @@ impl QemuImg {
             .as_u64()
             .ok_or_else(|| failed("`qemu-img check` printed no size".into()))?;
         if tokio::fs::metadata(file).await.map_err(Error::file("reading", file))?.len() > end {
-            return Err(Error::Storage(
-                "QEMU could not finish the copy of the disk; check the host for a full or failing disk"
-                    .into(),
-            ));
+            return Err(incomplete_copy());
         }
         Ok(())
+    }
+
+    /// Returns the number of bytes for which a qcow2 file has data or explicit zeros.
+    pub(in crate::storage) async fn defined_bytes(&self, file: &Path) -> Result<u64, Error> {
+        let mut image = Input::qcow2(file);
+        image.0["backing"] = Value::Null;
+        let mut command = Command::new("qemu-img");
+        command.args(["map", "--output=json", "-f", "qcow2", &image.name()?]);
+        let mut process =
+            self.spawn(command.stdin(Stdio::null()).stdout(Stdio::piped())).await.map_err(io_failure)?;
+        let stdout = process.child().stdout.take().expect("the output should be a pipe");
+        // A fragmented disk has millions of extents, which the program prints one per line.
+        let (mut lines, mut bytes) = (BufReader::new(stdout).lines(), 0);
+        while let Some(line) = lines.next_line().await.map_err(io_failure)? {
+            let extent: Value = serde_json::from_str(line.trim_matches(['[', ',', ']'])).unwrap_or_default();
+            if extent["present"] != false {
+                bytes += extent["length"].as_u64().unwrap_or(0);
+            }
+        }
+        let status = process.child().wait().await.map_err(io_failure)?;
+        if status.success() {
+            Ok(bytes)
+        } else {
+            Err(failed(format!("cannot map {}: {status}", file.display())))
+        }
     }
 
     /// Runs the program and returns its output, or passes the output to `progress`. Fails if the program prints
@@ -286,6 +308,12 @@ fn summary(message: &str) -> Option<String> {
 
 fn failed(reason: String) -> Error {
     Error::Program { program: "qemu-img", reason }
+}
+
+pub(in crate::storage) fn incomplete_copy() -> Error {
+    Error::Storage(
+        "QEMU could not finish the copy of the disk; check the host for a full or failing disk".into(),
+    )
 }
 
 fn io_failure(error: std::io::Error) -> Error {

@@ -12,7 +12,7 @@ use corral_model::{CaptureTask, Epoch, HostId, PoolId, VolumeLocation, WriteGran
 
 use self::bench::{Bench, DISK_MIB, output, qemu_io, unique};
 use crate::storage::export_names::volume_name;
-use crate::storage::exports::BackupJob;
+use crate::storage::exports::{BackupJob, BackupState};
 
 #[tokio::test]
 #[ignore = "needs qemu-img, qemu-io and qemu-storage-daemon"]
@@ -57,7 +57,7 @@ async fn copy_that_is_reported_complete_survives_a_crash_of_the_daemon() {
     let file = bench.site.disks.disk(disk);
     server.prepare_backup(disk, &file, target.path()).await.unwrap();
     server.start_backups(vec![BackupJob { disk, file: file.clone(), since: None }], None).await.unwrap();
-    while server.poll_backup(disk).await.unwrap().is_some() {
+    while let BackupState::Running { .. } = server.poll_backup(disk).await.unwrap() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 
@@ -66,4 +66,25 @@ async fn copy_that_is_reported_complete_survives_a_crash_of_the_daemon() {
         .unwrap();
     std::fs::remove_file(pid_file).unwrap();
     output(Command::new("qemu-img").args(["compare", "--force-share"]).arg(file).arg(target.path()));
+}
+
+#[tokio::test]
+#[ignore = "needs qemu-img, qemu-io and qemu-storage-daemon"]
+async fn increment_that_lost_its_zeroed_clusters_is_rejected() {
+    let bench = Bench::start().await;
+    let disk = bench.overlay();
+    let full = bench.back_up(bench.capture(&[disk], None, None)).await.0;
+    qemu_io(bench.site.disks.disk(disk.id), "write -z 0 64k");
+    let increment = bench.capture(&[disk], full.backup, None);
+    bench.run(CaptureTask::Stage(increment.clone())).await.unwrap();
+
+    // QEMU keeps the replaced file open, so its writes are lost without an error.
+    let target = bench.site.disks.partial_disks().read_dir().unwrap().next().unwrap().unwrap().path();
+    std::fs::remove_file(&target).unwrap();
+    bench.site.qemu.create(&target, DISK_MIB, None).await.unwrap();
+    let error = match bench.run(CaptureTask::Cut(increment.clone())).await {
+        Ok(_) => bench.run(CaptureTask::Copy(increment)).await.unwrap_err(),
+        Err(error) => error,
+    };
+    assert!(error.contains("could not finish the copy"), "{error}");
 }
