@@ -108,7 +108,7 @@ def gateways_own_host(rig: Rig) -> None:
     until(lambda: gateway_host(rig, network) is not host, "the controller moves the gateway")
     until(lambda: "corral2" not in host.run("ip", "link"), "the host drops its routes to the silenced gateway")
     host.reach(public, 80)
-    assert "corral_shortcut" not in host.run("nft", "list", "tables")
+    until(lambda: "corral_shortcut" not in host.run("nft", "list", "tables"), "the host removes the rules too")
 
 
 @scenario
