@@ -20,11 +20,21 @@ from networks.services import Load, balance, forward, source_nat_address
 from rig.node import Node, exchange, until
 
 
+def disciplines_and_tables(namespace: str) -> str:
+    node = Node(namespace)
+    try:
+        return node.run("tc", "qdisc") + node.run("nft", "list", "tables")
+    except RuntimeError:
+        # A host removes a network's namespace after the network's last guest has left.
+        until(lambda: namespace not in namespaces(), "the unreadable namespace is removed")
+        return ""
+
+
 def restrictions() -> list[str]:
     """Returns the queueing disciplines and nftables tables in Corral's namespaces that limit or confine guests."""
     found = []
-    for node in (Node(name) for name in namespaces() if name.startswith("corral-")):
-        lines = (node.run("tc", "qdisc") + node.run("nft", "list", "tables")).splitlines()
+    for namespace in (name for name in namespaces() if name.startswith("corral-")):
+        lines = disciplines_and_tables(namespace).splitlines()
         found += [line for line in lines if any(word in line for word in ("tbf", "limits", "protected"))]
     return found
 
