@@ -7,6 +7,7 @@ import shutil
 import socket
 import subprocess
 import time
+import zlib
 from itertools import cycle, islice
 
 from rig import uefi as shell
@@ -20,6 +21,8 @@ from vms.two_hosts import OLD_BIN, TIMEOUT_S, Rig
 
 scenario = registrar(Rig)
 on_request = registrar(Rig, is_default=False)
+
+ZLIB_HEADER = re.compile(rb"\x78[\x01\x5e\x9c\xda]")
 
 
 def await_fence(rig: Rig) -> None:
@@ -374,6 +377,18 @@ def disks(rig: Rig) -> None:
         rig.corral("volume", "rm", name, "--expunge")
 
 
+def has_saved_variables(rig: Rig, host: Host, vm: str) -> bool:
+    """Returns whether the ensemble's transaction log has the host's current UEFI variables, which no API shows."""
+    variables = (host.data / f"seeds/{vm}.nvram").read_bytes()
+    for file in rig.s.data.glob("**/version-2/log.*"):
+        log = memoryview(file.read_bytes().rstrip(b"\0"))
+        for header in ZLIB_HEADER.finditer(log):
+            with contextlib.suppress(zlib.error):
+                if zlib.decompress(log[header.start() :]) == variables:
+                    return True
+    return False
+
+
 @scenario
 def uefi(rig: Rig) -> None:
     """A guest's UEFI variable survives a reboot, a migration, and a failover after a power failure."""
@@ -385,7 +400,11 @@ def uefi(rig: Rig) -> None:
     vm = rig.s.api("listVirtualMachines", name="efi")[0]["id"]
 
     def await_boot(number: int) -> None:
-        shell.await_boot(lambda: rig.corral("log", "efi", check=False), number)
+        try:
+            shell.await_boot(lambda: rig.corral("log", "efi", check=False), number)
+        except TimeoutError:
+            print(f"   the serial log ends with {rig.corral('log', 'efi', check=False)[-1000:]!r}")
+            raise
 
     await_boot(1)
     rig.s.api("rebootVirtualMachine", id=vm, forced=True)
@@ -396,6 +415,8 @@ def uefi(rig: Rig) -> None:
     rig.corral("move", "efi", rig.other.name)
     rig.other.virsh("reset", f"corral-{vm}")
     await_boot(3)
+    # The guest does not wait for the agent, so an immediate power failure may lose the change.
+    until(lambda: has_saved_variables(rig, rig.other, vm), "the agent saves the variables", 60, 0.5)
     rig.other.power_off()
     await_boot(4)
     rig.other.power_on()
