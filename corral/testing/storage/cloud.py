@@ -67,9 +67,6 @@ class Host(rig.host.Host):
             (self.directory / name).unlink(missing_ok=True)
         (self.directory / "trap").write_text(str(step))
 
-    def await_trap(self) -> None:
-        until((self.directory / "trapped").exists, f"a start on {self.name} reaches the trap", 120, 0.02)
-
     def release_trap(self) -> None:
         (self.directory / "trap").unlink(missing_ok=True)
 

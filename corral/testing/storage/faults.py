@@ -78,20 +78,43 @@ class Lane:
     def pause(self, longest: float) -> None:
         time.sleep(self.random.uniform(0, longest))
 
+    def send_into_trap(self, host: Host, command: str, **parameters: object) -> None:
+        """Starts the VM on a host, or migrates it there, and waits until the host's trap holds it.
+
+        A probe of the pool times out if an earlier fault has interrupted it. The host may report that at any time after
+        the fault, and Corral then places no VM there until the next probe succeeds.
+        """
+        job = None
+
+        def is_trapped() -> bool:
+            nonlocal job
+            if (host.directory / "trapped").exists():
+                return True
+            try:
+                job = job or self.rig.api.send(command, hostid=host.id, **parameters)["jobid"]
+                refusal = self.rig.api.send("queryAsyncJobResult", jobid=job).get("jobresult", {}).get("errortext")
+            except ApiError as error:
+                refusal = str(error)
+            if refusal:
+                assert "cannot reach the Ceph pool" in refusal, refusal
+                job = None
+                time.sleep(1)
+            return False
+
+        until(is_trapped, f"a start on {host.name} reaches the trap", 120, 0.05)
+
     def hold_start(self, step: int) -> None:
         """Restarts the VM on its host, and waits until that start is held before one of its steps."""
         self.rig.api("stopVirtualMachine", id=self.vm.id, forced=self.random.random() < 0.3)
         self.boots = self.vm.acknowledged()
         self.host.set_trap(step)
-        self.rig.api.send("startVirtualMachine", id=self.vm.id, hostid=self.host.id)
-        self.host.await_trap()
+        self.send_into_trap(self.host, "startVirtualMachine", id=self.vm.id)
 
     def begin_migration(self) -> None:
         """Returns at a random point of a migration: a step of the destination, or the copy of memory."""
         step = self.random.randint(1, START_STEPS + 2)
         self.other.set_trap(min(step, START_STEPS))
-        self.rig.api.send("migrateVirtualMachine", virtualmachineid=self.vm.id, hostid=self.other.id)
-        self.other.await_trap()
+        self.send_into_trap(self.other, "migrateVirtualMachine", virtualmachineid=self.vm.id)
         self.other.release_trap()
         if step > START_STEPS:
             self.pause(1)
