@@ -7,7 +7,9 @@ use zabra_proto::FieldLimit;
 use zabra_types::Zxid;
 
 use crate::snapshot::verify_snapshot;
-use crate::{DataDirs, Disk, LoadSnapshotError, LogReader, ReadError, StorageError, list_snapshots};
+use crate::{
+    DataDirs, Disk, LoadSnapshotError, LogReader, NamedFile, ReadError, StorageError, list_snapshots,
+};
 
 /// The reason why a server could not recover from its newest snapshot and the logs after it.
 #[derive(Debug, Error)]
@@ -32,6 +34,7 @@ pub enum ScrubError {
 }
 
 /// Checks the checksums of the newest snapshot, and of the logged transactions after it up to `flushed`.
+/// The logs in `obsolete` count as removed.
 ///
 /// `pace` receives the length of each record. It may sleep, and ends the check early by returning false. The
 /// log may be appended to meanwhile, but any other change to the files can cause an error.
@@ -41,6 +44,7 @@ pub enum ScrubError {
 pub fn scrub_files(
     disk: &Arc<dyn Disk>,
     dirs: &DataDirs,
+    obsolete: &[NamedFile],
     flushed: Zxid,
     limit: FieldLimit,
     mut pace: impl FnMut(usize) -> bool,
@@ -52,6 +56,7 @@ pub fn scrub_files(
     }
     let before = Zxid::from_raw(flushed.raw().saturating_add(1));
     let mut log = LogReader::open_range(Arc::clone(disk), &dirs.logs, snapshot.zxid, before, limit)?;
+    log.skip_files(obsolete);
     while let Some(entry) = log.next()? {
         if !pace(entry.payload.len()) {
             return Ok(());

@@ -87,8 +87,9 @@ impl LogThread<'_> {
         }
         let paced = &self.core.fairness.paced_writes;
         let is_paced = paced.has_ever_held() && paced.holds(self.core.clock.at(self.taken).millis());
+        let is_short_of_space = self.core.limits.is_disk_low() || self.core.storage.disk_allowance.is_small();
         // This mode preallocates in small steps, which also spares a nearly full disk.
-        self.log.set_low_latency(is_paced || self.core.limits.is_disk_low());
+        self.log.set_low_latency(is_paced || is_short_of_space);
         let mut logged = LogVolume::default();
         for order in ops.drain(..) {
             match order {
@@ -115,8 +116,10 @@ impl LogThread<'_> {
             snapshots.after_flush(core, log, logged).map_err(|error| log_failure("rotate", &error))?;
             // Preallocate now that the batch is passed on: an fsync that does not grow the file takes half
             // the time.
-            watched(core, Instant::now(), || log.preallocate())
-                .map_err(|error| log_failure("extend", &error))?;
+            if !core.storage.disk_allowance.is_small() {
+                watched(core, Instant::now(), || log.preallocate())
+                    .map_err(|error| log_failure("extend", &error))?;
+            }
         }
         Ok(())
     }

@@ -17,7 +17,7 @@ use zabra_types::Zxid;
 
 use super::scrub::is_tree_trusted;
 use super::snapshots::{estimated_len, write_locked};
-use crate::state::{Core, LogOp};
+use crate::state::{Brake, Core, LogOp};
 
 /// How long to wait for the log to roll over, and then for its transactions to be committed.
 const ROLL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -126,6 +126,7 @@ pub(super) fn run(core: &Core, goal: Goal, snapshot_space: u64) -> Result<(), Re
     let partial = bases.first().filter(|&&newest| !(fits && is_archived) && gain(newest) > 0);
     if let Some(&base) = enough.or(partial) {
         let rolled = (flushed <= base).then(|| roll(core)).transpose()?;
+        let _hold = hold_log(core);
         match remove_before(core, base, rolled) {
             // A new snapshot makes the damaged file unnecessary.
             Err(ReclaimError::Unreadable(_)) if fits && is_archived => {}
@@ -139,12 +140,19 @@ pub(super) fn run(core: &Core, goal: Goal, snapshot_space: u64) -> Result<(), Re
         return Err(ReclaimError::NoRoom);
     }
     let rolled = roll(core)?;
+    let _hold = hold_log(core);
     let snapshot = write_locked(core, &core.db)?;
     // If the archive is a moment behind, the next call removes the files.
     if self::is_archived(core, &files, snapshot.zxid) {
         remove_before(core, snapshot.zxid, Some(rolled))?;
     }
     Ok(())
+}
+
+/// Keeps a standalone server's log within its allowance. A member must go on logging: it would lose its role,
+/// without which it removes no files.
+fn hold_log(core: &Core) -> Option<Brake<'_>> {
+    (!core.is_member()).then(|| core.storage.disk_allowance.hold())
 }
 
 /// Returns the retained snapshots before which the history may be removed, newest first.
@@ -191,14 +199,15 @@ fn roll(core: &Core) -> Result<Zxid, ReclaimError> {
 /// Removes the files that recovery from the snapshot `base` does not need.
 fn remove_before(core: &Core, base: Zxid, rolled: Option<Zxid>) -> Result<(), ReclaimError> {
     let (disk, dirs) = (&core.storage.disk, &core.storage.dirs);
-    scrub_files(disk, dirs, core.flushed_zxid(), core.rules.field_limit(), |_| true)?;
+    let files = Files::list(core)?;
+    let (snapshots, logs) = files.before(base, rolled);
+    // The obsolete logs take up most of the disk, which would fill up while they are read.
+    scrub_files(disk, dirs, logs, core.flushed_zxid(), core.rules.field_limit(), |_| true)?;
     ensure_trusted(core)?;
     // After a shutdown, another process may already own the directory.
     if core.storage.purge_suspensions.any() || core.lifecycle.is_shutting_down() {
         return Ok(());
     }
-    let files = Files::list(core)?;
-    let (snapshots, logs) = files.before(base, rolled);
     // The snapshots go first, because readers assume that the log is complete after the oldest snapshot.
     for (old, dir) in [(snapshots, &dirs.snapshots), (logs, &dirs.logs)] {
         for file in old {

@@ -110,7 +110,7 @@ fn snapshot_if_trusted(core: &Core) {
 
 fn check_files(core: &Core, mut pause: impl FnMut(usize)) -> Result<(), ScrubError> {
     let (storage, flushed) = (&core.storage, core.flushed_zxid());
-    scrub_files(&storage.disk, &storage.dirs, flushed, core.rules.field_limit(), |len| {
+    scrub_files(&storage.disk, &storage.dirs, &[], flushed, core.rules.field_limit(), |len| {
         pause(len);
         !core.lifecycle.is_shutting_down()
     })

@@ -206,6 +206,11 @@ impl LogReader {
         Ok(reader)
     }
 
+    /// Reads the log as if `files` did not exist.
+    pub(crate) fn skip_files(&mut self, files: &[NamedFile]) {
+        self.files.retain(|file| files.iter().all(|skipped| skipped.path != file.path));
+    }
+
     /// Returns the next transaction, or `None` at the end.
     ///
     /// # Errors

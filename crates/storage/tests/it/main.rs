@@ -11,6 +11,7 @@ mod log;
 mod recover;
 mod replace;
 mod replay;
+mod scrub;
 mod snapshot;
 mod timeline;
 mod wire;

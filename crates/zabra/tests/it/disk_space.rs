@@ -145,15 +145,18 @@ fn log_that_fills_the_disk_is_replaced_by_a_snapshot() {
 #[test]
 #[ignore = "needs root to mount a small file system"]
 fn overwrites_that_the_reserve_allows_do_not_fill_the_disk() {
-    let (mut server, _disk) = start(spec(), 30);
-    let mut zk = client(&server);
-    write(&server, &mut zk, &RawRequest::create("/large", &vec![0; ZNODE_LEN], 0));
-    for version in 0..200 {
-        write(&server, &mut zk, &RawRequest::set_data("/large", Some(&vec![7; ZNODE_LEN]), version));
+    // The log preallocates space only for the smaller writes.
+    for (len, writes) in [(ZNODE_LEN, 200), (ZNODE_LEN / 20, 4000)] {
+        let (mut server, _disk) = start(spec(), 30);
+        let mut zk = client(&server);
+        write(&server, &mut zk, &RawRequest::create("/large", &vec![0; len], 0));
+        for version in 0..writes {
+            write(&server, &mut zk, &RawRequest::set_data("/large", Some(&vec![7; len]), version));
+        }
+        server.kill().unwrap();
+        server.start().unwrap();
+        write(&server, &mut client(&server), &RawRequest::delete("/large", writes));
     }
-    server.kill().unwrap();
-    server.start().unwrap();
-    write(&server, &mut client(&server), &RawRequest::delete("/large", 200));
 }
 
 #[test]
