@@ -1,6 +1,7 @@
 //! Checks that the four-letter word responses have the same format as ZooKeeper's (client-protocol §12).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
 
 use zabra_config::FourLetterWords;
 use zabra_proto::OpCode;
@@ -91,6 +92,11 @@ fn cons_shows_connection_stats_and_crst_resets_them() {
     let line = |answer: &str| {
         answer.lines().find(|line| line.contains(&format!(",sid={session},"))).unwrap_or_default().to_owned()
     };
+    // The client can have its last reply before the server's write returns. Until then, the interest set is 5.
+    let deadline = Instant::now() + TIMEOUT;
+    while line(&running.four_letter_word("cons")).contains("[5]") && Instant::now() < deadline {
+        std::thread::sleep(Duration::from_millis(5));
+    }
     let answer = running.four_letter_word("cons");
     assert!(answer.ends_with(")\n\n"), "{answer}");
     let shown = line(&answer);
