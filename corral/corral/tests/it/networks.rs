@@ -733,7 +733,6 @@ fn secondary_addresses_are_added_used_moved_and_released() {
         admin.send(&format!("listNics virtualmachineid={vm}"))["nic"][0]["secondaryip"],
         json!([added])
     );
-    admin.refused(&format!("{add} ipaddress=10.9.0.4"), 533, "in use");
     admin.refused(&format!("{add} ipaddress=10.9.0.1"), 431, "not an address for VMs");
 
     let (remove, target) = (format!("removeIpFromNic id={}", id(&added)), "vmguestip=10.9.0.4");
@@ -771,6 +770,14 @@ fn secondary_addresses_are_added_used_moved_and_released() {
     assert!(cloud.line_ok("why two").contains("Secondary addresses in app: 10.9.0.4."));
     assert!(cloud.line_err("net rm-ip one 10.9.0.4").contains("not a secondary address"));
     assert_eq!(admin.count("listEvents type=NIC.SECONDARY.IP.ASSIGN"), 2);
+
+    // The API's cache can have a job's result before the address records. Until then, the controller refuses.
+    until("the API refuses the address", || {
+        let error = cloud.line_err("net add-ip one 10.9.0.4");
+        assert!(error.contains("in use") || error.contains("not a free address"), "{error}");
+        error.contains("in use").then_some(())
+    });
+    admin.refused(&format!("{add} ipaddress=10.9.0.4"), 533, "in use");
 
     admin.send(&format!("destroyVirtualMachine id={} expunge=true", id(&second)));
     admin.send(&format!("{add} ipaddress=10.9.0.4"));
