@@ -124,8 +124,14 @@ impl Side {
         self.sessions[slot].as_ref()
     }
 
+    /// Disconnects without ending the session, and waits until the server has closed its end.
+    ///
+    /// ZooKeeper unregisters a closed connection by its session id. If the session has been resumed meanwhile, it
+    /// unregisters the new connection instead, and leaves that connection open when the session moves again.
     pub(crate) fn drop_connection(&mut self, slot: usize) {
-        self.connections[slot] = None;
+        if let Some(mut connection) = self.connections[slot].take() {
+            let _ = connection.shutdown_write().and_then(|()| connection.receive_to_end(RECEIVE_TIMEOUT));
+        }
     }
 
     /// Sends bytes on connection number `slot`. Errors are ignored, since the next receive detects a closed
