@@ -11,6 +11,7 @@ use zabra_testkit::free_ports;
 
 use crate::cloud::Cloud;
 use crate::encryption::connect;
+use crate::user::until;
 
 const KEY: &str = "the key of this test";
 
@@ -51,8 +52,10 @@ impl Stored {
         let template = ["name=private", "displaytext=a", "format=QCOW2", "hypervisor=KVM"];
         cloud.api(&[&["registerTemplate", &zone, &format!("url={url}")], &template[..]].concat());
 
-        let hello = cloud.api(&["listTemplates", "templatefilter=all", "name=hello"]);
-        let hello = format!("templateid={}", text(&hello["template"][0]["id"]));
+        let hello = until("the template hello is ready", || {
+            let ready = cloud.api(&["listTemplates", "templatefilter=all", "name=hello", "isready=true"]);
+            ready["template"][0]["id"].as_str().map(|id| format!("templateid={id}"))
+        });
         let offering = format!("serviceofferingid={}", id("listServiceOfferings", "serviceoffering"));
         let user_data = format!("userdata={USER_DATA}");
         let deploy =
