@@ -121,6 +121,7 @@ spec:
         runAsUser: 1000
         seccompProfile:
           type: RuntimeDefault
+      serviceAccountName: "default"
       terminationGracePeriodSeconds: 35
       affinity:
         podAntiAffinity:

@@ -32,6 +32,7 @@ expect 'internal: lb' --set service.type=LoadBalancer,service.annotations.intern
 # Names and pods
 expect zoo-a-0.zoo-a-members. --set nameOverride=a
 expect 'name: keeper-super' --set fullnameOverride=keeper
+expect 'serviceAccountName: "default"'
 expect 'serviceAccountName: "archiver"' --set serviceAccountName=archiver
 expect 'serviceAccountName: "zoo"' --set serviceAccount.create=true,serviceAccount.annotations.role=a
 absent 'component: other' --set 'podLabels.app\.kubernetes\.io/component=other'

@@ -40,7 +40,7 @@ imagePullSecrets: []
 # The ServiceAccount of servers and jobs, for example one with a cloud role that may write to the archive.
 serviceAccount:
   create: false
-  # Defaults to the name of the other objects if `create` is true.
+  # Defaults to the name of the other objects if `create` is true, and to `default` otherwise.
   name: ""
   annotations: {}
   # Zabra does not use the Kubernetes API, but a sidecar may.

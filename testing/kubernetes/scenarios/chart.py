@@ -208,3 +208,13 @@ def usual_values(k: Context) -> None:
     )
     expect(found == ("storage", "keeper", 4321), f"the pod has {found}")
     expect("nodePort" in k.get("service", "keeper")["spec"]["ports"][0], "the Service has no node port")
+
+
+@scenario
+def service_account_removed(k: Context) -> None:
+    """Pods return to the default service account when the release stops creating its own."""
+    zoo = k.install("zoo", QUICK | {"replicas": 1, "serviceAccount.create": True})
+    zoo.upgrade({"serviceAccount.create": False})
+    expect(not k.get("serviceaccount", "zoo"), "the service account is still there")
+    account = k.get("pod", "zoo-0")["spec"]["serviceAccountName"]
+    expect(account == "default", f"the pod uses the service account {account}")

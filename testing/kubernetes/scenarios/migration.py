@@ -73,6 +73,8 @@ def bitnami_and_back(k: Context) -> None:
         expect_servers(k, servers, zabra=True)
         k.note(f"longest pause on the way to Zabra: {writer.take_longest_pause():.1f} s")
         expect(k.get("serviceaccount", NAME), "a ZooKeeper pod could not have restarted during the rollout")
+        account = k.get("pod", f"{NAME}-0")["spec"]["serviceAccountName"]
+        expect(account == "default", f"the new pods use the service account {account}, which the next upgrade deletes")
         expect_refusal(upgrade(k, "--set migrate.from=", check=False), NAME)
         scale_up_and_down(k, servers)
         expect(not k.get("serviceaccount", NAME), "Bitnami's objects are still there")

@@ -41,9 +41,8 @@ automountServiceAccountToken: {{ dig "automountToken" false (.Values.serviceAcco
 enableServiceLinks: false
 {{- $defaults := "{runAsNonRoot: true, runAsUser: 1000, runAsGroup: 1000, fsGroup: 1000, fsGroupChangePolicy: OnRootMismatch, seccompProfile: {type: RuntimeDefault}}" }}
 securityContext: {{- include "zabra.securityContext" (list . $defaults .Values.podSecurityContext) | nindent 2 }}
-{{- with include "zabra.serviceAccountName" . }}
-serviceAccountName: {{ quote . }}
-{{- end }}
+{{- /* If an upgrade removed this field, Kubernetes would restore the old name from the deprecated field `serviceAccount`. */}}
+serviceAccountName: {{ include "zabra.serviceAccountName" . | default "default" | quote }}
 {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "priorityClassName" "schedulerName" "runtimeClassName" "dnsConfig" "hostAliases" }}
 {{- with get $.Values $key }}
 {{ dict $key . | toYaml }}

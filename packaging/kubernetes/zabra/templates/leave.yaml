@@ -21,7 +21,7 @@ spec:
       {{- /* The service account may be created by this very upgrade, after the job has run. The job needs no permissions. */}}
       {{- $settings := include "zabra.jobSettings" . | fromYaml }}
       {{- $account := $settings.serviceAccountName }}
-      {{- if and $account (dig "create" false (.Values.serviceAccount | default dict)) (not (lookup "v1" "ServiceAccount" .Release.Namespace $account)) }}
+      {{- if and (dig "create" false (.Values.serviceAccount | default dict)) (not (lookup "v1" "ServiceAccount" .Release.Namespace $account)) }}
       {{- $settings = omit $settings "serviceAccountName" }}
       {{- end }}
       {{- toYaml $settings | nindent 6 }}
