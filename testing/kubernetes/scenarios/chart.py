@@ -214,6 +214,10 @@ def usual_values(k: Context) -> None:
 def service_account_removed(k: Context) -> None:
     """Pods return to the default service account when the release stops creating its own."""
     zoo = k.install("zoo", QUICK | {"replicas": 1, "serviceAccount.create": True})
+    expect_refusal(zoo, {"serviceAccount.create": False, "serviceAccount.name": "zoo"}, "would delete the service")
+    k.kubectl("create", "serviceaccount", "other")
+    rendered = dry_run(k, "serviceAccount.create=false,serviceAccount.name=other")
+    expect('serviceAccountName: "other"' in rendered, "the user's own service account is not used")
     zoo.upgrade({"serviceAccount.create": False})
     expect(not k.get("serviceaccount", "zoo"), "the service account is still there")
     account = k.get("pod", "zoo-0")["spec"]["serviceAccountName"]

@@ -228,10 +228,13 @@ def bitnami_differences(k: Context) -> None:
         "podSecurityContext.runAsUser=1000": "podSecurityContext.runAsUser=1001",
         "resources.limits.memory=256Mi": "would drop from 384Mi to 256Mi",
         "storage.size=1Gi": "- storage.size: set it to 8Gi",
+        f"skipUpgradeChecks=true,serviceAccount.name={NAME}": "Set serviceAccount.create=true",
     }.items():
         expect_refusal(attempt(f"{ignoring},{values}"), text)
     accepted = attempt(f"{ignoring},skipUpgradeChecks=true")
     expect(accepted.returncode == 0, f"migrate.ignore did not accept the differences:\n{accepted.stderr}")
+    kept = attempt(f"{ignoring},skipUpgradeChecks=true,serviceAccount.name={NAME},serviceAccount.create=true")
+    expect(kept.stdout.count("\nkind: ServiceAccount\n") == 1, f"Bitnami's account cannot be kept:\n{kept.stderr}")
 
     labels = {"app": "solr"}
     pods = {"metadata": {"labels": labels}, "spec": {"containers": [{"name": "solr", "image": "solr"}]}}
