@@ -319,7 +319,7 @@ impl Client {
                     env.observe(&Observation::Trusts { session, until })?;
                 }
             }
-            Arrival::Message(_) => {}
+            Arrival::Message(_) | Arrival::Partial => {}
         }
         Ok(())
     }

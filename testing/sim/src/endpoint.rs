@@ -12,7 +12,7 @@ pub(crate) enum Node {
 }
 
 /// Identifies one of the two ends of a simulated connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Side {
     Dialler,
     Acceptor,

@@ -267,8 +267,12 @@ impl Env {
         traced: bool,
     ) -> Self {
         let ensemble = scenario.ensemble.clone();
+        let mut network = Network::new(scenario.latency, scenario.spikes);
+        if let Some(bandwidth) = scenario.bandwidth {
+            network.limit_bandwidth(ensemble.len(), bandwidth);
+        }
         Self {
-            network: Network::new(scenario.latency, scenario.spikes),
+            network,
             properties: Properties::new(&ensemble),
             genealogy: None,
             ledgers: vec![Ledger::default(); disks.len()],

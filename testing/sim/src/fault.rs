@@ -2,7 +2,7 @@
 
 use zabra_storage::Loss;
 
-use crate::endpoint::Node;
+use crate::endpoint::{ConnId, Node};
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +46,10 @@ pub(crate) enum FaultKind {
     LossyLinks,
     /// A disk becomes nearly full, or has space again.
     FullDisk,
+    /// The packets of one connection between servers vanish, while new connections work.
+    DeadConnection,
+    /// A server's large packets are dropped, as on a path with a wrong MTU.
+    LargePacketLoss,
 }
 
 impl FaultKind {
@@ -80,6 +84,10 @@ pub(crate) enum Fault {
     SlowLinks,
     /// This server's disk is slow.
     SlowDisk(usize),
+    /// This connection is dead. Healing this fault resets it, as TCP does when it gives up.
+    DeadConnection(ConnId),
+    /// One machine's large packets are dropped.
+    LargePacketLoss,
 }
 
 /// The way in which a process crashes.

@@ -27,6 +27,7 @@ mod schedule;
 mod server;
 mod settings;
 mod time;
+mod uplink;
 mod violation;
 mod world;
 

@@ -3,6 +3,9 @@
 //! A directed link between two machines can be blocked. As with TCP, data is then queued and the connection
 //! stays open. A connection ends when one side closes it, a process dies, or it is reset; a suffix of the
 //! in-flight data may then be lost. A machine that loses power sends nothing until it restarts.
+//!
+//! A single connection can die, and a path can drop only large packets. Both stall a connection without closing it.
+//! If the bandwidth is limited, a server's messages first wait in its [`Uplink`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -20,6 +23,7 @@ use crate::Time;
 use crate::endpoint::{ConnId, Node, Side};
 use crate::messages::{ClientMessage, Database, ServerMessage};
 use crate::schedule::{Event, Schedule, between};
+use crate::uplink::Uplink;
 
 /// The minimum and maximum time after which a connection attempt to an unreachable machine times out.
 const DIAL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(2000));
@@ -27,6 +31,27 @@ const DIAL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(200), Duration
 /// The bounds of the time after which TCP sends a lost packet again.
 const RETRANSMISSION_MIN: Duration = Duration::from_millis(50);
 const RETRANSMISSION_MAX: Duration = Duration::from_millis(800);
+
+/// The size of a full TCP segment.
+const SEGMENT_LEN: usize = 1460;
+
+/// The assumed size of a message that the simulator does not serialize.
+const SMALL_MESSAGE_LEN: usize = 32;
+
+/// The data that the kernel still sends after a process has closed its socket.
+const SEND_BUFFER_LEN: usize = 256 << 10;
+
+/// A rate that delays no message, in bytes per second.
+const UNLIMITED_RATE: u64 = 1 << 40;
+
+/// The limits of each server's output.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Bandwidth {
+    /// The rate in bytes per second.
+    pub(crate) rate: u64,
+    /// The delay in the queue that all connections share, while the uplink is busy.
+    pub(crate) queue: Duration,
+}
 
 /// The purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +74,14 @@ pub(crate) enum Wire {
 }
 
 impl Wire {
+    fn len(&self) -> usize {
+        match self {
+            Self::Vote(bytes) | Self::Packet(bytes) | Self::Tell(ServerMessage::Reply(bytes)) => bytes.len(),
+            Self::Database(database) => database.bytes.len(),
+            Self::Signal(_) | Self::Ask(_) | Self::Tell(_) => SMALL_MESSAGE_LEN,
+        }
+    }
+
     pub(crate) fn vote(vote: &Notification) -> Self {
         let mut bytes = Vec::new();
         vote.encode(&mut bytes);
@@ -92,8 +125,20 @@ pub(crate) enum Arrival {
     Refused,
     /// A message.
     Message(Wire),
+    /// A part of a quorum packet or snapshot.
+    Partial,
     /// The peer closed the connection or died.
     Closed,
+}
+
+impl Arrival {
+    fn len(&self) -> usize {
+        match self {
+            Self::Message(wire) => wire.len(),
+            Self::Partial => SEGMENT_LEN,
+            Self::Connected | Self::Refused | Self::Closed => 0,
+        }
+    }
 }
 
 /// The reachability of a machine.
@@ -135,14 +180,38 @@ struct Lane {
     scheduled: bool,
 }
 
+/// The faults that stall connections.
+#[derive(Debug, Default)]
+struct Obstacles {
+    /// Blocked links, as `(from, to)`.
+    blocked: BTreeSet<(Node, Node)>,
+    /// The connections whose packets vanish.
+    dead: BTreeSet<ConnId>,
+    /// The machine whose packets to other servers are dropped if they exceed this size.
+    narrow: Option<(Node, usize)>,
+}
+
+impl Obstacles {
+    /// Returns whether a message of `len` bytes reaches the side `to` of a connection.
+    fn passes(&self, id: ConnId, conn: &Conn, to: Side, len: usize) -> bool {
+        let path = (conn.ends[to.other() as usize].node, conn.ends[to as usize].node);
+        let is_too_large = self.narrow.is_some_and(|(node, max)| node == path.0 && len > max);
+        !(self.blocked.contains(&path)
+            || self.dead.contains(&id)
+            || is_too_large && conn.kind != ConnKind::Client)
+    }
+}
+
 /// All machines and connections.
 #[derive(Debug)]
 pub(crate) struct Network {
     conns: BTreeMap<ConnId, Conn>,
     last_conn_id: u64,
     reach: BTreeMap<Node, Reachability>,
-    /// Blocked links, as `(from, to)`.
-    blocked: BTreeSet<(Node, Node)>,
+    obstacles: Obstacles,
+    /// The servers' uplinks, if their bandwidth is limited. A queue is identified by its receiving end.
+    uplinks: BTreeMap<Node, Uplink<(ConnId, Side), Arrival>>,
+    queue_delay: Duration,
     slow: BTreeMap<(Node, Node), Duration>,
     latency: (Duration, Duration),
     /// Latency spikes, as `(n, max)`: one in `n` messages is delayed by up to `max`.
@@ -152,7 +221,7 @@ pub(crate) struct Network {
     lossy: bool,
     /// The machine that loses packets on its links to other servers.
     losing: Option<Node>,
-    /// Whether the latency spikes spare the clients.
+    /// Whether the latency spikes and the limited bandwidth spare the clients.
     pub(crate) spares_clients: bool,
 }
 
@@ -162,7 +231,9 @@ impl Network {
             conns: BTreeMap::new(),
             last_conn_id: 0,
             reach: BTreeMap::new(),
-            blocked: BTreeSet::new(),
+            obstacles: Obstacles::default(),
+            uplinks: BTreeMap::new(),
+            queue_delay: Duration::ZERO,
             slow: BTreeMap::new(),
             latency,
             spikes,
@@ -174,6 +245,41 @@ impl Network {
 
     pub(crate) fn set_reach(&mut self, node: Node, reach: Reachability) {
         self.reach.insert(node, reach);
+    }
+
+    /// Limits the output of the first `servers` servers.
+    pub(crate) fn limit_bandwidth(&mut self, servers: usize, bandwidth: Bandwidth) {
+        self.uplinks =
+            (0..servers).map(|server| (Node::Server(server), Uplink::new(bandwidth.rate))).collect();
+        self.queue_delay = bandwidth.queue;
+    }
+
+    /// Lifts the limits on bandwidth and packet size, and resets the dead connections.
+    pub(crate) fn end_stalls(&mut self, schedule: &mut Schedule) {
+        self.uplinks.values_mut().for_each(|uplink| uplink.set_rate(UNLIMITED_RATE));
+        self.queue_delay = Duration::ZERO;
+        for id in self.obstacles.dead.clone() {
+            self.reset(schedule, id);
+        }
+        self.drop_large_packets(schedule, None);
+    }
+
+    /// Drops a machine's packets to other servers if they exceed a size. That stalls their connections.
+    pub(crate) fn drop_large_packets(&mut self, schedule: &mut Schedule, limit: Option<(Node, usize)>) {
+        if std::mem::replace(&mut self.obstacles.narrow, limit).is_some() {
+            self.resume(schedule);
+        }
+    }
+
+    /// Drops all packets of a connection until it is reset, as a firewall does that has lost its state.
+    pub(crate) fn kill(&mut self, id: ConnId) {
+        self.obstacles.dead.insert(id);
+    }
+
+    /// Returns the open connections, with their kinds and machines.
+    pub(crate) fn open_conns(&self) -> impl Iterator<Item = (ConnId, ConnKind, [Node; 2])> {
+        let open = self.conns.iter().filter(|(_, conn)| conn.open && conn.ends.iter().all(|end| end.alive));
+        open.map(|(&id, conn)| (id, conn.kind, conn.ends.map(|end| end.node)))
     }
 
     /// Disables the loss of in-flight data when connections end.
@@ -203,13 +309,21 @@ impl Network {
 
     /// Blocks the link from one machine to another.
     pub(crate) fn block(&mut self, from: Node, to: Node) {
-        self.blocked.insert((from, to));
+        self.obstacles.blocked.insert((from, to));
     }
 
     /// Unblocks the given links and resumes delivery of queued data.
     pub(crate) fn unblock(&mut self, schedule: &mut Schedule, directions: &[(Node, Node)]) {
         for direction in directions {
-            self.blocked.remove(direction);
+            self.obstacles.blocked.remove(direction);
+        }
+        self.resume(schedule);
+    }
+
+    /// Retries the delivery on all stalled connections.
+    fn resume(&mut self, schedule: &mut Schedule) {
+        for node in self.uplinks.keys().copied().collect::<Vec<_>>() {
+            self.transmit(schedule, node);
         }
         for (&id, conn) in &mut self.conns {
             for side in [Side::Dialler, Side::Acceptor] {
@@ -251,7 +365,7 @@ impl Network {
     ) -> Option<(ConnKind, Node)> {
         let conn = self.conns.get_mut(&id)?;
         let [from, to] = [conn.ends[0].node, conn.ends[1].node];
-        let away = self.blocked.contains(&(from, to)) || self.blocked.contains(&(to, from));
+        let away = [(from, to), (to, from)].iter().any(|path| self.obstacles.blocked.contains(path));
         let reach = self.reach.get(&to).copied().unwrap_or(Reachability::Off);
         if !conn.ends[0].alive {
             self.conns.remove(&id);
@@ -285,13 +399,66 @@ impl Network {
     pub(crate) fn send(&mut self, schedule: &mut Schedule, id: ConnId, from: Side, wire: Wire) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
         let to = from.other();
-        let [sender, receiver] = [conn.ends[from as usize].node, conn.ends[to as usize].node];
         let lane = &mut conn.lanes[to as usize];
         if matches!(wire, Wire::Vote(_)) && !lane.scheduled {
             lane.items.retain(|(_, item)| !matches!(item, Arrival::Message(Wire::Vote(_))));
         }
-        let delay = self.delay(&mut schedule.rng, sender, receiver);
-        self.enqueue(schedule, id, to, Arrival::Message(wire), delay);
+        self.depart(schedule, id, to, Arrival::Message(wire));
+    }
+
+    /// Sends `item` to the side `to` of a connection, through the sender's uplink if that delays it.
+    fn depart(&mut self, schedule: &mut Schedule, id: ConnId, to: Side, item: Arrival) {
+        let Some(conn) = self.conns.get(&id) else { return };
+        let [sender, receiver] = [conn.ends[to.other() as usize].node, conn.ends[to as usize].node];
+        let is_spared = self.spares_clients && conn.kind == ConnKind::Client;
+        let len = item.len();
+        match self.uplinks.get_mut(&sender).filter(|uplink| !is_spared && uplink.delays((id, to), len)) {
+            Some(uplink) if !conn.ends[to as usize].alive || uplink.last((id, to)).is_some_and(is_end) => {}
+            Some(uplink) => {
+                uplink.push(schedule.now(), (id, to), len, item);
+                self.transmit(schedule, sender);
+            }
+            None => {
+                let delay = self.delay(&mut schedule.rng, sender, receiver);
+                self.enqueue(schedule, id, to, item, delay);
+            }
+        }
+    }
+
+    /// Handles [`Event::Transmit`].
+    pub(crate) fn wake_uplink(&mut self, schedule: &mut Schedule, server: usize) {
+        let node = Node::Server(server);
+        if self.uplinks.get_mut(&node).is_some_and(|uplink| uplink.take_due(schedule.now())) {
+            self.transmit(schedule, node);
+        }
+    }
+
+    /// Puts the data that has left a server's uplink on its way.
+    fn transmit(&mut self, schedule: &mut Schedule, sender: Node) {
+        let Self { uplinks, conns, obstacles, .. } = self;
+        let (Some(uplink), Node::Server(server)) = (uplinks.get_mut(&sender), sender) else { return };
+        let left = uplink.advance(schedule.now(), |(id, to), len| {
+            conns.get(&id).is_some_and(|conn| obstacles.passes(id, conn, to, len))
+        });
+        if let Some(time) = uplink.next_wake(schedule.now()) {
+            schedule.at(time, Event::Transmit(server));
+        }
+        let queued = if uplink.is_busy() { self.queue_delay } else { Duration::ZERO };
+        for ((id, to), item) in left {
+            let Some(conn) = self.conns.get(&id) else { continue };
+            if item.is_some() || matches!(conn.kind, ConnKind::Quorum | ConnKind::ObserverMaster) {
+                let delay = self.delay(&mut schedule.rng, sender, conn.ends[to as usize].node) + queued;
+                self.enqueue(schedule, id, to, item.unwrap_or(Arrival::Partial), delay);
+            }
+        }
+    }
+
+    /// Drops the unsent data for the side `to` of a connection, except the messages in the first `kept` bytes.
+    fn drop_unsent(&mut self, id: ConnId, to: Side, kept: usize) {
+        let sender = self.conns.get(&id).map(|conn| conn.ends[to.other() as usize].node);
+        if let Some(uplink) = sender.and_then(|sender| self.uplinks.get_mut(&sender)) {
+            uplink.truncate((id, to), kept);
+        }
     }
 
     /// Takes the next event queued for one side of a connection, and returns it with the receiving endpoint.
@@ -304,13 +471,12 @@ impl Network {
     ) -> Option<(Endpoint, Arrival)> {
         let conn = self.conns.get_mut(&id)?;
         let end = conn.ends[side as usize];
-        let sender = conn.ends[side.other() as usize].node;
-        let lane = &mut conn.lanes[side as usize];
-        lane.scheduled = false;
-        let refused = matches!(lane.items.front(), Some((_, Arrival::Refused)));
-        if !refused && self.blocked.contains(&(sender, end.node)) {
+        conn.lanes[side as usize].scheduled = false;
+        let (_, first) = conn.lanes[side as usize].items.front()?;
+        if !matches!(first, Arrival::Refused) && !self.obstacles.passes(id, conn, side, first.len()) {
             return None;
         }
+        let lane = &mut conn.lanes[side as usize];
         let (_, item) = lane.items.pop_front()?;
         if let Some(&(next, _)) = lane.items.front() {
             lane.scheduled = true;
@@ -326,16 +492,19 @@ impl Network {
     /// Takes the next quorum packet for one side of a connection if it has also arrived by now, so that one read
     /// can return several packets. Call it only right after [`Self::arrive`] has returned a packet.
     pub(crate) fn take_arrived_packet(&mut self, now: Time, id: ConnId, side: Side) -> Option<Bytes> {
-        let items = &mut self.conns.get_mut(&id)?.lanes[side as usize].items;
-        let (time, Arrival::Message(Wire::Packet(bytes))) = items.front()? else { return None };
-        let bytes = (*time <= now).then(|| bytes.clone())?;
-        items.pop_front();
+        let conn = self.conns.get_mut(&id)?;
+        let first = conn.lanes[side as usize].items.front()?;
+        let (time, Arrival::Message(Wire::Packet(bytes))) = first else { return None };
+        let bytes =
+            (*time <= now && self.obstacles.passes(id, conn, side, bytes.len())).then(|| bytes.clone())?;
+        conn.lanes[side as usize].items.pop_front();
         Some(bytes)
     }
 
     /// Closes one side of a connection. The peer first receives the messages in flight and then sees the
     /// close. The last of those messages may be lost.
     pub(crate) fn close(&mut self, schedule: &mut Schedule, id: ConnId, side: Side) {
+        self.drop_unsent(id, side, 0);
         let Some(conn) = self.conns.get_mut(&id) else { return };
         conn.ends[side as usize].alive = false;
         conn.lanes[side as usize].items.clear();
@@ -348,21 +517,23 @@ impl Network {
     /// Resets a random open connection on both sides. Returns its kind and machines, or `None` if none is
     /// open.
     pub(crate) fn reset_any(&mut self, schedule: &mut Schedule) -> Option<(ConnKind, Node, Node)> {
-        let open: Vec<ConnId> = self
-            .conns
-            .iter()
-            .filter(|(_, conn)| conn.open && conn.ends[0].alive && conn.ends[1].alive)
-            .map(|(&id, _)| id)
-            .collect();
+        let open: Vec<_> = self.open_conns().collect();
         if open.is_empty() {
             return None;
         }
-        let id = *schedule.rng.pick(&open);
+        let (id, kind, [from, to]) = *schedule.rng.pick(&open);
+        self.reset(schedule, id);
+        Some((kind, from, to))
+    }
+
+    /// Resets a connection on both sides, even if it is dead.
+    pub(crate) fn reset(&mut self, schedule: &mut Schedule, id: ConnId) {
         for side in [Side::Dialler, Side::Acceptor] {
             self.cut(schedule, id, side);
         }
-        let conn = &self.conns[&id];
-        Some((conn.kind, conn.ends[0].node, conn.ends[1].node))
+        if self.obstacles.dead.remove(&id) {
+            self.resume(schedule);
+        }
     }
 
     /// Handles the death of the process on `node`. Peers see their connections to it close, unless `silently`
@@ -370,6 +541,10 @@ impl Network {
     pub(crate) fn process_died(&mut self, schedule: &mut Schedule, node: Node, silently: bool) {
         self.set_reach(node, if silently { Reachability::Off } else { Reachability::Refusing });
         for (id, side) in self.ends_of(node) {
+            self.drop_unsent(id, side, 0);
+            if silently {
+                self.drop_unsent(id, side.other(), 0);
+            }
             let Some(conn) = self.conns.get_mut(&id) else { continue };
             if !conn.open && side == Side::Acceptor {
                 // The connection request is still in flight and may reach the restarted process.
@@ -411,14 +586,15 @@ impl Network {
     /// dropped first.
     fn cut(&mut self, schedule: &mut Schedule, id: ConnId, side: Side) {
         let Some(conn) = self.conns.get_mut(&id) else { return };
-        let [here, there] = [conn.ends[side as usize].node, conn.ends[side.other() as usize].node];
         let lane = &mut conn.lanes[side as usize];
         if lane.items.iter().any(|(_, item)| is_end(item)) {
             return;
         }
+        let in_flight = lane.items.len();
         lose_some(lane, self.lossy, &mut schedule.rng);
-        let delay = self.delay(&mut schedule.rng, there, here);
-        self.enqueue(schedule, id, side, Arrival::Closed, delay);
+        let kept = if lane.items.len() < in_flight { 0 } else { SEND_BUFFER_LEN };
+        self.drop_unsent(id, side, kept);
+        self.depart(schedule, id, side, Arrival::Closed);
     }
 
     fn enqueue(&mut self, schedule: &mut Schedule, id: ConnId, to: Side, item: Arrival, delay: Duration) {
@@ -460,6 +636,7 @@ impl Network {
     fn forget_if_dead(&mut self, id: ConnId) {
         if self.conns.get(&id).is_some_and(|conn| !conn.ends[0].alive && !conn.ends[1].alive) {
             self.conns.remove(&id);
+            self.obstacles.dead.remove(&id);
         }
     }
 }
@@ -499,7 +676,7 @@ mod tests {
     }
 
     /// Runs the simulated network until it is idle, and returns the events that arrived at side `at` as a
-    /// string: packet numbers, `c` (connected), `r` (refused) and `x` (closed).
+    /// string: packet numbers, `c` (connected), `r` (refused), `.` (partial) and `x` (closed).
     fn run(network: &mut Network, schedule: &mut Schedule, at: Side) -> String {
         let mut seen = String::new();
         while let Some(event) = schedule.next() {
@@ -507,6 +684,7 @@ mod tests {
                 Event::ConnectRequest(id) => {
                     network.accept(schedule, id, 1);
                 }
+                Event::Transmit(server) => network.wake_uplink(schedule, server),
                 Event::Arrive(id, side) => {
                     let Some((_, item)) = network.arrive(schedule, id, side) else { continue };
                     let text = match item {
@@ -519,6 +697,7 @@ mod tests {
                             }
                         }
                         Arrival::Message(_) => "?".to_owned(),
+                        Arrival::Partial => ".".to_owned(),
                         Arrival::Closed => "x".to_owned(),
                     };
                     if side == at {
@@ -558,6 +737,42 @@ mod tests {
         network.unblock(&mut schedule, &[(A, B)]);
         assert_eq!(run(&mut network, &mut schedule, Side::Acceptor), "12");
         assert_eq!(network.conns.len(), 1);
+    }
+
+    #[test]
+    fn slow_uplink_delivers_parts_and_packets_before_the_close() {
+        let (mut network, mut schedule, id) = connected();
+        network.end_losses();
+        network.limit_bandwidth(2, Bandwidth { rate: 150, queue: Duration::ZERO });
+        network.send(&mut schedule, id, Side::Dialler, packet(1));
+        network.send(&mut schedule, id, Side::Dialler, packet(2));
+        network.close(&mut schedule, id, Side::Dialler);
+        assert_eq!(run(&mut network, &mut schedule, Side::Acceptor), "..1..2x");
+    }
+
+    #[test]
+    fn dead_connection_does_not_affect_a_new_one() {
+        let (mut network, mut schedule, id) = connected();
+        network.kill(id);
+        network.send(&mut schedule, id, Side::Dialler, packet(1));
+        network.close(&mut schedule, id, Side::Dialler);
+        let new = network.dial(&mut schedule, ConnKind::Quorum, (A, 1), B);
+        assert_eq!(run(&mut network, &mut schedule, Side::Acceptor), "");
+        network.send(&mut schedule, new, Side::Dialler, packet(2));
+        assert_eq!(run(&mut network, &mut schedule, Side::Acceptor), "2");
+    }
+
+    #[test]
+    fn dropped_large_packet_stalls_the_packets_behind_it() {
+        let (mut network, mut schedule, id) = connected();
+        network.drop_large_packets(&mut schedule, Some((A, 100)));
+        let large = QuorumPacket::with_data(PacketKind::Proposal, Zxid::from_raw(2), vec![0; 100].into());
+        for wire in [packet(1), Wire::packet(&large), packet(3)] {
+            network.send(&mut schedule, id, Side::Dialler, wire);
+        }
+        assert_eq!(run(&mut network, &mut schedule, Side::Acceptor), "1");
+        network.drop_large_packets(&mut schedule, None);
+        assert_eq!(run(&mut network, &mut schedule, Side::Acceptor), "23");
     }
 
     #[test]

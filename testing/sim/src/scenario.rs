@@ -11,6 +11,7 @@ use zabra_zab::{FailoverTimeout, Options, RepairMode};
 
 use crate::ensemble::{Ensemble, Groups};
 use crate::fault::FaultKind;
+use crate::network::Bandwidth;
 
 /// The randomly chosen parameters of one simulation run, such as the ensemble size, timings and enabled
 /// faults.
@@ -39,6 +40,8 @@ pub(crate) struct Scenario {
     pub(crate) latency: (Duration, Duration),
     /// Latency spikes, as `(n, max)`: one in `n` messages is delayed by up to `max`.
     pub(crate) spikes: (usize, Duration),
+    /// The limit of each server's output while faults are injected.
+    pub(crate) bandwidth: Option<Bandwidth>,
     /// The range of disk latencies.
     pub(crate) disk: (Duration, Duration),
     /// The maximum clock drift, in parts per million.
@@ -129,6 +132,7 @@ impl Scenario {
             joins_packets: false,
             latency: (us(latency.0), us(latency.1)),
             spikes: (10 + rng.below(500), ms(rng.weighted(&[(1, 0), (1, 50), (1, 600)]))),
+            bandwidth: None,
             disk: (us(disk.0), us(disk.1)),
             skew_ppm: rng.weighted(&[(1, 0), (1, 1000), (1, 100_000)]),
             think: (ms(1), ms(rng.weighted(&[(2, 20), (2, 60), (1, 200)]))),
@@ -175,6 +179,14 @@ impl Scenario {
             FaultKind::Partition,
         ];
         self.fault_kinds.extend(kinds.into_iter().filter(|_| rng.one_in(2)).map(|kind| (1, kind)));
+    }
+
+    /// Limits the bandwidth, and adds the faults that stall single connections.
+    pub(crate) fn add_stalls(&mut self, rng: &mut Rng) {
+        // The simulated packets are small, so only low rates make them queue up and arrive in parts.
+        let rate = rng.weighted(&[(1, 5_000), (2, 20_000), (1, 100_000)]);
+        self.bandwidth = Some(Bandwidth { rate, queue: Duration::from_millis(rng.below(30) as u64) });
+        self.fault_kinds.extend([(3, FaultKind::DeadConnection), (2, FaultKind::LargePacketLoss)]);
     }
 
     /// Returns whether the first server lacks features of this release.

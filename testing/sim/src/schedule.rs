@@ -17,6 +17,8 @@ pub(crate) enum Event {
     ConnectRequest(ConnId),
     /// The oldest in-flight message or close event reaches this side of a connection.
     Arrive(ConnId, Side),
+    /// A message, or a part of one, has left this server's uplink.
+    Transmit(usize),
     /// A server process wakes up to check whether any of its timers has expired.
     Wake { server: usize, boot: u64 },
     /// A server's log thread finishes its current batch.

@@ -123,7 +123,7 @@ impl Process {
             Arrival::Message(Wire::Signal(signal)) => {
                 self.inputs.push_back(Input::Signaled { from: Ensemble::id(from), signal });
             }
-            Arrival::Message(_) => {}
+            Arrival::Message(_) | Arrival::Partial => {}
             Arrival::Refused | Arrival::Closed => {
                 if let Some(line) = self.election_links.get_mut(&from) {
                     line.conn = None;

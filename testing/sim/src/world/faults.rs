@@ -11,6 +11,7 @@ use crate::ensemble::Ensemble;
 use crate::fault::{Crash, Fault, FaultKind};
 use crate::ledger::Ledger;
 use crate::nemesis::{self, Ambush};
+use crate::network::ConnKind;
 use crate::schedule::Event;
 use crate::server::Server;
 use crate::violation::Violation;
@@ -149,6 +150,24 @@ impl World {
                 let is_full = rng.one_in(2);
                 self.on_server(server, |server, env| server.set_disk_full(env, is_full))?;
             }
+            FaultKind::DeadConnection => {
+                let open = self.env.network.open_conns().filter(|(_, kind, _)| *kind != ConnKind::Client);
+                let open: Vec<_> = open.collect();
+                if let Some(&(conn, kind, ends)) = open.get(rng.below(open.len())) {
+                    self.env.trace(|| format!("DEAD {conn:?} {kind:?} {ends:?}"));
+                    self.env.network.kill(conn);
+                    self.env.schedule.after(lasts * 3, Event::End(Fault::DeadConnection(conn)));
+                }
+            }
+            FaultKind::LargePacketLoss => {
+                // The lower limit stops most proposals, and the higher one only snapshots.
+                let max = rng.weighted(&[(2, 100), (1, 500)]);
+                let leader = (0..count).find(|&server| self.leads(server)).unwrap_or(server);
+                self.env
+                    .network
+                    .drop_large_packets(&mut self.env.schedule, Some((Node::Server(leader), max)));
+                self.env.schedule.after(lasts * 2, Event::End(Fault::LargePacketLoss));
+            }
             FaultKind::StepDown => {
                 if let Some(leader) = (0..count).find(|&server| self.leads(server)) {
                     self.on_server(leader, Server::step_down)?;
@@ -209,6 +228,8 @@ impl World {
         self.env.trace(|| format!("END {fault:?}"));
         match fault {
             Fault::Blocked(directions) => self.env.network.unblock(&mut self.env.schedule, directions),
+            Fault::DeadConnection(conn) => self.env.network.reset(&mut self.env.schedule, *conn),
+            Fault::LargePacketLoss => self.env.network.drop_large_packets(&mut self.env.schedule, None),
             Fault::SlowLinks => self.env.network.end_slowness(),
             Fault::LossyLinks => self.env.network.lose_packets(None),
             Fault::SlowDisk(server) => self.servers[*server].machine.disk_delay = Duration::ZERO,

@@ -102,6 +102,9 @@ impl World {
             7 if !settings.careless => scenario.add_heartbeats(1..usize::MAX, &mut rng),
             _ => scenario.add_heartbeats(0..usize::MAX, &mut rng),
         }
+        if seed % 5 == 3 {
+            scenario.add_stalls(&mut rng);
+        }
         scenario.scrubs_during_faults = seed % 4 < 2;
         (scenario.compare, scenario.corrupt) = (!settings.no_compare, settings.corrupt);
         if settings.careless {
@@ -191,6 +194,7 @@ impl World {
                     Node::Server(_) => {}
                 }
             }
+            Event::Transmit(server) => self.env.network.wake_uplink(&mut self.env.schedule, server),
             Event::Wake { server, boot }
             | Event::LogDone { server, boot, .. }
             | Event::TransferStep { server, boot, .. }

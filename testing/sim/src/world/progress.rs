@@ -99,6 +99,7 @@ impl World {
         self.env.network.end_losses();
         self.env.network.end_slowness();
         self.env.network.lose_packets(None);
+        self.env.network.end_stalls(&mut self.env.schedule);
         let all: Vec<usize> = (0..self.servers.len()).collect();
         self.env.network.unblock(&mut self.env.schedule, &nemesis::between(&all, &all));
         for server in all {

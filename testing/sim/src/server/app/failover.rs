@@ -1,5 +1,7 @@
 //! Sends replies under the server's lease, and carries out the decisions about clients during a failover.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use zabra_node::{Clients, Closing};
 use zabra_zab::{Lease, LinkId, SessionReport, Trouble};
@@ -38,7 +40,7 @@ impl App {
     }
 
     pub(super) fn send_message(&mut self, env: &mut Env, conn: ConnId, message: ServerMessage) {
-        let may_reply = self.may_reply(env);
+        let may_reply = self.conns.get(&conn).is_some_and(|client| self.may_reply(env, client.timeout));
         let Some(client) = self.conns.get_mut(&conn) else { return };
         client.unsent.push(message);
         if may_reply {
@@ -50,23 +52,23 @@ impl App {
 
     /// Sends the messages that were waiting for a lease, if there is one now.
     pub(in crate::server) fn send_unsent(&mut self, env: &mut Env) {
-        if self.may_reply(env) {
-            let now = self.clock.at(env.schedule.now());
-            for (conn, client) in self.conns.iter_mut().filter(|(_, client)| !client.unsent.is_empty()) {
-                client.last_activity = now;
-                client.send_unsent(env, *conn);
-            }
+        let is_due = |client: &Client| !client.unsent.is_empty() && self.may_reply(env, client.timeout);
+        let due: Vec<_> =
+            self.conns.iter().filter(|(_, client)| is_due(client)).map(|(conn, _)| *conn).collect();
+        for conn in due {
+            let Some(client) = self.conns.get_mut(&conn) else { continue };
+            client.last_activity = self.clock.at(env.schedule.now());
+            client.send_unsent(env, conn);
         }
     }
 
-    fn may_reply(&self, env: &Env) -> bool {
+    fn may_reply(&self, env: &Env, timeout: Duration) -> bool {
         match self.serving.lease() {
             _ if env.sabotage == Some(Sabotage::ReplyWithoutLease) => true,
             Lease::None => false,
             Lease::Since(since) => {
                 let interval = env.scenario.options(Ensemble::id(0)).heartbeat_interval();
-                self.clock.at(env.schedule.now())
-                    <= since + Lease::duration(env.scenario.session_timeout, interval)
+                self.clock.at(env.schedule.now()) <= since + Lease::duration(timeout, interval)
             }
             Lease::Unlimited => true,
         }

@@ -8,6 +8,7 @@ mod reconfig;
 mod requests;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use zabra_node::{
     ConnId as Number, ConnectOutcome, ConnectingClient, Context, Expired, Gate, GateToken, QueuedRead,
@@ -51,6 +52,8 @@ pub(super) struct App {
 struct Client {
     number: Number,
     session: Option<SessionId>,
+    /// The negotiated session timeout.
+    timeout: Duration,
     last_activity: Now,
     gate: Gate,
     /// Whether to close the connection once all requests are answered.
@@ -163,6 +166,7 @@ impl Process {
         let client = Client {
             number,
             session: None,
+            timeout: Duration::ZERO,
             last_activity,
             gate: Gate::default(),
             closing: false,
@@ -277,6 +281,7 @@ impl Process {
             self.finish_client(env, conn);
         } else {
             client.session = Some(session);
+            client.timeout = Duration::from_millis(response.timeout_ms.unsigned_abs().into());
             self.app.send_message(
                 env,
                 conn,
