@@ -14,9 +14,10 @@ use zabra_types::{Epoch, Members, Now, ServerId, Zxid};
 
 pub(crate) use self::oracle::Oracle;
 use crate::census::Census;
-use crate::health::{Health, Pulse};
+use crate::health::Health;
 use crate::history::History;
 use crate::integrity::{Integrity, Reaction};
+use crate::reach::Pulse;
 use crate::restore::is_restored;
 use crate::role::Verdict;
 use crate::sabotage::Sabotage;
@@ -360,6 +361,19 @@ impl Context<'_> {
     pub(crate) fn keep_clients(&mut self) {
         self.state.health.switch(true, self.out);
         self.state.health.keep_clients(!self.state.integrity.is_quarantined(), self.out);
+    }
+
+    /// Probes another member at this pulse.
+    pub(crate) fn watch(&mut self, member: ServerId, pulse: Pulse) {
+        if member != self.options.id {
+            let timeout = self.state.health.timeout(self.options);
+            self.state.health.reach.watch(member, (self.now, pulse), timeout, self.out);
+        }
+    }
+
+    /// Returns whether another member, which this server is watching, has been heard within the timeout.
+    pub(crate) fn is_alive(&self, member: ServerId) -> bool {
+        self.state.health.reach.is_alive(member, self.state.health.timeout(self.options))
     }
 
     /// Starts, continues or stops measuring the round-trip times to the other voters.

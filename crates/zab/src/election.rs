@@ -341,7 +341,10 @@ impl Election {
     fn own_vote(&self, ctx: &Context<'_>) -> Vote {
         let own = if is_participant(ctx, ctx.options.id) {
             // Claiming an earlier epoch is safe, because discovery uses the real one.
-            let handicap = u32::from(ctx.state.integrity.yields_in_elections());
+            let handicap = match ctx.state.health.yields {
+                true => u32::MAX,
+                false => u32::from(ctx.state.integrity.yields_in_elections()),
+            };
             let epoch = Epoch::new(ctx.state.current_epoch.get().saturating_sub(handicap));
             Vote::new(ctx.options.id, ctx.state.last_zxid(), epoch)
         } else {

@@ -136,7 +136,7 @@ pub enum FailoverEvent {
     Suspected(Duration),
     /// A quorum suspects the leader, so this server leaves it.
     Deposed,
-    /// A suspicion was false, so the timeout has grown to this value.
+    /// A deposed leader was alive, so the timeout has grown to this value.
     TimeoutRaised(Duration),
     /// This leader will hand over as soon as the follower has caught up.
     TransferStarted(ServerId, TransferCause),

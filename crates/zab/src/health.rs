@@ -11,6 +11,7 @@ use zabra_proto::Signal;
 use zabra_types::{Now, ServerId, Zxid};
 
 use crate::delay::{Delay, least_for_quorum};
+use crate::reach::{Pulse, Reach};
 use crate::{FailoverEvent, FailoverTimeout, Lease, Membership, Options, Output, Trouble};
 
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
@@ -32,14 +33,6 @@ const DNS_CACHE_TIME: Duration = Duration::from_secs(60);
 
 /// The number of probes after which the smoothed round-trip times are meaningful.
 const PROBES_MIN: u32 = 10;
-
-/// One heartbeat of this server's own timer.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Pulse {
-    pub(crate) previous: Now,
-    /// The time since the previous pulse, without pauses of this process.
-    pub(crate) elapsed: Duration,
-}
 
 #[derive(Debug)]
 pub(crate) struct Health {
@@ -70,6 +63,11 @@ pub(crate) struct Health {
     pub(crate) logged_by_all: Option<Zxid>,
     /// The leader that this server left because of its silence, and the start of that silence.
     pub(crate) deposed: Option<(ServerId, Now)>,
+    /// Whether this server has just failed as the leader, and lets the others win the next election.
+    pub(crate) yields: bool,
+    /// Whether this server has given up a leadership because of its disk, and has had no leader since.
+    pub(crate) has_resigned: bool,
+    pub(crate) reach: Reach,
     /// The time of the last leader transfer that this server has seen.
     pub(crate) transferred: Option<Now>,
     /// The members that have had an election connection, and when each last opened another one.
@@ -99,6 +97,9 @@ impl Default for Health {
             unrelieved: Duration::ZERO,
             logged_by_all: None,
             deposed: None,
+            yields: false,
+            has_resigned: false,
+            reach: Reach::default(),
             transferred: None,
             reconnects: BTreeMap::new(),
             probes: BTreeMap::new(),
@@ -146,7 +147,7 @@ impl Health {
         (self.timeout(options).max(TIMEOUT_MIN) * HOLD_FACTOR).min(options.tick * options.sync_limit)
     }
 
-    /// Records that a suspected leader is alive after it was silent for `silence`. A much longer timeout would be
+    /// Records that a deposed leader is alive after it was silent for `silence`. A much longer timeout would be
     /// needed to sit out a long silence, so that does not count as a false suspicion.
     pub(crate) fn note_alive(
         &mut self,

@@ -55,9 +55,9 @@ pub enum Input {
         /// The packets received.
         run: PacketRun,
     },
-    /// Part of the snapshot that follows a SNAP packet arrived. Reported periodically so that a long transfer
-    /// does not hit the `initLimit` timeout.
-    SnapshotProgress(LinkId),
+    /// Part of a packet or of a snapshot arrived. Reported periodically, so that a long transfer is not taken for
+    /// silence.
+    Progress(LinkId),
     /// The snapshot that follows a SNAP packet has been fully received and is valid. The caller keeps it
     /// until the state machine emits [`crate::Output::AdoptSnapshot`].
     SnapshotReceived(LinkId),

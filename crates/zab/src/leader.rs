@@ -30,6 +30,7 @@ mod catch_up;
 mod compare;
 mod confirm;
 mod discovery;
+mod fitness;
 mod heartbeat;
 mod learner;
 mod liveness;
@@ -50,6 +51,7 @@ use admission::Admission;
 use broadcast::Broadcast;
 use compare::Comparison;
 use confirm::Confirmation;
+use fitness::Fitness;
 use heartbeat::Heartbeats;
 use learner::{Learner, Phase};
 pub use learner::{LearnerData, LearnerPhase, LearnerStatus, SyncMode};
@@ -72,6 +74,7 @@ pub(crate) struct Leader {
     comparison: Comparison,
     beats: Beats,
     heartbeats: Heartbeats,
+    fitness: Box<Fitness>,
     transfers: Box<Transfers>,
     /// Set when a reconfiguration or a transfer hands leadership to another server.
     retired: Option<Retired>,
@@ -170,6 +173,7 @@ impl Leader {
             comparison: Comparison::default(),
             beats: Beats::from(ctx.now, ctx.options.tick),
             heartbeats: Heartbeats::default(),
+            fitness: Box::default(),
             transfers: Box::default(),
             retired: None,
         };
@@ -185,6 +189,11 @@ impl Leader {
             Stage::Leading { epoch } => Some(epoch),
             _ => None,
         }
+    }
+
+    /// Returns this leader's epoch once it may be sent to learners.
+    pub(crate) fn epoch(&self) -> Option<Epoch> {
+        self.stage.epoch()
     }
 
     /// Returns whether a quorum has synchronized with the leader, so that transactions can be broadcast.
@@ -288,6 +297,13 @@ impl Leader {
         // next epoch will be higher.
         ctx.state.promised_elsewhere = ctx.state.promised_elsewhere.max(epoch);
         if self.established().is_some() { Verdict::LEAVE } else { Verdict::Stay }
+    }
+
+    /// Records that part of a packet has arrived. A learner's packets are small until it serves clients.
+    pub(crate) fn handle_progress(&mut self, link: LinkId) {
+        if let Some(learner) = self.learners.get_mut(&link).filter(|learner| learner.is_active()) {
+            learner.record_activity(self.beats.count());
+        }
     }
 
     /// Handles a closed learner link.

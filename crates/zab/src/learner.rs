@@ -21,17 +21,18 @@ mod reconfig;
 mod route;
 #[cfg(test)]
 mod scripts;
+mod suspicion;
 mod synchronization;
 
 use core::time::Duration;
 
 use bytes::Bytes;
-use zabra_proto::{PacketKind, PacketRun, QuorumPacket, StateDigest};
+use zabra_proto::{Beat, PacketKind, PacketRun, QuorumPacket, StateDigest};
 use zabra_types::{Epoch, Now, ServerId};
 
-use crate::context::Context;
-use crate::health::Pulse;
+use crate::context::{Context, State};
 use crate::leader::{Leader, ObserverMaster};
+use crate::reach::Pulse;
 use crate::role::Verdict;
 use crate::{CloseReason, FailoverEvent, LinkId, Options, Output, Role, Ticket};
 
@@ -40,6 +41,7 @@ use connecting::Connecting;
 use discovery::Discovery;
 use heartbeat::Heartbeats;
 pub(crate) use route::Route;
+use suspicion::Suspicion;
 use synchronization::Synchronization;
 
 /// The state of a follower or observer.
@@ -53,6 +55,9 @@ pub(crate) struct Learner {
     /// The quorum connection to the leader. It is set as soon as a connection attempt starts.
     leader_link: Option<LeaderLink>,
     phase: Phase,
+    /// How long the link has carried nothing, or only that the leader is cut off.
+    silence: Duration,
+    suspicion: Suspicion,
     /// The leader to connect to next, if this server stopped following or observing because of a
     /// reconfiguration.
     successor: Option<ServerId>,
@@ -120,8 +125,17 @@ impl Learner {
         ctx.out.push(Output::Became(Role::Synchronizing(leader)));
         let phase = Phase::Connecting(Connecting::begin(ctx));
         let kind_version = ctx.membership.committed().version;
-        let mut learner =
-            Self { leader, kind, kind_version, route, leader_link: None, phase, successor: None };
+        let mut learner = Self {
+            leader,
+            kind,
+            kind_version,
+            route,
+            leader_link: None,
+            phase,
+            silence: Duration::ZERO,
+            suspicion: Suspicion::default(),
+            successor: None,
+        };
         learner.connect_after(ctx, learner.route.first_pause().max(pause));
         learner
     }
@@ -258,7 +272,7 @@ impl Learner {
         Some(self.step(ctx, stepped))
     }
 
-    pub(crate) fn handle_snapshot_progress(&mut self, ctx: &Context<'_>, link: LinkId) {
+    pub(crate) fn handle_progress(&mut self, ctx: &Context<'_>, link: LinkId) {
         if let Some(line) = self.line_of(link) {
             line.last_received = ctx.now;
         }
@@ -288,6 +302,9 @@ impl Learner {
         match &mut self.phase {
             Phase::Discovery(discovery) => discovery.handle_stored(ctx, line, ticket),
             Phase::Synchronization(sync) => sync.handle_stored(ctx, line, ticket),
+            Phase::Broadcast(Broadcast { heartbeats: Some(heartbeats), .. }) => {
+                heartbeats.handle_stored(ctx, line, ticket);
+            }
             Phase::Connecting(_) | Phase::Broadcast(_) => {}
         }
         Verdict::Stay
@@ -343,24 +360,67 @@ impl Learner {
         Some((broadcast.heartbeats.as_deref_mut()?, self.leader_link.as_ref()?, epoch))
     }
 
-    pub(crate) fn handle_pulse(&mut self, ctx: &mut Context<'_>, pulse: Pulse) -> Verdict {
-        if let Some((heartbeats, line, epoch)) = self.heartbeats() {
-            heartbeats.handle_pulse(ctx, line, epoch, pulse);
+    /// Handles a heartbeat that `from` has sent over the election connection.
+    pub(crate) fn handle_bypass(&mut self, ctx: &mut Context<'_>, from: ServerId, epoch: Epoch, beat: Beat) {
+        if let Some((heartbeats, line, _)) =
+            self.heartbeats().filter(|it| (it.1.leader, it.2) == (from, epoch))
+        {
+            heartbeats.handle_bypass(ctx, line, epoch, beat);
         }
+    }
+
+    /// Counts the leader's silence. An established leader sends heartbeats on the link, so a leader that only answers
+    /// probes makes no progress. Before that, the link is idle while either side waits for its disk or for a quorum.
+    pub(crate) fn handle_pulse(&mut self, ctx: &mut Context<'_>, pulse: Pulse) -> Verdict {
+        let is_cut_off = self.is_cut_off();
+        self.silence = match &self.leader_link {
+            Some(line) if line.last_received >= pulse.previous && !is_cut_off => {
+                ctx.now.since(line.last_received).min(pulse.elapsed)
+            }
+            _ => self.silence + pulse.elapsed,
+        };
+        if let Some((heartbeats, line, _)) = self.heartbeats() {
+            heartbeats.handle_pulse(ctx, line, pulse);
+        }
+        let silence = match &self.phase {
+            Phase::Broadcast(_) if self.exchanged_heartbeats().is_some() => self.silence,
+            Phase::Broadcast(_) => Duration::ZERO,
+            _ if self.route.master().is_some() => Duration::ZERO,
+            _ => self.silence.min(ctx.state.health.reach.silence(self.leader)),
+        };
+        self.suspicion.handle_pulse(ctx, (self.leader, self.epoch(ctx.state)), silence, pulse);
+        self.review_health(ctx);
         self.leave_if_deposed(ctx)
     }
 
-    pub(crate) fn review_health(&mut self, ctx: &mut Context<'_>) {
-        if let Some((heartbeats, ..)) = self.heartbeats() {
-            heartbeats.review_health(ctx);
+    /// Returns the state of the heartbeats, if all voters exchange them.
+    fn exchanged_heartbeats(&self) -> Option<&Heartbeats> {
+        let Phase::Broadcast(broadcast) = &self.phase else { return None };
+        broadcast.heartbeats.as_deref().filter(|heartbeats| !heartbeats.is_mixed())
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.exchanged_heartbeats().is_some_and(Heartbeats::is_cut_off)
+    }
+
+    pub(crate) fn review_health(&self, ctx: &mut Context<'_>) {
+        if self.exchanged_heartbeats().is_some() {
+            ctx.state.health.review(ctx.options, self.silence, ctx.out);
         }
     }
 
+    /// Returns the leader's epoch, once the leader has announced it.
+    pub(crate) fn epoch(&self, state: &State) -> Option<Epoch> {
+        match self.phase {
+            Phase::Connecting(_) | Phase::Discovery(Discovery::Introduced) => None,
+            _ => Some(state.accepted_epoch),
+        }
+    }
+
+    /// Returns whether the leader is suspected, and has sent nothing since the last pulse that would clear it.
     pub(crate) fn suspects_leader(&self, now: Now) -> bool {
-        let (Phase::Broadcast(broadcast), Some(line)) = (&self.phase, &self.leader_link) else {
-            return false;
-        };
-        broadcast.heartbeats.as_deref().is_some_and(|heartbeats| heartbeats.is_suspected(now, line))
+        let is_heard = |line: &LeaderLink| now.since(line.last_received) < self.silence && !self.is_cut_off();
+        self.suspicion.is_suspected() && !self.leader_link.as_ref().is_some_and(is_heard)
     }
 
     /// Records that `voter` has no contact with the leader of `epoch`.
@@ -370,19 +430,19 @@ impl Learner {
         voter: ServerId,
         epoch: Epoch,
     ) -> Verdict {
-        if let Some((heartbeats, ..)) = self.heartbeats().filter(|(.., own)| *own == epoch) {
-            heartbeats.note_agreement(voter);
+        if self.epoch(ctx.state) == Some(epoch) {
+            self.suspicion.note_agreement(voter);
         }
         self.leave_if_deposed(ctx)
     }
 
+    /// Leaves a leader that a quorum suspects. A learner that has no epoch yet has nothing to lose, and leaves alone.
     fn leave_if_deposed(&mut self, ctx: &mut Context<'_>) -> Verdict {
-        let Some((_, line, _)) =
-            self.heartbeats().filter(|(heartbeats, line, _)| heartbeats.is_deposed(ctx, line))
-        else {
+        let is_shared = || self.epoch(ctx.state).is_none() || self.suspicion.is_shared(ctx);
+        if !(self.suspects_leader(ctx.now) && is_shared()) {
             return Verdict::Stay;
-        };
-        ctx.state.health.deposed = Some((line.leader, line.last_received));
+        }
+        ctx.state.health.deposed = self.leader_link.as_ref().map(|line| (line.leader, line.last_received));
         ctx.out.push(Output::Failover(FailoverEvent::Deposed));
         self.close(ctx, CloseReason::Deposed);
         Verdict::Leave { suspect: Some(self.leader) }
@@ -428,7 +488,7 @@ impl Learner {
     }
 
     /// Panics if this learner's state violates its invariants or contradicts the shared `state`.
-    pub(crate) fn check(&self, state: &crate::context::State) {
+    pub(crate) fn check(&self, state: &State) {
         match &self.phase {
             Phase::Connecting(_) | Phase::Discovery(_) => {
                 assert_eq!(

@@ -35,6 +35,7 @@ mod membership_codec;
 mod options;
 mod output;
 mod peer;
+mod reach;
 mod record;
 mod restore;
 mod rng;

@@ -43,6 +43,8 @@ pub enum Output {
     },
     /// Connect to the election port of each peer that has no connection or pending attempt.
     DialPeers,
+    /// Replace the election connection to this server, because the server does not answer on it.
+    Redial(ServerId),
 
     /// Connect to the leader's quorum port. Report the result with an input that carries the same `link` id.
     Connect {

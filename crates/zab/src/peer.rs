@@ -6,6 +6,8 @@ mod failover;
 mod histories;
 mod inputs;
 #[cfg(test)]
+mod liveness_tests;
+#[cfg(test)]
 mod reconfig;
 mod retry;
 #[cfg(test)]
@@ -214,11 +216,7 @@ impl Peer {
                 Verdict::Stay
             }
             Input::PeerUp(server) => {
-                // A new connection may come from a restarted process.
-                self.data.state.health.deposed.take_if(|(leader, _)| *leader == server);
-                if self.data.membership.contains(server) {
-                    self.data.state.health.note_connection(server, now);
-                }
+                self.note_connection(now, server, out);
                 self.election.peer_up(&mut self.data.context(now, out), server);
                 Verdict::Stay
             }
@@ -278,10 +276,19 @@ impl Peer {
                 RoleState::Leading(_) | RoleState::Learning(_) => Verdict::LEAVE,
                 RoleState::Looking | RoleState::Leaving(_) => Verdict::Stay,
             },
-            Input::Connected(_)
-            | Input::NotConnected(_)
-            | Input::SnapshotProgress(_)
-            | Input::SnapshotReceived(_) => self.handle_as_learner(now, input, out),
+            Input::Progress(link) => {
+                match &mut self.role_state {
+                    RoleState::Leading(leader) => leader.handle_progress(link),
+                    RoleState::Learning(learner) => {
+                        learner.handle_progress(&self.data.context(now, out), link)
+                    }
+                    RoleState::Looking | RoleState::Leaving(_) => {}
+                }
+                Verdict::Stay
+            }
+            Input::Connected(_) | Input::NotConnected(_) | Input::SnapshotReceived(_) => {
+                self.handle_as_learner(now, input, out)
+            }
             Input::HistorySent(_)
             | Input::FoundInLog { .. }
             | Input::Propose { .. }

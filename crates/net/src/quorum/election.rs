@@ -47,6 +47,10 @@ const OBSERVER_WITHOUT_ID: ServerId = ServerId::new(i64::MAX);
 /// ask it to connect back.
 const CALLBACK_DELAYS: [Duration; 3] =
     [Duration::from_millis(20), Duration::from_millis(100), Duration::from_millis(400)];
+/// How long sent data may stay unacknowledged before the connection is closed. Keep-alive does not run meanwhile,
+/// and a server that answers no probes cannot be redialed on suspicion.
+#[cfg(target_os = "linux")]
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 /// The buffer space in bytes reserved for each read.
 const READ_CHUNK: usize = 16 * 1024;
 
@@ -188,6 +192,17 @@ impl ElectionPort {
     pub fn signal(&self, to: ServerId, signal: Signal) {
         if !self.inner.slots.lock().queue_signal(to, signal) {
             self.inner.dial(to);
+        }
+    }
+
+    /// Replaces the connection to a server that does not answer on it.
+    pub fn redial(&self, to: ServerId) {
+        let Inner { options, slots, runtime, .. } = &*self.inner;
+        let endpoints = options.members.endpoints(to);
+        if !endpoints.is_empty() && !options.members.is_wildcard_observer(to) && slots.lock().begin_redial(to)
+        {
+            info!(server = %to, "a server does not answer on its election connection; opening a new one");
+            runtime.spawn(Arc::clone(&self.inner).attempt(to, endpoints));
         }
     }
 
@@ -396,6 +411,12 @@ impl Inner {
         dialled: bool,
     ) {
         let remote = stream.socket().peer_addr().ok();
+        #[cfg(target_os = "linux")]
+        if let Err(error) =
+            socket2::SockRef::from(stream.socket()).set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))
+        {
+            debug!(%error, "cannot set TCP_USER_TIMEOUT on an election connection");
+        }
         let line = {
             let _order = self.order.lock();
             let Some(line) = self.slots.lock().open(peer, dialled) else {

@@ -68,7 +68,7 @@ pub struct LinkOptions {
     /// The write timeout of a quorum connection. The connection is closed if the remote server reads none of
     /// the pending data for this long.
     pub stall_max: Duration,
-    /// The interval at which snapshot download progress is reported to the Zab state machine.
+    /// The interval at which a partly received packet or snapshot is reported to the Zab state machine.
     pub progress_interval: Duration,
     /// The SASL settings for authenticating each quorum connection before it is used, or `None` if quorum
     /// SASL is disabled.

@@ -61,11 +61,17 @@ pub enum Heartbeat {
     Reply(BeatReply),
     /// The leader has sent its last proposal, and asks this follower to lead.
     HandOver,
+    /// The leader wants to hand over, and asks this follower to show that its disk completes a write.
+    Prepare,
+    /// The follower's disk has completed that write.
+    Ready,
 }
 
 const BEAT: i32 = 1;
 const REPLY: i32 = 2;
 const HAND_OVER: i32 = 3;
+const PREPARE: i32 = 4;
+const READY: i32 = 5;
 
 impl Heartbeat {
     /// Encodes the message as a HEARTBEAT packet.
@@ -93,6 +99,8 @@ impl Heartbeat {
                 put_data_limit(&mut body, reply.data_limit);
             }
             Self::HandOver => body.put_i32(HAND_OVER),
+            Self::Prepare => body.put_i32(PREPARE),
+            Self::Ready => body.put_i32(READY),
         }
         QuorumPacket::with_data(PacketKind::Heartbeat, zxid, body.into())
     }
@@ -100,13 +108,16 @@ impl Heartbeat {
     /// Decodes a HEARTBEAT packet. Returns `None` for a message type of a later release, which the receiver
     /// must ignore.
     pub fn decode(packet: &QuorumPacket) -> Result<Option<Self>, DecodeError> {
-        let reader = &mut Reader::new(packet.data.as_deref().unwrap_or_default());
+        Self::read(&mut Reader::new(packet.data.as_deref().unwrap_or_default()), packet.zxid)
+    }
+
+    fn read(reader: &mut Reader<'_>, zxid: Zxid) -> Result<Option<Self>, DecodeError> {
         Ok(Some(match reader.i32("type")? {
             BEAT => Self::Beat(Beat {
                 sent: read_time(reader)?,
                 lease: read_duration(reader)?.map(Now::new),
                 round_trip: read_duration(reader)?.unwrap_or_default(),
-                logged_by_all: packet.zxid,
+                logged_by_all: zxid,
                 is_mixed: reader.bool("mixed")?,
                 is_cut_off: reader.bool("cut off")?,
                 wants_probes: reader.bool("probes")?,
@@ -122,6 +133,8 @@ impl Heartbeat {
                 data_limit: read_data_limit(reader)?,
             }),
             HAND_OVER => Self::HandOver,
+            PREPARE => Self::Prepare,
+            READY => Self::Ready,
             _ => return Ok(None),
         }))
     }
@@ -136,10 +149,12 @@ pub enum Signal {
     Agree(Epoch),
     /// The leader of this epoch has asked the sender to lead.
     TakeOver(Epoch),
-    /// The sender measures the round-trip time.
+    /// The sender asks for a sign of life, or measures the round-trip time.
     Probe(Now),
     /// The answer to a probe.
     Echo(Now),
+    /// A heartbeat or reply in this epoch that bypasses the data on the quorum connection.
+    Heartbeat(Epoch, Heartbeat),
 }
 
 /// Marks a signal. In a vote this field is the sender's state, and all releases skip a vote with an unknown one.
@@ -154,6 +169,7 @@ const AGREE: i32 = 2;
 const TAKE_OVER: i32 = 3;
 const PROBE: i32 = 4;
 const ECHO: i32 = 5;
+const HEARTBEAT: i32 = 6;
 
 impl Signal {
     /// Returns whether an election port frame is a signal.
@@ -172,11 +188,17 @@ impl Signal {
             Self::TakeOver(epoch) => (TAKE_OVER, of_epoch(epoch)),
             Self::Probe(time) => (PROBE, nanos(since_origin(time))),
             Self::Echo(time) => (ECHO, nanos(since_origin(time))),
+            Self::Heartbeat(epoch, _) => (HEARTBEAT, of_epoch(epoch)),
         };
         out.put_i32(SIGNAL);
         out.put_i32(kind);
         out.put_i64(value);
-        out.resize(end, 0);
+        if let Self::Heartbeat(_, heartbeat) = self {
+            let packet = heartbeat.to_packet();
+            out.put_i64(packet.zxid.raw());
+            out.extend_from_slice(packet.data.as_deref().unwrap_or_default());
+        }
+        out.resize(end.max(out.len()), 0);
         end_frame(out, frame);
     }
 
@@ -194,6 +216,10 @@ impl Signal {
             TAKE_OVER => Self::TakeOver(epoch(reader)?),
             PROBE => Self::Probe(read_time(reader)?),
             ECHO => Self::Echo(read_time(reader)?),
+            HEARTBEAT => {
+                let (epoch, zxid) = (epoch(reader)?, Zxid::from_raw(reader.i64("zxid")?));
+                return Ok(Heartbeat::read(reader, zxid)?.map(|heartbeat| Self::Heartbeat(epoch, heartbeat)));
+            }
             _ => return Ok(None),
         }))
     }
@@ -258,7 +284,10 @@ mod tests {
         let measured = BeatReply { quorum_delay: Some(Duration::ZERO), is_healthy: true, ..reply };
         let beats = [beat, Beat { is_mixed: true, ..Beat::default() }].map(Heartbeat::Beat);
         let others = [Heartbeat::Reply(reply), Heartbeat::Reply(measured), Heartbeat::HandOver];
-        for message in beats.into_iter().chain(others) {
+        for message in beats.into_iter().chain(others).chain([Heartbeat::Prepare, Heartbeat::Ready]) {
+            let (signal, mut bytes) = (Signal::Heartbeat(Epoch::new(9), message), Vec::new());
+            signal.encode(&mut bytes);
+            assert_eq!(Signal::decode(split_notification(&bytes).unwrap().unwrap().0), Ok(Some(signal)));
             let packet = message.to_packet();
             assert_eq!(Heartbeat::decode(&packet), Ok(Some(message)));
             let body = packet.data.clone().unwrap();

@@ -327,7 +327,7 @@ impl<'a> OutputExecutor<'a> {
             | Input::Connected(link)
             | Input::Packet { link, .. }
             | Input::Packets { link, .. }
-            | Input::SnapshotProgress(link)
+            | Input::Progress(link)
             | Input::SnapshotReceived(link)
             | Input::HistorySent(link)
             | Input::Send { link, .. } => packets.is_open(*link),
@@ -452,6 +452,11 @@ impl<'a> OutputExecutor<'a> {
             }
             Output::AskOracle(ticket) => {
                 ensemble.oracle_question.send_replace(Some(ticket));
+            }
+            Output::Redial(to) => {
+                if let Some(election) = ensemble.election() {
+                    election.redial(to);
+                }
             }
             Output::DialPeers => {
                 if let Some(election) = ensemble.election() {

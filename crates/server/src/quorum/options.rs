@@ -130,7 +130,7 @@ pub(super) fn links(
         links_max: LINKS_MAX,
         queue_bytes_max: queue_bytes_max(config),
         stall_max: config.sessions.tick_time * ensemble.init_limit_ticks,
-        progress_interval: config.sessions.tick_time / 2,
+        progress_interval: options::failover(config).heartbeat_interval(config.sessions.tick_time) / 2,
         login,
     }
 }

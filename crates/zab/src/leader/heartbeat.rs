@@ -2,19 +2,22 @@
 //!
 //! A voter that answers a heartbeat still followed this leader when the heartbeat was sent. Once a quorum has
 //! answered, no later leader can have been established before that time.
+//!
+//! A heartbeat on a link waits behind proposals. While it is overdue, the leader also uses the election connection.
+//! That renews the leases, but only data on the link counts as contact.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use core::time::Duration;
 
-use zabra_proto::{Beat, BeatReply, Heartbeat, QuorumPacket};
-use zabra_types::{Now, ServerId, Zxid};
+use zabra_proto::{Beat, BeatReply, Heartbeat, QuorumPacket, Signal};
+use zabra_types::{Epoch, Now, ServerId, Zxid};
 
 use super::learner::Contact;
 use super::{Leader, Phase};
 use crate::context::Context;
 use crate::delay::least_for_quorum;
-use crate::health::Pulse;
+use crate::reach::Pulse;
 use crate::role::Verdict;
 use crate::{CloseReason, Lease, LinkId, Output, SessionReport};
 
@@ -53,14 +56,19 @@ impl Leader {
 
     /// Sends the heartbeats, and draws the conclusions from missing answers.
     pub(crate) fn handle_pulse(&mut self, ctx: &mut Context<'_>, pulse: Pulse) -> Verdict {
-        if self.established().is_none() {
-            return Verdict::Stay;
-        }
+        let hold_time = ctx.state.health.hold_time(ctx.options);
         for learner in self.learners.values_mut().filter(|learner| learner.is_active()) {
             let is_heard = core::mem::take(&mut learner.is_heard);
             if let Some(contact) = &mut learner.contact {
                 contact.silence = if is_heard { Duration::ZERO } else { contact.silence + pulse.elapsed };
                 contact.delay.sample(pulse.previous);
+                // The clients of a learner whose link is dead are better off elsewhere.
+                let is_busy = contact.answered_on_link < pulse.previous && contact.silence < hold_time;
+                let bypassed = learner.server.filter(|id| is_busy && ctx.state.health.reach.answers(*id));
+                contact.is_bypassed = bypassed.is_some();
+                if let Some(server) = bypassed {
+                    ctx.watch(server, pulse);
+                }
             }
         }
         let own = ctx.options.id;
@@ -123,7 +131,7 @@ impl Leader {
         limits.chain(health.data_limit).min()
     }
 
-    fn logged_by_all(&self, ctx: &Context<'_>) -> Zxid {
+    pub(super) fn logged_by_all(&self, ctx: &Context<'_>) -> Zxid {
         let voters = self.learners.values().filter(|learner| learner.votes(ctx.membership));
         let acked = voters.filter_map(|learner| match &learner.phase {
             Phase::Active(flow) => Some(flow.acked),
@@ -134,9 +142,7 @@ impl Leader {
 
     /// Sends a heartbeat to each learner in the broadcast phase that `is_due` selects.
     pub(super) fn send_beats(&mut self, ctx: &mut Context<'_>, is_due: impl Fn(LinkId, &Contact) -> bool) {
-        if self.established().is_none() || self.retired.is_some() {
-            return;
-        }
+        let Some(epoch) = self.established().filter(|_| self.retired.is_none()) else { return };
         let timeout = ctx.state.health.timeout(ctx.options);
         let confirmed = if is_alone(ctx) { Some(ctx.now) } else { self.heartbeats.confirmed };
         let healthy = self.healthy_voters(ctx);
@@ -167,6 +173,9 @@ impl Leader {
                 ..common
             };
             ctx.send_packet(*link, Heartbeat::Beat(beat).to_packet());
+            if let Some(to) = learner.server.filter(|_| contact.is_bypassed) {
+                ctx.out.push(Output::Signal { to, signal: Signal::Heartbeat(epoch, Heartbeat::Beat(beat)) });
+            }
         }
     }
 
@@ -178,8 +187,13 @@ impl Leader {
     ) -> Result<(), CloseReason> {
         match Heartbeat::decode(packet) {
             Ok(Some(Heartbeat::Reply(reply))) if reply.answers <= ctx.now => {
+                if let Some(contact) = self.learners.get_mut(&link).and_then(|it| it.contact.as_mut()) {
+                    (contact.answered_on_link, contact.reported) =
+                        (reply.answers, reply.reported.min(ctx.now));
+                }
                 self.handle_beat_reply(ctx, link, reply)
             }
+            Ok(Some(Heartbeat::Ready)) => self.handle_ready(ctx, link),
             Ok(None) => {}
             _ => {
                 return Err(CloseReason::Malformed(
@@ -190,21 +204,44 @@ impl Leader {
         Ok(())
     }
 
+    /// Handles a reply that has come over the election connection. It may have overtaken reports of active sessions.
+    pub(crate) fn handle_bypass(
+        &mut self,
+        ctx: &mut Context<'_>,
+        from: ServerId,
+        epoch: Epoch,
+        reply: BeatReply,
+    ) {
+        // A reply to an older heartbeat may carry the clock of the learner's earlier process.
+        let is_current = |contact: &Contact| (contact.since..=ctx.now).contains(&reply.answers);
+        let found = self.learners.iter().find(|(_, learner)| {
+            learner.server == Some(from)
+                && learner.is_active()
+                && learner.contact.as_ref().is_some_and(is_current)
+        });
+        if let Some((&link, _)) = found.filter(|_| self.established() == Some(epoch)) {
+            self.handle_beat_reply(ctx, link, reply);
+        }
+    }
+
     fn handle_beat_reply(&mut self, ctx: &mut Context<'_>, link: LinkId, reply: BeatReply) {
         let Some(contact) = self.learners.get_mut(&link).and_then(|learner| learner.contact.as_mut()) else {
             return;
         };
-        contact.reply = Some((reply, ctx.now));
-        contact.delay.note_answer(reply.answers, ctx.now);
-        let answered: Vec<_> = self
-            .contacts(ctx)
-            .filter_map(|(id, contact)| Some((id, Reverse(contact.reply?.0.answers))))
-            .collect();
+        if contact.reply.is_none_or(|(newest, _)| newest.sent <= reply.sent) {
+            contact.reply = Some((reply, ctx.now));
+        }
+        if contact.answered < Some(reply.answers) {
+            contact.answered = Some(reply.answers);
+            contact.delay.note_answer(reply.answers, ctx.now);
+        }
+        let report = SessionReport { complete_until: contact.reported, leased_at: ctx.now };
+        let answered: Vec<_> =
+            self.contacts(ctx).filter_map(|(id, contact)| Some((id, Reverse(contact.answered?)))).collect();
         let confirmed = least_for_quorum(ctx.membership, ctx.options.id, &answered).map(|Reverse(time)| time);
         self.heartbeats.confirmed = self.heartbeats.confirmed.max(confirmed);
         self.review_health(ctx);
         if !self.is_mixed(ctx) {
-            let report = SessionReport { complete_until: reply.reported.min(ctx.now), leased_at: ctx.now };
             ctx.out.push(Output::Reported { link, report });
         }
         if self.heartbeats.confirmed.is_some() || is_alone(ctx) {

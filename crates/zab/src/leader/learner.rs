@@ -40,9 +40,19 @@ pub(super) struct Learner {
 /// The results of the heartbeats with one learner.
 #[derive(Debug)]
 pub(super) struct Contact {
-    /// The latest reply and the time of its arrival.
+    /// The time at which the learner entered the broadcast phase.
+    pub(super) since: Now,
+    /// The newest reply, from either connection, and the time of its arrival.
     pub(super) reply: Option<(BeatReply, Now)>,
-    /// How long no packet has arrived.
+    /// The time of the latest heartbeat that was answered, on either connection.
+    pub(super) answered: Option<Now>,
+    /// The time of the latest heartbeat that was answered on the link.
+    pub(super) answered_on_link: Now,
+    /// The time up to which the learner's reports of active sessions have arrived.
+    pub(super) reported: Now,
+    /// Whether heartbeats also go over the election connection, because the link is busy.
+    pub(super) is_bypassed: bool,
+    /// How long nothing has arrived on the link.
     pub(super) silence: Duration,
     pub(super) delay: Delay,
     pub(super) has_lease: bool,
@@ -50,7 +60,17 @@ pub(super) struct Contact {
 
 impl Contact {
     pub(super) fn new(now: Now) -> Self {
-        Self { reply: None, silence: Duration::ZERO, delay: Delay::new(now), has_lease: false }
+        Self {
+            since: now,
+            reply: None,
+            answered: None,
+            answered_on_link: now,
+            reported: Now::default(),
+            is_bypassed: false,
+            silence: Duration::ZERO,
+            delay: Delay::new(now),
+            has_lease: false,
+        }
     }
 
     pub(super) fn is_healthy(&self, timeout: Duration) -> bool {

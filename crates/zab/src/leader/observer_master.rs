@@ -41,6 +41,7 @@ impl ObserverMaster {
             comparison: Comparison::default(),
             beats: Beats::from(ctx.now, ctx.options.tick),
             heartbeats: Heartbeats::default(),
+            fitness: Box::default(),
             transfers: Box::default(),
             retired: None,
         };

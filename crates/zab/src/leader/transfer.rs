@@ -1,8 +1,8 @@
 //! Hands the leadership to a chosen follower.
 //!
-//! Writes continue while the follower catches up, and if it does not, nothing has changed. The leader then sends
-//! its last proposals and asks the follower to take over. That follower has the whole history, so it can lead
-//! without an election, and every proposal is committed in its epoch.
+//! Writes continue while the follower catches up and completes an fsync. If it fails, nothing has changed. The
+//! leader then sends its last proposals and asks the follower to take over. That follower has the whole history, so
+//! it can lead without an election, and every proposal is committed in its epoch.
 
 use alloc::vec::Vec;
 use core::cmp::Reverse;
@@ -11,9 +11,9 @@ use core::time::Duration;
 use zabra_proto::Heartbeat;
 use zabra_types::{Now, ServerId, Zxid};
 
-use super::{Leader, Phase, Retired};
+use super::{Leader, Learner, Phase, Retired};
 use crate::context::Context;
-use crate::health::Pulse;
+use crate::reach::Pulse;
 use crate::role::Verdict;
 use crate::{FailoverEvent, LinkId, Output, TransferCause, TransferError};
 
@@ -26,6 +26,9 @@ const NETWORK_EVIDENCE: Duration = Duration::from_secs(2);
 
 /// The minimum time between any transfer and one that is caused by the network.
 const NETWORK_TRANSFER_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A leader with more unacknowledged bytes than this may be causing its own delay, as its successor would.
+const BUSY_BYTES: usize = 64 * 1024;
 
 /// A leader's state for transfers.
 #[derive(Debug, Default)]
@@ -41,6 +44,8 @@ struct Transfer {
     link: LinkId,
     /// The follower must answer a heartbeat from this time, and acknowledge this transaction.
     goal: (Now, Zxid),
+    /// Whether the follower's disk has completed a write. Earlier releases are not asked.
+    is_ready: bool,
     waited: Duration,
     step: Step,
 }
@@ -97,8 +102,18 @@ impl Leader {
         let Candidate { server, link, .. } =
             wanted.max().ok_or(to.map_or(TransferError::NoCandidate, TransferError::Unfit))?;
         let goal = (ctx.now, ctx.state.history.last());
-        self.transfers.current =
-            Some(Transfer { to: server, link, goal, waited: Duration::ZERO, step: Step::CatchingUp });
+        let is_ready = !ctx.state.health.reach.answers(server);
+        if !is_ready {
+            ctx.send_packet(link, Heartbeat::Prepare.to_packet());
+        }
+        self.transfers.current = Some(Transfer {
+            to: server,
+            link,
+            goal,
+            is_ready,
+            waited: Duration::ZERO,
+            step: Step::CatchingUp,
+        });
         ctx.out.push(Output::Failover(FailoverEvent::TransferStarted(server, cause)));
         self.send_beats(ctx, |other, _| other == link);
         Ok(server)
@@ -118,14 +133,22 @@ impl Leader {
         candidates.collect()
     }
 
+    pub(super) fn handle_ready(&mut self, ctx: &mut Context<'_>, link: LinkId) {
+        if let Some(transfer) = self.transfers.current.as_mut().filter(|it| it.link == link) {
+            transfer.is_ready = true;
+            self.hand_over_if_caught_up(ctx);
+        }
+    }
+
     pub(super) fn hand_over_if_caught_up(&mut self, ctx: &mut Context<'_>) {
         let Some(transfer) = self.transfers.current.as_mut().filter(|it| it.step == Step::CatchingUp) else {
             return;
         };
         let Some(learner) = self.learners.get(&transfer.link) else { return };
         let (since, zxid) = transfer.goal;
-        let reply = learner.contact.as_ref().and_then(|contact| contact.reply);
-        if reply.is_some_and(|(reply, _)| reply.answers >= since && reply.is_healthy)
+        let contact = learner.contact.as_ref().filter(|contact| contact.answered_on_link >= since);
+        if contact.and_then(|contact| contact.reply).is_some_and(|(reply, _)| reply.is_healthy)
+            && transfer.is_ready
             && matches!(&learner.phase, Phase::Active(flow) if flow.acked >= zxid)
             && ctx.membership.proposed().is_none()
             && self.retired.is_none()
@@ -188,6 +211,7 @@ impl Leader {
                 follower.saturating_mul(NETWORK_FACTOR).saturating_add(NETWORK_MARGIN) < leader;
             is_much_better.then_some((to, TransferCause::Network { leader, follower }))
         });
+        let better = better.filter(|_| !self.is_busy(ctx));
         let evidence = &mut self.transfers.evidence;
         *evidence = match better {
             Some(_) => (*evidence + pulse.elapsed).min(NETWORK_EVIDENCE),
@@ -199,5 +223,11 @@ impl Leader {
             // The next pulse tries again.
             let _ = self.transfer(ctx, Some(to), cause);
         }
+    }
+
+    /// Returns whether this leader is sending so much that its own packets fill the network's queues.
+    fn is_busy(&self, ctx: &Context<'_>) -> bool {
+        ctx.state.history.exceeds(self.logged_by_all(ctx), BUSY_BYTES)
+            || self.learners.values().any(Learner::is_behind)
     }
 }

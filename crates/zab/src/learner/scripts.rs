@@ -61,7 +61,7 @@ impl World for LearnerWorld {
                 let packet = parse_packet(command)?;
                 self.on_link(|link| Input::Packet { link, packet })?;
             }
-            "progress" => self.on_link(Input::SnapshotProgress)?,
+            "progress" => self.on_link(Input::Progress)?,
             "database" => {
                 let link = self.link.ok_or("there is no link")?;
                 self.received.insert(link, transactions(command.values())?);

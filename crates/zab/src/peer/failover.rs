@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use zabra_proto::Signal;
+use zabra_proto::{Heartbeat, Signal};
 use zabra_types::{Epoch, Now, ServerId};
 
 use super::{Peer, RoleState};
@@ -62,7 +62,19 @@ impl Peer {
         if health.leaderless >= health.hold_time(ctx.options) {
             health.keep_clients(false, ctx.out);
         }
+        if !self.settled {
+            for voter in ctx.membership.voters() {
+                if ctx.state.health.reach.answers(voter) {
+                    ctx.watch(voter, pulse);
+                }
+            }
+        }
         match &mut self.role_state {
+            RoleState::Leading(leader) if leader.established().is_none() => leader.review_start(
+                ctx,
+                |server| self.election.expected().any(|other| other == server),
+                pulse,
+            ),
             RoleState::Leading(leader) => leader.handle_pulse(ctx, pulse),
             RoleState::Learning(learner) => learner.handle_pulse(ctx, pulse),
             RoleState::Looking | RoleState::Leaving(_) => Verdict::Stay,
@@ -79,9 +91,31 @@ impl Peer {
         }
     }
 
-    /// Raises the timeout if a leader that this server has just left turns out to be alive.
-    pub(super) fn note_sign_of_life(&mut self, now: Now, from: ServerId, out: &mut Vec<Output>) {
+    pub(super) fn note_connection(&mut self, now: Now, server: ServerId, out: &mut Vec<Output>) {
         let health = &mut self.data.state.health;
+        if health.reach.is_redialed(server) {
+            out.push(Output::Signal { to: server, signal: Signal::Probe(now) });
+        } else {
+            // The connection may come from a restarted process.
+            health.deposed.take_if(|(leader, _)| *leader == server);
+        }
+        if self.data.membership.contains(server) {
+            health.note_connection(server, now);
+        }
+    }
+
+    /// Notes a vote, and raises the timeout if a leader that this server has just left turns out to be alive.
+    pub(super) fn note_sign_of_life(
+        &mut self,
+        now: Now,
+        from: ServerId,
+        has_record: bool,
+        out: &mut Vec<Output>,
+    ) {
+        let health = &mut self.data.state.health;
+        if self.data.membership.contains(from) {
+            health.reach.note_vote(from, has_record);
+        }
         if let Some((_, since)) = health.deposed.take_if(|(leader, _)| *leader == from) {
             health.note_alive(&self.data.options, now, now.since(since), out);
         }
@@ -94,6 +128,11 @@ impl Peer {
         signal: Signal,
         out: &mut Vec<Output>,
     ) -> Verdict {
+        self.data.state.health.reach.note_message(from, matches!(signal, Signal::Echo(_)));
+        if let Signal::Probe(sent) = signal {
+            // The sender would take this server for dead, also if the two disagree about everything else.
+            out.push(Output::Signal { to: from, signal: Signal::Echo(sent) });
+        }
         if !self.data.options.has_heartbeats()
             || !self.data.membership.contains(from)
             || from == self.data.options.id
@@ -102,15 +141,30 @@ impl Peer {
             return Verdict::Stay;
         }
         match signal {
-            Signal::Probe(sent) => out.push(Output::Signal { to: from, signal: Signal::Echo(sent) }),
+            Signal::Probe(_) => {}
+            Signal::Heartbeat(epoch, heartbeat) => {
+                let ctx = &mut self.data.context(now, out);
+                match (&mut self.role_state, heartbeat) {
+                    (RoleState::Learning(learner), Heartbeat::Beat(beat)) => {
+                        learner.handle_bypass(ctx, from, epoch, beat)
+                    }
+                    (RoleState::Leading(leader), Heartbeat::Reply(reply)) => {
+                        leader.handle_bypass(ctx, from, epoch, reply)
+                    }
+                    _ => {}
+                }
+            }
             Signal::Echo(sent) => self.data.state.health.note_echo(from, sent, now),
             Signal::TakeOver(epoch) => self.follow_successor(now, from, epoch, out),
             Signal::Suspect(epoch) | Signal::Agree(epoch) => {
                 if signal == Signal::Suspect(epoch) && !self.is_in_contact(now, epoch) {
                     out.push(Output::Signal { to: from, signal: Signal::Agree(epoch) });
                 }
-                if let RoleState::Learning(learner) = &mut self.role_state {
-                    return learner.handle_agreement(&mut self.data.context(now, out), from, epoch);
+                let ctx = &mut self.data.context(now, out);
+                match &mut self.role_state {
+                    RoleState::Learning(learner) => return learner.handle_agreement(ctx, from, epoch),
+                    RoleState::Leading(leader) => leader.note_suspicion(ctx, from, epoch),
+                    RoleState::Looking | RoleState::Leaving(_) => {}
                 }
             }
         }
@@ -120,9 +174,9 @@ impl Peer {
     /// Returns whether this server is the leader of `epoch`, or hears from that leader.
     fn is_in_contact(&self, now: Now, epoch: Epoch) -> bool {
         match &self.role_state {
-            RoleState::Leading(leader) => leader.established() == Some(epoch),
+            RoleState::Leading(leader) => leader.epoch() == Some(epoch),
             RoleState::Learning(learner) => {
-                learner.established() == Some(epoch) && !learner.suspects_leader(now)
+                learner.epoch(&self.data.state) == Some(epoch) && !learner.suspects_leader(now)
             }
             RoleState::Looking | RoleState::Leaving(_) => false,
         }

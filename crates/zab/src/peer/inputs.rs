@@ -21,7 +21,7 @@ impl Peer {
         notification: Notification,
         out: &mut Vec<Output>,
     ) -> Verdict {
-        self.note_sign_of_life(now, from, out);
+        self.note_sign_of_life(now, from, notification.history.is_some(), out);
         if !self.screen_vote(now, from, &notification, out) {
             return Verdict::Stay;
         }
@@ -198,10 +198,6 @@ impl Peer {
             (RoleState::Learning(learner), Input::Connected(link)) => learner.handle_connected(ctx, link),
             (RoleState::Learning(learner), Input::NotConnected(link)) => {
                 learner.handle_not_connected(ctx, link)
-            }
-            (RoleState::Learning(learner), Input::SnapshotProgress(link)) => {
-                learner.handle_snapshot_progress(ctx, link);
-                Verdict::Stay
             }
             (RoleState::Learning(learner), Input::SnapshotReceived(link)) => {
                 learner.handle_snapshot_received(ctx, link)

@@ -245,7 +245,7 @@ fn with_heartbeats() -> (Cluster, [ServerId; 3]) {
     (cluster, ids.try_into().unwrap())
 }
 
-fn run_for(cluster: &mut Cluster, duration: Duration) {
+pub(super) fn run_for(cluster: &mut Cluster, duration: Duration) {
     let end = cluster.now + duration;
     while cluster.now < end {
         cluster.pass_time();
@@ -253,7 +253,7 @@ fn run_for(cluster: &mut Cluster, duration: Duration) {
     }
 }
 
-fn has_traced(cluster: &Cluster, id: ServerId, text: &str) -> bool {
+pub(super) fn has_traced(cluster: &Cluster, id: ServerId, text: &str) -> bool {
     cluster.trace.iter().any(|line| line.starts_with(&alloc::format!("{id} ")) && line.contains(text))
 }
 
@@ -265,18 +265,6 @@ fn leader_that_is_cut_off_sends_its_clients_away_after_two_seconds() {
     assert!(!has_traced(&cluster, leader, "Shed(Some(NoContact))"));
     run_for(&mut cluster, Duration::from_millis(500));
     assert!(has_traced(&cluster, leader, "Shed(Some(NoContact))"));
-}
-
-#[test]
-fn only_a_short_silence_raises_the_timeout() {
-    for (silence_ms, is_raised) in [(1000, true), (4000, false)] {
-        let (mut cluster, [leader, follower, _]) = with_heartbeats();
-        cluster.partitions.insert([leader, follower]);
-        run_for(&mut cluster, Duration::from_millis(silence_ms));
-        cluster.partitions.clear();
-        run_for(&mut cluster, Duration::from_secs(1));
-        assert_eq!(has_traced(&cluster, follower, "TimeoutRaised"), is_raised, "{silence_ms} ms");
-    }
 }
 
 /// The follower that left alone would have to join again over its bad link, while its clients wait.

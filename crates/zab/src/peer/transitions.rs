@@ -57,6 +57,7 @@ impl Peer {
             self.election.settled(epoch);
             self.settled = true;
             self.data.state.health.leaderless = Duration::ZERO;
+            self.data.state.health.has_resigned = false;
             self.retry.reset();
             self.note_established(now, out);
             self.data.state.integrity.is_needed_as_leader = false;
@@ -88,7 +89,10 @@ impl Peer {
             Leaving { ticket: None, not_before: now + wait, notifications: BTreeMap::new(), successor };
         let ctx = &mut self.data.context(now, out);
         match core::mem::replace(&mut self.role_state, RoleState::Leaving(leaving)) {
-            RoleState::Leading(leader) => leader.end(ctx),
+            RoleState::Leading(leader) => {
+                ctx.state.health.yields = leader.has_failed(ctx);
+                leader.end(ctx);
+            }
             RoleState::Learning(learner) => learner.end(ctx),
             RoleState::Looking | RoleState::Leaving(_) => {}
         }
@@ -165,6 +169,7 @@ impl Peer {
         // This election was decided by votes, so any earlier permission from the quorum oracle no longer
         // applies.
         self.data.state.oracle = Oracle::default();
+        self.data.state.health.yields = false;
         let ctx = &mut self.data.context(now, out);
         let (leader, kind) = match elected {
             // Others may still report this server as their leader although it has since lost its data.

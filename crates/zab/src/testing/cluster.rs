@@ -13,7 +13,7 @@ use zabra_types::{Epoch, Members, Now, ServerId, Zxid};
 use super::disk::{Disk, Tree, replay};
 use super::trace;
 use crate::testing;
-use crate::{CloseReason, HistoryOptions, Input, LinkId, Options, Output, Peer, Role, SyncToken};
+use crate::{CloseReason, HistoryOptions, Input, Lease, LinkId, Options, Output, Peer, Role, SyncToken};
 
 /// The bit that is set in the `LinkId` of an incoming connection, to keep it distinct from the ids of
 /// outgoing connections.
@@ -39,6 +39,14 @@ pub(crate) struct Cluster {
     pub(crate) partitions: BTreeSet<[ServerId; 2]>,
     /// Servers that are currently paused and receive no events.
     pub(crate) paused: BTreeSet<ServerId>,
+    /// Pairs of servers whose election connection carries nothing until one of them redials.
+    pub(crate) dead: BTreeSet<[ServerId; 2]>,
+    /// Senders and receivers between which quorum connections deliver nothing for now.
+    pub(crate) stalled: BTreeSet<[ServerId; 2]>,
+    /// Servers whose disks complete no writes for now.
+    pub(crate) hung: BTreeSet<ServerId>,
+    /// The latest lease of each server.
+    pub(crate) leases: BTreeMap<ServerId, Lease>,
     /// The `sync` requests that leaders have answered for their own clients.
     pub(crate) synced: Vec<SyncToken>,
     /// A human-readable trace of all events.
@@ -131,6 +139,10 @@ impl Cluster {
             proposed: 0,
             partitions: BTreeSet::new(),
             paused: BTreeSet::new(),
+            dead: BTreeSet::new(),
+            stalled: BTreeSet::new(),
+            hung: BTreeSet::new(),
+            leases: BTreeMap::new(),
             synced: Vec::new(),
             trace: Vec::new(),
         }
@@ -142,10 +154,35 @@ impl Cluster {
             && !self.partitions.contains(&[to, from])
     }
 
+    fn carries_votes(&self, from: ServerId, to: ServerId) -> bool {
+        self.reaches(from, to) && !self.dead.contains(&[from, to]) && !self.dead.contains(&[to, from])
+    }
+
+    fn redial(&mut self, from: ServerId, to: ServerId) {
+        if self.dead.remove(&[from, to]) | self.dead.remove(&[to, from]) {
+            self.votes.retain(|pair, _| ![(from, to), (to, from)].contains(pair));
+            self.input(from, Input::PeerUp(to));
+            self.input(to, Input::PeerUp(from));
+        }
+    }
+
+    /// Tells the receivers of the stalled connections that a part of the next packet has arrived.
+    pub(crate) fn trickle(&mut self) {
+        let ends = self.wires.iter().flat_map(|wire| [wire.ends, [wire.ends[1], wire.ends[0]]]);
+        for [_, (to, link)] in
+            ends.filter(|[from, to]| self.stalled.contains(&[from.0, to.0])).collect::<Vec<_>>()
+        {
+            self.input(to, Input::Progress(link));
+        }
+    }
+
     /// Returns all events that can run now, excluding faults.
     pub(crate) fn events(&self) -> Vec<Event> {
-        let reaches = |from, to| self.reaches(from, to);
-        let votes = self.votes.iter().filter(|((from, to), queue)| !queue.is_empty() && reaches(*from, *to));
+        let reaches = |from, to| self.reaches(from, to) && !self.stalled.contains(&[from, to]);
+        let votes = self
+            .votes
+            .iter()
+            .filter(|((from, to), queue)| !queue.is_empty() && self.carries_votes(*from, *to));
         let votes = votes.map(|((from, to), _)| Event::Vote { from: *from, to: *to });
         let arrivals = self.wires.iter().enumerate().flat_map(|(wire, state)| {
             [DIALLER, ACCEPTOR]
@@ -155,8 +192,9 @@ impl Cluster {
                 })
                 .map(move |end| Event::Arrival { wire, end })
         });
-        let disks =
-            self.servers.iter().filter(|(id, server)| server.disk.is_busy() && !self.paused.contains(id));
+        let disks = self.servers.iter().filter(|(id, server)| {
+            server.disk.is_busy() && !self.paused.contains(id) && !self.hung.contains(id)
+        });
         let disks = disks.map(|(id, _)| Event::Disk(*id));
         votes.chain(arrivals).chain(disks).collect()
     }
@@ -346,7 +384,7 @@ impl Cluster {
 
     fn execute(&mut self, id: ServerId, output: Output) {
         if let Output::Signal { to, signal } = output
-            && self.reaches(id, to)
+            && self.carries_votes(id, to)
         {
             return self.input(to, Input::Signaled { from: id, signal });
         }
@@ -409,6 +447,8 @@ impl Cluster {
             }
             Output::SaveHistory(update) => server.disk.record = Some(update.record),
             Output::HoldWrites => server.answers.push_back(Input::WritesHeld),
+            Output::Lease(lease) => drop(self.leases.insert(id, lease)),
+            Output::Redial(to) => self.redial(id, to),
             Output::Synced(token) => self.synced.push(token),
             Output::ConnectToMaster { .. } | Output::AskOracle(_) => {
                 panic!("{id} is not set up for {output:?}")
@@ -421,7 +461,6 @@ impl Cluster {
             | Output::FromLearner { .. }
             | Output::FromLeader { .. }
             | Output::Signal { .. }
-            | Output::Lease(_)
             | Output::KeepClients(_)
             | Output::Shed(_)
             | Output::Reported { .. }

@@ -23,6 +23,7 @@ pub(crate) fn output(output: &Output) -> Option<String> {
         Output::KeepClients(_) | Output::Shed(_) | Output::HoldWrites | Output::Failover(_) => {
             format!("{output:?}")
         }
+        Output::Redial(to) => format!("redials {to}"),
         Output::Connect { leader, .. } => format!("connects to {leader}"),
         Output::ConnectToMaster { master, .. } => format!("connects to follower {master}"),
         Output::AskOracle(_) => "asks the oracle".to_string(),
@@ -65,7 +66,7 @@ pub(crate) fn input(input: &Input) -> Option<String> {
         Input::Connected(_) => "is connected".to_string(),
         Input::NotConnected(_) => "is not connected".to_string(),
         Input::Closed(_) => "loses a link".to_string(),
-        Input::SnapshotProgress(_) => "receives a part of a database".to_string(),
+        Input::Progress(_) => "receives a part of a database".to_string(),
         Input::SnapshotReceived(_) => "has received the database".to_string(),
         Input::HistorySent(_) => "has sent it".to_string(),
         Input::Flushed(at) => format!("has flushed {}", zxid(*at)),

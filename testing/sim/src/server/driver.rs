@@ -369,6 +369,7 @@ impl Process {
                 self.app.hold_writes();
             }
             Output::Failover(event) => env.counts.depositions += u64::from(event == FailoverEvent::Deposed),
+            Output::Redial(to) => self.redial(machine, env, to),
             Output::DialPeers => self.dial_peers(machine, env),
             Output::Connect { link, leader } => self.connect(machine, env, link, leader, ConnKind::Quorum),
             Output::ConnectToMaster { link, master } => {

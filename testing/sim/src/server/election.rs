@@ -47,6 +47,17 @@ impl Process {
         }
     }
 
+    pub(super) fn redial(&mut self, machine: &Machine, env: &mut Env, to: ServerId) {
+        let Some(server) = env.ensemble.server(to) else { return };
+        let Some(line) = self.election_links.get_mut(&server).filter(|line| line.open) else { return };
+        if let Some((conn, side)) = line.conn.take() {
+            line.open = false;
+            env.network.close(&mut env.schedule, conn, side);
+            self.inputs.push_back(Input::PeerDown(to));
+        }
+        self.dial(machine, env, server);
+    }
+
     pub(super) fn dial_peers(&mut self, machine: &Machine, env: &mut Env) {
         for server in (0..env.ensemble.len()).filter(|&server| server != machine.index) {
             self.dial(machine, env, server);

@@ -129,7 +129,7 @@ impl Process {
                 self.inputs.push_back(Input::SnapshotReceived(link));
                 env.reach_crash_point(machine.index, CrashPoint::SnapshotReceived)?;
             }
-            Arrival::Partial => self.inputs.push_back(Input::SnapshotProgress(link)),
+            Arrival::Partial => self.inputs.push_back(Input::Progress(link)),
             Arrival::Message(_) => {}
         }
         Ok(())

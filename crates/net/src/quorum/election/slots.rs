@@ -23,7 +23,7 @@ const WARN_AFTER: Duration = Duration::from_secs(3);
 /// How long a new election connection is protected from being replaced. During this time, a request from the
 /// remote server to connect back may predate the connection. Such a request is therefore saved, and acted on
 /// only if the connection fails.
-const NEW_CONNECTION_GRACE: Duration = Duration::from_millis(500);
+pub(super) const NEW_CONNECTION_GRACE: Duration = Duration::from_millis(500);
 
 /// The number of bytes of unsent signals above which more are dropped. Signals are repeated or can be lost.
 const SIGNALS_LEN_MAX: usize = 4096;
@@ -131,6 +131,19 @@ impl Slots {
         let begins = slot.connection.is_none() && !slot.attempt && !pleaded;
         slot.attempt |= begins;
         begins
+    }
+
+    /// Closes the connection to `to`, and records that another attempt is starting. Returns false if there is no
+    /// connection, or if it is too new to be judged.
+    pub(super) fn begin_redial(&mut self, to: ServerId) -> bool {
+        let Some(slot) = self.slots.get_mut(&to).filter(|slot| !slot.attempt) else { return false };
+        let Some(line) = slot.connection.as_ref().filter(|line| line.since.elapsed() >= NEW_CONNECTION_GRACE)
+        else {
+            return false;
+        };
+        line.replaced.notify_one();
+        slot.attempt = true;
+        true
     }
 
     /// Handles a request from the server `to` to open an election connection to it. Returns whether to

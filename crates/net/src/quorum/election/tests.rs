@@ -434,3 +434,24 @@ async fn queries_are_not_sent_to_a_learned_address() {
     let asked = two.port.queries().ask(id(1), b"").await;
     assert!(matches!(asked, Err(queries::QueryError::Unreachable(_))), "{asked:?}");
 }
+
+#[tokio::test]
+async fn either_server_can_replace_their_connection() {
+    for (own, other) in [(1, 2), (2, 1)] {
+        let ports = ports([1, 2]);
+        let [mut member, mut peer] = [own, other].map(|id| start(options(id, &ports)));
+        for port in ports.values() {
+            connect(*port).await;
+        }
+        member.send_vote(other, 1);
+        assert_eq!(peer.vote_of(own).await, 1);
+        member.wait_for(&Input::PeerUp(id(other))).await;
+        // A new connection is not replaced.
+        sleep(slots::NEW_CONNECTION_GRACE).await;
+        member.port.redial(id(other));
+        member.wait_for(&Input::PeerUp(id(other))).await;
+        peer.wait_for(&Input::PeerUp(id(own))).await;
+        member.send_vote(other, 2);
+        assert_eq!(peer.vote_of(own).await, 2);
+    }
+}

@@ -44,6 +44,7 @@ pub(super) async fn run(
 ) -> LinkError {
     let mut decoder = PacketDecoder::new(inner.options.field_limit);
     let mut unchecked = 0;
+    let mut last_progress = Instant::now();
     loop {
         let mut inputs = Vec::with_capacity(bytes.len().min(READ_CHUNK) / PACKET_LEN_TYPICAL);
         let cut = decode_packets(&mut decoder, link, queue, &mut bytes, &mut inputs);
@@ -51,6 +52,8 @@ pub(super) async fn run(
             let count = |input: &Input| if let Input::Packets { run, .. } = input { run.count() } else { 1 };
             received.fetch_add(inputs.iter().map(count).sum(), Relaxed);
             (inner.handle_inputs)(inputs);
+        } else if !bytes.is_empty() {
+            report_progress(inner, link, &mut last_progress);
         }
         match cut {
             Ok(None) => {}
@@ -78,6 +81,13 @@ pub(super) async fn run(
             Ok(len) => unchecked += len,
             Err(error) => return error.into(),
         }
+    }
+}
+
+fn report_progress(inner: &Inner, link: LinkId, last: &mut Instant) {
+    if last.elapsed() >= inner.options.progress_interval {
+        *last = Instant::now();
+        inner.handle_input(Input::Progress(link));
     }
 }
 
@@ -149,10 +159,7 @@ async fn receive_snapshot(
     let mut bytes = BytesMut::new();
     let mut last_progress = Instant::now();
     loop {
-        if last_progress.elapsed() >= inner.options.progress_interval {
-            last_progress = Instant::now();
-            inner.handle_input(Input::SnapshotProgress(link));
-        }
+        report_progress(inner, link, &mut last_progress);
         bytes.reserve(READ_CHUNK);
         let read = tokio::select! {
             read = stream.read_buf(&mut bytes) => read,

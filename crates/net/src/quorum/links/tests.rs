@@ -445,6 +445,19 @@ async fn snapshot_is_reassembled_from_small_writes() {
 }
 
 #[tokio::test]
+async fn partly_received_packet_is_reported_as_progress() {
+    let mut learner =
+        start_with(TestHistory::new(0), 0, |options| options.progress_interval = Duration::ZERO);
+    let mut stream = learner.connect().await;
+    let link = learner.accepted().await;
+    let bytes = bytes_of(&ping(1));
+    stream.write_all(&bytes[..5]).await.unwrap();
+    assert_eq!(learner.next_input().await, Input::Progress(link));
+    stream.write_all(&bytes[5..]).await.unwrap();
+    assert_eq!(learner.packet().await, ping(1));
+}
+
+#[tokio::test]
 async fn snapshot_download_reports_progress() {
     let mut learner =
         start_with(TestHistory::new(0), 0, |options| options.progress_interval = Duration::ZERO);
@@ -457,11 +470,11 @@ async fn snapshot_download_reports_progress() {
     assert_eq!(learner.packet().await.kind, PacketKind::Snap);
     // Sending more of the snapshot causes at least one more read, and so a progress report.
     stream.write_all(&most[30..]).await.unwrap();
-    assert_eq!(learner.next_input().await, Input::SnapshotProgress(link));
+    assert_eq!(learner.next_input().await, Input::Progress(link));
     stream.write_all(last).await.unwrap();
     loop {
         match learner.next_input().await {
-            Input::SnapshotProgress(_) => {}
+            Input::Progress(_) => {}
             heard => break assert_eq!(heard, Input::SnapshotReceived(link)),
         }
     }

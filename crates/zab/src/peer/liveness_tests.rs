@@ -1,0 +1,258 @@
+//! Tests of failure detection with busy links, dead connections and hung disks.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use zabra_types::ServerId;
+
+use super::tests::{has_traced, heal, run_for, settle};
+use crate::testing;
+use crate::testing::cluster::Cluster;
+use crate::{FailoverTimeout, Input, Lease, Options, Role};
+
+fn ms(millis: u64) -> Duration {
+    Duration::from_millis(millis)
+}
+
+/// Returns a cluster with fast failover and the default tick, and its voters, beginning with the leader.
+fn start<const N: usize>() -> (Cluster, [ServerId; N]) {
+    let options = |id| Options { failover: FailoverTimeout::Adaptive, ..testing::options(id) };
+    let mut cluster = Cluster::new(testing::members(1..=i64::try_from(N).unwrap(), []), options);
+    cluster.tracks_histories = true;
+    heal(&mut cluster);
+    let mut ids = cluster.running();
+    ids.reverse();
+    ids.sort_by_key(|id| !is_leader(&cluster, *id));
+    cluster.propose(ids[0]);
+    run_for(&mut cluster, ms(3000));
+    cluster.trace.clear();
+    (cluster, ids.try_into().unwrap())
+}
+
+fn is_leader(cluster: &Cluster, id: ServerId) -> bool {
+    matches!(cluster.role(id), Some(Role::Leading(_)))
+}
+
+fn has_leader(cluster: &Cluster, ids: &[ServerId]) -> bool {
+    ids.iter().any(|id| is_leader(cluster, *id))
+}
+
+fn has_held_election(cluster: &Cluster) -> bool {
+    cluster.running().into_iter().any(|id| has_traced(cluster, id, "is looking"))
+}
+
+fn cut_off(cluster: &mut Cluster, id: ServerId) {
+    cluster.partitions.extend(cluster.running().into_iter().map(|other| [id, other]));
+}
+
+/// Runs one event, or lets time pass if there is none.
+fn step(cluster: &mut Cluster) {
+    match cluster.events().first() {
+        Some(event) => cluster.run_event(*event),
+        None => cluster.pass_time(),
+    }
+}
+
+#[test]
+fn large_packets_cost_neither_the_leases_nor_the_leadership() {
+    for is_upload in [false, true] {
+        let (mut cluster, ids @ [leader, one, other]) = start();
+        cluster.stalled.extend([one, other].map(|id| if is_upload { [id, leader] } else { [leader, id] }));
+        for _ in 0..60 {
+            cluster.trickle();
+            run_for(&mut cluster, ms(50));
+            for id in ids {
+                let is_fresh =
+                    matches!(cluster.leases[&id], Lease::Since(it) if cluster.now.since(it) <= ms(500));
+                assert!(is_fresh, "{id}, {is_upload}");
+            }
+        }
+        assert!(!has_held_election(&cluster) && !ids.iter().any(|id| has_traced(&cluster, *id, "NoContact")));
+    }
+}
+
+#[test]
+fn learner_with_a_dead_link_loses_its_lease() {
+    let (mut cluster, [leader, follower, _]) = start();
+    cluster.stalled.insert([leader, follower]);
+    let since = cluster.now;
+    run_for(&mut cluster, ms(5000));
+    assert!(cluster.leases[&follower] < Lease::Since(since + ms(2500)));
+    assert!(!has_held_election(&cluster));
+}
+
+#[test]
+fn leader_that_only_answers_probes_is_replaced_although_it_has_the_longest_log() {
+    let (mut cluster, [leader, one, other]) = start();
+    cluster.stalled.extend([[leader, one], [leader, other]]);
+    cluster.propose(leader);
+    run_for(&mut cluster, ms(1000));
+    assert!(has_leader(&cluster, &[one, other]));
+
+    // The leader's vote takes part if the election is slow.
+    let (mut cluster, [leader, one, other]) = start();
+    cluster.stalled.extend([[leader, one], [leader, other]]);
+    cluster.hung.extend([one, other]);
+    cluster.propose(leader);
+    run_for(&mut cluster, ms(1200));
+    assert_eq!(cluster.role(leader), Some(Role::Looking));
+    cluster.hung.clear();
+    run_for(&mut cluster, ms(500));
+    assert!(has_leader(&cluster, &[one, other]));
+}
+
+#[test]
+fn dead_election_connection_is_redialed() {
+    for is_silent in [false, true] {
+        let (mut cluster, [leader, one, other]) = start();
+        cluster.dead.insert([one, other]);
+        if is_silent {
+            cut_off(&mut cluster, leader)
+        } else {
+            cluster.crash(leader)
+        }
+        run_for(&mut cluster, ms(1500));
+        assert!(has_leader(&cluster, &[one, other]), "{is_silent}");
+    }
+}
+
+#[test]
+fn new_leader_that_goes_silent_at_any_step_is_replaced() {
+    for steps in 0.. {
+        let (mut cluster, ids) = start::<5>();
+        cluster.crash(ids[0]);
+        for _ in 0..steps {
+            step(&mut cluster);
+        }
+        let is_done = has_leader(&cluster, &ids);
+        cut_off(&mut cluster, ids[1]);
+        run_for(&mut cluster, ms(1500));
+        assert!(has_leader(&cluster, &ids[2..]), "after {steps} steps");
+        if is_done {
+            break;
+        }
+    }
+}
+
+#[test]
+fn member_that_goes_silent_at_any_step_of_a_synchronization_is_left() {
+    for steps in 0.. {
+        let (mut cluster, [leader, joining, other]) = start();
+        cluster.crash(joining);
+        cluster.propose(leader);
+        settle(&mut cluster);
+        cluster.start(joining);
+        for _ in 0..steps {
+            step(&mut cluster);
+        }
+        let is_done = matches!(cluster.role(joining), Some(Role::Following { .. }));
+        cut_off(&mut cluster, leader);
+        run_for(&mut cluster, ms(1500));
+        assert!(has_leader(&cluster, &[joining, other]), "after {steps} steps");
+        if is_done {
+            break;
+        }
+    }
+}
+
+#[test]
+fn new_leader_gives_up_a_silent_elector_for_a_member_that_has_returned() {
+    let (mut cluster, [old, elected, elector]) = start();
+    cluster.stalled.insert([elected, elector]);
+    cluster.crash(old);
+    run_for(&mut cluster, ms(300));
+    assert_eq!(cluster.role(elected), Some(Role::PreparingToLead));
+    cut_off(&mut cluster, elector);
+    cluster.start(old);
+    run_for(&mut cluster, ms(2000));
+    assert!(has_leader(&cluster, &[old, elected]));
+}
+
+#[test]
+fn new_leader_with_a_hung_disk_resigns() {
+    let (mut cluster, [old, elected, other]) = start();
+    cluster.input(old, Input::StepDown);
+    let elected = loop {
+        let mut ids = [old, elected, other].into_iter();
+        match ids.find(|id| cluster.role(*id) == Some(Role::PreparingToLead)) {
+            Some(id) => break id,
+            None => step(&mut cluster),
+        }
+    };
+    cluster.hung.insert(elected);
+    run_for(&mut cluster, ms(1900));
+    assert!(has_leader(&cluster, &cluster.running()));
+}
+
+#[test]
+fn leader_does_not_hand_over_to_an_idle_follower_with_a_hung_disk() {
+    let (mut cluster, [leader, hung, healthy]) = start();
+    cluster.hung.insert(hung);
+    cluster.call(leader, |peer, now, out| assert_eq!(peer.transfer(now, Some(hung), out), Ok(hung)));
+    run_for(&mut cluster, ms(3000));
+    assert!(has_traced(&cluster, leader, "TransferAbandoned") && !has_held_election(&cluster));
+    cluster.call(leader, |peer, now, out| assert_eq!(peer.transfer(now, None, out), Ok(healthy)));
+    run_for(&mut cluster, ms(100));
+    assert!(is_leader(&cluster, healthy));
+}
+
+/// TCP's backoff stalls the links for longer than the election connections, which are redialed.
+#[test]
+fn interruption_between_all_members_causes_no_election() {
+    for (failure, backoff) in [(800, 600), (1500, 1500), (3100, 3100)] {
+        let (mut cluster, [leader, one, other]) = start();
+        cluster.partitions.extend([[leader, one], [leader, other], [one, other]]);
+        cluster.stalled.extend([[leader, one], [leader, other]]);
+        run_for(&mut cluster, ms(failure));
+        cluster.partitions.clear();
+        run_for(&mut cluster, ms(backoff));
+        cluster.stalled.clear();
+        run_for(&mut cluster, ms(1000));
+        assert!(!has_held_election(&cluster), "{failure} ms");
+    }
+}
+
+#[test]
+fn followers_that_were_paused_stay_with_their_leader() {
+    let (mut cluster, [_, one, other]) = start();
+    cluster.paused.extend([one, other]);
+    run_for(&mut cluster, ms(8500));
+    cluster.paused.clear();
+    // Their timers run before the leader has seen their answers.
+    cluster.stalled.extend(cluster.running().into_iter().flat_map(|id| [[one, id], [other, id]]));
+    settle(&mut cluster);
+    run_for(&mut cluster, ms(200));
+    cluster.stalled.clear();
+    run_for(&mut cluster, ms(1000));
+    assert!(!has_held_election(&cluster));
+}
+
+#[test]
+fn hiccups_of_one_link_do_not_slow_the_next_failover() {
+    let (mut cluster, [leader, one, other]) = start();
+    for _ in 0..12 {
+        cluster.stalled.insert([one, leader]);
+        run_for(&mut cluster, ms(1400));
+        cluster.stalled.clear();
+        run_for(&mut cluster, ms(1000));
+    }
+    cut_off(&mut cluster, leader);
+    run_for(&mut cluster, ms(800));
+    assert!(has_leader(&cluster, &[one, other]));
+}
+
+#[test]
+fn only_a_leader_that_was_deposed_for_a_short_silence_raises_the_timeout() {
+    let raised: Vec<_> = [1000, 4000]
+        .into_iter()
+        .map(|silence| {
+            let (mut cluster, [leader, follower, _]) = start();
+            cluster.paused.insert(leader);
+            run_for(&mut cluster, ms(silence));
+            cluster.paused.clear();
+            run_for(&mut cluster, ms(1000));
+            has_traced(&cluster, follower, "TimeoutRaised")
+        })
+        .collect();
+    assert_eq!(raised, [true, false]);
+}
