@@ -7,6 +7,7 @@ mod archive;
 mod availability;
 mod awake;
 mod etcd;
+mod failover;
 mod floor;
 mod instructions;
 mod links;
@@ -43,6 +44,8 @@ enum Command {
     Instructions(instructions::Args),
     /// Measure what clients notice when a member loses power, freezes, restarts or loses packets.
     Availability(availability::Args),
+    /// Check that fast failover is no worse than ZooKeeper, or than Zabra without it, under faults and load.
+    Failover(failover::Args),
     /// Count needless elections on saturated CPUs or with delayed links.
     Steady(steady::Args),
     /// Measure handshakes, gets and sets with and without TLS.
@@ -65,6 +68,7 @@ fn main() -> ExitCode {
         Command::Report(args) => report::run(&args, &mut out),
         Command::Instructions(args) => instructions::run(&args, &mut out),
         Command::Availability(args) => availability::run(&args, &mut out),
+        Command::Failover(args) => failover::run(&args, &mut out),
         Command::Steady(args) => steady::run(&args, &mut out),
         Command::Tls(args) => tls::run(&args, &mut out),
         Command::Archive(args) => archive::run(&args, &mut out),

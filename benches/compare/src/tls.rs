@@ -14,7 +14,7 @@ use zabra_testkit::{ServerProcess, ServerSpec, free_port};
 use zabra_tls::{StoreOptions, TlsOptions};
 
 /// The directory with P-256 keys and their certificates.
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/tls/tests/fixtures");
+pub(crate) const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../crates/tls/tests/fixtures");
 /// The only cipher suite that the client offers, so that both servers do the same work.
 const CIPHER_SUITE: &str = "TLS_AES_128_GCM_SHA256";
 const CONNECTIONS: usize = 64;

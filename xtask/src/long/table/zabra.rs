@@ -200,6 +200,9 @@ fn applications() -> Vec<Piece> {
 fn performance() -> Vec<Piece> {
     let server = Piece::template().build(Build::DistZabra);
     let compare = |name, arguments| server.harness(name, "zabra-compare", "", arguments);
+    let failover = |name, arguments| {
+        compare(name, arguments).zookeeper().root().programs(&["unshare", "ip", "tc", "ss", "nft", "python3"])
+    };
     // memchr and the checksums use different code on different CPUs, so the default tolerance of 3% is too
     // strict here.
     let check = "--check --tolerance 10";
@@ -214,6 +217,13 @@ fn performance() -> Vec<Piece> {
         compare("performance/availability", "availability --contenders zabra")
             .private_network()
             .programs(&["nft"]),
+        failover("performance/failover/fast", "failover"),
+        failover("performance/failover/100mbit", "failover --links 100mbit --seed 2"),
+        failover("performance/failover/50ms", "failover --links 50ms --seed 3"),
+        failover("performance/failover/tls", "failover --links 100mbit --tls --seed 4"),
+        failover("performance/failover/local-sessions", "failover --local-sessions --seed 5"),
+        failover("performance/failover/upgrade", "failover --upgrade-from {built}/0cf569a2/zabra --seed 6")
+            .build(Build::Earlier { release: "0cf569a2", name: "zabra" }),
         compare("performance/steady/busy", "steady busy --seconds 300").on_request(),
         compare("performance/steady/delay", "steady delay --seconds 300").on_request(),
     ]
