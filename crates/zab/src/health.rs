@@ -65,8 +65,8 @@ pub(crate) struct Health {
     pub(crate) deposed: Option<(ServerId, Now)>,
     /// Whether this server has just failed as the leader, and lets the others win the next election.
     pub(crate) yields: bool,
-    /// Whether this server has given up a leadership because of its disk, and has had no leader since.
-    pub(crate) has_resigned: bool,
+    /// Whether this server has failed to lead or follow since it last had an established leader.
+    pub(crate) is_retrying: bool,
     pub(crate) reach: Reach,
     /// The time of the last leader transfer that this server has seen.
     pub(crate) transferred: Option<Now>,
@@ -98,7 +98,7 @@ impl Default for Health {
             logged_by_all: None,
             deposed: None,
             yields: false,
-            has_resigned: false,
+            is_retrying: false,
             reach: Reach::default(),
             transferred: None,
             reconnects: BTreeMap::new(),

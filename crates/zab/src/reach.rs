@@ -1,7 +1,7 @@
 //! Finds out which members are alive, with probes over the election connections.
 //!
 //! Those connections exist in every phase of Zab, and no proposals wait in them. A member is probed only while this
-//! server depends on an answer, so a healthy ensemble exchanges no probes.
+//! server depends on an answer, so an ensemble with prompt heartbeats exchanges no probes.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

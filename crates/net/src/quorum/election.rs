@@ -47,10 +47,6 @@ const OBSERVER_WITHOUT_ID: ServerId = ServerId::new(i64::MAX);
 /// ask it to connect back.
 const CALLBACK_DELAYS: [Duration; 3] =
     [Duration::from_millis(20), Duration::from_millis(100), Duration::from_millis(400)];
-/// How long sent data may stay unacknowledged before the connection is closed. Keep-alive does not run meanwhile,
-/// and a server that answers no probes cannot be redialed on suspicion.
-#[cfg(target_os = "linux")]
-const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);
 /// The buffer space in bytes reserved for each read.
 const READ_CHUNK: usize = 16 * 1024;
 
@@ -412,11 +408,7 @@ impl Inner {
     ) {
         let remote = stream.socket().peer_addr().ok();
         #[cfg(target_os = "linux")]
-        if let Err(error) =
-            socket2::SockRef::from(stream.socket()).set_tcp_user_timeout(Some(UNACKNOWLEDGED_MAX))
-        {
-            debug!(%error, "cannot set TCP_USER_TIMEOUT on an election connection");
-        }
+        super::limit_silence(stream.socket());
         let line = {
             let _order = self.order.lock();
             let Some(line) = self.slots.lock().open(peer, dialled) else {

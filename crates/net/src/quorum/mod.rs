@@ -38,3 +38,18 @@ fn set_options(socket: &TcpStream) {
         debug!(%error, "cannot set the socket options of a connection between servers");
     }
 }
+
+/// Closes an election connection after ten seconds without an acknowledgement. Keep-alive alone does not run while
+/// data is unacknowledged. A quorum link needs no such limit, and its reader may pause for longer.
+#[cfg(target_os = "linux")]
+fn limit_silence(socket: &TcpStream) {
+    const SILENCE_MAX: Duration = Duration::from_secs(10);
+    // The timeout replaces the number of keep-alive probes, so several probes must fit into it.
+    let keepalive = TcpKeepalive::new().with_time(SILENCE_MAX / 2).with_interval(SILENCE_MAX / 10);
+    let options = SockRef::from(socket);
+    let result =
+        options.set_tcp_keepalive(&keepalive).and_then(|()| options.set_tcp_user_timeout(Some(SILENCE_MAX)));
+    if let Err(error) = result {
+        debug!(%error, "cannot set TCP_USER_TIMEOUT on an election connection");
+    }
+}

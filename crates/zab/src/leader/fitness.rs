@@ -23,9 +23,20 @@ pub(super) struct Fitness {
     suspicions: BTreeMap<ServerId, Now>,
 }
 
-/// Returns how long a healthy leader may take to establish its epoch.
+/// The least time that a healthy leader gets to establish its epoch.
+const START_TIME_MIN: Duration = Duration::from_millis(1500);
+
 fn start_time(ctx: &Context<'_>) -> Duration {
-    ctx.state.health.hold_time(ctx.options) * 3 / 4
+    START_TIME_MIN.max(ctx.state.health.timeout(ctx.options) * 3)
+}
+
+/// Returns whether another voter is known to be alive, and can take part in an election.
+fn is_available(ctx: &Context<'_>, voter: ServerId) -> bool {
+    let state = &*ctx.state;
+    state.health.reach.answers(voter)
+        && ctx.is_alive(voter)
+        && !state.is_empty(voter)
+        && !state.is_conflict(voter)
 }
 
 impl Leader {
@@ -41,9 +52,8 @@ impl Leader {
         fitness.starting += pulse.elapsed;
         fitness.storing =
             if ctx.state.is_storing() { fitness.storing + pulse.elapsed } else { Duration::ZERO };
-        // A member resigns only once, because all disks may be this slow.
-        if fitness.storing >= start_time(ctx) && !ctx.state.health.has_resigned && self.has_failed(ctx) {
-            ctx.state.health.has_resigned = true;
+        // After another failed attempt, all disks may be this slow.
+        if fitness.storing >= start_time(ctx) && !ctx.state.health.is_retrying && self.has_failed(ctx) {
             return Verdict::LEAVE;
         }
         // The second timeout gives a redial time to succeed.
@@ -53,7 +63,7 @@ impl Leader {
         let is_stuck = ctx.membership.is_quorum_of(is_ours)
             && !ctx.membership.is_quorum_of(|voter| is_ours(voter) && !is_silent(voter));
         // The other members cannot join a leader that no quorum confirms.
-        if is_stuck && ctx.membership.is_quorum_of(|voter| voter == own || ctx.is_alive(voter)) {
+        if is_stuck && ctx.membership.is_quorum_of(|voter| voter == own || is_available(ctx, voter)) {
             return Verdict::LEAVE;
         }
         Verdict::Stay
@@ -71,7 +81,7 @@ impl Leader {
         let is_slow = self.established().is_none() && *starting >= start_time(ctx);
         let is_recent = |time: &Now| ctx.now.since(*time) < ctx.state.health.hold_time(ctx.options);
         ctx.membership.is_quorum_of(|voter| {
-            is_slow && ctx.is_alive(voter) || suspicions.get(&voter).is_some_and(is_recent)
+            is_slow && is_available(ctx, voter) || suspicions.get(&voter).is_some_and(is_recent)
         })
     }
 }

@@ -21,7 +21,7 @@ pub(super) struct Heartbeats {
     replied: Now,
     /// The age of the latest lease on the link when it arrived.
     lease_age: Duration,
-    /// The time of the last heartbeat before the leader's last request for the active sessions.
+    /// The time of the last heartbeat on the link before the leader's last request for the active sessions.
     asked: Now,
     reported: Now,
     /// The write that must complete before this follower may take over, and the time of its start.
@@ -121,7 +121,8 @@ impl Heartbeats {
 
     /// Records that the leader has asked for the active sessions.
     pub(super) fn note_ping(&mut self) {
-        self.asked = self.last.map_or(self.asked, |beat| beat.sent);
+        // A later heartbeat from the election connection may have overtaken sessions that the leader has sent here.
+        self.asked = self.on_link.map_or(self.asked, |(_, latest)| latest);
     }
 
     /// Records that the active sessions have been sent.

@@ -53,6 +53,15 @@ fn step(cluster: &mut Cluster) {
     }
 }
 
+fn run_until_elected(cluster: &mut Cluster, ids: &[ServerId]) -> ServerId {
+    loop {
+        match ids.iter().find(|id| cluster.role(**id) == Some(Role::PreparingToLead)) {
+            Some(id) => return *id,
+            None => step(cluster),
+        }
+    }
+}
+
 #[test]
 fn large_packets_cost_neither_the_leases_nor_the_leadership() {
     for is_upload in [false, true] {
@@ -69,6 +78,25 @@ fn large_packets_cost_neither_the_leases_nor_the_leadership() {
         }
         assert!(!has_held_election(&cluster) && !ids.iter().any(|id| has_traced(&cluster, *id, "NoContact")));
     }
+}
+
+/// The leader would otherwise expire a session that it has sent to the learner behind the delayed PING.
+#[test]
+fn delayed_report_of_sessions_does_not_cover_the_time_of_the_delay() {
+    let (mut cluster, [leader, one, other]) = start();
+    let links = [[leader, one], [leader, other]];
+    cluster.stalled.extend(links);
+    let since = cluster.now;
+    for _ in 0..30 {
+        cluster.trickle();
+        run_for(&mut cluster, ms(100));
+    }
+    cluster.stalled.clear();
+    // The learners answer the first PING, and then the heartbeats behind it.
+    while cluster.reported <= since {
+        step(&mut cluster);
+    }
+    assert!(cluster.reported <= since + ms(1100));
 }
 
 #[test]
@@ -170,18 +198,29 @@ fn new_leader_gives_up_a_silent_elector_for_a_member_that_has_returned() {
 
 #[test]
 fn new_leader_with_a_hung_disk_resigns() {
-    let (mut cluster, [old, elected, other]) = start();
+    let (mut cluster, ids @ [old, ..]) = start::<3>();
     cluster.input(old, Input::StepDown);
-    let elected = loop {
-        let mut ids = [old, elected, other].into_iter();
-        match ids.find(|id| cluster.role(*id) == Some(Role::PreparingToLead)) {
-            Some(id) => break id,
-            None => step(&mut cluster),
-        }
-    };
+    let elected = run_until_elected(&mut cluster, &ids);
     cluster.hung.insert(elected);
     run_for(&mut cluster, ms(1900));
     assert!(has_leader(&cluster, &cluster.running()));
+}
+
+#[test]
+fn only_the_first_leader_resigns_if_all_disks_are_slow() {
+    let (mut cluster, ids @ [old, ..]) = start::<3>();
+    cluster.input(old, Input::StepDown);
+    for must_resign in [true, false] {
+        let elected = run_until_elected(&mut cluster, &ids);
+        cluster.hung.insert(elected);
+        cluster.trace.clear();
+        let end = cluster.now + ms(3000);
+        while !has_traced(&cluster, elected, "is looking") && cluster.now < end {
+            step(&mut cluster);
+        }
+        assert_eq!(has_traced(&cluster, elected, "is looking"), must_resign);
+        cluster.hung.clear();
+    }
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl Peer {
             self.election.settled(epoch);
             self.settled = true;
             self.data.state.health.leaderless = Duration::ZERO;
-            self.data.state.health.has_resigned = false;
+            self.data.state.health.is_retrying = false;
             self.retry.reset();
             self.note_established(now, out);
             self.data.state.integrity.is_needed_as_leader = false;
@@ -97,6 +97,7 @@ impl Peer {
             RoleState::Looking | RoleState::Leaving(_) => {}
         }
         self.election.leave();
+        ctx.state.health.is_retrying |= !was_looking && !self.settled;
         self.settled = false;
         if let Some(census) = &mut ctx.state.census {
             (census.own.is_established, census.leader_lineage, census.leader_voters) = (false, None, None);

@@ -47,6 +47,8 @@ pub(crate) struct Cluster {
     pub(crate) hung: BTreeSet<ServerId>,
     /// The latest lease of each server.
     pub(crate) leases: BTreeMap<ServerId, Lease>,
+    /// The latest report of active sessions that any leader has received.
+    pub(crate) reported: Now,
     /// The `sync` requests that leaders have answered for their own clients.
     pub(crate) synced: Vec<SyncToken>,
     /// A human-readable trace of all events.
@@ -143,6 +145,7 @@ impl Cluster {
             stalled: BTreeSet::new(),
             hung: BTreeSet::new(),
             leases: BTreeMap::new(),
+            reported: Now::default(),
             synced: Vec::new(),
             trace: Vec::new(),
         }
@@ -448,6 +451,7 @@ impl Cluster {
             Output::SaveHistory(update) => server.disk.record = Some(update.record),
             Output::HoldWrites => server.answers.push_back(Input::WritesHeld),
             Output::Lease(lease) => drop(self.leases.insert(id, lease)),
+            Output::Reported { report, .. } => self.reported = self.reported.max(report.complete_until),
             Output::Redial(to) => self.redial(id, to),
             Output::Synced(token) => self.synced.push(token),
             Output::ConnectToMaster { .. } | Output::AskOracle(_) => {
@@ -463,7 +467,6 @@ impl Cluster {
             | Output::Signal { .. }
             | Output::KeepClients(_)
             | Output::Shed(_)
-            | Output::Reported { .. }
             | Output::Failover(_)
             | Output::ComputeDigest(_)
             | Output::Integrity(_)
