@@ -4,7 +4,6 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use zabra_testkit::{Reply, Shape};
 use zabra_types::{CreateMode, KeeperError, SessionId, Xid, Zxid};
 
 use crate::endpoint::{ConnId, Node, Side};
@@ -348,11 +347,7 @@ impl Client {
                         format!("c{} received a reply without a pending request: {frame:?}", self.index);
                     return Err(Violation { property: "answered_once", what });
                 };
-                let decoded = Reply::decode(&frame, Shape::of(op.request().op)).ok().and_then(|reply| {
-                    let (xid, zxid) = (Xid::from_raw(reply.xid), Zxid::from_raw(reply.zxid));
-                    Some((xid, zxid, OpResult::of(op, reply)?))
-                });
-                let Some((xid, zxid, answer)) = decoded else {
+                let Some((xid, zxid, answer)) = OpResult::decode(op, &frame) else {
                     let what = format!("invalid reply to {op:?}: {frame:?}");
                     return Err(Violation { property: "codec", what });
                 };

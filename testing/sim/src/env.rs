@@ -19,10 +19,6 @@ use crate::scenario::Scenario;
 use crate::schedule::Schedule;
 use crate::violation::Violation;
 
-/// The sampling interval for durability checks: on average, one in this many acknowledged writes is checked
-/// against the simulated disks' actual contents.
-const DISKS_READ_EVERY: usize = 16;
-
 /// The reason a simulated server process stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum StopReason {
@@ -341,7 +337,7 @@ impl Env {
         let servers = 0..self.ledgers.len();
         let holders: Vec<usize> = servers.clone().filter(|&server| self.ledgers[server].has(txn)).collect();
         let whole = !self.ledgers.iter().any(Ledger::is_replaced);
-        let read = self.schedule.rng.one_in(DISKS_READ_EVERY) && whole;
+        let read = self.schedule.rng.one_in(self.scenario.disks_read_every) && whole;
         let survivors: Option<Vec<usize>> = read.then(|| {
             let has = |(base, txns): (Zxid, Vec<TxnId>)| txn.zxid <= base || txns.contains(&txn);
             servers.filter(|&server| survivors(&self.disks[server]).is_some_and(has)).collect()

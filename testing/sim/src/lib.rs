@@ -28,10 +28,9 @@ mod server;
 mod settings;
 mod time;
 mod uplink;
+mod versus;
 mod violation;
 mod world;
-
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 pub use env::Counts;
 pub use sabotage::Sabotage;
@@ -44,23 +43,10 @@ use world::World;
 /// Runs the simulation for a seed until it ends or a property is violated. A panic in the server code counts
 /// as a violation.
 pub fn run(seed: u64, settings: Settings) -> Outcome {
-    let mut world = World::new(seed, settings);
-    let result = catch_unwind(AssertUnwindSafe(|| world.run()));
-    let violation = match result {
-        Ok(Ok(())) => None,
-        Ok(Err(violation)) => Some(violation),
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().cloned();
-            let text = text.or_else(|| panic.downcast_ref::<&str>().map(|&text| text.to_owned()));
-            Some(Violation { property: "assertion", what: text.unwrap_or_default() })
-        }
-    };
-    let env = &mut world.env;
-    Outcome {
-        seed,
-        violation: violation.map(|violation| (env.schedule.now(), violation)),
-        fingerprint: env.fingerprint(),
-        counts: env.counts,
-        trace: env.take_lines(),
+    if settings.versus_off {
+        return versus::run(seed, settings);
     }
+    let mut world = World::new(seed, settings);
+    let result = violation::catch_panic(|| world.run());
+    world.outcome(seed, result)
 }

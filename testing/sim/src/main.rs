@@ -4,6 +4,7 @@
 //! cargo run --release -p zabra-sim -- --seeds 0..2000
 //! cargo run --release -p zabra-sim -- --seeds 0..2000 --reconfig
 //! cargo run --release -p zabra-sim -- --seed 17 --trace
+//! cargo run --release -p zabra-sim -- --seeds 0..480 --versus-off
 //! cargo run --release -p zabra-sim -- --prove
 //! cargo run --release -p zabra-sim -- --night
 //! ```
@@ -67,6 +68,9 @@ struct Args {
     /// Let an operator empty, roll back, clone and swap disks, and run recoveries on the wrong host.
     #[arg(long, conflicts_with_all = ["reconfig", "regroup", "oracle", "corrupt"])]
     careless: bool,
+    /// Run each seed's faults and load with fast failover on and off, and fail if clients lose more with it.
+    #[arg(long, conflicts_with_all = ["reconfig", "regroup", "observer_masters", "oracle", "no_compare", "corrupt", "careless"])]
+    versus_off: bool,
     /// A known bug to reintroduce.
     #[arg(long, value_enum)]
     sabotage: Option<Sabotage>,
@@ -90,6 +94,7 @@ impl Args {
             no_compare: self.no_compare,
             corrupt: self.corrupt,
             careless: self.careless,
+            versus_off: self.versus_off,
         }
     }
 }
@@ -126,7 +131,8 @@ fn run_one(seed: u64, args: &Args) -> io::Result<ExitCode> {
 }
 
 fn print_outcome(out: &mut impl Write, outcome: &Outcome, args: &Args) -> io::Result<()> {
-    let Outcome { seed, violation, fingerprint, counts, .. } = outcome;
+    let Outcome { seed, violation, fingerprint, counts, report, .. } = outcome;
+    write!(out, "{report}")?;
     match violation {
         None => writeln!(out, "seed {seed}: passed, {counts}, fingerprint {fingerprint:016x}"),
         Some((time, violation)) => {
@@ -143,6 +149,7 @@ fn print_outcome(out: &mut impl Write, outcome: &Outcome, args: &Args) -> io::Re
                 flag(args.no_compare, " --no-compare"),
                 flag(args.corrupt, " --corrupt"),
                 flag(args.careless, " --careless"),
+                flag(args.versus_off, " --versus-off"),
             ]
             .concat();
             writeln!(out, "  cargo run --release -p zabra-sim -- --seed {seed}{sabotage}{flags} --trace")

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use zabra_proto::OpCode;
-use zabra_testkit::{Blob, Body, MultiBuilder, RawRequest, Reply};
+use zabra_testkit::{Blob, Body, MultiBuilder, RawRequest, Reply, Shape};
 use zabra_types::{CreateMode, SessionId, Xid, Zxid};
 
 /// A transaction's identity: its zxid and the hash of its bytes.
@@ -151,8 +151,13 @@ pub(crate) enum OpResult {
 }
 
 impl OpResult {
-    /// Decodes a reply. Returns `None` if its body is not valid for any operation that the simulator sends.
-    pub(crate) fn of(op: &Op, reply: Reply) -> Option<Self> {
+    /// Decodes the reply to `op`. Returns `None` if it is not valid for any operation that the simulator sends.
+    pub(crate) fn decode(op: &Op, frame: &[u8]) -> Option<(Xid, Zxid, Self)> {
+        let reply = Reply::decode(frame, Shape::of(op.request().op)).ok()?;
+        Some((Xid::from_raw(reply.xid), Zxid::from_raw(reply.zxid), Self::of(op, reply)?))
+    }
+
+    fn of(op: &Op, reply: Reply) -> Option<Self> {
         if reply.err != 0 {
             return Some(Self::Error(reply.err));
         }

@@ -175,6 +175,11 @@ impl Ambush {
         }
     }
 
+    /// Schedules the crash of the next leader that reaches `moment`.
+    pub(crate) fn of_leader(moment: CrashPoint) -> Self {
+        Self { server: None, moment, passes: 0, victims: Victims::Leader }
+    }
+
     /// Schedules `server` and its leader to crash while the leader is synchronizing `server`. Server `back`
     /// restarts after that crash.
     pub(crate) fn during_synchronization(rng: &mut Rng, server: usize, back: usize) -> Self {

@@ -38,6 +38,9 @@ const SEGMENT_LEN: usize = 1460;
 /// The assumed size of a message that the simulator does not serialize.
 const SMALL_MESSAGE_LEN: usize = 32;
 
+/// The size from which [`Bandwidth::weight`] applies to a message.
+const LARGE_MESSAGE_LEN: usize = 2000;
+
 /// The data that the kernel still sends after a process has closed its socket.
 const SEND_BUFFER_LEN: usize = 256 << 10;
 
@@ -51,6 +54,8 @@ pub(crate) struct Bandwidth {
     pub(crate) rate: u64,
     /// The delay in the queue that all connections share, while the uplink is busy.
     pub(crate) queue: Duration,
+    /// How many bytes each byte of a large message stands for.
+    pub(crate) weight: usize,
 }
 
 /// The purpose of a connection.
@@ -212,6 +217,11 @@ pub(crate) struct Network {
     /// The servers' uplinks, if their bandwidth is limited. A queue is identified by its receiving end.
     uplinks: BTreeMap<Node, Uplink<(ConnId, Side), Arrival>>,
     queue_delay: Duration,
+    weight: usize,
+    /// The size that each snapshot has in addition to its bytes.
+    snapshot_len: usize,
+    /// The time that a message between two servers needs in addition to the latency.
+    member_delay: Duration,
     slow: BTreeMap<(Node, Node), Duration>,
     latency: (Duration, Duration),
     /// Latency spikes, as `(n, max)`: one in `n` messages is delayed by up to `max`.
@@ -234,6 +244,9 @@ impl Network {
             obstacles: Obstacles::default(),
             uplinks: BTreeMap::new(),
             queue_delay: Duration::ZERO,
+            weight: 1,
+            snapshot_len: 0,
+            member_delay: Duration::ZERO,
             slow: BTreeMap::new(),
             latency,
             spikes,
@@ -251,7 +264,17 @@ impl Network {
     pub(crate) fn limit_bandwidth(&mut self, servers: usize, bandwidth: Bandwidth) {
         self.uplinks =
             (0..servers).map(|server| (Node::Server(server), Uplink::new(bandwidth.rate))).collect();
-        self.queue_delay = bandwidth.queue;
+        (self.queue_delay, self.weight) = (bandwidth.queue, bandwidth.weight);
+    }
+
+    /// Makes each snapshot take as long to send as one that has `len` more bytes.
+    pub(crate) fn enlarge_snapshots(&mut self, len: usize) {
+        self.snapshot_len = len;
+    }
+
+    /// Delays every message between two servers.
+    pub(crate) fn set_member_delay(&mut self, delay: Duration) {
+        self.member_delay = delay;
     }
 
     /// Lifts the limits on bandwidth and packet size, and resets the dead connections.
@@ -389,9 +412,9 @@ impl Network {
         Some((kind, from))
     }
 
-    /// Returns the target machine of a connection.
-    pub(crate) fn dialled(&self, id: ConnId) -> Option<Node> {
-        self.conns.get(&id).map(|conn| conn.ends[1].node)
+    /// Returns the machine at one side of a connection.
+    pub(crate) fn node_at(&self, id: ConnId, side: Side) -> Option<Node> {
+        self.conns.get(&id).map(|conn| conn.ends[side as usize].node)
     }
 
     /// Sends a message to the other side of a connection. If several election votes are queued on a blocked
@@ -411,7 +434,8 @@ impl Network {
         let Some(conn) = self.conns.get(&id) else { return };
         let [sender, receiver] = [conn.ends[to.other() as usize].node, conn.ends[to as usize].node];
         let is_spared = self.spares_clients && conn.kind == ConnKind::Client;
-        let len = item.len();
+        let len = item.len() * if item.len() >= LARGE_MESSAGE_LEN { self.weight } else { 1 }
+            + if matches!(item, Arrival::Message(Wire::Database(_))) { self.snapshot_len } else { 0 };
         match self.uplinks.get_mut(&sender).filter(|uplink| !is_spared && uplink.delays((id, to), len)) {
             Some(uplink) if !conn.ends[to as usize].alive || uplink.last((id, to)).is_some_and(is_end) => {}
             Some(uplink) => {
@@ -621,6 +645,9 @@ impl Network {
             delay += between(rng, extra / 2, extra);
         }
         let is_client = matches!(from, Node::Client(_)) || matches!(to, Node::Client(_));
+        if !is_client {
+            delay += self.member_delay;
+        }
         let mut retransmission = RETRANSMISSION_MIN;
         while !is_client && self.losing.is_some_and(|node| node == from || node == to) && rng.below(10) < 3 {
             delay += retransmission;
@@ -743,7 +770,7 @@ mod tests {
     fn slow_uplink_delivers_parts_and_packets_before_the_close() {
         let (mut network, mut schedule, id) = connected();
         network.end_losses();
-        network.limit_bandwidth(2, Bandwidth { rate: 150, queue: Duration::ZERO });
+        network.limit_bandwidth(2, Bandwidth { rate: 150, queue: Duration::ZERO, weight: 1 });
         network.send(&mut schedule, id, Side::Dialler, packet(1));
         network.send(&mut schedule, id, Side::Dialler, packet(2));
         network.close(&mut schedule, id, Side::Dialler);
@@ -795,7 +822,7 @@ mod tests {
         let (mut network, mut schedule, id) = connected();
         network.process_died(&mut schedule, A, true);
         assert_eq!(run(&mut network, &mut schedule, Side::Acceptor), "");
-        assert_eq!(network.dialled(id), Some(B));
+        assert_eq!(network.node_at(id, Side::Acceptor), Some(B));
         network.machine_came_back(&mut schedule, A);
         assert_eq!(run(&mut network, &mut schedule, Side::Acceptor), "x");
     }

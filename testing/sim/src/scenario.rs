@@ -23,6 +23,10 @@ pub(crate) struct Scenario {
     pub(crate) clients: usize,
     /// The servers' tick time.
     pub(crate) tick: Duration,
+    /// The longest interval at which a server repeats its vote.
+    pub(crate) notification_max: Duration,
+    /// The number of times that a learner tries to connect to its leader.
+    pub(crate) connect_attempts: u32,
     /// The number of recent transactions that each server keeps in memory for synchronizing learners.
     pub(crate) history_len: usize,
     /// Whether learners may be synchronized from the transaction log.
@@ -44,6 +48,8 @@ pub(crate) struct Scenario {
     pub(crate) bandwidth: Option<Bandwidth>,
     /// The range of disk latencies.
     pub(crate) disk: (Duration, Duration),
+    /// On average, one in this many acknowledged writes is checked against the disks' actual contents.
+    pub(crate) disks_read_every: usize,
     /// The maximum clock drift, in parts per million.
     pub(crate) skew_ppm: usize,
     /// The range of a client's think time between requests.
@@ -124,6 +130,8 @@ impl Scenario {
             ensemble: Ensemble { voters, observers, groups },
             clients: 2 + rng.below(3),
             tick,
+            notification_max: ms(1600),
+            connect_attempts: 5,
             history_len: rng.weighted(&[(2, 3), (2, 20), (1, 500)]),
             log_sync: !rng.one_in(3),
             force_snapshot: rng.one_in(10),
@@ -134,6 +142,7 @@ impl Scenario {
             spikes: (10 + rng.below(500), ms(rng.weighted(&[(1, 0), (1, 50), (1, 600)]))),
             bandwidth: None,
             disk: (us(disk.0), us(disk.1)),
+            disks_read_every: 16,
             skew_ppm: rng.weighted(&[(1, 0), (1, 1000), (1, 100_000)]),
             think: (ms(1), ms(rng.weighted(&[(2, 20), (2, 60), (1, 200)]))),
             pipeline: rng.weighted(&[(2, 1), (1, 3), (1, 8)]),
@@ -185,7 +194,8 @@ impl Scenario {
     pub(crate) fn add_stalls(&mut self, rng: &mut Rng) {
         // The simulated packets are small, so only low rates make them queue up and arrive in parts.
         let rate = rng.weighted(&[(1, 5_000), (2, 20_000), (1, 100_000)]);
-        self.bandwidth = Some(Bandwidth { rate, queue: Duration::from_millis(rng.below(30) as u64) });
+        self.bandwidth =
+            Some(Bandwidth { rate, queue: Duration::from_millis(rng.below(30) as u64), weight: 1 });
         self.fault_kinds.extend([(3, FaultKind::DeadConnection), (2, FaultKind::LargePacketLoss)]);
     }
 
@@ -235,10 +245,10 @@ impl Scenario {
             sync_limit: 5,
             connect_limit: 10,
             notification_min: Duration::from_millis(200),
-            notification_max: Duration::from_millis(1600),
+            notification_max: self.notification_max,
             finalize_wait: Duration::from_millis(200),
             connect_retry: Duration::from_millis(100),
-            connect_attempts: 5,
+            connect_attempts: self.connect_attempts,
             history_len: self.history_len,
             history_bytes: 1 << 20,
             // Enough for only a few transactions, so that most learners have to catch up from the on-disk log

@@ -25,6 +25,8 @@ pub struct Settings {
     pub corrupt: bool,
     /// Whether an operator mistreats the data directories, so that several histories can arise.
     pub careless: bool,
+    /// Whether to compare fast failover with its absence. Only `sabotage` and `traced` apply then.
+    pub versus_off: bool,
 }
 
 impl Sabotage {

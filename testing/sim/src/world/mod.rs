@@ -22,7 +22,7 @@ use zabra_testkit::Rng;
 use zabra_zab::Role;
 
 use crate::client::Client;
-use crate::endpoint::Node;
+use crate::endpoint::{Node, Side};
 use crate::ensemble::Ensemble;
 use crate::env::{Counts, Env, StopReason};
 use crate::fault::{Crash, FaultKind};
@@ -52,6 +52,8 @@ pub struct Outcome {
     pub counts: Counts,
     /// The event trace, if tracing was enabled.
     pub trace: Vec<String>,
+    /// The schedule and the counts of a comparison. Empty for other runs.
+    pub report: String,
 }
 
 /// The phase of a run.
@@ -69,7 +71,7 @@ enum RunPhase {
 #[derive(Debug)]
 pub(crate) struct World {
     pub(crate) env: Env,
-    servers: Vec<Server>,
+    pub(crate) servers: Vec<Server>,
     clients: Vec<Client>,
     phase: RunPhase,
     phase_deadline: Time,
@@ -114,6 +116,14 @@ impl World {
         }
         scenario.regroup = settings.regroup;
         scenario.reconfig = settings.regroup || settings.reconfig && scenario.ensemble.groups.is_none();
+        let mut world = Self { phase: RunPhase::Chaos, ..Self::without_faults(scenario, rng, settings) };
+        world.env.genealogy = settings.careless.then(|| Genealogy::new(seed.is_multiple_of(3)));
+        world.env.network.spares_clients = world.env.scenario.guarantees_sessions();
+        world
+    }
+
+    /// Creates a world whose servers are not started, and whose disks must not fail.
+    pub(crate) fn without_faults(scenario: Scenario, mut rng: Rng, settings: Settings) -> Self {
         let servers: Vec<Server> = (0..scenario.ensemble.len())
             .map(|index| Server::new(machine(index, &scenario, &mut rng)))
             .collect();
@@ -121,15 +131,13 @@ impl World {
         let clients = (0..scenario.clients).map(Client::new).collect();
         let phase_deadline = Time::ZERO + scenario.chaos;
         let mut env = Env::new(scenario, Schedule::new(rng), disks, settings.sabotage, settings.traced);
-        env.genealogy = settings.careless.then(|| Genealogy::new(seed.is_multiple_of(3)));
         let scenario = env.scenario.clone();
-        env.network.spares_clients = scenario.guarantees_sessions();
         env.trace(|| format!("{scenario:?}"));
         Self {
             env,
             servers,
             clients,
-            phase: RunPhase::Chaos,
+            phase: RunPhase::Healed,
             phase_deadline,
             next_progress_check: Time::ZERO,
             unavailable: Vec::new(),
@@ -151,13 +159,7 @@ impl World {
         }
         self.schedule_fault();
         while self.phase != RunPhase::Over {
-            let Some(event) = self.env.schedule.next() else {
-                return Err(self.stuck("the event queue is empty"));
-            };
-            self.env.counts.steps += 1;
-            if self.env.counts.steps > STEPS_MAX {
-                return Err(self.stuck("the step limit was exceeded"));
-            }
+            let event = self.next_event()?;
             self.handle_event(event)?;
             self.execute_ambushes()?;
             self.release_oracle_if_paired();
@@ -169,10 +171,33 @@ impl World {
         Ok(())
     }
 
-    fn handle_event(&mut self, event: Event) -> Result<(), Violation> {
+    /// Summarizes the run, which has ended with `result`.
+    pub(crate) fn outcome(&mut self, seed: u64, result: Result<(), Violation>) -> Outcome {
+        let env = &mut self.env;
+        Outcome {
+            seed,
+            violation: result.err().map(|violation| (env.schedule.now(), violation)),
+            fingerprint: env.fingerprint(),
+            counts: env.counts,
+            trace: env.take_lines(),
+            report: String::new(),
+        }
+    }
+
+    pub(crate) fn next_event(&mut self) -> Result<Event, Violation> {
+        self.env.counts.steps += 1;
+        if self.env.counts.steps > STEPS_MAX {
+            return Err(self.stuck("the step limit was exceeded"));
+        }
+        self.env.schedule.next().ok_or_else(|| self.stuck("the event queue is empty"))
+    }
+
+    pub(crate) fn handle_event(&mut self, event: Event) -> Result<(), Violation> {
         match event {
             Event::ConnectRequest(conn) => {
-                let Some(Node::Server(server)) = self.env.network.dialled(conn) else { return Ok(()) };
+                let Some(Node::Server(server)) = self.env.network.node_at(conn, Side::Acceptor) else {
+                    return Ok(());
+                };
                 let boot = self.servers[server].machine.boot;
                 if let Some((kind, from)) = self.env.network.accept(&mut self.env.schedule, conn, boot) {
                     self.env.trace(|| format!("{from:?} has dialled s{}, {kind:?} {conn:?}", server + 1));
@@ -242,7 +267,7 @@ impl World {
     }
 
     /// Runs the closure `work` on a simulated server, and handles the server's crash if `work` causes one.
-    fn on_server(
+    pub(crate) fn on_server(
         &mut self,
         server: usize,
         work: impl FnOnce(&mut Server, &mut Env) -> Result<(), StopReason>,
@@ -335,7 +360,7 @@ impl World {
         Ok(())
     }
 
-    fn leads(&self, server: usize) -> bool {
+    pub(crate) fn leads(&self, server: usize) -> bool {
         matches!(self.servers[server].role(), Some(Role::Leading(_) | Role::PreparingToLead))
     }
 }

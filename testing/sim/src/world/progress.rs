@@ -271,7 +271,7 @@ impl World {
     }
 
     /// Builds the violation to report when a simulation run makes no progress.
-    pub(super) fn stuck(&self, what: &str) -> Violation {
+    pub(crate) fn stuck(&self, what: &str) -> Violation {
         let roles: Vec<_> = self.servers.iter().map(Server::role).collect();
         Violation {
             property: "progress",
