@@ -101,6 +101,7 @@ impl BenchServer {
             eager_acl_check: false,
             read_only_after: None,
             logs_moves: false,
+            heartbeat_interval: Duration::ZERO,
         };
         let mut tree = Tree::new(TreeOptions::default());
         let (time, kind) = (WallTime::from_millis(1), TxnType::CreateSession.code());

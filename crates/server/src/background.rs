@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tracing::{debug, info};
+use zabra_config::Failover;
 use zabra_node::{Expired, Reaper};
 use zabra_system::Clock;
 use zabra_types::Zxid;
@@ -24,8 +25,8 @@ pub(crate) fn start(core: &Arc<Core>, stop: &watch::Receiver<bool>) {
     spawn_until_stopped(stop, expire_sessions(Arc::clone(core)));
     spawn_until_stopped(stop, remove_stale_watches(Arc::clone(core)));
     spawn_until_stopped(stop, reap(Arc::clone(core)));
-    if core.is_member() && core.config.read_only_mode {
-        spawn_until_stopped(stop, read_only(Arc::clone(core)));
+    if core.is_member() && (core.config.read_only_mode || core.config.quorum.failover != Failover::Off) {
+        spawn_until_stopped(stop, watch_outages(Arc::clone(core)));
     }
     spawn_until_stopped(stop, purge::run(Arc::clone(core)));
     if let Some(every) = core.config.storage.scrub_interval {
@@ -175,13 +176,17 @@ async fn reap(core: Arc<Core>) {
     }
 }
 
-/// How often the server checks whether it should enter read-only mode because it has no leader.
-const READ_ONLY_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How often a member checks whether it has been without a quorum for too long.
+const OUTAGE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Switches to read-only mode when there is no leader.
-async fn read_only(core: Arc<Core>) {
+/// Closes overdue connections and switches to read-only mode when there is no quorum.
+async fn watch_outages(core: Arc<Core>) {
     loop {
-        sleep(READ_ONLY_POLL_INTERVAL).await;
-        requests::read_only_if_due(&core, &mut core.serving_state.lock());
+        sleep(OUTAGE_POLL_INTERVAL).await;
+        let mut serving_state = core.serving_state.lock();
+        requests::shed_overdue(&core, &mut serving_state);
+        if core.config.read_only_mode {
+            requests::read_only_if_due(&core, &mut serving_state);
+        }
     }
 }

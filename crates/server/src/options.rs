@@ -68,6 +68,7 @@ pub(crate) fn serving(config: &Config) -> ServingOptions {
         eager_acl_check: config.access.eager_acl_check,
         read_only_after: config.read_only_mode.then(|| config.sessions.tick_time.max(READ_ONLY_AFTER_MIN)),
         logs_moves: is_member && config.quorum.failover != Failover::Off && config.quorum.oracle.is_none(),
+        heartbeat_interval: failover(config).heartbeat_interval(config.sessions.tick_time),
     }
 }
 

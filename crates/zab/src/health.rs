@@ -16,7 +16,7 @@ use crate::{FailoverEvent, FailoverTimeout, Lease, Membership, Options, Output, 
 
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
-/// How long clients wait for a leader before they are disconnected, as a multiple of the timeout.
+/// How long a member waits for a quorum before it sends clients away, as a multiple of the timeout.
 const HOLD_FACTOR: u32 = 4;
 
 /// The timeout halves after this long without a false suspicion.
@@ -142,7 +142,7 @@ impl Health {
         timeout.min(options.tick * options.sync_limit)
     }
 
-    /// Returns how long clients are kept without contact with a quorum.
+    /// Returns how long a member without contact with a quorum waits before it starts to send clients away.
     pub(crate) fn hold_time(&self, options: &Options) -> Duration {
         (self.timeout(options).max(TIMEOUT_MIN) * HOLD_FACTOR).min(options.tick * options.sync_limit)
     }

@@ -182,7 +182,7 @@ pub enum Output {
     /// Whether clients may stay connected when this server's role ends, which is not so at first. `false` also
     /// disconnects the clients that are already waiting for a leader.
     KeepClients(bool),
-    /// Disconnect the clients and accept no new ones for this reason, or accept them again.
+    /// Send the clients to other members for this reason, or accept them again.
     Shed(Option<Trouble>),
     /// A learner has answered a heartbeat. The leader must not expire a session that the learner may still be
     /// vouching for.

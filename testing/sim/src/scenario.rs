@@ -232,6 +232,7 @@ impl Scenario {
             eager_acl_check: self.eager_acl_check,
             read_only_after: self.read_only_after,
             logs_moves: self.options(id).has_heartbeats(),
+            heartbeat_interval: self.options(id).heartbeat_interval(),
         }
     }
 

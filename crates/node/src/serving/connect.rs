@@ -7,6 +7,7 @@ use crate::watch::ConnId;
 use alloc::vec::Vec;
 use zabra_proto::{ConnectRequest, ConnectResponse, ForwardedRequest, OpCode};
 use zabra_types::{Now, SessionId, SessionPassword, Xid, Zxid};
+use zabra_zab::Lease;
 
 /// A connecting client that is waiting for its session to be created or resumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,6 +19,13 @@ pub struct ConnectingClient {
     /// Whether the client is willing to connect to a read-only server. `None` if its connect request omitted
     /// this field.
     pub read_only: Option<bool>,
+}
+
+impl ConnectingClient {
+    /// Returns the response that reports the client's session as expired, once a leader has confirmed that.
+    pub fn refusal(&self) -> ConnectResponse {
+        ConnectResponse::refused(self.read_only.map(|_| false))
+    }
 }
 
 /// The outcome of a connect request.
@@ -39,7 +47,7 @@ pub enum ConnectOutcome {
         why: SessionRefused,
     },
     /// The client must wait for its connect response until the new session is committed, or until the leader
-    /// confirms that the existing session is still valid.
+    /// confirms whether the existing session is still valid.
     Waits {
         /// Older connections that were using the same session or waiting to resume it. The caller must close
         /// them.
@@ -66,6 +74,8 @@ pub enum SessionRefused {
 pub enum DeclineReason {
     /// There is no leader.
     NoLeader,
+    /// The server sends its clients to other members.
+    Shedding,
     /// The server is read-only and the client does not accept read-only servers.
     ReadOnly,
     /// The client wants to resume a global session, which a read-only server cannot do. The client can retry
@@ -76,8 +86,8 @@ pub enum DeclineReason {
 }
 
 impl<W> Serving<W> {
-    /// Handles a client's connect request (`ZooKeeperServer.processConnectRequest`). If a new session must be
-    /// committed first, the callback `wait` is called to create a handle for sending the response later.
+    /// Handles a client's connect request (`ZooKeeperServer.processConnectRequest`). If the response must wait
+    /// for a commit or for a quorum, the callback `wait` is called to create a handle for sending it later.
     pub fn connect(
         &mut self,
         at: &Context<'_>,
@@ -86,12 +96,8 @@ impl<W> Serving<W> {
         request: &ConnectRequest<'_>,
         wait: impl FnOnce(ConnectingClient) -> W,
     ) -> ConnectOutcome {
-        match self.role {
-            ServingRole::Looking(_) => return ConnectOutcome::Declined(DeclineReason::NoLeader),
-            ServingRole::ReadOnly if request.read_only != Some(true) => {
-                return ConnectOutcome::Declined(DeclineReason::ReadOnly);
-            }
-            _ => {}
+        if let Some(reason) = self.reason_to_decline(request) {
+            return ConnectOutcome::Declined(reason);
         }
         let last_zxid = at.tree.last_zxid().max(self.epoch_begin);
         let is_ahead = request.last_zxid_seen > last_zxid;
@@ -104,7 +110,7 @@ impl<W> Serving<W> {
             return self.create(at, now, newcomer, wait);
         }
         // Check the password first. Otherwise, knowing a session id would be enough to disconnect its client.
-        if request.password != Some(SessionPassword::of(request.session).as_bytes().as_slice()) {
+        if !has_password(request) {
             return self.refuse(&newcomer, SessionRefused::WrongPassword);
         }
         if is_ahead {
@@ -112,7 +118,18 @@ impl<W> Serving<W> {
             let _ = self.expire_now(at, request.session);
             return self.refuse(&newcomer, SessionRefused::ClientAhead(last_zxid));
         }
-        self.resume_session(at, now, request.session, newcomer)
+        self.resume_session(at, now, request.session, newcomer, wait)
+    }
+
+    fn reason_to_decline(&self, request: &ConnectRequest<'_>) -> Option<DeclineReason> {
+        let is_reader = || request.session == SessionId::NONE || self.sessions.is_read_only(request.session);
+        match self.role {
+            ServingRole::Looking(_) => Some(DeclineReason::NoLeader),
+            _ if self.is_read_only() && request.read_only != Some(true) => Some(DeclineReason::ReadOnly),
+            ServingRole::ReadOnly => None,
+            _ if self.is_read_only() && is_reader() => None,
+            _ => self.trouble.map(|_| DeclineReason::Shedding),
+        }
     }
 
     /// Returns whether the client could try another server if this one declines its connect request.
@@ -131,15 +148,18 @@ impl<W> Serving<W> {
         let timeout_ms = newcomer.timeout_ms;
         // A read-only server cannot replicate a new session, so it creates a local session that ends when the
         // server leaves read-only mode.
-        if matches!(self.role, ServingRole::ReadOnly) || self.options.local_sessions {
+        if self.is_read_only() || self.options.local_sessions {
             let session = self.sessions.create_local(timeout_ms, now);
+            if self.is_read_only() {
+                self.sessions.mark_read_only(session);
+            }
             self.sessions.attach(session, newcomer.conn);
             return ConnectOutcome::Accepted { response: self.response(session, &newcomer), former: None };
         }
         if let ServingRole::Learning(learning) = &mut self.role {
             let (session, cxid, op) = (self.sessions.next_id(), Xid::default(), OpCode::CreateSession);
             let request = ForwardedRequest { session, cxid, op: op.code(), body: &timeout_ms.to_be_bytes() };
-            self.inputs.push(learning.forward(&request, op, Zxid::ZERO, None, wait(newcomer)));
+            self.inputs.push(learning.forward(&request, op, Zxid::ZERO, None, false, wait(newcomer)));
         } else {
             let session = self.sessions.create(timeout_ms, now);
             let at = at.with(&self.sessions);
@@ -155,6 +175,7 @@ impl<W> Serving<W> {
         now: Now,
         session: SessionId,
         newcomer: ConnectingClient,
+        wait: impl FnOnce(ConnectingClient) -> W,
     ) -> ConnectOutcome {
         let is_local = self.sessions.kind(session) == Some(SessionKind::Local);
         match &mut self.role {
@@ -175,6 +196,14 @@ impl<W> Serving<W> {
             _ => {}
         }
         if !self.sessions.renew(session, newcomer.timeout_ms, now) {
+            // A refusal is final for the client, but this leader may have been replaced, and a session that it is
+            // closing may live on. A `sync` completes only after a quorum has confirmed both.
+            if let ServingRole::Leading(leading) = &mut self.role
+                && self.granted != Lease::Unlimited
+            {
+                self.inputs.push(leading.sync(wait(newcomer)));
+                return ConnectOutcome::Waits { former: Vec::new() };
+            }
             return self.refuse(&newcomer, SessionRefused::Unknown);
         }
         if matches!(self.role, ServingRole::Leading(_)) {
@@ -210,7 +239,11 @@ impl<W> Serving<W> {
 
     /// Returns the value of the connect response's read-only field. It is `None` (omitted) if the client's
     /// connect request did not have that field.
-    pub(super) fn read_only_field(&self, newcomer: &ConnectingClient) -> Option<bool> {
-        newcomer.read_only.map(|_| matches!(self.role, ServingRole::ReadOnly))
+    fn read_only_field(&self, newcomer: &ConnectingClient) -> Option<bool> {
+        newcomer.read_only.map(|_| self.is_read_only())
     }
+}
+
+fn has_password(request: &ConnectRequest<'_>) -> bool {
+    request.password == Some(SessionPassword::of(request.session).as_bytes().as_slice())
 }

@@ -29,6 +29,8 @@ pub(super) struct Forwarded<W> {
     /// The position among the requests that were sent to the same leader.
     pub(super) order: u64,
     pub(super) packet: QuorumPacket,
+    /// Whether this is a write that had already been sent to an earlier leader.
+    pub(super) is_repeat: bool,
     pub(super) waiter: W,
 }
 
@@ -44,8 +46,8 @@ pub(super) struct Held<W> {
     pub(super) sent: PendingRequests<Forwarded<W>>,
     /// The `sync` requests that the previous leader has not answered.
     pub(super) syncs: Vec<Forwarded<W>>,
-    /// The requests that no leader has seen, oldest first.
-    unsent: Vec<(QuorumPacket, W)>,
+    /// The requests for the next leader, oldest first.
+    unsent: Vec<Forwarded<W>>,
     /// Whether the result of every request that was sent is known, so that the rest can be submitted.
     is_settled: bool,
 }
@@ -57,7 +59,8 @@ impl<W> Held<W> {
     }
 
     pub(super) fn push(&mut self, request: &ClientRequest<'_>, waiter: W) {
-        self.unsent.push((request.forwarded().to_packet(Some(request.identities.into())), waiter));
+        let packet = request.forwarded().to_packet(Some(request.identities.into()));
+        self.unsent.push(Forwarded { order: 0, packet, is_repeat: false, waiter });
     }
 
     #[cold]
@@ -65,18 +68,25 @@ impl<W> Held<W> {
         self.proposed.take(txn.zxid).or_else(|| Some(self.sent.take(txn)?.origin.waiter))
     }
 
-    /// Returns the requests that can be submitted again, in their original order.
-    fn take_requests(&mut self) -> impl Iterator<Item = (QuorumPacket, W)> + use<W> {
-        let mut sent: Vec<_> = self.sent.drain().chain(self.syncs.drain(..)).collect();
-        sent.sort_by_key(|request| request.order);
-        sent.into_iter()
-            .map(|request| (request.packet, request.waiter))
-            .chain(core::mem::take(&mut self.unsent))
+    /// Queues the unanswered requests again, in their original order, and returns those that cannot be repeated.
+    /// A write is repeated only once, because it may be the reason why its leaders fail.
+    fn requeue(&mut self) -> Vec<W> {
+        let mut lost: Vec<_> = core::mem::take(&mut self.proposed).into_all().collect();
+        let mut requests = core::mem::take(&mut self.syncs);
+        for write in self.sent.drain() {
+            match write.is_repeat {
+                true => lost.push(write.waiter),
+                false => requests.push(Forwarded { is_repeat: true, ..write }),
+            }
+        }
+        requests.sort_by_key(|request| request.order);
+        requests.append(&mut self.unsent);
+        self.unsent = requests;
+        lost
     }
 
     pub(super) fn into_waiters(mut self) -> impl Iterator<Item = W> {
-        let requests = self.take_requests();
-        self.proposed.into_all().chain(requests.map(|(_, waiter)| waiter))
+        self.requeue().into_iter().chain(self.unsent.into_iter().map(|request| request.waiter))
     }
 }
 
@@ -87,9 +97,11 @@ pub enum Clients {
     WithoutSession,
     /// All connections.
     All,
+    /// All connections, each after the replies to its requests in flight.
+    AllOnceAnswered,
 }
 
-/// The client connections that the caller must close without sending anything more.
+/// The client connections that the caller must close.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Closing<W> {
@@ -211,16 +223,16 @@ impl<W> Serving<W> {
     pub(super) fn settle_held(&mut self, closing: &mut Closing<W>) {
         if let Some(held) = &mut self.held {
             held.is_settled = true;
-            closing.waiters.extend(core::mem::take(&mut held.proposed).into_all());
+            closing.waiters.extend(held.requeue());
         }
     }
 
     /// Submits the held requests to the new leader, if the time has come. Call this after closing the connections
     /// of each [`Closing`]. `is_open` tells whether a request's connection is still open.
     pub fn resubmit(&mut self, at: &Context<'_>, is_open: impl Fn(&W) -> bool) -> Option<Resubmitted<W>> {
-        let mut held = self.held.take_if(|held| held.is_settled)?;
+        let held = self.held.take_if(|held| held.is_settled)?;
         let mut done = Resubmitted { dropped: Vec::new(), proposed: Vec::new() };
-        for (packet, waiter) in held.take_requests() {
+        for Forwarded { packet, is_repeat, waiter, .. } in held.unsent {
             let sent = ForwardedRequest::decode(packet.data.as_deref()).ok().filter(|_| is_open(&waiter));
             let Some((sent, op)) = sent.and_then(|sent| Some((sent, OpCode::from_code(sent.op)?))) else {
                 done.dropped.push(waiter);
@@ -246,6 +258,7 @@ impl<W> Serving<W> {
                         op,
                         self.sessions.moved(session),
                         Some(&identities),
+                        is_repeat,
                         waiter,
                     ));
                 }

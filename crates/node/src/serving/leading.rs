@@ -56,6 +56,7 @@ impl<W> Leading<W> {
         held.syncs.extend(syncs.map(|(SyncToken(order), waiter)| Forwarded {
             order,
             packet: bare_sync(),
+            is_repeat: false,
             waiter,
         }));
     }
@@ -197,7 +198,8 @@ impl<W> Serving<W> {
     }
 
     /// Completes a `sync` request from a client connected to this leader, and returns the handle for replying
-    /// to that client. Called once all transactions proposed before the `sync` have been applied.
+    /// to that client. Called once all transactions proposed before the `sync` have been applied. The handle
+    /// of a connecting client means that it must now get its [refusal](super::ConnectingClient::refusal).
     pub fn synced(&mut self, token: SyncToken) -> Option<W> {
         match &mut self.role {
             ServingRole::Leading(leading) => leading.syncs.remove(&token),

@@ -12,7 +12,7 @@ use zabra_proto::{
     RevalidateReply, RevalidateRequest, SessionTouch, TxnHeader,
 };
 use zabra_types::{Identity, Now, SessionId, Xid, Zxid};
-use zabra_zab::{Input, LinkId};
+use zabra_zab::{Input, Lease, LinkId};
 
 /// The maximum number of sessions in one PING reply. This keeps the packet within the default
 /// `jute.maxbuffer` of every ZooKeeper release.
@@ -35,6 +35,8 @@ pub struct Learning<W> {
     /// The handles for replying to clients whose `sync` requests were forwarded to the leader, oldest first.
     /// The leader's SYNC packets carry no xid, so each one is matched to the oldest request.
     syncs: VecDeque<Forwarded<W>>,
+    /// The refused sessions that wait for a SYNC packet, each with the number of requests forwarded before it.
+    refusals: VecDeque<(u64, SessionId)>,
     /// Whether the next SYNC packet answers the `sync` that follows the claims.
     awaits_barrier: bool,
     /// The number of requests that have been forwarded.
@@ -83,6 +85,7 @@ impl<W> Learning<W> {
             link,
             pending,
             syncs,
+            refusals: VecDeque::new(),
             awaits_barrier: false,
             forwarded: 0,
             renewals: Renewals::default(),
@@ -99,9 +102,11 @@ impl<W> Learning<W> {
         op: OpCode,
         moved: Zxid,
         identities: Option<&[Identity]>,
+        is_repeat: bool,
         waiter: W,
     ) -> Input {
-        let (origin, input) = self.prepare(request, identities, waiter);
+        let (mut origin, input) = self.prepare(request, identities, waiter);
+        origin.is_repeat = is_repeat;
         self.pending.push(request.session, Pending { xid: request.cxid, op, moved, origin });
         input
     }
@@ -128,6 +133,30 @@ impl<W> Learning<W> {
     pub(super) fn send_barrier(&mut self) -> Input {
         self.awaits_barrier = true;
         Input::Send { link: self.link, packet: bare_sync() }
+    }
+
+    /// Sends a `sync` to find out whether the leader that has refused `session` still has a quorum.
+    fn confirm_refusal(&mut self, session: SessionId) -> Input {
+        self.refusals.push_back((self.forwarded, session));
+        Input::Send { link: self.link, packet: bare_sync() }
+    }
+
+    /// Matches a SYNC packet to the oldest `sync` or refusal. An unexpected one is ignored, although ZooKeeper treats
+    /// it as an internal bug.
+    fn handle_sync(&mut self) -> FromLeader<W> {
+        let next_sync = self.syncs.front().map_or(u64::MAX, |sync| sync.order);
+        let Some(&(_, session)) = self.refusals.front().filter(|(earlier, _)| *earlier < next_sync) else {
+            return self
+                .syncs
+                .pop_front()
+                .map_or(FromLeader::Nothing, |sync| FromLeader::Synced(sync.waiter));
+        };
+        self.refusals.pop_front();
+        self.renewals.take(session).map_or(FromLeader::Nothing, |newcomer| FromLeader::Renewed {
+            conn: newcomer.conn,
+            response: newcomer.refusal(),
+            former: None,
+        })
     }
 
     /// Asks the leader whether a reconnecting client's session is still valid. If an earlier connection was
@@ -164,7 +193,7 @@ impl<W> Learning<W> {
         let packet = request.to_packet_in(&mut self.bodies, identities);
         self.forwarded += 1;
         (
-            Forwarded { order: self.forwarded, packet: packet.clone(), waiter },
+            Forwarded { order: self.forwarded, packet: packet.clone(), is_repeat: false, waiter },
             Input::Send { link: self.link, packet },
         )
     }
@@ -242,10 +271,15 @@ impl<W> Serving<W> {
                     let closing = |conn| Closing { conns: [conn].into(), ..Closing::default() };
                     return Ok(refused.map(closing).map_or(FromLeader::Nothing, FromLeader::Claimed));
                 }
-                let Some(newcomer) = learning.renewals.take(reply.session) else {
+                if !reply.valid && self.granted != Lease::Unlimited {
+                    self.inputs.push(learning.confirm_refusal(reply.session));
                     return Ok(FromLeader::Nothing);
+                }
+                // A connection that replaced a waiting one was accepted with the earlier answer. This is its move.
+                let renewed = match learning.renewals.take(reply.session) {
+                    Some(newcomer) => self.handle_revalidate_reply(&reply, &newcomer),
+                    None => FromLeader::Nothing,
                 };
-                let renewed = self.handle_revalidate_reply(&reply, &newcomer);
                 if packet.zxid > Zxid::ZERO {
                     self.sessions.expect_move(reply.session, packet.zxid);
                 }
@@ -256,11 +290,7 @@ impl<W> Serving<W> {
                 self.settle_held(&mut closing);
                 FromLeader::Claimed(closing)
             }
-            // Ignore a SYNC packet when no `sync` request is pending. ZooKeeper treats this as an internal
-            // bug.
-            PacketKind::Sync => {
-                learning.syncs.pop_front().map_or(FromLeader::Nothing, |sync| FromLeader::Synced(sync.waiter))
-            }
+            PacketKind::Sync => learning.handle_sync(),
             _ => FromLeader::Nothing,
         })
     }
@@ -276,7 +306,7 @@ impl<W> Serving<W> {
             let former = self.sessions.serve_remote(reply.session, timeout_ms, conn);
             (self.response(reply.session, newcomer), former.filter(|&former| former != conn))
         } else {
-            (ConnectResponse::refused(self.read_only_field(newcomer)), None)
+            (newcomer.refusal(), None)
         };
         FromLeader::Renewed { conn, response, former }
     }

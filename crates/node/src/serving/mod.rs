@@ -17,6 +17,7 @@ mod connect;
 mod held;
 mod leading;
 mod learning;
+mod shedding;
 #[cfg(test)]
 mod tests;
 mod write;
@@ -35,7 +36,7 @@ use core::time::Duration;
 use zabra_proto::{FieldLimit, Txn, TxnHeader};
 use zabra_tree::{Hint, Tree};
 use zabra_types::{AuthSchemes, KeeperError, Now, SessionId, WallTime, Xid, Zxid};
-use zabra_zab::{Input, Lease, Peer, Role};
+use zabra_zab::{Input, Lease, Peer, Role, Trouble};
 
 pub use connect::{ConnectOutcome, ConnectingClient, DeclineReason, SessionRefused};
 use held::Held;
@@ -70,6 +71,8 @@ pub struct ServingOptions {
     /// Whether a leader logs each reconnection of a session, which members need in order to keep their clients
     /// during elections.
     pub logs_moves: bool,
+    /// The time between two heartbeats, which sets the minimum duration of a lease.
+    pub heartbeat_interval: Duration,
 }
 
 /// The read-only server state needed to handle client requests, such as the data tree and the current time.
@@ -188,6 +191,8 @@ pub struct Serving<W> {
     granted: Lease,
     /// The lease at the time when the clients began to wait.
     held_lease: Lease,
+    /// The reason why this server sends its clients to other members.
+    trouble: Option<Trouble>,
 }
 
 /// The effects of an applied transaction on this server's clients.
@@ -197,7 +202,7 @@ pub struct Applied<W> {
     /// The reply handle of the client request that caused the transaction, if that client is connected to
     /// this server.
     pub waiter: Option<W>,
-    /// If the transaction closed a session, the client connection that was using that session.
+    /// The connection that the caller must close, because the transaction has closed or moved its session.
     pub ended: Option<ConnId>,
 }
 
@@ -247,6 +252,7 @@ impl<W> Serving<W> {
             held: None,
             granted: Lease::Unlimited,
             held_lease: Lease::None,
+            trouble: None,
         }
     }
 
@@ -331,11 +337,13 @@ impl<W> Serving<W> {
             ServingRole::Looking(_) | ServingRole::ReadOnly => {}
         }
         if keeps {
+            self.sessions.undo_upgrades(now);
             self.sessions.keep_connected();
             closing.group = Some(Clients::WithoutSession);
             // No leader can confirm that a local session's client is still here. Dropping only the held writes
             // would not be enough, because an abandoned one may still be unread.
             closing.conns = self.sessions.local_conns();
+            self.sessions.remove_read_only();
         } else {
             self.drop_held(&mut closing);
         }
@@ -388,9 +396,9 @@ impl<W> Serving<W> {
         self.preparer.committed(header.zxid);
         let ended = match txn {
             Txn::CloseSession { .. } => self.sessions.remove(header.session),
+            Txn::CreateSession { .. } => self.sessions.apply_creation(header.session),
             Txn::Error { .. } if header.cxid == MOVE_XID => {
-                self.sessions.apply_move(header.session, header.zxid);
-                None
+                self.sessions.apply_move(header.session, header.zxid)
             }
             _ => None,
         };

@@ -57,6 +57,7 @@ impl<W> Serving<W> {
                     op,
                     moved,
                     Some(identities),
+                    false,
                     wait(None),
                 ));
                 return WriteOutcome::Waits;
@@ -95,6 +96,9 @@ impl<W> Serving<W> {
                 return Some(WriteOutcome::Closed);
             }
             ServingRole::ReadOnly => return Some(WriteOutcome::Refused(KeeperError::NotReadOnly)),
+            _ if is_local && self.sessions.is_read_only(session) => {
+                return Some(WriteOutcome::Refused(KeeperError::NotReadOnly));
+            }
             ServingRole::Looking(_) | ServingRole::Learning(_) => true,
             ServingRole::Standalone(_) | ServingRole::Leading(_) => self.held.is_some(),
         };
@@ -155,6 +159,9 @@ impl<W> Serving<W> {
     /// Handles a `sync` request from a client of this ensemble member. The client gets its reply once this
     /// server has applied every transaction that the leader proposed before the `sync`.
     pub fn sync(&mut self, request: &ClientRequest<'_>, wait: impl FnOnce() -> W) -> WriteOutcome {
+        if self.sessions.is_read_only(request.session) {
+            return WriteOutcome::Refused(KeeperError::NotReadOnly);
+        }
         if let Some(held) = &mut self.held {
             held.push(request, wait());
             return WriteOutcome::Waits;

@@ -1,6 +1,7 @@
 //! Session tracking: expiry deadlines, connections and owners.
 
 mod ended;
+mod local;
 mod moves;
 mod pending;
 mod reports;
@@ -18,7 +19,7 @@ use zabra_zab::{LinkId, SessionReport};
 use ended::EndedSessions;
 pub(crate) use moves::{Kept, MOVE_XID};
 pub use pending::{Pending, PendingRequests};
-use reports::Reports;
+use reports::{FormerOwner, Reports};
 
 /// The range of session timeouts that a server grants, in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +118,38 @@ struct Session {
     moved: Zxid,
     /// Whether that move is the last one that this server has applied.
     is_current: bool,
+    /// The learners that the session has recently moved away from.
+    former_owners: Vec<FormerOwner>,
+    /// Whether the session was local, and the transaction that makes it global has not been applied yet.
+    is_upgrading: bool,
+    /// Whether the session was created for a read-only client. Such a session needs no lease.
+    is_read_only: bool,
+}
+
+impl Session {
+    /// Creates a session that has no connection and no deadline.
+    fn new(id: SessionId, timeout_ms: i32, kind: SessionKind) -> Self {
+        Self {
+            id,
+            timeout_ms,
+            kind,
+            conn: None,
+            owner: None,
+            closing: false,
+            deadline: u64::MAX,
+            bucket: None,
+            heard: Now::default(),
+            moved: Zxid::ZERO,
+            is_current: true,
+            former_owners: Vec::new(),
+            is_upgrading: false,
+            is_read_only: false,
+        }
+    }
+
+    fn timeout(&self) -> Duration {
+        Duration::from_millis(u64::try_from(self.timeout_ms).unwrap_or(0))
+    }
 }
 
 impl SessionTracker {
@@ -197,19 +230,8 @@ impl SessionTracker {
             return false;
         }
         let deadline = self.deadline(timeout_ms, now);
-        self.insert(Session {
-            id,
-            timeout_ms,
-            kind: SessionKind::Global,
-            conn: None,
-            owner: None,
-            closing: false,
-            deadline,
-            bucket: Some(deadline),
-            heard: now,
-            moved: Zxid::ZERO,
-            is_current: true,
-        });
+        let session = Session::new(id, timeout_ms, SessionKind::Global);
+        self.insert(Session { deadline, bucket: Some(deadline), heard: now, ..session });
         self.buckets.entry(deadline).or_default().push(id);
         true
     }
@@ -221,19 +243,7 @@ impl SessionTracker {
             session.timeout_ms = timeout_ms;
             return session.conn.replace(conn);
         }
-        self.insert(Session {
-            id,
-            timeout_ms,
-            kind: SessionKind::Remote,
-            conn: Some(conn),
-            owner: None,
-            closing: false,
-            deadline: u64::MAX,
-            bucket: None,
-            heard: Now::default(),
-            moved: Zxid::ZERO,
-            is_current: true,
-        });
+        self.insert(Session { conn: Some(conn), ..Session::new(id, timeout_ms, SessionKind::Remote) });
         None
     }
 
@@ -245,7 +255,7 @@ impl SessionTracker {
         if session.kind != SessionKind::Local || session.closing {
             return None;
         }
-        session.kind = to;
+        (session.kind, session.is_upgrading) = (to, true);
         if to == SessionKind::Remote {
             session.bucket = None;
             session.deadline = u64::MAX;
@@ -270,8 +280,8 @@ impl SessionTracker {
     /// global or is closing.
     pub fn revalidate(&mut self, id: SessionId, timeout_ms: i32, owner: Owner, now: Now) -> bool {
         let valid = self.kind(id) == Some(SessionKind::Global) && self.renew(id, timeout_ms, now);
-        if valid && let Some(session) = self.find_mut(id) {
-            session.owner = Some(owner);
+        if valid {
+            self.move_to(id, owner);
         }
         valid
     }
@@ -287,9 +297,8 @@ impl SessionTracker {
     /// Makes `conn` the session's connection, and records that the session's client is now connected directly
     /// to this server. Returns the previous connection.
     pub fn attach(&mut self, id: SessionId, conn: ConnId) -> Option<ConnId> {
-        let session = self.find_mut(id)?;
-        session.owner = Some(Owner::Here);
-        session.conn.replace(conn)
+        self.move_to(id, Owner::Here);
+        self.find_mut(id)?.conn.replace(conn)
     }
 
     /// Removes and returns the connection of a session that has just moved to another server.
@@ -309,7 +318,10 @@ impl SessionTracker {
             return;
         }
         let timeout_ms = session.timeout_ms;
-        self.forget(id);
+        // If the upgrade is lost, only this server knows the session.
+        if !session.is_upgrading {
+            self.forget(id);
+        }
         if self.is_unreported(last_activity) {
             self.disconnected.insert(id, timeout_ms);
         }
@@ -342,6 +354,12 @@ impl SessionTracker {
     /// Returns the session's connection.
     pub fn conn(&self, id: SessionId) -> Option<ConnId> {
         self.find(id)?.conn
+    }
+
+    /// Returns the connections that depend on this server's lease, with their session timeouts.
+    pub(crate) fn leased_conns(&self) -> impl Iterator<Item = (ConnId, Duration)> {
+        let leased = self.sessions.iter().filter(|session| !session.is_read_only);
+        leased.filter_map(|session| Some((session.conn?, session.timeout())))
     }
 
     /// Returns the session's timeout in milliseconds.
@@ -499,13 +517,10 @@ impl SessionTracker {
         }
     }
 
-    /// Postpones a session that is due at tick `due` to the next tick, if its learner may still be vouching for it.
+    /// Postpones a session that is due at tick `due` to the next tick, if a learner may still be vouching for it.
     fn wait_for_learner(&mut self, id: SessionId, due: u64, now: Now) {
         let next_tick = self.deadline(0, now);
-        if let Some(&Session { owner: Some(Owner::Learner(link)), deadline, heard, timeout_ms, .. }) =
-            self.find(id)
-            && deadline <= due
-            && self.reports.may_be_connected(link, heard, timeout_ms, now)
+        if self.find(id).is_some_and(|session| session.deadline <= due && self.reports.protect(session, now))
             && let Some(session) = self.find_mut(id)
         {
             session.deadline = next_tick;

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use zabra_types::{Now, SessionId, Xid, Zxid};
 
-use super::{Owner, Session, SessionKind, SessionTracker};
+use super::{Owner, Session, SessionKind, SessionTracker, hash};
 use crate::watch::ConnId;
 
 /// The xid of a move. Clients use no negative xids other than -1, -2, -4 and -8.
@@ -38,11 +38,21 @@ impl SessionTracker {
         self.find(id).map_or(Zxid::ZERO, |session| session.moved)
     }
 
-    /// Records that the move `zxid` has been applied.
+    /// Records that the move `zxid` has been applied, and returns the connection that it has replaced. That
+    /// connection must be closed, because the leader soon stops waiting for this server before it expires the session.
     #[cold]
-    pub(crate) fn apply_move(&mut self, id: SessionId, zxid: Zxid) {
-        if let Some(session) = self.find_mut(id).filter(|session| session.moved <= zxid) {
-            session.is_current = session.moved == zxid;
+    pub(crate) fn apply_move(&mut self, id: SessionId, zxid: Zxid) -> Option<ConnId> {
+        let session = self.find_mut(id).filter(|session| session.moved <= zxid)?;
+        session.is_current = session.moved == zxid;
+        session.conn.filter(|_| !session.is_current)
+    }
+
+    /// Makes `owner` the server through which the requests of a session must arrive from now on.
+    pub(super) fn move_to(&mut self, id: SessionId, owner: Owner) {
+        if let Some(session) = self.sessions.find_mut(hash(id), |session| session.id == id)
+            && let Some(Owner::Learner(link)) = session.owner.replace(owner).filter(|former| *former != owner)
+        {
+            self.reports.note_departure(session, link);
         }
     }
 
@@ -65,17 +75,9 @@ impl SessionTracker {
         self.sessions.retain(|session| session.kind == SessionKind::Local || session.conn.is_some());
         for session in self.sessions.iter_mut().filter(|session| session.kind == SessionKind::Global) {
             (session.kind, session.owner, session.closing) = (SessionKind::Remote, None, false);
-            (session.bucket, session.deadline) = (None, u64::MAX);
+            (session.bucket, session.deadline, session.former_owners) = (None, u64::MAX, Vec::new());
         }
         self.forget_role();
-    }
-
-    /// Returns the connections of the local sessions, in ascending order.
-    pub(crate) fn local_conns(&self) -> Vec<ConnId> {
-        let local = self.sessions.iter().filter(|session| session.kind == SessionKind::Local);
-        let mut conns: Vec<_> = local.filter_map(|session| session.conn).collect();
-        conns.sort_unstable();
-        conns
     }
 
     /// Returns the global sessions that another server expires, ordered by id.

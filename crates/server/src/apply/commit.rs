@@ -223,7 +223,7 @@ impl Commit<'_> {
         }
         if let Some(conn) = ended.and_then(|conn| core.conns.get(conn)) {
             // A client that closed its session is disconnected after the reply. The connection of an expired
-            // session is dropped without one.
+            // or moved session is dropped without one.
             let leaving = conn.outbox().closing;
             if !leaving {
                 conn.abort();

@@ -30,6 +30,9 @@ pub(crate) fn send_connect_response(stats: &ServerStats, conn: &Conn, response: 
     stats.packets_sent.increment();
     outbox.closing |= !accepted;
     if accepted {
+        if response.read_only == Some(true) {
+            conn.waive_lease();
+        }
         // Attach the session only after the connect response is queued: the connection task starts answering
         // requests as soon as it sees the session.
         conn.attach(response.session, response.timeout_ms);

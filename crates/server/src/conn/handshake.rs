@@ -38,8 +38,12 @@ pub(super) fn connect(core: &Arc<Core>, conn: &Arc<Conn>, frame: &[u8]) -> Resul
     let mut reader = Reader::with_limit(frame, core.rules.field_limit());
     let request = ConnectRequest::decode(&mut reader)
         .map_err(|error| Closed::ProtocolError(format!("the connect request cannot be read: {error}")))?;
-    if !core.lifecycle.accepts_clients() {
+    if !core.lifecycle.is_running() {
         return Err(Closed::ByServer);
+    }
+    if core.is_member() && request.session != SessionId::NONE {
+        // A stale request would move the session here, and so close the client's current connection.
+        conn.abort_if_client_closed();
     }
     core.stats.connection_request_count.increment();
     core.stats.packets_received.increment();
@@ -54,7 +58,7 @@ pub(super) fn connect(core: &Arc<Core>, conn: &Arc<Conn>, frame: &[u8]) -> Resul
         return Err(Closed::ByServer);
     }
     let mut serving_state = core.serving_state.lock();
-    // If the server lost its role in the meantime, it has closed all connections, including this one.
+    // The client may have left. A server that lost its role in the meantime has also closed this connection.
     if conn.is_aborted() {
         return Err(Closed::ByServer);
     }

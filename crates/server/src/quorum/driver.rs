@@ -487,7 +487,7 @@ impl<'a> OutputExecutor<'a> {
             Output::Became(role) => self.change_role(serving_state, role),
             Output::FromLeader { link, packet } => requests::from_leader(core, serving_state, link, &packet),
             Output::KeepClients(keeps) => requests::keep_clients(core, serving_state, keeps),
-            Output::Shed(trouble) => failover::shed(core, ensemble, trouble),
+            Output::Shed(trouble) => failover::shed(core, ensemble, serving_state, trouble),
             Output::HoldWrites => serving_state.serving.hold_writes(),
             Output::Synced(token) => requests::synced(core, serving_state, token),
             Output::ComputeDigest(ticket) => {

@@ -8,7 +8,8 @@ use tracing::{info, warn};
 use zabra_types::ServerId;
 use zabra_zab::{FailoverEvent, Role, TransferCause, TransferError, Trouble};
 
-use crate::state::{Core, Ensemble};
+use super::requests;
+use crate::state::{Core, Ensemble, ServingState};
 use crate::stats::millis;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -52,10 +53,15 @@ pub(super) async fn wait_for_successor(
     Err(TransferFailure::TimedOut)
 }
 
-/// Disconnects the clients and refuses new ones, or accepts clients again.
-pub(super) fn shed(core: &Core, ensemble: &Ensemble, trouble: Option<Trouble>) {
+/// Starts or stops sending clients to other members, and logs it.
+pub(super) fn shed(
+    core: &Core,
+    ensemble: &Ensemble,
+    serving_state: &mut ServingState,
+    trouble: Option<Trouble>,
+) {
     *ensemble.trouble.lock() = trouble;
-    core.lifecycle.set_shedding(trouble.is_some());
+    requests::set_trouble(core, serving_state, trouble);
     let Some(trouble) = trouble else {
         return info!("this server no longer sends its clients to other members");
     };
@@ -63,9 +69,8 @@ pub(super) fn shed(core: &Core, ensemble: &Ensemble, trouble: Option<Trouble>) {
         connections = core.conns.len(),
         "this server sends its clients to other members, because {trouble}"
     );
-    for conn in core.conns.all() {
-        // Without a quorum, the requests in flight would never complete.
-        if trouble == Trouble::NoContact { conn.abort() } else { conn.close_when_answered() }
+    if serving_state.serving.is_read_only() {
+        warn!("serving read-only clients (readonlymode.enabled)");
     }
 }
 

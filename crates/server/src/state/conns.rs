@@ -110,6 +110,7 @@ pub(crate) struct Conn {
     /// The dialect of the client protocol, which the first request decides.
     dialect: OnceLock<Dialect>,
     lease: Arc<SharedLease>,
+    needs_lease: AtomicBool,
 }
 
 /// The outgoing queue of a client connection: frames that are ready to send, followed by requests that still
@@ -353,7 +354,7 @@ impl Conn {
     /// connection's task to send it.
     pub(crate) fn send_or_wake(&self) {
         // An aborted connection sends nothing more.
-        if self.is_aborted() || !self.lease.covers(self.timeout_ms()) || !self.outbox().send_now() {
+        if self.is_aborted() || !self.lease.covers(self.leased_timeout_ms()) || !self.outbox().send_now() {
             self.wake();
         }
     }
@@ -362,7 +363,18 @@ impl Conn {
     /// connection's task.
     #[inline]
     pub(crate) fn may_send(&self) -> bool {
-        self.lease.covers_or_wait(self.id, self.timeout_ms())
+        self.lease.covers_or_wait(self.id, self.leased_timeout_ms())
+    }
+
+    /// Lets the server reply without a lease, because the client knows that the server is read-only.
+    pub(crate) fn waive_lease(&self) {
+        self.needs_lease.store(false, Relaxed);
+    }
+
+    /// Returns the session timeout that the lease must cover, or 0 if the client needs no lease.
+    #[inline]
+    fn leased_timeout_ms(&self) -> i32 {
+        if self.needs_lease.load(Relaxed) { self.timeout_ms() } else { 0 }
     }
 
     /// Reads no more requests, and closes the connection once those in flight are answered.
@@ -499,6 +511,7 @@ impl Connections {
             required_auth,
             dialect: OnceLock::new(),
             lease: Arc::clone(&self.lease),
+            needs_lease: AtomicBool::new(true),
         });
         slots.conns[number as usize] = Some(Arc::clone(&conn));
         slots.open += 1;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering::SeqCst};
 
 use tokio::sync::watch;
 use zabra_config::Config;
-use zabra_node::ServingRole;
+use zabra_node::{Serving, ServingRole};
 
 /// The server's availability to clients, readable without locking `serving_state`. It mirrors
 /// [`Serving::role`](zabra_node::Serving::role) until shutdown begins.
@@ -97,9 +97,12 @@ impl Lifecycle {
         self.availability.load(SeqCst) == availability as u8
     }
 
-    /// Updates the server's availability to match its new `role`, unless the server is shutting down.
-    pub(crate) fn update_for_role<W>(&self, role: &ServingRole<W>, config: &Config) {
-        self.change_availability(Availability::of(role, config));
+    /// Updates the server's availability to match its role, unless the server is shutting down.
+    pub(crate) fn update_for_role<W>(&self, serving: &Serving<W>, config: &Config) {
+        self.change_availability(match serving.is_read_only() {
+            true => Availability::ReadOnly,
+            false => Availability::of(serving.role(), config),
+        });
     }
 
     fn change_availability(&self, to: Availability) {

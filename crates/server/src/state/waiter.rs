@@ -33,7 +33,7 @@ pub(crate) enum Origin {
         /// The parts of the request, if the reply cannot be built from the transaction alone.
         outline: Option<Box<WriteOutline>>,
     },
-    /// A client's request for a new session.
+    /// A client's request for a new session, or for a session whose end a quorum has yet to confirm.
     Connect {
         /// The connection that sent the request.
         conn: Arc<Conn>,

@@ -38,6 +38,12 @@ impl Peer {
         }
     }
 
+    /// Returns whether this server has been without a leader for much longer than an election takes.
+    pub fn is_leader_overdue(&self) -> bool {
+        let health = &self.data.state.health;
+        !self.settled && health.leaderless >= health.hold_time(&self.data.options)
+    }
+
     /// Declares that this server is about to stop, so that no leader hands over to it.
     pub fn mark_as_stopping(&mut self) {
         self.data.state.health.is_stopping = true;
@@ -59,9 +65,6 @@ impl Peer {
         let health = &mut ctx.state.health;
         health.watch_disk(ctx.state.flushed, ctx.state.history.last(), pulse);
         health.leaderless = if self.settled { Duration::ZERO } else { health.leaderless + pulse.elapsed };
-        if health.leaderless >= health.hold_time(ctx.options) {
-            health.keep_clients(false, ctx.out);
-        }
         if !self.settled {
             for voter in ctx.membership.voters() {
                 if ctx.state.health.reach.answers(voter) {

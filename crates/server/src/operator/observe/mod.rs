@@ -33,6 +33,7 @@ pub(crate) fn mode(core: &Core) -> &'static str {
 /// Returns this server's current role.
 pub(crate) fn role(core: &Core) -> Role {
     match core.serving_state.lock().serving.role() {
+        _ if core.lifecycle.is_read_only() => Role::ReadOnly,
         ServingRole::Standalone(_) => Role::Standalone,
         ServingRole::Leading(_) => Role::Leader,
         ServingRole::Learning(_) if ensemble::observed_leader(core).is_some() => Role::Observer,

@@ -19,7 +19,7 @@ use zabra_node::{Clients, Closing, FromLeader, Resubmitted, Revalidated, Serving
 use zabra_proto::{ForwardedRequest, QuorumPacket};
 use zabra_storage::is_restored_zxid;
 use zabra_types::{Now, SessionId, WallTime, Zxid};
-use zabra_zab::{LinkId, Role, SyncToken};
+use zabra_zab::{LinkId, Role, SyncToken, Trouble};
 
 use crate::apply::reads::Replies;
 use crate::apply::sessions;
@@ -43,7 +43,7 @@ pub(crate) fn on_role_change(core: &Core, serving_state: &mut ServingState, role
     {
         feed.queue.lock().mark_committed();
     }
-    core.lifecycle.update_for_role(serving_state.serving.role(), &core.config);
+    core.lifecycle.update_for_role(&serving_state.serving, &core.config);
     if matches!(role, Role::Leading(_))
         && !core.config.quorum.leader_serves
         && serving_state.serving.holds_clients()
@@ -65,14 +65,34 @@ pub(crate) fn keep_clients(core: &Core, serving_state: &mut ServingState, keeps:
     close_and_resubmit(core, serving_state, closing);
 }
 
+/// Starts or stops sending clients to other members.
+pub(crate) fn set_trouble(core: &Core, serving_state: &mut ServingState, trouble: Option<Trouble>) {
+    let closing = serving_state.serving.set_trouble(trouble);
+    core.lifecycle.set_shedding(trouble.is_some());
+    core.lifecycle.update_for_role(&serving_state.serving, &core.config);
+    close_and_resubmit(core, serving_state, closing);
+}
+
+/// Closes the connections that have waited too long for a leader or a lease.
+pub(crate) fn shed_overdue(core: &Core, serving_state: &mut ServingState) {
+    let is_leader_overdue =
+        serving_state.member.as_ref().is_some_and(|member| member.peer.is_leader_overdue());
+    if let Some(closing) = serving_state.serving.shed(core.clock.now(), is_leader_overdue) {
+        close_and_resubmit(core, serving_state, closing);
+    }
+}
+
 /// Closes connections, and then lets the clients that were kept continue if they have a leader again.
 fn close_and_resubmit(core: &Core, serving_state: &mut ServingState, closing: Closing<Waiter>) {
     let Closing { group, conns, mut waiters } = closing;
     if let Some(group) = group {
-        let all = core.conns.all();
-        all.iter()
-            .filter(|conn| group == Clients::All || conn.session() == SessionId::NONE)
-            .for_each(|conn| conn.abort());
+        for conn in core.conns.all() {
+            match group {
+                Clients::WithoutSession if conn.session() != SessionId::NONE => {}
+                Clients::WithoutSession | Clients::All => conn.abort(),
+                Clients::AllOnceAnswered => conn.close_when_answered(),
+            }
+        }
     }
     conns.into_iter().filter_map(|conn| core.conns.get(conn)).for_each(|conn| conn.abort());
     waiters.iter().for_each(|waiter| waiter.conn().abort());
@@ -116,7 +136,7 @@ pub(crate) fn read_only_if_due(core: &Core, serving_state: &mut ServingState) {
     if !is_quarantined && let Some(closing) = serving_state.serving.read_only_if_due(core.clock.now()) {
         close_and_resubmit(core, serving_state, closing);
         warn!("there is no leader: serving read-only clients (readonlymode.enabled)");
-        core.lifecycle.update_for_role(serving_state.serving.role(), &core.config);
+        core.lifecycle.update_for_role(&serving_state.serving, &core.config);
     }
 }
 
@@ -198,9 +218,18 @@ pub(crate) fn synced(core: &Core, serving_state: &mut ServingState, token: SyncT
     }
 }
 
-/// Answers a `sync`, then runs the requests that were queued behind it.
+/// Answers a `sync`, then runs the requests that were queued behind it. A connecting client has been waiting for
+/// its refusal.
 fn answer_sync(core: &Core, waiter: Waiter) {
-    let (Origin::Sync { conn, token, read }, received) = waiter.leave(&core.stats) else { return };
+    let (conn, token, read, received) = match waiter.leave(&core.stats) {
+        (Origin::Sync { conn, token, read }, received) => (conn, token, read, received),
+        (Origin::Connect { conn, newcomer }, _) => {
+            info!(client = %conn.remote(), "refusing to renew a session that has ended");
+            sessions::send_connect_response(&core.stats, &conn, &newcomer.refusal());
+            return conn.wake();
+        }
+        (Origin::Request { .. }, _) => return,
+    };
     let tree = core.db.tree.read();
     let mut watches = core.db.watches.lock();
     let mut outbox = conn.outbox();

@@ -70,6 +70,9 @@ impl Process {
 
     /// Completes a `sync` that the leader has answered.
     pub(super) fn answer_sync(&mut self, env: &mut Env, waiter: Waiter) {
+        if let Waiter::Newcomer { conn, newcomer } = waiter {
+            return self.answer_connect(env, conn, &newcomer.refusal());
+        }
         let Waiter::Sync { conn, token, read } = waiter else { return };
         if self.app.conns.get_mut(&conn).is_some_and(|client| client.gate.complete(token)) {
             self.answer_read(env, conn, &read);

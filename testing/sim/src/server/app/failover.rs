@@ -43,7 +43,7 @@ impl App {
         let may_reply = self.conns.get(&conn).is_some_and(|client| self.may_reply(env, client.timeout));
         let Some(client) = self.conns.get_mut(&conn) else { return };
         client.unsent.push(message);
-        if may_reply {
+        if may_reply || client.is_read_only {
             client.send_unsent(env, conn);
         } else {
             env.counts.held += 1;
@@ -98,21 +98,15 @@ impl Process {
     }
 
     pub(in crate::server) fn shed(&mut self, machine: &Machine, env: &mut Env, trouble: Option<Trouble>) {
-        self.app.sheds = trouble.is_some();
-        if self.app.sheds {
-            self.close_and_resubmit(
-                machine,
-                env,
-                Closing { group: Some(Clients::All), ..Closing::default() },
-            );
-        }
+        let closing = self.app.serving.set_trouble(trouble);
+        self.close_and_resubmit(machine, env, closing);
     }
 
     pub(super) fn close_and_resubmit(&mut self, machine: &Machine, env: &mut Env, closing: Closing<Waiter>) {
         let is_in_group = |client: &Client| match closing.group {
             None => false,
             Some(Clients::WithoutSession) => client.session.is_none(),
-            Some(Clients::All) => true,
+            Some(Clients::All | Clients::AllOnceAnswered) => true,
         };
         let chosen = self
             .app

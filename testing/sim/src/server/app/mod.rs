@@ -43,8 +43,6 @@ pub(super) struct App {
     /// Maps the request handler's connection ids to simulated network connections.
     numbers: BTreeMap<Number, ConnId>,
     clock: Clock,
-    /// Whether new clients are turned away.
-    sheds: bool,
 }
 
 /// A client's connection.
@@ -60,6 +58,8 @@ struct Client {
     closing: bool,
     /// The messages that wait for a lease.
     unsent: Vec<ServerMessage>,
+    /// Whether the client was accepted in read-only mode, and so needs no lease.
+    is_read_only: bool,
 }
 
 /// A request that is waiting for its transaction or `sync` to complete, with the information needed to reply
@@ -72,7 +72,7 @@ enum Waiter {
     Sync { conn: ConnId, token: GateToken, read: QueuedRead },
     /// A reconfiguration by the simulated operator, which needs no response.
     Operator,
-    /// A client waiting for its session to be created.
+    /// A client waiting for its session to be created, or to be refused.
     Newcomer { conn: ConnId, newcomer: ConnectingClient },
 }
 
@@ -91,7 +91,6 @@ impl App {
             conns_made: 0,
             numbers: BTreeMap::new(),
             clock: machine.clock,
-            sheds: false,
         }
     }
 
@@ -138,9 +137,12 @@ impl Process {
         self.close_and_resubmit(machine, env, closing);
     }
 
-    /// Handles expired timers: expires idle sessions and enters read-only mode.
+    /// Handles expired timers: sheds overdue clients, expires idle sessions and enters read-only mode.
     pub(in crate::server) fn handle_client_timers(&mut self, machine: &Machine, env: &mut Env) {
         let now = machine.clock.at(env.schedule.now());
+        if let Some(closing) = self.app.serving.shed(now, self.peer.is_leader_overdue()) {
+            self.close_and_resubmit(machine, env, closing);
+        }
         if !self.is_quarantined()
             && let Some(closing) = self.app.serving.read_only_if_due(now)
         {
@@ -171,6 +173,7 @@ impl Process {
             gate: Gate::default(),
             closing: false,
             unsent: Vec::new(),
+            is_read_only: false,
         };
         self.app.numbers.insert(number, conn);
         self.app.conns.insert(conn, client);
@@ -250,9 +253,6 @@ impl Process {
         conn: ConnId,
         request: &ConnectRequest<'_>,
     ) {
-        if self.app.sheds {
-            return self.drop_client(env, conn);
-        }
         let App { serving, conns, .. } = &mut self.app;
         let Some(client) = conns.get(&conn) else { return };
         let now = machine.clock.at(env.schedule.now());
@@ -280,8 +280,8 @@ impl Process {
             self.app.send_message(env, conn, ServerMessage::Expired);
             self.finish_client(env, conn);
         } else {
-            client.session = Some(session);
             client.timeout = Duration::from_millis(response.timeout_ms.unsigned_abs().into());
+            (client.session, client.is_read_only) = (Some(session), response.read_only == Some(true));
             self.app.send_message(
                 env,
                 conn,

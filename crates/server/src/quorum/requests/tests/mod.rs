@@ -231,7 +231,7 @@ fn read_only_clients_are_served_without_a_leader() {
     {
         let mut serving_state = core.serving_state.lock();
         assert!(serving_state.serving.read_only_if_due(later).is_some());
-        core.lifecycle.update_for_role(serving_state.serving.role(), &core.config);
+        core.lifecycle.update_for_role(&serving_state.serving, &core.config);
     }
     for read_only in [None, Some(false)] {
         assert!(!Client::open(core).connect(&connect_request(SessionId::NONE, Zxid::ZERO, read_only)));
@@ -266,4 +266,17 @@ fn ping_reply_lists_active_sessions() {
     assert_eq!((link, packet.kind, packet.zxid), (LinkId(1), PacketKind::Ping, Zxid::new(EPOCH, 3)));
     let touched: Vec<_> = zabra_proto::read_touches(packet.data.as_deref()).map(Result::unwrap).collect();
     assert!(touched.iter().any(|touch| touch.session == client.conn.session() && touch.timeout_ms == 10_000));
+}
+
+#[test]
+fn member_that_is_cut_off_replies_to_read_only_clients_without_a_lease() {
+    let mut world = TestEnsemble::with(|config| config.read_only_mode = true);
+    let (kept, core) = (world.client(1), &world.servers[1]);
+    core.serving_state.lock().serving.set_lease(zabra_zab::Lease::None);
+    super::set_trouble(core, &mut core.serving_state.lock(), Some(zabra_zab::Trouble::NoContact));
+    let reader = Client::open(core);
+    assert!(reader.connect(&connect_request(SessionId::NONE, Zxid::ZERO, Some(true))));
+    assert!(core.lifecycle.is_read_only() && reader.conn.may_send() && !kept.conn.may_send());
+    super::set_trouble(core, &mut core.serving_state.lock(), None);
+    assert!(!core.lifecycle.is_read_only() && closes(&reader) && !closes(&kept));
 }

@@ -97,11 +97,11 @@ fn session_can_move_to_any_server_in_the_ensemble() {
 
 #[test]
 fn old_connection_is_closed_if_it_sends_pipelined_writes_after_its_session_has_moved() {
-    let mut world = TestEnsemble::new();
+    let mut world = TestEnsemble::with(|config| config.quorum.failover = zabra_config::Failover::Off);
     let old = world.client(1);
     let session = old.conn.session();
     let new = world.resume_session(2, session).unwrap();
-    // Reads on the old connection are still answered, as on a ZooKeeper learner.
+    // Without logged moves, reads on the old connection are still answered, as on a ZooKeeper learner.
     old.send(&exists(1, "/"));
     assert_eq!(reply_codes(&old), [(1, 0)]);
     old.send(&[create(2, "/a", 0), create(3, "/b", 0)].concat());
@@ -275,5 +275,16 @@ fn slow_reply_counts_as_activity_of_its_session() {
         world.deliver_all_messages();
         assert_eq!(reply_codes(&client), [(1, 0)]);
         assert!(client.conn.last_activity() > asked);
+    }
+}
+
+#[test]
+fn client_of_an_ended_session_is_refused_once_a_quorum_has_confirmed_the_leader() {
+    for at in 0..3 {
+        let mut world = TestEnsemble::new();
+        let core = world.servers[at].clone();
+        core.serving_state.lock().serving.set_lease(zabra_zab::Lease::Since(core.clock.now()));
+        assert!(world.resume_session(at, SessionId::from_raw(0x0900_0000_0000_0001)).is_none());
+        assert_eq!(world.outstanding(at), 0);
     }
 }

@@ -1,5 +1,8 @@
 //! Unit tests for [`Serving`]. Behaviour that needs real clients is tested in the server and the simulator.
 
+mod failover;
+mod pair;
+
 use super::*;
 use crate::ClientRequest;
 use crate::testing::Schemes;
@@ -18,6 +21,7 @@ fn options() -> ServingOptions {
         eager_acl_check: false,
         read_only_after: Some(Duration::from_secs(2)),
         logs_moves: true,
+        heartbeat_interval: Duration::from_millis(100),
     }
 }
 
