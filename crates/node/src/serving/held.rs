@@ -207,15 +207,26 @@ impl<W> Serving<W> {
         self.settle_held(closing);
     }
 
-    /// Asks the new leader for the waiting clients' sessions.
-    pub(super) fn claim_held(&mut self, tree: &Tree, closing: &mut Closing<W>) {
+    /// Asks the new leader for the waiting clients' sessions. Each claim includes the client's idle time, because the
+    /// last reports of its activity may have been lost.
+    pub(super) fn claim_held(
+        &mut self,
+        tree: &Tree,
+        now: Now,
+        mut last_activity: impl FnMut(ConnId) -> Option<Now>,
+        closing: &mut Closing<W>,
+    ) {
         let (ServingRole::Learning(learning), Some(_)) = (&mut self.role, &self.held) else { return };
         for kept in self.sessions.remote() {
+            let idle = now.since(last_activity(kept.conn).unwrap_or(now));
             match kept.is_current {
-                true => self.inputs.push(learning.claim(kept.session, kept.timeout_ms, tree.last_zxid())),
+                true => {
+                    self.inputs.push(learning.claim(kept.session, kept.timeout_ms, tree.last_zxid(), idle))
+                }
                 false => closing.conns.push(kept.conn),
             }
         }
+        self.sessions.mark_reported(now);
         self.inputs.push(learning.send_barrier());
     }
 

@@ -7,6 +7,7 @@ use crate::{Pending, PendingRequests};
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 use zabra_proto::{
     BodyPool, ConnectResponse, DecodeError, ForwardedRequest, OpCode, PacketKind, QuorumPacket,
     RevalidateReply, RevalidateRequest, SessionTouch, TxnHeader,
@@ -124,9 +125,12 @@ impl<W> Learning<W> {
     }
 
     /// Asks the leader for a session whose connection this server has kept. `applied` is this server's last zxid.
-    pub(super) fn claim(&self, session: SessionId, timeout_ms: i32, applied: Zxid) -> Input {
-        let packet = RevalidateRequest { session, timeout_ms }.to_packet();
-        Input::Send { link: self.link, packet: QuorumPacket { zxid: applied.max(Zxid::ZERO), ..packet } }
+    pub(super) fn claim(&self, session: SessionId, timeout_ms: i32, applied: Zxid, idle: Duration) -> Input {
+        let idle_ms = i32::try_from(idle.as_millis()).unwrap_or(i32::MAX);
+        Input::Send {
+            link: self.link,
+            packet: RevalidateRequest { session, timeout_ms }.to_claim(applied, idle_ms),
+        }
     }
 
     /// Sends the `sync` that follows the claims.

@@ -296,8 +296,15 @@ impl<W> Serving<W> {
     }
 
     /// Updates the client-serving state after this server's role in the ensemble has changed. The caller must
-    /// close the returned connections, and then call [`Self::resubmit`].
-    pub fn change_role(&mut self, role: Role, tree: &Tree, now: Now) -> Closing<W> {
+    /// close the returned connections, and then call [`Self::resubmit`]. The callback returns the time of a
+    /// connection's last activity.
+    pub fn change_role(
+        &mut self,
+        role: Role,
+        tree: &Tree,
+        now: Now,
+        last_activity: impl FnMut(ConnId) -> Option<Now>,
+    ) -> Closing<W> {
         let mut closing = self.leave(now);
         self.election_began = (role == Role::Looking).then_some(now);
         match role {
@@ -315,7 +322,7 @@ impl<W> Serving<W> {
                 self.check_held_epoch(epoch, &mut closing);
                 self.epoch_begin = Zxid::new(epoch, 0);
                 self.role = ServingRole::Learning(Learning::new(link));
-                self.claim_held(tree, &mut closing);
+                self.claim_held(tree, now, last_activity, &mut closing);
             }
         }
         closing

@@ -345,6 +345,11 @@ impl SessionTracker {
         touched.into_iter().collect()
     }
 
+    /// Records that the leader has been sent all session activity before `now`.
+    pub(crate) const fn mark_reported(&mut self, now: Now) {
+        self.reported = now;
+    }
+
     /// Returns whether session activity at the time `last_activity` still needs to be reported to the leader.
     /// Times are compared in whole milliseconds, because connections record their activity at that precision.
     const fn is_unreported(&self, last_activity: Now) -> bool {

@@ -179,6 +179,22 @@ impl RevalidateRequest {
         data.put_i32(self.timeout_ms);
         QuorumPacket::with_data(PacketKind::Revalidate, Zxid::NONE, data.into())
     }
+
+    /// Builds the packet with which a learner claims the session of a connection that it has kept. `applied` is the
+    /// learner's last zxid, and `idle_ms` the time since the client's last activity.
+    pub fn to_claim(self, applied: Zxid, idle_ms: i32) -> QuorumPacket {
+        let mut data = Vec::with_capacity(16);
+        data.put_i64(self.session.raw());
+        data.put_i32(self.timeout_ms);
+        data.put_i32(idle_ms);
+        QuorumPacket::with_data(PacketKind::Revalidate, applied.max(Zxid::ZERO), data.into())
+    }
+
+    /// Reads the client's idle time in milliseconds from a claim. It is 0 in the claims of earlier releases.
+    pub fn decode_idle_ms(data: Option<&[u8]>) -> i32 {
+        let field = data.and_then(|data| data.get(12..)?.first_chunk());
+        field.map_or(0, |bytes| i32::from_be_bytes(*bytes))
+    }
 }
 
 /// The body of REVALIDATE from leader to learner.

@@ -360,8 +360,8 @@ impl<'a> Task<'a> {
                     if has_output && !is_over && !self.conn.may_send() {
                         self.awaits_lease = true;
                     } else if has_output {
-                        if std::mem::take(&mut self.awaits_lease) {
-                            // The C client sends no pings while it awaits replies.
+                        // The C client sends no pings while it awaits replies. Watch events are no sign of life.
+                        if std::mem::take(&mut self.awaits_lease) && outbox.bytes.len() > outbox.events_len {
                             self.conn.record_activity(self.core.clock.now());
                         }
                         let Outbox { bytes, inserts, .. } = &mut *outbox;

@@ -45,7 +45,10 @@ fn leader_steps_down_when_zxids_run_out_but_a_standalone_server_starts_a_new_epo
     let now = Now::default();
     let last = Zxid::new(EPOCH, u32::MAX);
     let mut leader = Serving::<()>::member(options(), sessions(), now);
-    assert!(leader.change_role(Role::Leading(EPOCH), &tree, now).group.is_none(), "there were no clients");
+    assert!(
+        leader.change_role(Role::Leading(EPOCH), &tree, now, |_| None).group.is_none(),
+        "there were no clients"
+    );
     leader.preparer = Preparer::new(leader.options.node, last);
     leader.delete_container(&context(&tree), "/a");
     assert_eq!(leader.inputs, [Input::StepDown]);
@@ -93,9 +96,9 @@ fn read_only_mode_never_starts_during_synchronization() {
     let (at, tree) = (|secs| Now::new(Duration::from_secs(secs)), Tree::new(TreeOptions::default()));
     for role in [Role::Synchronizing(ServerId::new(3)), Role::PreparingToLead] {
         let mut serving = Serving::<()>::member(options(), sessions(), at(1));
-        assert!(serving.change_role(role, &tree, at(2)).group.is_none());
+        assert!(serving.change_role(role, &tree, at(2), |_| None).group.is_none());
         assert!(serving.read_only_if_due(at(3600)).is_none());
-        assert!(serving.change_role(Role::Looking, &tree, at(3600)).group.is_none());
+        assert!(serving.change_role(Role::Looking, &tree, at(3600), |_| None).group.is_none());
         assert_eq!(serving.read_only_at(), Some(at(3602)));
     }
 }

@@ -52,7 +52,8 @@ impl Pair {
     }
 
     pub(super) fn change_role(&mut self, server: usize, role: Role) {
-        let closing = self.servers[server].change_role(role, &self.tree, self.now);
+        let closing = self.servers[server]
+            .change_role(role, &self.tree, self.now, |conn| self.open.get(&conn).copied());
         self.close(server, closing);
     }
 

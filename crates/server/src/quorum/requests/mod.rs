@@ -28,7 +28,9 @@ use crate::stats::{Tally, millis};
 
 /// Handles a change of this server's role.
 pub(crate) fn on_role_change(core: &Core, serving_state: &mut ServingState, role: Role) {
-    let mut closing = serving_state.serving.change_role(role, &core.db.tree.read(), core.clock.now());
+    let last_activity = |conn| core.conns.get(conn).map(|conn| conn.last_activity());
+    let mut closing =
+        serving_state.serving.change_role(role, &core.db.tree.read(), core.clock.now(), last_activity);
     if let Role::Leading(epoch) = role {
         info!(%epoch, sessions = serving_state.serving.sessions().len(), "this server is now the leader and tracks the expiry of all sessions");
         core.db.reported_zxid_min.store(Zxid::new(epoch, 0).raw(), Relaxed);

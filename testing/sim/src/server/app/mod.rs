@@ -133,7 +133,10 @@ fn context<'a>(tree: &'a Tree, machine: &Machine, env: &Env) -> Context<'a> {
 impl Process {
     /// Handles a change of this server's Zab role.
     pub(super) fn handle_role_change(&mut self, machine: &Machine, env: &mut Env, role: Role) {
-        let closing = self.app.serving.change_role(role, &self.tree, machine.clock.at(env.schedule.now()));
+        let App { serving, numbers, conns, .. } = &mut self.app;
+        let now = machine.clock.at(env.schedule.now());
+        let closing =
+            serving.change_role(role, &self.tree, now, |conn| App::last_activity(numbers, conns, conn));
         self.close_and_resubmit(machine, env, closing);
     }
 
