@@ -107,7 +107,11 @@ impl<W> Serving<W> {
                 let RevalidateRequest { session, timeout_ms } = RevalidateRequest::decode(data)?;
                 let owner = Owner::Learner(link);
                 let (valid, zxid) = if packet.zxid >= Zxid::ZERO {
-                    (self.sessions.reclaim(session, timeout_ms, owner, packet.zxid, now), CLAIM_ANSWERED)
+                    let idle_ms = RevalidateRequest::decode_idle_ms(data);
+                    (
+                        self.sessions.reclaim(session, timeout_ms, link, packet.zxid, idle_ms, now),
+                        CLAIM_ANSWERED,
+                    )
                 } else if self.sessions.revalidate(session, timeout_ms, owner, now) {
                     (true, self.log_move(at, session).unwrap_or(packet.zxid))
                 } else {

@@ -118,6 +118,8 @@ struct Session {
     moved: Zxid,
     /// Whether that move is the last one that this server has applied.
     is_current: bool,
+    /// Whether a claim has shown that the client was silent for its whole timeout, so that no report is awaited.
+    is_silent: bool,
     /// The learners that the session has recently moved away from.
     former_owners: Vec<FormerOwner>,
     /// Whether the session was local, and the transaction that makes it global has not been applied yet.
@@ -141,6 +143,7 @@ impl Session {
             heard: Now::default(),
             moved: Zxid::ZERO,
             is_current: true,
+            is_silent: false,
             former_owners: Vec::new(),
             is_upgrading: false,
             is_read_only: false,
@@ -503,7 +506,7 @@ impl SessionTracker {
             if !expires_here {
                 return true;
             }
-            (session.deadline, session.heard) = (deadline, from);
+            (session.deadline, session.heard, session.is_silent) = (deadline, from, false);
             // A later deadline is noticed at the session's next expiry check. An earlier deadline requires
             // moving the session to an earlier expiry bucket.
             if session.bucket.is_none_or(|bucket| deadline < bucket) {

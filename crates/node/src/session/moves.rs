@@ -6,8 +6,10 @@
 //! completes only after the move has been committed.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use zabra_types::{Now, SessionId, Xid, Zxid};
+use zabra_zab::LinkId;
 
 use super::{Owner, Session, SessionKind, SessionTracker, hash};
 use crate::watch::ConnId;
@@ -57,17 +59,31 @@ impl SessionTracker {
     }
 
     /// Gives a session to the learner that has kept its connection, unless the session has a move after
-    /// `applied`, the last transaction that the learner has seen.
+    /// `applied`, the last transaction that the learner has seen. A claim is no activity of the client, so the
+    /// timeout runs from `idle_ms` ago.
     pub(crate) fn reclaim(
         &mut self,
         id: SessionId,
         timeout_ms: i32,
-        owner: Owner,
+        link: LinkId,
         applied: Zxid,
+        idle_ms: i32,
         now: Now,
     ) -> bool {
-        self.find(id).is_some_and(|session| session.moved <= applied)
-            && self.revalidate(id, timeout_ms, owner, now)
+        let is_claimable = |session: &&mut Session| {
+            session.kind == SessionKind::Global && !session.closing && session.moved <= applied
+        };
+        let Some(session) = self.find_mut(id).filter(is_claimable) else { return false };
+        if idle_ms >= timeout_ms {
+            session.is_silent = true;
+            return false;
+        }
+        let idle = Duration::from_millis(u64::try_from(idle_ms).unwrap_or(0));
+        let heard = session.heard.max(Now::new(now.since(Now::default()).saturating_sub(idle)));
+        if let Some(Owner::Learner(previous)) = session.owner.replace(Owner::Learner(link)) {
+            self.reports.inherit(link, previous);
+        }
+        self.renew(id, timeout_ms, heard)
     }
 
     /// Keeps only the local sessions and those with a connection, because this server's role has ended.

@@ -30,6 +30,13 @@ impl Reports {
         }
     }
 
+    /// Keeps the lease from a learner's `previous` link in force until its new link has a report.
+    pub(super) fn inherit(&mut self, link: LinkId, previous: LinkId) {
+        if let Some(&report) = self.0.get(&previous) {
+            self.0.entry(link).or_insert(report);
+        }
+    }
+
     /// Records that `session`, which has just been renewed, has left the learner on `link`.
     pub(super) fn note_departure(&self, session: &mut Session, link: LinkId) {
         let (now, timeout) = (session.heard, session.timeout());
@@ -43,7 +50,7 @@ impl Reports {
     /// Returns whether the session must not expire yet, because its client may be connected to a learner.
     pub(super) fn protect(&self, session: &Session, now: Now) -> bool {
         let owner = match session.owner {
-            Some(Owner::Learner(link)) => Some(link),
+            Some(Owner::Learner(link)) if !session.is_silent => Some(link),
             _ => None,
         };
         let former =

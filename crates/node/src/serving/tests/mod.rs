@@ -1,5 +1,6 @@
 //! Unit tests for [`Serving`]. Behaviour that needs real clients is tested in the server and the simulator.
 
+mod claims;
 mod failover;
 mod pair;
 
