@@ -97,6 +97,10 @@ impl<W> Serving<W> {
         wait: impl FnOnce(ConnectingClient) -> W,
     ) -> ConnectOutcome {
         if let Some(reason) = self.reason_to_decline(request) {
+            // The client is alive, and may find no other member that accepts it.
+            if has_password(request) {
+                self.sessions.touch(request.session, now);
+            }
             return ConnectOutcome::Declined(reason);
         }
         let last_zxid = at.tree.last_zxid().max(self.epoch_begin);

@@ -12,6 +12,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use zabra_proto::{ForwardedRequest, OpCode, QuorumPacket, TxnHeader};
 use zabra_tree::Tree;
@@ -149,9 +150,14 @@ impl<W> Serving<W> {
         self.held.is_some()
     }
 
-    /// Records the lease that the Zab state machine has obtained.
-    pub fn set_lease(&mut self, lease: Lease) {
-        self.granted = lease;
+    /// Records the lease that the Zab state machine has obtained. If the previous one had ended, the gap does not
+    /// count against the sessions. The callback returns the time of a connection's last activity.
+    pub fn set_lease(&mut self, lease: Lease, now: Now, last_activity: impl FnMut(ConnId) -> Option<Now>) {
+        let shortest = Duration::from_millis(u64::try_from(self.options.timeouts.min_ms).unwrap_or(0));
+        if self.coverage().ended(shortest, now).is_some() {
+            self.sessions.discount_outage(self.coverage(), self.granted_at, now, last_activity);
+        }
+        (self.granted, self.granted_at) = (lease, now);
     }
 
     /// Returns the lease that covers this server's clients. A new lease covers the waiting clients only after the

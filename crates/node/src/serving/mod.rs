@@ -22,7 +22,7 @@ mod shedding;
 mod tests;
 mod write;
 
-use crate::session::MOVE_XID;
+use crate::session::{Coverage, MOVE_XID};
 use crate::watch::ConnId;
 use crate::{
     EpochExhausted, NodeOptions, Owner, PrepareContext, Preparer, Proposal, Quorum, SessionKind,
@@ -189,6 +189,8 @@ pub struct Serving<W> {
     held: Option<Box<Held<W>>>,
     /// The latest lease.
     granted: Lease,
+    /// The time at which that lease arrived.
+    granted_at: Now,
     /// The lease at the time when the clients began to wait.
     held_lease: Lease,
     /// The reason why this server sends its clients to other members.
@@ -251,6 +253,7 @@ impl<W> Serving<W> {
             keeps_clients: false,
             held: None,
             granted: Lease::Unlimited,
+            granted_at: Now::default(),
             held_lease: Lease::None,
             trouble: None,
         }
@@ -435,12 +438,16 @@ impl<W> Serving<W> {
         let (mut expired, mut cost) = (Vec::new(), 0);
         while cost < limit && self.sessions.next_deadline().is_some_and(|deadline| deadline <= now) {
             cost += 1;
-            for session in self.sessions.expire(now, 1, &mut last_activity) {
+            for session in self.sessions.expire_covered(self.coverage(), now, 1, &mut last_activity) {
                 cost += at.tree.ephemeral_count_of(session) / EPHEMERALS_PER_EXPIRY;
                 expired.push(self.close_session(at, session));
             }
         }
         expired
+    }
+
+    fn coverage(&self) -> Coverage {
+        Coverage { lease: self.lease(), heartbeat_interval: self.options.heartbeat_interval }
     }
 
     /// Expires a session immediately. Returns `None` if the session is unknown or already closing, or if

@@ -3,6 +3,7 @@
 mod ended;
 mod local;
 mod moves;
+mod outage;
 mod pending;
 mod reports;
 #[cfg(test)]
@@ -18,6 +19,7 @@ use zabra_zab::{LinkId, SessionReport};
 
 use ended::EndedSessions;
 pub(crate) use moves::{Kept, MOVE_XID};
+pub(crate) use outage::Coverage;
 pub use pending::{Pending, PendingRequests};
 use reports::{FormerOwner, Reports};
 
@@ -112,7 +114,7 @@ struct Session {
     /// The tick at which the session's expiry is next checked, which is its key in `SessionTracker::buckets`.
     /// Never later than the deadline.
     bucket: Option<u64>,
-    /// The time at which the session was last renewed.
+    /// The time at which the session was last renewed, plus the [outages](outage) since then.
     heard: Now,
     /// The zxid of the session's latest [move](moves) that this server knows of, or zero.
     moved: Zxid,
@@ -440,6 +442,17 @@ impl SessionTracker {
         &mut self,
         now: Now,
         limit: usize,
+        last_activity: impl FnMut(ConnId) -> Option<Now>,
+    ) -> Vec<SessionId> {
+        self.expire_covered(Coverage::UNLIMITED, now, limit, last_activity)
+    }
+
+    /// Like [`Self::expire`], but spares the sessions for which this server has no lease.
+    pub(crate) fn expire_covered(
+        &mut self,
+        coverage: Coverage,
+        now: Now,
+        limit: usize,
         mut last_activity: impl FnMut(ConnId) -> Option<Now>,
     ) -> Vec<SessionId> {
         let mut expired = Vec::new();
@@ -464,7 +477,7 @@ impl SessionTracker {
             if let Some(heard) = conn.and_then(&mut last_activity) {
                 self.postpone_to_later(id, heard);
             }
-            self.wait_for_learner(id, tick, now);
+            self.delay_if_in_doubt(id, coverage, tick, now);
             if self.requeue_or_expire(id, tick) && self.set_closing(id) {
                 expired.push(id);
             }
@@ -521,14 +534,17 @@ impl SessionTracker {
         let Some(session) = self.find(id) else { return };
         let deadline = self.deadline(session.timeout_ms, last_activity).max(session.deadline);
         if let Some(session) = self.find_mut(id) {
-            session.deadline = deadline;
+            (session.deadline, session.heard) = (deadline, session.heard.max(last_activity));
         }
     }
 
-    /// Postpones a session that is due at tick `due` to the next tick, if a learner may still be vouching for it.
-    fn wait_for_learner(&mut self, id: SessionId, due: u64, now: Now) {
+    /// Postpones a session that is due at tick `due` to the next tick, if this server has no lease for it or a
+    /// learner may still be vouching for it.
+    fn delay_if_in_doubt(&mut self, id: SessionId, coverage: Coverage, due: u64, now: Now) {
+        let is_in_doubt =
+            |session| coverage.ended_for(session, now).is_some() || self.reports.protect(session, now);
         let next_tick = self.deadline(0, now);
-        if self.find(id).is_some_and(|session| session.deadline <= due && self.reports.protect(session, now))
+        if self.find(id).is_some_and(|session| session.deadline <= due && is_in_doubt(session))
             && let Some(session) = self.find_mut(id)
         {
             session.deadline = next_tick;

@@ -442,7 +442,8 @@ impl<'a> OutputExecutor<'a> {
                 }
             }
             Output::Lease(lease) => {
-                serving_state.serving.set_lease(lease);
+                let last_activity = |conn| core.conns.get(conn).map(|conn| conn.last_activity());
+                serving_state.serving.set_lease(lease, core.clock.now(), last_activity);
                 core.conns.set_lease(serving_state.serving.lease());
             }
             Output::Reported { link, report } => serving_state.serving.note_report(link, report),

@@ -360,7 +360,7 @@ impl Process {
         match output {
             Output::Notify { to, notification } => self.notify(machine, env, to, notification),
             Output::Signal { to, signal } => self.signal(machine, env, to, signal),
-            Output::Lease(lease) => self.app.set_lease(lease),
+            Output::Lease(lease) => self.app.set_lease(env, lease),
             Output::KeepClients(keeps) => self.keep_clients(machine, env, keeps),
             Output::Shed(trouble) => self.shed(machine, env, trouble),
             Output::Reported { link, report } => self.app.note_report(link, report),

@@ -2,6 +2,7 @@
 
 mod claims;
 mod failover;
+mod outage;
 mod pair;
 
 use super::*;

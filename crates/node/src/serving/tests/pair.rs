@@ -76,7 +76,8 @@ impl Pair {
     }
 
     pub(super) fn renew_lease(&mut self, server: usize) {
-        self.servers[server].set_lease(Lease::Since(self.now));
+        self.servers[server]
+            .set_lease(Lease::Since(self.now), self.now, |conn| self.open.get(&conn).copied());
     }
 
     /// Tells the leader that the learner has a new lease, and has reported its sessions up to `complete_until`.

@@ -74,8 +74,10 @@ impl App {
         }
     }
 
-    pub(in crate::server) fn set_lease(&mut self, lease: Lease) {
-        self.serving.set_lease(lease);
+    pub(in crate::server) fn set_lease(&mut self, env: &Env, lease: Lease) {
+        let Self { serving, numbers, conns, clock, .. } = self;
+        serving
+            .set_lease(lease, clock.at(env.schedule.now()), |conn| Self::last_activity(numbers, conns, conn));
     }
 
     pub(in crate::server) fn holds_clients(&self) -> bool {

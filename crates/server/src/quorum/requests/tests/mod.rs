@@ -272,7 +272,7 @@ fn ping_reply_lists_active_sessions() {
 fn member_that_is_cut_off_replies_to_read_only_clients_without_a_lease() {
     let mut world = TestEnsemble::with(|config| config.read_only_mode = true);
     let (kept, core) = (world.client(1), &world.servers[1]);
-    core.serving_state.lock().serving.set_lease(zabra_zab::Lease::None);
+    core.serving_state.lock().serving.set_lease(zabra_zab::Lease::None, core.clock.now(), |_| None);
     super::set_trouble(core, &mut core.serving_state.lock(), Some(zabra_zab::Trouble::NoContact));
     let reader = Client::open(core);
     assert!(reader.connect(&connect_request(SessionId::NONE, Zxid::ZERO, Some(true))));

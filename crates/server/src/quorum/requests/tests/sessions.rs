@@ -283,7 +283,8 @@ fn client_of_an_ended_session_is_refused_once_a_quorum_has_confirmed_the_leader(
     for at in 0..3 {
         let mut world = TestEnsemble::new();
         let core = world.servers[at].clone();
-        core.serving_state.lock().serving.set_lease(zabra_zab::Lease::Since(core.clock.now()));
+        let now = core.clock.now();
+        core.serving_state.lock().serving.set_lease(zabra_zab::Lease::Since(now), now, |_| None);
         assert!(world.resume_session(at, SessionId::from_raw(0x0900_0000_0000_0001)).is_none());
         assert_eq!(world.outstanding(at), 0);
     }
