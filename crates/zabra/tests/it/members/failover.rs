@@ -165,6 +165,20 @@ fn follower_without_contact_holds_its_replies() {
 }
 
 #[test]
+fn member_without_a_quorum_keeps_the_clients_whose_leases_last() {
+    let mut ensemble = started("1s");
+    let [leader, follower, other] = roles(&ensemble);
+    wait_until(|| ensemble.server(follower).log_tail(200).contains("fast failover is on"));
+    let mut patient = connect(&ensemble, follower);
+    let (mut client, _) = RawClient::connect(ensemble.server(follower).addr(), 4000).unwrap();
+    for id in [other, leader] {
+        ensemble.server_mut(id).kill().unwrap();
+    }
+    assert_eq!(client.receive(TEST_TIMEOUT).unwrap(), Received::Closed);
+    assert_eq!(patient.call(&RawRequest::read(OpCode::Exists, "/", false)).unwrap().err, 0);
+}
+
+#[test]
 fn leader_hands_over_on_request_and_before_it_stops() {
     let mut ensemble = started("10s");
     let [first, second, third] = roles(&ensemble);
