@@ -98,11 +98,9 @@ pub enum Clients {
     WithoutSession,
     /// All connections.
     All,
-    /// All connections, each after the replies to its requests in flight.
-    AllOnceAnswered,
 }
 
-/// The client connections that the caller must close.
+/// The client connections that the caller must close without sending anything more.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Closing<W> {

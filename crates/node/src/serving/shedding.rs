@@ -19,11 +19,7 @@ impl<W> Serving<W> {
     pub fn set_trouble(&mut self, trouble: Option<Trouble>) -> Closing<W> {
         let was_read_only = self.is_read_only();
         self.trouble = trouble;
-        let group = trouble.map(|trouble| match trouble {
-            Trouble::NoContact | Trouble::Lagging => Clients::WithoutSession,
-            // The lease of such a member never ends.
-            Trouble::DiskFull | Trouble::DiskHung => Clients::AllOnceAnswered,
-        });
+        let group = trouble.map(|_| Clients::WithoutSession);
         let conns =
             if was_read_only && !self.is_read_only() { self.sessions.remove_read_only() } else { Vec::new() };
         Closing { group, conns, ..Closing::default() }
@@ -45,7 +41,9 @@ impl<W> Serving<W> {
     /// the result of [`Peer::is_leader_overdue`](zabra_zab::Peer::is_leader_overdue).
     pub fn shed(&mut self, now: Now, is_leader_overdue: bool) -> Option<Closing<W>> {
         let lacks_leader = is_leader_overdue && self.held.is_some();
-        if !lacks_leader && !matches!(self.trouble, Some(Trouble::NoContact | Trouble::Lagging)) {
+        // A disk can stay full for hours, during which the sessions need not be scanned.
+        let shortest = Duration::from_millis(u64::try_from(self.options.timeouts.min_ms).unwrap_or(0));
+        if !(lacks_leader || self.trouble.is_some() && self.is_overdue(shortest, now)) {
             return None;
         }
         if lacks_leader && self.sessions.leased_conns().all(|(_, timeout)| self.is_overdue(timeout, now)) {
