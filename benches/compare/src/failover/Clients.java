@@ -192,21 +192,16 @@ public final class Clients {
             }
         }
 
-        /** Polls with writes, because a read could miss the lock on a member that lags. */
         private void awaitLock() throws InterruptedException {
             while (startedAt == NEVER) {
                 sleep(RETRY_MS);
             }
+            // This member may not have applied the creation of the lock yet.
+            repeat(zk -> zk.sync(path));
             boolean[] isFree = {false};
             while (!isFree[0] && !isClosing) {
                 sleep(PACE_MS);
-                repeat(zk -> {
-                    try {
-                        zk.setData(path, data, -1);
-                    } catch (KeeperException.NoNodeException gone) {
-                        isFree[0] = true;
-                    }
-                });
+                repeat(zk -> isFree[0] = zk.exists(path, false) == null);
             }
             recordWait(startedAt);
         }
