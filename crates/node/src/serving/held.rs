@@ -98,9 +98,11 @@ pub enum Clients {
     WithoutSession,
     /// All connections.
     All,
+    /// All connections, each after the replies to its requests in flight.
+    AllOnceAnswered,
 }
 
-/// The client connections that the caller must close without sending anything more.
+/// The client connections that the caller must close.
 #[derive(Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Closing<W> {

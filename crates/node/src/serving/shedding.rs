@@ -19,7 +19,11 @@ impl<W> Serving<W> {
     pub fn set_trouble(&mut self, trouble: Option<Trouble>) -> Closing<W> {
         let was_read_only = self.is_read_only();
         self.trouble = trouble;
-        let group = trouble.map(|_| Clients::WithoutSession);
+        let group = trouble.map(|trouble| match trouble {
+            Trouble::NoContact | Trouble::Lagging | Trouble::DiskHung => Clients::WithoutSession,
+            // This member refuses writes as soon as it stops shedding, and has to stop if the disk fills up.
+            Trouble::DiskFull => Clients::AllOnceAnswered,
+        });
         let conns =
             if was_read_only && !self.is_read_only() { self.sessions.remove_read_only() } else { Vec::new() };
         Closing { group, conns, ..Closing::default() }
@@ -41,7 +45,7 @@ impl<W> Serving<W> {
     /// the result of [`Peer::is_leader_overdue`](zabra_zab::Peer::is_leader_overdue).
     pub fn shed(&mut self, now: Now, is_leader_overdue: bool) -> Option<Closing<W>> {
         let lacks_leader = is_leader_overdue && self.held.is_some();
-        // A disk can stay full for hours, during which the sessions need not be scanned.
+        // Trouble can last for hours, during which the sessions need not be scanned.
         let shortest = Duration::from_millis(u64::try_from(self.options.timeouts.min_ms).unwrap_or(0));
         if !(lacks_leader || self.trouble.is_some() && self.is_overdue(shortest, now)) {
             return None;

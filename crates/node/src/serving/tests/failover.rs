@@ -28,7 +28,7 @@ fn set_trouble(pair: &mut Pair, server: usize, trouble: Option<Trouble>) {
 #[test]
 fn member_without_a_new_lease_closes_each_connection_according_to_its_session_timeout() {
     for (timeout_ms, closed_at) in [(4000, 2700), (6000, 4100), (10_000, 5100), (40_000, 10_100)] {
-        for trouble in [Trouble::NoContact, Trouble::Lagging, Trouble::DiskHung, Trouble::DiskFull] {
+        for trouble in [Trouble::NoContact, Trouble::Lagging, Trouble::DiskHung] {
             let in_trouble = |pair: &mut Pair| {
                 set_trouble(pair, LEARNER, Some(trouble));
                 false

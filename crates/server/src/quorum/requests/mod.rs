@@ -88,10 +88,13 @@ pub(crate) fn shed_overdue(core: &Core, serving_state: &mut ServingState) {
 fn close_and_resubmit(core: &Core, serving_state: &mut ServingState, closing: Closing<Waiter>) {
     let Closing { group, conns, mut waiters } = closing;
     if let Some(group) = group {
-        let all = core.conns.all();
-        all.iter()
-            .filter(|conn| group == Clients::All || conn.session() == SessionId::NONE)
-            .for_each(|conn| conn.abort());
+        for conn in core.conns.all() {
+            match group {
+                Clients::WithoutSession if conn.session() != SessionId::NONE => {}
+                Clients::WithoutSession | Clients::All => conn.abort(),
+                Clients::AllOnceAnswered => conn.close_when_answered(),
+            }
+        }
     }
     conns.into_iter().filter_map(|conn| core.conns.get(conn)).for_each(|conn| conn.abort());
     waiters.iter().for_each(|waiter| waiter.conn().abort());

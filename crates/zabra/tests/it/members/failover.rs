@@ -229,7 +229,7 @@ fn one_voter_without_heartbeats_gives_the_ensemble_the_old_behaviour() {
 }
 
 #[test]
-fn member_with_a_full_disk_declines_new_clients_unless_the_others_are_full_too() {
+fn member_with_a_full_disk_sends_its_clients_away_unless_the_others_are_full_too() {
     let mut ensemble = started("3s");
     let [leader, one, other] = roles(&ensemble);
     let set_reserve = |ensemble: &mut Ensemble, id, reserve| {
@@ -238,9 +238,10 @@ fn member_with_a_full_disk_declines_new_clients_unless_the_others_are_full_too()
         writeln!(file.unwrap(), "diskReserveBytes={reserve}").unwrap();
         zabra_testkit::signal(server.pid().unwrap(), "USR1").unwrap();
     };
-    let (mut on_full_disk, mut kept) = (connect(&ensemble, leader), connect(&ensemble, one));
+    let (mut sent_away, mut kept) = (connect(&ensemble, leader), connect(&ensemble, one));
     set_reserve(&mut ensemble, leader, WHOLE_DISK);
-    wait_until(|| ensemble.leader().is_some_and(|successor| successor != leader));
+    assert_eq!(sent_away.receive(TEST_TIMEOUT).unwrap(), Received::Closed);
+    wait_until(|| ensemble.leader().is_some());
     assert_eq!(create(&mut kept, "/a"), 0);
     let address = ensemble.server(leader).addr();
     wait_until(|| {
@@ -248,7 +249,6 @@ fn member_with_a_full_disk_declines_new_clients_unless_the_others_are_full_too()
         output_text(&status.unwrap()).contains("not serving: its disk is nearly full")
     });
     assert!(RawClient::connect(address, SESSION_TIMEOUT_MS).is_err());
-    assert_eq!(create(&mut on_full_disk, "/kept"), 0);
 
     let mut stays = connect(&ensemble, other);
     set_reserve(&mut ensemble, other, WHOLE_DISK);

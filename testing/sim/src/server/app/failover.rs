@@ -108,7 +108,7 @@ impl Process {
         let is_in_group = |client: &Client| match closing.group {
             None => false,
             Some(Clients::WithoutSession) => client.session.is_none(),
-            Some(Clients::All) => true,
+            Some(Clients::All | Clients::AllOnceAnswered) => true,
         };
         let chosen = self
             .app
