@@ -15,12 +15,14 @@ pub(crate) struct Delay {
     /// The time at which the latest answered message was sent.
     answered: Now,
     latest: Duration,
+    /// The last sample.
+    current: Duration,
     smoothed: Duration,
 }
 
 impl Delay {
     pub(crate) fn new(now: Now) -> Self {
-        Self { answered: now, latest: Duration::ZERO, smoothed: Duration::ZERO }
+        Self { answered: now, latest: Duration::ZERO, current: Duration::ZERO, smoothed: Duration::ZERO }
     }
 
     /// Records the answer to the message that was sent at `sent`.
@@ -34,7 +36,12 @@ impl Delay {
     /// before it recovers.
     pub(crate) fn sample(&mut self, previous_beat: Now) {
         let overdue = previous_beat.since(self.answered);
-        self.smoothed = (self.smoothed * 7 + self.latest.max(overdue).min(SAMPLE_MAX)) / 8;
+        self.current = self.latest.max(overdue).min(SAMPLE_MAX);
+        self.smoothed = (self.smoothed * 7 + self.current) / 8;
+    }
+
+    pub(crate) fn current(&self) -> Duration {
+        self.current
     }
 
     pub(crate) fn smoothed(&self) -> Duration {

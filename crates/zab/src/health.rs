@@ -284,9 +284,14 @@ impl Health {
         }
     }
 
-    /// Returns the round-trip time to a quorum, once enough probes have been sent.
-    pub(crate) fn quorum_delay(&self, membership: &Membership, own: ServerId) -> Option<Duration> {
-        let delays: Vec<_> = self.probes.iter().map(|(voter, delay)| (*voter, delay.smoothed())).collect();
+    /// Returns the round-trip time to a quorum by this `measure`, once enough probes have been sent.
+    pub(crate) fn quorum_delay(
+        &self,
+        membership: &Membership,
+        own: ServerId,
+        measure: fn(&Delay) -> Duration,
+    ) -> Option<Duration> {
+        let delays: Vec<_> = self.probes.iter().map(|(voter, delay)| (*voter, measure(delay))).collect();
         least_for_quorum(membership, own, &delays).filter(|_| self.probes_sent >= PROBES_MIN)
     }
 }

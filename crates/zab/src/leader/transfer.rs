@@ -13,6 +13,7 @@ use zabra_types::{Now, ServerId, Zxid};
 
 use super::{Leader, Learner, Phase, Retired};
 use crate::context::Context;
+use crate::delay::Delay;
 use crate::reach::Pulse;
 use crate::role::Verdict;
 use crate::{FailoverEvent, LinkId, Output, TransferCause, TransferError};
@@ -203,7 +204,8 @@ impl Leader {
             let _ = self.transfer(ctx, None, TransferCause::Trouble(trouble));
             return;
         }
-        let better = health.quorum_delay(ctx.membership, ctx.options.id).and_then(|leader| {
+        let own_delay = |measure| health.quorum_delay(ctx.membership, ctx.options.id, measure);
+        let better = own_delay(Delay::smoothed).and_then(|leader| {
             let measured =
                 self.candidates(ctx).into_iter().filter_map(|it| Some((it.quorum_delay?, it.server)));
             let (follower, to) = measured.min()?;
@@ -214,6 +216,8 @@ impl Leader {
         let better = better.filter(|_| !self.is_busy(ctx));
         let evidence = &mut self.transfers.evidence;
         *evidence = match better {
+            // The average stays high for seconds after a single pause of the followers.
+            Some(_) if own_delay(Delay::current) < Some(NETWORK_MARGIN) => *evidence,
             Some(_) => (*evidence + pulse.elapsed).min(NETWORK_EVIDENCE),
             None => evidence.saturating_sub(pulse.elapsed),
         };

@@ -7,6 +7,7 @@ use zabra_types::{Epoch, Now};
 
 use super::{LeaderLink, Transition, TransitionResult};
 use crate::context::Context;
+use crate::delay::Delay;
 use crate::reach::Pulse;
 use crate::{CloseReason, Lease, Output, StoreOp, Ticket};
 
@@ -90,7 +91,7 @@ impl Heartbeats {
             sent: ctx.now,
             answers,
             reported: self.reported,
-            quorum_delay: health.quorum_delay(ctx.membership, ctx.options.id),
+            quorum_delay: health.quorum_delay(ctx.membership, ctx.options.id, Delay::smoothed),
             is_healthy: ctx.is_healthy() && !is_stuck,
             data_limit: health.data_limit,
         }

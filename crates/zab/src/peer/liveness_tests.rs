@@ -262,7 +262,7 @@ fn followers_that_were_paused_stay_with_their_leader() {
     settle(&mut cluster);
     run_for(&mut cluster, ms(200));
     cluster.stalled.clear();
-    run_for(&mut cluster, ms(1000));
+    run_for(&mut cluster, ms(5000));
     assert!(!has_held_election(&cluster));
 }
 
