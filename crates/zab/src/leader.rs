@@ -46,6 +46,7 @@ mod scripts;
 mod sync;
 mod synchronization;
 mod transfer;
+mod window;
 
 use admission::Admission;
 use broadcast::Broadcast;
@@ -259,6 +260,7 @@ impl Leader {
                 ctx.out.push(Output::FromLearner { link, packet });
                 if let Some(zxid) = answered {
                     self.handle_ping_reply(ctx, link, zxid);
+                    self.note_received(ctx, link, zxid);
                 }
                 Ok(())
             }
@@ -359,6 +361,7 @@ impl Leader {
                 "nothing must be proposed before the epoch is established"
             ),
         }
+        self.broadcast.window.check();
         let mut servers = BTreeSet::new();
         for learner in self.learners.values() {
             assert!(

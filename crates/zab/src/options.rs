@@ -56,6 +56,11 @@ pub struct Options {
     /// that is further behind is first sent the on-disk log, repeatedly if needed, so that little is buffered
     /// in memory for a slow learner. A learner likewise limits what it has not yet flushed or applied.
     pub catch_up_bytes: usize,
+    /// The bytes of proposals that may always be on their way to the fastest quorum. The leader raises this limit
+    /// to what the network delivers in a fraction of a second, and holds further proposals back.
+    pub window_min: usize,
+    /// The most to which the leader raises that limit.
+    pub window_max: usize,
     /// Whether the leader may synchronize a learner from the on-disk log when the learner needs transactions
     /// that are no longer in memory (`snapshotSizeFactor` is not negative). The handler of
     /// [`crate::Output::FindInLog`] limits how much of the log is used.

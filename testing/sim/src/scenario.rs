@@ -29,6 +29,10 @@ pub(crate) struct Scenario {
     pub(crate) connect_attempts: u32,
     /// The number of recent transactions that each server keeps in memory for synchronizing learners.
     pub(crate) history_len: usize,
+    /// The most bytes that a leader sends to a synchronizing learner from memory.
+    pub(crate) catch_up_bytes: usize,
+    /// The least size of a leader's window of proposals, in bytes.
+    pub(crate) window_min: usize,
     /// Whether learners may be synchronized from the transaction log.
     pub(crate) log_sync: bool,
     /// Whether learners always receive a full snapshot.
@@ -133,6 +137,10 @@ impl Scenario {
             notification_max: ms(1600),
             connect_attempts: 5,
             history_len: rng.weighted(&[(2, 3), (2, 20), (1, 500)]),
+            // Enough for only a few transactions, so that most learners have to catch up from the on-disk log
+            // first.
+            catch_up_bytes: 500,
+            window_min: 512 << 10,
             log_sync: !rng.one_in(3),
             force_snapshot: rng.one_in(10),
             snapshot_every: rng.weighted(&[(1, 5), (2, 20), (1, 60), (1, 1000)]),
@@ -154,6 +162,20 @@ impl Scenario {
             chaos: ms(3000 + rng.below(7000) as u64),
             fault_every: (ms(fault_every.0), ms(fault_every.1)),
             fault_kinds: choose_fault_kinds(rng),
+        }
+    }
+
+    /// Varies the leader's limits. Drawing random numbers would change the runs that tests select by their seed.
+    pub(crate) fn vary_limits(&mut self, seed: u64) {
+        match seed % 5 {
+            // One proposal at a time, and a few at a time.
+            1 => self.window_min = 1,
+            2 => self.window_min = 200,
+            _ => {}
+        }
+        if seed.is_multiple_of(3) {
+            // A DIFF of a few transactions then counts as small, so new proposals follow NEWLEADER at once.
+            self.catch_up_bytes = 128 << 10;
         }
     }
 
@@ -252,9 +274,9 @@ impl Scenario {
             connect_attempts: self.connect_attempts,
             history_len: self.history_len,
             history_bytes: 1 << 20,
-            // Enough for only a few transactions, so that most learners have to catch up from the on-disk log
-            // first.
-            catch_up_bytes: 500,
+            catch_up_bytes: self.catch_up_bytes,
+            window_min: self.window_min,
+            window_max: 64 * self.window_min,
             log_sync: self.log_sync,
             force_snapshot: self.force_snapshot,
             snap_syncs_max: 10,

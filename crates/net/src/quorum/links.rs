@@ -2,11 +2,13 @@
 //! learners, and between a follower and its observers.
 //!
 //! Each link has a reader task and a writer task. Outgoing packets from the Zab state machine are collected
-//! in a [`Batch`] and queued in order, and [`Links::flush`] writes as many as possible at once. If the other
-//! end stops reading, the link is closed when its queue is full. Received packets are passed to the state
+//! in a [`Batch`] and queued in order, and [`Links::flush`] writes as many as possible at once. The transactions
+//! for a slow learner stay in the log until it can receive them. If the other end stops reading, or the queue
+//! is full nevertheless, the link is closed. Received packets are passed to the state
 //! machine in order, followed by an event when the link closes. The state machine gets no more inputs from a
 //! link that it has closed.
 
+mod backlog;
 mod batch;
 mod pipe;
 mod queue;
@@ -19,7 +21,10 @@ use std::io;
 use std::io::{BufRead, Write};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{
+    AtomicI64, AtomicU64,
+    Ordering::{Acquire, Relaxed, Release},
+};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -65,6 +70,9 @@ pub struct LinkOptions {
     /// The maximum number of unsent bytes queued on one quorum connection. Exceeding it closes the
     /// connection.
     pub queue_bytes_max: usize,
+    /// The number of unsent bytes above which further transactions for a learner are not queued, but read from
+    /// the log when their turn comes.
+    pub backlog_after: usize,
     /// The write timeout of a quorum connection. The connection is closed if the remote server reads none of
     /// the pending data for this long.
     pub stall_max: Duration,
@@ -84,6 +92,9 @@ pub trait HistoryStore: Send + Sync {
     /// Returns whether this server should stop receiving until its log has caught up. Unlike the methods that
     /// transfer data, this one is called on an async task.
     fn is_log_backlogged(&self) -> bool;
+
+    /// Returns whether the disk is too full to keep old logs for a slow learner. This method must not block.
+    fn is_disk_low(&self) -> bool;
 
     /// Calls `each` for every transaction in the on-disk log between `after` and `before`, both exclusive.
     ///
@@ -132,6 +143,8 @@ struct Inner {
     /// The send queues that have new data. The next call to [`Links::flush`] writes them to their sockets.
     queues_to_flush: Mutex<Vec<Arc<Queue>>>,
     accepted: AtomicU64,
+    /// The last zxid in the log on disk.
+    flushed: AtomicI64,
     /// Limits the number of incoming quorum connections that have not completed SASL authentication yet.
     pending_logins: Arc<Semaphore>,
     runtime: tokio::runtime::Handle,
@@ -182,9 +195,9 @@ struct Link {
 }
 
 impl Link {
-    fn new(remote: String, queue_bytes_max: usize, tasks: Vec<AbortHandle>) -> Self {
+    fn new(remote: String, options: &LinkOptions, tasks: Vec<AbortHandle>) -> Self {
         Self {
-            queue: Arc::new(Queue::new(queue_bytes_max)),
+            queue: Arc::new(Queue::new(options.queue_bytes_max, options.backlog_after)),
             received: Arc::default(),
             established_ms: Clock::wall().millis(),
             tasks,
@@ -243,6 +256,7 @@ impl Links {
             links: Mutex::default(),
             queues_to_flush: Mutex::default(),
             accepted: AtomicU64::new(ACCEPTED),
+            flushed: AtomicI64::new(0),
             runtime: tokio::runtime::Handle::current(),
         });
         let port = Mutex::new(inner.open(&inner.options.port, Input::Accepted));
@@ -297,7 +311,7 @@ impl Links {
         let inner = Arc::clone(&self.inner);
         let task = inner.runtime.spawn(Arc::clone(&inner).dial(link, server, whom, endpoints));
         let remote = format!("server {server}");
-        links.insert(link, Link::new(remote, inner.options.queue_bytes_max, vec![task.abort_handle()]));
+        links.insert(link, Link::new(remote, &inner.options, vec![task.abort_handle()]));
     }
 
     /// Starts a batch of outgoing packets.
@@ -311,6 +325,13 @@ impl Links {
         for queue in filled {
             queue.flush();
         }
+    }
+
+    /// Records that the log is on disk up to `zxid`. Every later transaction that is sent to a learner must be
+    /// appended to the log.
+    #[inline]
+    pub fn note_flushed(&self, zxid: Zxid) {
+        self.inner.flushed.store(zxid.raw(), Release);
     }
 
     /// Queues a range of the transaction log for sending. Completion is reported as [`Input::HistorySent`].
@@ -397,6 +418,10 @@ impl Inner {
         })
     }
 
+    fn flushed(&self) -> Zxid {
+        Zxid::from_raw(self.flushed.load(Acquire))
+    }
+
     fn handle_input(&self, input: Input) {
         (self.handle_inputs)(vec![input]);
     }
@@ -460,7 +485,7 @@ impl Inner {
                 warn!(%remote, max = self.options.links_max, "too many connections to the quorum port; closing the new one instead of accepting it");
                 return;
             }
-            links.insert(link, Link::new(remote.to_string(), self.options.queue_bytes_max, Vec::new()));
+            links.insert(link, Link::new(remote.to_string(), &self.options, Vec::new()));
         }
         debug!(%remote, "accepted a connection to the quorum port");
         self.serve(link, stream, ahead, accepted(link));

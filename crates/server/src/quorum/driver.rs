@@ -123,6 +123,9 @@ fn run_peer(core: &Core, serving_state: &mut ServingState, after: &mut DeferredW
         member.inputs = inputs;
         member.outputs = outputs;
         ensemble.timer.arm(member.peer.next_deadline());
+        if let Some(links) = ensemble.links() {
+            links.note_flushed(member.peer.flushed());
+        }
         core.memory.set_shared_max(member.peer.shared_data_limit());
     }
 }

@@ -72,6 +72,10 @@ impl HistoryStore for ServerHistory {
         core.serving_state.lock().member.as_ref().is_some_and(|member| member.peer.is_log_backlogged())
     }
 
+    fn is_disk_low(&self) -> bool {
+        self.0.upgrade().is_some_and(|core| core.limits.is_disk_low())
+    }
+
     fn read_log(
         &self,
         after: Zxid,

@@ -28,6 +28,11 @@ const HISTORY_LEN_MIN: usize = 500;
 /// A syncing learner is considered caught up once its lag is this fraction of the send queue. The leader then
 /// starts sending it new transactions as they arrive, which need the rest of the queue.
 const CATCH_UP_DIVISOR: usize = 16;
+/// The least size of the leader's window of proposals. Two followers receive it in 85 ms at a total of 100 Mbit/s.
+const WINDOW_MIN: usize = 512 << 10;
+/// The window is at most this fraction of the send queue. A learner's transactions stay in memory up to twice that
+/// size, so the fastest quorum never waits for reads from the log.
+const WINDOW_DIVISOR: usize = 8;
 /// The maximum number of concurrent connections on the quorum port. It allows for 254 other servers, plus
 /// joining servers and idle connections.
 const LINKS_MAX: usize = 512;
@@ -58,6 +63,8 @@ pub(super) fn peer(config: &Config, ensemble: &Ensemble) -> Options {
         history_len: history_len(config),
         history_bytes: options::buffer_len(config),
         catch_up_bytes: queue_bytes_max(config) / CATCH_UP_DIVISOR,
+        window_min: WINDOW_MIN,
+        window_max: queue_bytes_max(config) / WINDOW_DIVISOR,
         log_sync: log_sync_share(config).is_some(),
         force_snapshot: quorum.force_snapshot_sync,
         snap_syncs_max: quorum.snap_syncs_max,
@@ -129,6 +136,7 @@ pub(super) fn links(
         field_limit: zabra_proto::FieldLimit(options::limits(config).field_len_max),
         links_max: LINKS_MAX,
         queue_bytes_max: queue_bytes_max(config),
+        backlog_after: 2 * (queue_bytes_max(config) / WINDOW_DIVISOR),
         stall_max: config.sessions.tick_time * ensemble.init_limit_ticks,
         progress_interval: options::failover(config).heartbeat_interval(config.sessions.tick_time) / 2,
         login,

@@ -1,6 +1,7 @@
 //! The broadcast phase: sends proposals, collects acknowledgements and commits in order (`Leader.propose`,
 //! `processAck`, `tryToCommit`, `processSync`).
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
@@ -10,6 +11,7 @@ use zabra_types::{ServerId, Zxid};
 
 use super::learner::BroadcastProgress;
 use super::synchronization::acknowledged;
+use super::window::{Waiting, Window};
 use super::{Leader, Learner, Phase, next_in_epoch};
 use crate::context::Context;
 use crate::membership_codec::proposed_by;
@@ -28,6 +30,7 @@ pub(super) struct Broadcast {
     syncs: VecDeque<PendingSync>,
     /// The reconfigurations committed by this leader.
     changes: Changes,
+    pub(super) window: Box<Window>,
 }
 
 /// Maps the zxid of each committed reconfiguration to the id of the server that leads the new configuration.
@@ -57,7 +60,13 @@ impl Broadcast {
     /// Creates the leader's broadcast state, with all transactions up to zxid `committed` already committed
     /// and no acknowledgements or `sync` requests pending.
     pub(super) fn after(committed: Zxid) -> Self {
-        Self { committed, acked: Vec::new(), syncs: VecDeque::new(), changes: Changes::new() }
+        Self {
+            committed,
+            acked: Vec::new(),
+            syncs: VecDeque::new(),
+            changes: Changes::new(),
+            window: Box::default(),
+        }
     }
 
     pub(super) fn committed(&self) -> Zxid {
@@ -159,18 +168,28 @@ fn send_commits(ctx: &mut Context<'_>, link: LinkId, (after, committed): (Zxid, 
 
 impl Leader {
     /// Proposes a transaction, which must be the next in this leader's epoch. One from an earlier epoch is
-    /// ignored.
+    /// ignored. The transaction waits if the [`Window`] is full.
     pub(crate) fn propose(&mut self, ctx: &mut Context<'_>, zxid: Zxid, payload: Bytes) -> Verdict {
-        let Some(epoch) = self.established().filter(|epoch| *epoch == zxid.epoch() && self.retired.is_none())
-        else {
+        if self.established() != Some(zxid.epoch()) || self.retired.is_some() {
             return Verdict::Stay;
-        };
-        let next = next_in_epoch(ctx.state.history.last(), epoch);
-        assert!(next == Some(zxid), "{zxid} proposed after {}", ctx.state.history.last());
+        }
         if zxid.counter() == u32::MAX {
             // The zxid counter is exhausted. Step down so that the next leader starts a new epoch.
             return Verdict::LEAVE;
         }
+        if self.broadcast.window.is_open() {
+            self.send_proposal(ctx, zxid, payload);
+        } else {
+            self.wait_for_window(ctx, Waiting::Proposal(zxid, payload));
+        }
+        Verdict::Stay
+    }
+
+    /// Logs a transaction and sends it to the followers.
+    #[inline]
+    pub(super) fn send_proposal(&mut self, ctx: &mut Context<'_>, zxid: Zxid, payload: Bytes) {
+        let next = next_in_epoch(ctx.state.history.last(), zxid.epoch());
+        assert!(next == Some(zxid), "{zxid} proposed after {}", ctx.state.history.last());
         if ctx.options.reconfig
             && let Ok(Some(members)) = proposed_by(&payload)
         {
@@ -183,7 +202,7 @@ impl Leader {
                 ctx.send_data(*link, PacketKind::Proposal, zxid, payload.clone());
             }
         }
-        Verdict::Stay
+        self.fill_window(ctx, zxid, payload.len());
     }
 
     /// Handles a flush of the leader's own log by committing the proposals that a quorum has now persisted.
@@ -256,7 +275,10 @@ impl Leader {
             let decided = self.broadcast.decided(ctx.membership, ctx.options.id, ctx.state.flushed);
             let decided = self.broadcast.decided_with_oracle(ctx).map_or(decided, |alone| alone.max(decided));
             match ctx.membership.change().filter(|change| *change <= decided) {
-                None => return self.commit_and_answer(ctx, decided),
+                None => {
+                    self.commit_and_answer(ctx, decided);
+                    break;
+                }
                 Some(change) => {
                     self.answer_syncs_before(ctx, change);
                     let before = Zxid::from_raw(change.raw() - 1);
@@ -269,6 +291,7 @@ impl Leader {
                 }
             }
         }
+        self.advance_window(ctx);
     }
 
     fn commit_and_answer(&mut self, ctx: &mut Context<'_>, decided: Zxid) {
@@ -312,6 +335,20 @@ impl Leader {
             // The writes before this request have been dropped, so an answer would overtake theirs.
             return;
         }
+        if self.broadcast.window.has_waiting() {
+            self.wait_for_window(ctx, Waiting::Sync(learner, token));
+        } else {
+            self.begin_sync_request(ctx, learner, token);
+        }
+    }
+
+    /// Queues a `sync` request whose earlier writes have all been proposed.
+    pub(super) fn begin_sync_request(
+        &mut self,
+        ctx: &mut Context<'_>,
+        learner: Option<LinkId>,
+        token: SyncToken,
+    ) {
         let syncer = learner.map_or(SyncOrigin::Own(token), SyncOrigin::Learner);
         let round = self.confirm(ctx);
         self.broadcast.syncs.push_back(PendingSync {

@@ -1,15 +1,15 @@
-//! Sends a learner the transactions that it missed while it wrote the leader's snapshot to disk.
+//! Sends a learner the transactions that it missed until it acknowledged NEWLEADER.
 //!
-//! A learner writes the snapshot when it receives NEWLEADER, and can log nothing until it has finished. With a
-//! large tree, forwarded proposals would fill the memory of one of the two servers. The leader therefore sends
-//! nothing until NEWLEADER is acknowledged, and then sends the missed transactions before UPTODATE. The learner
-//! neither serves clients nor counts towards a quorum until then.
+//! That ACK takes long if the learner has to write a snapshot, or if NEWLEADER waits behind a large DIFF. Proposals
+//! that were forwarded meanwhile would fill the learner's memory, because their COMMITs follow UPTODATE. The leader
+//! therefore sends nothing until NEWLEADER is acknowledged, and then sends the missed transactions before UPTODATE.
+//! The learner neither serves clients nor counts towards a quorum until then.
 
 use zabra_proto::{PacketKind, QuorumPacket};
 
-use super::learner::{BroadcastProgress, CatchUp};
+use super::learner::{BroadcastProgress, CatchUp, Syncing};
 use super::synchronization::{exclusive_end, is_far_behind};
-use super::{Leader, Phase, SyncMode};
+use super::{Leader, Phase};
 use crate::context::Context;
 use crate::{CloseReason, LinkId, Output};
 
@@ -22,30 +22,48 @@ impl Leader {
             return self.finish_catch_up(ctx, link, progress);
         }
         progress.transfers.record(sent, logged);
-        let obstacle = if self.broadcast.changes().last_key_value().is_some_and(|(change, _)| *change > sent)
-        {
-            // A log transfer has only plain COMMITs, which do not activate a membership.
-            Some(CloseReason::MissedReconfiguration)
-        } else {
-            progress.transfers.is_falling_behind().then_some(CloseReason::FallingBehind)
-        };
-        match obstacle {
-            Some(_) if is_in_memory => self.finish_catch_up(ctx, link, progress),
-            Some(why) => self.close(ctx, link, why),
-            None => {
-                let Some(learner) = self.learners.get_mut(&link) else { return };
-                let progress = CatchUp { sent: logged, ..progress };
-                learner.enter(Phase::CatchingUp(progress), self.beats.count());
-                ctx.out.push(Output::SendLog { link, after: sent, before: exclusive_end(logged) });
+        // A log transfer has only plain COMMITs, which do not activate a membership.
+        let has_missed_change =
+            self.broadcast.changes().last_key_value().is_some_and(|(change, _)| *change > sent);
+        if is_in_memory && (has_missed_change || progress.transfers.is_falling_behind()) {
+            return self.finish_catch_up(ctx, link, progress);
+        }
+        if has_missed_change {
+            return self.close(ctx, link, CloseReason::MissedReconfiguration);
+        }
+        let Some(learner) = self.learners.get_mut(&link) else { return };
+        learner.enter(Phase::CatchingUp(CatchUp { sent: logged, ..progress }), self.beats.count());
+        ctx.out.push(Output::SendLog { link, after: sent, before: exclusive_end(logged) });
+    }
+
+    /// Disconnects the learners that receive the log more slowly than it grows, if the disk is nearly full. No log is
+    /// purged while they synchronize.
+    pub(super) fn close_falling_behind(&mut self, ctx: &mut Context<'_>) {
+        if !ctx.state.health.is_disk_full {
+            return;
+        }
+        let (floor, committed) = (ctx.state.history.floor(), self.broadcast.committed());
+        let is_outpaced = |phase: &Phase| match *phase {
+            Phase::Syncing(Syncing { sending: Some(sent), transfers, .. })
+            | Phase::CatchingUp(CatchUp { sent, transfers, .. }) => {
+                sent < floor && transfers.is_setback(sent, committed)
             }
+            _ => false,
+        };
+        for link in self.links_in(is_outpaced) {
+            self.close(ctx, link, CloseReason::FallingBehind);
         }
     }
 
     /// Sends the remaining transactions from memory, as if they had been forwarded all along, and then UPTODATE.
-    fn finish_catch_up(&mut self, ctx: &mut Context<'_>, link: LinkId, CatchUp { base, sent, .. }: CatchUp) {
+    fn finish_catch_up(
+        &mut self,
+        ctx: &mut Context<'_>,
+        link: LinkId,
+        CatchUp { mode, base, sent, .. }: CatchUp,
+    ) {
         let Some(learner) = self.learners.get_mut(&link) else { return };
-        let flow =
-            BroadcastProgress { mode: SyncMode::Snap, acked: base, last_commit_sent: sent, waiting: None };
+        let flow = BroadcastProgress { mode, acked: base, last_commit_sent: sent, waiting: None };
         learner.enter(Phase::Acked(flow), self.beats.count());
         if learner.is_observer() {
             learner.notify_committed(ctx, link, (sent, self.broadcast.committed()), self.broadcast.changes());

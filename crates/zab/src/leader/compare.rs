@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use zabra_proto::{DigestMessage, DigestReport, DigestVerdict, QuorumPacket, StateDigest};
 use zabra_types::{ServerId, Zxid};
 
-use super::learner::Syncing;
+use super::learner::{CatchUp, Syncing};
 use super::{Leader, LearnerData, Phase, SyncMode};
 use crate::context::Context;
 use crate::role::Verdict;
@@ -261,7 +261,11 @@ impl Leader {
     /// Returns whether a learner is receiving a snapshot, or was told to fetch one and may not have reconnected.
     fn is_repair_running(&self) -> bool {
         let is_snap = |phase: &Phase| {
-            matches!(phase, Phase::Syncing(Syncing { mode: SyncMode::Snap, .. }) | Phase::CatchingUp(_))
+            matches!(
+                phase,
+                Phase::Syncing(Syncing { mode: SyncMode::Snap, .. })
+                    | Phase::CatchingUp(CatchUp { mode: SyncMode::Snap, .. })
+            )
         };
         self.beats.count() < self.comparison.next_repair
             || self.learners.values().any(|learner| is_snap(&learner.phase))

@@ -107,8 +107,8 @@ pub(super) enum Phase {
     Searching { last: Zxid, ticket: Ticket },
     /// Sending the history and waiting for the learner to acknowledge NEWLEADER.
     Syncing(Syncing),
-    /// The learner has written a snapshot and acknowledged NEWLEADER. It is being sent the transactions that
-    /// it missed meanwhile, from the on-disk log.
+    /// The learner has stored a snapshot or a large DIFF, and acknowledged NEWLEADER. It is being sent the
+    /// transactions that it missed meanwhile, from the on-disk log.
     CatchingUp(CatchUp),
     /// The learner has acknowledged NEWLEADER and is waiting for the epoch to be established.
     Acked(BroadcastProgress),
@@ -149,9 +149,10 @@ impl Syncing {
     }
 }
 
-/// A learner's progress between its ACK of NEWLEADER and UPTODATE, if it was sent a snapshot.
+/// A learner's progress between its ACK of NEWLEADER and UPTODATE, if transactions were withheld.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct CatchUp {
+    pub(super) mode: SyncMode,
     /// The last zxid that the ACK of NEWLEADER covers.
     pub(super) base: Zxid,
     /// The last zxid that has been sent or is being sent. It is committed.
@@ -160,8 +161,8 @@ pub(super) struct CatchUp {
 }
 
 impl CatchUp {
-    pub(super) fn after(base: Zxid) -> Self {
-        Self { base, sent: base, transfers: LogTransfers::default() }
+    pub(super) fn after(mode: SyncMode, base: Zxid) -> Self {
+        Self { mode, base, sent: base, transfers: LogTransfers::default() }
     }
 }
 
@@ -315,7 +316,7 @@ impl Learner {
             | Phase::Promised { .. } => (LearnerPhase::Discovery, None, None),
             Phase::Searching { .. } => (LearnerPhase::Synchronization, None, None),
             Phase::Syncing(syncing) => (LearnerPhase::Synchronization, Some(syncing.mode), None),
-            Phase::CatchingUp(_) => (LearnerPhase::Synchronization, Some(SyncMode::Snap), None),
+            Phase::CatchingUp(progress) => (LearnerPhase::Synchronization, Some(progress.mode), None),
             Phase::Acked(flow) => (LearnerPhase::Synced, Some(flow.mode), Some(flow.acked)),
             Phase::Active(flow) => (LearnerPhase::Broadcast, Some(flow.mode), Some(flow.acked)),
         };

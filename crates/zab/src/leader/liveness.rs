@@ -88,6 +88,8 @@ impl Leader {
             return Verdict::LEAVE;
         }
         self.close_overdue(ctx, &limits);
+        self.close_falling_behind(ctx);
+        self.shrink_window(ctx);
         if is_established && beat.is_multiple_of(2) && !self.has_quorum(ctx, &limits) {
             return Verdict::LEAVE;
         }

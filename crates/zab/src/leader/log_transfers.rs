@@ -1,14 +1,14 @@
 //! Decides whether a learner that receives the log is catching up.
 //!
-//! Each transfer holds the writes made during the previous one, so the transfers to a slow learner grow
-//! exponentially. The leader cannot purge its log meanwhile, and must give up early.
+//! Each transfer holds the writes made during the previous one, so the transfers to a slow learner do not get
+//! shorter. The leader then sends the rest from memory as soon as it can, instead of waiting for a small rest.
 
 use zabra_types::Zxid;
 
 use super::next_in_epoch;
 
 const SETBACKS_MAX: i64 = 4;
-/// The most that one transfer counts, so that a single burst of writes never ends a synchronization.
+/// The most that one transfer counts, so that a single burst of writes is not taken for a slow learner.
 const WEIGHT_MAX: i64 = 3;
 
 /// Lengths are numbers of transactions, and count only a transfer's last epoch.
@@ -29,8 +29,7 @@ impl Default for LogTransfers {
 
 impl LogTransfers {
     pub(super) fn record(&mut self, after: Zxid, last: Zxid) {
-        let first = next_in_epoch(after, last.epoch()).filter(|first| *first <= last);
-        let len = first.map_or(1, |first| i64::from(last.counter() - first.counter()) + 1);
+        let len = transfer_len(after, last);
         if len < self.goal_len {
             (self.goal_len, self.setbacks) = (len - len / 8, 0);
         } else if len >= self.latest_len {
@@ -42,6 +41,16 @@ impl LogTransfers {
     pub(super) fn is_falling_behind(self) -> bool {
         self.setbacks > SETBACKS_MAX
     }
+
+    /// Returns whether a transfer of this range would be no shorter than the latest one.
+    pub(super) fn is_setback(self, after: Zxid, last: Zxid) -> bool {
+        transfer_len(after, last) >= self.latest_len
+    }
+}
+
+fn transfer_len(after: Zxid, last: Zxid) -> i64 {
+    let first = next_in_epoch(after, last.epoch()).filter(|first| *first <= last);
+    first.map_or(1, |first| i64::from(last.counter() - first.counter()) + 1)
 }
 
 #[cfg(test)]
@@ -50,8 +59,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the length of the first transfer that the leader would not start.
-    fn refused(lens: &[i64]) -> Option<i64> {
+    /// Returns the length of the first transfer at which the learner counts as falling behind.
+    fn detected_at(lens: &[i64]) -> Option<i64> {
         let mut transfers = LogTransfers::default();
         lens.iter().copied().find(|&len| {
             transfers.record(Zxid::ZERO, Zxid::from_raw(len));
@@ -60,10 +69,10 @@ mod tests {
     }
 
     #[test]
-    fn faster_growth_is_refused_sooner() {
-        assert_eq!(refused(&[100, 101, 102, 103, 104, 105, 106]), Some(105));
-        assert_eq!(refused(&[100, 200, 400, 800, 1600]), Some(800));
-        assert_eq!(refused(&[100, 400, 1600, 6400]), Some(1600));
+    fn faster_growth_is_detected_sooner() {
+        assert_eq!(detected_at(&[100, 101, 102, 103, 104, 105, 106]), Some(105));
+        assert_eq!(detected_at(&[100, 200, 400, 800, 1600]), Some(800));
+        assert_eq!(detected_at(&[100, 400, 1600, 6400]), Some(1600));
     }
 
     #[test]
@@ -84,7 +93,7 @@ mod tests {
 
     #[test]
     fn uneven_progress_and_a_single_burst_are_accepted() {
-        assert_eq!(refused(&[1000, 1050, 700, 720, 450, 470, 280, 290, 150, 155]), None);
-        assert_eq!(refused(&[0, 9000, 5000, 2000, 900, 400, 200, 100]), None);
+        assert_eq!(detected_at(&[1000, 1050, 700, 720, 450, 470, 280, 290, 150, 155]), None);
+        assert_eq!(detected_at(&[0, 9000, 5000, 2000, 900, 400, 200, 100]), None);
     }
 }

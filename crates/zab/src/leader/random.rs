@@ -41,6 +41,7 @@ enum ToLeader {
     Promise(Epoch),
     NewLeader,
     Ack(Zxid),
+    Ping(Zxid),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -182,7 +183,8 @@ impl LearnerModel {
                 );
                 self.stage = Stage::Serving;
             }
-            (Stage::Holding | Stage::Serving, PacketKind::Ping) => {}
+            (Stage::Holding, PacketKind::Ping) => {}
+            (Stage::Serving, PacketKind::Ping) => self.outbox.push_back(ToLeader::Ping(zxid)),
             (stage, kind) => panic!("{kind:?} while {stage:?}"),
         }
     }
@@ -215,6 +217,8 @@ struct LeaderHarness {
     /// The leader's whole history.
     disk: Vec<Zxid>,
     models: Vec<LearnerModel>,
+    /// The last zxid that the leader was asked to propose.
+    proposed: Zxid,
     links: u64,
     stores: VecDeque<Ticket>,
     searches: VecDeque<(Ticket, Zxid)>,
@@ -254,6 +258,8 @@ impl LeaderHarness {
             options: Options {
                 history_len: start.history_len,
                 catch_up_bytes: start.near,
+                window_min: start.window,
+                window_max: 2 * start.window,
                 snap_syncs_max: start.syncs_max,
                 diff_syncs_max: start.syncs_max,
                 ..options(id(1))
@@ -263,6 +269,7 @@ impl LeaderHarness {
             leader: None,
             disk,
             models,
+            proposed: last,
             links: 0,
             stores: VecDeque::new(),
             searches: VecDeque::new(),
@@ -306,7 +313,7 @@ impl LeaderHarness {
                         .filter(|model| model.link == Some(link))
                         .for_each(LearnerModel::disconnect);
                 }
-                Output::Became(_) | Output::LearnerGone(_) => {}
+                Output::Became(_) | Output::LearnerGone(_) | Output::FromLearner { .. } => {}
                 other => panic!("{other:?}"),
             }
         }
@@ -371,6 +378,7 @@ impl LeaderHarness {
             }
             ToLeader::NewLeader => QuorumPacket::ack_new_leader(model.accepted),
             ToLeader::Ack(zxid) => QuorumPacket::bare(PacketKind::Ack, zxid),
+            ToLeader::Ping(zxid) => QuorumPacket::bare(PacketKind::Ping, zxid),
         };
         self.call(|leader, ctx| leader.handle_packet(ctx, link, packet));
         true
@@ -400,8 +408,8 @@ impl LeaderHarness {
 
     fn propose(&mut self) {
         let Some(epoch) = self.leader.as_ref().and_then(Leader::established) else { return };
-        let zxid =
-            next_in_epoch(self.state.history.last(), epoch).expect("the zxid counter is not exhausted");
+        let zxid = next_in_epoch(self.proposed, epoch).expect("the zxid counter is not exhausted");
+        self.proposed = zxid;
         self.call(|leader, ctx| leader.propose(ctx, zxid, PAYLOAD));
     }
 
@@ -509,6 +517,7 @@ struct InitialState {
     elected: u32,
     history_len: usize,
     near: usize,
+    window: usize,
     syncs_max: u32,
     prefixes: Vec<prop::sample::Index>,
     tails: Vec<(u32, u32)>,
@@ -521,9 +530,15 @@ fn start() -> impl Strategy<Value = InitialState> {
     // For each non-empty epoch: the distance from the previous one, and its number of transactions.
     let epochs = vec((1u32..3, 1u32..5), 0..4);
     let places = (index(), index(), vec(index(), 7), vec((0u32..2, 0u32..3), 5));
-    let limits = (1usize..6, 0usize..6, 1u32..3);
+    let limits = (1usize..6, 0usize..6, prop_oneof![0usize..6, Just(1000)], 1u32..3);
     (epochs, places, limits, 0u32..2, any::<bool>()).prop_map(
-        |(epochs, (floor, applied, prefixes, tails), (history_len, near, syncs_max), elected, is_calm)| {
+        |(
+            epochs,
+            (floor, applied, prefixes, tails),
+            (history_len, near, window, syncs_max),
+            elected,
+            is_calm,
+        )| {
             let mut history = Vec::new();
             let mut epoch = 0;
             for (skipped, len) in epochs {
@@ -538,6 +553,7 @@ fn start() -> impl Strategy<Value = InitialState> {
                 elected,
                 history_len,
                 near,
+                window,
                 syncs_max,
                 prefixes,
                 tails,
@@ -576,7 +592,7 @@ proptest! {
             let mut by_server: BTreeMap<_, _> =
                 reign.models.iter().map(|model| (model.server, model)).collect();
             prop_assert!(reign.leader.as_ref().and_then(Leader::established).is_some());
-            prop_assert_eq!(reign.state.applied, reign.state.history.last());
+            prop_assert_eq!(reign.state.applied, reign.proposed);
             while let Some((server, model)) = by_server.pop_first() {
                 prop_assert_eq!(model.stage, Stage::Serving, "{}", server);
                 prop_assert_eq!(&model.log, &reign.disk, "{}", server);

@@ -112,6 +112,14 @@ impl World for LeaderWorld {
                     Verdict::Stay
                 })
             }
+            "disk-full" => {
+                self.state.health.is_disk_full = true;
+                Ok(Vec::new())
+            }
+            "echo" => {
+                let ScriptZxid(zxid) = command.value(1)?;
+                self.receive(command, QuorumPacket::bare(PacketKind::Ping, zxid))
+            }
             "sync" => self.sync(command),
             "beat" => self.beat(command),
             "learners" => Ok(self.learners()),
@@ -131,6 +139,8 @@ impl LeaderWorld {
         options.history_len = command.option("history")?.unwrap_or(options.history_len);
         options.history_bytes = command.option("memory")?.unwrap_or(options.history_bytes);
         options.catch_up_bytes = command.option("near")?.unwrap_or(options.catch_up_bytes);
+        options.window_min = command.option("window")?.unwrap_or(options.window_min);
+        options.window_max = command.option("window")?.unwrap_or(options.window_max);
         options.log_sync = command.option("log")?.unwrap_or(options.log_sync);
         options.force_snapshot = command.option("force")?.unwrap_or(options.force_snapshot);
         options.reconfig = command.option("reconfig")?.unwrap_or(options.reconfig);

@@ -18,7 +18,7 @@ use crate::{CloseReason, LinkId, Output, Role, Ticket};
 
 /// The divisor that sets how small a learner's backlog must be before the leader sends NEWLEADER: at most
 /// `catch_up_bytes / BACKLOG_DIVISOR` bytes. The backlog should be small because, once NEWLEADER is queued,
-/// the learner has only `initLimit` to acknowledge it and the leader buffers new writes in memory.
+/// the learner has only `initLimit` to acknowledge it. If the backlog is larger, new writes are withheld until then.
 const BACKLOG_DIVISOR: usize = 64;
 
 /// The maximum number of extra log transfers used to shrink a learner's backlog before NEWLEADER is sent. The
@@ -157,22 +157,19 @@ impl Leader {
         if needs_log {
             syncing.transfers.record(has, logged);
         }
-        let is_falling_behind = syncing.transfers.is_falling_behind();
-        if is_falling_behind && !is_in_memory {
-            return self.close(ctx, link, CloseReason::FallingBehind);
-        }
+        let is_large = ctx.state.history.exceeds(has, ctx.options.catch_up_bytes / BACKLOG_DIVISOR);
         let is_short_round = !needs_log
             && in_log
             && has < logged
             && syncing.short_rounds < EXTRA_LOG_TRANSFERS_MAX
-            && ctx.state.history.exceeds(has, ctx.options.catch_up_bytes / BACKLOG_DIVISOR);
-        if (needs_log || is_short_round) && !is_falling_behind {
+            && is_large;
+        if !is_in_memory || (needs_log || is_short_round) && !syncing.transfers.is_falling_behind() {
             syncing.short_rounds += u32::from(is_short_round);
             syncing.sending = Some(logged);
             return ctx.out.push(Output::SendLog { link, after: has, before: exclusive_end(logged) });
         }
         syncing.sending = None;
-        syncing.is_paused = may_pause && syncing.mode == SyncMode::Snap;
+        syncing.is_paused = may_pause && (syncing.mode == SyncMode::Snap || is_large && has < committed);
         // After a pause, COMMITs precede UPTODATE. They must not be for proposals from before NEWLEADER; see
         // `BroadcastProgress::last_commit_sent`.
         let only_committed = is_observer || syncing.is_paused;
@@ -221,7 +218,7 @@ impl Leader {
             let counts = self.learners.values().filter(|learner| match &learner.phase {
                 Phase::Searching { .. } => !snaps,
                 Phase::Syncing(syncing) => snaps == (syncing.mode == SyncMode::Snap),
-                Phase::CatchingUp(_) => snaps,
+                Phase::CatchingUp(progress) => snaps == (progress.mode == SyncMode::Snap),
                 _ => false,
             });
             u32::try_from(counts.count()).unwrap_or(u32::MAX)
@@ -288,7 +285,7 @@ impl Leader {
             return Ok(());
         }
         if syncing.is_paused {
-            let progress = CatchUp::after(syncing.base);
+            let progress = CatchUp::after(syncing.mode, syncing.base);
             self.catch_up(ctx, link, progress);
             return Ok(());
         }

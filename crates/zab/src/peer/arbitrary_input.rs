@@ -17,7 +17,7 @@ use zabra_types::{Epoch, Now, Zxid};
 use super::Peer;
 use crate::testing::disk::{Disk, Tree};
 use crate::testing::{id, members, options};
-use crate::{Input, LinkId, Output, Role};
+use crate::{Input, LinkId, Options, Output, Role};
 
 #[derive(Clone, Debug)]
 enum PeerEvent {
@@ -141,7 +141,10 @@ impl PeerHarness {
         disk.current_epoch = Epoch::new(epoch);
         disk.accepted_epoch = Epoch::new(epoch);
         let (durable, recent, tree) = disk.start();
-        let peer = Peer::new(options(id(2)), members(1..=3, [4]).into(), durable, recent, 1);
+        // Without a window, each proposal waits until a quorum has received the previous one.
+        let window = if len % 2 == 1 { 0 } else { 1 << 20 };
+        let options = Options { window_min: window, window_max: window, ..options(id(2)) };
+        let peer = Peer::new(options, members(1..=3, [4]).into(), durable, recent, 1);
         let mut target = Self {
             now: Now::default(),
             peer,
@@ -365,6 +368,19 @@ impl PeerHarness {
             PeerEvent::DiskFails => self.input(Input::StepDown),
         }
     }
+}
+
+#[test]
+fn proposals_that_wait_for_the_window_are_sent_before_a_hand_over() {
+    let mut target = PeerHarness::start(1, 1, false);
+    target.follow(8);
+    let [first, second] = [1, 2].map(|counter| Zxid::new(target.peer.current_epoch(), counter));
+    for zxid in [first, second] {
+        target.input(Input::Propose { zxid, payload: Bytes::new() });
+    }
+    assert_eq!(target.peer.last_zxid(), first);
+    target.input(Input::WritesHeld);
+    assert_eq!(target.peer.last_zxid(), second);
 }
 
 #[test]

@@ -231,7 +231,10 @@ impl Peer {
                 Verdict::Stay
             }
             Input::Propose { zxid, payload } => leader.propose(ctx, zxid, payload),
-            Input::WritesHeld => leader.hand_over(ctx),
+            Input::WritesHeld => {
+                leader.release_waiting(ctx);
+                leader.hand_over(ctx)
+            }
             Input::Sync { learner, token } => {
                 leader.sync(ctx, learner, token);
                 Verdict::Stay

@@ -167,6 +167,7 @@ impl Plan {
             notification_max: Duration::from_secs(60),
             connect_attempts: 10,
             history_len: if needs_snapshot { 100 } else { 500 },
+            window_min: (512 << 10) / WEIGHT,
             log_sync: !needs_snapshot,
             force_snapshot: false,
             snapshot_every: 100_000,

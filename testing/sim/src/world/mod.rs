@@ -93,6 +93,7 @@ impl World {
         let mut scenario = Scenario::new(&mut rng);
         // Drawing a random number for this would change the runs that regression tests select by their seed.
         scenario.joins_packets = seed % 2 == 1;
+        scenario.vary_limits(seed);
         if settings.observer_masters {
             scenario.add_observer_masters(&mut rng);
         }

@@ -7,6 +7,7 @@ use zabra_proto::{PacketKind, QuorumPacket};
 use zabra_zab::LinkId;
 
 use super::Inner;
+use super::backlog::Backlog;
 use super::queue::{BUFFER_LEN_MAX, Queue};
 
 /// Packets that have been encoded, but are not in their links' send queues yet.
@@ -45,11 +46,15 @@ impl<'a> Batch<'a> {
     pub fn send(&mut self, link: LinkId, packet: &QuorumPacket) {
         let inner = self.inner;
         let Some(outgoing) = self.outgoing(link) else { return };
-        if outgoing.packets == 0 {
-            outgoing.bytes = outgoing.queue.take_buffer();
-        }
         if packet.kind == PacketKind::UpToDate {
             outgoing.queue.resume_purge();
+        }
+        if outgoing.packets == 0 {
+            match outgoing.queue.take_buffer() {
+                Some(buffer) => outgoing.bytes = buffer,
+                None if outgoing.add_to_backlog(inner, packet) => return,
+                None => {}
+            }
         }
         outgoing.queue.encode(packet, &mut outgoing.bytes);
         outgoing.packets += 1;
@@ -89,6 +94,23 @@ impl Drop for Batch<'_> {
 }
 
 impl Outgoing {
+    /// Returns false if the packet must be queued in memory instead.
+    #[cold]
+    fn add_to_backlog(&self, inner: &Inner, packet: &QuorumPacket) -> bool {
+        if inner.history.is_disk_low() {
+            self.queue.end_if_backlogged();
+            return false;
+        }
+        let begin = || {
+            let purge_suspension = inner.history.suspend_purge();
+            Backlog::new(inner.flushed(), purge_suspension)
+        };
+        if self.queue.push_to_backlog(packet, begin) {
+            inner.queues_to_flush.lock().push(Arc::clone(&self.queue));
+        }
+        true
+    }
+
     fn submit(&mut self, inner: &Inner) {
         if self.packets > 0 && self.queue.push(mem::take(&mut self.bytes), mem::take(&mut self.packets)) {
             inner.queues_to_flush.lock().push(Arc::clone(&self.queue));

@@ -8,12 +8,13 @@ use std::collections::VecDeque;
 use std::io;
 use std::sync::{Arc, OnceLock};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 use zabra_proto::{PacketKind, QuorumPacket, TxnCompatibility};
 use zabra_types::Zxid;
 
 use super::LinkError;
+use super::backlog::{Backlog, DISK_LOW};
 use crate::Suspension;
 use crate::transport::WriteHalf;
 
@@ -25,6 +26,8 @@ pub(super) const BUFFER_LEN_MAX: usize = 256 * 1024;
 pub(super) enum Item {
     /// Encoded packets.
     Bytes(Vec<u8>),
+    /// Packets whose transactions are in the on-disk log.
+    Backlog(Box<Backlog>),
     /// A range of the on-disk log.
     Log {
         /// The zxid just before the first logged transaction to send.
@@ -39,6 +42,8 @@ pub(super) enum Item {
 #[derive(Debug)]
 pub(super) struct Queue {
     bytes_max: usize,
+    /// The number of queued bytes above which a learner's packets go into a [`Backlog`].
+    backlog_after: usize,
     /// The transaction types that the remote learner supports. Unset if the remote server is not a learner or
     /// has not identified itself yet.
     vocabulary: OnceLock<TxnCompatibility>,
@@ -64,6 +69,8 @@ struct QueueState {
     /// The total number of packets that have been taken from the send queue to be written to the socket.
     taken: u64,
     ended: Option<LinkError>,
+    /// Stays set when `ended` is taken.
+    is_ended: bool,
     /// Held from the first snapshot or log range until UPTODATE, because the learner may be sent everything that
     /// is logged in between.
     purge_suspension: Option<Suspension>,
@@ -82,9 +89,10 @@ enum Writer {
 }
 
 impl Queue {
-    pub(super) fn new(bytes_max: usize) -> Self {
+    pub(super) fn new(bytes_max: usize, backlog_after: usize) -> Self {
         Self {
             bytes_max,
+            backlog_after,
             vocabulary: OnceLock::new(),
             waiting: Mutex::default(),
             wake_writer: Notify::new(),
@@ -110,9 +118,14 @@ impl Queue {
         self.flush();
     }
 
-    /// Returns an empty buffer to encode packets into.
-    pub(super) fn take_buffer(&self) -> Vec<u8> {
-        std::mem::take(&mut self.waiting.lock().spare)
+    /// Returns an empty buffer to encode packets into, or `None` if the next packet belongs in a backlog.
+    pub(super) fn take_buffer(&self) -> Option<Vec<u8>> {
+        let mut waiting = self.waiting.lock();
+        let is_learner_behind = waiting.bytes > self.backlog_after && self.vocabulary.get().is_some();
+        if is_learner_behind || matches!(waiting.items.back(), Some(Item::Backlog(_))) {
+            return None;
+        }
+        Some(std::mem::take(&mut waiting.spare))
     }
 
     /// Appends a packet to `out`, in a form that the other server understands.
@@ -133,18 +146,49 @@ impl Queue {
         let is_first = waiting.items.is_empty();
         waiting.packets += packets;
         waiting.bytes += bytes.len();
-        if let Some(Item::Bytes(last)) = waiting.items.back_mut() {
+        // An item's memory is released, and stops counting, only when all of it has been written.
+        if let Some(Item::Bytes(last)) = waiting.items.back_mut()
+            && last.len() < BUFFER_LEN_MAX
+        {
             last.extend_from_slice(&bytes);
             waiting.reuse(bytes);
         } else {
             waiting.items.push_back(Item::Bytes(bytes));
         }
+        self.end_if_full(waiting);
+        is_first
+    }
+
+    /// Like [`Self::push`], but adds one packet to the backlog at the end of the queue, or to a new one.
+    pub(super) fn push_to_backlog(&self, packet: &QuorumPacket, begin: impl FnOnce() -> Backlog) -> bool {
+        let mut waiting = self.waiting.lock();
+        let is_first = waiting.items.is_empty();
+        if !matches!(waiting.items.back(), Some(Item::Backlog(_))) {
+            waiting.items.push_back(Item::Backlog(Box::new(begin())));
+        }
+        if let Some(Item::Backlog(backlog)) = waiting.items.back_mut() {
+            let before = backlog.memory_len();
+            backlog.push(packet, &|packet, out| self.encode(packet, out));
+            waiting.bytes += backlog.memory_len() - before;
+        }
+        waiting.packets += 1;
+        self.end_if_full(waiting);
+        is_first
+    }
+
+    fn end_if_full(&self, waiting: MutexGuard<'_, QueueState>) {
         if waiting.bytes > self.bytes_max {
             let ended = LinkError::Full(waiting.bytes);
             drop(waiting);
             self.end(ended);
         }
-        is_first
+    }
+
+    /// Closes the connection if a queued backlog keeps old logs from being purged.
+    pub(super) fn end_if_backlogged(&self) {
+        if matches!(self.waiting.lock().items.back(), Some(Item::Backlog(_))) {
+            self.end(LinkError::History(DISK_LOW.to_owned()));
+        }
     }
 
     /// Queues a range of the transaction log or a snapshot for sending. Returns whether the queue was empty
@@ -237,6 +281,7 @@ impl Queue {
         let mut waiting = self.waiting.lock();
         waiting.ended.get_or_insert(ended);
         waiting.items.clear();
+        waiting.is_ended = true;
         drop(waiting);
         self.wake_reader.notify_one();
     }
@@ -276,6 +321,10 @@ impl QueueState {
     }
 
     fn take(&mut self) -> Option<Item> {
+        // The end discards unsent packets, and later ones must not follow that gap.
+        if self.is_ended {
+            return None;
+        }
         let item = self.items.pop_front()?;
         if self.items.is_empty() {
             self.taken = self.packets;
@@ -296,7 +345,7 @@ mod tests {
         let (stream, _other) = testing::connected().await;
         SockRef::from(stream.socket()).set_send_buffer_size(1 << 20).unwrap();
         let (_input, output) = stream.into_split();
-        let queue = Queue::new(1 << 20);
+        let queue = Queue::new(1 << 20, 1 << 20);
         // Larger than one TLS write, but smaller than the socket buffers.
         queue.push(vec![7; 100_000], 1);
         queue.open(Arc::new(output));

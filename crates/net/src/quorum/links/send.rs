@@ -6,15 +6,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::mpsc::channel;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use zabra_proto::{PacketKind, QuorumPacket};
 use zabra_types::Zxid;
 use zabra_zab::{Input, LinkId};
 
+use super::backlog::Backlog;
 use super::pipe::{CHUNKS, ChunkWriter};
 use super::queue::{Item, Queue};
 use super::{HistoryStore, Inner, LinkError};
 use crate::transport::WriteHalf;
+
+const FLUSH_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 /// Runs the writer task of a quorum connection until the connection ends. The task sends the queued items
 /// that could not be written without blocking.
@@ -26,6 +29,7 @@ pub(super) async fn run(inner: Arc<Inner>, link: LinkId, queue: Arc<Queue>, stre
                 queue.sent(bytes.len());
                 sent
             }
+            Item::Backlog(backlog) => send_backlog(&inner, &queue, &stream, *backlog).await,
             Item::Log { after, before } => {
                 let queue = Arc::clone(&queue);
                 let work = move |history: &dyn HistoryStore, out: ChunkWriter| {
@@ -60,11 +64,42 @@ async fn write_all(stream: &WriteHalf, mut bytes: &[u8], stall_max: Duration) ->
     Ok(())
 }
 
-/// Runs `work`, which writes a snapshot or a range of the transaction log, on a blocking thread, and sends
-/// its output to the learner. Only a complete transfer is reported to the Zab state machine.
+async fn send_backlog(
+    inner: &Inner,
+    queue: &Arc<Queue>,
+    stream: &WriteHalf,
+    backlog: Backlog,
+) -> Result<(), LinkError> {
+    // A proposal is sent before this server has logged it.
+    let last = backlog.last_logged();
+    while last.is_some_and(|last| inner.flushed() < last) {
+        sleep(FLUSH_POLL_INTERVAL).await;
+    }
+    let (len, encoder) = (backlog.memory_len(), Arc::clone(queue));
+    let work = move |history: &dyn HistoryStore, mut out: ChunkWriter| {
+        backlog.write(history, &|packet, bytes| encoder.encode(packet, bytes), &mut out)
+    };
+    send_output(inner, stream, work).await?;
+    queue.sent(len);
+    Ok(())
+}
+
+/// Sends a snapshot or a range of the transaction log. Only a complete transfer is reported to the Zab state
+/// machine.
 async fn send_history(
     inner: &Inner,
     link: LinkId,
+    stream: &WriteHalf,
+    work: impl FnOnce(&dyn HistoryStore, ChunkWriter) -> Result<(), String> + Send + 'static,
+) -> Result<(), LinkError> {
+    send_output(inner, stream, work).await?;
+    inner.handle_input(Input::HistorySent(link));
+    Ok(())
+}
+
+/// Runs `work` on a blocking thread, and sends its output to the learner.
+async fn send_output(
+    inner: &Inner,
     stream: &WriteHalf,
     work: impl FnOnce(&dyn HistoryStore, ChunkWriter) -> Result<(), String> + Send + 'static,
 ) -> Result<(), LinkError> {
@@ -75,11 +110,7 @@ async fn send_history(
         write_all(stream, &chunk, inner.options.stall_max).await?;
     }
     match working.await {
-        Ok(Ok(())) => {
-            inner.handle_input(Input::HistorySent(link));
-            Ok(())
-        }
-        Ok(Err(why)) => Err(LinkError::History(why)),
+        Ok(result) => result.map_err(LinkError::History),
         Err(error) => Err(LinkError::History(error.to_string())),
     }
 }

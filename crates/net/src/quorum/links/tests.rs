@@ -14,6 +14,8 @@ use zabra_storage::{SharedTree, receive_database, send_database};
 use zabra_tree::TreeOptions;
 use zabra_types::{OwnerRules, SessionId, WallTime, Xid};
 
+mod backlog;
+
 use super::*;
 use crate::Suspensions;
 use crate::quorum::dial::DialOptions;
@@ -97,6 +99,10 @@ impl HistoryStore for TestHistory {
         self.2.fetch_update(Relaxed, Relaxed, |checks| checks.checked_sub(1)).is_ok()
     }
 
+    fn is_disk_low(&self) -> bool {
+        false
+    }
+
     fn read_log(
         &self,
         after: Zxid,
@@ -174,7 +180,11 @@ fn start(data: TestHistory, leader: u16, queue_bytes_max: usize) -> Server {
     start_with(data, leader, |options| options.queue_bytes_max = queue_bytes_max)
 }
 
-fn start_with(data: TestHistory, leader: u16, change: impl FnOnce(&mut LinkOptions)) -> Server {
+fn start_with(
+    data: impl HistoryStore + 'static,
+    leader: u16,
+    change: impl FnOnce(&mut LinkOptions),
+) -> Server {
     let port = zabra_testkit::free_port().unwrap();
     let at = |port| vec![Endpoint::new(Host::new("127.0.0.1"), port)];
     let mut options = LinkOptions {
@@ -183,6 +193,7 @@ fn start_with(data: TestHistory, leader: u16, change: impl FnOnce(&mut LinkOptio
         field_limit: FieldLimit(100_000),
         links_max: 3,
         queue_bytes_max: 1 << 20,
+        backlog_after: 1 << 20,
         stall_max: LONG,
         progress_interval: LONG,
         login: None,
