@@ -7,6 +7,9 @@ use std::path::{Component, Path};
 const UNLIMITED_MIN: u64 = 1 << 62;
 
 /// Returns the lowest memory limit in bytes of this process's cgroup and its parents, if there is one.
+///
+/// In version 2, `memory.high` is a limit too. Above it, the kernel throttles a process that has nothing to reclaim
+/// until it no longer answers.
 pub fn memory_limit() -> Option<u64> {
     lowest_limit(|path| fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
 }
@@ -17,8 +20,11 @@ fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let mut limits = Vec::new();
     for mount in mounts.lines().filter_map(Mount::parse) {
         let Some(own) = mount.own_group(&groups) else { continue };
-        let file = if mount.is_v2 { "memory.max" } else { "memory.limit_in_bytes" };
-        limits.extend(own.ancestors().filter_map(|group| read(&mount.point.join(group).join(file))));
+        let files: &[_] =
+            if mount.is_v2 { &["memory.max", "memory.high"] } else { &["memory.limit_in_bytes"] };
+        for group in own.ancestors() {
+            limits.extend(files.iter().filter_map(|file| read(&mount.point.join(group).join(file))));
+        }
         if !mount.is_v2 {
             // This figure includes the parents that a container cannot see.
             let stat = read(&mount.point.join(own).join("memory.stat")).unwrap_or_default();
@@ -91,6 +97,17 @@ mod tests {
         assert_eq!(limit("0::/\n", V2, &files), Some(900));
         assert_eq!(limit("0::/a/b\n", V2, &files[..1]), None);
         assert_eq!(limit("0::/../other\n", V2, &files), None, "the mount shows another cgroup");
+    }
+
+    #[test]
+    fn memory_high_applies_if_it_is_the_lowest_limit() {
+        let lowest = |own_high, parent_high| {
+            let highs = [("/u/a/b/memory.high", own_high), ("/u/a/memory.high", parent_high)];
+            limit("0::/a/b\n", V2, &[highs[0], highs[1], ("/u/a/b/memory.max", "200\n")])
+        };
+        assert_eq!(lowest("120\n", "max\n"), Some(120));
+        assert_eq!(lowest("120\n", "100\n"), Some(100));
+        assert_eq!(lowest("300\n", "max\n"), Some(200));
     }
 
     #[test]
