@@ -15,7 +15,7 @@ use zabra_cli::table::aligned;
 use zabra_cli::target::Target;
 use zabra_client::Dial;
 use zabra_probe::{self as probe, ProbeResult};
-use zabra_types::Members;
+use zabra_types::{Members, PeerAddress, ServerId};
 
 use crate::ensemble::read_members;
 use crate::{admin, health, top};
@@ -30,9 +30,10 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_secs(3);
 The default servers are those that `zabra shell` would connect to. Given a console URL, http://HOST:PORT or
 http://USER:PASSWORD@HOST:PORT, shows that server's whole ensemble and any problems.
 On a terminal, the table for one member also shows the other members, which do not change the exit code.
-Exits with 0 if all servers are serving clients and at most one is a leader, otherwise 1. For an ensemble, also
-reports on standard error whether it has a quorum and how many more failures it tolerates. Problems that a server
-reports, such as a nearly full disk, go to standard error too, and do not change the exit code.")]
+Exits with 0 if all servers are serving clients, otherwise 1. Also exits with 1 if an ensemble has split, so that
+one leader lists another as its member. For an ensemble, also reports on standard error whether it has a quorum and
+how many more failures it tolerates. Problems that a server reports, such as a nearly full disk, go to standard
+error too, and do not change the exit code.")]
 pub struct StatusArguments {
     /// Server addresses, as host:port or a comma-separated connect string
     #[arg(value_name = "SERVER")]
@@ -106,7 +107,7 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
         }
     }
     let checked = if arguments.all { &servers } else { &servers[..given] };
-    let split = split_ensemble(checked, &answers, &reports);
+    let split = runtime.block_on(split_ensemble(arguments, checked, &answers, &reports));
     let voters = servers.iter().zip(&answers).zip(reports).filter_map(|((server, answer), report)| {
         matches!(answer.mode(), Some("leader" | "follower")).then_some((server.clone(), report.ok()?))
     });
@@ -174,22 +175,67 @@ async fn is_same_address(one: &str, other: &str) -> bool {
     one == other || resolve(other).await.iter().any(|address| ours.contains(address))
 }
 
-/// Explains that the servers have several leaders, if they do.
-fn split_ensemble(
+/// A server that reports itself as the leader.
+struct Leader<'a> {
+    address: &'a str,
+    id: ServerId,
+    members: Members,
+}
+
+impl Leader<'_> {
+    /// Returns this leader's quorum address, if the member list of `other` has it too.
+    fn listed_by(&self, other: &Self) -> Option<&PeerAddress> {
+        let listed = &other.members.servers.get(&self.id)?.addresses;
+        self.members.servers.get(&self.id)?.addresses.iter().find(|own| listed.contains(own))
+    }
+
+    /// Returns whether one of the two leaders lists the other as a member.
+    async fn is_related_to(&self, other: &Self) -> bool {
+        let mut is_listed = false;
+        for (leader, lister) in [(self, other), (other, self)] {
+            let Some(listed) = leader.listed_by(lister) else { continue };
+            // Unrelated ensembles can use the same host names, each in its own network.
+            let port = leader.address.rsplit_once(':').map_or("", |(_, port)| port);
+            if !is_same_address(&format!("{}:{port}", listed.host), leader.address).await {
+                return false;
+            }
+            is_listed = true;
+        }
+        is_listed
+    }
+}
+
+/// Explains that one ensemble has two leaders among the servers, if it does.
+async fn split_ensemble(
+    arguments: &StatusArguments,
     servers: &[String],
     answers: &[ProbeResult],
     reports: &[io::Result<String>],
 ) -> Option<String> {
-    // One leader can be listed under several addresses, and its zxid can grow between the queries.
-    let mut leaders = BTreeMap::new();
+    // One leader can be listed under several addresses.
+    let mut found = BTreeMap::new();
     for ((server, answer), report) in servers.iter().zip(answers).zip(reports) {
-        if let Some(facts) = answer.srvr_fields().filter(|facts| facts.mode == "leader") {
-            let epoch = u64::from_str_radix(facts.zxid.trim_start_matches("0x"), 16).map(|zxid| zxid >> 32);
-            leaders.entry((epoch.ok(), health::server_id(report))).or_insert(server.as_str());
+        if let Some(id) = health::server_id(report).filter(|_| answer.mode() == Some("leader")) {
+            found.entry(id).or_insert_with(Vec::new).push(server.as_str());
         }
     }
-    (leaders.len() > 1)
-        .then(|| health::separate_ensembles(&leaders.into_values().collect::<Vec<_>>().join(" and ")))
+    if found.len() < 2 {
+        return None;
+    }
+    let mut leaders: Vec<Leader<'_>> = Vec::new();
+    for (id, addresses) in found {
+        for address in addresses {
+            let Some(members) = members_of(arguments, address).await else { continue };
+            let leader = Leader { address, id: ServerId::new(id), members };
+            for other in leaders.iter().filter(|other| other.id != leader.id) {
+                if leader.is_related_to(other).await {
+                    return Some(health::separate_ensembles(&format!("{} and {address}", other.address)));
+                }
+            }
+            leaders.push(leader);
+        }
+    }
+    None
 }
 
 /// Fails unless all servers are known to serve clients.
@@ -212,6 +258,10 @@ async fn member_list(
     answers: &[ProbeResult],
 ) -> Option<Members> {
     let (address, _) = servers.iter().zip(answers).find(|(_, answer)| answer.is_member())?;
+    members_of(arguments, address).await
+}
+
+async fn members_of(arguments: &StatusArguments, address: &str) -> Option<Members> {
     let configuration = arguments.connect.configuration().ok()?;
     tokio::time::timeout(MEMBERS_TIMEOUT, read_members(address, &configuration, &arguments.credentials))
         .await
@@ -285,6 +335,22 @@ fn json_of(servers: &[String], answers: &[ProbeResult], problems: &[Vec<String>]
 mod tests {
     use super::*;
     use zabra_probe::SrvrFields;
+
+    #[test]
+    fn leaders_are_related_only_if_one_lists_the_other_at_its_address() {
+        let leader = |address, id, list| Leader {
+            address,
+            id: ServerId::new(id),
+            members: Members::parse(list).unwrap(),
+        };
+        let both = "server.1=127.0.0.1:1:2\nserver.2=127.0.0.2:1:2\n";
+        let (old, runtime) = (leader("127.0.0.2:7", 2, both), tokio::runtime::Runtime::new().unwrap());
+        let is_related = |other| runtime.block_on(old.is_related_to(&other));
+        assert!(is_related(leader("127.0.0.1:7", 1, both)));
+        assert!(is_related(leader("127.0.0.1:7", 1, "server.1=127.0.0.1:1:2\n")));
+        assert!(!is_related(leader("127.0.0.1:7", 1, "server.1=127.0.0.1:3:4\n")), "the ports differ");
+        assert!(!is_related(leader("127.0.0.3:7", 1, both)), "the same list is used in another network");
+    }
 
     #[test]
     fn status_table_has_one_row_per_server() {

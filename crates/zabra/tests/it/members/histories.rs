@@ -233,9 +233,22 @@ fn members_of_two_serving_ensembles_are_not_reported_as_one_history() {
         assert!(output.status.code() == Some(1) && text.contains("servers 2 and 3 lead separate"), "{text}");
     }
     let output = zabra(&["status", &leaders]).output().unwrap();
+    assert!(output.status.success(), "the ensembles are unrelated: {}", output_text(&output));
+}
+
+#[test]
+fn status_fails_if_a_leader_lists_another_leader_as_its_member() {
+    let mut ensemble = create(3);
+    let config = &mut ensemble.server_mut(1).spec_mut().config;
+    config.set("standaloneEnabled", false);
+    ["server.2", "server.3"].into_iter().for_each(|key| config.remove(key));
+    start(&mut ensemble, &[2, 3]);
+    start(&mut ensemble, &[1]);
+    let [one, three] = [1, 3].map(|id| ensemble.server(id).addr());
+    let output = zabra(&["status", &format!("{one},{three}")]).env_remove("ZABRA_AUTH").output().unwrap();
     let text = output_text(&output);
     assert!(output.status.code() == Some(1) && text.contains("lead separate ensembles"), "{text}");
-    let twice = format!("{},localhost:{}", first.server(2).addr(), first.server(2).addr().port());
+    let twice = format!("{three},localhost:{}", three.port());
     let output = zabra(&["status", &twice]).output().unwrap();
     assert!(output.status.success(), "{}", output_text(&output));
 }
