@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 
 use super::draft::{Draft, millis};
+use super::keys::reload::SUPER_DIGEST;
 use super::report::NoticeKind;
 use super::settings::{
-    AuthProvider, ConnectionThrottle, Endpoint, EnforcedAuth, FourLetterWords, Host, LargeRequests,
-    MetricsProvider, ProviderClass, Sessions, Storage,
+    AuthProvider, ConnectionThrottle, DigestAlgorithm, Endpoint, EnforcedAuth, FourLetterWords, Host,
+    LargeRequests, MetricsProvider, ProviderClass, Sessions, Storage,
 };
 use super::suggest;
 
@@ -33,6 +34,7 @@ impl Draft {
         self.finish_metrics();
         self.finish_quorum();
         self.warn_of_risks();
+        self.check_super_digest();
     }
 
     fn report_adjustment(&mut self, key: &str, text: impl Into<String>) {
@@ -309,6 +311,37 @@ impl Draft {
             self.report_error("quorum.auth.serverRequireSasl", text);
         }
         self.config.quorum.auth = self.quorum_sasl.then_some(auth);
+    }
+
+    /// Warns about a `superDigest` that no login can produce. A `BadValue` notice would make reloads fail.
+    fn check_super_digest(&mut self) {
+        let digest = &self.config.access.digest;
+        let Some(list) = digest.super_digest.as_ref().map(|list| list.expose()) else { return };
+        let hash_len = match digest.algorithm {
+            DigestAlgorithm::Sha1 => 28,
+            DigestAlgorithm::Sha256 => 44,
+            DigestAlgorithm::Sha384 => 64,
+            DigestAlgorithm::Sha512 => 88,
+        };
+        let is_id = |id: &str| {
+            let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte);
+            id.trim()
+                .split_once(':')
+                .is_some_and(|(_, hash)| hash.len() == hash_len && hash.bytes().all(is_base64))
+        };
+        // A user name may contain commas.
+        if is_id(list) || list.split(',').all(|id| id.trim().is_empty() || is_id(id)) {
+            return;
+        }
+        let text = if list.contains("->") {
+            "this is a whole output line of `zabra digest`, which matches no user and reveals the password; keep only \
+             the part after the arrow, as in super:HASH"
+        } else {
+            "an entry matches no user, because it is not USER:HASH with a hash of the configured digestAlg; use the \
+             part after the arrow in the output of `zabra digest USER:PASSWORD`"
+        };
+        let subject = self.subject(SUPER_DIGEST);
+        self.report.notice(NoticeKind::Literal, subject, text);
     }
 
     fn warn_of_risks(&mut self) {

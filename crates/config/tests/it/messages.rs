@@ -413,3 +413,20 @@ fn list_or_wildcard_in_a_limit_rule_stays_literal_with_a_notice() {
         assert!(notices(&escaped).is_empty());
     }
 }
+
+#[test]
+fn super_digest_that_matches_no_user_gets_a_warning_without_the_secret() {
+    const ID: &str = "super:lK75jTNcA+U9vtVEw5vB51mj/w4=";
+    let warnings = |value: &str| notices(&format!("DigestAuthenticationProvider.superDigest={value}"));
+    for valid in [ID, &format!("{ID}, {ID}"), &format!("a,{ID}"), ""] {
+        assert_eq!(warnings(valid), []);
+    }
+    for (value, advice) in [
+        (&*format!("super:hunter2->{ID}"), "keep only the part after the arrow, as in super:HASH"),
+        (&format!("{ID},super:hunter2"), "not USER:HASH"),
+        (&format!("{ID}\nDigestAuthenticationProvider.digestAlg=SHA-256"), "configured digestAlg"),
+    ] {
+        let [(Literal, text)] = &warnings(value)[..] else { panic!("{value} must get one warning") };
+        assert!(text.contains(advice) && !text.contains("hunter2") && !text.contains(ID), "{text}");
+    }
+}
