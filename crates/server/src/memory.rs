@@ -1,7 +1,8 @@
-//! Measures the process's memory, and derives the size at which the tree stops growing.
+//! Measures the process's memory, and derives the sizes at which the tree, sessions and watches stop growing.
 //!
-//! The limit is expressed as a size of the tree, because that is the same on all members, and shrinks with
-//! deletes even if the allocator keeps the freed pages.
+//! The limit on data is expressed as a size of the tree, because that is the same on all members, and shrinks with
+//! deletes even if the allocator keeps the freed pages. The other members obey only this server's share for the
+//! tree. Any other memory, such as a second tree or watches, limits only this server's clients.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -11,10 +12,11 @@ use std::{fs, mem};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tracing::{error, info, warn};
+use zabra_system::allocator::{self, Release};
 use zabra_system::process;
 
 use crate::options;
-use crate::state::Core;
+use crate::state::{ClientMaxima, Core};
 
 /// A file in the data directory that exists while the guard stops the tree, so that a restart does not exempt it.
 const MARKER: &str = "memory-limit-reached";
@@ -26,6 +28,8 @@ const MEASURE_DIVISOR: u64 = 64;
 /// The process's share of the limit, in percent, above which the tree may not grow further than it has been.
 /// The rest is for the kernel's socket buffers, unwritten page cache and health probes.
 const HIGH_PERCENT: u64 = 80;
+/// The process's share of the limit, in percent, from which sessions and watches get only their minimum share.
+const PRESSURE_PERCENT: u64 = 90;
 /// The process's share of the limit, in percent, at which even an empty tree may not grow.
 const CRITICAL_PERCENT: u64 = 97;
 
@@ -35,6 +39,8 @@ struct Usage {
     /// The process's memory without page cache.
     process: u64,
     tree: u64,
+    /// Sessions and watches.
+    clients: u64,
     /// The largest that the tree has been in this process.
     tree_peak: u64,
     /// The size of the tree when the process last grew. After deletes, that much fits again.
@@ -51,7 +57,7 @@ fn share(limit: u64, can_follow: bool) -> u64 {
 fn measured_max(limit: u64, usage: Usage) -> u64 {
     let [high, critical] = [HIGH_PERCENT, CRITICAL_PERCENT].map(|percent| limit / 100 * percent);
     if usage.process <= high {
-        // The allocator probably still has the pages that the tree had at its peak.
+        // The system's allocator probably still has the pages that the tree had at its peak.
         usage.tree.saturating_add(high - usage.process).max(usage.tree_peak)
     } else if usage.process < critical {
         // If the allocator does not reuse those pages, the process grows and this shrinks quickly.
@@ -63,11 +69,52 @@ fn measured_max(limit: u64, usage: Usage) -> u64 {
     }
 }
 
-/// Returns whether the other members must obey this server's measured maximum. That is so if the allocator may be
-/// holding several large trees, because their writes would then get this server killed. A server that has grown
-/// for other reasons, such as watches, refuses only its own clients.
-fn is_measurement_shared(limit: u64, usage: Usage) -> bool {
-    usage.tree_peak >= limit / 5
+/// Returns the process's memory. Freed pages are returned first if they could affect a decision.
+fn measure_process(limit: u64) -> u64 {
+    let measure = || process::anonymous_memory().unwrap_or(0);
+    let size = measure();
+    if size <= limit / 4 * 3 {
+        return size;
+    }
+    allocator::release(Release::All);
+    measure()
+}
+
+/// Returns the limits on sessions and watches. They leave room for the tree's share on a member, which cannot
+/// refuse the writes of the other members' clients.
+fn client_maxima(limit: u64, usage: Usage) -> ClientMaxima {
+    let min = limit / 16;
+    let share = (limit / 4 * 3).saturating_sub(usage.tree).clamp(min, limit / 3);
+    let many_watches = if usage.process < limit / 100 * PRESSURE_PERCENT { share } else { min };
+    ClientMaxima { many_watches, newcomers: many_watches + limit / 32, restored: share + share / 2 }
+}
+
+/// The memory that the process needs beside the tree, sessions and watches.
+#[derive(Clone, Copy, Debug)]
+struct Overhead {
+    bytes: u64,
+    /// The size of the tree when `bytes` last rose.
+    tree: u64,
+}
+
+impl Overhead {
+    /// The overhead rises only while the tree grows. That excludes a snapshot that is being received, and the tree
+    /// that it replaces.
+    fn updated(self, limit: u64, usage: Usage, is_tree_new: bool) -> Self {
+        let (bytes, tree) = (usage.process.saturating_sub(usage.tree + usage.clients), usage.tree);
+        if is_tree_new {
+            Self { bytes: bytes.min(self.bytes), tree }
+        } else if tree >= self.tree + limit / MEASURE_DIVISOR {
+            Self { bytes, tree }
+        } else {
+            Self { bytes: bytes.min(self.bytes), tree: tree.min(self.tree) }
+        }
+    }
+
+    /// Returns the size up to which the other members may let a tree grow that is exempt from its share.
+    fn exempt_max(self, limit: u64) -> u64 {
+        (limit / 100 * HIGH_PERCENT).saturating_sub(self.bytes)
+    }
 }
 
 /// Returns whether a tree is exempt from its share. An upgrade must not make a working ensemble refuse writes,
@@ -86,6 +133,7 @@ pub(crate) struct Monitor {
     tree_peak: u64,
     /// The sizes of the process and of the tree when the process last grew.
     last_growth: (u64, u64),
+    overhead: Overhead,
     can_follow: bool,
     is_exempt: bool,
     /// Whether the file [`MARKER`] exists.
@@ -93,6 +141,7 @@ pub(crate) struct Monitor {
     /// The size that the Zab peer reports to the leader.
     reported_max: Option<u64>,
     was_full: bool,
+    were_clients_full: bool,
 }
 
 impl Monitor {
@@ -105,10 +154,12 @@ impl Monitor {
             limit_read: None,
             tree_peak: 0,
             last_growth: (0, 0),
+            overhead: Overhead { bytes: u64::MAX, tree: 0 },
             can_follow: false,
             is_exempt: false,
             reported_max: None,
             was_full: false,
+            were_clients_full: false,
         };
         monitor.check();
         monitor
@@ -119,6 +170,8 @@ impl Monitor {
             self.update_marker().await;
             // A timeout is the periodic check.
             let _ = timeout(CHECK_INTERVAL, self.core.memory.changed()).await;
+            // An allocator returns pages only while it is called, so an idle server would keep them.
+            allocator::release(Release::Idle);
             self.check();
         }
     }
@@ -151,19 +204,24 @@ impl Monitor {
         }
     }
 
-    fn record_usage(&mut self, limit: u64, process: u64, tree: u64) -> Usage {
+    fn record_usage(&mut self, limit: u64, process: u64, tree: u64, clients: u64) -> Usage {
         self.tree_peak = self.tree_peak.max(tree);
         let (grown_to, tree_at_growth) = self.last_growth;
         let has_grown = process > grown_to + limit / MEASURE_DIVISOR / 2;
         self.last_growth = if has_grown { (process, tree) } else { (grown_to.min(process), tree_at_growth) };
-        Usage { process, tree, tree_peak: self.tree_peak, tree_at_growth: self.last_growth.1 }
+        Usage { process, tree, clients, tree_peak: self.tree_peak, tree_at_growth: self.last_growth.1 }
     }
 
     /// Returns the share of a tree of size `tree`, or `None` if the tree is exempt.
-    fn applicable_share(&mut self, limit: u64, tree: u64, can_follow: bool) -> Option<u64> {
+    fn applicable_share(
+        &mut self,
+        limit: u64,
+        tree: u64,
+        is_tree_new: bool,
+        can_follow: bool,
+    ) -> Option<u64> {
         let share = share(limit, can_follow);
-        let is_new = self.core.memory.is_tree_new.swap(false, Relaxed)
-            | (mem::replace(&mut self.can_follow, can_follow) != can_follow);
+        let is_new = is_tree_new | (mem::replace(&mut self.can_follow, can_follow) != can_follow);
         let is_exempt = self.core.live.config().limits.memory_limit.is_none()
             && is_exempt(self.is_exempt, is_new && !self.is_marked, tree, share);
         if !mem::replace(&mut self.is_exempt, is_exempt) && is_exempt {
@@ -180,15 +238,20 @@ impl Monitor {
     fn check(&mut self) {
         self.refresh_limit();
         let (core, limit) = (Arc::clone(&self.core), self.limit);
-        let process = limit.and_then(|_| process::anonymous_memory()).unwrap_or(0);
+        let process = limit.map_or(0, measure_process);
         let can_follow = limit.is_some()
             && core
                 .ensemble
                 .as_ref()
                 .is_some_and(|own| own.members().voters().any(|voter| voter != own.id()));
         let tree = core.db.tree.read();
-        let usage = self.record_usage(limit.unwrap_or(0), process, tree.memory_bytes());
-        let share = limit.and_then(|limit| self.applicable_share(limit, usage.tree, can_follow));
+        let clients = limit.map_or(0, |_| core.client_bytes(&tree));
+        let usage = self.record_usage(limit.unwrap_or(0), process, tree.memory_bytes(), clients);
+        let share = limit.and_then(|limit| {
+            let is_tree_new = core.memory.is_tree_new.swap(false, Relaxed);
+            self.overhead = self.overhead.updated(limit, usage, is_tree_new);
+            self.applicable_share(limit, usage.tree, is_tree_new, can_follow)
+        });
         let own_max = limit.map(|limit| measured_max(limit, usage).min(share.unwrap_or(u64::MAX)));
         core.memory.update(
             &tree,
@@ -197,9 +260,9 @@ impl Monitor {
             limit.map(|limit| usage.tree + (limit / MEASURE_DIVISOR).max(1)),
         );
         drop(tree);
+        self.check_clients(usage);
 
-        let reported =
-            if limit.is_some_and(|limit| is_measurement_shared(limit, usage)) { own_max } else { share };
+        let reported = share.or(limit.map(|limit| self.overhead.exempt_max(limit)));
         if mem::replace(&mut self.reported_max, reported) != reported
             && let Some(member) = &mut core.serving_state.lock().member
         {
@@ -208,7 +271,29 @@ impl Monitor {
         let is_full = core.memory.is_full();
         match (mem::replace(&mut self.was_full, is_full), is_full) {
             (false, true) => log_full(&core, usage, own_max),
-            (true, false) => info!("there is enough memory again, so the server accepts all requests"),
+            (true, false) => info!("there is enough memory again, so the server accepts all writes"),
+            _ => {}
+        }
+    }
+
+    fn check_clients(&mut self, usage: Usage) {
+        let (core, maxima) = (&self.core, self.limit.map(|limit| client_maxima(limit, usage)));
+        if maxima.is_some() || core.memory.clients.maxima().is_some() {
+            let session_bytes = core.session_bytes(&core.db.tree.read());
+            core.memory.clients.update(maxima, session_bytes, &core.db.watches.lock());
+        }
+        let max = maxima.map_or(u64::MAX, |maxima| maxima.many_watches);
+        // The margin keeps watches that fire and are set again from filling the log.
+        let is_full = usage.clients >= if self.were_clients_full { max / 10 * 9 } else { max };
+        match (mem::replace(&mut self.were_clients_full, is_full), is_full) {
+            (false, true) => warn!(
+                "sessions and watches take {} MiB of memory and may take {} MiB. This server refuses new watches of \
+                 clients that have many, and soon all new watches and sessions. Limit the watches of those clients, \
+                 or raise the memory limit (the cgroup's, or memoryLimitBytes)",
+                usage.clients >> 20,
+                max >> 20
+            ),
+            (true, false) => info!("there is enough memory for new sessions and watches again"),
             _ => {}
         }
     }
@@ -237,7 +322,7 @@ mod tests {
     use super::*;
 
     fn usage(process: u64, tree: u64, tree_peak: u64) -> Usage {
-        Usage { process, tree, tree_peak, tree_at_growth: tree }
+        Usage { process, tree, clients: 0, tree_peak, tree_at_growth: tree }
     }
 
     #[test]
@@ -258,8 +343,21 @@ mod tests {
     }
 
     #[test]
-    fn large_process_with_a_small_tree_does_not_limit_other_members() {
-        assert_eq!([10, 330].map(|peak| is_measurement_shared(1000, usage(900, 10, peak))), [false, true]);
+    fn second_tree_and_watches_do_not_lower_the_shared_limit_of_an_exempt_tree() {
+        let before = Overhead { bytes: 50, tree: 400 };
+        let max = |usage, is_new| before.updated(1000, usage, is_new).exempt_max(1000);
+        assert_eq!(max(usage(950, 400, 400), false), 750, "a snapshot is being received");
+        assert_eq!(max(usage(950, 500, 500), true), 750, "the old tree is being dropped");
+        assert_eq!(max(Usage { clients: 300, ..usage(850, 500, 500) }, false), 750);
+        assert_eq!(max(usage(700, 500, 500), false), 600, "the data needs more than its estimate");
+    }
+
+    #[test]
+    fn sessions_and_watches_get_the_memory_that_the_tree_leaves() {
+        let max = |(process, tree)| client_maxima(9600, usage(process, tree, tree)).many_watches;
+        assert_eq!([(0, 0), (4000, 3200), (6000, 5200), (7600, 7200)].map(max), [3200, 3200, 2000, 600]);
+        let pressed = ClientMaxima { many_watches: 600, newcomers: 900, restored: 4800 };
+        assert_eq!(client_maxima(9600, usage(9000, 0, 0)), pressed);
     }
 
     #[test]
@@ -273,5 +371,7 @@ mod tests {
     fn extreme_limits_do_not_overflow() {
         assert_eq!(measured_max(1, usage(1 << 20, 1, 1)), 0);
         assert!(measured_max(u64::MAX, usage(1 << 20, 1, 1)) > u64::MAX / 2);
+        assert_eq!(client_maxima(1, usage(1 << 20, 1, 1)).restored, 0);
+        assert!(client_maxima(u64::MAX, usage(1 << 20, 1, 1)).restored > u64::MAX / 3);
     }
 }

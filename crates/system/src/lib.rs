@@ -1,6 +1,7 @@
 //! Operating system facilities for the server and its tools: clocks, process information, and the data
 //! directory lock. This crate has no async code.
 
+pub mod allocator;
 pub mod cgroup;
 mod clock;
 mod dir_lock;

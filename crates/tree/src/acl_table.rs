@@ -64,6 +64,8 @@ pub(crate) struct AclTable {
     free: Vec<u32>,
     by_list: HashTable<u32>,
     last_raw_id: i64,
+    /// The total length of the encoded ACLs.
+    lists_len: usize,
 }
 
 impl AclTable {
@@ -75,6 +77,7 @@ impl AclTable {
             free: Vec::new(),
             by_list: HashTable::new(),
             last_raw_id: 0,
+            lists_len: 0,
         }
     }
 
@@ -161,6 +164,14 @@ impl AclTable {
         self.by_list.len()
     }
 
+    /// Estimates the memory of the stored ACLs in bytes.
+    #[inline]
+    pub(crate) fn memory_bytes(&self) -> usize {
+        /// An ACL's entry, CRC, index entry and reference counts.
+        const ENTRIES_LEN: usize = 64;
+        self.lists_len + self.len() * ENTRIES_LEN
+    }
+
     /// Returns the number of nodes that use this ACL.
     pub(crate) fn users_of(&self, id: AclId) -> u64 {
         self.entries.get(id.0 as usize).map_or(0, |entry| entry.ref_count)
@@ -181,6 +192,7 @@ impl AclTable {
 
     fn add(&mut self, entry: Entry) -> u32 {
         let hash = entry.list.as_deref().map(|list| self.key.hash(list));
+        self.lists_len += entry.list.as_deref().map_or(0, <[u8]>::len);
         let at = match self.free.pop() {
             Some(at) => {
                 self.entries[at as usize] = entry;
@@ -210,6 +222,7 @@ impl AclTable {
 
     fn remove(&mut self, at: u32) {
         if let Some(list) = self.entries[at as usize].list.take() {
+            self.lists_len -= list.len();
             let hash = self.key.hash(&list);
             if let Ok(found) = self.by_list.find_entry(hash, |&other| other == at) {
                 found.remove();
@@ -306,6 +319,16 @@ mod tests {
         // On-disk ids are never reused.
         let again = table.acquire(a);
         assert_eq!(table.raw_id(again), 3);
+    }
+
+    #[test]
+    fn acls_count_as_memory_of_the_tree() {
+        let (mut tree, bytes) = (crate::Tree::new(crate::TreeOptions::default()), list(&"a".repeat(5000)));
+        let before = tree.memory_bytes();
+        let id = tree.acls.acquire(AclList::from_encoded(&bytes).unwrap());
+        assert!((5000..5200).contains(&(tree.memory_bytes() - before)));
+        tree.acls.release(id);
+        assert_eq!(tree.memory_bytes(), before);
     }
 
     #[test]

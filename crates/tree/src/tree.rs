@@ -197,10 +197,10 @@ impl Tree {
         self.data_size
     }
 
-    /// Estimates the memory of the znodes in bytes, as a freshly loaded copy of this tree would need it.
+    /// Estimates the memory of the znodes and their ACLs in bytes, as a freshly loaded copy of this tree would need it.
     #[inline]
     pub fn memory_bytes(&self) -> u64 {
-        self.arena.memory_bytes() as u64
+        (self.arena.memory_bytes() + self.acls.memory_bytes()) as u64
     }
 
     /// Returns the number of distinct ACLs in use.

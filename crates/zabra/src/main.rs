@@ -1,5 +1,6 @@
 //! The `zabra` binary: argument parsing, command dispatch and exit codes, with one module per command.
 
+mod allocator;
 mod archiving;
 mod cli;
 mod completions;
@@ -24,6 +25,7 @@ use zabra_shell::ShellMode;
 use zabra_tools::{ask, bench, connection_check, data, digest, ensemble, status};
 
 fn main() -> ExitCode {
+    allocator::configure();
     match run(cli::Cli::read().command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => failure.report(),

@@ -67,7 +67,6 @@ def memory_limit(k: Context) -> None:
         expect(is_refused(client), "the restart lifted the guard")
         client.delete("/first", recursive=True)
         wait_for("the guard to lift", lambda: not is_refused(client))
-        # Less fits now, because the allocator keeps pages of the two earlier trees.
         created = flood(client, "/second", LIMIT // 32)
         k.note(f"{created * ZNODE_LEN >> 20} MiB were accepted after the deletes")
         client.delete("/second", recursive=True)

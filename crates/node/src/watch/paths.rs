@@ -23,6 +23,8 @@ pub(super) struct Paths {
     free: Vec<u32>,
     index: Box<[HashTable<u32>; SHARDS]>,
     key: HashKey,
+    /// The total length of the paths.
+    texts_len: usize,
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +41,7 @@ impl Paths {
             free: Vec::new(),
             index: Box::new([const { HashTable::new() }; SHARDS]),
             key,
+            texts_len: 0,
         }
     }
 
@@ -46,6 +49,14 @@ impl Paths {
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.slots.len() - self.free.len()
+    }
+
+    /// Estimates the memory of the paths in bytes, without their watchers.
+    #[inline]
+    pub(super) fn memory_bytes(&self) -> usize {
+        /// A path's index entry, unused capacity and the allocator's rounding.
+        const OVERHEAD_LEN: usize = 16;
+        self.texts_len + self.len() * (size_of::<Slot>() + OVERHEAD_LEN)
     }
 
     /// Returns a number above the id of every path.
@@ -64,6 +75,7 @@ impl Paths {
         if let Some(path) = self.find(text) {
             return path;
         }
+        self.texts_len += text.len();
         let slot = Slot { text: text.to_owned().into_boxed_str(), watchers: Watchers::default() };
         let path = match self.free.pop() {
             Some(path) => {
@@ -112,6 +124,7 @@ impl Paths {
         let hash = hash_with(&self.key, &slot.text);
         if let Ok(entry) = self.index[shard_of(hash)].find_entry(hash, |&other| other == path) {
             entry.remove();
+            self.texts_len -= slot.text.len();
             *slot = Slot::default();
             self.free.push(path);
         }

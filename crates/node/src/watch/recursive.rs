@@ -14,12 +14,22 @@ use core::ops::Bound;
 #[derive(Debug, Default)]
 pub(super) struct RecursiveWatches {
     paths: BTreeMap<Box<str>, SparseMap<1>>,
+    /// The total length of the paths.
+    texts_len: usize,
 }
 
 impl RecursiveWatches {
     /// Returns whether there are no recursive watches.
     pub(super) fn is_empty(&self) -> bool {
         self.paths.is_empty()
+    }
+
+    /// Estimates the memory of the index in bytes.
+    #[inline]
+    pub(super) fn memory_bytes(&self) -> usize {
+        /// A path's key and value in a B-tree whose nodes are half full.
+        const ENTRY_LEN: usize = 80;
+        self.texts_len + self.paths.len() * ENTRY_LEN
     }
 
     /// Records that connection `conn` has a persistent recursive watch on `path`.
@@ -31,6 +41,7 @@ impl RecursiveWatches {
                     conns.set(conn, 1);
                 }
                 None => {
+                    self.texts_len += path.len();
                     self.paths.entry(path.to_owned().into_boxed_str()).or_default().set(conn, 1);
                 }
             }
@@ -43,6 +54,7 @@ impl RecursiveWatches {
             conns.set(conn, 0);
             if conns.is_empty() {
                 self.paths.remove(path);
+                self.texts_len -= path.len();
             }
         }
     }

@@ -185,6 +185,14 @@ impl WatchTable {
         self.data_watches + self.child_watches
     }
 
+    /// Estimates the memory of the current watches in bytes.
+    #[inline]
+    pub fn memory_bytes(&self) -> u64 {
+        /// A watch's entries in the maps of its path and of its connection.
+        const WATCH_LEN: usize = 8;
+        (self.paths.memory_bytes() + self.recursive.memory_bytes() + self.watch_count() * WATCH_LEN) as u64
+    }
+
     /// Sets a watch. Returns false if the connection already has it.
     pub fn add(&mut self, path: &str, conn: ConnId, kind: WatchKind) -> bool {
         let path = self.paths.intern(path);

@@ -30,3 +30,24 @@ fn memory_per_watch_stays_within_budget() {
         assert!(bytes <= most, "{conns} connections on {paths} paths: {bytes:.1} bytes per watch");
     }
 }
+
+#[test]
+fn estimate_of_watch_memory_is_near_the_heap_size_and_returns_to_zero() {
+    let _guard = lock_measurements();
+    for (conns, path_len, kind) in
+        [(1, 20, WatchKind::Data), (10, 20, WatchKind::Children), (1, 500, WatchKind::PersistentRecursive)]
+    {
+        let region = Region::new(ALLOCATOR);
+        let mut table = WatchTable::default();
+        for path in 0..3000 {
+            for conn in 0..conns {
+                table.add(&format!("/{path:0path_len$}"), ConnId::new(conn), kind);
+            }
+        }
+        let change = region.change();
+        let ratio = table.memory_bytes() as f64 / (change.bytes_allocated - change.bytes_deallocated) as f64;
+        assert!((0.75..1.25).contains(&ratio), "{kind:?}: the estimate is {ratio} of the heap");
+        (0..conns).for_each(|conn| table.remove_conn(ConnId::new(conn)));
+        assert_eq!(table.memory_bytes(), 0);
+    }
+}

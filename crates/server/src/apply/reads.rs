@@ -14,7 +14,7 @@ use zabra_proto::{
 use zabra_tree::Tree;
 use zabra_types::{KeeperError, Xid, Zxid};
 
-use crate::state::{Conn, Core, Outbox, RESERVED_LEN_MAX};
+use crate::state::{ClientMemory, Conn, Core, Outbox, RESERVED_LEN_MAX};
 use crate::stats::Tally;
 
 /// Size of a frame's length prefix, which statistics exclude.
@@ -26,6 +26,17 @@ pub(crate) struct LazyWatchLock<'a>(pub(crate) &'a Mutex<WatchTable>);
 impl WatchAccess for LazyWatchLock<'_> {
     fn table(&mut self) -> impl DerefMut<Target = WatchTable> {
         self.0.lock()
+    }
+}
+
+/// The watch table, whose size is reported to the memory guard whenever a request uses it.
+struct GuardedWatches<'a, W>(&'a mut W, &'a ClientMemory);
+
+impl<W: WatchAccess> WatchAccess for GuardedWatches<'_, W> {
+    fn table(&mut self) -> impl DerefMut<Target = WatchTable> {
+        let table = self.0.table();
+        self.1.review(&table);
+        table
     }
 }
 
@@ -55,6 +66,7 @@ impl Replies<'_, '_> {
     ) -> usize {
         let ClientRequest { xid, op, body, .. } = *request;
         let core = self.core;
+        let watches = &mut GuardedWatches(watches, &core.memory.clients);
         let last_zxid = core.db.reported_zxid(self.tree);
         let reads = Reads {
             tree: self.tree,

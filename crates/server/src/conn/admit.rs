@@ -156,7 +156,7 @@ pub(super) fn handle_requests(
         tally: Tally::new(&core.stats, core.clock.at(received)),
         lines: Vec::new(),
     };
-    let is_limited = core.limits.is_active() || core.memory.is_full();
+    let is_limited = core.limits.is_active() || core.memory.is_full() || core.memory.clients.is_scarce();
     if is_limited {
         // A connection takes its place under a rule as soon as it has a session.
         allowance.refresh(core, conn, batch.identities.len());

@@ -9,6 +9,7 @@ use zabra_proto::{ConnectRequest, Reader};
 use zabra_types::SessionId;
 
 use super::closed::Closed;
+use super::memory::admits_session;
 use super::task::Stage;
 use crate::apply::sessions::{close_previous_connection, send_connect_response};
 use crate::quorum;
@@ -55,6 +56,11 @@ pub(super) fn connect(core: &Arc<Core>, conn: &Arc<Conn>, frame: &[u8]) -> Resul
     };
     if !core.admission.admit_connection(&core.stats, &core.clock, kind) {
         core.stats.connection_rejected.increment();
+        return Err(Closed::ByServer);
+    }
+    if request.session == SessionId::NONE && !admits_session(core, conn) {
+        core.memory.refused.increment();
+        debug!(client = %conn.remote(), "refusing a new session, because memory is nearly full");
         return Err(Closed::ByServer);
     }
     let mut serving_state = core.serving_state.lock();

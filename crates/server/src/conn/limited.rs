@@ -1,5 +1,5 @@
 //! Checks requests against the limit rules, the disk reserve and the memory guard. Nothing here runs while there
-//! is no rule and the tree may grow.
+//! is no rule and enough disk space and memory.
 
 use std::time::Duration;
 
@@ -9,6 +9,7 @@ use zabra_types::{KeeperError, WatcherType};
 
 use super::admit::{Batch, Flow, Hold, put_bare_reply};
 use super::closed::Closed;
+use super::memory::{admits_restored_watches, admits_watches};
 use super::turns::frames;
 use crate::apply::reads;
 use crate::state::{Conn, Core, ReadAheadBuffer, limited_client};
@@ -54,7 +55,7 @@ impl Batch<'_> {
         let known = header
             .and_then(|header| Some((header.xid, conn.dialect()?.interpret(OpCode::from_code(header.op)?)?)));
         let Some((xid, op)) = known.filter(|&(_, op)| match op.class() {
-            OpClass::Read => is_selected,
+            OpClass::Read => is_selected || core.memory.clients.is_scarce(),
             OpClass::Write => is_selected || limits.is_disk_low() || core.memory.is_full(),
             OpClass::Immediate | OpClass::Internal => false,
         }) else {
@@ -67,6 +68,13 @@ impl Batch<'_> {
         let Some(demand) = demand.filter(|_| conn.is_authenticated(&self.identities)) else {
             if matches!(op, OpCode::SetWatches | OpCode::SetWatches2) {
                 allowance.spare_watches = 0;
+                if !admits_restored_watches(core, self.held.tree(&core.db)) {
+                    core.memory.refused.increment();
+                    // Clients ignore an error, and would wait forever for events. This way they try another server.
+                    let why =
+                        "there is no memory for the watches that the client restores (memoryLimitBytes)";
+                    return Ok(Err(Closed::ProtocolError(why.to_owned())));
+                }
             }
             return Ok(self.request(frame));
         };
@@ -92,8 +100,10 @@ impl Batch<'_> {
                 }
             }
         }
-        let is_disk_low = limits.is_disk_low() && !core.lifecycle.is_shedding();
-        if !fits || demand.grows && (is_disk_low || core.memory.is_full()) {
+        let is_disk_low = demand.grows && limits.is_disk_low() && !core.lifecycle.is_shedding();
+        let is_memory_low = demand.grows && core.memory.is_full()
+            || !admits_watches(core, self.held.tree(&core.db), conn, &demand.watches);
+        if !fits || is_disk_low || is_memory_low {
             match fits {
                 true if is_disk_low => limits.refused_for_disk.increment(),
                 true => core.memory.refused.increment(),
@@ -107,7 +117,7 @@ impl Batch<'_> {
         }
         allowance.spare_watches = allowance.spare_watches.saturating_sub(demand.watches.len());
         allowance.spare_ephemerals = allowance.spare_ephemerals.saturating_sub(demand.ephemerals);
-        if op.class() == OpClass::Write {
+        if op.class() == OpClass::Write || !is_selected {
             return Ok(self.request(frame));
         }
         let start = conn.outbox().bytes.len();

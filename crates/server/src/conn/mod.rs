@@ -13,6 +13,7 @@ mod limited;
 pub(crate) mod listener;
 mod locks;
 mod login;
+mod memory;
 mod pace;
 mod send_buffer;
 mod task;

@@ -96,8 +96,7 @@ pub(crate) fn swap_tree(core: &Core, mut tree: Tree) {
         core.memory.is_tree_new.store(true, Relaxed);
         std::mem::replace(&mut *current, tree)
     };
-    // Dropping a large tree is slow, so do it on another thread.
-    std::thread::spawn(move || drop(before));
+    core.memory.discard(before);
 }
 
 /// Formats the member ids, with observers in parentheses.

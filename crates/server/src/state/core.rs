@@ -160,6 +160,20 @@ impl Core {
         }
     }
 
+    /// Estimates the memory of this server's connections and of the ensemble's sessions, in bytes.
+    pub(crate) fn session_bytes(&self, tree: &Tree) -> u64 {
+        /// An idle connection with its task and buffers.
+        const CONNECTION_LEN: usize = 4096;
+        /// A session's entries in the tree and in the session tracker.
+        const SESSION_LEN: usize = 128;
+        (self.conns.len() * CONNECTION_LEN + tree.sessions().len() * SESSION_LEN) as u64
+    }
+
+    /// Estimates the memory of sessions and watches in bytes.
+    pub(crate) fn client_bytes(&self, tree: &Tree) -> u64 {
+        self.session_bytes(tree) + self.db.watches.lock().memory_bytes()
+    }
+
     /// Returns whether new sessions start as local sessions (`localSessionsEnabled`).
     pub(crate) fn has_local_sessions(&self) -> bool {
         self.is_member() && self.config.sessions.local_enabled

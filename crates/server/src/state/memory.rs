@@ -1,10 +1,13 @@
 //! Whether the tree is too large to grow, given the memory limits of this server and the other voters.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use tokio::sync::Notify;
+use zabra_system::allocator::{self, Release};
 use zabra_tree::Tree;
 
+use super::client_memory::ClientMemory;
 use crate::stats::{Counter, ServerStats};
 
 const UNLIMITED: u64 = u64::MAX;
@@ -31,9 +34,10 @@ pub(crate) struct MemoryGuard {
     /// The size of the tree at which the process's memory has to be measured again.
     measure_at: AtomicU64,
     in_flight_max: AtomicI64,
-    changed: Notify,
+    changed: Arc<Notify>,
     /// Whether the tree has been replaced since the last measurement.
     pub(crate) is_tree_new: AtomicBool,
+    pub(crate) clients: ClientMemory,
     /// Requests that the guard refused.
     pub(crate) refused: Counter,
 }
@@ -47,8 +51,9 @@ impl Default for MemoryGuard {
             shared_max: AtomicU64::new(UNLIMITED),
             measure_at: AtomicU64::new(UNLIMITED),
             in_flight_max: AtomicI64::new(i64::MAX),
-            changed: Notify::new(),
+            changed: Arc::default(),
             is_tree_new: AtomicBool::new(true),
+            clients: ClientMemory::default(),
             refused: Counter::default(),
         }
     }
@@ -109,7 +114,11 @@ impl MemoryGuard {
         let in_flight_max =
             data_max.and_then(|max| i64::try_from((max / IN_FLIGHT_DIVISOR).max(IN_FLIGHT_MIN)).ok());
         self.limit.store(limit.unwrap_or(UNLIMITED), Relaxed);
-        self.data_max.store(data_max.unwrap_or(UNLIMITED), Relaxed);
+        let max = data_max.unwrap_or(UNLIMITED);
+        // Once a peak of the process's memory is over, the hysteresis must not keep a tree stopped that fits.
+        if self.data_max.swap(max, Relaxed) < max - max / HYSTERESIS_DIVISOR && tree.memory_bytes() < max {
+            self.is_full.store(false, Relaxed);
+        }
         self.measure_at.store(measure_at.unwrap_or(UNLIMITED), Relaxed);
         self.in_flight_max.store(in_flight_max.unwrap_or(i64::MAX), Relaxed);
         self.review(tree);
@@ -123,8 +132,37 @@ impl MemoryGuard {
         }
     }
 
+    /// Frees a tree that has been replaced, and returns its memory to the system.
+    pub(crate) fn discard(&self, tree: Tree) {
+        let changed = Arc::clone(&self.changed);
+        // Dropping a large tree is slow, so do it on another thread.
+        std::thread::spawn(move || {
+            drop(tree);
+            allocator::release(Release::All);
+            changed.notify_one();
+        });
+    }
+
     /// Waits until a new measurement is needed.
     pub(crate) async fn changed(&self) {
         self.changed.notified().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::create_node;
+
+    #[test]
+    fn tree_just_below_its_share_may_grow_again_after_a_peak() {
+        let (guard, mut tree) = (MemoryGuard::default(), Tree::new(zabra_tree::TreeOptions::default()));
+        create_node(&mut tree, "/a", &[0; 1000]);
+        let size = tree.memory_bytes();
+        let is_full = [0, size + 1, size, size + 1].map(|max| {
+            guard.update(&tree, Some(3 * size), Some(max), None);
+            guard.is_full()
+        });
+        assert_eq!(is_full, [true, false, true, true]);
     }
 }

@@ -7,6 +7,7 @@ mod actors;
 mod admission;
 mod busy_poll;
 mod chunk;
+mod client_memory;
 mod conns;
 mod core;
 mod cpu_yield;
@@ -45,6 +46,7 @@ pub use self::actors::Actor;
 pub(crate) use self::actors::ActorCache;
 pub(crate) use self::busy_poll::BusyPoll;
 pub(crate) use self::chunk::Chunk;
+pub(crate) use self::client_memory::{ClientMaxima, ClientMemory};
 pub(crate) use self::conns::{
     ClientPortKind, Conn, ConnStats, Connections, IDLE_CAPACITY, Incoming, Outbox, RESERVATION_LEN_MIN,
     RESERVED_LEN_MAX, inserts_len,

@@ -77,9 +77,13 @@ declare! {
         MEMORY_DATA_BYTES = "memory_data_bytes";
         /// The memory that the znodes may take.
         MEMORY_DATA_MAX_BYTES = "memory_data_max_bytes";
-        /// 1 while the server refuses requests because memory is nearly full.
+        /// The estimated memory of this server's sessions and watches.
+        MEMORY_CLIENT_BYTES = "memory_client_bytes";
+        /// The memory that sessions and watches may take, or 0 if this server has no limit.
+        MEMORY_CLIENT_MAX_BYTES = "memory_client_max_bytes";
+        /// 1 while the server refuses to create or enlarge znodes because memory is nearly full.
         MEMORY_LIMIT_REACHED = "memory_limit_reached";
-        /// The requests that were refused because memory was nearly full.
+        /// The requests and new sessions that were refused because memory was nearly full.
         MEMORY_LIMIT_REFUSED_REQUESTS = "memory_limit_refused_requests";
     }
     /// This metric appears after the first [paced write](../operate/fair-scheduling.md#paced-writes).

@@ -189,10 +189,13 @@ fn memory_guard(core: &Core) -> Vec<Metric> {
     let guard = &core.memory;
     let Some(data_max) = guard.data_max() else { return Vec::new() };
     let bytes = |bytes: u64| Value::Integer(i64::try_from(bytes).unwrap_or(i64::MAX));
+    let (tree, client_max) = (core.db.tree.read(), guard.clients.maxima().map_or(0, |max| max.many_watches));
     vec![
         plain(catalog::MEMORY_LIMIT_BYTES, bytes(guard.limit().unwrap_or(0))),
-        plain(catalog::MEMORY_DATA_BYTES, bytes(core.db.tree.read().memory_bytes())),
+        plain(catalog::MEMORY_DATA_BYTES, bytes(tree.memory_bytes())),
         plain(catalog::MEMORY_DATA_MAX_BYTES, bytes(data_max)),
+        plain(catalog::MEMORY_CLIENT_BYTES, bytes(core.client_bytes(&tree))),
+        plain(catalog::MEMORY_CLIENT_MAX_BYTES, bytes(client_max)),
         plain(catalog::MEMORY_LIMIT_REACHED, Value::Integer(guard.is_full().into())),
         plain(catalog::MEMORY_LIMIT_REFUSED_REQUESTS, Value::Counter(guard.refused.get())),
     ]

@@ -104,9 +104,9 @@ fn http_connections_beyond_the_accept_queue_limit_get_503() {
 #[test]
 #[ignore = "slow: waits for the memory deadline twice"]
 fn a_server_with_capped_memory_survives_floods_on_every_endpoint() {
-    // Limit writable memory, including stacks, to 400 MiB. Fixing the number of threads and malloc arenas
+    // Limit writable memory, including stacks, to 400 MiB. Fixing the number of threads
     // makes memory use independent of the machine.
-    let cap = "ulimit -d 409600; export TOKIO_WORKER_THREADS=2 MALLOC_ARENA_MAX=2";
+    let cap = "ulimit -d 409600; export TOKIO_WORKER_THREADS=2";
     let mut server = Server::start(cap, "admin.idleTimeout=600000");
     let (mut client, _) = RawClient::connect(server.clients, 600_000).unwrap();
     for number in 0..100 {
