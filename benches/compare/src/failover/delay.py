@@ -1,5 +1,6 @@
 """Delays the IP packets that are routed into a TUN device. Arguments: the device, and the delay in milliseconds."""
 
+import contextlib
 import fcntl
 import os
 import select
@@ -19,6 +20,9 @@ TUN_F_TSO4 = 0x02
 
 
 def relay(name: str, delay: float) -> None:
+    # At normal priority, a busy machine multiplies the delay. Some containers forbid real-time scheduling.
+    with contextlib.suppress(PermissionError):
+        os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
     device = os.open("/dev/net/tun", os.O_RDWR)
     fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", name.encode(), IFF_TUN | IFF_NO_PI | IFF_VNET_HDR))
     # With segmentation offload, bulk data passes in packets of 64 KiB, which saves most of the CPU time.

@@ -52,6 +52,15 @@ impl<'a> Network<'a> {
             Links::Narrow => network.limit_links()?,
             Links::Distant => network.delay_links()?,
         }
+        let via =
+            if links == Links::Distant { format!(" via {}", network.address(ROUTER)) } else { String::new() };
+        for member in MEMBERS {
+            for other in others(member) {
+                // The machine's default may be BBR, which keeps a low estimate of the bandwidth for many seconds.
+                let route = format!("{}{via} dev eth0 congctl cubic", network.address(other));
+                network.run(member, &format!("ip route add {route}"))?;
+            }
+        }
         Ok(network)
     }
 
@@ -83,14 +92,6 @@ impl<'a> Network<'a> {
         let mut relay = self.command(ROUTER, "python3");
         // The relay ends with the sandbox.
         relay.args(["-c", include_str!("delay.py"), "delay", "25"]).stdin(Stdio::null()).spawn()?;
-        for member in MEMBERS {
-            for other in others(member) {
-                self.run(
-                    member,
-                    &format!("ip route add {} via {}", self.address(other), self.address(ROUTER)),
-                )?;
-            }
-        }
         Ok(())
     }
 
