@@ -7,8 +7,8 @@
 //! 2. The learner sends a `sync`, because the same leader may still be committing the earlier requests.
 //! 3. When the `sync` completes, every request that is still unanswered is submitted again, in order.
 //!
-//! If anything about a connection is in doubt, the connection is closed. That includes every connection of a local
-//! session, which cannot be claimed.
+//! If anything about a connection is in doubt, the connection is closed. A local session cannot be claimed, so it
+//! keeps its connection only if it has no unanswered request.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -22,7 +22,7 @@ use zabra_zab::Lease;
 use super::{Context, Serving, ServingRole, Waiters};
 use crate::session::Kept;
 use crate::watch::ConnId;
-use crate::{ClientRequest, Owner, PendingRequests, SessionKind, makes_ephemeral};
+use crate::{ClientRequest, Owner, PendingRequests, SessionKind};
 
 /// A client's request in the form in which it is sent to a leader.
 #[derive(Debug)]
@@ -210,7 +210,7 @@ impl<W> Serving<W> {
                 closing.conns.push(conn);
             }
         }
-        self.settle_held(closing);
+        self.settle_held(now, closing);
     }
 
     /// Asks the new leader for the waiting clients' sessions. Each claim includes the client's idle time, because the
@@ -237,11 +237,21 @@ impl<W> Serving<W> {
     }
 
     /// Records that all transactions for the requests that were sent have been applied.
-    pub(super) fn settle_held(&mut self, closing: &mut Closing<W>) {
-        if let Some(held) = &mut self.held {
-            held.is_settled = true;
-            closing.waiters.extend(held.requeue());
-        }
+    pub(super) fn settle_held(&mut self, now: Now, closing: &mut Closing<W>) {
+        let coverage = self.coverage();
+        let Some(held) = &mut self.held else { return };
+        held.is_settled = true;
+        closing.waiters.extend(held.requeue());
+        // No leader can confirm that a local session's client is still here. Once the lease has ended, the client may
+        // have given up, and a write that it has abandoned may even be unread.
+        let is_local = |request: &mut Forwarded<W>| {
+            let sent = ForwardedRequest::decode(request.packet.data.as_deref());
+            // A local session that its client has closed is already unknown.
+            let kind = |session| self.sessions.kind(session).unwrap_or(SessionKind::Local);
+            sent.is_ok_and(|sent| sent.session != SessionId::NONE && kind(sent.session) == SessionKind::Local)
+        };
+        closing.waiters.extend(held.unsent.extract_if(.., is_local).map(|request| request.waiter));
+        closing.conns.extend(self.sessions.uncovered_local_conns(coverage, now));
     }
 
     /// Submits the held requests to the new leader, if the time has come. Call this after closing the connections
@@ -258,12 +268,6 @@ impl<W> Serving<W> {
             let identities = packet.identities.clone().unwrap_or_default();
             let ForwardedRequest { session, cxid: xid, body, .. } = sent;
             let request = ClientRequest { session, xid, op, body, identities: &identities };
-            if self.options.local_upgrading
-                && self.sessions.kind(session) == Some(SessionKind::Local)
-                && makes_ephemeral(op, body, at.field_limit)
-            {
-                self.upgrade(at, session);
-            }
             match (&mut self.role, op) {
                 (ServingRole::Leading(leading), OpCode::Sync) => self.inputs.push(leading.sync(waiter)),
                 (ServingRole::Learning(learning), OpCode::Sync) => {

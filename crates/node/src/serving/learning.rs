@@ -291,7 +291,7 @@ impl<W> Serving<W> {
             }
             PacketKind::Sync if core::mem::take(&mut learning.awaits_barrier) => {
                 let mut closing = Closing::default();
-                self.settle_held(&mut closing);
+                self.settle_held(now, &mut closing);
                 FromLeader::Claimed(closing)
             }
             PacketKind::Sync => learning.handle_sync(),

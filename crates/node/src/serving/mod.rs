@@ -350,10 +350,7 @@ impl<W> Serving<W> {
             self.sessions.undo_upgrades(now);
             self.sessions.keep_connected();
             closing.group = Some(Clients::WithoutSession);
-            // No leader can confirm that a local session's client is still here. Dropping only the held writes
-            // would not be enough, because an abandoned one may still be unread.
-            closing.conns = self.sessions.local_conns();
-            self.sessions.remove_read_only();
+            closing.conns = self.sessions.remove_read_only();
         } else {
             self.drop_held(&mut closing);
         }

@@ -4,14 +4,15 @@ use alloc::vec::Vec;
 
 use zabra_types::{Now, SessionId};
 
-use super::{SessionKind, SessionTracker};
+use super::{Coverage, SessionKind, SessionTracker};
 use crate::watch::ConnId;
 
 impl SessionTracker {
-    /// Returns the connections of the local sessions, in ascending order.
-    pub(crate) fn local_conns(&self) -> Vec<ConnId> {
+    /// Returns the connections of the local sessions whose lease has ended, in ascending order.
+    pub(crate) fn uncovered_local_conns(&self, coverage: Coverage, now: Now) -> Vec<ConnId> {
         let local = self.sessions.iter().filter(|session| session.kind == SessionKind::Local);
-        let mut conns: Vec<_> = local.filter_map(|session| session.conn).collect();
+        let mut conns: Vec<_> =
+            local.filter_map(|session| coverage.ended_for(session, now).and(session.conn)).collect();
         conns.sort_unstable();
         conns
     }

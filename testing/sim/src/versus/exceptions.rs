@@ -157,7 +157,7 @@ impl Exceptions {
     pub(super) fn allows_disconnection(&self, client: &ClientPlan, lost: &Disconnection) -> bool {
         let patience = (client.timeout / 4).max(SHEDDING_AFTER);
         let is_shed = |span: &Span| Span { from: span.from + patience, ..*span }.contains(lost.at);
-        // No election keeps a local session, or a write that the old leader has proposed.
+        // No election repeats a write of a local session, or one that the old leader has proposed.
         let writes = matches!(client.workload, Workload::Writer | Workload::Bulk { .. });
         let is_in_doubt = |it: &Replacement| {
             let own = self.unconfirmed[lost.member].iter().find(|span| span.contains(it.span.from));

@@ -108,12 +108,15 @@ fn abandoned_write_does_not_overwrite_a_newer_one() {
         ensemble.start().unwrap();
         let [leader, frozen, other] = roles(&ensemble);
         wait_until(|| ensemble.server(frozen).log_tail(200).contains("fast failover is on"));
-        let mut client = connect(&ensemble, frozen);
-        assert_eq!(create(&mut client, "/x"), 0);
+        assert_eq!(create(&mut connect(&ensemble, frozen), "/x"), 0);
+        let timeout_ms = if is_local { 8000 } else { SESSION_TIMEOUT_MS };
+        let mut client = RawClient::connect(ensemble.server(frozen).addr(), timeout_ms).unwrap().0;
         ensemble.server(frozen).pause().unwrap();
         client.send(&RawRequest::set_data("/x", Some(b"old"), -1)).unwrap();
-        // A local session must be safe even if the end of its connection never reaches the server.
-        if !is_local {
+        if is_local {
+            // The client gives up after the lease has ended, and the end of its connection never reaches the server.
+            std::thread::sleep(Duration::from_millis(2100));
+        } else {
             client.shutdown_write().unwrap();
         }
         let new = RawRequest::set_data("/x", Some(b"new"), -1);

@@ -101,22 +101,23 @@ fn local_session_outlives_its_connection() {
 }
 
 #[test]
-fn only_an_upgraded_session_keeps_its_connection_and_its_write_when_the_leader_is_lost() {
+fn local_session_loses_its_connection_with_the_leader_only_if_it_has_a_write_in_flight() {
     for at in 1..3 {
         let mut world = world(true);
         let core = world.servers[at].clone();
         super::super::keep_clients(&core, &mut core.serving_state.lock(), true);
-        let [local, idle, upgraded] = [(); 3].map(|()| world.client(at));
+        let [local, closed, idle, upgraded] = [(); 4].map(|()| world.client(at));
         upgraded.send(&create(1, "/ephemeral", 1));
         world.deliver_all_messages();
         local.send(&create(1, "/local", 0));
+        closed.send(&[create(1, "/closed", 0), request(2, OpCode::CloseSession, &[])].concat());
         upgraded.send(&create(2, "/upgraded", 0));
         world.lose_role(at);
         world.restore_role(at);
         world.deliver_all_messages();
-        assert_eq!([&local, &idle, &upgraded].map(closes), [true, true, false]);
+        assert_eq!([&local, &idle, &upgraded].map(closes), [true, false, false]);
         assert_eq!(reply_codes(&upgraded), [(1, 0), (2, 0)]);
-        assert!(core.db.tree.read().get("/local").is_none());
+        assert!(["/local", "/closed"].iter().all(|path| core.db.tree.read().get(path).is_none()));
         assert_eq!(world.outstanding(at), 0);
     }
 }
