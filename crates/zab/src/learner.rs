@@ -372,7 +372,7 @@ impl Learner {
     /// Counts the leader's silence. An established leader sends heartbeats on the link, so a leader that only answers
     /// probes makes no progress. Before that, the link is idle while either side waits for its disk or for a quorum.
     pub(crate) fn handle_pulse(&mut self, ctx: &mut Context<'_>, pulse: Pulse) -> Verdict {
-        let is_cut_off = self.is_cut_off();
+        let is_cut_off = self.exchanged_heartbeats().is_some_and(Heartbeats::stays_cut_off);
         self.silence = match &self.leader_link {
             Some(line) if line.last_received >= pulse.previous && !is_cut_off => {
                 ctx.now.since(line.last_received).min(pulse.elapsed)

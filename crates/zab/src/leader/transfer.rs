@@ -28,8 +28,9 @@ const NETWORK_EVIDENCE: Duration = Duration::from_secs(2);
 /// The minimum time between any transfer and one that is caused by the network.
 const NETWORK_TRANSFER_INTERVAL: Duration = Duration::from_secs(60);
 
-/// A leader with more unacknowledged bytes than this may be causing its own delay, as its successor would.
-const BUSY_BYTES: usize = 64 * 1024;
+/// A leader with more unacknowledged bytes than this fraction of the least window may be causing its own delay, as
+/// its successor would.
+const BUSY_DIVISOR: usize = 8;
 
 /// A leader's state for transfers.
 #[derive(Debug, Default)]
@@ -150,6 +151,8 @@ impl Leader {
         let contact = learner.contact.as_ref().filter(|contact| contact.answered_on_link >= since);
         if contact.and_then(|contact| contact.reply).is_some_and(|(reply, _)| reply.is_healthy)
             && transfer.is_ready
+            // The hand-over would queue behind all waiting proposals, and time out.
+            && !self.broadcast.window.has_waiting()
             && matches!(&learner.phase, Phase::Active(flow) if flow.acked >= zxid)
             && ctx.membership.proposed().is_none()
             && self.retired.is_none()
@@ -209,15 +212,17 @@ impl Leader {
             let measured =
                 self.candidates(ctx).into_iter().filter_map(|it| Some((it.quorum_delay?, it.server)));
             let (follower, to) = measured.min()?;
-            let is_much_better =
-                follower.saturating_mul(NETWORK_FACTOR).saturating_add(NETWORK_MARGIN) < leader;
-            is_much_better.then_some((to, TransferCause::Network { leader, follower }))
+            is_much_better(follower, leader).then_some((to, TransferCause::Network { leader, follower }))
         });
         let better = better.filter(|_| !self.is_busy(ctx));
         let evidence = &mut self.transfers.evidence;
         *evidence = match better {
             // The average stays high for seconds after a single pause of the followers.
-            Some(_) if own_delay(Delay::current) < Some(NETWORK_MARGIN) => *evidence,
+            Some((_, TransferCause::Network { follower, .. }))
+                if !own_delay(Delay::current).is_some_and(|leader| is_much_better(follower, leader)) =>
+            {
+                *evidence
+            }
             Some(_) => (*evidence + pulse.elapsed).min(NETWORK_EVIDENCE),
             None => evidence.saturating_sub(pulse.elapsed),
         };
@@ -231,7 +236,11 @@ impl Leader {
 
     /// Returns whether this leader is sending so much that its own packets fill the network's queues.
     fn is_busy(&self, ctx: &Context<'_>) -> bool {
-        ctx.state.history.exceeds(self.logged_by_all(ctx), BUSY_BYTES)
+        ctx.state.history.exceeds(self.logged_by_all(ctx), ctx.options.window_min / BUSY_DIVISOR)
             || self.learners.values().any(Learner::is_behind)
     }
+}
+
+fn is_much_better(follower: Duration, leader: Duration) -> bool {
+    follower.saturating_mul(NETWORK_FACTOR).saturating_add(NETWORK_MARGIN) < leader
 }

@@ -16,6 +16,8 @@ use crate::{CloseReason, Lease, Output, StoreOp, Ticket};
 pub(super) struct Heartbeats {
     /// The newest heartbeat, from either connection.
     last: Option<Beat>,
+    /// Whether the leader was cut off at the last pulse.
+    was_cut_off: bool,
     /// The leader's times of the first and the latest heartbeat on the link.
     on_link: Option<(Now, Now)>,
     /// The time of the last reply on the link.
@@ -114,7 +116,11 @@ impl Heartbeats {
         }
         let lease = beat.lease.map(|since| since.min(ctx.now));
         let health = &mut ctx.state.health;
-        (health.round_trip, health.logged_by_all) = (beat.round_trip, Some(beat.logged_by_all));
+        // The leader counts missing answers as delay, which must not postpone its own replacement.
+        if !beat.is_cut_off {
+            health.round_trip = beat.round_trip;
+        }
+        health.logged_by_all = Some(beat.logged_by_all);
         health.shared_data_limit = beat.data_limit;
         health.set_lease(lease.map_or(Lease::None, Lease::Since), ctx.out);
         ctx.keep_clients();
@@ -141,8 +147,15 @@ impl Heartbeats {
         self.last.is_some_and(|beat| beat.is_cut_off)
     }
 
+    /// Returns whether the leader has been cut off since the last pulse. The cause of a newer report may be a pause
+    /// of this learner, which must not count as the leader's silence.
+    pub(super) fn stays_cut_off(&self) -> bool {
+        self.was_cut_off && self.is_cut_off()
+    }
+
     pub(super) fn handle_pulse(&mut self, ctx: &mut Context<'_>, line: &LeaderLink, pulse: Pulse) {
         let beat = self.last.unwrap_or_default();
+        self.was_cut_off = beat.is_cut_off;
         if beat.is_mixed {
             return ctx.state.health.stop_probes();
         }

@@ -16,7 +16,11 @@ fn ms(millis: u64) -> Duration {
 
 /// Returns a cluster with fast failover and the default tick, and its voters, beginning with the leader.
 fn start<const N: usize>() -> (Cluster, [ServerId; N]) {
-    let options = |id| Options { failover: FailoverTimeout::Adaptive, ..testing::options(id) };
+    start_with(testing::options)
+}
+
+fn start_with<const N: usize>(options: impl Fn(ServerId) -> Options) -> (Cluster, [ServerId; N]) {
+    let options = |id| Options { failover: FailoverTimeout::Adaptive, ..options(id) };
     let mut cluster = Cluster::new(testing::members(1..=i64::try_from(N).unwrap(), []), options);
     cluster.tracks_histories = true;
     heal(&mut cluster);
@@ -233,6 +237,25 @@ fn leader_does_not_hand_over_to_an_idle_follower_with_a_hung_disk() {
     cluster.call(leader, |peer, now, out| assert_eq!(peer.transfer(now, None, out), Ok(healthy)));
     run_for(&mut cluster, ms(100));
     assert!(is_leader(&cluster, healthy));
+}
+
+#[test]
+fn leader_does_not_hand_over_behind_waiting_proposals() {
+    let (mut cluster, [leader, one, other]) =
+        start_with(|id| Options { window_min: 1, window_max: 1, ..testing::options(id) });
+    cluster.stalled.insert([one, leader]);
+    cluster.call(leader, |peer, now, out| assert_eq!(peer.transfer(now, Some(one), out), Ok(one)));
+    settle(&mut cluster);
+    // The follower's answers arrive after the links have become busy.
+    cluster.stalled = [[leader, one], [leader, other]].into();
+    for _ in 0..5 {
+        cluster.propose(leader);
+    }
+    for _ in 0..60 {
+        cluster.trickle();
+        run_for(&mut cluster, ms(50));
+    }
+    assert!(has_traced(&cluster, leader, "TransferAbandoned") && !has_held_election(&cluster));
 }
 
 /// TCP's backoff stalls the links for longer than the election connections, which are redialed.
