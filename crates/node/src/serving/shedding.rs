@@ -44,6 +44,13 @@ impl<W> Serving<W> {
     /// Returns the connections that have waited too long for a new lease. Call this about once per heartbeat, with
     /// the result of [`Peer::is_leader_overdue`](zabra_zab::Peer::is_leader_overdue).
     pub fn shed(&mut self, now: Now, is_leader_overdue: bool) -> Option<Closing<W>> {
+        // A member cannot join a leader without writing to its disk, and the other members are healthy.
+        if self.trouble == Some(Trouble::DiskHung)
+            && self.held.is_some()
+            && matches!(self.role, ServingRole::Looking(_))
+        {
+            return Some(self.drop_clients());
+        }
         let lacks_leader = is_leader_overdue && self.held.is_some();
         // Trouble can last for hours, during which the sessions need not be scanned.
         let shortest = Duration::from_millis(u64::try_from(self.options.timeouts.min_ms).unwrap_or(0));

@@ -46,6 +46,16 @@ fn member_without_a_new_lease_closes_each_connection_according_to_its_session_ti
 }
 
 #[test]
+fn member_with_a_hung_disk_closes_its_connections_when_its_role_ends() {
+    let stuck = |pair: &mut Pair| {
+        set_trouble(pair, LEARNER, Some(Trouble::DiskHung));
+        pair.change_role(LEARNER, Role::Looking);
+        false
+    };
+    assert!(time_of_shedding(40_000, stuck).is_some_and(|closed_at| closed_at <= 100));
+}
+
+#[test]
 fn member_in_trouble_declines_new_clients_at_once() {
     let mut pair = Pair::new(ServingOptions { read_only_after: None, ..options() });
     set_trouble(&mut pair, LEARNER, Some(Trouble::NoContact));
