@@ -69,7 +69,10 @@ const WORKSPACES: [&str; 3] = [".", "bindings/python", "fuzz"];
 const HARNESSES: [&str; 4] = ["zabra-promises", "zabra-differential", "zabra-chaos", "zabra-drills"];
 
 const CLIPPY: &str = "cargo clippy --locked --workspace --all-targets --all-features -- -D warnings";
-const SIM: &str = "cargo run --locked --profile sim -p zabra-sim -- --seeds 0..300 --corrupt";
+const SIM: [&str; 2] = [
+    "cargo run --locked --profile sim -p zabra-sim -- --seeds 0..300 --corrupt",
+    "cargo run --locked --profile sim -p zabra-sim -- --seeds 0..8 --versus-off",
+];
 /// These take most of the `security` step's time, so only `cargo xtask long external` runs them.
 const SLOW_SECURITY_TESTS: &str = concat!(
     "(test(rolling_restart_enables_sasl_and_tls)|test(tls_clients_work_with_zookeeper)",
@@ -88,7 +91,11 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     {
         match step {
             Step::Clippy if args.overlap => started.push((step, Background::start(&aside, CLIPPY)?)),
-            Step::Sim if args.overlap => started.push((step, Background::start(&aside, SIM)?)),
+            Step::Sim if args.overlap => {
+                for line in SIM {
+                    started.push((step, Background::start(&aside, line)?));
+                }
+            }
             _ if steps.run(&name_of(step), || step.run(&workspace)) => {}
             _ => return steps.finish("check"),
         }
@@ -122,7 +129,7 @@ impl Step {
                 "cargo nextest run --locked --tests --run-ignored=only -E !{SLOW_SECURITY_TESTS} secure:: sasl::"
             )),
             Self::Compatibility => harness(workspace, "zabra-promises --except rust"),
-            Self::Sim => workspace.run(SIM),
+            Self::Sim => workspace.run_all(&SIM),
             Self::Differential => harness(workspace, "zabra-differential --seeds 1 --ops 2000"),
             Self::Chaos => harness(
                 workspace,

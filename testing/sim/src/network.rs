@@ -26,7 +26,8 @@ use crate::schedule::{Event, Schedule, between};
 use crate::uplink::Uplink;
 
 /// The minimum and maximum time after which a connection attempt to an unreachable machine times out.
-const DIAL_TIMEOUT: (Duration, Duration) = (Duration::from_millis(200), Duration::from_millis(2000));
+pub(crate) const DIAL_TIMEOUT: (Duration, Duration) =
+    (Duration::from_millis(200), Duration::from_millis(2000));
 
 /// The bounds of the time after which TCP sends a lost packet again.
 const RETRANSMISSION_MIN: Duration = Duration::from_millis(50);

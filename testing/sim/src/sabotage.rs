@@ -72,6 +72,12 @@ pub enum Sabotage {
     YieldToForks,
     /// A leader's snapshot deletes the old files.
     DeleteReplacedData,
+    /// A server expires sessions while it has no lease, and counts that time against them.
+    ExpireWithoutLease,
+    /// Heartbeats only use the quorum connection, and the leader queues any amount of proposals ahead of them.
+    HeartbeatsBehindData,
+    /// A learner's claim of a session counts as activity of the client.
+    ClaimRenewsSession,
 }
 
 impl Sabotage {

@@ -46,6 +46,9 @@ impl Sabotage {
             | Self::EmptyMembersVote
             | Self::YieldToForks
             | Self::DeleteReplacedData => Settings { careless: true, ..plain },
+            Self::ExpireWithoutLease | Self::HeartbeatsBehindData | Self::ClaimRenewsSession => {
+                Settings { versus_off: true, ..plain }
+            }
             _ => plain,
         }
     }

@@ -11,6 +11,7 @@ use crate::endpoint::{ConnId, Node, Side};
 use crate::ensemble::Ensemble;
 use crate::env::{Env, StopReason};
 use crate::network::{Arrival, ConnKind, Wire, read_vote};
+use crate::sabotage::Sabotage;
 
 /// The election connection to one other server.
 #[derive(Debug, Default)]
@@ -38,6 +39,9 @@ impl Process {
     }
 
     pub(super) fn signal(&mut self, machine: &Machine, env: &mut Env, to: ServerId, signal: Signal) {
+        if matches!(signal, Signal::Heartbeat(..)) && env.sabotage == Some(Sabotage::HeartbeatsBehindData) {
+            return;
+        }
         let Some(server) = env.ensemble.server(to) else { return };
         self.dial(machine, env, server);
         if let Some((conn, side)) =

@@ -9,15 +9,27 @@ use super::client::PAUSE_MAX;
 use super::faults::{Effect, LEADER, SYNC_LIMIT, TimedFault};
 use super::losses::{Disconnection, Wait};
 use super::plan::{ClientPlan, Plan, Workload};
+use crate::network::DIAL_TIMEOUT;
 use crate::time::Time;
 
 const RESOLUTION: Duration = Duration::from_millis(10);
 
-/// The shortest silence that may cause an election: the timeout of 500 ms, less the gap between two heartbeats.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The shortest silence that may cause an election: the timeout, less the gap between two heartbeats.
 const SILENCE_MIN: Duration = Duration::from_millis(400);
 
 /// No member closes connections sooner after it has lost contact.
 const SHEDDING_AFTER: Duration = Duration::from_secs(2);
+
+/// Heartbeats over the election connection renew a lease for this long after the quorum connection has stalled.
+const RELAY_TIME: Duration = Duration::from_secs(2);
+
+/// Writes must resume within this time after the leader has gone silent.
+pub(super) const RESUME_WITHIN: Duration = Duration::from_secs(2);
+
+/// A leader hands over if its disk has hung for this long.
+const DISK_HUNG_AFTER: Duration = Duration::from_secs(5);
 
 /// A time span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,6 +59,8 @@ pub(super) struct Replacement {
     pub(super) is_possible: bool,
     /// Whether it may take an election.
     pub(super) elects: bool,
+    /// Whether the old leader's disk keeps it from following the new one.
+    has_hung_disk: bool,
 }
 
 /// The exceptions of one run.
@@ -56,6 +70,8 @@ pub(super) struct Exceptions {
     pub(super) replacements: Vec<Replacement>,
     /// For each rank, the times from the start of a lease that cannot be renewed until the next lease.
     unconfirmed: Vec<Vec<Span>>,
+    /// The times in which a member has lost its link and keeps its clients, with its rank.
+    rejoins: Vec<(usize, Span)>,
 }
 
 /// Which members can exchange messages at one moment.
@@ -78,6 +94,11 @@ impl Connectivity<'_> {
             _ => false,
         };
         self.runs(a) && self.runs(b) && (a == b || !self.active.iter().any(separates))
+    }
+
+    /// Returns whether a partition blocks only the messages to `member`.
+    fn can_send(&self, member: usize) -> bool {
+        self.active.iter().any(|effect| matches!(effect, Effect::Block(directions) if directions.iter().all(|(from, _)| *from != member)))
     }
 
     fn is_quorum(&self, counts: impl Fn(usize) -> bool) -> bool {
@@ -113,19 +134,32 @@ impl Exceptions {
         };
         // A lease is up to two heartbeats and two round trips old when it arrives.
         let lease_age = Duration::from_millis(200) + plan.links.round_trip() * 2;
-        // The timeout, an election, and the round trips of discovery, synchronization and the first lease.
-        let failover = Duration::from_secs(1) + plan.links.round_trip() * 8 + plan.transfer_time();
+        // Votes, the connection, discovery, synchronization and the claims of the sessions.
+        let rejoin = plan.links.round_trip() * 8 + plan.transfer_time();
+        // A second covers the timeout and the election, unless the members must first notice a dead connection.
+        let must_redial = plan.faults.iter().any(|fault| fault.effect == Effect::DeadElectionConnections);
+        let failover =
+            if must_redial { RESUME_WITHIN + plan.transfer_time() } else { Duration::from_secs(1) + rejoin };
         let replacement = |from, leader, is_possible, elects| Replacement {
             span: Span { from, until: from + failover },
             leader,
             is_possible,
             elects,
+            has_hung_disk: false,
         };
 
-        let mut replacements = Vec::new();
+        let (mut replacements, mut rejoins) = (Vec::new(), Vec::new());
         for fault in &plan.faults {
             match fault.effect {
+                Effect::Reset(rank) => {
+                    let write = plan.links.round_trip() * 2;
+                    rejoins.push((rank, Span { from: fault.from, until: fault.from + rejoin + write }));
+                }
                 Effect::Transfer(_) => replacements.push(replacement(fault.from, LEADER, true, false)),
+                Effect::HungDisk(LEADER) if fault.until.since(fault.from) >= DISK_HUNG_AFTER => {
+                    let transfer = replacement(fault.from + DISK_HUNG_AFTER, LEADER, true, false);
+                    replacements.push(Replacement { has_hung_disk: true, ..transfer });
+                }
                 Effect::NextLeaderLost(_) => replacements.push(replacement(fault.from, LEADER, false, false)),
                 _ => {}
             }
@@ -136,33 +170,45 @@ impl Exceptions {
             let mut found = replacement(silence.from, leader, is_possible, true);
             if !is_possible {
                 found.span.until = silence.until + failover;
+            } else if at(silence.from).can_send(leader) {
+                // The leader first waits for its own timeout, and then reports that it is cut off.
+                found.span.until = found.span.until + TIMEOUT;
             }
             replacements.push(found);
         }
 
+        // A connection attempt from before the end of a partition must first time out.
+        let is_partitioned = plan.faults.iter().any(|fault| matches!(fault.effect, Effect::Block(_)));
+        let redial = if is_partitioned { DIAL_TIMEOUT.1 } else { Duration::ZERO };
         let unconfirmed = |member| {
             let mut found: Vec<_> = replacements.iter().map(|replacement| replacement.span).collect();
             for cut in spans(plan.end, |time| at(time).is_cut_off(member, leader)) {
                 let has_missed_election =
                     replacements.iter().any(|it| it.elects && cut.contains(it.span.from));
                 let must_join = has_missed_election || cut.len() + lease_age >= SYNC_LIMIT;
-                found.push(Span { until: cut.until + if must_join { failover } else { lease_age }, ..cut });
+                found.push(Span {
+                    until: cut.until + if must_join { failover + redial } else { lease_age },
+                    ..cut
+                });
             }
             merge(found.into_iter().map(|span| Span { from: span.from - lease_age, ..span }).collect())
         };
-        Self { voters, unconfirmed: (0..voters).map(unconfirmed).collect(), replacements }
+        let unconfirmed = (0..voters).map(unconfirmed).collect();
+        Self { voters, replacements, unconfirmed, rejoins }
     }
 
     /// Returns whether a client's connection may end at that time.
     pub(super) fn allows_disconnection(&self, client: &ClientPlan, lost: &Disconnection) -> bool {
         let patience = (client.timeout / 4).max(SHEDDING_AFTER);
         let is_shed = |span: &Span| Span { from: span.from + patience, ..*span }.contains(lost.at);
-        // No election repeats a write of a local session, or one that the old leader has proposed.
+        // No election keeps a write of a local session or of the old leader, or a local session without a lease.
         let writes = matches!(client.workload, Workload::Writer | Workload::Bulk { .. });
         let is_in_doubt = |it: &Replacement| {
             let own = self.unconfirmed[lost.member].iter().find(|span| span.contains(it.span.from));
-            (client.is_local || writes && lost.member == it.leader)
-                && own.is_some_and(|it| it.contains(lost.at))
+            own.filter(|span| span.contains(lost.at)).is_some_and(|span| {
+                lost.member == it.leader && (writes || it.has_hung_disk)
+                    || client.is_local && (writes || span.from + client.timeout / 4 <= lost.at)
+            })
         };
         self.unconfirmed[lost.member].iter().any(is_shed) || self.replacements.iter().any(is_in_doubt)
     }
@@ -173,6 +219,7 @@ impl Exceptions {
         let mut allowed: Vec<_> = self.unconfirmed[member].iter().map(held).collect();
         if client.workload == Workload::Writer {
             allowed.extend(self.replacements.iter().map(|replacement| replacement.span));
+            allowed.extend(self.rejoins.iter().filter(|(rank, _)| *rank == member).map(|(_, span)| *span));
         }
         // The client may try each member of a minority in vain. A local session also has to be replaced.
         let failures = self.voters as u32 / 2;
@@ -188,28 +235,31 @@ impl Exceptions {
 
     /// Returns until when the session of a client that dies at `death` may have to stay open, if a fault extends it.
     pub(super) fn extended_session(&self, client: &ClientPlan, death: Time) -> Option<Time> {
-        let mut extended: Option<Time> = None;
-        let mut extend = |span: &Span, until: Time| {
-            // The leader checks sessions once per tick, which is at most half of a timeout.
-            if span.from <= extended.unwrap_or(death + client.timeout) + client.timeout / 2 {
-                extended = extended.max(Some(until));
+        let timeout = client.timeout;
+        let mut until = death + timeout;
+        // A session expires at the tick after its timeout, and a tick is at most half of a timeout.
+        let is_open_at = |span: &Span, until: Time| span.from <= until + timeout / 2;
+        let mut leaderless: Vec<_> = self.unconfirmed[LEADER].iter().map(|span| (*span, false)).collect();
+        leaderless.retain(|(span, _)| !self.replacements.iter().any(|it| span.contains(it.span.from)));
+        leaderless.extend(self.replacements.iter().map(|replacement| (replacement.span, true)));
+        leaderless.sort_by_key(|(span, _)| span.from);
+        for (span, is_replaced) in leaderless {
+            if is_open_at(&span, until) {
+                // A new leader starts all timeouts again. A leader without a lease only stops them.
+                until = match is_replaced || span.len() >= SYNC_LIMIT {
+                    true => until.max(span.until + timeout),
+                    false => until + span.len().saturating_sub(timeout / 4),
+                };
             }
-        };
-        // A member that is cut off may still vouch for the session, so the leader waits for it.
-        for span in &self.unconfirmed[client.home] {
-            extend(span, span.until.min(span.from + client.timeout * 5 / 4).max(death + client.timeout));
         }
-        // A new leader starts all timeouts again, and so does one that was without a lease.
-        let replacements = self.replacements.iter().map(|replacement| &replacement.span);
-        let without_lease = self.unconfirmed[LEADER]
-            .iter()
-            .filter(|span| !self.replacements.iter().any(|it| it.is_possible && span.contains(it.span.from)));
-        let mut restarts: Vec<_> = replacements.chain(without_lease).collect();
-        restarts.sort_by_key(|span| span.from);
-        for span in restarts {
-            extend(span, span.until + client.timeout);
+        // A member that is cut off may still vouch for the session, so the leader waits for it. If the member
+        // returns in that time, the client's last activity counts from the arrival of its report.
+        let usual = until;
+        for span in self.unconfirmed[client.home].iter().filter(|span| is_open_at(span, usual)) {
+            let vouched = usual.max(span.from + RELAY_TIME + timeout);
+            until = until.max(if span.until <= vouched { span.until + timeout } else { vouched });
         }
-        extended
+        (until > death + timeout).then_some(until)
     }
 }
 

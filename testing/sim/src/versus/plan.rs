@@ -168,6 +168,7 @@ impl Plan {
             connect_attempts: 10,
             history_len: if needs_snapshot { 100 } else { 500 },
             window_min: (512 << 10) / WEIGHT,
+            catch_up_bytes: (16 << 20) / WEIGHT,
             log_sync: !needs_snapshot,
             force_snapshot: false,
             snapshot_every: 100_000,

@@ -14,6 +14,7 @@ use crate::ensemble::Ensemble;
 use crate::fault::Crash;
 use crate::nemesis::Ambush;
 use crate::network::ConnKind;
+use crate::sabotage::Sabotage;
 use crate::schedule::Event;
 use crate::server::Server;
 use crate::settings::Settings;
@@ -39,7 +40,11 @@ struct Trial<'a> {
 
 /// Runs a plan. The outcome has a violation if a safety property failed.
 pub(super) fn run(plan: &Plan, has_fast_failover: bool, settings: Settings) -> (Outcome, Losses) {
-    let mut world = World::without_faults(plan.scenario(has_fast_failover), Rng::new(plan.seed), settings);
+    let mut scenario = plan.scenario(has_fast_failover);
+    if settings.sabotage == Some(Sabotage::HeartbeatsBehindData) {
+        scenario.window_min = 1 << 24;
+    }
+    let mut world = World::without_faults(scenario, Rng::new(plan.seed), settings);
     world.env.network.set_member_delay(plan.links.round_trip() / 2);
     let mut trial = Trial {
         plan,

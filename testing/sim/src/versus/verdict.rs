@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::exceptions::{Exceptions, overlap};
+use super::exceptions::{Exceptions, RESUME_WITHIN, overlap};
 use super::losses::{ClientLosses, Losses};
 use super::plan::{ClientPlan, Plan, TICK, Workload};
 use crate::time::Time;
@@ -15,9 +15,6 @@ const NOISE: f64 = 0.2;
 
 /// The additional noise margin of each client's waiting time, in seconds.
 const WAIT_NOISE: f64 = 0.1;
-
-/// Writes must resume within this time after the leader has gone silent.
-const RESUME_WITHIN: Duration = Duration::from_secs(2);
 
 /// One count of both runs.
 #[derive(Debug, Default)]

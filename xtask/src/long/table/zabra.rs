@@ -57,6 +57,7 @@ fn sim() -> Vec<Piece> {
         ("sim/corrupt", "--seeds 300..700 --corrupt"),
         ("sim/corrupt-reconfig", "--seeds 0..300 --corrupt --reconfig --observer-masters"),
         ("sim/no-compare", "--seeds 0..200 --no-compare"),
+        ("sim/versus-off", "--seeds 0..480 --versus-off"),
         ("sim/prove", "--prove"),
     ];
     runs.map(|(name, arguments)| Piece::template().harness(name, "zabra-sim", "--release", arguments)).into()

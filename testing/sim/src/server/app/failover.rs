@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use zabra_node::{Clients, Closing};
+use zabra_types::Now;
 use zabra_zab::{Lease, LinkId, SessionReport, Trouble};
 
 use super::super::Machine;
@@ -76,8 +77,10 @@ impl App {
 
     pub(in crate::server) fn set_lease(&mut self, env: &Env, lease: Lease) {
         let Self { serving, numbers, conns, clock, .. } = self;
-        serving
-            .set_lease(lease, clock.at(env.schedule.now()), |conn| Self::last_activity(numbers, conns, conn));
+        // At the clock's origin, no lease has ended yet.
+        let hides_gap = env.sabotage == Some(Sabotage::ExpireWithoutLease);
+        let now = if hides_gap { Now::default() } else { clock.at(env.schedule.now()) };
+        serving.set_lease(lease, now, |conn| Self::last_activity(numbers, conns, conn));
     }
 
     pub(in crate::server) fn holds_clients(&self) -> bool {

@@ -17,7 +17,7 @@ use zabra_node::{
 use zabra_proto::{ConnectRequest, ConnectResponse, OpCode};
 use zabra_tree::{Hint, Tree};
 use zabra_types::{NoSchemes, Now, SessionId, SessionPassword, WallTime, Xid, Zxid};
-use zabra_zab::{Input, Role};
+use zabra_zab::{Input, Lease, Role};
 
 use super::Machine;
 use super::driver::Process;
@@ -135,8 +135,9 @@ impl Process {
     pub(super) fn handle_role_change(&mut self, machine: &Machine, env: &mut Env, role: Role) {
         let App { serving, numbers, conns, .. } = &mut self.app;
         let now = machine.clock.at(env.schedule.now());
-        let closing =
-            serving.change_role(role, &self.tree, now, |conn| App::last_activity(numbers, conns, conn));
+        let renews = env.sabotage == Some(Sabotage::ClaimRenewsSession);
+        let last_activity = |conn| if renews { Some(now) } else { App::last_activity(numbers, conns, conn) };
+        let closing = serving.change_role(role, &self.tree, now, last_activity);
         self.close_and_resubmit(machine, env, closing);
     }
 
@@ -152,6 +153,11 @@ impl Process {
             self.close_and_resubmit(machine, env, closing);
             env.trace(|| format!("s{} enters read-only mode", machine.id));
         }
+        let lease = self.app.serving.lease();
+        let ignores_lease = env.sabotage == Some(Sabotage::ExpireWithoutLease) && !self.app.holds_clients();
+        if ignores_lease {
+            self.app.set_lease(env, Lease::Unlimited);
+        }
         while self.app.serving.sessions().next_deadline().is_some_and(|due| due <= now) {
             let App { serving, numbers, conns, .. } = &mut self.app;
             let at = context(&self.tree, machine, env);
@@ -161,6 +167,9 @@ impl Process {
                 env.trace(|| format!("s{} session {session} expires", machine.id));
                 self.drop_client_by_number(env, conn);
             }
+        }
+        if ignores_lease {
+            self.app.set_lease(env, lease);
         }
     }
 
