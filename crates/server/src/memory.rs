@@ -82,11 +82,14 @@ fn measure_process(limit: u64) -> u64 {
 
 /// Returns the limits on sessions and watches. They leave room for the tree's share on a member, which cannot
 /// refuse the writes of the other members' clients.
-fn client_maxima(limit: u64, usage: Usage) -> ClientMaxima {
+fn client_maxima(limit: u64, usage: Usage, can_follow: bool) -> ClientMaxima {
     let min = limit / 16;
     let share = (limit / 4 * 3).saturating_sub(usage.tree).clamp(min, limit / 3);
-    let many_watches = if usage.process < limit / 100 * PRESSURE_PERCENT { share } else { min };
-    ClientMaxima { many_watches, newcomers: many_watches + limit / 32, restored: share + share / 2 }
+    let spare = (limit / 100 * PRESSURE_PERCENT).saturating_sub(usage.process);
+    let many_watches = if spare > 0 { share } else { min };
+    // A client that cannot restore its watches can do nothing, so a standalone server takes all that fit.
+    let restored = (share + share / 2).max(if can_follow { 0 } else { usage.clients.saturating_add(spare) });
+    ClientMaxima { many_watches, newcomers: many_watches + limit / 32, restored }
 }
 
 /// The memory that the process needs beside the tree, sessions and watches.
@@ -277,7 +280,8 @@ impl Monitor {
     }
 
     fn check_clients(&mut self, usage: Usage) {
-        let (core, maxima) = (&self.core, self.limit.map(|limit| client_maxima(limit, usage)));
+        let (core, maxima) =
+            (&self.core, self.limit.map(|limit| client_maxima(limit, usage, self.can_follow)));
         if maxima.is_some() || core.memory.clients.maxima().is_some() {
             let session_bytes = core.session_bytes(&core.db.tree.read());
             core.memory.clients.update(maxima, session_bytes, &core.db.watches.lock());
@@ -354,10 +358,15 @@ mod tests {
 
     #[test]
     fn sessions_and_watches_get_the_memory_that_the_tree_leaves() {
-        let max = |(process, tree)| client_maxima(9600, usage(process, tree, tree)).many_watches;
+        let max = |(process, tree)| client_maxima(9600, usage(process, tree, tree), true).many_watches;
         assert_eq!([(0, 0), (4000, 3200), (6000, 5200), (7600, 7200)].map(max), [3200, 3200, 2000, 600]);
         let pressed = ClientMaxima { many_watches: 600, newcomers: 900, restored: 4800 };
-        assert_eq!(client_maxima(9600, usage(9000, 0, 0)), pressed);
+        assert_eq!(client_maxima(9600, usage(9000, 0, 0), true), pressed);
+        let large = Usage { clients: 1000, ..usage(7800, 6700, 6700) };
+        assert_eq!(
+            [true, false].map(|can_follow| client_maxima(9600, large, can_follow).restored),
+            [900, 1840]
+        );
     }
 
     #[test]
@@ -371,7 +380,7 @@ mod tests {
     fn extreme_limits_do_not_overflow() {
         assert_eq!(measured_max(1, usage(1 << 20, 1, 1)), 0);
         assert!(measured_max(u64::MAX, usage(1 << 20, 1, 1)) > u64::MAX / 2);
-        assert_eq!(client_maxima(1, usage(1 << 20, 1, 1)).restored, 0);
-        assert!(client_maxima(u64::MAX, usage(1 << 20, 1, 1)).restored > u64::MAX / 3);
+        assert_eq!(client_maxima(1, usage(1 << 20, 1, 1), false).restored, 0);
+        assert!(client_maxima(u64::MAX, usage(1 << 20, 1, 1), false).restored > u64::MAX / 3);
     }
 }

@@ -47,6 +47,8 @@ pub(crate) struct Health {
     keeps_clients: bool,
     sheds: Option<Trouble>,
     pub(crate) is_disk_full: bool,
+    /// Whether old logs must be purged soon, so that the disk does not become nearly full.
+    pub(crate) is_space_scarce: bool,
     pub(crate) is_stopping: bool,
     /// The size up to which this server's memory can hold the tree.
     pub(crate) data_limit: Option<u64>,
@@ -88,6 +90,7 @@ impl Default for Health {
             keeps_clients: false,
             sheds: None,
             is_disk_full: false,
+            is_space_scarce: false,
             is_stopping: false,
             data_limit: None,
             shared_data_limit: None,

@@ -289,7 +289,7 @@ pub enum CloseReason {
     AckOverdue(Zxid),
     /// The learner did not complete discovery or synchronization in time.
     TooSlow,
-    /// The learner receives the log more slowly than the log grows, and the disk is nearly full.
+    /// The learner receives the log more slowly than the log grows, and waiting would do harm.
     FallingBehind,
     /// A reconfiguration was committed while the learner was far behind.
     MissedReconfiguration,
@@ -344,7 +344,7 @@ impl fmt::Display for CloseReason {
             Self::AckOverdue(zxid) => write!(f, "proposal {zxid} was not acknowledged in time (syncLimit)"),
             Self::TooSlow => f.write_str("synchronization timed out (initLimit)"),
             Self::MissedReconfiguration => f.write_str("the membership changed while the learner was catching up; it will reconnect"),
-            Self::FallingBehind => f.write_str("the learner is not catching up, and this server's disk is too full to keep the log for it; check the learner's disk and network"),
+            Self::FallingBehind => f.write_str("the learner is not catching up, and would fill this server's disk or its own memory; check the learner's disk and network"),
             Self::AheadOfLeader(epoch, zxid) => {
                 write!(f, "the learner is ahead of this leader: epoch {epoch}, last transaction {zxid}")
             }

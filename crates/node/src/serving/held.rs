@@ -238,12 +238,11 @@ impl<W> Serving<W> {
 
     /// Records that all transactions for the requests that were sent have been applied.
     pub(super) fn settle_held(&mut self, now: Now, closing: &mut Closing<W>) {
-        let coverage = self.coverage();
         let Some(held) = &mut self.held else { return };
         held.is_settled = true;
         closing.waiters.extend(held.requeue());
-        // No leader can confirm that a local session's client is still here. Once the lease has ended, the client may
-        // have given up, and a write that it has abandoned may even be unread.
+        // No leader can confirm that a local session's client is still here. If this server was paused for long, a
+        // write that the client has abandoned may even be unread.
         let is_local = |request: &mut Forwarded<W>| {
             let sent = ForwardedRequest::decode(request.packet.data.as_deref());
             // A local session that its client has closed is already unknown.
@@ -251,7 +250,9 @@ impl<W> Serving<W> {
             sent.is_ok_and(|sent| sent.session != SessionId::NONE && kind(sent.session) == SessionKind::Local)
         };
         closing.waiters.extend(held.unsent.extract_if(.., is_local).map(|request| request.waiter));
-        closing.conns.extend(self.sessions.uncovered_local_conns(coverage, now));
+        if self.lease() != Lease::Unlimited {
+            closing.conns.extend(self.sessions.local_conns(|timeout| self.is_overdue(timeout, now)));
+        }
     }
 
     /// Submits the held requests to the new leader, if the time has come. Call this after closing the connections

@@ -67,7 +67,7 @@ impl<W> Serving<W> {
 
     /// Returns whether a client with this session timeout should try another member. A short lease is followed by a
     /// wait for the end of the interruption, which leaves the client a third of its timeout to reconnect.
-    fn is_overdue(&self, timeout: Duration, now: Now) -> bool {
+    pub(super) fn is_overdue(&self, timeout: Duration, now: Now) -> bool {
         let Lease::Since(since) = self.lease() else { return true };
         let lasts = Lease::duration(timeout, self.options.heartbeat_interval);
         now > since + lasts.max((timeout * 2 / 3).min(INTERRUPTION_MAX))

@@ -113,7 +113,7 @@ impl<W> Serving<W> {
         }
         if is_local && makes_ephemeral(op, body, limit) {
             if self.options.local_upgrading {
-                // A held request upgrades its session when it is submitted.
+                // A held request of a local session is never submitted.
                 if self.held.is_none() {
                     self.upgrade(at, session);
                 }

@@ -1,18 +1,19 @@
 //! Local sessions during a failover: upgrades that are in flight, and the sessions of read-only clients.
 
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use zabra_types::{Now, SessionId};
 
-use super::{Coverage, SessionKind, SessionTracker};
+use super::{SessionKind, SessionTracker};
 use crate::watch::ConnId;
 
 impl SessionTracker {
-    /// Returns the connections of the local sessions whose lease has ended, in ascending order.
-    pub(crate) fn uncovered_local_conns(&self, coverage: Coverage, now: Now) -> Vec<ConnId> {
+    /// Returns the connections of the local sessions whose timeout `is_wanted`, in ascending order.
+    pub(crate) fn local_conns(&self, is_wanted: impl Fn(Duration) -> bool) -> Vec<ConnId> {
         let local = self.sessions.iter().filter(|session| session.kind == SessionKind::Local);
         let mut conns: Vec<_> =
-            local.filter_map(|session| coverage.ended_for(session, now).and(session.conn)).collect();
+            local.filter_map(|session| session.conn.filter(|_| is_wanted(session.timeout()))).collect();
         conns.sort_unstable();
         conns
     }

@@ -4,6 +4,7 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 use tokio::task::spawn_blocking;
@@ -106,6 +107,13 @@ fn volumes(core: &Core) -> Vec<Volume<'_>> {
 /// Starts or stops refusing requests, and sets how much the log may grow until the next check.
 fn update_limits(core: &Core, volumes: &[Volume<'_>]) {
     core.storage.disk_allowance.set(volumes.iter().map(Volume::allowance).min().unwrap_or(u64::MAX));
+    // Slow learners must let go of old logs before the reserve is reached, because reaching it affects the clients.
+    let is_scarce = volumes.iter().any(|volume| volume.has_logs && volume.free < volume.comfortable);
+    if core.storage.is_space_scarce.swap(is_scarce, Relaxed) != is_scarce
+        && let Some(member) = &mut core.serving_state.lock().member
+    {
+        member.peer.set_space_scarce(is_scarce);
+    }
     let short = volumes.iter().find(|volume| volume.free < volume.needed);
     if short.is_some() != core.limits.is_disk_low() {
         // If other members can serve the clients, they leave before the refusals start and return after they end.

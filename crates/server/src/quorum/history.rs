@@ -73,7 +73,9 @@ impl HistoryStore for ServerHistory {
     }
 
     fn is_disk_low(&self) -> bool {
-        self.0.upgrade().is_some_and(|core| core.limits.is_disk_low())
+        self.0
+            .upgrade()
+            .is_some_and(|core| core.storage.is_space_scarce.load(std::sync::atomic::Ordering::Relaxed))
     }
 
     fn read_log(

@@ -38,6 +38,8 @@ pub(crate) struct Storage {
     pub(crate) flushed: FlushedQueue,
     /// How much the log may grow before the next check of the disk reserve.
     pub(crate) disk_allowance: DiskAllowance,
+    /// Whether old logs must be purged soon, so that none can be kept for a slow learner.
+    pub(crate) is_space_scarce: AtomicBool,
     /// The state of the scrub and of repairs.
     pub(crate) integrity: Integrity,
     /// The last snapshot written by this process.
@@ -74,6 +76,7 @@ impl Storage {
             log_write_began: Mutex::default(),
             flushed: FlushedQueue::default(),
             disk_allowance: DiskAllowance::default(),
+            is_space_scarce: AtomicBool::new(false),
             integrity: Integrity::default(),
             last_snapshot: LastSnapshot::default(),
             snapshotting: SnapshotLock::default(),

@@ -5,11 +5,13 @@
 //! therefore sends nothing until NEWLEADER is acknowledged, and then sends the missed transactions before UPTODATE.
 //! The learner neither serves clients nor counts towards a quorum until then.
 
+use alloc::vec::Vec;
+
 use zabra_proto::{PacketKind, QuorumPacket};
 
 use super::learner::{BroadcastProgress, CatchUp, Syncing};
 use super::synchronization::{exclusive_end, is_far_behind};
-use super::{Leader, Phase};
+use super::{Leader, Learner, Phase};
 use crate::context::Context;
 use crate::{CloseReason, LinkId, Output};
 
@@ -36,21 +38,21 @@ impl Leader {
         ctx.out.push(Output::SendLog { link, after: sent, before: exclusive_end(logged) });
     }
 
-    /// Disconnects the learners that receive the log more slowly than it grows, if the disk is nearly full. No log is
-    /// purged while they synchronize.
+    /// Disconnects the learners that receive the log more slowly than it grows, if waiting does harm. No log is
+    /// purged while they synchronize, and a ZooKeeper learner keeps all of it in memory.
     pub(super) fn close_falling_behind(&mut self, ctx: &mut Context<'_>) {
-        if !ctx.state.health.is_disk_full {
-            return;
-        }
         let (floor, committed) = (ctx.state.history.floor(), self.broadcast.committed());
-        let is_outpaced = |phase: &Phase| match *phase {
+        let is_outpaced = |learner: &Learner| match learner.phase {
             Phase::Syncing(Syncing { sending: Some(sent), transfers, .. })
             | Phase::CatchingUp(CatchUp { sent, transfers, .. }) => {
-                sent < floor && transfers.is_setback(sent, committed)
+                ctx.state.health.is_space_scarce && sent < floor && transfers.is_setback(sent, committed)
+                    || !learner.replaces_log && transfers.is_falling_behind()
             }
             _ => false,
         };
-        for link in self.links_in(is_outpaced) {
+        let outpaced: Vec<_> =
+            self.learners.iter().filter(|(_, it)| is_outpaced(it)).map(|(link, _)| *link).collect();
+        for link in outpaced {
             self.close(ctx, link, CloseReason::FallingBehind);
         }
     }

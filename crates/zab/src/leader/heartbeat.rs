@@ -228,14 +228,18 @@ impl Leader {
         let Some(contact) = self.learners.get_mut(&link).and_then(|learner| learner.contact.as_mut()) else {
             return;
         };
-        if contact.reply.is_none_or(|(newest, _)| newest.sent <= reply.sent) {
+        // Expiries wait for the reports of a learner with a lease, so the lease of one that is far behind must end.
+        let is_far_behind =
+            ctx.now.since(contact.answered_on_link) > ctx.options.tick * ctx.options.sync_limit;
+        if contact.reply.is_none_or(|(newest, _)| newest.sent <= reply.sent && !is_far_behind) {
             contact.reply = Some((reply, ctx.now));
         }
         if contact.answered < Some(reply.answers) {
             contact.answered = Some(reply.answers);
             contact.delay.note_answer(reply.answers, ctx.now);
         }
-        let report = SessionReport { complete_until: contact.reported, leased_at: ctx.now };
+        let leased_at = contact.reply.map_or(ctx.now, |(_, arrived)| arrived);
+        let report = SessionReport { complete_until: contact.reported, leased_at };
         let answered: Vec<_> =
             self.contacts(ctx).filter_map(|(id, contact)| Some((id, Reverse(contact.answered?)))).collect();
         let confirmed = least_for_quorum(ctx.membership, ctx.options.id, &answered).map(|Reverse(time)| time);

@@ -113,7 +113,7 @@ impl World for LeaderWorld {
                 })
             }
             "disk-full" => {
-                self.state.health.is_disk_full = true;
+                self.state.health.is_space_scarce = true;
                 Ok(Vec::new())
             }
             "echo" => {

@@ -49,6 +49,11 @@ impl Peer {
         self.data.state.health.is_stopping = true;
     }
 
+    /// Sets whether the disk is too full to keep old logs for a learner that does not catch up.
+    pub fn set_space_scarce(&mut self, is_scarce: bool) {
+        self.data.state.health.is_space_scarce = is_scarce;
+    }
+
     /// Sets the size in bytes up to which this server's memory can hold the tree. Heartbeats carry it to the leader.
     pub fn set_data_limit(&mut self, limit: Option<u64>) {
         self.data.state.health.data_limit = limit;

@@ -104,6 +104,19 @@ fn delayed_report_of_sessions_does_not_cover_the_time_of_the_delay() {
 }
 
 #[test]
+fn learner_that_is_sync_limit_behind_loses_its_lease() {
+    let (mut cluster, [leader, follower, _]) = start();
+    cluster.stalled.insert([leader, follower]);
+    let since = cluster.now;
+    for _ in 0..140 {
+        cluster.trickle();
+        run_for(&mut cluster, ms(100));
+    }
+    let leases = [9000, 10_500].map(|millis| Lease::Since(since + ms(millis)));
+    assert!((leases[0]..leases[1]).contains(&cluster.leases[&follower]) && !has_held_election(&cluster));
+}
+
+#[test]
 fn learner_with_a_dead_link_loses_its_lease() {
     let (mut cluster, [leader, follower, _]) = start();
     cluster.stalled.insert([leader, follower]);

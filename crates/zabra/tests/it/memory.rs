@@ -272,7 +272,7 @@ fn full_server_refuses_new_watches_and_sessions_but_lets_clients_recover() {
 
     let is_closed = |index| modest.call(&restore(watched_path(index))).is_err();
     let restored = (1000..2000).position(is_closed).expect("restored watches have no limit");
-    assert!((LIMIT / 10..LIMIT / 6).contains(&(restored * ZNODE_LEN)), "{restored}");
+    assert!((LIMIT / 10..LIMIT / 5 * 3).contains(&(restored * ZNODE_LEN)), "{restored}");
 
     drop((greedy, other));
     wait_until(&server, "the watches are gone", || metric(&server, "memory_client_bytes") < Some(ZNODE_LEN));

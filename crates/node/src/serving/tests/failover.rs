@@ -138,13 +138,13 @@ fn expiry_waits_for_a_former_owner_that_may_not_have_seen_the_move() {
 }
 
 #[test]
-fn idle_local_session_keeps_its_connection_through_an_election_while_its_lease_lasts() {
+fn idle_local_session_keeps_its_connection_through_an_election_until_it_is_overdue() {
     for server in [LEADER, LEARNER] {
         let mut pair = Pair::new(ServingOptions { local_sessions: true, ..options() });
-        let conns = [4000, 40_000].map(|timeout_ms| pair.client(server, timeout_ms).0);
+        let conns = [4000, 6000].map(|timeout_ms| pair.client(server, timeout_ms).0);
         pair.change_role(LEARNER, Role::Looking);
         pair.change_role(LEADER, Role::Looking);
-        pair.set_time(1500);
+        pair.set_time(3000);
         pair.change_role(LEADER, Role::Leading(EPOCH));
         pair.rejoin();
         assert_eq!(conns.map(|conn| pair.open.contains_key(&conn)), [false, true]);

@@ -109,13 +109,13 @@ fn abandoned_write_does_not_overwrite_a_newer_one() {
         let [leader, frozen, other] = roles(&ensemble);
         wait_until(|| ensemble.server(frozen).log_tail(200).contains("fast failover is on"));
         assert_eq!(create(&mut connect(&ensemble, frozen), "/x"), 0);
-        let timeout_ms = if is_local { 8000 } else { SESSION_TIMEOUT_MS };
+        let timeout_ms = if is_local { 4500 } else { SESSION_TIMEOUT_MS };
         let mut client = RawClient::connect(ensemble.server(frozen).addr(), timeout_ms).unwrap().0;
         ensemble.server(frozen).pause().unwrap();
         client.send(&RawRequest::set_data("/x", Some(b"old"), -1)).unwrap();
         if is_local {
-            // The client gives up after the lease has ended, and the end of its connection never reaches the server.
-            std::thread::sleep(Duration::from_millis(2100));
+            // The client gives up after two thirds of its timeout, and the end of its connection is lost.
+            std::thread::sleep(Duration::from_millis(3100));
         } else {
             client.shutdown_write().unwrap();
         }
