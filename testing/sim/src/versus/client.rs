@@ -102,8 +102,14 @@ impl JavaClient {
     }
 
     /// Ends the run, and returns the client's losses.
-    pub(super) fn finish(mut self, now: Time) -> ClientLosses {
-        self.note_wait(now);
+    pub(super) fn finish(mut self, env: &Env) -> ClientLosses {
+        self.note_wait(env.schedule.now());
+        // A client that has found no server yet cannot know that its session has ended.
+        if let (State::Pausing { .. } | State::Connecting(_), Some(session)) = (self.state, self.session)
+            && let Some(last) = self.losses.disconnections.last_mut()
+        {
+            last.has_expired = env.properties.ground_truth().model.session(session) != Some(None);
+        }
         self.losses
     }
 

@@ -62,7 +62,7 @@ pub(super) fn run(plan: &Plan, has_fast_failover: bool, settings: Settings) -> (
     losses.elections = counts.epochs.saturating_sub(1 + counts.transfers);
     losses.writes = clients.iter().flat_map(|client| client.writes.iter().copied()).collect();
     losses.writes.sort_unstable();
-    losses.clients = clients.into_iter().map(|client| client.finish(plan.end)).collect();
+    losses.clients = clients.into_iter().map(|client| client.finish(&world.env)).collect();
     (world.outcome(plan.seed, result), losses)
 }
 
