@@ -135,6 +135,13 @@ impl ProblemList {
             );
             self.add(Severity::Warning, what, advice);
         }
+        if guard.clients_reached {
+            self.add(
+                Severity::Warning,
+                "Sessions and watches have reached their share of the memory, so some or all new ones are refused.",
+                "Stop the clients that have the most watches, or raise the memory limit (the container's, or memoryLimitBytes).",
+            );
+        }
     }
 
     fn settings(&mut self, server: &ServerStatus) {

@@ -149,6 +149,9 @@ pub struct MemoryGuard {
     pub data_max_bytes: u64,
     /// Whether the server refuses to create or enlarge znodes.
     pub reached: bool,
+    /// Whether sessions and watches have reached their share, so that the server refuses some or all new ones.
+    #[serde(default)]
+    pub clients_reached: bool,
 }
 
 /// The state of a server's configuration file and certificates.

@@ -292,7 +292,7 @@ impl Monitor {
         match (mem::replace(&mut self.were_clients_full, is_full), is_full) {
             (false, true) => warn!(
                 "sessions and watches take {} MiB of memory and may take {} MiB. This server refuses new watches of \
-                 clients that have many, and soon all new watches and sessions. Limit the watches of those clients, \
+                 clients that have many, and all new watches and sessions if the use grows. Stop those clients, \
                  or raise the memory limit (the cgroup's, or memoryLimitBytes)",
                 usage.clients >> 20,
                 max >> 20

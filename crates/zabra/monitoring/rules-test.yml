@@ -175,6 +175,15 @@ tests:
       - {series: 'memory_data_max_bytes{job="zabra", instance="a"}', values: 100x90}
     promql_expr_test:
       - {expr: 'count(ALERTS{alertname="ZabraMemoryFilling", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
+  - name: ZabraClientMemoryFilling fires
+    interval: 1m
+    input_series:
+      - {series: 'memory_client_bytes{job="zabra", instance="a"}', values: 91x90}
+      - {series: 'memory_client_max_bytes{job="zabra", instance="a"}', values: 100x90}
+      - {series: 'memory_client_bytes{job="zabra", instance="unlimited"}', values: 91x90}
+      - {series: 'memory_client_max_bytes{job="zabra", instance="unlimited"}', values: 0x90}
+    promql_expr_test:
+      - {expr: 'count(ALERTS{alertname="ZabraClientMemoryFilling", alertstate="firing"})', eval_time: 1h, exp_samples: [{labels: '{}', value: 1}]}
   - name: ZabraLimitRefusals fires
     interval: 1m
     input_series:

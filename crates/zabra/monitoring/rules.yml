@@ -98,6 +98,13 @@ groups:
         annotations:
           summary: The znodes on the server {{ $labels.instance }} take more than 90% of the memory that they may use.
           description: Delete znodes, or raise the memory limit of every member, before the server refuses writes that add data.
+      - alert: ZabraClientMemoryFilling
+        expr: memory_client_bytes{job=~"zabra.*"} > 0.9 * (memory_client_max_bytes{job=~"zabra.*"} > 0)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The sessions and watches on the server {{ $labels.instance }} take more than 90% of the memory that they may use.
+          description: Stop the clients that have the most watches, or raise the memory limit. At the limit, the server refuses new watches and sessions.
       - alert: ZabraLimitRefusals
         expr: increase(limit_refused_requests_total{job=~"zabra.*"}[5m]) > 0
         for: 10m

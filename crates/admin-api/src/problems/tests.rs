@@ -220,13 +220,32 @@ fn reached_disk_reserve_is_an_error() {
 fn filling_memory_is_a_warning_and_then_an_error() {
     let found = |data_bytes, reached| {
         let mut server = server(Role::Standalone);
-        server.resources.memory_guard =
-            Some(MemoryGuard { limit_bytes: None, data_bytes, data_max_bytes: 100, reached });
+        server.resources.memory_guard = Some(MemoryGuard {
+            limit_bytes: None,
+            data_bytes,
+            data_max_bytes: 100,
+            reached,
+            clients_reached: false,
+        });
         describe(&problems(&server, &[], None, &[]))
     };
     assert_eq!(found(89, false), "");
     assert!(found(90, false).starts_with("Warning: The znodes take"));
     assert!(found(100, true).starts_with("Error: This server refuses to create"));
+}
+
+#[test]
+fn full_share_of_sessions_and_watches_is_a_warning() {
+    let mut server = server(Role::Standalone);
+    let guard = MemoryGuard {
+        limit_bytes: None,
+        data_bytes: 0,
+        data_max_bytes: 100,
+        reached: false,
+        clients_reached: true,
+    };
+    server.resources.memory_guard = Some(guard);
+    assert!(describe(&problems(&server, &[], None, &[])).starts_with("Warning: Sessions and watches have"));
 }
 
 #[test]

@@ -33,7 +33,7 @@ use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 use tracing::{debug, info, warn};
 use zabra_config::Endpoint;
-use zabra_proto::{DecodeError, FieldLimit, decode_txn};
+use zabra_proto::{DecodeError, DecodeReason, FieldLimit, decode_txn};
 use zabra_system::Clock;
 use zabra_tree::Tree;
 use zabra_types::{ServerId, Zxid};
@@ -194,6 +194,15 @@ struct Link {
     remote: String,
 }
 
+fn length_advice(error: &DecodeError) -> &'static str {
+    match error.reason {
+        DecodeReason::UnreasonableLength(_) => {
+            "; if the sender is a member, give all members the same jute.maxbuffer"
+        }
+        _ => "",
+    }
+}
+
 impl Link {
     fn new(remote: String, options: &LinkOptions, tasks: Vec<AbortHandle>) -> Self {
         Self {
@@ -223,7 +232,7 @@ enum LinkError {
     Closed,
     #[error("{0}")]
     Socket(#[from] io::Error),
-    #[error("received a malformed packet: {0}")]
+    #[error("received a malformed packet: {0}{advice}", advice = length_advice(.0))]
     Malformed(#[from] DecodeError),
     #[error("cannot decode received transaction {zxid}: {error}")]
     Unreadable { zxid: Zxid, error: DecodeError },

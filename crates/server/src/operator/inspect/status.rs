@@ -144,6 +144,7 @@ fn resources(core: &Core) -> Resources {
             data_bytes: core.db.tree.read().memory_bytes(),
             data_max_bytes,
             reached: core.memory.is_full(),
+            clients_reached: core.memory.clients.is_scarce(),
         }),
         disk_reserve_reached: core.limits.is_disk_low(),
         log_write_ms: millis(observe::log_write_age(core)),
