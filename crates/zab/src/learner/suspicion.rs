@@ -66,13 +66,14 @@ impl Suspicion {
         }
     }
 
-    /// Returns the silence that is not the leader's fault. After a network failure, the leader gets a moment to
-    /// answer too. If it does, TCP's backoff can stall its link for as long again as the failure lasted.
+    /// Returns the silence that is not the leader's fault. After a network failure, the leader may answer a second
+    /// later than the others, because TCP repeats a SYN that rarely. If it does answer, TCP's backoff can stall its
+    /// link for as long again as the failure lasted.
     fn patience(&self, is_leader_alive: bool, timeout: Duration) -> Duration {
         match self.isolated {
             Duration::ZERO => Duration::ZERO,
             isolated if is_leader_alive => isolated * 2 + timeout * 2,
-            isolated => isolated + isolated.min(timeout / 2),
+            isolated => isolated + (isolated / 2).min(timeout * 5 / 2),
         }
     }
 

@@ -274,13 +274,16 @@ fn leader_does_not_hand_over_behind_waiting_proposals() {
 /// TCP's backoff stalls the links for longer than the election connections, which are redialed.
 #[test]
 fn interruption_between_all_members_causes_no_election() {
-    for (failure, backoff) in [(800, 600), (1500, 1500), (3100, 3100)] {
+    for (failure, late, backoff) in [(800, 0, 600), (1500, 0, 1500), (3100, 900, 3100)] {
         let (mut cluster, [leader, one, other]) = start();
         cluster.partitions.extend([[leader, one], [leader, other], [one, other]]);
         cluster.stalled.extend([[leader, one], [leader, other]]);
         run_for(&mut cluster, ms(failure));
+        // The leader's attempts to connect have another rhythm.
+        cluster.partitions.remove(&[one, other]);
+        run_for(&mut cluster, ms(late));
         cluster.partitions.clear();
-        run_for(&mut cluster, ms(backoff));
+        run_for(&mut cluster, ms(backoff - late));
         cluster.stalled.clear();
         run_for(&mut cluster, ms(1000));
         assert!(!has_held_election(&cluster), "{failure} ms");
