@@ -165,7 +165,7 @@ fn limit_of_one_follower_stops_growth_in_the_whole_ensemble() {
 
 #[test]
 #[cfg(target_os = "linux")]
-fn snapshots_of_one_follower_leave_no_memory_behind() {
+fn snapshots_of_one_follower_leave_no_memory_behind_in_the_ensemble() {
     const DATA_LEN: usize = LIMIT / 4;
     let spec = spec().with("memoryLimitBytes", &LIMIT.to_string()).with("forceSnapshotSync", "true");
     let mut ensemble = EnsembleSpec::new(spec, 3).create().unwrap();
@@ -212,7 +212,7 @@ fn idle_server_returns_the_memory_of_deleted_znodes() {
 }
 
 #[test]
-fn memory_pressure_on_one_follower_does_not_stop_the_other_members() {
+fn memory_pressure_on_one_follower_does_not_stop_the_ensemble() {
     let ensemble = EnsembleSpec::new(spec().with("memoryLimitBytes", &LIMIT.to_string()), 3).start().unwrap();
     let leader = ensemble.wait_leader().unwrap();
     let (follower, leader) = (ensemble.server(leader % 3 + 1), ensemble.server(leader));
