@@ -310,7 +310,12 @@ impl Leader {
 
     /// Handles a closed learner link.
     pub(crate) fn handle_closed(&mut self, ctx: &mut Context<'_>, link: LinkId) -> Verdict {
+        let was_voter = self.learners.get(&link).is_some_and(|learner| learner.votes(ctx.membership));
         self.forget(ctx, link);
+        // The voters that depose this leader leave one by one, and would rejoin it on each other's outdated votes.
+        if was_voter && self.established().is_some() && self.has_failed(ctx) {
+            return Verdict::LEAVE;
+        }
         if self.retired.is_some() && !self.is_quorum_synced(ctx.options.id, ctx.membership.committed()) {
             return Verdict::LEAVE;
         }

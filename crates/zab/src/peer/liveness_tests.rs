@@ -3,12 +3,13 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use zabra_proto::Signal;
 use zabra_types::ServerId;
 
 use super::tests::{has_traced, heal, run_for, settle};
 use crate::testing;
 use crate::testing::cluster::Cluster;
-use crate::{FailoverTimeout, Input, Lease, Options, Role};
+use crate::{FailoverTimeout, Input, Lease, Options, Output, Role};
 
 fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)
@@ -144,6 +145,23 @@ fn leader_that_only_answers_probes_is_replaced_although_it_has_the_longest_log()
     cluster.hung.clear();
     run_for(&mut cluster, ms(500));
     assert!(has_leader(&cluster, &[one, other]));
+}
+
+/// A follower can rejoin at once, because the other one still reported that leader a moment ago.
+#[test]
+fn leader_that_a_quorum_suspects_steps_down_as_soon_as_a_follower_leaves() {
+    let (mut cluster, [leader, one, other]) = start();
+    cluster.call(one, |peer, _, out| {
+        out.push(Output::Signal { to: leader, signal: Signal::Suspect(peer.current_epoch()) });
+    });
+    for is_shared in [false, true] {
+        cluster.break_connections(one);
+        run_for(&mut cluster, ms(300));
+        assert_eq!(has_traced(&cluster, leader, "is looking"), is_shared);
+        cluster.call(other, |peer, _, out| {
+            out.push(Output::Signal { to: leader, signal: Signal::Suspect(peer.current_epoch()) });
+        });
+    }
 }
 
 #[test]
