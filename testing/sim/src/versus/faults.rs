@@ -63,7 +63,7 @@ impl Theme {
     ];
 }
 
-/// What goes wrong.
+/// A kind of fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     Pause(usize),

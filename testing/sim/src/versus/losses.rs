@@ -1,4 +1,4 @@
-//! What the clients have lost in one run.
+//! The expired sessions, dropped connections and waiting times of one run.
 
 use super::faults::TimedFault;
 use crate::time::Time;

@@ -49,7 +49,7 @@ impl Links {
     }
 }
 
-/// What a client does.
+/// A client's pattern of requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Workload {
     Idle,
