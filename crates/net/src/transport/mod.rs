@@ -6,6 +6,7 @@
 //! remainder to a task.
 
 mod accept;
+mod hangup;
 mod ports;
 mod security;
 #[cfg(test)]
@@ -26,6 +27,7 @@ use zabra_tls::rustls::Connection;
 
 pub(crate) use accept::Acceptor;
 pub use accept::log_refusal;
+pub use hangup::has_peer_closed;
 pub use ports::{PortSecurity, SecuredPort, secured_ports};
 pub(crate) use security::AddressSource;
 pub use security::{OpenError, PeerIdentityError, Security, run_blocking};
@@ -127,11 +129,9 @@ impl WriteHalf {
         Writer { socket: self.socket.as_ref(), tls: self.tls.as_deref() }
     }
 
-    /// Returns whether the peer is known to have closed its sending side. Unread data may remain.
+    /// Returns whether the peer has closed its sending side. Unread data may remain.
     pub fn has_peer_closed(&self) -> bool {
-        let ready = std::pin::pin!(self.socket.ready(tokio::io::Interest::READABLE));
-        let ready = ready.poll(&mut Context::from_waker(std::task::Waker::noop()));
-        matches!(ready, Poll::Ready(Ok(ready)) if ready.is_read_closed())
+        has_peer_closed(self.socket.as_ref())
     }
 
     /// Waits until the socket may be writable.

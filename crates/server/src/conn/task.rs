@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, Interest, ReadBuf};
+use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::task::coop::consume_budget;
 use tokio::time::Instant;
-use zabra_net::transport::{ReadHalf, Writer};
+use zabra_net::transport::{ReadHalf, Writer, has_peer_closed};
 use zabra_proto::{OpCode, Reader, RequestHeader};
 
 use super::admit::{AfterBatch, Hold, OversizedRequest};
@@ -64,7 +64,7 @@ pub(super) async fn run(core: &Arc<Core>, conn: &Arc<Conn>, input: &mut ReadHalf
         if let Some(closed) = task.send(input.writer()) {
             return closed;
         }
-        if task.held_back.is_some() && task.is_stale(input.socket()).await {
+        if task.held_back.is_some() && task.is_stale(input.socket()) {
             core.stats.stale_requests_dropped.increment();
             return Closed::ByServer;
         }
@@ -152,15 +152,6 @@ async fn sleep_until(deadline: Option<Instant>) {
     match deadline {
         Some(deadline) => tokio::time::sleep_until(deadline).await,
         None => std::future::pending().await,
-    }
-}
-
-/// Returns whether the client has closed its sending side. Unread data may remain.
-async fn is_read_closed(stream: &TcpStream) -> bool {
-    tokio::select! {
-        biased;
-        ready = stream.ready(Interest::READABLE) => ready.is_ok_and(|ready| ready.is_read_closed()),
-        () = std::future::ready(()) => false,
     }
 }
 
@@ -664,13 +655,13 @@ impl<'a> Task<'a> {
     /// Returns whether the requests that the throttler is delaying should be dropped as stale
     /// (`request_throttle_drop_stale`). They are stale if the client has disconnected or its session has
     /// timed out. A request to close the session is never stale.
-    async fn is_stale(&self, stream: &TcpStream) -> bool {
+    fn is_stale(&self, stream: &TcpStream) -> bool {
         let config = self.core.live.config();
         let requests = &config.requests;
         let (Some(held), true) = (&self.held_back, requests.throttle.drop_stale) else { return false };
         let timeout = Duration::from_millis(u64::try_from(self.conn.timeout_ms()).unwrap_or(0));
         let late = requests.stale_latency_check && held.waited() > timeout;
-        (late || requests.stale_connection_check && is_read_closed(stream).await)
+        (late || requests.stale_connection_check && has_peer_closed(stream))
             && !self.next_request_closes_session()
     }
 
