@@ -571,32 +571,32 @@ proptest! {
         start in start(),
         steps in vec((0u8..26, any::<u8>()), 0..300),
     ) {
-        let mut reign = LeaderHarness::new(&start);
+        let mut harness = LeaderHarness::new(&start);
         let mut out = Vec::new();
-        reign.leader = Some(Leader::begin(&mut Context {
-            now: reign.now,
-            options: &reign.options,
-            membership: &mut reign.membership,
-            state: &mut reign.state,
+        harness.leader = Some(Leader::begin(&mut Context {
+            now: harness.now,
+            options: &harness.options,
+            membership: &mut harness.membership,
+            state: &mut harness.state,
             out: &mut out,
         }));
-        reign.execute(out);
+        harness.execute(out);
         if start.starts_established {
-            reign.settle();
+            harness.settle();
         }
         for step in steps {
-            reign.step(step);
+            harness.step(step);
         }
-        if reign.leader.is_some() {
-            reign.settle();
+        if harness.leader.is_some() {
+            harness.settle();
             let mut by_server: BTreeMap<_, _> =
-                reign.models.iter().map(|model| (model.server, model)).collect();
-            prop_assert!(reign.leader.as_ref().and_then(Leader::established).is_some());
-            prop_assert_eq!(reign.state.applied, reign.proposed);
+                harness.models.iter().map(|model| (model.server, model)).collect();
+            prop_assert!(harness.leader.as_ref().and_then(Leader::established).is_some());
+            prop_assert_eq!(harness.state.applied, harness.proposed);
             while let Some((server, model)) = by_server.pop_first() {
                 prop_assert_eq!(model.stage, Stage::Serving, "{}", server);
-                prop_assert_eq!(&model.log, &reign.disk, "{}", server);
-                prop_assert_eq!(model.committed.max(reign.state.applied), model.last(), "{}", server);
+                prop_assert_eq!(&model.log, &harness.disk, "{}", server);
+                prop_assert_eq!(model.committed.max(harness.state.applied), model.last(), "{}", server);
             }
         }
     }
