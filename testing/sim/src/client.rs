@@ -9,11 +9,11 @@ use zabra_types::{CreateMode, KeeperError, SessionId, Xid, Zxid};
 use crate::endpoint::{ConnId, Node, Side};
 use crate::env::Env;
 use crate::messages::{ClientMessage, NodeView, Op, OpResult, ServerMessage};
-use crate::network::{Arrival, ConnKind, Wire};
 use crate::properties::Observation;
 use crate::schedule::Event;
 use crate::time::Time;
 use crate::violation::Violation;
+use crate::wire::{Arrival, ConnKind, Wire};
 
 /// Number of shared znodes that all clients write to.
 const REGISTERS: usize = 3;

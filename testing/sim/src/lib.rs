@@ -30,6 +30,7 @@ mod time;
 mod uplink;
 mod versus;
 mod violation;
+mod wire;
 mod world;
 
 pub use env::Counts;

@@ -8,22 +8,16 @@
 //! If the bandwidth is limited, a server's messages first wait in its [`Uplink`].
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
-use zabra_proto::{
-    DecodeError, FieldLimit, Notification, PacketDecoder, PacketRun, QuorumPacket, ReceivedPacket, Signal,
-    split_notification,
-};
+use bytes::Bytes;
 use zabra_testkit::Rng;
-use zabra_zab::{Input, LinkId};
 
 use crate::Time;
 use crate::endpoint::{ConnId, Node, Side};
-use crate::messages::{ClientMessage, Database, ServerMessage};
 use crate::schedule::{Event, Schedule, between};
 use crate::uplink::Uplink;
+use crate::wire::{Arrival, ConnKind, Wire};
 
 /// The minimum and maximum time after which a connection attempt to an unreachable machine times out.
 pub(crate) const DIAL_TIMEOUT: (Duration, Duration) =
@@ -32,12 +26,6 @@ pub(crate) const DIAL_TIMEOUT: (Duration, Duration) =
 /// The bounds of the time after which TCP sends a lost packet again.
 const RETRANSMISSION_MIN: Duration = Duration::from_millis(50);
 const RETRANSMISSION_MAX: Duration = Duration::from_millis(800);
-
-/// The size of a full TCP segment.
-const SEGMENT_LEN: usize = 1460;
-
-/// The assumed size of a message that the simulator does not serialize.
-const SMALL_MESSAGE_LEN: usize = 32;
 
 /// The size from which [`Bandwidth::weight`] applies to a message.
 const LARGE_MESSAGE_LEN: usize = 2000;
@@ -57,94 +45,6 @@ pub(crate) struct Bandwidth {
     pub(crate) queue: Duration,
     /// How many bytes each byte of a large message stands for.
     pub(crate) weight: usize,
-}
-
-/// The purpose of a connection.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ConnKind {
-    Election,
-    Quorum,
-    ObserverMaster,
-    Client,
-}
-
-/// A message sent over a connection.
-#[derive(Clone, Debug)]
-pub(crate) enum Wire {
-    Vote(Bytes),
-    Signal(Signal),
-    Packet(Bytes),
-    Database(Rc<Database>),
-    Ask(ClientMessage),
-    Tell(ServerMessage),
-}
-
-impl Wire {
-    fn len(&self) -> usize {
-        match self {
-            Self::Vote(bytes) | Self::Packet(bytes) | Self::Tell(ServerMessage::Reply(bytes)) => bytes.len(),
-            Self::Database(database) => database.bytes.len(),
-            Self::Signal(_) | Self::Ask(_) | Self::Tell(_) => SMALL_MESSAGE_LEN,
-        }
-    }
-
-    pub(crate) fn vote(vote: &Notification) -> Self {
-        let mut bytes = Vec::new();
-        vote.encode(&mut bytes);
-        Self::Vote(bytes.into())
-    }
-
-    pub(crate) fn packet(packet: &QuorumPacket) -> Self {
-        let mut bytes = Vec::new();
-        packet.encode(&mut bytes);
-        Self::Packet(bytes.into())
-    }
-}
-
-/// Decodes a vote. Returns `None` unless the bytes are exactly one frame.
-pub(crate) fn read_vote(bytes: &[u8]) -> Result<Option<Notification>, DecodeError> {
-    let frame = split_notification(bytes)?.filter(|(_, rest)| rest.is_empty());
-    frame.map(|(frame, _)| Notification::decode(frame)).transpose()
-}
-
-/// Decodes the quorum packets that were read from `link`. Returns `None` unless all are complete and valid.
-pub(crate) fn read_packets(link: LinkId, mut bytes: BytesMut) -> Option<Vec<Input>> {
-    let (mut decoder, mut inputs) = (PacketDecoder::new(FieldLimit::default()), Vec::new());
-    while !bytes.is_empty() {
-        if let Some((run, len)) = PacketRun::split(&bytes) {
-            bytes.advance(len);
-            inputs.push(Input::Packets { link, run });
-        } else {
-            let ReceivedPacket::Known(packet) = decoder.take(&mut bytes).ok()?? else { return None };
-            inputs.push(Input::Packet { link, packet });
-        }
-    }
-    Some(inputs)
-}
-
-/// An event delivered to one end of a connection.
-#[derive(Clone, Debug)]
-pub(crate) enum Arrival {
-    /// The connection was established.
-    Connected,
-    /// The connection attempt failed.
-    Refused,
-    /// A message.
-    Message(Wire),
-    /// A part of a quorum packet or snapshot.
-    Partial,
-    /// The peer closed the connection or died.
-    Closed,
-}
-
-impl Arrival {
-    fn len(&self) -> usize {
-        match self {
-            Self::Message(wire) => wire.len(),
-            Self::Partial => SEGMENT_LEN,
-            Self::Connected | Self::Refused | Self::Closed => 0,
-        }
-    }
 }
 
 /// The reachability of a machine.
@@ -685,8 +585,10 @@ fn lose_some(lane: &mut Lane, lossy: bool, rng: &mut Rng) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use zabra_proto::PacketKind;
+    use crate::wire::read_packets;
+    use zabra_proto::{PacketKind, QuorumPacket};
     use zabra_types::Zxid;
+    use zabra_zab::{Input, LinkId};
 
     const A: Node = Node::Server(0);
     const B: Node = Node::Server(1);

@@ -27,11 +27,11 @@ use crate::endpoint::{ConnId, Node, Side};
 use crate::env::{Env, StopReason};
 use crate::messages::{Database, TxnId};
 use crate::nemesis::CrashPoint;
-use crate::network::{Arrival, ConnKind};
 use crate::properties::Observation;
 use crate::sabotage::Sabotage;
 use crate::schedule::Event;
 use crate::time::Time;
+use crate::wire::{Arrival, ConnKind};
 
 /// A running server process.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use super::driver::Process;
 use crate::endpoint::{ConnId, Node, Side};
 use crate::ensemble::Ensemble;
 use crate::env::{Env, StopReason};
-use crate::network::{Arrival, ConnKind, Wire, read_vote};
 use crate::sabotage::Sabotage;
+use crate::wire::{Arrival, ConnKind, Wire, read_vote};
 
 /// The election connection to one other server.
 #[derive(Debug, Default)]

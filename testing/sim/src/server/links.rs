@@ -15,9 +15,9 @@ use super::{boot, snapshot_transfer};
 use crate::endpoint::{ConnId, Node, Side};
 use crate::env::{Env, StopReason};
 use crate::nemesis::CrashPoint;
-use crate::network::{Arrival, ConnKind, Wire, read_packets};
 use crate::properties::Observation;
 use crate::schedule::Event;
+use crate::wire::{Arrival, ConnKind, Wire, read_packets};
 
 /// The bit that is set in a link id if the connection was accepted rather than opened by this server.
 const ACCEPTED: u64 = 1 << 63;

@@ -25,9 +25,10 @@ use crate::endpoint::{ConnId, Node, Side};
 use crate::env::{Env, StopReason};
 use crate::fault::Crash;
 use crate::messages::TxnId;
-use crate::network::{Arrival, ConnKind, Reachability};
+use crate::network::Reachability;
 use crate::schedule::Event;
 use crate::time::Clock;
+use crate::wire::{Arrival, ConnKind};
 
 pub(crate) use boot::open_log;
 pub(crate) use driver::Process;

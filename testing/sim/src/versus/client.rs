@@ -10,11 +10,11 @@ use super::plan::{ClientPlan, Workload};
 use crate::endpoint::{ConnId, Node, Side};
 use crate::env::Env;
 use crate::messages::{ClientMessage, Op, OpResult, ServerMessage};
-use crate::network::{Arrival, ConnKind, Wire};
 use crate::properties::Observation;
 use crate::schedule::{Event, between};
 use crate::time::Time;
 use crate::violation::Violation;
+use crate::wire::{Arrival, ConnKind, Wire};
 
 pub(super) const LOCK: &str = "/lock";
 

@@ -13,13 +13,13 @@ use crate::endpoint::{ConnId, Node};
 use crate::ensemble::Ensemble;
 use crate::fault::Crash;
 use crate::nemesis::Ambush;
-use crate::network::ConnKind;
 use crate::sabotage::Sabotage;
 use crate::schedule::Event;
 use crate::server::Server;
 use crate::settings::Settings;
 use crate::time::Time;
 use crate::violation::{Violation, catch_panic};
+use crate::wire::ConnKind;
 use crate::world::{Outcome, World};
 
 /// The interval at which faults begin and end, and the lock is checked.

@@ -11,10 +11,10 @@ use crate::ensemble::Ensemble;
 use crate::fault::{Crash, Fault, FaultKind};
 use crate::ledger::Ledger;
 use crate::nemesis::{self, Ambush};
-use crate::network::ConnKind;
 use crate::schedule::Event;
 use crate::server::Server;
 use crate::violation::Violation;
+use crate::wire::ConnKind;
 
 impl World {
     pub(super) fn schedule_fault(&mut self) {

@@ -28,13 +28,14 @@ use crate::env::{Counts, Env, StopReason};
 use crate::fault::{Crash, FaultKind};
 use crate::genealogy::Genealogy;
 use crate::nemesis::{self, Ambush, Victims};
-use crate::network::{Arrival, Reachability};
+use crate::network::Reachability;
 use crate::scenario::Scenario;
 use crate::schedule::{Event, Schedule};
 use crate::server::{Machine, Server};
 use crate::settings::Settings;
 use crate::time::{Clock, Time};
 use crate::violation::Violation;
+use crate::wire::Arrival;
 
 /// The maximum number of steps in a simulation run. Only a run that is stuck should reach this limit.
 const STEPS_MAX: u64 = 5_000_000;

@@ -14,8 +14,8 @@ use crate::endpoint::{ConnId, Side};
 use crate::ensemble::Ensemble;
 use crate::env::Env;
 use crate::messages::ServerMessage;
-use crate::network::Wire;
 use crate::sabotage::Sabotage;
+use crate::wire::Wire;
 
 impl Client {
     pub(super) fn send_unsent(&mut self, env: &mut Env, conn: ConnId) {

@@ -25,9 +25,9 @@ use crate::disk::LIMIT;
 use crate::endpoint::{ConnId, Side};
 use crate::env::{Env, StopReason};
 use crate::messages::{ClientMessage, ServerMessage};
-use crate::network::{Arrival, Wire};
 use crate::sabotage::Sabotage;
 use crate::time::Clock;
+use crate::wire::{Arrival, Wire};
 
 /// The maximum number of sessions checked for expiry in one batch.
 const EXPIRE_MAX: usize = 100;
