@@ -47,6 +47,7 @@ MODULES = {
         "volumes",
         "faults",
         "backups",
+        "backup_safety",
         "confinement",
         "split",
         "copies",

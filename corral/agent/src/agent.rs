@@ -3,19 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use corral_model::settings::VM_SHUTDOWN_TIMEOUT;
 use corral_model::{
-    AttachedDisk, Cluster, ClusterId, Destination, DiskId, DiskOffering, Epoch, Facts, Host, HostId,
-    HostPlan, HostReport, Instance, MigrationRole, MirrorPhase, NetworkFacts, NetworkId, Nic, PoolId,
-    ROOT_DEVICE, Resource as _, Scope, StorageFacts, Switches, Transaction, Versioned, Vm, VmAllocation,
-    VmId, VolumeLocation, VolumeSpec, World, ZoneId, path,
+    AttachedDisk, Destination, DiskId, DiskOffering, DiskSerial, Epoch, Facts, Host, HostId, HostPlan,
+    HostReport, Instance, MigrationRole, MirrorPhase, NetworkFacts, NetworkId, Nic, PoolId, ROOT_DEVICE,
+    Resource as _, Scope, StorageFacts, Switches, Transaction, Versioned, Vm, VmAllocation, VmId,
+    VolumeLocation, VolumeSpec, World, ZoneId, path,
 };
-use corral_planner::hardware;
 use corral_planner::host::{
     Decision, HostAction, ObservedHost, hold_writers, planned_disks, reconcile, update_access,
 };
@@ -30,7 +30,7 @@ use crate::disk_guard::DiskGuard;
 use crate::drivers::Drivers;
 use crate::error::Error;
 use crate::firmware;
-use crate::guest::{GuestDisk, GuestSpec, Purpose};
+use crate::guest::{GuestDisk, GuestSpec, Purpose, hardware_setting_paths};
 use crate::monitor::GuestSource;
 use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
@@ -69,6 +69,14 @@ pub struct HostSetup {
     pub disk_guard: DiskGuard,
     /// Whether the host needs its own address in the shared network, to reach VMs on other hosts.
     pub wants_address: bool,
+}
+
+/// Identifies a data directory by the inode and the birth time of its file `host.id`. A rename keeps both, and neither `cp`
+/// nor `tar` can reproduce them.
+fn directory_id(data: &Path) -> Option<String> {
+    let file = std::fs::metadata(data.join("host.id")).ok()?;
+    let born = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
+    Some(format!("{}-{}", file.ino(), born.as_nanos()))
 }
 
 /// The agent that runs the VMs assigned to one host and reports their state to the ensemble.
@@ -122,6 +130,8 @@ impl Agent {
         let uefi_layouts = Some(firmware::installed(is_real).into_iter().map(|it| it.layout).collect());
         facts.storage = Some(StorageFacts {
             has_cd_drives: true,
+            keeps_serials: true,
+            directory_id: directory_id(&setup.directory),
             ceph_problem,
             uefi_layouts,
             restic_problem: if is_real { restic_problem().await } else { None },
@@ -365,7 +375,9 @@ impl Agent {
         let (mut switches, _) = self.known_switches();
         plan.storage.switches.apply(&mut switches);
         check_current(&switches, attached.disk.id).map_err(Error::Storage)?;
+        let default = DiskSerial::of(attached.volume);
         Ok(GuestDisk {
+            serial: records.vms.spec(vm).map_or(default, |spec| spec.disk_serial(attached.volume)),
             rates: records.disk_rates(vm, attached.volume),
             ..self.storage.guest_disk(attached, records)?
         })
@@ -520,7 +532,8 @@ impl Agent {
         let (zone, disks) = (self.setup.zone, planned_disks(plan, self.setup.id, vm));
         let networks = self.network.paths_for(plan.network.nics.get(&vm).map_or(&[][..], Vec::as_slice));
         let paths = [path::allocation(zone, vm)].into_iter().chain(networks);
-        let paths = paths.chain(self.hardware_setting_paths());
+        let hardware = hardware_setting_paths(&self.cache.world(), zone, self.setup.id);
+        let paths = paths.chain(hardware);
         let records = self.read_with_disks(vm, &disks, paths.collect()).await?;
         if records.vms.spec(vm).is_some_and(|spec| self.cd.fetch_for(vm, spec.cd)) {
             return Ok(None);
@@ -528,15 +541,6 @@ impl Agent {
         self.compute.record_attempt(plan, vm, epoch)?;
         let prepared = self.prepare_devices(&records, plan, vm, epoch).await;
         Ok(prepared.inspect_err(|error| self.compute.record_failed_start(vm, epoch, error)).ok())
-    }
-
-    /// Returns the paths of the records that decide the CPU model and the machine type of this host's new VMs.
-    fn hardware_setting_paths(&self) -> Vec<String> {
-        let (zone, id) = (self.setup.zone, self.setup.id);
-        let cluster = self.cache.world().hosts.spec(id).and_then(|host| host.cluster);
-        let cluster = cluster.unwrap_or(ClusterId::default_of(zone));
-        let [cloud, own] = [Scope::Cloud, Scope::Cluster(cluster)].map(|scope| path::settings(zone, scope));
-        vec![path::CLOUD.into(), path::host(zone, id), Cluster::path(zone, cluster), cloud, own]
     }
 
     async fn prepare_devices(
@@ -571,20 +575,19 @@ impl Agent {
         let nics = self.network.prepare_nics(records, planned, self.compute.has_guests()).await?;
         let mut guest = GuestSpec {
             system_user: self.system_user(records, allocation)?,
-            vm,
-            name: spec.name.clone(),
-            epoch,
-            size: spec.size,
             lease,
             nics,
             disks,
             purposes,
-            uefi: spec.uefi,
-            devices: spec.devices,
             firmware,
-            hardware: hardware::configured(records, self.setup.id),
-            has_agent_channel: records.cloud.as_ref().is_some_and(|cloud| cloud.has_backups()),
             cd: self.cd.prepare(vm, spec, epoch).await?,
+            ..GuestSpec::bare(
+                instance,
+                &spec.name,
+                (spec.size, spec.uefi, spec.devices),
+                records,
+                self.setup.id,
+            )
         };
         self.network.prepare(&guest, plan, self.compute.has_guests()).await?;
         self.confinement.admit(&mut guest, records, self.disk_port()).await?;

@@ -8,9 +8,11 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corral_model::{
-    AttachedDisk, CephAccess, DiskId, DiskRates, Epoch, GuestHardware, Instance, Lease, NetworkId, NicId,
-    PoolId, Secret, Seed, Size, TemplateId, VirtualDevices, VmId,
+    AttachedDisk, CephAccess, Cluster, ClusterId, DiskId, DiskRates, DiskSerial, Epoch, GuestHardware,
+    HostId, Instance, Lease, NetworkId, NicId, PoolId, Resource as _, Scope, Secret, Seed, Size, TemplateId,
+    VirtualDevices, VmId, World, ZoneId, path,
 };
+use corral_planner::hardware;
 use serde::{Deserialize, Serialize};
 
 use crate::firmware::Firmware;
@@ -45,6 +47,34 @@ pub(crate) struct GuestSpec {
 }
 
 impl GuestSpec {
+    /// Returns a VM with the virtual hardware that it gets on `host`, but without disks, NICs and firmware files. Starts
+    /// and restore tests both begin with this, so that a test boots the hardware of the restored VM.
+    pub(crate) fn bare(
+        instance: Instance,
+        name: &str,
+        (size, uefi, devices): (Size, bool, VirtualDevices),
+        records: &World,
+        host: HostId,
+    ) -> Self {
+        Self {
+            vm: instance.vm,
+            name: name.into(),
+            epoch: instance.epoch,
+            size,
+            lease: Lease(Ipv4Addr::UNSPECIFIED),
+            nics: Vec::new(),
+            disks: Vec::new(),
+            purposes: BTreeMap::new(),
+            uefi,
+            firmware: None,
+            hardware: hardware::configured(records, host),
+            has_agent_channel: records.cloud.as_ref().is_some_and(|cloud| cloud.has_backups()),
+            cd: GuestCd::empty(true),
+            devices,
+            system_user: None,
+        }
+    }
+
     pub(crate) const fn instance(&self) -> Instance {
         Instance { vm: self.vm, epoch: self.epoch }
     }
@@ -52,6 +82,13 @@ impl GuestSpec {
     pub(crate) fn uses_ceph(&self) -> bool {
         self.disks.iter().any(GuestDisk::is_on_ceph)
     }
+}
+
+/// Returns the paths of the records that [`GuestSpec::bare`] needs. `world` must have the host's record.
+pub(crate) fn hardware_setting_paths(world: &World, zone: ZoneId, id: HostId) -> Vec<String> {
+    let cluster = world.hosts.spec(id).and_then(|host| host.cluster).unwrap_or(ClusterId::default_of(zone));
+    let [cloud, own] = [Scope::Cloud, Scope::Cluster(cluster)].map(|scope| path::settings(zone, scope));
+    vec![path::CLOUD.into(), path::host(zone, id), Cluster::path(zone, cluster), cloud, own]
 }
 
 /// The first of the loopback addresses of confined VMs, and the prefix length of their range.
@@ -73,6 +110,13 @@ pub(crate) struct GuestCd {
     pub(crate) drives: Vec<Option<PathBuf>>,
     /// Whether the first drive comes before the root disk in the boot order.
     pub(crate) boots_first: bool,
+}
+
+impl GuestCd {
+    /// Returns one or two empty drives. A VM without a template, such as a restored one, has two.
+    pub(crate) fn empty(has_two: bool) -> Self {
+        Self { drives: vec![None; if has_two { 2 } else { 1 }], boots_first: false }
+    }
 }
 
 /// Decodes a VM's user data, which must have been opened. A VM without user data has no bytes.
@@ -123,6 +167,7 @@ impl GuestNic {
 pub(crate) struct GuestDisk {
     pub(crate) attached: AttachedDisk,
     pub(crate) backend: DiskBackend,
+    pub(crate) serial: DiskSerial,
     pub(crate) rates: DiskRates,
     /// The images below a confined VM's file, which other VMs share. With `None`, libvirt finds the images and makes
     /// QEMU's user their owner.
@@ -133,7 +178,14 @@ pub(crate) struct GuestDisk {
 
 impl GuestDisk {
     pub(crate) fn new(attached: AttachedDisk, backend: DiskBackend) -> Self {
-        Self { attached, backend, rates: DiskRates::default(), backing: None, relay: None }
+        Self {
+            attached,
+            backend,
+            serial: DiskSerial::of(attached.volume),
+            rates: DiskRates::default(),
+            backing: None,
+            relay: None,
+        }
     }
 
     pub(crate) fn on_ceph(attached: AttachedDisk, pool: PoolId, access: CephAccess) -> Self {

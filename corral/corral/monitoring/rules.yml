@@ -135,7 +135,7 @@ groups:
           summary: A backup of the VM {{ $labels.vm }} of the account {{ $labels.account }} failed its restore test.
           description: Take a full backup, and test it with corral backup verify.
       - alert: CorralBackupProblem
-        expr: max without (instance, severity) (corral_alerts{kind=~"backup-failed|backup-repository-upkeep|state-not-saved"}) > 0
+        expr: max without (instance, severity) (corral_alerts{kind=~"backup-failed|backup-repository-upkeep|backup-repository-shared|state-not-saved"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:

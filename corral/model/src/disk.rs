@@ -136,7 +136,7 @@ pub struct FileExtent {
 /// A disk that is attached to a VM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachedDisk {
-    /// The volume whose data the disk holds. The guest sees the start of this id as the serial number.
+    /// The volume whose data the disk holds.
     pub volume: VolumeId,
     /// CloudStack's device number, which is [`ROOT_DEVICE`] for the root volume.
     pub device: u8,

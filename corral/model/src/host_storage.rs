@@ -158,4 +158,10 @@ pub struct StorageFacts {
     /// The reason why the host cannot run restic, with the fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restic_problem: Option<String>,
+    /// Whether the host gives disks the serial numbers in [`Vm::serials`](crate::Vm::serials).
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub keeps_serials: bool,
+    /// A value that changes when the host's data directory is copied, or is restored from an archive.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub directory_id: Option<String>,
 }

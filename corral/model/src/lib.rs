@@ -15,6 +15,7 @@ mod address_map;
 mod address_set;
 mod alert;
 mod backup;
+mod bitmap_cleanup;
 mod capacity;
 mod catalog;
 mod cd;
@@ -26,6 +27,7 @@ mod console;
 mod deletion;
 mod disk;
 mod disk_rates;
+mod disk_serial;
 mod encryption;
 mod event_log;
 mod failure;
@@ -99,6 +101,7 @@ pub use address_map::AddressMap;
 pub use address_set::{AddressSet, IpRange};
 pub use alert::{Alert, AlertEvent, AlertSeverity, Delivery, DeliveryFailure, DeliveryState, Webhook};
 pub use backup::*;
+pub use bitmap_cleanup::BitmapCleanup;
 pub use capacity::{Resources, Size};
 pub use catalog::{
     Affinity, Cloud, Download, Group, ImageFormat, KeyPair, Offering, Placement, Removed, Strategy, Template,
@@ -116,6 +119,7 @@ pub use disk::{
     StoredSnapshot, Upload, VolumeLocation,
 };
 pub use disk_rates::{DiskRate, DiskRates};
+pub use disk_serial::DiskSerial;
 pub use encryption::{EncryptionStage, Member, MemberEntry, MetricsAddress, TunnelPeer};
 pub use event_log::{Actor, LogEntry, LoggedResource};
 pub use failure::{Failure, FailureKind};

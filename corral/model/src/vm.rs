@@ -1,6 +1,6 @@
 //! The records of a VM: the spec that the user requested and the allocation that the controller made.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -10,12 +10,13 @@ use crate::capacity::Size;
 use crate::cd::{CdChange, CdDrives};
 use crate::disk::AttachedDisk;
 use crate::disk_rates::DiskRates;
+use crate::disk_serial::DiskSerial;
 use crate::fencing::Epoch;
 use crate::history::History;
 use crate::host_network::AllocatedNic;
 use crate::id::{
     AccountId, BackupId, GroupId, HostId, JobId, NetworkId, NicId, OfferingId, PoolId, SecondaryAddressId,
-    SecurityGroupId, TemplateId, VmId,
+    SecurityGroupId, TemplateId, VmId, VolumeId,
 };
 use crate::live_move::LiveMove;
 use crate::migration::{Destination, Migration, MigrationState};
@@ -92,6 +93,10 @@ pub struct Vm {
     /// them and cleared this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restoring_from: Option<BackupId>,
+    /// The serial numbers of the attached volumes that do not have their [default](DiskSerial::of). Only the controller
+    /// changes them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub serials: BTreeMap<VolumeId, DiskSerial>,
 }
 
 impl Vm {

@@ -8,6 +8,7 @@ use uuid::Uuid;
 
 use crate::disk::{AttachedDisk, BackedUpVolume, Disk, ROOT_DEVICE, Upload, VolumeLocation};
 use crate::disk_rates::DiskRates;
+use crate::disk_serial::DiskSerial;
 use crate::fencing::Epoch;
 use crate::id::{
     AccountId, BackupId, DiskId, DiskOfferingId, JobId, PoolId, SnapshotId, TemplateId, VmId, VmSnapshotId,
@@ -112,6 +113,13 @@ pub struct VolumeAllocation {
     /// The missing volume in whose place the restore of a VM created this one. Later restores overwrite this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<VolumeId>,
+    /// The VM whose restore created this volume. Restores of other VMs ignore `replaces`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored_for: Option<VmId>,
+    /// The serial number in the backup that the volume was restored from. A VM that attaches the volume gets this
+    /// number, unless one of its other disks has it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serial: Option<DiskSerial>,
 }
 
 /// The VM and device number to which a data volume is attached.

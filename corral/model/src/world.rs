@@ -4,6 +4,7 @@ use alloc::vec::Vec;
 
 use crate::alert::{Alert, Delivery, Webhook};
 use crate::backup::{Backup, BackupAssignment, BackupOffering, BackupRepository, BackupSchedule};
+use crate::bitmap_cleanup::BitmapCleanup;
 use crate::catalog::{Cloud, Group, KeyPair, Offering, Removed, Template, Zone};
 use crate::certificate::Certificate;
 use crate::encryption::{Member, TunnelPeer};
@@ -104,6 +105,8 @@ define_world! {
     backup_assignments: BackupAssignment,
     /// The schedules of backups.
     backup_schedules: BackupSchedule,
+    /// The dirty bitmaps and RBD snapshots that await removal.
+    bitmap_cleanups: BitmapCleanup,
     /// The copies of volumes that can be downloaded.
     extracts: Extract,
     /// Active and cleared alerts.

@@ -146,6 +146,8 @@ pub struct Backup {
     /// The reason why the test failed, or how the copy showed that it had booted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralverificationdetail: Option<String>,
+    /// `ThisCloud`, `OtherCloud`, or `Unknown` for a backup with this cloud's zone ID that the cloud has no record of taking.
+    pub corralwriter: String,
     /// The name of the account that owned the VM, if the backup now belongs to another account.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralformeraccount: Option<String>,

@@ -60,6 +60,9 @@ pub struct Volume {
     pub disk: Option<VolumeDisk>,
     #[serde(flatten, deserialize_with = "group")]
     pub job: Option<VolumeJob>,
+    /// The serial number that the guest reads from an attached volume.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralserial: Option<String>,
     /// The reason why the volume's current job cannot proceed. Only root administrators see it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralreason: Option<String>,

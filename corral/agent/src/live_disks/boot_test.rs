@@ -1,20 +1,19 @@
 //! Boots the restored copy of a VM without a network.
 
-use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use corral_libvirt::{Connection, ConsoleConnection, Domain, Refusal};
 use corral_model::{
-    AttachedDisk, BootTest, Disk, DiskRates, Epoch, GuestHardware, HostId, Lease, SavedVm, SavedVolume,
-    TaskId, VmId, VolumeLocation,
+    AttachedDisk, BootTest, Disk, DiskRates, Epoch, HostId, Instance, SavedVm, SavedVolume, TaskId, VmId,
+    VolumeLocation, World,
 };
 use tokio::time::{sleep, timeout};
 
 use super::LiveDisks;
 use crate::error::Error;
 use crate::firmware::Firmware;
-use crate::guest::{DiskBackend, GuestCd, GuestDisk, GuestFiles, GuestSpec};
+use crate::guest::{DiskBackend, GuestDisk, GuestFiles, GuestSpec};
 use crate::xml;
 
 /// The text that shows a boot if the test names none.
@@ -33,6 +32,9 @@ pub(crate) struct TestGuest<'a> {
     /// The UUID of the domain. The VM itself may be running on this host.
     pub(crate) id: VmId,
     pub(crate) vm: &'a SavedVm,
+    pub(crate) host: HostId,
+    /// The records that decide the virtual hardware of the host's VMs.
+    pub(crate) settings: &'a World,
     pub(crate) disks: Vec<(&'a SavedVolume, PathBuf)>,
     pub(crate) firmware: Option<Firmware>,
     pub(crate) files: GuestFiles,
@@ -49,26 +51,17 @@ impl TestGuest<'_> {
     fn spec(&self) -> GuestSpec {
         let disk = |(volume, file): &(&SavedVolume, PathBuf)| {
             let SavedVolume { id, device, size_mib, .. } = **volume;
-            let disk = Disk { id: volume.disk, location: VolumeLocation::Host(HostId::from_bytes([0; 16])) };
+            let disk = Disk { id: volume.disk, location: VolumeLocation::Host(self.host) };
             let attached = AttachedDisk { volume: id, device, disk, size_mib, epoch: Epoch::default() };
-            GuestDisk { rates: self.rates, ..GuestDisk::new(attached, DiskBackend::File(file.clone())) }
+            let plain = GuestDisk::new(attached, DiskBackend::File(file.clone()));
+            GuestDisk { serial: volume.guest_serial(), rates: self.rates, ..plain }
         };
+        let (vm, instance) = (self.vm, Instance { vm: self.id, epoch: Epoch::default() });
         GuestSpec {
-            vm: self.id,
-            name: self.vm.name.clone(),
-            epoch: Epoch::default(),
-            size: self.vm.size,
-            lease: Lease(Ipv4Addr::UNSPECIFIED),
-            nics: Vec::new(),
             disks: self.disks.iter().map(disk).collect(),
-            purposes: [].into(),
-            uefi: self.vm.uefi,
-            devices: self.vm.devices,
             firmware: self.firmware.clone(),
-            hardware: GuestHardware::default(),
-            has_agent_channel: true,
             system_user: self.system_user,
-            cd: GuestCd { drives: Vec::new(), boots_first: false },
+            ..GuestSpec::bare(instance, &vm.name, (vm.size, vm.uefi, vm.devices), self.settings, self.host)
         }
     }
 }
@@ -199,10 +192,13 @@ mod tests {
     #[test]
     fn copy_has_the_vms_disks_but_no_nic_and_is_not_a_vm_of_the_zone() {
         let manifest = include_str!("../../tests/fixtures/manifest/format-1.json");
-        let Manifest { vm, volumes, zone, .. } = serde_json::from_str(manifest).unwrap();
+        let Manifest { vm, mut volumes, zone, .. } = serde_json::from_str(manifest).unwrap();
+        volumes[1].serial = Some("7".repeat(20).try_into().unwrap());
         let guest = TestGuest {
             id: VmId::from_bytes([9; 16]),
             vm: &vm,
+            host: HostId::from_bytes([8; 16]),
+            settings: &World::default(),
             disks: volumes.iter().map(|volume| (volume, format!("/{}", volume.file.name).into())).collect(),
             firmware: None,
             system_user: Some(70_000),
@@ -211,6 +207,8 @@ mod tests {
         };
         let text = xml::test_domain(&guest.spec(), zone, Hypervisor::Qemu, &guest.files);
         assert!(text.contains("/disk-0.qcow2") && text.contains("/disk-1.qcow2"), "{text}");
+        let serials = ["a1".repeat(10), "7".repeat(20)].map(|it| format!("<serial>{it}</serial>"));
+        assert!(serials.iter().all(|it| text.contains(it)) && text.contains("cdrom"), "{text}");
         assert!(!text.contains("interface") && !text.contains("/serial.log"), "{text}");
         assert_eq!((xml::epoch(&text, zone), xml::system_user(&text)), (None, Some(70_000)));
         assert!(xml::is_test_of(&text, zone) && !xml::is_test_of(&text, ZoneId::from_bytes([0; 16])));

@@ -72,9 +72,8 @@ impl CdChanger {
     /// provide therefore stays empty, unless the VM has to boot from it.
     pub(crate) async fn prepare(&mut self, id: VmId, vm: &Vm, epoch: Epoch) -> Result<GuestCd, Error> {
         let is_installed = vm.template == TemplateId::BLANK;
-        let count = if is_installed || vm.cd.second.is_some() { 2 } else { 1 };
         let is_essential = vm.cd.boots_first || is_installed && epoch <= Epoch(1);
-        let mut drives = vec![None; count];
+        let mut drives = GuestCd::empty(is_installed || vm.cd.second.is_some()).drives;
         for (drive, iso) in drives.iter_mut().zip([vm.cd.first, vm.cd.second]) {
             let Some(iso) = iso else { continue };
             match self.medium(iso).await {

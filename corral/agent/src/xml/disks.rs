@@ -21,9 +21,6 @@ const SATA_PORTS: u8 = 6;
 /// The number of ports at the start of the first SATA controller that are reserved for the CD drives.
 const CD_PORTS: u8 = 2;
 
-/// The number of characters of a serial number that a virtio disk passes to the guest.
-const SERIAL_LENGTH: usize = 20;
-
 /// The prefix that libvirt requires for device aliases. A data disk's alias contains its volume's id.
 const ALIAS_PREFIX: &str = "ua-";
 
@@ -41,7 +38,6 @@ pub(crate) fn disk_target(device: u8) -> String {
 pub(super) fn device(disk: &GuestDisk, controller: DiskController, has_port: bool) -> Element {
     let (volume, number) = (disk.attached.volume, disk.attached.device);
     let is_data = number != ROOT_DEVICE;
-    let serial: String = volume.to_string().chars().filter(|&it| it != '-').take(SERIAL_LENGTH).collect();
     let (bus, address) = match controller {
         DiskController::Virtio => {
             ("virtio", (is_data && has_port).then(|| pci_address(BUSES.start().saturating_add(number) - 1)))
@@ -54,7 +50,7 @@ pub(super) fn device(disk: &GuestDisk, controller: DiskController, has_port: boo
     };
     limited_storage(disk)
         .child(target(&disk_target(number), bus))
-        .child(element("serial").text(serial))
+        .child(element("serial").text(disk.serial))
         .children(is_data.then(|| element("alias").attr("name", format_args!("{ALIAS_PREFIX}{volume}"))))
         .children(address)
 }

@@ -103,6 +103,9 @@ pub(crate) fn volume(
         status,
         disk,
         job: job.map(|(jobid, _)| responses::VolumeJob { jobid: jobid.to_string(), jobstatus: 0 }),
+        corralserial: volume
+            .attached
+            .and_then(|(vm, _)| Some(world.vms.spec(vm)?.disk_serial(volume.id).into())),
         corralreason: None,
     }
 }

@@ -51,6 +51,7 @@ fn new_cloud_restores_the_vms_of_a_deleted_cloud() {
     cloud.line_ok("volume create data 2G --attach db");
     cloud.line_ok("backup create db --name first");
     let second = parsed(&cloud, "backup create db");
+    let serials = column(&cloud, "volume ls", "corralserial");
     assert_eq!(second["type"], "INCREMENTAL");
     drop(cloud);
     fs::remove_dir_all(home.join("first")).unwrap();
@@ -72,9 +73,11 @@ fn new_cloud_restores_the_vms_of_a_deleted_cloud() {
     );
     assert!(cloud.line_ok("backup ls --all").to_lowercase().contains("former"));
 
+    assert_refused(&cloud, &[("backup rm --of db --yes", "another cloud took the backups of db")]);
     let vm = parsed(&cloud, "backup restore db --keep-addresses");
     assert_eq!(vm["ipaddress"], "10.77.0.77");
     assert_eq!(json!([vm["name"], vm["state"], vm["memory"]]), json!(["db", "Running", 128]));
+    assert_eq!(column(&cloud, "volume ls", "corralserial"), serials);
     let volumes = parsed(&cloud, "show db")["volumes"].clone();
     assert_eq!(json!([volumes[0]["size"], volumes[1]["size"]]), json!([3_u64 << 30, 2_u64 << 30]));
     assert_refused(
@@ -117,6 +120,36 @@ fn new_cloud_restores_the_vms_of_a_deleted_cloud() {
         ],
     );
     assert!(String::from_utf8_lossy(&cloud.run(&["backup", "ls", "typo"]).stderr).contains("no VM named"));
+}
+
+#[test]
+fn copy_of_a_cloud_does_not_pass_for_the_original() {
+    let (home, cloud) = start();
+    let [first, second] = ["first", "second"].map(|name| home.path().join(name));
+    cloud.line_ok("backup create db --name inherited");
+    assert!(cloud.end("TERM"));
+    assert!(std::process::Command::new("cp").arg("-a").args([&first, &second]).status().unwrap().success());
+    let copy = Cloud::start(&second);
+    let foreign = parsed(&copy, "backup create db --name foreign --full");
+    until("the copy has noticed", || copy.line_ok("alerts").contains("copied or new data").then_some(()));
+    assert!(copy.end("TERM"));
+
+    let cloud = Cloud::start(&first);
+    cloud.line_ok("backup repo sync vault");
+    assert_eq!(column(&cloud, "backup ls", "corralwriter"), json!(["ThisCloud", "Unknown"]));
+    assert_eq!(parsed(&cloud, "backup show db")["name"], "inherited");
+    assert_eq!(cloud.line_ok("backup rm --of db --yes"), "inherited  gone\n");
+    assert_refused(
+        &cloud,
+        &[
+            ("backup restore db --yes", "a copy of this cloud may have taken"),
+            ("backup rm --of db --yes", "a copy of this cloud may have taken"),
+            ("backup repo adopt vault", "pass --yes"),
+            ("backup cancel db", "neither an unfinished backup"),
+        ],
+    );
+    assert_eq!(cloud.line_ok("backup repo adopt vault --yes"), "vault  1 backup adopted\n");
+    assert_eq!(parsed(&cloud, "backup show db")["id"], foreign["id"]);
 }
 
 #[test]

@@ -9,6 +9,7 @@ use core::net::Ipv4Addr;
 use serde::{Deserialize, Serialize};
 
 use crate::capacity::Size;
+use crate::disk_serial::DiskSerial;
 use crate::id::{
     AccountId, BackupId, BackupScheduleId, DiskId, DiskOfferingId, NetworkId, OfferingId, TemplateId, VmId,
     VolumeId, ZoneId,
@@ -176,6 +177,16 @@ pub struct SavedVolume {
     /// The number of increments since the volume's last full backup, including this one.
     #[serde(default)]
     pub depth: u32,
+    /// The serial number that the guest saw, unless it was the volume's default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serial: Option<DiskSerial>,
+}
+
+impl SavedVolume {
+    /// Returns the serial number that the guest saw.
+    pub fn guest_serial(&self) -> DiskSerial {
+        self.serial.unwrap_or(DiskSerial::of(self.id))
+    }
 }
 
 /// A file in a restic repository.

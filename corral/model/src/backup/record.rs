@@ -41,6 +41,9 @@ pub struct Backup {
     /// Whether and how the guest's file systems are frozen for the cut.
     #[serde(default)]
     pub freeze: Freeze,
+    /// Whether a user has asked the job that takes the backup to stop.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_cancelled: bool,
     /// The time of the request, in milliseconds since 1970.
     pub created_ms: i64,
     /// Tags and other data that only the API uses.

@@ -71,6 +71,14 @@ pub struct RepositoryStatus {
     pub failures: BTreeMap<RepositoryCommand, FailedAttempts>,
     /// The reason why a manifest cannot be read, after the time at which that was last seen.
     pub unreadable: Option<(i64, String)>,
+    /// The [directory ids](crate::StorageFacts::directory_id) of the hosts that use the repository with this cluster
+    /// state. A copy of the state finds other ones.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub directories: BTreeMap<HostId, String>,
+    /// The time up to which an operator has declared all backups with the cloud's zone id to be the cloud's own, in
+    /// milliseconds since 1970.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub adopted_ms: Option<i64>,
 }
 
 /// The consecutive failures of a [`RepositoryCommand`].

@@ -15,6 +15,7 @@
 //! | `backup_progress` | the progress of a backup or restore, and what it waits for |
 //! | `operation` | the locks and record changes of one volume job, for `storage`, `copies` and `backups` |
 //! | `volume_checks` | whether a volume command is allowed, and whether a location suits a volume |
+//! | `serials` | the serial numbers of a VM's disks |
 //! | `work`, `task` | the storage tasks and new disks of a job, and the agents that run the tasks |
 //! | `repository_lock` | which tasks may use a backup repository at the same time |
 //! | `rebalance` | the next migration of an approved rebalancing plan |
@@ -64,6 +65,7 @@ mod quota;
 mod rebalance;
 mod repository_lock;
 mod round;
+mod serials;
 mod settings;
 mod storage;
 mod switches;

@@ -82,6 +82,7 @@ impl TestZone {
             devices: corral_model::VirtualDevices::default(),
             network_rate: None,
             restoring_from: None,
+            serials: [].into(),
             name: String::new(),
             display_name: String::new(),
             account: AccountId::from_bytes([1; 16]),

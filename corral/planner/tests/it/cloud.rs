@@ -185,6 +185,7 @@ impl Cloud {
             devices: corral_model::VirtualDevices::default(),
             network_rate: None,
             restoring_from: None,
+            serials: [].into(),
             name: format!("vm-{}", self.count),
             display_name: String::new(),
             account: ACCOUNT,

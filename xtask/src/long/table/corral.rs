@@ -116,7 +116,7 @@ const STORAGE: [Group; 12] = [
 const STRICT_STORAGE: [&str; 5] =
     ["volumes/snapshots", "volumes/moves", "volumes/migration", "volumes/uefi", "volumes/storage-host"];
 
-const BACKUPS: [Group; 9] = [
+const BACKUPS: [Group; 11] = [
     ("local", "backups", "increments_local restores_local vm_snapshot_local"),
     ("nbd", "backups", "increments_nbd restores_nbd vm_snapshot_nbd"),
     ("ceph", "backups", "increments_ceph restores_ceph vm_snapshot_ceph"),
@@ -126,6 +126,8 @@ const BACKUPS: [Group; 9] = [
     ("repository", "backups", "manual removal local_bitmaps"),
     ("s3", "backups", "slow_repository unreachable_repository"),
     ("full", "backups", "full_file_systems slow_cuts"),
+    ("safety", "backup_safety", "swapped_volumes same_hardware endings"),
+    ("copied-cloud", "backup_safety", "copied_cloud"),
 ];
 
 /// The drills that kill a process at every step of a job: the job, the fault, and the steps of each piece. They take

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use corral_model::{BackupId, BootTest, DiskRates, Manifest, Scope, Seed, path};
+use corral_model::{BackupId, BootTest, DiskRates, Manifest, Scope, Seed, VolumeLocation, path};
 use corral_store::HostKey;
 
 use super::chain::{self, Reader};
@@ -12,7 +12,7 @@ use super::session::Session;
 use crate::confinement::Confinement;
 use crate::error::Error;
 use crate::firmware::{self, Firmware};
-use crate::guest::{GuestFiles, nvram_file};
+use crate::guest::{GuestFiles, hardware_setting_paths, nvram_file};
 use crate::live_disks::TestGuest;
 use crate::storage::disks::restrict;
 use crate::storage::seed;
@@ -85,14 +85,18 @@ async fn boot_copy(
     variables: Option<Vec<u8>>,
     boot: &BootTest,
 ) -> Result<String, Problem> {
-    let guests = work.guests.ok_or_else(|| Problem::other("a storage host cannot boot a VM"))?;
+    let (Some(guests), VolumeLocation::Host(host)) = (work.guests, work.location) else {
+        return Err(Problem::other("a storage host cannot boot a VM"));
+    };
     let (vm, id, seed) = (&manifest.vm, TestGuest::id_of(work.files.task), work.files.partial()?);
     // With its own instance id, cloud-init sees an ordinary reboot. The copy gets none of the VM's secrets.
     let key = HostKey::of(work.store.sealer(), id);
     let disk = seed::disk(vm.id, &vm.name, (&Seed::default(), &key), vm.uefi, None);
     scratch::write(seed.path(), &disk.map_err(Error::file("writing", seed.path()))?)?;
     let firmware = vm.uefi.then(|| prepare_firmware(&nvram_file(seed.path()), variables)).transpose()?;
-    let paths = [path::CLOUD.into(), path::zone(work.zone), path::settings(work.zone, Scope::Cloud)];
+    let zone = work.zone;
+    let known = work.store.read([path::host(zone, host)]).await.map_err(Error::from)?;
+    let paths = hardware_setting_paths(&known, zone, host).into_iter().chain([path::zone(zone)]);
     let settings = work.store.read(paths).await.map_err(Error::from)?;
     let guest = TestGuest {
         system_user: Confinement::new(work.files.disks.directory(), guests.hypervisor())
@@ -101,6 +105,8 @@ async fn boot_copy(
         rates: DiskRates::default().or_defaults(&settings, Scope::Cloud),
         id,
         vm,
+        host,
+        settings: &settings,
         disks: manifest.volumes.iter().zip(disks).map(|(volume, it)| (volume, it.path().into())).collect(),
         firmware,
         files: GuestFiles { seed: seed.path().into(), log: seed.path().with_extension("log") },

@@ -96,6 +96,7 @@ impl Worker {
             progress: &attempt.progress,
             store,
             zone: *zone,
+            location: self.setup.location,
         }
     }
 

@@ -6,7 +6,7 @@ pub(super) mod partial;
 pub(super) mod progress;
 pub(super) mod qemu_img;
 
-use corral_model::ZoneId;
+use corral_model::{VolumeLocation, ZoneId};
 use corral_store::Store;
 
 use self::files::Files;
@@ -19,6 +19,8 @@ pub(super) struct Work<'a> {
     pub(super) progress: &'a Progress,
     pub(super) store: &'a Store,
     pub(super) zone: ZoneId,
+    /// The agent's own storage.
+    pub(super) location: VolumeLocation,
     /// The VMs on this host, or `None` on a storage host and for simulated VMs.
     pub(super) guests: Option<&'a LiveDisks>,
 }

@@ -6,6 +6,7 @@ use corral_model::{
     Backup, BackupCommand, BackupId, BackupRepository, BackupRepositoryId, BackupState, Consistency, Job,
     Manifest, ROOT_DEVICE, RepositoryCommand, SavedVolume, VolumeCommand, World,
 };
+use corral_planner::controller::backups::{Writer, writer};
 use corral_responses as responses;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -148,6 +149,12 @@ pub(super) fn backup(request: &Request<'_>, id: BackupId, backup: &Backup) -> re
         corralverificationdetail: verification
             .and_then(|it| it.failure.as_deref().or(it.booted.as_deref()))
             .map(shown),
+        corralwriter: match writer(world, id) {
+            Writer::ThisCloud => "ThisCloud",
+            Writer::OtherCloud => "OtherCloud",
+            Writer::Unknown => "Unknown",
+        }
+        .into(),
         corralformeraccount: manifest
             .map(|manifest| &manifest.vm.account)
             .filter(|former| former.id != backup.account)

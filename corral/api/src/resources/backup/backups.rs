@@ -1,8 +1,8 @@
 //! Commands that take, list, test and delete backups.
 
 use corral_model::{
-    Backup, BackupAssignment, BackupCommand, BackupId, BackupRepository, Notes, Resource as _, Role,
-    Transaction, VolumeCommand, VolumeId, path,
+    Backup, BackupAssignment, BackupCommand, BackupId, BackupRepository, BackupState, Notes, Resource as _,
+    Role, Transaction, VolumeCommand, VolumeId, path,
 };
 use corral_planner::controller::backups::{check_backup, check_deletion, check_verification};
 use corral_responses as responses;
@@ -51,6 +51,10 @@ pub(crate) const COMMANDS: &[Command] = &[
     .asynchronous()
     .event("BACKUP.CREATE", "Backup")
     .returns::<responses::Success>(),
+    Command::change("cancelBackup", "Stops a backup that is queued or being taken, which then fails", cancel)
+        .takes(&[ID.required()])
+        .event("BACKUP.CANCEL", "Backup")
+        .returns::<responses::Success>(),
     Command::change("verifyBackup", "Restores a backup to scratch files, checks them and boots them", verify)
         .takes(&[
             ID.required(),
@@ -108,6 +112,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         schedule: None,
         wants_full: parameters.flag("corralfull", false),
         freeze: options::freeze(parameters),
+        is_cancelled: false,
         created_ms,
         notes: Notes::default(),
     };
@@ -119,6 +124,24 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         .create(Backup::path(zone, id), &backup);
     let (operation, command) = (operation(id, &backup, "taking"), VolumeCommand::BackUpVm(id));
     Ok(operation.queue(request, VolumeId::root_of(vm), &command, transaction, Answer::success())?.with_id(id))
+}
+
+fn cancel(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, (id, backup), (zone, _)) = (request.world, request.backup("id")?, request.zone()?);
+    if let Some(offering) = backup.offering.and_then(|id| world.backup_offerings.get(&id)) {
+        request.check_user_driven(offering)?;
+    }
+    let status = world.backups.status(id);
+    if status.is_some_and(|status| status.state != BackupState::Creating) {
+        return Err(ApiError::parameter(format_args!(
+            "the backup {} has already ended, and can only be deleted",
+            backup.name
+        )));
+    }
+    let cancelled = Backup { is_cancelled: true, ..backup.record.clone() };
+    let unfinished = Transaction::default().check_same(Backup::status_path(zone, id), status);
+    let transaction = unfinished.set(Backup::path(zone, id), backup, &cancelled);
+    operation(id, backup, "cancelling").respond(request, transaction, Answer::success())
 }
 
 fn verify(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -4,7 +4,7 @@ use corral_model::{
     BackupAssignment, BackupOffering, BackupOfferingId, BackupRepository, BackupRepositoryId, BackupSchedule,
     Resource as _, Role, Transaction, Versioned, Vm, VmId, World, path,
 };
-use corral_planner::controller::backups::check_offering_removal;
+use corral_planner::controller::backups::{check_offering_removal, release_bitmaps};
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -207,7 +207,8 @@ fn remove(request: &Request<'_>) -> Result<Change, ApiError> {
             vm.name
         )));
     }
-    let mut transaction = Transaction::default().delete_unchanged(BackupAssignment::path(zone, id), known);
+    let mut transaction =
+        release_bitmaps(world, zone, id).delete_unchanged(BackupAssignment::path(zone, id), known);
     for (schedule, _) in world.backup_schedules.specs().filter(|(_, schedule)| schedule.vm == id) {
         transaction = transaction.delete(BackupSchedule::path(zone, schedule));
     }

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use corral_model::{
-    BackupOffering, BackupRepository, BackupRepositoryId, Failure, JobId, RepositoryCommand, Resource as _,
-    Role, Transaction, Versioned, World,
+    BackupOffering, BackupRepository, BackupRepositoryId, Failure, JobId, RepositoryCommand,
+    RepositoryStatus, Resource as _, Role, Transaction, Versioned, World,
 };
-use corral_planner::controller::backups::{check_repository_command, check_repository_idle};
+use corral_planner::controller::backups::{check_repository_command, check_repository_idle, directories};
 use corral_planner::settings::require_format_4;
 use corral_responses as responses;
 use tokio::time::timeout;
@@ -25,6 +25,7 @@ use crate::output::answer::Answer;
 use crate::output::rows::{filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::resources::disk_offering::with_default_disk_offerings;
+use crate::time::now_ms;
 
 const ID: Parameter = id("id").about("The ID of a backup repository (see listBackupRepositories)");
 
@@ -87,6 +88,15 @@ pub(crate) const COMMANDS: &[Command] = &[
     .only_for(Role::Admin)
     .event("BACKUP.REPOSITORY.SYNC", "BackupRepository")
     .returns::<responses::BackupRepository>(),
+    Command::change(
+        "adoptBackupRepository",
+        "Declares that no copy of this cloud uses a repository, so that all backups with the cloud's zone ID are its own",
+        adopt,
+    )
+    .takes(&[ID.required()])
+    .only_for(Role::Admin)
+    .event("BACKUP.REPOSITORY.ADOPT", "BackupRepository")
+    .returns::<responses::Success>(),
     Command::change("pruneBackupRepository", "Frees the space of deleted and failed backups", |request| {
         run(request, RepositoryCommand::Prune, "pruning")
     })
@@ -240,6 +250,23 @@ fn plan_delete(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let operation = operation(request, id, known, "removing");
     operation.queue(request, id, &RepositoryCommand::Remove, transaction, Answer::success())
+}
+
+fn adopt(request: &Request<'_>) -> Result<Change, ApiError> {
+    let (world, (id, known), (zone, _)) = (request.world, named(request)?, request.zone()?);
+    let status = world.backup_repositories.status(id).ok_or_else(|| {
+        ApiError::parameter(format_args!(
+            "the backup repository {} is still being opened; try again later",
+            known.name
+        ))
+    })?;
+    let adopted = RepositoryStatus {
+        directories: directories(world),
+        adopted_ms: Some(now_ms()),
+        ..status.record.clone()
+    };
+    let transaction = Transaction::default().set(BackupRepository::status_path(zone, id), status, &adopted);
+    operation(request, id, known, "adopting").respond(request, transaction, Answer::success())
 }
 
 fn run(request: &Request<'_>, command: RepositoryCommand, doing: &str) -> Result<Change, ApiError> {

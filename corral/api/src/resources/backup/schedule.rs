@@ -4,6 +4,7 @@ use corral_model::{
     BackupAssignment, BackupSchedule, BackupScheduleId, Freeze, Interval, Resource as _, ScheduleProgress,
     ScheduledTest, Transaction, Vm,
 };
+use corral_planner::controller::backups::release_bitmaps;
 use corral_responses as responses;
 
 use super::offering::vm_operation;
@@ -156,13 +157,16 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         .backup_schedules
         .specs()
         .filter(|(other, it)| it.vm == id && wanted.is_none_or(|id| id == *other));
-    let transaction =
+    let mut transaction =
         found.fold(Transaction::default(), |all, (id, _)| all.delete(BackupSchedule::path(zone, id)));
     if transaction.writes.is_empty() {
         if let Some(wanted) = wanted {
             return Err(ApiError::no_such("id", wanted));
         }
         return Err(ApiError::parameter(format_args!("the VM {} has no backup schedule", vm.name)));
+    }
+    if world.backup_schedules.values().filter(|it| it.vm == id).count() == transaction.writes.len() {
+        transaction.writes.extend(release_bitmaps(world, zone, id).writes);
     }
     let doing =
         if wanted.is_some() { "deleting a backup schedule of" } else { "deleting the backup schedules of" };

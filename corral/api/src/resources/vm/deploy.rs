@@ -82,6 +82,7 @@ pub(super) fn new_vm(
         cd: corral_model::CdDrives::default(),
         devices: devices::requested(request, devices::of_template(request.world, chosen.template))?,
         restoring_from: None,
+        serials: [].into(),
         display_name: parameters.text("displayname")?.unwrap_or(&name).to_owned(),
         name,
         account,

@@ -28,13 +28,15 @@ pub(super) fn list(client: &Client, vm: Option<&str>, of_all: bool, json: bool) 
     }
     let distinct =
         |field: fn(&Backup) -> &String| backups.iter().map(|it| field(it)).collect::<BTreeSet<_>>().len();
+    let has_unknown = backups.iter().any(|it| select::has_unknown_writer(it));
     table!(backups, json, |it| {
         "created" => it.created, "vm" => vm_label(it), "name" => it.name, "state" => state(it), "type" => kind(it),
         "size" => it.kind.as_ref().map(|_| size::show_small(it.size)), "test" => it.corralverification,
         "repo" if distinct(|it| &it.corralrepositoryid) > 1 => it.corralrepositoryname,
+        "writer" if has_unknown => writer(it),
         "account" if of_all => it.owner,
         "former account" if backups.iter().any(|it| it.corralformeraccount.is_some()) => it.corralformeraccount,
-        "id" if of_all || distinct(|it| &it.name) < backups.len() => it.id,
+        "id" if of_all || has_unknown || distinct(|it| &it.name) < backups.len() => it.id,
     });
     Ok(())
 }
@@ -70,6 +72,7 @@ pub(super) fn show(client: &Client, text: &str, json: bool) -> Result<(), Failur
     add("created", Some(plain_time(&backup.created)));
     add("schedule", Some(backup.intervaltype.to_lowercase()).filter(|interval| interval != "manual"));
     add("repository", backup.corralrepositoryname.clone());
+    add("writer", select::has_unknown_writer(&backup).then(|| writer(&backup).into()));
     add("consistency", consistency(&backup).map(Into::into));
     add("guest paused", backup.corralpausedms.map(|ms| format!("{ms} ms")));
     for (index, volume) in backup.corralvolumes.iter().enumerate() {
@@ -106,6 +109,16 @@ fn state(backup: &Backup) -> &str {
         "BackingUp" => "Creating",
         "Removed" => "Deleting",
         other => other,
+    }
+}
+
+fn writer(backup: &Backup) -> &'static str {
+    if select::has_unknown_writer(backup) {
+        "unknown"
+    } else if select::is_of_other_cloud(backup) {
+        "other cloud"
+    } else {
+        "this cloud"
     }
 }
 

@@ -1,5 +1,6 @@
 //! `corral backup`: backups of VMs, their schedules and their repositories.
 
+mod cancel;
 mod create;
 mod credentials;
 mod date;
@@ -22,6 +23,11 @@ use crate::commands::storage::schedule::Interval;
 pub(crate) enum Command {
     /// Backs up all volumes of a VM, also while it runs
     Create(create::Arguments),
+    /// Stops a backup that is queued or being taken, and removes its partial data
+    Cancel {
+        /// A backup's name or ID, or a VM's name or ID for all its unfinished backups
+        backup: String,
+    },
     /// Lists backups, the oldest first
     Ls {
         /// Lists only the backups of this VM, and of deleted VMs with this name
@@ -74,6 +80,7 @@ pub(crate) enum Command {
 pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
     match command {
         Command::Create(arguments) => create::run(client, &arguments),
+        Command::Cancel { backup } => cancel::run(client, &backup),
         Command::Ls { vm, all, json } => list::list(client, vm.as_deref(), all, json),
         Command::Show { backup, json } => list::show(client, &backup, json),
         Command::Restore(arguments) => restore::run(client, &arguments),

@@ -9,14 +9,14 @@ use super::select;
 use crate::client::lookup::id_filter;
 use crate::client::{Client, Named as _, Row};
 use crate::input::{can_ask, confirm, require_consent};
-use crate::output::{counted, say};
+use crate::output::{counted, print_notice, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
     /// The names or IDs of the backups. A backup can be deleted only with the increments that build on it
     #[arg(required_unless_present = "of", value_name = "BACKUP")]
     backups: Vec<String>,
-    /// Deletes all backups of this VM. Needs --yes without a terminal
+    /// Deletes all backups of this VM, except those that a copy of the cloud may have taken. Needs --yes without a terminal
     #[arg(long, value_name = "VM", conflicts_with = "backups")]
     of: Option<String>,
     /// Deletes without asking. The command asks only on a terminal
@@ -72,10 +72,23 @@ fn find_exactly(client: &Client, name: &str) -> Result<Row<Backup>, Failure> {
 }
 
 fn all_of(client: &Client, vm: &str) -> Result<Vec<Row<Backup>>, Failure> {
-    let history = select::history(client, vm, false)?;
+    let mut history = select::history(client, vm, false)?;
     let first = history.first().ok_or_else(|| select::no_backups(vm))?;
     if history.iter().any(|backup| backup.virtualmachineid != first.virtualmachineid) {
         return Err(select::ambiguous(vm, &history));
+    }
+    if select::is_of_other_cloud(first) && id_filter(vm).is_none() {
+        return Err(Failure::Refused(format!(
+            "another cloud took the backups of {vm}, and may still need them; to delete them, use --of {}",
+            first.virtualmachineid
+        )));
+    }
+    let unknown = history.iter().filter(|it| select::has_unknown_writer(it)).count();
+    history.retain(|it| !select::has_unknown_writer(it));
+    if history.is_empty() {
+        return Err(Failure::Refused(select::unknown_writer_note(vm, unknown)));
+    } else if unknown > 0 {
+        print_notice(format_args!("{}", select::unknown_writer_note(vm, unknown)));
     }
     Ok(history)
 }

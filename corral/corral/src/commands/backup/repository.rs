@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use corral_daemon::Failure;
-use corral_responses::{BackupOffering, BackupRepository, QueuedJob, VirtualMachine};
+use corral_responses::{Backup, BackupOffering, BackupRepository, QueuedJob, VirtualMachine};
 use serde::de::IgnoredAny;
 use zabra_cli::escape::one_field;
 
 use super::credentials::{read_keys, read_password};
+use super::select;
 use crate::client::lookup::require_root_admin;
 use crate::client::{Client, wording};
 use crate::commands::hosts::power::find_host;
@@ -59,6 +60,14 @@ pub(crate) enum Command {
     },
     /// Reads the list of backups again, and so finds those that another cloud has added or removed
     Sync(Target),
+    /// Declares that no copy of this cloud uses the repository, after a restore or a move of the cloud. Retention then covers all of the cloud's backups again
+    Adopt {
+        /// The repository's name or ID
+        repo: String,
+        /// Adopts it without asking. Required without a terminal
+        #[arg(short, long)]
+        yes: bool,
+    },
     /// Frees the space of deleted and failed backups now
     Prune(Target),
     /// Saves the cluster state to the repository now. Corral also does that every hour
@@ -157,6 +166,7 @@ pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             apply(client, "updateBackupRepository", &settings, &options)?;
         }
         Command::Sync(target) => run_job(client, "syncBackupRepository", &target, None)?,
+        Command::Adopt { repo, yes } => adopt(client, &repo, yes)?,
         Command::Prune(target) => run_job(client, "pruneBackupRepository", &target, Some("pruned"))?,
         Command::SaveState(target) => {
             run_job(client, "saveStateToBackupRepository", &target, Some("cluster state saved"))?
@@ -244,6 +254,21 @@ fn list(client: &Client, json: bool) -> Result<(), Failure> {
             ));
         }
     }
+    Ok(())
+}
+
+fn adopt(client: &Client, name: &str, is_confirmed: bool) -> Result<(), Failure> {
+    let id = client.find_id::<BackupRepository>(name)?;
+    client.wait("syncBackupRepository", &[("id", &id)])?;
+    let backups = client.list_owned::<Backup>(true, &[("corralrepositoryid", &id)])?;
+    let unknown = counted(backups.iter().filter(|it| select::has_unknown_writer(it)).count(), "backup");
+    let effect = format!(
+        "adopts {unknown} of an unknown writer in {name}, and lets retention delete backups that another copy of this \
+         cloud may need"
+    );
+    require_consent(is_confirmed, &effect)?;
+    client.call("adoptBackupRepository", &[("id", &id)])?;
+    say!("{name}  {unknown} adopted");
     Ok(())
 }
 

@@ -10,13 +10,31 @@ use zabra_cli::escape::one_field;
 use super::date;
 use crate::client::lookup::id_filter;
 use crate::client::{Client, Named as _, Row};
-use crate::output::{Cell as _, plain_time};
+use crate::output::{Cell as _, counted, plain_time, print_notice};
 
 pub(super) const HELP: &str = "A backup's name or ID; a VM's name or ID for its latest backup; or VM@DATE for its latest \
     backup up to then, such as db@2027-01-05 or db@2027-01-05T14:30+01:00 (default time zone: UTC)";
 
 /// The API's status of a backup that can be restored.
 pub(super) const READY: &str = "BackedUp";
+
+/// Returns whether a copy of this cloud may have taken a backup.
+pub(super) fn has_unknown_writer(backup: &Backup) -> bool {
+    backup.corralwriter == "Unknown"
+}
+
+pub(super) fn is_of_other_cloud(backup: &Backup) -> bool {
+    backup.corralwriter == "OtherCloud"
+}
+
+/// Explains why a VM does not select `count` backups.
+pub(super) fn unknown_writer_note(vm: &str, count: usize) -> String {
+    format!(
+        "ignoring {} of {vm} that a copy of this cloud may have taken; pass an ID from `corral backup ls {vm}`, or run \
+         `corral backup repo adopt` if this cloud was restored",
+        counted(count, "backup")
+    )
+}
 
 /// Returns the backup that `text` selects. A name matches only the caller's own backups and VMs.
 pub(super) fn find(client: &Client, text: &str) -> Result<Row<Backup>, Failure> {
@@ -111,6 +129,16 @@ fn latest(mut history: Vec<Row<Backup>>, vm: &str, date: Option<&str>) -> Result
     history.sort_by_key(|backup| time_of(backup));
     let oldest = history.first().map(|backup| plain_time(&backup.created));
     history.retain(|backup| end.is_none_or(|end| time_of(backup).is_some_and(|time| time < end)));
+    // The backups of a deleted VM overwrite nothing, and may be all that is left of it.
+    let has_own = history.iter().any(|backup| !has_unknown_writer(backup));
+    let is_skipped = |it: &Row<Backup>| has_unknown_writer(it) && (has_own || !it.isbackupvmexpunged);
+    let newer = history.iter().rev().take_while(|it| is_skipped(it)).count();
+    history.retain(|it| !is_skipped(it));
+    if newer > 0 && history.is_empty() {
+        return Err(Failure::Refused(unknown_writer_note(vm, newer)));
+    } else if newer > 0 {
+        print_notice(format_args!("{}", unknown_writer_note(vm, newer)));
+    }
     let Some(newest) = history.last() else {
         return Err(Failure::Refused(match date.zip(oldest) {
             Some((date, oldest)) => format!("{vm} has no backup up to {date}; its oldest is from {oldest}"),
@@ -148,13 +176,14 @@ mod tests {
 
     use super::*;
 
-    /// Each backup is a VM, a day in January and a status. The names of deleted VMs begin with `old`.
+    /// Each backup is a VM, a day in January and a status. The names of deleted VMs begin with `old`. The writer of
+    /// the backups after the 20th is unknown.
     fn chosen(backups: &[(&str, u8, &str)], date: Option<&str>) -> Result<String, String> {
         let row = |&(vm, day, status): &(&str, u8, &str)| {
             let created = format!("2027-01-{day:02}T03:00:00+0000");
             json!({
                 "id": format!("{vm}-{day}"), "virtualmachineid": vm, "isbackupvmexpunged": vm.starts_with("old"),
-                "created": created, "status": status,
+                "created": created, "status": status, "corralwriter": if day > 20 { "Unknown" } else { "ThisCloud" },
             })
         };
         let history = from_value(backups.iter().map(row).collect()).unwrap();
@@ -175,6 +204,14 @@ mod tests {
         }
         assert!(chosen(&backups, Some("2027-01-02")).unwrap_err().ends_with("from 2027-01-03 03:00:00 UTC"));
         assert!(chosen(&backups[2..], None).unwrap_err().contains("no complete backup"));
+    }
+
+    #[test]
+    fn name_of_an_existing_vm_never_selects_a_backup_of_an_unknown_writer() {
+        assert_eq!(chosen(&[("a", 3, READY), ("a", 25, READY)], None).unwrap(), "a-3");
+        assert!(chosen(&[("a", 25, READY)], None).unwrap_err().contains("repo adopt"));
+        assert_eq!(chosen(&[("old", 3, READY), ("old", 25, READY)], None).unwrap(), "old-3");
+        assert_eq!(chosen(&[("old", 25, READY)], None).unwrap(), "old-25");
     }
 
     #[test]

@@ -7,11 +7,11 @@ use corral_model::settings::BACKUP_STATE_INTERVAL;
 use corral_model::{BackupRepositoryId, RepositoryCommand, RepositoryStatus, Scope, VmId, World};
 
 use super::kinds::{
-    BACKUP_FAILED, BACKUP_OVERDUE, BACKUP_REPOSITORY_DOWN, BACKUP_REPOSITORY_UPKEEP, RESTORE_TEST_FAILED,
-    STATE_NOT_SAVED,
+    BACKUP_FAILED, BACKUP_OVERDUE, BACKUP_REPOSITORY_DOWN, BACKUP_REPOSITORY_SHARED,
+    BACKUP_REPOSITORY_UPKEEP, RESTORE_TEST_FAILED, STATE_NOT_SAVED,
 };
 use super::scan::{Scan, clause};
-use crate::controller::backups::{self, Catalog};
+use crate::controller::backups::{self, Catalog, CatalogEntry, Writer};
 use crate::controller::calendar::HOUR_MS;
 
 /// For how long a failed removal counts, in milliseconds. One that is still needed is repeated every hour.
@@ -21,6 +21,9 @@ pub(super) fn repositories(scan: &mut Scan<'_>) {
     let world = scan.world;
     for (id, spec) in world.backup_repositories.specs() {
         let (Some(status), name) = (world.backup_repositories.status(id), &spec.name) else { continue };
+        if !spec.is_read_only {
+            shared(scan, id, name);
+        }
         if let Some(problem) = &status.problem {
             scan.found(
                 &BACKUP_REPOSITORY_DOWN,
@@ -35,7 +38,11 @@ pub(super) fn repositories(scan: &mut Scan<'_>) {
         upkeep(scan, id, name, status);
         let interval_ms = world.setting(&BACKUP_STATE_INTERVAL, Scope::Cloud).as_millis() as i64;
         let age_ms = scan.round.now_ms - status.state_saved_ms.unwrap_or(spec.created_ms);
-        if !spec.is_read_only && interval_ms > 0 && age_ms > interval_ms + HOUR_MS {
+        if !spec.is_read_only
+            && !backups::is_copy(world, id)
+            && interval_ms > 0
+            && age_ms > interval_ms + HOUR_MS
+        {
             let failure = status.failures.get(&RepositoryCommand::SaveState);
             let reason = failure.map_or("no attempt has finished", |failure| clause(&failure.reason));
             scan.found(
@@ -48,6 +55,36 @@ pub(super) fn repositories(scan: &mut Scan<'_>) {
             );
         }
     }
+}
+
+/// Detects that a copy of the cloud may use the repository too.
+fn shared(scan: &mut Scan<'_>, id: BackupRepositoryId, name: &str) {
+    let world = scan.world;
+    // A repository that takes no backups, such as an off-site copy, has no retention either.
+    let takes_backups = || {
+        let mut offerings =
+            world.backup_assignments.values().filter_map(|it| world.backup_offerings.get(&it.offering));
+        offerings.any(|offering| offering.repository == id)
+    };
+    let summary = if backups::is_copy(world, id) {
+        format!(
+            "This cloud runs on copied or new data directories, so the original may still use backup repository {name}. \
+             Corral neither expires backups nor saves the cluster state there."
+        )
+    } else if takes_backups() && backups::unknown_times(world, id).next().is_some() {
+        format!(
+            "Backup repository {name} has backups with this cloud's zone ID that this cloud has no record of taking. \
+             Corral expires neither those backups nor older ones."
+        )
+    } else {
+        return;
+    };
+    let advice = format!(
+        "In a rehearsal, run `corral backup repo update {name} --read-only true`. In the original, delete the backups \
+         that `corral backup ls --all` shows with an unknown writer. If this cloud was restored or moved, and no other \
+         copy runs, run `corral backup repo adopt {name}`."
+    );
+    scan.found(&BACKUP_REPOSITORY_SHARED, id, summary, advice);
 }
 
 fn upkeep(scan: &mut Scan<'_>, id: BackupRepositoryId, name: &str, status: &RepositoryStatus) {
@@ -99,7 +136,11 @@ fn failed(scan: &mut Scan<'_>, catalog: &Catalog<'_>) {
         reasons.extend(schedule.progress.refusal.as_deref().map(|reason| (schedule.vm, reason)));
     }
     for (&vm, backups) in catalog {
-        let Some(latest) = backups.iter().find(|entry| !entry.is_unfinished()) else { continue };
+        let is_cancelled = |entry: &CatalogEntry<'_>| entry.spec.is_cancelled && entry.failure().is_some();
+        let mut ended = backups.iter().filter(|entry| !entry.is_unfinished() && !is_cancelled(entry));
+        let Some(latest) = ended.find(|entry| backups::writer(world, entry.id) != Writer::Unknown) else {
+            continue;
+        };
         let Some(reason) = latest.failure() else { continue };
         if world.backup_repositories.status(latest.spec.repository).is_some_and(|it| it.problem.is_some()) {
             scan.cannot_tell(&BACKUP_FAILED, vm);

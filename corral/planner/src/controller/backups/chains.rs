@@ -5,6 +5,8 @@ use alloc::vec::Vec;
 
 use corral_model::{Backup, BackupId, BackupState, BackupStatus, Manifest, Verification, VmId, World};
 
+use super::writers::{Writer, writer};
+
 /// The records of one backup.
 #[derive(Clone, Copy, Debug)]
 pub struct CatalogEntry<'w> {
@@ -111,9 +113,12 @@ pub fn is_good(world: &World, id: BackupId) -> bool {
     })
 }
 
-/// Returns the newest [good](is_good) one of a VM's backups in the [`Catalog`].
+/// Returns the newest [good](is_good) one of a VM's backups in the [`Catalog`], except those of a copy of the cloud.
 pub fn newest_good<'w>(world: &World, backups: &[CatalogEntry<'w>]) -> Option<CatalogEntry<'w>> {
-    backups.iter().copied().find(|entry| is_good(world, entry.id))
+    backups
+        .iter()
+        .copied()
+        .find(|entry| writer(world, entry.id) != Writer::Unknown && is_good(world, entry.id))
 }
 
 /// Returns the one of `backups` whose restore test ended last, with the result.

@@ -93,7 +93,8 @@ pub fn check_restore(world: &World, vm: VmId, backup: BackupId) -> Result<(), St
         return Err(format!("the VM's boot type has changed since the backup; {AS_NEW_VM}"));
     }
     // A disk whose storage was removed is restored elsewhere.
-    let replaced = manifest.volumes.iter().filter_map(|saved| counterpart(world, vm, allocation, saved));
+    let targets = counterparts(world, vm, allocation, manifest);
+    let replaced = targets.iter().flatten().copied();
     let mut locations =
         replaced.filter_map(|id| world.volume(id)?.location()).filter(|&it| health::exists(world, it));
     if let Some(outage) = locations.find_map(|location| health::outage(world, location)) {
@@ -103,8 +104,7 @@ pub fn check_restore(world: &World, vm: VmId, backup: BackupId) -> Result<(), St
         return Err(format!("the VM is {state}; stop the VM first"));
     }
     let listed = allocation.map_or(0, |it| it.disks.len().saturating_sub(1));
-    let is_missing = |saved: &&SavedVolume| counterpart(world, vm, allocation, saved).is_none();
-    if listed + manifest.volumes.iter().filter(is_missing).count() > usize::from(MAX_DEVICE) {
+    if listed + targets.iter().filter(|it| it.is_none()).count() > usize::from(MAX_DEVICE) {
         return Err(format!(
             "the VM would have more than {MAX_DEVICE} data volumes; detach those that were added since the backup"
         ));
@@ -125,22 +125,37 @@ pub fn check_volume_restore(
     saved.ok_or_else(|| format!("the backup does not include volume {volume}"))
 }
 
-/// Returns the VM's volume that a restore replaces with `saved`. This is the same volume if it is still attached, or
-/// else the one that an earlier restore of the VM created in its place.
-pub(super) fn counterpart(
+/// Returns for each volume of `manifest` the VM's volume that a restore replaces with it. This is the same volume if it is
+/// still attached, or else one that an earlier restore of the VM created in its place. No volume occurs twice.
+pub(super) fn counterparts(
     world: &World,
     vm: VmId,
     allocation: Option<&VmAllocation>,
-    saved: &SavedVolume,
-) -> Option<VolumeId> {
-    if saved.device == ROOT_DEVICE {
-        return Some(VolumeId::root_of(vm));
-    }
-    let data = || allocation.into_iter().flat_map(|it| &it.disks).filter(|it| it.device != ROOT_DEVICE);
-    let is_substitute =
-        |volume| world.data_volumes.status(volume).is_some_and(|it| it.replaces == Some(saved.id));
-    let same = data().find(|it| it.volume == saved.id);
-    same.or_else(|| data().find(|it| is_substitute(it.volume))).map(|it| it.volume)
+    manifest: &Manifest,
+) -> Vec<Option<VolumeId>> {
+    let disks = allocation.into_iter().flat_map(|it| &it.disks).filter(|it| it.device != ROOT_DEVICE);
+    let mut unclaimed: Vec<_> = disks.map(|it| it.volume).collect();
+    let counterpart = |saved: &SavedVolume| {
+        if saved.device == ROOT_DEVICE {
+            return Some(VolumeId::root_of(vm));
+        }
+        // A substitute that is in the backup itself gets its own data back.
+        let is_substitute = |&id: &VolumeId| {
+            replaced_by(world, vm, id) == Some(saved.id) && manifest.volumes.iter().all(|it| it.id != id)
+        };
+        let same = unclaimed.iter().position(|&id| id == saved.id);
+        let found = same.or_else(|| unclaimed.iter().position(is_substitute))?;
+        Some(unclaimed.remove(found))
+    };
+    manifest.volumes.iter().map(counterpart).collect()
+}
+
+/// Returns the volume in whose place a restore of `vm` created the attached volume `id`.
+fn replaced_by(world: &World, vm: VmId, id: VolumeId) -> Option<VolumeId> {
+    let (spec, record) = world.data_volumes.spec(id).zip(world.data_volumes.status(id))?;
+    // Release 0cf569a2 does not record the VM, which is then known only until the volume is detached.
+    let first = record.attachment.filter(|it| it.since_ms == spec.created_ms).map(|it| it.vm);
+    record.replaces.filter(|_| record.restored_for.or(first) == Some(vm))
 }
 
 /// Returns the backups that unfinished jobs take or restore, each with the creation time of the oldest such job.

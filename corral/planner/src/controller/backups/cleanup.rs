@@ -10,7 +10,7 @@ use corral_model::{
 };
 
 use super::chains::{Catalog, CatalogEntry};
-use super::{readers, records};
+use super::{bitmaps, readers, records};
 use crate::controller::calendar::DAY_MS;
 use crate::controller::round::Round;
 
@@ -25,7 +25,7 @@ const CHANGES_MAX: usize = 200;
 
 pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, busy: &BTreeSet<BackupId>) {
     remove_offerings(round);
-    remove_assignments(round);
+    remove_assignments(round, catalog);
     remove_backups(round, catalog, busy);
     reinstate(round, catalog);
     pass_on(round, catalog);
@@ -45,7 +45,7 @@ fn remove_offerings(round: &mut Round<'_>) {
 }
 
 /// Deletes the assignments of expunged VMs and deleted offerings. Their schedules then follow.
-fn remove_assignments(round: &mut Round<'_>) {
+fn remove_assignments(round: &mut Round<'_>, catalog: &Catalog<'_>) {
     let (world, zone) = (round.world, round.zone);
     for (vm, assignment) in world.backup_assignments.specs() {
         let missing =
@@ -55,7 +55,10 @@ fn remove_assignments(round: &mut Round<'_>) {
                 _ => continue,
             };
         if !round.is_excluded(vm) {
-            let is_gone = Transaction::default().check_absent(missing);
+            let mut is_gone = Transaction::default().check_absent(missing);
+            for entry in catalog.get(&vm).into_iter().flatten() {
+                is_gone = bitmaps::release(round, is_gone, entry.id);
+            }
             round.push(is_gone.delete_unchanged(BackupAssignment::path(zone, vm), assignment));
             round.end_decision_about(vm);
         }

@@ -14,10 +14,13 @@
 //! | `repository`, `sync`, `upkeep` | the jobs on repositories, and when they run without a request |
 //! | `schedule`, `retention` | scheduled backups and restore tests, and which backups are kept |
 //! | `removal` | the jobs that remove data from a repository |
+//! | `writers` | which backups are this cloud's own, and whether the cloud is a copy |
+//! | `bitmaps` | the removal of dirty bitmaps and RBD snapshots that no backup needs |
 //! | `verify` | restore tests |
 //! | `cleanup` | the records that depend on a VM, account or repository that is gone |
 
 mod access;
+mod bitmaps;
 mod chains;
 mod checks;
 mod cleanup;
@@ -33,9 +36,11 @@ mod sync;
 mod take;
 mod upkeep;
 mod verify;
+mod writers;
 
 use corral_model::BackupCommand;
 
+pub use self::bitmaps::release_bitmaps;
 pub use self::chains::{Catalog, CatalogEntry, catalog, is_good, last_good, last_tested, newest_good};
 pub use self::checks::{backups_in_use, check_backup, check_restore, check_volume_restore, ready_manifest};
 pub(super) use self::restore::{create_from_backup, restore_vm};
@@ -47,6 +52,8 @@ pub use self::schedule::{next_time, overdue, scheduled_vm};
 pub(super) use self::take::back_up;
 pub use self::take::request_backup;
 pub use self::upkeep::is_periodic;
+pub use self::writers::{Writer, directories, writer};
+pub(super) use self::writers::{is_copy, unknown_times};
 use super::job::current_jobs;
 use super::round::Round;
 
@@ -73,4 +80,5 @@ pub(super) fn plan(round: &mut Round<'_>) {
     upkeep::plan(round, &catalog, &expiring);
     upkeep::delete_ended(round);
     cleanup::plan(round, &catalog, &busy);
+    bitmaps::plan(round);
 }

@@ -4,6 +4,7 @@ use corral_model::{
     AccountId, Backup, BackupId, BackupState, BackupStatus, Resource as _, Role, Transaction, World,
 };
 
+use super::bitmaps;
 use crate::controller::round::Round;
 
 /// Returns the oldest root administrator's account, which owns the backups that no other account does.
@@ -14,7 +15,8 @@ pub(super) fn administrator(world: &World) -> Option<AccountId> {
 
 /// Extends `transaction` so that it deletes the records of a backup, which the caller must have claimed.
 pub(super) fn delete(round: &Round<'_>, transaction: Transaction, id: BackupId) -> Transaction {
-    let status_path = Backup::status_path(round.zone, id);
+    let (status_path, transaction) =
+        (Backup::status_path(round.zone, id), bitmaps::release(round, transaction, id));
     let transaction = match round.world.backups.status(id) {
         Some(status) => transaction.delete_unchanged(status_path, status),
         None => transaction.check_absent(status_path),

@@ -13,7 +13,7 @@ use corral_model::{
 use super::access::{self, Access};
 use super::chains::Catalog;
 use super::upkeep::is_periodic;
-use super::{removal, rules, sync};
+use super::{removal, rules, sync, writers};
 use crate::controller::calendar::MINUTE_MS;
 use crate::controller::job::{CurrentJob, unfinished_jobs};
 use crate::controller::round::Round;
@@ -131,6 +131,7 @@ fn synchronize(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>) -> Step {
     // Only the changes before the job are certain to be reflected.
     let began_ms = job.record.created_ms;
     let status = &mut access.status;
+    writers::follow_hosts(access.round.world, access.id, &mut status.directories);
     status.unreadable.take_if(|(seen_ms, _)| *seen_ms < began_ms);
     (status.problem, status.synced_ms) = (None, Some(began_ms));
     if let Some(Agent::Host(host)) = access.work.state.tasks.values().next().map(|task| task.agent) {

@@ -15,11 +15,11 @@ use corral_model::{
     VolumeLocation, VolumeOrigin, VolumeSpec, World,
 };
 
-use super::checks::{check_restore, counterpart, own_manifest};
+use super::checks::{check_restore, counterparts, own_manifest};
 use super::readers;
 use crate::controller::operation::Operation;
 use crate::controller::work::{Halt, NewDisk, Step, all};
-use crate::controller::{quota, task, volume, volume_checks};
+use crate::controller::{quota, serials, task, volume, volume_checks};
 use crate::health;
 use crate::quota::{Amounts, Refusal, ResourceType};
 use crate::schedule::PoolSearch;
@@ -36,6 +36,8 @@ pub(in crate::controller) fn create_from_backup(op: &mut Operation<'_, '_>, sour
     let location = op.choose_location(size_mib)?;
     let new = create_disk(op, 0, location, size_mib, source)?;
     op.switch_disk(op.volume.id, new.disk, new.size_mib, None);
+    let serial = serials::restored(op.round.world, saved);
+    op.edit(|record| record.serial = serial);
     Ok(())
 }
 
@@ -106,6 +108,7 @@ pub(in crate::controller) fn restore_vm(op: &mut Operation<'_, '_>, id: BackupId
     });
     let owned = world.data_volumes.specs().filter(|(_, spec)| spec.account == op.volume.account);
     let mut names: BTreeSet<String> = owned.map(|(_, spec)| spec.name.clone()).collect();
+    let restored: Vec<_> = targets.iter().map(|(target, new)| (new.disk, target.saved)).collect();
     for (target, new) in targets {
         match (target.old, &mut op.draft) {
             (Some(old), _) => op.switch_disk(old.volume, new.disk, new.size_mib, None),
@@ -121,6 +124,9 @@ pub(in crate::controller) fn restore_vm(op: &mut Operation<'_, '_>, id: BackupId
                 &mut names,
             ),
         }
+    }
+    if let Some(draft) = &mut op.draft {
+        serials::restore(world, draft, &restored);
     }
     if let Some(draft) = &mut op.draft
         && draft.spec.restoring_from.take().is_none()
@@ -151,8 +157,8 @@ fn check_stopped(op: &mut Operation<'_, '_>, id: BackupId, has_begun: bool) -> S
 
 fn targets<'w>(op: &Operation<'_, '_>, manifest: &'w Manifest) -> Step<Vec<Target<'w>>> {
     let draft = op.draft.as_ref().ok_or(Halt::Wait)?;
-    let target = |saved: &'w SavedVolume| {
-        let volume = counterpart(op.round.world, draft.id, Some(&draft.allocation), saved);
+    let volumes = counterparts(op.round.world, draft.id, Some(&draft.allocation), manifest);
+    let target = |(saved, volume): (&'w SavedVolume, Option<VolumeId>)| {
         let has_disk = saved.device != ROOT_DEVICE || draft.allocation.root_disk(draft.id).is_some();
         let old = volume.and_then(|volume| draft.disk(volume)).filter(|_| has_disk);
         // A volume never shrinks.
@@ -163,7 +169,7 @@ fn targets<'w>(op: &Operation<'_, '_>, manifest: &'w Manifest) -> Step<Vec<Targe
         };
         Target { saved, old, size_mib: saved.size_mib.max(least_mib) }
     };
-    Ok(manifest.volumes.iter().map(target).collect())
+    Ok(manifest.volumes.iter().zip(volumes).map(target).collect())
 }
 
 /// Fails the job if the new and larger volumes would exceed a quota.
@@ -321,6 +327,8 @@ fn add_volume(
         size_mib,
         attachment,
         replaces: Some(saved.id),
+        restored_for: Some(draft.id),
+        serial: serials::restored(world, saved),
         ..VolumeAllocation::default()
     };
     let epoch = volume::fresh_epoch(world, disk, Epoch::default());

@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 use corral_model::{BackupId, BackupRepositoryId, BackupSchedule, BackupState, World, ZoneId};
 
 use super::chains::{self, CatalogEntry};
+use super::writers::{self, Writer, writer};
 
 /// The most backups that one task removes. Its transaction rewrites their records, which hold their manifests.
 pub(super) const SURPLUS_MAX: usize = 32;
@@ -56,6 +57,7 @@ pub(super) fn evaluate(
     let is_own = |entry: &CatalogEntry<'_>| {
         let interval = entry.manifest().filter(|it| it.zone == zone).and_then(|it| it.schedule);
         entry.is_ready()
+            && writer(world, entry.id) == Writer::ThisCloud
             && entry.spec.repository == repository
             && interval.map(|it| it.1) == Some(schedule.interval)
     };
@@ -71,6 +73,10 @@ pub(super) fn evaluate(
         let is_proven = |it: &&CatalogEntry<'_>| it.verification().is_some() && chains::is_good(world, it.id);
         let proven = own.iter().find(is_proven).map(|entry| entry.id);
         surplus.retain(|entry| entry.id != failed.id && Some(entry.id) != proven);
+    }
+    if !surplus.is_empty() {
+        let shared_ms = writers::shared_until_ms(world, repository);
+        surplus.retain(|entry| Some(entry.time_ms()) > shared_ms);
     }
     let is_busy =
         |it: &CatalogEntry<'_>| busy.contains(&it.id) || it.status.is_some_and(|it| !it.readers.is_empty());

@@ -13,6 +13,7 @@ use corral_model::{
 use super::chains::{self, Catalog, CatalogEntry};
 use super::checks::check_backup;
 use super::take::request_backup;
+use super::writers::{Writer, writer};
 use super::{retention, verify};
 use crate::controller::calendar::{self, DAY_MS, HOUR_MS, Recurrence};
 use crate::controller::round::Round;
@@ -103,10 +104,15 @@ impl<'c> Draft<'_, '_, 'c> {
         self.round.end_decision_about(self.id);
     }
 
-    /// Iterates over the backups that were requested at the schedule's interval.
-    fn own(&self) -> impl Iterator<Item = CatalogEntry<'c>> + use<'c> {
+    /// Iterates over this cloud's backups of the VM.
+    fn of_this_cloud(&self) -> impl Iterator<Item = CatalogEntry<'c>> {
+        self.backups.iter().copied().filter(|entry| writer(self.round.world, entry.id) == Writer::ThisCloud)
+    }
+
+    /// Iterates over the backups that this cloud requested at the schedule's interval.
+    fn own(&self) -> impl Iterator<Item = CatalogEntry<'c>> {
         let interval = Some(self.schedule.interval);
-        self.backups.iter().copied().filter(move |entry| entry.spec.schedule.map(|it| it.1) == interval)
+        self.of_this_cloud().filter(move |entry| entry.spec.schedule.map(|it| it.1) == interval)
     }
 
     /// Sets the next time, and requests a backup if one `is_due`. The next time is in the future, so any number of
@@ -157,6 +163,7 @@ impl<'c> Draft<'_, '_, 'c> {
             // An increment would keep the backups of the shorter schedule for as long as it is kept itself.
             wants_full: has_shorter || self.is_chain_complete(),
             freeze: self.schedule.freeze,
+            is_cancelled: false,
             created_ms: now_ms,
             notes: Notes::default(),
         };
@@ -170,7 +177,7 @@ impl<'c> Draft<'_, '_, 'c> {
     /// Returns whether the VM's current chain is as long as the number of kept backups. Retention removes only whole
     /// chains, so this limits a schedule to twice that number.
     fn is_chain_complete(&self) -> bool {
-        let Some(newest) = self.backups.iter().find(|entry| entry.is_ready()) else { return false };
+        let Some(newest) = self.of_this_cloud().find(|entry| entry.is_ready()) else { return false };
         let length = chains::with_ancestors(self.round.world, [newest.id]).len();
         self.schedule.keep > 0 && length >= self.schedule.keep as usize
     }

@@ -131,6 +131,7 @@ fn create(access: &Access<'_, '_>, manifest: Manifest) -> Option<Transaction> {
         schedule: manifest.schedule,
         wants_full: false,
         freeze: Freeze::default(),
+        is_cancelled: false,
         created_ms: manifest.cut_ms,
         notes: Notes::default(),
     };

@@ -11,7 +11,7 @@ use corral_model::{
 };
 
 use super::chains::Catalog;
-use super::{access, records};
+use super::{access, records, writers};
 use crate::controller::calendar::{DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::controller::job::unfinished_jobs;
 use crate::controller::round::Round;
@@ -59,6 +59,7 @@ pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, expiring: &BTre
             spec,
             status,
             failed_ms: failed_ms.get(&id).copied(),
+            is_copy: writers::is_copy(world, id),
             elected_ms: round.elected_ms,
             now_ms,
         };
@@ -104,6 +105,8 @@ struct State<'w> {
     status: &'w RepositoryStatus,
     /// The time of the newest failed backup.
     failed_ms: Option<i64>,
+    /// Whether the cloud may be a copy, which must not replace or remove the original's files.
+    is_copy: bool,
     elected_ms: Option<i64>,
     now_ms: i64,
 }
@@ -136,7 +139,7 @@ impl State<'_> {
     }
 
     fn is_writable(&self) -> bool {
-        !self.spec.is_read_only && self.status.problem.is_none()
+        !self.spec.is_read_only && !self.is_copy && self.status.problem.is_none()
     }
 
     fn save_ms(&self) -> Option<i64> {
@@ -149,9 +152,11 @@ impl State<'_> {
     }
 
     /// A removal that failed may have been refused because of outdated records, so a sync must come before the next.
+    /// A new controller also syncs first, to find the backups of a copy of the cloud.
     fn may_remove(&self) -> bool {
         let failure = self.status.failures.get(&RepositoryCommand::Expire);
         self.is_writable()
+            && self.elected_ms.filter(|&at_ms| at_ms <= self.now_ms) <= self.status.synced_ms
             && failure.is_none_or(|it| Some(it.at_ms) <= self.status.synced_ms || it.at_ms > self.now_ms)
     }
 

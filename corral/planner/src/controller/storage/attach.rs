@@ -13,7 +13,7 @@ use corral_model::{
 
 use crate::controller::operation::{CLOSE_STEPS, Operation};
 use crate::controller::work::{self, Halt, Step};
-use crate::controller::{host, volume, volume_checks};
+use crate::controller::{host, serials, volume, volume_checks};
 use crate::health;
 
 /// How long a host may take to plug a disk in or out, in milliseconds. This includes a restart of the VM.
@@ -72,7 +72,7 @@ fn plug(op: &mut Operation<'_, '_>, prepare: impl FnOnce(&mut Operation<'_, '_>)
         create_blank_disk(op)?;
     }
     let (disk, size_mib) = (op.disk()?, op.volume.size_mib);
-    let earlier = op.record(id).map(|record| record.epoch).unwrap_or_default();
+    let (earlier, serial) = op.record(id).map(|record| (record.epoch, record.serial)).unwrap_or_default();
     let (Some(draft), Some((vm, device))) = (&mut op.draft, op.volume.attached) else {
         return Err(Halt::Wait);
     };
@@ -93,6 +93,7 @@ fn plug(op: &mut Operation<'_, '_>, prepare: impl FnOnce(&mut Operation<'_, '_>)
     }
     let epoch = volume::fresh_epoch(world, disk, earlier);
     draft.disks_mut().push(AttachedDisk { volume: id, device, disk, size_mib, epoch });
+    serials::attach(draft, id, serial);
     op.work.deadline_ms = None;
     if is_running { wait_until_deadline(op, "") } else { Ok(()) }
 }

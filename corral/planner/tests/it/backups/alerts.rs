@@ -9,7 +9,7 @@ use super::cloud::{Cloud, HOUR_MS, MINUTE_MS, REPOSITORY};
 use super::schedules::set_quota;
 
 /// Returns the kinds of the active alerts after all their delays have passed.
-fn kinds(cloud: &mut Cloud) -> Vec<String> {
+pub(super) fn kinds(cloud: &mut Cloud) -> Vec<String> {
     let mut timers = Timers::default();
     for delay_ms in [0, 2 * MINUTE_MS] {
         for transaction in alerts::plan(cloud.world(), cloud.now_ms + delay_ms, &mut timers).transactions {

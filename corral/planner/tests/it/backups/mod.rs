@@ -7,3 +7,4 @@ mod repositories;
 mod restic;
 mod schedules;
 mod verification;
+mod writers;

@@ -16,7 +16,7 @@ use super::{KINDS, START, STOP};
 use crate::cloud::{ACCOUNT, ZONE};
 
 /// Returns a cloud with a running VM that has one volume in each of `locations`.
-fn cloud_with(locations: &[VolumeLocation]) -> (Cloud, VmId) {
+pub(super) fn cloud_with(locations: &[VolumeLocation]) -> (Cloud, VmId) {
     let mut cloud = Cloud::with_backups();
     let vm = cloud.deploy_with_volumes(locations);
     (cloud, vm)
@@ -26,27 +26,27 @@ fn manifest(cloud: &Cloud, id: BackupId) -> &Manifest {
     backups::ready_manifest(cloud.world(), id).unwrap()
 }
 
-fn parents(cloud: &Cloud, id: BackupId) -> Vec<Option<BackupId>> {
+pub(super) fn parents(cloud: &Cloud, id: BackupId) -> Vec<Option<BackupId>> {
     manifest(cloud, id).volumes.iter().map(|saved| saved.parent).collect()
 }
 
-fn volumes(cloud: &Cloud, vm: VmId) -> Vec<(u8, VolumeId)> {
+pub(super) fn volumes(cloud: &Cloud, vm: VmId) -> Vec<(u8, VolumeId)> {
     let mut all: Vec<_> =
         cloud.world().vms.status(vm).unwrap().disks.iter().map(|it| (it.device, it.volume)).collect();
     all.sort_unstable();
     all
 }
 
-fn restore(cloud: &mut Cloud, vm: VmId, backup: BackupId) -> JobId {
+pub(super) fn restore(cloud: &mut Cloud, vm: VmId, backup: BackupId) -> JobId {
     cloud.submit(VolumeId::root_of(vm), &VolumeCommand::RestoreVm(backup))
 }
 
-fn run_until_idle(cloud: &mut Cloud) {
+pub(super) fn run_until_idle(cloud: &mut Cloud) {
     while cloud.step() {}
 }
 
 #[track_caller]
-fn assert_fails(cloud: &mut Cloud, job: JobId, text: &str) -> FailureKind {
+pub(super) fn assert_fails(cloud: &mut Cloud, job: JobId, text: &str) -> FailureKind {
     cloud.settle();
     let failure = cloud.failure(job).expect("the job should have failed");
     assert!(failure.text.contains(text), "{failure:?}");

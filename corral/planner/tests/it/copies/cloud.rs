@@ -66,7 +66,7 @@ impl Cloud {
             let facts = json!({
                 "address": "127.0.0.1", "hypervisor": "qemu", "version": "7", "cpus": 8, "mhz": 1000,
                 "memory_mib": 8000, "disk_mib": CAPACITY_MIB, "exports": "127.0.0.1:1",
-                "storage": {"ceph_problem": (number == 2).then_some("install ceph-common")},
+                "storage": {"ceph_problem": (number == 2).then_some("install ceph-common"), "keeps_serials": true},
             });
             all = all
                 .create(path::host(ZONE, id), &json!({"name": format!("h{number}")}))
@@ -566,12 +566,25 @@ impl Cloud {
                 let origin = world.data_volumes.spec(volume).map(|spec| &spec.origin);
                 matches!(origin, Some(VolumeOrigin::Backup(source)) if source.volume == saved.id)
             };
-            let restored = disks
-                .iter()
-                .find(|it| it.volume == saved.id || it.device + saved.device == 0 || is_copy(it.volume));
+            // The guest finds a volume by its serial number.
+            let spec = world.vms.spec(vm).unwrap();
+            let by_serial = disks.iter().find(|it| spec.disk_serial(it.volume) == saved.guest_serial());
+            let restored = by_serial.or_else(|| {
+                assert!(!self.keeps_serials(), "a volume has lost its serial number");
+                disks
+                    .iter()
+                    .find(|it| it.volume == saved.id || it.device + saved.device == 0 || is_copy(it.volume))
+            });
             let volume = restored.expect("a volume was not restored").volume;
             self.history.entry(volume).or_default().push(self.backed_up[&(backup, saved.id)]);
         }
+    }
+
+    fn keeps_serials(&self) -> bool {
+        self.world()
+            .hosts
+            .values()
+            .all(|host| host.facts.as_ref().unwrap().storage.as_ref().unwrap().keeps_serials)
     }
 
     /// Asserts that each disk of a VM has the dirty bitmap of `backup`, and no other.

@@ -2,6 +2,7 @@
 //! transaction that each volume, snapshot and backup has the right contents.
 
 mod agents;
+mod backup_endings;
 mod backup_faults;
 mod backups;
 mod captures;
@@ -9,6 +10,7 @@ mod cloud;
 mod faults;
 mod policies;
 mod quotas;
+mod restore_targets;
 mod scenarios;
 
 use corral_model::{ImageFormat, Upload, VmCommand, VolumeLocation, VolumeOrigin};

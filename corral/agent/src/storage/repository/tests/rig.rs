@@ -157,7 +157,8 @@ impl Cloud {
     pub(super) fn work(&self) -> Work<'_> {
         let task = TaskId::from_bytes([0xdd; 16]);
         let files = Files { task, disks: &self.disks, server: None, qemu: self.programs.clone() };
-        Work { files, progress: &self.progress, store: &self.store, zone: self.zone, guests: None }
+        let location = corral_model::VolumeLocation::Host(corral_model::HostId::from_bytes([1; 16]));
+        Work { files, location, progress: &self.progress, store: &self.store, zone: self.zone, guests: None }
     }
 
     pub(super) async fn run(&self, task: Task) -> Result<RepositoryResult, Error> {

@@ -5,8 +5,8 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Agent, Area, AttachedDisk, Backup, BackupId, CaptureResult, CapturedDisk, Disk, FailureKind, Freeze,
-    HostId, Instance, Manifest, Resource as _, Transaction, World,
+    Agent, Area, AttachedDisk, Backup, BackupId, CaptureResult, CapturedDisk, DiskId, FailureKind, Freeze,
+    HostId, Instance, Manifest, Resource as _, Transaction, VmId, World,
 };
 
 use super::{manifest, outcome};
@@ -56,6 +56,9 @@ fn shares_scratch_space(op: &Operation<'_, '_>) -> bool {
 }
 
 fn attempt(op: &mut Operation<'_, '_>, id: BackupId, backup: &Backup) -> Step {
+    if backup.is_cancelled {
+        return Err(outcome::cancelled().into());
+    }
     if op.work.state.capture.is_none() {
         begin(op, id, backup)?;
     }
@@ -120,8 +123,9 @@ fn begin(op: &mut Operation<'_, '_>, id: BackupId, backup: &Backup) -> Step {
     outcome::mark_begun(op.round, &mut op.work, id)?;
     capture::begin(op, guest, Some(id), &disks, saver);
     if let Some(attempt) = &mut op.work.state.capture {
-        let baseline =
-            |it: &AttachedDisk| (it.volume, it.disk, latest(world, backup, it.disk).map(|it| it.id));
+        let baseline = |it: &AttachedDisk| {
+            (it.volume, it.disk, latest_of_disk(world, backup.vm, it.disk.id).map(|it| it.id))
+        };
         attempt.baselines = attached.iter().map(baseline).collect();
     }
     Ok(())
@@ -156,18 +160,22 @@ fn check_restic(world: &World, agent: Agent) -> Step {
 
 /// Returns the latest backup of a disk that this cloud's jobs have completed, after which the disk's dirty bitmap is
 /// named. A backup that was merely found in a repository may come from another cut than a bitmap with its name.
-fn latest<'w>(world: &'w World, backup: &Backup, disk: Disk) -> Option<&'w Manifest> {
+pub(in crate::controller::backups) fn latest_of_disk(
+    world: &World,
+    vm: VmId,
+    disk: DiskId,
+) -> Option<&Manifest> {
     let is_own = |id| world.backups.status(id).is_some_and(|status| status.paused_ms.is_some());
-    let earlier = world.backups.specs().filter(|(id, spec)| spec.vm == backup.vm && is_own(*id));
+    let earlier = world.backups.specs().filter(|(id, spec)| spec.vm == vm && is_own(*id));
     earlier
         .filter_map(|(id, _)| own_manifest(world, id).ok())
-        .filter(|manifest| manifest.volumes.iter().any(|saved| saved.disk == disk.id))
+        .filter(|manifest| manifest.volumes.iter().any(|saved| saved.disk == disk))
         .max_by_key(|manifest| (manifest.cut_ms, manifest.id))
 }
 
 /// Returns the backup on which an increment of a disk can build, or `None` if the disk needs a full backup.
 fn parent(world: &World, backup: &Backup, attached: &AttachedDisk) -> Option<BackupId> {
-    let manifest = latest(world, backup, attached.disk).filter(|_| !backup.wants_full)?;
+    let manifest = latest_of_disk(world, backup.vm, attached.disk.id).filter(|_| !backup.wants_full)?;
     let saved = manifest.volumes.iter().find(|saved| saved.disk == attached.disk.id)?;
     let is_suitable = world.backups.spec(manifest.id)?.repository == backup.repository
         && (saved.id, saved.size_mib) == (attached.volume, attached.size_mib)

@@ -5,8 +5,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Agent, AttachedDisk, Backup, BackupId, CaptureResult, Consistency, CopiedDisk, Manifest, Named,
-    NetworkId, Nic, SavedNic, SavedVm, SavedVolume, StoredFile, Vm, VmId, World, ZoneId,
+    Agent, AttachedDisk, Backup, BackupId, CaptureResult, Consistency, CopiedDisk, DiskSerial, Manifest,
+    Named, NetworkId, Nic, SavedNic, SavedVm, SavedVolume, StoredFile, Vm, VmId, World, ZoneId,
 };
 
 use crate::controller::backups::checks::own_manifest;
@@ -99,6 +99,7 @@ fn describe_volume(
         },
         parent: copied.parent,
         depth,
+        serial: Some(vm.disk_serial(attached.volume)).filter(|&it| it != DiskSerial::of(attached.volume)),
     })
 }
 

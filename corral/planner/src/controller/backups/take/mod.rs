@@ -18,10 +18,12 @@ use alloc::string::String;
 
 use corral_model::{
     AccountId, Backup, BackupId, Job, JobId, JobWork, Resource as _, Transaction, VolumeCommand, VolumeId,
-    ZoneId,
+    World, ZoneId,
 };
 
 pub(in crate::controller) use self::cut::back_up;
+pub(super) use self::cut::latest_of_disk;
+pub(super) use self::settle::running_instance;
 use crate::controller::job::unfinished_jobs;
 use crate::controller::queue::VolumeJob;
 use crate::controller::round::Round;
@@ -54,12 +56,39 @@ pub(super) fn plan(round: &mut Round<'_>) {
             }
         }
     }
+    dequeue_cancelled(round);
     outcome::fail_abandoned(round);
+}
+
+fn is_cancelled(world: &World, id: BackupId) -> bool {
+    world.backups.spec(id).is_some_and(|backup| backup.is_cancelled)
+}
+
+/// Ends the cancelled backups that are still waiting for their turn.
+fn dequeue_cancelled(round: &mut Round<'_>) {
+    let world = round.world;
+    if !world.backups.specs().any(|(_, backup)| backup.is_cancelled) {
+        return;
+    }
+    for job in unfinished_jobs::<VolumeCommand>(world).filter(|job| job.record.begun.is_none()) {
+        if matches!(job.command, VolumeCommand::BackUpVm(id) if is_cancelled(world, id))
+            && !round.is_excluded(job.id)
+            && !round.has_outdated(&job.check(round, Transaction::default()))
+        {
+            job.finish(round, Transaction::default(), Some(outcome::cancelled()));
+            round.end_decision_about(job.id);
+        }
+    }
 }
 
 fn continue_unlocked(round: &mut Round<'_>, job: &VolumeJob<'_>, id: BackupId) {
     let mut work = Work::of(job);
-    if work.state.capture.as_ref().is_some_and(|attempt| attempt.manifest.is_some()) {
+    let is_uploading = work.state.capture.as_ref().is_some_and(|attempt| attempt.manifest.is_some());
+    let will_repeat = work.state.failure.is_some() && outcome::may_repeat(&work);
+    if is_cancelled(round.world, id) && (is_uploading || will_repeat) {
+        outcome::count_failure(round, &mut work, true);
+        outcome::end_attempt(round, &mut work, Some(outcome::cancelled()));
+    } else if is_uploading {
         upload::upload(round, &mut work, id);
         return work.commit(round, job, Err(Halt::Wait));
     }

@@ -3,7 +3,8 @@
 use alloc::collections::BTreeSet;
 
 use corral_model::{
-    Backup, BackupId, BackupState, BackupStatus, Failure, Resource as _, Transaction, VolumeCommand, World,
+    Backup, BackupId, BackupState, BackupStatus, Failure, FailureKind, Resource as _, Transaction,
+    VolumeCommand, World,
 };
 
 use crate::controller::backups::readers;
@@ -28,6 +29,11 @@ pub(super) fn mark_begun(round: &mut Round<'_>, work: &mut Work, id: BackupId) -
         Transaction::default().create(Backup::status_path(round.zone, id), &status(BackupState::Creating)),
     );
     Ok(())
+}
+
+/// Returns the failure of a backup that a user has cancelled.
+pub(super) fn cancelled() -> Failure {
+    Failure { kind: FailureKind::Refused, text: "the backup was cancelled".into() }
 }
 
 /// Sets the time of the next attempt, without counting the latest one as a failure.

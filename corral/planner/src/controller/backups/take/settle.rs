@@ -53,7 +53,7 @@ fn run(round: &mut Round<'_>, work: &mut Work, baselines: &[(VolumeId, Disk, Opt
     let mut by_agent: BTreeMap<(Agent, bool), (Option<Instance>, Vec<_>)> = BTreeMap::new();
     for &(volume, disk, baseline) in baselines.iter().filter(|it| is_in_use(world, vm, it.0, it.1)) {
         let is_attached = world.volume(volume).is_some_and(|volume| volume.attached.is_some());
-        let running = if is_attached { instance(world, vm)? } else { None };
+        let running = if is_attached { running_instance(world, vm)? } else { None };
         let agent = capture::agent_of(round, work, disk, running)?;
         let guest = capture::guest_on(agent, running);
         by_agent.entry((agent, guest.is_some())).or_insert((guest, Vec::new())).1.push((disk, baseline));
@@ -77,7 +77,10 @@ fn is_in_use(world: &World, vm: VmId, volume: VolumeId, disk: Disk) -> bool {
 }
 
 /// Returns the VM's running instance, or `None` if the VM is off. Waits while it starts, stops or migrates.
-fn instance(world: &World, vm: VmId) -> Step<Option<(HostId, Instance)>> {
+pub(in crate::controller::backups) fn running_instance(
+    world: &World,
+    vm: VmId,
+) -> Step<Option<(HostId, Instance)>> {
     let Some(allocation) = world.vms.status(vm) else { return Ok(None) };
     match allocation.host {
         Some(host) if VmState::of(world, vm) == VmState::Running => {

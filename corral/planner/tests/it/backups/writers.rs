@@ -1,0 +1,120 @@
+//! A cloud and a copy of its cluster state, which share a repository.
+
+use std::rc::Rc;
+
+use corral_model::RepositoryTask::SaveState;
+use corral_model::{
+    BackupId, BackupRepository, Interval, RepositoryCommand, RepositoryStatus, Resource as _, Transaction,
+    path,
+};
+use corral_planner::controller::backups::{self, Writer};
+use serde_json::Value;
+
+use super::alerts::kinds;
+use super::cloud::{Cloud, HOSTS, HOUR_MS, MINUTE_MS, REPOSITORY, removes};
+
+const ALERT: [&str; 1] = ["backup-repository-shared"];
+
+fn set_directories(cloud: &mut Cloud, name: &str) {
+    for host in HOSTS {
+        let mut facts = cloud.world().hosts[&host].facts.as_ref().unwrap().record.clone();
+        facts.storage.as_mut().unwrap().directory_id = Some(name.into());
+        cloud.commit(&Transaction::default().overwrite(path::facts(cloud.zone, host), &facts));
+    }
+}
+
+/// Returns a cloud that keeps one hourly backup, an exact copy of that cloud, and the backup that both have.
+fn original_and_copy() -> (Cloud, Cloud, BackupId) {
+    let mut original = Cloud::new(1);
+    set_directories(&mut original, "original");
+    let vm = original.deploy(100);
+    original.schedule(vm, Interval::Hourly, 1, Value::Null);
+    original.pass(HOUR_MS);
+    let mut copy = Cloud::empty(2, 1, Rc::clone(&original.restic));
+    copy.restore_state(&original.ensemble);
+    copy.now_ms = original.now_ms;
+    let inherited = original.ready()[0];
+    (original, copy, inherited)
+}
+
+/// Lets a schedule run late, which gives its backup another id than in the other cloud.
+fn run_schedule_late(cloud: &mut Cloud) {
+    cloud.now_ms += 55 * MINUTE_MS;
+    cloud.run(REPOSITORY, &RepositoryCommand::Sync).unwrap();
+    cloud.pass(5 * MINUTE_MS);
+}
+
+fn written_by(cloud: &Cloud, writer: Writer) -> Vec<BackupId> {
+    cloud.ready().into_iter().filter(|&id| backups::writer(cloud.world(), id) == writer).collect()
+}
+
+fn adopt(cloud: &mut Cloud) {
+    let (directories, adopted_ms) = (backups::directories(cloud.world()), Some(cloud.now_ms));
+    let adopted = RepositoryStatus { directories, adopted_ms, ..cloud.status().clone() };
+    let path = BackupRepository::status_path(cloud.zone, REPOSITORY);
+    cloud.commit(&Transaction::default().overwrite(path, &adopted));
+}
+
+#[test]
+fn cloud_in_copied_directories_removes_nothing_until_it_adopts_the_repository() {
+    let (_original, mut copy, inherited) = original_and_copy();
+    set_directories(&mut copy, "copy");
+    copy.pass(26 * HOUR_MS);
+    assert_eq!((copy.ready()[0], copy.count(removes)), (inherited, 0));
+    assert_eq!(copy.count(|task| matches!(task, SaveState)), 0);
+    assert_eq!(kinds(&mut copy), ALERT);
+    adopt(&mut copy);
+    copy.pass(HOUR_MS);
+    assert!(!copy.ready().contains(&inherited));
+    assert_eq!(kinds(&mut copy), [""; 0]);
+}
+
+#[test]
+fn state_on_new_hosts_removes_nothing() {
+    let (_original, mut copy, inherited) = original_and_copy();
+    let directories = [(corral_model::HostId::from_bytes([99; 16]), "original".into())].into();
+    let status = RepositoryStatus { directories, ..copy.status().clone() };
+    copy.commit(
+        &Transaction::default().overwrite(BackupRepository::status_path(copy.zone, REPOSITORY), &status),
+    );
+    copy.pass(2 * HOUR_MS);
+    assert_eq!((copy.ready()[0], kinds(&mut copy)), (inherited, ALERT.map(String::from).into()));
+}
+
+#[test]
+fn exact_copy_expires_none_of_the_originals_backups() {
+    let (mut original, mut copy, _) = original_and_copy();
+    original.pass(HOUR_MS);
+    let current = original.ready();
+    run_schedule_late(&mut copy);
+    copy.pass(3 * HOUR_MS);
+    assert_eq!(written_by(&copy, Writer::Unknown), current);
+    assert_eq!(kinds(&mut copy), ALERT);
+}
+
+#[test]
+fn backups_from_before_another_writer_stay_while_later_ones_expire() {
+    let (mut original, mut copy, inherited) = original_and_copy();
+    set_directories(&mut copy, "copy");
+    copy.pass(HOUR_MS);
+    let foreign = copy.ready()[1];
+    run_schedule_late(&mut original);
+    original.pass(3 * HOUR_MS);
+    assert_eq!(written_by(&original, Writer::Unknown), [foreign]);
+    let own = written_by(&original, Writer::ThisCloud);
+    assert_eq!((own.len(), own[0]), (2, inherited));
+    assert_eq!(kinds(&mut original), ALERT);
+}
+
+#[test]
+fn restored_state_expires_the_later_backups_once_they_are_adopted() {
+    let (mut cloud, saved, _) = original_and_copy();
+    cloud.pass(HOUR_MS);
+    let later = cloud.ready();
+    cloud.restore_state(&saved.ensemble);
+    cloud.pass(2 * HOUR_MS);
+    assert_eq!(written_by(&cloud, Writer::Unknown), later);
+    adopt(&mut cloud);
+    cloud.pass(HOUR_MS);
+    assert_eq!((cloud.ready().len(), kinds(&mut cloud)), (1, Vec::new()));
+}
