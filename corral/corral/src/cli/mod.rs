@@ -201,7 +201,7 @@ pub(crate) enum Command {
     /// Manages data volumes and the root volumes of VMs
     #[command(subcommand)]
     Volume(volume::Command),
-    /// Manages snapshots of volumes, and their schedules
+    /// Manages snapshots of volumes and VMs, and their schedules
     #[command(subcommand)]
     Snapshot(snapshot::Command),
     /// Backs up VMs to a repository outside the cloud, and restores them

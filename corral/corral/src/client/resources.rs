@@ -93,7 +93,7 @@ resources! {
     User: "listUsers", "user", id, username;
     VirtualMachine: "listVirtualMachines", "VM", id, name;
     VirtualMachineMetrics: "listVirtualMachinesMetrics";
-    VmSnapshot: "listVMSnapshot";
+    VmSnapshot: "listVMSnapshot", "VM snapshot", id, name;
     Volume: "listVolumes", "volume", id, name;
     Vpc: "listVPCs", "VPC", id, name;
     VpcOffering: "listVPCOfferings";

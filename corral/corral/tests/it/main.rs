@@ -60,6 +60,7 @@ mod uefi;
 mod upgrade;
 mod user;
 mod vm_imports;
+mod vm_snapshots;
 mod voters;
 mod vpcs;
 mod web_console;

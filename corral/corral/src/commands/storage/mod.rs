@@ -7,4 +7,5 @@ pub(crate) mod iso;
 pub(crate) mod pool;
 pub(crate) mod schedule;
 pub(crate) mod snapshot;
+mod vm_snapshot;
 pub(crate) mod volume;

@@ -8,6 +8,7 @@ use zabra_cli::escape::one_field;
 use super::image;
 use super::pool::find_pool;
 use super::schedule::{self, Interval};
+use super::vm_snapshot;
 use super::volume::{self, find_volume};
 use crate::client::Client;
 use crate::client::lookup::find_machine;
@@ -77,6 +78,9 @@ pub(crate) enum Command {
         /// The snapshot's name or ID
         snapshot: String,
     },
+    /// Manages snapshots of all volumes of a VM
+    #[command(subcommand)]
+    Vm(vm_snapshot::Command),
     /// Takes snapshots of a volume regularly, and deletes the oldest ones. If the schedule exists, omitted options keep their values
     Schedule(Schedule),
     /// Lists the snapshot schedules
@@ -153,6 +157,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             client.wait("deleteSnapshot", &[("id", &find_snapshot(client, &snapshot)?)])?;
             say!("{snapshot}  gone");
         }
+        Command::Vm(command) => vm_snapshot::run(client, command)?,
         Command::Schedule(options) => save_schedule(client, options)?,
         Command::Schedules { json } => list_schedules(client, json)?,
         Command::Unschedule { volume, interval } => unschedule(client, &volume, interval)?,
@@ -173,6 +178,7 @@ fn create(client: &Client, volume: &str, name: Option<&str>, freeze: bool) -> Re
     parameters.extend(freeze.then_some(("quiescevm", "true")));
     let snapshot: Snapshot = client.wait_for("createSnapshot", &parameters)?;
     say!("{}  {}", one_field(&snapshot.name), size::show(snapshot.virtualsize));
+    vm_snapshot::warn_of_omitted_volumes(client, &volume);
     Ok(())
 }
 
@@ -221,6 +227,7 @@ fn save_schedule(client: &Client, options: Schedule) -> Result<(), Failure> {
     if let Some(old) = current {
         say!("  was {} {}, keeping {}", describe(old), old.timezone, old.maxsnaps);
     }
+    vm_snapshot::warn_of_omitted_volumes(client, &volume);
     let complete = taken.iter().filter(|snapshot| snapshot.state == "BackedUp").count() as u64;
     if complete > keep {
         print_notice(format_args!(

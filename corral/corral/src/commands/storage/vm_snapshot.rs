@@ -1,0 +1,108 @@
+//! `corral snapshot vm`: snapshots of all volumes of a VM.
+
+use clap::Subcommand;
+use corral_daemon::Failure;
+use corral_responses::{VmSnapshot, Volume};
+use zabra_cli::escape::one_field;
+
+use crate::client::lookup::{find_machine, pick};
+use crate::client::{Client, Row, shell_word};
+use crate::input::parse_name;
+use crate::output::{print_notice, say, table};
+use crate::size;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Takes a crash-consistent snapshot of all volumes of a VM at one moment, also while the VM runs
+    Create {
+        /// The VM's name or ID
+        vm: String,
+        /// The snapshot's name (default: the VM's name and the time)
+        #[arg(value_parser = parse_name)]
+        name: Option<String>,
+        /// Freezes the guest's file systems for the snapshot, and fails unless the guest runs the QEMU guest agent
+        #[arg(long)]
+        freeze: bool,
+    },
+    /// Lists VM snapshots
+    Ls {
+        /// Lists only the snapshots of this VM
+        vm: Option<String>,
+        /// Includes the snapshots of other accounts
+        #[arg(long)]
+        all: bool,
+        /// Prints JSON instead of a table
+        #[arg(long)]
+        json: bool,
+    },
+    /// Replaces the contents of all volumes of a VM with a VM snapshot. The VM must be stopped
+    Revert {
+        /// The VM's name or ID
+        vm: String,
+        /// The snapshot's name or ID
+        snapshot: String,
+    },
+    /// Permanently deletes a VM snapshot
+    Rm {
+        /// The VM's name or ID
+        vm: String,
+        /// The snapshot's name or ID
+        snapshot: String,
+    },
+}
+
+pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Create { vm, name, freeze } => {
+            let vm = find_machine(client, &vm)?;
+            let mut parameters = vec![("virtualmachineid", &*vm)];
+            let volumes = client.list::<Volume>(&parameters)?;
+            parameters.extend(name.as_deref().map(|name| ("name", name)));
+            parameters.extend(freeze.then_some(("quiescevm", "true")));
+            let snapshot: VmSnapshot = client.wait_for("createVMSnapshot", &parameters)?;
+            let (count, bytes) = (volumes.len(), volumes.iter().map(|volume| volume.size).sum::<u64>());
+            let noun = if count == 1 { "volume" } else { "volumes" };
+            say!("{}  {}  {count} {noun}", one_field(&snapshot.name), size::show(bytes));
+        }
+        Command::Ls { vm, all: of_all, json } => {
+            let vm = vm.map(|name| find_machine(client, &name)).transpose()?;
+            let filter = vm.as_deref().map(|id| ("virtualmachineid", id));
+            let snapshots = client.list_owned::<VmSnapshot>(of_all, filter.as_slice())?;
+            table!(snapshots, json, |it| {
+                "name" => it.name, "state" => it.state, "vm" => it.virtualmachinename, "created" => it.created,
+                "reason" if snapshots.iter().any(|it| it.corralreason.is_some()) => it.corralreason,
+                "account" if of_all => it.owner, "id" if of_all => it.id,
+            });
+        }
+        Command::Revert { vm, snapshot } => {
+            client.wait("revertToVMSnapshot", &[("vmsnapshotid", &find(client, &vm, &snapshot)?.id)])?;
+            say!("{vm}  reverted to {snapshot}");
+        }
+        Command::Rm { vm, snapshot } => {
+            client.wait("deleteVMSnapshot", &[("vmsnapshotid", &find(client, &vm, &snapshot)?.id)])?;
+            say!("{snapshot}  gone");
+        }
+    }
+    Ok(())
+}
+
+fn find(client: &Client, vm: &str, name: &str) -> Result<Row<VmSnapshot>, Failure> {
+    pick(client.list(&[("virtualmachineid", &find_machine(client, vm)?)])?, name)
+}
+
+/// Names the data volumes that a snapshot of `volume` leaves out, if it is a root volume.
+pub(super) fn warn_of_omitted_volumes(client: &Client, volume: &Volume) {
+    let Some(vm) = volume.attachment.as_ref().filter(|_| volume.kind == "ROOT") else { return };
+    // The snapshot or schedule exists, so the command must not fail here.
+    let volumes = client.list::<Volume>(&[("virtualmachineid", &vm.virtualmachineid)]).unwrap_or_default();
+    let omitted: Vec<_> =
+        volumes.iter().filter(|it| it.id != volume.id).map(|it| one_field(&it.name)).collect();
+    if !omitted.is_empty() {
+        print_notice(format_args!(
+            "this covers only the root volume of {}, and leaves out {}; `corral snapshot vm create {}` covers all volumes",
+            vm.vmname,
+            omitted.join(", "),
+            shell_word(&vm.vmname)
+        ));
+    }
+}
