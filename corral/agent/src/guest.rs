@@ -152,9 +152,15 @@ pub(crate) struct GuestNic {
     pub(crate) is_shared: bool,
     pub(crate) lease: Lease,
     pub(crate) mtu: u16,
+    pub(crate) mac: Option<corral_model::MacAddress>,
 }
 
 impl GuestNic {
+    /// Returns the MAC address that the guest sees.
+    pub(crate) fn guest_mac(&self) -> String {
+        self.mac.map_or_else(|| self.lease.mac(), String::from)
+    }
+
     /// Returns the name of the tap device that the hypervisor must create for this NIC, in the agent's
     /// network namespace.
     pub(crate) fn tap(&self) -> String {

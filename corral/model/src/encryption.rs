@@ -71,6 +71,9 @@ pub struct Member {
     /// Whether the process knows the [`UefiStore`](crate::UefiStore) of a VM. Earlier releases do not.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keeps_uefi: bool,
+    /// Whether the process knows the [`MacAddress`](crate::MacAddress) of a NIC. Earlier releases do not.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub keeps_macs: bool,
     /// The latest format version that the process supports. 0 if it supports only versions up to 3.
     #[serde(default)]
     pub layout: u32,

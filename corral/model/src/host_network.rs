@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::fencing::Epoch;
 use crate::id::{HostId, NetworkId, NicId, PublicAddressId, RuleId, VmId};
+use crate::mac_address::MacAddress;
 use crate::network::Lease;
 
 /// A NIC with its allocated address.
@@ -20,6 +21,9 @@ pub struct AllocatedNic {
     pub network: NetworkId,
     /// The NIC's address in that network.
     pub lease: Lease,
+    /// The MAC address that the guest sees, if it is not the derived one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mac: Option<MacAddress>,
 }
 
 /// The networks that a host must set up. This is empty unless multi-host networking is enabled.

@@ -45,6 +45,7 @@ mod job;
 mod limits_lookup;
 mod live_move;
 mod login_user;
+mod mac_address;
 mod measurement;
 mod migration;
 mod network;
@@ -148,6 +149,7 @@ pub use ipv6::{Ipv6Prefix, Ipv6Subnet, Ipv6Uplink};
 pub use job::{Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
 pub use live_move::{LiveMove, Mirror, MirrorPhase, MirrorReport, MirrorState, MoveStage, SavedMirror};
 pub use login_user::LOGIN_USER;
+pub use mac_address::MacAddress;
 pub use measurement::{
     Activity, CurrentUsage, DirectoryUse, DiskReading, FileSystem, HostReading, Reading, TrafficCounters,
     UsageHistory, UsageQuery, VmReading,

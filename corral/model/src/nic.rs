@@ -32,21 +32,30 @@ impl Nic {
         Self::new(vm, allocation.nics.first().copied().unwrap_or_else(|| implicit_nic(zone, vm, allocation)))
     }
 
-    pub(crate) const fn new(vm: VmId, AllocatedNic { id, network, lease }: AllocatedNic) -> Self {
+    pub(crate) const fn new(vm: VmId, AllocatedNic { id, network, lease, .. }: AllocatedNic) -> Self {
         Self { id, vm, network, lease }
     }
 }
 
 const fn implicit_nic(zone: ZoneId, vm: VmId, allocation: &VmAllocation) -> AllocatedNic {
-    AllocatedNic { id: NicId::primary_of(vm), network: NetworkId::default_of(zone), lease: allocation.lease }
+    AllocatedNic {
+        id: NicId::primary_of(vm),
+        network: NetworkId::default_of(zone),
+        lease: allocation.lease,
+        mac: None,
+    }
 }
 
 impl Vm {
     /// Iterates over the NICs requested for the VM, starting with the default NIC. There is always at least
     /// one.
     pub fn requested_nics(&self, zone: ZoneId, vm: VmId) -> impl Iterator<Item = NicRequest> + Clone {
-        let implicit =
-            NicRequest { id: NicId::primary_of(vm), network: NetworkId::default_of(zone), address: None };
+        let implicit = NicRequest {
+            id: NicId::primary_of(vm),
+            network: NetworkId::default_of(zone),
+            address: None,
+            mac: None,
+        };
         self.nics.is_empty().then_some(implicit).into_iter().chain(self.nics.iter().copied())
     }
 }

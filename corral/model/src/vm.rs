@@ -116,6 +116,9 @@ pub struct NicRequest {
     /// The specific address that the user asked for, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Lease>,
+    /// The MAC address that the guest sees, if it is not the derived one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mac: Option<crate::MacAddress>,
 }
 
 /// The data that a guest receives at boot, in addition to its name. Images with cloud-init apply it.

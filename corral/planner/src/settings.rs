@@ -107,6 +107,25 @@ pub fn require_format_4(world: &World, feature: &str) -> Result<Transaction, Str
     }
 }
 
+/// Checks that every process that could run a VM or become the controller knows kept MAC addresses.
+///
+/// # Errors
+/// A host may run an earlier version of Corral. The message says which.
+pub fn require_kept_macs(world: &World) -> Result<(), String> {
+    let hosts = world.hosts.specs().map(|(id, host)| (id, &host.name));
+    let all: BTreeMap<_, _> = connected(world).map(|(id, it)| (id, &it.name)).chain(hosts).collect();
+    let is_ready = |id: &HostId| {
+        world.members.get(id).and_then(|entry| entry.supporting(4)).is_some_and(|it| it.keeps_macs)
+    };
+    let earlier: Vec<_> =
+        all.into_iter().filter(|(id, _)| !is_ready(id)).map(|(_, name)| name.clone()).collect();
+    summary(earlier, ", ").map_or(Ok(()), |names| {
+        Err(format!(
+            "not all hosts can keep MAC addresses; upgrade Corral on these hosts, or remove them: {names}"
+        ))
+    })
+}
+
 /// If a host cannot provide overlay networks (networks that span hosts), returns a message with the reason
 /// and the fix.
 pub fn overlay_problem(facts: &Facts) -> Option<&str> {

@@ -46,7 +46,7 @@ impl NamespaceGuest {
         for nic in nics {
             let (bridge, port, mtu) = (format!("nic{}", key(nic)), self.port(&key(nic)), nic.mtu);
             if !links.contains(&bridge) {
-                let mac = nic.lease.mac();
+                let mac = nic.guest_mac();
                 ip(&format!(
                     "-n {namespace} link add {bridge} up address {mac} type bridge mcast_snooping 0"
                 ))

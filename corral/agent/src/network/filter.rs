@@ -7,12 +7,10 @@
 use std::fmt::Write as _;
 
 use super::filter6;
+use super::kept_macs::{self, DHCP_CLIENT};
 use super::layout::{Layout, Port, Role};
 use super::mac::Mac;
 use super::names::{NAT_PORT, TUNNEL_PORT, VXLAN, VXLAN_PORT};
-
-/// The nftables expression that selects the client's MAC address in a DHCP message.
-const DHCP_CLIENT: &str = "@th,288,48";
 
 /// The nftables expressions for two words of a DHCP message: its operation with its hardware type, and the end of the
 /// padding after the client's MAC address.
@@ -70,6 +68,7 @@ pub(super) fn script(layout: &Layout, ports: &[(&str, Port)], router_mac: Mac) -
             "  chain disguise {{\n    type filter hook postrouting priority 0;\n{disguises}  }}\n"
         );
     }
+    chains += &kept_macs::chains(layout, ports);
     // A container in a guest announces the segment size of its own MTU, and ICMP may never reach its peer.
     let mss = layout.mtu.saturating_sub(TCP_HEADERS);
     let elements = match receivers.is_empty() {
@@ -152,6 +151,7 @@ fn from_nic(layout: &Layout, name: &str, port: Port, router_mac: Mac) -> String 
     let dhcp_request = format!(
         "ip saddr {{ 0.0.0.0, {address} }} ip daddr {{ 255.255.255.255, {router} }} udp dport 67 {DHCP_CLIENT} {mac:#x}"
     );
+    let guest_mac = layout.kept_macs.get(name).copied().unwrap_or(mac);
     let secondaries: String = layout.secondaries_of(name).map(|lease| format!(", {}", lease.0)).collect();
     let own =
         if secondaries.is_empty() { address.to_string() } else { format!("{{ {address}{secondaries} }}") };
@@ -160,7 +160,7 @@ fn from_nic(layout: &Layout, name: &str, port: Port, router_mac: Mac) -> String 
         let _ = writeln!(rules, "    {dhcp_request} {}", rewrite_dhcp((0x0101, 0), (0x0106, 0xfffa)));
     }
     format!(
-        "{rules}    arp saddr ether {mac} arp saddr ip {own} arp daddr ip != {own} accept
+        "{rules}    arp saddr ether {guest_mac} arp saddr ip {own} arp daddr ip != {own} accept
     {dhcp_request} ether daddr set {router_mac} accept
     udp dport {{ 67, 68 }} drop
     ip daddr != {range} udp dport {{ {VXLAN_PORT}, {TUNNEL_PORT} }} drop

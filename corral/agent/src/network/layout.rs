@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use corral_model::{Cidr, EndpointOwner, Ipv6Subnet, Lease, NetworkEntry, NetworkId, NicId, VmId};
 
+use super::mac::Mac;
 use super::names::{HOST_PORT, NAT_PORT, gateway_port};
 use super::view::View;
 use crate::guest::tap_name;
@@ -48,6 +49,8 @@ pub(super) struct Layout {
     pub(super) secondaries: Vec<(String, Port)>,
     /// The addresses of the local NICs that are not their VM's default NIC.
     pub(super) additional: BTreeSet<Lease>,
+    /// The MAC addresses that imported guests have kept, by device name.
+    pub(super) kept_macs: BTreeMap<String, Mac>,
     /// The addresses on other hosts, with the VXLAN address of each host.
     pub(super) remotes: BTreeMap<Lease, IpAddr>,
 }
@@ -96,6 +99,7 @@ impl Layout {
             }
         }
         let (mut secondaries, mut additional) = (Vec::new(), BTreeSet::new());
+        let mut kept_macs = BTreeMap::new();
         for (&vm, nics) in &view.plan.nics {
             for (index, nic) in nics.iter().enumerate().filter(|(_, nic)| nic.network == id) {
                 let is_admitted = local_vms.get(&nic.lease) == Some(&vm);
@@ -105,6 +109,7 @@ impl Layout {
                     secondaries
                         .push((tap_name(nic.id), Port { role: Role::Nic(vm, nic.id), lease, is_admitted }));
                 }
+                kept_macs.extend(nic.mac.map(|mac| (tap_name(nic.id), Mac(mac.to_bits()))));
                 additional.extend((index > 0).then_some(nic.lease));
                 ports.insert(
                     tap_name(nic.id),
@@ -124,6 +129,7 @@ impl Layout {
             ports,
             secondaries,
             additional,
+            kept_macs,
             remotes,
         })
     }

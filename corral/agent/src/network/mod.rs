@@ -28,6 +28,7 @@ pub(crate) mod fuzz;
 mod gateway;
 mod groups;
 mod host_address;
+mod kept_macs;
 mod layout;
 mod limits;
 mod links;
@@ -124,9 +125,16 @@ impl NetworkReconciler {
         if let Some((driver, nic)) = self.driver.as_ref().zip(shared) {
             driver.reserve(&driver.ensure_network(has_guests).await?, nic.lease).await?;
         }
-        let describe = |&AllocatedNic { id, network, lease }: &AllocatedNic| {
+        let describe = |&AllocatedNic { id, network, lease, mac }: &AllocatedNic| {
             let mtu = records.nets.spec(network).ok_or_else(Error::records_gone)?.mtu;
-            Ok(GuestNic { id, network, lease, mtu, is_shared: network == NetworkId::default_of(self.zone) })
+            Ok(GuestNic {
+                id,
+                network,
+                lease,
+                mtu,
+                mac,
+                is_shared: network == NetworkId::default_of(self.zone),
+            })
         };
         nics.iter().map(describe).collect()
     }

@@ -91,7 +91,8 @@ fn place(view: &mut View, number: u32, on: u8, groups: &[SecurityGroupId]) {
 }
 
 fn assign(view: &mut View, number: u32) {
-    let nic = AllocatedNic { id: NicId::primary_of(vm(number)), network: SHARED, lease: lease(number) };
+    let nic =
+        AllocatedNic { id: NicId::primary_of(vm(number)), network: SHARED, lease: lease(number), mac: None };
     view.plan.nics.insert(vm(number), vec![nic]);
 }
 
@@ -113,9 +114,10 @@ fn tap_device_carries_traffic_only_if_both_the_host_plan_and_the_address_record_
     assign(&mut view, 2);
     assign(&mut view, 3);
     // The address of VM 4 in the plan of another VM.
-    view.plan
-        .nics
-        .insert(vm(6), vec![AllocatedNic { id: NicId::primary_of(vm(6)), network: SHARED, lease: lease(4) }]);
+    view.plan.nics.insert(
+        vm(6),
+        vec![AllocatedNic { id: NicId::primary_of(vm(6)), network: SHARED, lease: lease(4), mac: None }],
+    );
     let layout = layout(&view);
     let admitted: Vec<_> = layout.admitted().collect();
     assert_eq!(admitted.iter().map(|(name, _)| *name).collect::<Vec<_>>(), [&tap(2), "nat"]);

@@ -38,7 +38,7 @@ pub(super) fn model(model: NicModel) -> Element {
 fn interface(nic: &GuestNic, kind: NicModel, bus: Option<u8>) -> Element {
     element("interface")
         .attr("type", "ethernet")
-        .child(element("mac").attr("address", nic.lease.mac()))
+        .child(element("mac").attr("address", nic.guest_mac()))
         .child(element("target").attr("dev", nic.tap()))
         .child(model(kind))
         .child(element("mtu").attr("size", nic.mtu))
@@ -131,6 +131,7 @@ mod tests {
             is_shared: number == 1,
             lease: Lease([10, 77, 0, number].into()),
             mtu: 1370,
+            mac: None,
         }
     }
 

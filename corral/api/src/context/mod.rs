@@ -7,6 +7,7 @@ pub(crate) mod console_access;
 pub(crate) mod devices;
 pub(crate) mod image_source;
 pub(crate) mod ipv6_rules;
+pub(crate) mod kept_macs;
 pub(crate) mod networks;
 pub(crate) mod projects;
 pub(crate) mod request;

@@ -21,7 +21,7 @@ pub(crate) fn nics(world: &World, vm: VmId, allocation: &VmAllocation) -> Vec<re
             ipaddress: nic.lease.0.to_string(),
             netmask: network.range.netmask().to_string(),
             gateway: network.router.to_string(),
-            macaddress: nic.lease.mac(),
+            macaddress: nic.mac.map_or_else(|| nic.lease.mac(), String::from),
             limits: traffic_limits(limits.unwrap_or_default()),
             ipv6: network.spec().and_then(|spec| spec.ipv6).map(|subnet| responses::NicIpv6 {
                 ip6address: subnet.guest(nic.lease).to_string(),

@@ -355,6 +355,9 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         ));
     }
     let subnet = ipv6_prefix::allocate(request, network.id, &mut spec)?;
+    if spec.ipv6.is_some() {
+        crate::context::kept_macs::check_ipv6(request.world, network.id)?;
+    }
     let transaction = subnet.set(NetworkSpec::path(network.zone, network.id), known, &spec);
     let renamed = NetworkView { name: &spec.name, ..network };
     let result = Answer::named("network", &describe_network(request, &renamed, Some(&spec)));

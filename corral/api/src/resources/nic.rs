@@ -114,7 +114,7 @@ pub(super) fn for_deployment(
     for (network, address) in networks {
         check_new_nic(request.world, account, &nics, &network, address)?;
         let id = if nics.is_empty() { NicId::primary_of(vm) } else { Uuid::new_v4().into() };
-        nics.push(NicRequest { id, network: network.id, address: address.map(Lease) });
+        nics.push(NicRequest { id, network: network.id, address: address.map(Lease), mac: None });
         transaction = network.check_unchanged(transaction);
     }
     Ok((nics, transaction))
@@ -189,7 +189,12 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, vm, mut nics), network) = (changeable_vm(request)?, request.network("networkid")?);
     let address = addressing::address(request.parameters, "ipaddress")?;
     check_new_nic(request.world, vm.account, &nics, &network, address)?;
-    nics.push(NicRequest { id: Uuid::new_v4().into(), network: network.id, address: address.map(Lease) });
+    nics.push(NicRequest {
+        id: Uuid::new_v4().into(),
+        network: network.id,
+        address: address.map(Lease),
+        mac: None,
+    });
     let changed =
         Transaction::default().set(path::vm(network.zone, id), vm, &Vm { nics, ..vm.record.clone() });
     let operation = Operation {

@@ -288,6 +288,7 @@ impl Context<'_> {
             plaintext_ensemble: self.ensemble.is_external_plaintext(),
             metrics: self.metrics,
             keeps_uefi: true,
+            keeps_macs: true,
             layout: corral_model::Cloud::LAYOUT,
             session: self.store.session(),
             network,

@@ -50,7 +50,7 @@ pub(super) fn allocate(
             continue;
         }
         let (network, lease) = choose_or_refuse(round, spec, request)?;
-        nics.push(AllocatedNic { id: request.id, network: network.id, lease });
+        nics.push(AllocatedNic { id: request.id, network: network.id, lease, mac: request.mac });
         new.push((network, lease));
     }
     Ok((nics, reserve(round, vm, new)))

@@ -93,6 +93,17 @@ fn upgraded_world() -> World {
 }
 
 #[test]
+fn kept_mac_addresses_need_every_process_to_know_them() {
+    let mut world = upgraded_world();
+    for id in Vec::from_iter(world.members.keys().copied()) {
+        let error = corral_planner::settings::require_kept_macs(&world).unwrap_err();
+        assert!(error.contains("upgrade Corral on these hosts"), "{error}");
+        world.members.get_mut(&id).unwrap().member.as_mut().unwrap().record.keeps_macs = true;
+    }
+    corral_planner::settings::require_kept_macs(&world).unwrap();
+}
+
+#[test]
 fn switch_raises_the_format_and_checks_every_host() {
     let world = upgraded_world();
     let transaction = profile::set(&world, true).unwrap();

@@ -1,8 +1,8 @@
 //! The commands with which `corral import` creates a VM from the disks of another hypervisor.
 
 use corral_model::{
-    FileExtent, ImageFormat, Role, Secret, TemplateId, Transaction, Upload, VolumeCommand, VolumeId,
-    VolumeOrigin, path,
+    FileExtent, ImageFormat, MacAddress, Role, Secret, TemplateId, Transaction, Upload, Vm, VmId,
+    VolumeCommand, VolumeId, VolumeOrigin, path,
 };
 use corral_responses as responses;
 use uuid::Uuid;
@@ -10,10 +10,10 @@ use uuid::Uuid;
 use super::deploy;
 use crate::change::Change;
 use crate::command::{Command, OWNER, flag, id, list, long, map, text};
-use crate::context::devices;
 use crate::context::image_source::image_url;
 use crate::context::request::Request;
 use crate::context::volumes::VolumeView;
+use crate::context::{devices, kept_macs};
 use crate::describe;
 use crate::error::ApiError;
 use crate::parameters::checksum;
@@ -35,6 +35,9 @@ pub(crate) const COMMANDS: &[Command] = &[
         map("iptonetworklist").narrows().about(
             "The VM's networks and addresses, as iptonetworklist[0].networkid and iptonetworklist[0].ip",
         ),
+        list("macaddresses")
+            .narrows()
+            .about("The MAC addresses that the guest sees, in the order of its NICs"),
         list("securitygroupids").narrows(),
     ])
     .shares(&[OWNER])
@@ -77,7 +80,27 @@ fn create_vm(request: &Request<'_>) -> Result<Change, ApiError> {
         deploy::new_vm(request, account, deploy::choose_without_template(request, account, 1)?)?;
     // An imported system rarely has cloud-init.
     describe::forget_host_key(&mut vm);
+    keep_macs(request, id, &mut vm)?;
     deploy::queue_deployment(request, id, &vm, checks, false)
+}
+
+fn keep_macs(request: &Request<'_>, id: VmId, vm: &mut Vm) -> Result<(), ApiError> {
+    let macs = request.parameters.list("macaddresses");
+    if macs.is_empty() {
+        return Ok(());
+    }
+    request.require_overlay("kept MAC addresses")?;
+    corral_planner::settings::require_kept_macs(request.world).map_err(ApiError::parameter)?;
+    vm.nics = vm.requested_nics(request.zone()?.0, id).collect();
+    if macs.len() > vm.nics.len() {
+        return Err(ApiError::parameter(
+            "there are more MAC addresses than NICs; give a network for each one",
+        ));
+    }
+    for (nic, mac) in vm.nics.iter_mut().zip(macs) {
+        nic.mac = Some(mac.parse::<MacAddress>().map_err(ApiError::parameter)?);
+    }
+    kept_macs::check(request.world, &vm.nics)
 }
 
 fn import_volume(request: &Request<'_>) -> Result<Change, ApiError> {

@@ -24,8 +24,12 @@ impl VmPlanner<'_, '_> {
                 let refused = nics.iter().rposition(|request| request.id == nic);
                 refused.into_iter().for_each(|index| _ = nics.remove(index));
                 if nics.is_empty() {
-                    let request =
-                        |nic: &AllocatedNic| NicRequest { id: nic.id, network: nic.network, address: None };
+                    let request = |nic: &AllocatedNic| NicRequest {
+                        id: nic.id,
+                        network: nic.network,
+                        address: None,
+                        mac: nic.mac,
+                    };
                     nics = vm.allocation.nics.iter().map(request).collect();
                 }
                 self.round.push(guard.set(path::vm(zone, vm.id), spec, &Vm { nics, ..spec.record.clone() }));

@@ -40,7 +40,7 @@ impl VmPlanner<'_, '_> {
         if let Some(text) = self.exceeded_limit(vm, nic.id, nic.network) {
             return self.fail(job, vm, FailureKind::Refused, text);
         }
-        let wanted = NicRequest { id: nic.id, network: nic.network, address: request.address };
+        let wanted = NicRequest { id: nic.id, network: nic.network, address: request.address, mac: None };
         match nic::allocate_secondary(self.round, vm.id, vm.spec, wanted) {
             Ok((lease, reserved)) => {
                 let mut allocation = vm.copy_allocation();

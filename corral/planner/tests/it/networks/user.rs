@@ -164,6 +164,7 @@ impl Cloud {
             id: NicId::from_bytes(self.new_id()),
             network,
             address: address.map(|it| Lease(it.into())),
+            mac: None,
         }
     }
 

@@ -1,0 +1,62 @@
+//! The rules for the MAC addresses that imported VMs keep.
+
+use corral_model::{Lease, MacAddress, NetworkId, NicRequest, Vm, World};
+
+use super::networks::NetworkView;
+use crate::error::ApiError;
+
+/// Iterates over the kept MAC addresses in a network, with their VMs.
+fn in_network(world: &World, network: NetworkId) -> impl Iterator<Item = (&Vm, MacAddress)> {
+    world.vms.specs().filter_map(move |(_, vm)| {
+        Some((&vm.record, vm.nics.iter().find(|nic| nic.network == network)?.mac?))
+    })
+}
+
+/// Checks that the NICs of a new VM can have their kept MAC addresses.
+///
+/// A duplicate would harm no other VM, because hosts translate these addresses. It usually means that the VM has been
+/// imported before.
+pub(crate) fn check(world: &World, nics: &[NicRequest]) -> Result<(), ApiError> {
+    for (nic, mac) in nics.iter().filter_map(|nic| Some((nic, nic.mac?))) {
+        let refusal = |reason: String| {
+            Err(ApiError::parameter(format_args!(
+                "the VM cannot keep the MAC address {mac}, because {reason}"
+            )))
+        };
+        if nics.iter().any(|other| other.id != nic.id && other.mac == Some(mac)) {
+            return refusal("two of its NICs would have it".into());
+        }
+        for network in nics.iter().filter_map(|it| NetworkView::find(world, it.network)) {
+            let (name, is_own) = (network.name, network.id == nic.network);
+            if let Some(address) = mac.derived_from(network.range)
+                && !(is_own && nic.address == Some(Lease(address)))
+            {
+                return refusal(format!(
+                    "it belongs to {address} in the network {name}; give the NIC that address, or choose another network"
+                ));
+            }
+            if is_own && network.spec().is_some_and(|spec| spec.ipv6.is_some()) {
+                return refusal(format!(
+                    "the network {name} has IPv6, which needs Corral's own MAC addresses; choose another network"
+                ));
+            }
+            if let Some((vm, _)) = in_network(world, network.id).find(|(_, other)| is_own && *other == mac) {
+                return refusal(format!(
+                    "the VM {} has it in the network {name}; remove that VM, or choose another network",
+                    vm.name
+                ));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a network can get IPv6. A guest would derive addresses from its kept MAC address that hosts drop.
+pub(crate) fn check_ipv6(world: &World, network: NetworkId) -> Result<(), ApiError> {
+    in_network(world, network).next().map_or(Ok(()), |(vm, _)| {
+        Err(ApiError::parameter(format_args!(
+            "the network cannot get IPv6, because the imported VM {} keeps its MAC address in it; create another network",
+            vm.name
+        )))
+    })
+}
