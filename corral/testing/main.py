@@ -33,6 +33,7 @@ MODULES = {
         "health",
         "paths",
         "secondary",
+        "kept_macs",
         "ipv6",
         "metadata",
         "ssh",

@@ -27,6 +27,7 @@ fi
 """
 
 TEXT = "data of an imported disk"
+MAC = "00:50:56:01:02:03"
 
 
 def build_ova(assets: Path) -> None:
@@ -93,7 +94,7 @@ def ova(rig: Rig) -> None:
     """An imported guest boots on SATA and e1000, migrates, and keeps its data when it is switched to virtio."""
     assets, guest = rig.options.assets, Guest(rig.a)
     # The file is on host a, and the disks go to the storage host.
-    assert "Not kept:" in rig.a.corral("import", str(assets / "shop.ova"), "--name", "web")
+    assert "Not kept:" in rig.a.corral("import", str(assets / "shop.ova"), "--name", "web", "--mac", MAC)
     assert not rig.s.api("listTemplates", templatefilter="all", name="web"), "the import has left a template"
     (vm,) = rig.s.api("listVirtualMachines")
     # The fourth data volume needs a second controller.
@@ -106,6 +107,7 @@ def ova(rig: Rig) -> None:
         return guest.run(f"for disk in {disks}; do head -c 512 $disk; done").count(TEXT)
 
     assert "e1000\n" in guest.run("readlink /sys/class/net/eth0/device/driver"), "the NIC is no e1000"
+    assert MAC in guest.run("cat /sys/class/net/eth0/address"), "the NIC has not kept its MAC address"
     until(lambda: len(guest.run("ls /dev/sd?").split()) == 5, "the guest has five SATA disks")
     assert count_texts("/dev/sd?") == 1, "the data disk has lost its content"
     rig.s.refuses("stop the VM first", "volume", "detach", "third")

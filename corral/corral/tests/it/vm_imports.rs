@@ -239,3 +239,59 @@ fn devices_come_from_the_template_and_change_only_while_the_vm_is_stopped() {
     let plain = admin.deploy(&[("details[0].rootDiskController", ""), ("details[0].nicAdapter", "")]);
     assert_eq!(plain["details"], Value::Null);
 }
+
+#[test]
+fn import_keeps_only_a_free_unicast_mac_address() {
+    let (data, files) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let cloud = Cloud::start(data.path());
+    let [ovf, disk] = ["lab.ovf", "lab disk.vmdk"].map(|name| files.path().join(name));
+    fs::write(&ovf, include_str!("../fixtures/import/virtualbox.ovf")).unwrap();
+    fs::write(disk, "system").unwrap();
+    let import = |options: &str| format!("import {} --json {options}", ovf.display());
+    let mac_of = |options: &str| {
+        let report: Value = serde_json::from_str(&cloud.line_ok(&import(options))).unwrap();
+        assert!(!report["notkept"].to_string().contains("MAC address"), "{report}");
+        report["virtualmachine"]["nic"][0]["macaddress"].clone()
+    };
+    assert_eq!(mac_of("--keep-macs"), "08:00:27:00:00:01");
+    for line in [
+        "ip range 203.0.113.10 203.0.113.20 --subnet 203.0.113.0/24 --router 203.0.113.1 --uplink up0",
+        "ip prefix add 2001:db8:100::/63 --subnet 2001:db8:0:1::/64 --router 2001:db8:0:1::1",
+        "net create six --ipv6",
+        "net create app",
+    ] {
+        cloud.line_ok(line);
+    }
+    let [six, app] = ["six", "app"].map(|name| {
+        serde_json::from_str::<Value>(&cloud.line_ok(&format!("net show {name} --json"))).unwrap()
+    });
+    let [_, b, c, _] = text(&app["gateway"]).parse::<std::net::Ipv4Addr>().unwrap().octets();
+    let of_gateway = format!("--net app --mac 52:54:00:{b:02x}:{c:02x}:01");
+    for (options, reason) in [
+        ("--keep-macs", "the VM lab has it"),
+        ("--keep-macs --net six", "has IPv6"),
+        ("--mac 01:00:5e:00:00:01", "multicast"),
+        ("--mac ff:ff:ff:ff:ff:ff", "multicast"),
+        ("--mac 00:00:00:00:00:00", "reserved"),
+        ("--mac 00:50:56:00:00", "not a MAC address"),
+        ("--mac 00:50:56:00:00:01 --mac 00:50:56:00:00:02", "more MAC addresses than NICs"),
+        ("--net guests --net app --mac 00:50:56:00:00:01 --mac 00-50-56-00-00-01", "two of its NICs"),
+        (&of_gateway, "it belongs to"),
+    ] {
+        let error = cloud.line_err(&import(&format!("--name copy {options}")));
+        assert!(error.contains(reason), "{options}: {error}");
+    }
+    assert_eq!(mac_of("--name copy --keep-macs --net app"), "08:00:27:00:00:01");
+    let (id, offering) = (text(&app["id"]), text(&six["networkofferingid"]));
+    let error = cloud.line_err(&format!("api updateNetwork id={id} networkofferingid={offering}"));
+    assert!(error.contains("the imported VM copy keeps"), "{error}");
+
+    let user = User::admin(&cloud).create_account("ada");
+    let ids = user.tiny_vm();
+    for name in ["macaddress", "macaddresses", "iptonetworklist[0].mac"] {
+        let mut parameters: Vec<_> = ids.iter().map(|(name, id)| (*name, &**id)).collect();
+        parameters.push((name, "08:00:27:00:00:01"));
+        assert!(user.call("deployVirtualMachine", &parameters).is_err(), "{name}");
+    }
+    assert_eq!(user.call("createVirtualMachineForImport", &[]).unwrap_err().0, 432);
+}

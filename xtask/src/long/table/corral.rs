@@ -66,6 +66,7 @@ const NETWORKS: [Group; 28] = [
         "paths",
         "deleted_rules_end_streams gateways_own_host addresses_of_hosts rules_reach_additional_nics",
     ),
+    ("kept-macs", "kept_macs", "imported_guest"),
     ("paths/guests", "paths", "additional_nics_get_no_router segments_fit unicast_arp dhcp_checksum"),
     (
         "secondary",

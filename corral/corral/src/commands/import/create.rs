@@ -41,10 +41,12 @@ pub(super) fn run(client: &Client, plan: &Plan, networks: &[String]) -> Result<R
         .try_for_each(|index| volume::check_name_is_free(client, &plan.volume_name(index)))?;
     let (zone, size) = (zone(client)?, plan.sizing.for_deployment(client, None)?);
     let nics = net::deployment_parameters(client, networks)?;
+    let macs = plan.macs.join(",");
     let mut parameters =
         vec![("zoneid", &*zone), ("name", &plan.name), ("boottype", if plan.uefi { "UEFI" } else { "BIOS" })];
     parameters.extend(size.iter().map(|(name, value)| (*name, value.as_str())));
     parameters.extend(nics.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    parameters.extend((!macs.is_empty()).then_some(("macaddresses", &*macs)));
     parameters.extend(devices::parameters(plan.devices));
 
     let is_interrupted = catch_signals().map_err(Failure::local)?;

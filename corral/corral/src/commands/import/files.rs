@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 use percent_encoding::percent_decode_str;
 
 use super::formats::definition::Reference;
+use super::formats::header::{self, Header};
 
 /// A directory from `--disks`.
 #[derive(Clone, Debug)]
@@ -80,6 +81,10 @@ impl Part {
         read.map(|_| bytes).map_err(|error| format!("cannot read {self}: {error}"))
     }
 
+    pub(super) fn header(&self) -> Header {
+        File::open(&self.file).map(|file| header::read(file, self.offset, self.bytes)).unwrap_or_default()
+    }
+
     /// Returns the name without a directory.
     pub(super) fn name(&self) -> String {
         let path = self.member.clone().unwrap_or_else(|| self.file.to_string_lossy().into_owned());
@@ -117,7 +122,7 @@ pub(super) fn find(
     directories: &[Directory],
     reference: &Reference,
 ) -> Result<(PathBuf, bool), String> {
-    let Reference { storage, path, is_raw, extracted_as, has_namesake } = reference;
+    let Reference { storage, path, is_raw, extracted_as, has_namesake, .. } = reference;
     let has_own = storage.is_some() && directories.iter().any(|it| it.storage == *storage);
     let directories = || {
         directories.iter().filter(|it| if has_own { it.storage == *storage } else { it.storage.is_none() })

@@ -1,10 +1,13 @@
 //! `corral import`: creates a VM from the files of another hypervisor.
 
+mod children;
 mod create;
 mod files;
 mod formats;
 mod package;
 mod plan;
+#[cfg(test)]
+mod tests;
 
 use corral_daemon::Failure;
 use serde_json::json;
@@ -21,8 +24,9 @@ pub(crate) fn run(
     connect: impl FnOnce() -> Result<Client, Failure>,
     arguments: &Arguments,
 ) -> Result<(), Failure> {
-    let package = package::open(&arguments.file, &arguments.disks);
-    let plan = Plan::new(package.map_err(|problem| Failure::Refused(one_field(&problem)))?, arguments);
+    let package = package::open(&arguments.file, &arguments.disks, arguments.ignore_snapshots);
+    let plan = package.and_then(|package| Plan::new(package, arguments));
+    let plan = plan.map_err(|problem| Failure::Refused(one_field(&problem)))?;
     let client = (!arguments.dry_run).then(connect).transpose()?;
     if !arguments.json {
         plan.print();

@@ -4,11 +4,14 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::path::Path;
 
+use super::children;
 use super::files::{self, Directory, Part, base_name, spellings};
 use super::formats::archive::{self, Member};
 use super::formats::definition::{Content, Definition, Disk, Reference};
+use super::formats::header::Header;
 use super::formats::manifest::{self, Checksum};
 use super::formats::{self, text, vmdk};
+use crate::size;
 
 /// A VM's definition, and the data of each of its disks.
 pub(super) struct Package {
@@ -36,7 +39,62 @@ enum Neighbors<'a> {
     Directories(&'a [Directory]),
 }
 
-pub(super) fn open(file: &Path, directories: &[Directory]) -> Result<Package, String> {
+/// Reads the package in `file`. Fails if one of its disks has a child, unless `ignores_snapshots` is set.
+pub(super) fn open(
+    file: &Path,
+    directories: &[Directory],
+    ignores_snapshots: bool,
+) -> Result<Package, String> {
+    let mut package = read(file, directories)?;
+    let given = file.canonicalize().unwrap_or_else(|_| file.to_owned());
+    let Definition { disks, lost, .. } = &mut package.definition;
+    for (disk, data) in disks.iter().zip(&package.disks) {
+        let (Content::File(reference), Data::Image(Image { part, is_raw, .. })) = (&disk.content, data)
+        else {
+            continue;
+        };
+        // The content of a raw disk is the guest's, even if it resembles a header.
+        let header = if *is_raw {
+            Header { disk_bytes: Some(part.bytes), ..Header::default() }
+        } else {
+            part.header()
+        };
+        // The cloud refuses the children that name their parent's file. Those of VirtualBox look like whole disks.
+        if package.is_bare_disk && header.parent_paths.is_empty() && !header.parent_ids.is_empty() {
+            return Err(format!(
+                "{part} holds only the changes since a snapshot; delete the VM's snapshots, or export it as an OVA"
+            ));
+        }
+        // Some tools round the declared size up to whole GiB.
+        if let Some((declared, actual)) = reference.declared_bytes.zip(header.disk_bytes)
+            && declared.div_ceil(1 << 30) > actual.div_ceil(1 << 30)
+        {
+            lost.push(format!(
+                "the size of {} that the descriptor gives to {}, which has {}; check that the file is complete, and grow \
+                 the volume with `corral volume grow`",
+                size::show(declared),
+                part.name(),
+                size::show(actual)
+            ));
+        }
+        if part.member.is_some() {
+            continue;
+        }
+        let found = children::find(&part.file, header, &given);
+        match found.files.first() {
+            Some(child) if !ignores_snapshots => return Err(children::refusal(part, child)),
+            Some(child) => lost.push(format!("the later changes to {} in {}", part.name(), child.display())),
+            None if found.is_incomplete => lost.push(format!(
+                "any snapshot of {} in the files next to it that are unreadable or too many to check",
+                part.name()
+            )),
+            None => {}
+        }
+    }
+    Ok(package)
+}
+
+fn read(file: &Path, directories: &[Directory]) -> Result<Package, String> {
     if file.to_string_lossy().contains("://") && !file.exists() {
         return Err("the command cannot import from a URL; download the file first, and pass its path".into());
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use corral_model::{DiskController, NicModel, VirtualDevices};
+use corral_model::{DiskController, MacAddress, NicModel, VirtualDevices};
 use serde_json::{Value, json};
 use zabra_cli::escape::one_field;
 
@@ -36,6 +36,12 @@ pub(crate) struct Arguments {
     /// A network to join, optionally with a fixed address. Repeat it for each NIC (default: one NIC in guests)
     #[arg(long, value_name = "NAME[=ADDRESS]")]
     pub(super) net: Vec<String>,
+    /// Keeps the MAC addresses that the file gives to the NICs
+    #[arg(long)]
+    keep_macs: bool,
+    /// The MAC address of a NIC, if the file has none. Repeat it in the order of the NICs
+    #[arg(long, value_name = "ADDRESS", conflicts_with = "keep_macs")]
+    mac: Vec<MacAddress>,
     #[command(flatten)]
     sizing: Sizing,
     /// The VM's firmware (default: as in the file, or else bios)
@@ -43,6 +49,9 @@ pub(crate) struct Arguments {
     firmware: Option<Firmware>,
     #[command(flatten)]
     devices: DeviceOptions,
+    /// Imports a disk even if a snapshot or linked clone next to it holds later changes, which are left out
+    #[arg(long)]
+    pub(super) ignore_snapshots: bool,
     /// Prints what would be imported and what would be lost, without contacting the cloud
     #[arg(long)]
     pub(super) dry_run: bool,
@@ -64,12 +73,14 @@ pub(super) struct Plan {
     pub(super) devices: VirtualDevices,
     /// The disks, the root disk first.
     pub(super) disks: Vec<Data>,
+    /// The MAC addresses of the first NICs.
+    pub(super) macs: Vec<String>,
     networks: Vec<String>,
     lost: Vec<String>,
 }
 
 impl Plan {
-    pub(super) fn new(package: Package, arguments: &Arguments) -> Self {
+    pub(super) fn new(package: Package, arguments: &Arguments) -> Result<Self, String> {
         let Package { definition: vm, disks, is_bare_disk } = package;
         let original = vm
             .name
@@ -81,6 +92,7 @@ impl Plan {
         let uefi = arguments.firmware.map_or(vm.uefi, |firmware| firmware == Firmware::Uefi);
         let devices = arguments.devices.or(VirtualDevices { disks: vm.controller(), nics: vm.nic_model() });
         let networks = if arguments.net.is_empty() { vec!["guests".into()] } else { arguments.net.clone() };
+        let macs = kept_macs(&vm, arguments, networks.len())?;
         let mut lost = Vec::new();
         if is_bare_disk {
             let Arguments { sizing, firmware, devices, .. } = arguments;
@@ -108,10 +120,10 @@ impl Plan {
             }
             lost.extend(vm.uefi.then(|| "the UEFI variables, such as boot entries".into()));
             lost.extend(disk_changes(&vm, devices.disks));
-            lost.extend(nic_changes(&vm, devices.nics, &networks));
+            lost.extend(nic_changes(&vm, devices.nics, &networks, &macs));
         }
         lost.extend(vm.lost);
-        Self { name, sizing, uefi, devices, disks, networks, lost }
+        Ok(Self { name, sizing, uefi, devices, disks, macs, networks, lost })
     }
 
     /// Returns the name of the data volume with this position among the disks.
@@ -143,7 +155,12 @@ impl Plan {
             ("nic model", self.devices.nics.name().into()),
             ("networks", self.networks.join(", ")),
         ];
-        let rows = settings.into_iter().map(|(title, value)| (title.to_owned(), value)).chain(self.sources());
+        let macs = (!self.macs.is_empty()).then(|| ("mac addresses", self.macs.join(", ")));
+        let rows = settings
+            .into_iter()
+            .chain(macs)
+            .map(|(title, value)| (title.to_owned(), value))
+            .chain(self.sources());
         say!("{}", aligned(&rows.map(|(title, value)| vec![title, value]).collect::<Vec<_>>()));
         if !self.lost.is_empty() {
             say!("\nNot kept:");
@@ -161,7 +178,7 @@ impl Plan {
             }),
             Data::Blank(bytes) => json!({ "file": null, "member": null, "bytes": bytes, "checksum": null }),
         });
-        json!({
+        let mut report = json!({
             "name": self.name,
             "size": self.sizing.size,
             "cpus": self.sizing.cpus,
@@ -172,8 +189,32 @@ impl Plan {
             "networks": self.networks,
             "disks": disks.collect::<Vec<_>>(),
             "notkept": self.lost,
-        })
+        });
+        if !self.macs.is_empty() {
+            report["macaddresses"] = json!(self.macs);
+        }
+        report
     }
+}
+
+/// Returns the MAC addresses that the user wants for the first of `nics` NICs.
+fn kept_macs(vm: &Definition, arguments: &Arguments, nics: usize) -> Result<Vec<String>, String> {
+    if arguments.mac.len() > nics {
+        return Err("there are more MAC addresses than NICs; pass --net once for each NIC".into());
+    }
+    if !arguments.keep_macs {
+        return Ok(arguments.mac.iter().map(ToString::to_string).collect());
+    }
+    let original = |index: usize| {
+        let mac = vm.nics.get(index).and_then(|nic| nic.mac.as_ref()).ok_or_else(|| {
+            format!(
+                "the file has no MAC address for NIC {}; pass --mac for each NIC instead of --keep-macs",
+                index + 1
+            )
+        })?;
+        mac.parse::<MacAddress>().map(String::from)
+    };
+    (0..vm.nics.len().clamp(1, nics)).map(original).collect()
 }
 
 /// Turns any name into a host name.
@@ -202,7 +243,7 @@ fn disk_changes(vm: &Definition, controller: DiskController) -> Vec<String> {
     buses.into_iter().map(change).collect()
 }
 
-fn nic_changes(vm: &Definition, model: NicModel, networks: &[String]) -> Vec<String> {
+fn nic_changes(vm: &Definition, model: NicModel, networks: &[String], macs: &[String]) -> Vec<String> {
     let mut changes = Vec::new();
     if vm.nics.is_empty() {
         changes.push(format!(
@@ -217,8 +258,9 @@ fn nic_changes(vm: &Definition, model: NicModel, networks: &[String]) -> Vec<Str
             continue;
         };
         let mac = nic.mac.as_ref().map(|mac| format!(" {mac}")).unwrap_or_default();
+        let subject = if index < macs.len() { "IP address".into() } else { format!("MAC address{mac}") };
         changes.push(format!(
-            "the MAC address{mac} of NIC {number}, which moves from {network} to {new} and must use DHCP"
+            "the {subject} of NIC {number}, which moves from {network} to {new} and must use DHCP"
         ));
         if !nic.model.is_empty() && NicModel::named(&nic.model) != Some(model) {
             changes.push(format!("the model {} of NIC {number}, which becomes {}", nic.model, model.name()));

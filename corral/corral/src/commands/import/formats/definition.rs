@@ -41,6 +41,8 @@ pub(crate) struct Reference {
     pub(crate) extracted_as: Option<String>,
     /// Whether another storage has a volume of this VM with the same name.
     pub(crate) has_namesake: bool,
+    /// The size of the disk according to the descriptor.
+    pub(crate) declared_bytes: Option<u64>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -54,10 +56,20 @@ pub(crate) struct Nic {
 pub(super) const SECURE_BOOT: &str = "Secure Boot";
 pub(super) const TPM: &str = "the TPM; a disk that it unlocks needs its recovery key";
 pub(super) const LOCAL_TIME: &str = "the clock in local time; the VM's clock runs in UTC";
+pub(super) const KERNEL: &str = "the kernel on the host; the boot disk needs a boot loader";
+pub(super) const NETWORK_BOOT: &str = "booting from the network; the VM boots from its root volume";
 
 impl Definition {
     pub(super) fn lose(&mut self, setting: impl Into<String>) {
         self.lost.push(setting.into());
+    }
+
+    /// Records the settings with these names as one phrase, if there are any.
+    pub(super) fn lose_all<'a>(&mut self, title: &str, names: impl Iterator<Item = &'a str>) {
+        let names = Vec::from_iter(names.collect::<std::collections::BTreeSet<_>>());
+        if !names.is_empty() {
+            self.lose(format!("{title}: {}", names.join(", ")));
+        }
     }
 
     /// Fails unless Corral can create such a VM.

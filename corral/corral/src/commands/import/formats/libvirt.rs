@@ -1,8 +1,10 @@
 //! The XML of a libvirt domain, as `virsh dumpxml` and `virt-v2v -o local` write it.
 
-use super::definition::{Content, Definition, Disk, LOCAL_TIME, Nic, Reference, SECURE_BOOT, TPM};
+use super::definition::{
+    Content, Definition, Disk, KERNEL, LOCAL_TIME, NETWORK_BOOT, Nic, Reference, SECURE_BOOT, TPM,
+};
 use super::units;
-use super::xml::Element;
+use super::xml::{Element, is_listed};
 
 /// The elements of a domain that are either read here, or that the guest does not notice.
 const KNOWN_SETTINGS: [&str; 17] = [
@@ -39,6 +41,12 @@ const COMMON_DEVICES: [&str; 11] = [
     "serial",
     "video",
 ];
+
+/// The elements of `<os>`, of a disk and of its source that are either read here, or that the guest does not notice.
+const KNOWN_OS_SETTINGS: &str = "bios boot bootmenu firmware kernel loader nvram type";
+const KNOWN_DISK_SETTINGS: &str = "address alias auth backingStore boot driver source target";
+const KNOWN_SOURCE_SETTINGS: &str =
+    "auth host metadata_cache privateData readahead reconnect seclabel timeout";
 
 pub(super) fn parse(domain: &Element) -> Result<Definition, String> {
     let mut vm = Definition { name: domain.child_text("name").map(Into::into), ..Definition::default() };
@@ -103,7 +111,12 @@ fn read_os(os: &Element, vm: &mut Definition) -> Result<(), String> {
     let loader = os.child_text("loader").unwrap_or_default().to_ascii_lowercase();
     vm.uefi = os.attribute("firmware") == Some("efi")
         || os.child_attribute("loader", "type") == Some("pflash")
-        || loader.contains("ovmf");
+        || ["ovmf", "edk2"].iter().any(|name| loader.contains(name));
+    if !vm.uefi && !loader.is_empty() {
+        vm.lose(format!("the firmware {}", os.child_text("loader").unwrap_or_default()));
+    } else if loader.contains("ia32") || loader.contains("ovmf32") {
+        vm.lose("the 32-bit UEFI; the boot disk needs a 64-bit boot loader");
+    }
     let is_secure =
         |it: &&Element| it.attribute("name") == Some("secure-boot") && it.attribute("enabled") == Some("yes");
     if os.child_attribute("loader", "secure") == Some("yes")
@@ -111,8 +124,16 @@ fn read_os(os: &Element, vm: &mut Definition) -> Result<(), String> {
     {
         vm.lose(SECURE_BOOT);
     }
-    if os.child("kernel").is_some() {
-        vm.lose("the kernel on the host; the boot disk needs a boot loader");
+    // A paravirtualized guest of Xen boots without firmware.
+    if os.child("kernel").is_some() || os.child_text("type").is_some_and(|kind| kind != "hvm") {
+        vm.lose(KERNEL);
+    }
+    let mut order = os.children.iter().filter(|it| it.name == "boot").filter_map(|it| it.attribute("dev"));
+    if order.find(|device| ["hd", "network"].contains(device)) == Some("network") {
+        vm.lose(NETWORK_BOOT);
+    }
+    for setting in os.children.iter().filter(|it| !is_listed(&it.name, &[KNOWN_OS_SETTINGS])) {
+        vm.lose(format!("the setting <{}> of <os>", setting.name));
     }
     Ok(())
 }
@@ -120,14 +141,16 @@ fn read_os(os: &Element, vm: &mut Definition) -> Result<(), String> {
 fn read_devices(devices: &[Element], vm: &mut Definition) -> Result<(), String> {
     let is_virtio = |it: &Element| it.attribute("model").is_some_and(|model| model.starts_with("virtio"));
     let has_virtio_scsi = devices.iter().any(|it| it.attribute("type") == Some("scsi") && is_virtio(it));
-    let mut disks = Vec::new();
+    let (mut disks, mut buses) = (Vec::new(), std::collections::BTreeMap::new());
     for device in devices {
         let target = device.child_attribute("target", "dev").unwrap_or("without a name");
         match (&*device.name, device.attribute("device").unwrap_or("disk")) {
             ("disk", "disk" | "lun") => {
-                let order =
-                    device.child_attribute("boot", "order").and_then(|order| order.parse::<u32>().ok());
-                disks.push((order.unwrap_or(u32::MAX), disk(device, target, has_virtio_scsi, vm)?));
+                let disk = disk(device, target, has_virtio_scsi, vm)?;
+                // Without a boot order, libvirt keeps the order of the buses, and sorts the targets of each.
+                let next = buses.len();
+                let bus = *buses.entry(disk.bus.clone()).or_insert(next);
+                disks.push(((boot_position(device), bus, target.len(), target), disk));
             }
             ("disk", "cdrom") if device.child("source").is_some() => {
                 vm.lose(format!("the disc in the CD drive {target}"))
@@ -144,12 +167,24 @@ fn read_devices(devices: &[Element], vm: &mut Definition) -> Result<(), String> 
         }
     }
     disks.sort_by_key(|(order, _)| *order);
+    let first = disks.first().map_or(u32::MAX, |((position, ..), _)| *position);
+    for device in devices.iter().filter(|it| it.name != "disk" && boot_position(it) < first) {
+        match &*device.name {
+            "interface" => vm.lose(NETWORK_BOOT),
+            name => vm.lose(format!("booting from the device <{name}>; check the root volume above")),
+        }
+    }
     vm.disks.extend(disks.into_iter().map(|(_, disk)| disk));
     Ok(())
 }
 
+fn boot_position(device: &Element) -> u32 {
+    device.child_attribute("boot", "order").and_then(|order| order.parse().ok()).unwrap_or(u32::MAX)
+}
+
 fn disk(disk: &Element, target: &str, has_virtio_scsi: bool, vm: &mut Definition) -> Result<Disk, String> {
-    if !disk.descendants("encryption").is_empty() {
+    let format = disk.child_attribute("driver", "type");
+    if !disk.descendants("encryption").is_empty() || format == Some("luks") {
         return Err(format!(
             "has the encrypted disk {target}; decrypt it with qemu-img convert, and edit the file"
         ));
@@ -157,13 +192,39 @@ fn disk(disk: &Element, target: &str, has_virtio_scsi: bool, vm: &mut Definition
     if disk.child("backingStore").is_some_and(|it| it.child("source").is_some()) {
         return Err(format!("has the disk {target} with a backing file; merge them with `virsh blockpull`"));
     }
+    if let Some(name) = ["slices", "dataStore"].into_iter().find(|name| !disk.descendants(name).is_empty()) {
+        return Err(format!(
+            "has the disk {target} with <{name}>, so its file is not exactly its content; copy the disk with `virsh blockcopy`, and edit the file"
+        ));
+    }
+    if disk.child("mirror").is_some() {
+        return Err(format!(
+            "has the disk {target} in a block job; finish the job, shut the VM down, and run `virsh dumpxml --inactive` again"
+        ));
+    }
     let source = |name| disk.child_attribute("source", name);
     let path = ["file", "dev", "volume", "name"].into_iter().find_map(source);
     let path = path.ok_or_else(|| format!("names no file or volume for the disk {target}"))?;
-    for setting in ["iotune", "readonly", "serial", "shareable", "wwn", "blockio"] {
-        if disk.child(setting).is_some() {
-            vm.lose(format!("the setting <{setting}> of the disk {target}"));
-        }
+    let of_source = disk.child("source").into_iter().flat_map(|it| &it.children);
+    let of_source = of_source.filter(|it| !is_listed(&it.name, &[KNOWN_SOURCE_SETTINGS]));
+    for setting in
+        disk.children.iter().filter(|it| !is_listed(&it.name, &[KNOWN_DISK_SETTINGS])).chain(of_source)
+    {
+        vm.lose(format!("the setting <{}> of the disk {target}", setting.name));
+    }
+    if let Some(bytes) = disk.child_attribute("blockio", "logical_block_size").filter(|bytes| *bytes != "512")
+    {
+        vm.lose(format!(
+            "the sectors of {bytes} bytes of the disk {target}; the guest may not find its partitions"
+        ));
+    }
+    if disk.attribute("device") == Some("lun") {
+        vm.lose(format!("the SCSI passthrough of the disk {target}"));
+    }
+    if format.is_none() {
+        vm.lose(format!(
+            "libvirt's default format for the disk {target}; Corral detects the format from the content"
+        ));
     }
     let bus = match disk.child_attribute("target", "bus") {
         Some("scsi") if has_virtio_scsi => "virtio-scsi",
@@ -174,7 +235,7 @@ fn disk(disk: &Element, target: &str, has_virtio_scsi: bool, vm: &mut Definition
     let reference = Reference {
         storage: source("pool").or_else(|| source("protocol")).map(Into::into),
         path: path.into(),
-        is_raw: disk.child_attribute("driver", "type") == Some("raw"),
+        is_raw: format == Some("raw"),
         ..Reference::default()
     };
     Ok(Disk { bus: bus.to_ascii_lowercase(), content: Content::File(reference) })

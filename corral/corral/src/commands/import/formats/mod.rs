@@ -3,14 +3,19 @@
 
 pub(super) mod archive;
 pub(super) mod definition;
+pub(super) mod header;
 mod libvirt;
 pub(super) mod manifest;
 mod ovf;
+mod ovirt;
 mod proxmox;
+#[cfg(test)]
+pub(super) mod samples;
 #[cfg(test)]
 mod tests;
 pub(super) mod text;
 mod units;
+pub(super) mod virtualbox;
 pub(super) mod vmdk;
 mod xml;
 
@@ -47,7 +52,10 @@ pub(super) fn check_input(bytes: &[u8]) {
     for member in archive::index(std::io::Cursor::new(bytes)).unwrap_or_default() {
         assert!(!member.is_plain || member.offset + member.bytes <= bytes.len() as u64);
     }
+    let header = header::read(std::io::Cursor::new(bytes), 0, bytes.len() as u64);
+    assert!(header.parent_paths.iter().all(|path| !path.is_empty()));
     let Some(text) = text::decode(bytes) else { return };
+    assert!(virtualbox::parents_and_children(&text).iter().all(|(parent, _)| !parent.is_empty()));
     if let Ok(vm) = parse(&text) {
         assert!(!vm.disks.is_empty() && vm.cpus != Some(0) && vm.memory_mib != Some(0));
     }

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::definition::{Content, Definition, Disk, LOCAL_TIME, Nic, Reference, SECURE_BOOT, TPM};
+use super::definition::{
+    Content, Definition, Disk, LOCAL_TIME, NETWORK_BOOT, Nic, Reference, SECURE_BOOT, TPM,
+};
 use super::units;
 
 /// The keys that are either read by name, or that the guest does not notice.
@@ -68,6 +70,7 @@ pub(super) fn parse(text: &str) -> Result<Definition, String> {
         }
     }
     disks.sort_by_key(|(position, _)| *position);
+    read_boot_order(&settings, disks.first().map_or(usize::MAX, |((position, ..), _)| *position), &mut vm);
     nics.sort_by_key(|(number, _)| *number);
     vm.disks = disks.into_iter().map(|(_, disk)| disk).collect();
     vm.nics = nics.into_iter().map(|(_, nic)| nic).collect();
@@ -134,6 +137,9 @@ fn read_machine(settings: &Settings<'_>, vm: &mut Definition) -> Result<(), Stri
     if get("localtime").map_or(vm.is_windows, |flag| flag == "1") {
         vm.lose(LOCAL_TIME);
     }
+    if get("acpi") == Some("0") {
+        vm.lose("the absence of ACPI");
+    }
     if get("machine").is_none() {
         vm.lose("the machine type i440fx, which becomes q35");
     }
@@ -147,12 +153,32 @@ fn boot_position(settings: &Settings<'_>, key: &str) -> usize {
     order.split(';').position(|device| device.trim() == key).unwrap_or(usize::MAX)
 }
 
-/// Reads the drive `key` on `bus`. Returns `None` for a CD drive.
+/// Records the devices other than drives that come before the boot disk, which is at `position` in the boot order.
+fn read_boot_order(settings: &Settings<'_>, position: usize, vm: &mut Definition) {
+    let boot = options(settings.get("boot").copied().unwrap_or_default(), "legacy");
+    // The older form has a letter for each kind of device, such as c for the disk and n for the network.
+    if boot.get("legacy").is_some_and(|kinds| kinds.chars().find(|kind| "cn".contains(*kind)) == Some('n')) {
+        vm.lose(NETWORK_BOOT);
+    }
+    let Some(order) = boot.get("order") else { return };
+    for device in order.split(';').take(position).map(str::trim) {
+        if device.starts_with("net") {
+            vm.lose(NETWORK_BOOT);
+        } else if device.starts_with("hostpci") || device.starts_with("usb") {
+            vm.lose(format!("booting from the device {device}; check the root volume above"));
+        }
+    }
+    if position == usize::MAX {
+        vm.lose("the boot order, which has none of the disks; check the root volume above");
+    }
+}
+
 /// Returns a volume's name without its directory and extension.
 fn stem(path: &str) -> Option<&str> {
     path.rsplit('/').next()?.split('.').next()
 }
 
+/// Reads the drive `key` on `bus`. Returns `None` for a CD drive.
 fn disk(
     settings: &Settings<'_>,
     (key, bus): (&str, &str),
@@ -187,7 +213,12 @@ fn disk(
     let has_namesake =
         others.any(|(other, volume)| Some(other) != storage.as_deref() && stem(volume) == stem(path));
     let extracted_as = Some(format!("disk-drive-{key}.raw"));
-    let reference = Reference { storage, path: path.into(), is_raw, extracted_as, has_namesake };
+    let declared_bytes = options.get("size").and_then(|size| {
+        let (number, unit) = size.split_at(size.find(|it: char| !it.is_ascii_digit()).unwrap_or(size.len()));
+        units::bytes(number, if unit.is_empty() { "byte" } else { unit }).ok()
+    });
+    let reference =
+        Reference { storage, path: path.into(), is_raw, extracted_as, has_namesake, declared_bytes };
     Ok(Some(Disk {
         bus: if is_virtio_scsi { "virtio-scsi" } else { bus }.into(),
         content: Content::File(reference),

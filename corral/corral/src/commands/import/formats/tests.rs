@@ -10,6 +10,7 @@ use super::*;
 
 const VMWARE: &str = include_str!("../../../../tests/fixtures/import/vmware.ovf");
 const VIRTUALBOX: &str = include_str!("../../../../tests/fixtures/import/virtualbox.ovf");
+const OVIRT: &str = include_str!("../../../../tests/fixtures/import/ovirt.ovf");
 const LIBVIRT: &str = include_str!("../../../../tests/fixtures/import/libvirt.xml");
 const PROXMOX: &str = include_str!("../../../../tests/fixtures/import/proxmox.conf");
 const ESXI: &str = include_str!("../../../../tests/fixtures/import/esxi.vmdk");
@@ -66,6 +67,88 @@ fn virtualbox_ovf_yields_the_firmware_and_mac_address_of_its_own_section() {
 }
 
 #[test]
+fn ovirt_ovf_yields_its_firmware_and_boot_disk() {
+    let vm = parse(OVIRT).unwrap();
+    assert_eq!(hardware(&vm), ("wiki", 3, 256, true, DiskController::Virtio, NicModel::Virtio));
+    assert_eq!(vm.nics[0].mac.as_deref(), Some("56:6f:00:00:00:01"));
+    assert_loses(&vm, &[]);
+    for text in
+        [OVIRT.into(), OVIRT.replace("<BootOrder>1", "<BootOrder>0"), OVIRT.replace(r#"ovf:boot="true""#, "")]
+    {
+        assert_eq!(disks(&parse(&text).unwrap()), [":group/bbbb:false", ":aaaa:false"]);
+    }
+    let uefi = [0, 1, 2, 3]
+        .map(|kind| parse(&OVIRT.replace("<BiosType>2", &format!("<BiosType>{kind}"))).unwrap().uefi);
+    assert_eq!(uefi, [false, false, true, true]);
+}
+
+#[test]
+fn boot_disk_follows_the_rules_of_the_original_hypervisor() {
+    let unordered = parse(&LIBVIRT.replace("<boot order='1'/>", "")).unwrap();
+    assert_eq!(disks(&unordered)[0], ":/srv/old/mail.qcow2:false");
+    let machine = r#"<Machine><StorageController Bootable="false"><Image uuid="{1}"/></StorageController></Machine><Name>"#;
+    let text = VMWARE
+        .replace(r#"ovf:diskId="system""#, r#"ovf:diskId="system" uuid="1""#)
+        .replace("<Name>", machine);
+    assert_eq!(disks(&parse(&text).unwrap())[0], ":shop-2.vmdk.gz:false");
+}
+
+#[test]
+fn setting_that_affects_a_disk_or_the_boot_is_listed() {
+    const NETWORK: &str = "booting from the network";
+    let mode = r#"<vmw:Config vmw:key="backing.diskMode" vmw:value="independent_nonpersistent"/><rasd:AddressOnParent>"#;
+    for (sample, old, new, phrase) in [
+        (OVIRT, "<BiosType>2", "<BiosType>3", "Secure Boot"),
+        (OVIRT, "<BiosType>2", "<BiosType>9", "unknown BiosType"),
+        (OVIRT, "sequence>9", "sequence>13", NETWORK),
+        (OVIRT, "<Name>", "<kernel_url>/a</kernel_url><Name>", "boot loader"),
+        (OVIRT, "<IsStateless>false", "<IsStateless>true", "IsStateless"),
+        (OVIRT, "<IsPlugged>true", "<IsPlugged>false", "disconnected state of the disk aaaa"),
+        (OVIRT, "<IsReadOnly>false", "<IsReadOnly>true", "aaaa: IsReadOnly"),
+        (OVIRT, r#"shareable="false""#, r#"shareable="true""#, "aaaa: shareable"),
+        (OVIRT, "</DiskSection>", r#"<Disk ovf:diskId="lun"/></DiskSection>"#, "not attached to the VM: lun"),
+        (OVIRT, "<Type>balloon", "<Type>tpm", "TPM"),
+        (VMWARE, "<rasd:AddressOnParent>", mode, "backing.diskMode"),
+        (VMWARE, "ovf:compression", "ovf:future", "shop-2.vmdk.gz: future"),
+        (VMWARE, r#"key="firmware""#, r#"key="bios.hddOrder""#, "bios.hddOrder"),
+        (VMWARE, r#"key="firmware""#, r#"key="nvram""#, "BIOS settings"),
+        (VMWARE, "<Name>", r#"<vmw:BootOrderSection vmw:type="net"/><Name>"#, NETWORK),
+        (
+            VMWARE,
+            "<Name>",
+            r#"<vmw:BootOrderSection vmw:type="disk" vmw:instanceId="3"/><Name>"#,
+            "boot device 3",
+        ),
+        (VMWARE, "</VirtualSystem>", "<VirtualHardwareSection/></VirtualSystem>", "but the first"),
+        (VIRTUALBOX, "<Network>", r#"<Order position="1" device="Network"/><Network>"#, NETWORK),
+        (VIRTUALBOX, "<Network>", r#"<ExtraDataItem name="VBoxInternal/a"/><Network>"#, "VBoxInternal/a"),
+        (VIRTUALBOX, "EFI64", "EFI32", "32-bit UEFI"),
+        (LIBVIRT, "<backingStore/>", "<transient/>", "<transient> of the disk vda"),
+        (LIBVIRT, "<backingStore/>", "<blockio logical_block_size='4096'/>", "sectors of 4096 bytes"),
+        (LIBVIRT, "mail-sdb'/>", "mail-sdb'><snapshot name='a'/></source>", "<snapshot> of the disk vdb"),
+        (LIBVIRT, "device='disk'", "device='lun'", "SCSI passthrough"),
+        (LIBVIRT, " type='raw'", "", "default format"),
+        (LIBVIRT, "<os>", "<os><boot dev='network'/><boot dev='hd'/>", NETWORK),
+        (LIBVIRT, "<os>", "<os><acpi/>", "<acpi> of <os>"),
+        (LIBVIRT, ">hvm<", ">xen<", "boot loader"),
+        (
+            LIBVIRT,
+            "type='pci'/>",
+            "type='pci'><boot order='0'/></hostdev>",
+            "booting from the device <hostdev>",
+        ),
+        (PROXMOX, "order=ide2;", "order=net0;", NETWORK),
+        (PROXMOX, "order=ide2;scsi10;net0", "ndc", NETWORK),
+        (PROXMOX, "order=ide2;", "order=hostpci0;", "booting from the device hostpci0"),
+        (PROXMOX, "scsi10;net0", "", "none of the disks"),
+    ] {
+        let lost = |text: &str| parse(text).unwrap().lost.join("\n");
+        let listed = lost(&sample.replacen(old, new, 1));
+        assert!(listed.contains(phrase) && !lost(sample).contains(phrase), "{new}: {listed}");
+    }
+}
+
+#[test]
 fn libvirt_domain_yields_its_disks_in_boot_order() {
     let vm = parse(LIBVIRT).unwrap();
     assert_eq!(hardware(&vm), ("mail", 2, 256, true, DiskController::Virtio, NicModel::Virtio));
@@ -110,6 +193,12 @@ fn descriptor_that_cannot_be_imported_is_refused_with_the_reason() {
         (LIBVIRT, "x86_64", "aarch64", "aarch64"),
         (LIBVIRT, "<backingStore/>", "<backingStore><source/></backingStore>", "backing file"),
         (LIBVIRT, "<backingStore/>", "<encryption/>", "encrypted"),
+        (LIBVIRT, "<backingStore/>", "<source><slices/></source>", "<slices>"),
+        (LIBVIRT, "<backingStore/>", "<source><dataStore/></source>", "<dataStore>"),
+        (LIBVIRT, "<backingStore/>", "<mirror/>", "block job"),
+        (LIBVIRT, "type='qcow2'", "type='luks'", "encrypted"),
+        (VIRTUALBOX, "<Hardware>", r#"<Hardware><Platform architecture="ARM"/>"#, "only x86"),
+        (VMWARE, "</Name>", r#"</Name><OperatingSystemSection vmw:osType="arm-other"/>"#, "only x86"),
         (LIBVIRT, "<devices>", &"<a>".repeat(100), "nested"),
         (PROXMOX, "ovmf", "ovmf # UEFI", "neither seabios nor ovmf"),
         (PROXMOX, "bios", "rootfs", "container"),
@@ -207,7 +296,7 @@ proptest! {
 
     #[test]
     fn damaged_file_is_refused_or_yields_a_valid_result(
-        sample in select([VMWARE, VIRTUALBOX, LIBVIRT, PROXMOX, ESXI, MANIFEST].map(|it| it.as_bytes().to_vec()).into_iter().chain([archive()]).collect::<Vec<_>>()),
+        sample in select([VMWARE, VIRTUALBOX, OVIRT, LIBVIRT, PROXMOX, ESXI, MANIFEST].map(|it| it.as_bytes().to_vec()).into_iter().chain([archive()]).collect::<Vec<_>>()),
         edits in prop::collection::vec((any::<Index>(), 0..4_usize, "[ -~\né]{0,3}"), 1..4),
     ) {
         let mut bytes = sample;
@@ -216,5 +305,23 @@ proptest! {
             bytes.splice(at..bytes.len().min(at + removed), inserted.into_bytes());
         }
         check_input(&bytes);
+    }
+
+    #[test]
+    fn damaged_disk_header_is_read_without_a_panic(
+        mut bytes in select(vec![
+            samples::qcow2("base"),
+            samples::sparse_vmdk("parentFileNameHint=\"base\""),
+            samples::differencing_vhd(1, "base"),
+            samples::vhdx(1, Some(("relative_path", "base"))),
+        ]),
+        edits in prop::collection::vec((select(vec![0, 192 << 10, 256 << 10, (256 << 10) + 512]), 8..96_usize, any::<u8>()), 1..12),
+    ) {
+        let length = bytes.len();
+        for (start, offset, byte) in edits {
+            bytes[(start + offset) % length] = byte;
+        }
+        let header = header::read(Cursor::new(&bytes), 0, length as u64);
+        prop_assert!(header.parent_paths.iter().all(|path| !path.is_empty()));
     }
 }

@@ -13,6 +13,10 @@ pub(crate) fn is_descriptor(text: &str) -> bool {
     text.lines().any(|line| line.trim_start().to_ascii_lowercase().starts_with("createtype"))
 }
 
+pub(super) fn is_extent(line: &str) -> bool {
+    matches!(line.split_whitespace().next(), Some("RW" | "RDONLY" | "NOACCESS"))
+}
+
 /// Returns the only extent of a descriptor. An error is a phrase that follows the file's name.
 pub(crate) fn parse(text: &str) -> Result<FlatExtent, String> {
     let lines = || text.lines().map(str::trim);
@@ -26,9 +30,7 @@ pub(crate) fn parse(text: &str) -> Result<FlatExtent, String> {
                 .into(),
         );
     }
-    let is_extent =
-        |line: &&str| matches!(line.split_whitespace().next(), Some("RW" | "RDONLY" | "NOACCESS"));
-    let extents = lines().filter(is_extent).map(extent).collect::<Result<Vec<_>, _>>()?;
+    let extents = lines().filter(|line| is_extent(line)).map(extent).collect::<Result<Vec<_>, _>>()?;
     match <[_; 1]>::try_from(extents) {
         Ok([(true, only)]) => Ok(only),
         Err(none) if none.is_empty() => Err("is a VMDK descriptor that lists no extent".into()),

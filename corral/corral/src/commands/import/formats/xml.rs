@@ -19,6 +19,15 @@ fn local(name: &str) -> &str {
     name.rsplit(':').next().unwrap_or(name)
 }
 
+fn is_default(value: &str) -> bool {
+    ["", "0", "false"].iter().any(|default| default.eq_ignore_ascii_case(value.trim()))
+}
+
+/// Returns whether `name` is in one of these lists of words, in any letter case.
+pub(super) fn is_listed(name: &str, lists: &[&str]) -> bool {
+    lists.iter().flat_map(|list| list.split_whitespace()).any(|known| known.eq_ignore_ascii_case(name))
+}
+
 impl Element {
     /// Reads the root element of a document. Only XML's predefined entities are resolved.
     pub(super) fn parse(document: &str) -> Result<Self, String> {
@@ -79,6 +88,19 @@ impl Element {
     pub(super) fn attribute(&self, name: &str) -> Option<&str> {
         let found = self.attributes.iter().find(|(known, _)| known == name);
         found.map(|(_, value)| value.trim()).filter(|value| !value.is_empty())
+    }
+
+    /// Iterates over the names of the attributes that have another value than a usual default.
+    pub(super) fn set_attributes(&self) -> impl Iterator<Item = &str> {
+        self.attributes.iter().filter(|(_, value)| !is_default(value)).map(|(name, _)| &**name)
+    }
+
+    /// Iterates over the names of the children that have another content than a usual default.
+    pub(super) fn set_children(&self) -> impl Iterator<Item = &str> {
+        let is_set = |it: &&Self| {
+            !is_default(&it.text) || !it.children.is_empty() || it.set_attributes().next().is_some()
+        };
+        self.children.iter().filter(is_set).map(|it| &*it.name)
     }
 
     /// Returns the element's own text, unless it is empty.
