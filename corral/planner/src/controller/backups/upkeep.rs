@@ -138,8 +138,11 @@ impl State<'_> {
         )
     }
 
+    /// A new controller syncs first. A copy of the cloud shows only once a host has described its data directory, or the
+    /// sync has found the original's backups.
     fn is_writable(&self) -> bool {
-        !self.spec.is_read_only && !self.is_copy && self.status.problem.is_none()
+        let has_synced = self.elected_ms.filter(|&at_ms| at_ms <= self.now_ms) <= self.status.synced_ms;
+        has_synced && !self.spec.is_read_only && !self.is_copy && self.status.problem.is_none()
     }
 
     fn save_ms(&self) -> Option<i64> {
@@ -152,11 +155,9 @@ impl State<'_> {
     }
 
     /// A removal that failed may have been refused because of outdated records, so a sync must come before the next.
-    /// A new controller also syncs first, to find the backups of a copy of the cloud.
     fn may_remove(&self) -> bool {
         let failure = self.status.failures.get(&RepositoryCommand::Expire);
         self.is_writable()
-            && self.elected_ms.filter(|&at_ms| at_ms <= self.now_ms) <= self.status.synced_ms
             && failure.is_none_or(|it| Some(it.at_ms) <= self.status.synced_ms || it.at_ms > self.now_ms)
     }
 

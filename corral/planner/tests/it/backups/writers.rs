@@ -8,6 +8,7 @@ use corral_model::{
     path,
 };
 use corral_planner::controller::backups::{self, Writer};
+use corral_planner::controller::{self, Exclusions};
 use serde_json::Value;
 
 use super::alerts::kinds;
@@ -67,6 +68,18 @@ fn cloud_in_copied_directories_removes_nothing_until_it_adopts_the_repository() 
     copy.pass(HOUR_MS);
     assert!(!copy.ready().contains(&inherited));
     assert_eq!(kinds(&mut copy), [""; 0]);
+}
+
+#[test]
+fn new_controller_syncs_before_it_writes_to_the_repository() {
+    let (_original, mut copy, _) = original_and_copy();
+    copy.now_ms += 48 * HOUR_MS;
+    let elected = Exclusions { elected_ms: Some(copy.now_ms), ..Exclusions::default() };
+    for transaction in controller::plan_without(copy.world(), copy.now_ms, &elected).transactions {
+        copy.commit(&transaction);
+    }
+    let commands = copy.world().jobs.values().filter_map(|job| Some(job.decode::<RepositoryCommand>()?.1));
+    assert_eq!(Vec::from_iter(commands), [RepositoryCommand::Sync]);
 }
 
 #[test]
