@@ -5,12 +5,14 @@
 //! | `session` | Takes a capture through its phases, and cleans up after a failure |
 //! | `source` | The steps on each kind of storage |
 //! | `rbd` | Copies the changes between two RBD snapshots |
+//! | `order` | Sorts the clusters of a full copy, so that restic stores unchanged data once |
 //! | `scratch` | The scratch directory and its record |
 //! | `hold`, `restraint` | Freeze or pause the guest for the cut |
 //!
 //! `docs/internals/storage-tasks.md` explains the rules.
 
 mod hold;
+mod order;
 mod part;
 mod rbd;
 mod restraint;

@@ -10,6 +10,7 @@ use corral_model::{Capture, CopiedDisk, Disk, Manifest};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
+use super::order;
 use super::part::{Marks, Part};
 use super::scratch::{self, Copies, Record};
 use super::site::Site;
@@ -239,6 +240,10 @@ impl Driver {
                 bytes = target.release_unused().await?;
                 if site.disks.is_real() {
                     site.qemu.check_copy(target.path()).await?;
+                    if part.captured.snapshot.is_none() && part.since.is_none() {
+                        order::sort_clusters(target.path()).await?;
+                        site.qemu.check_copy(target.path()).await?;
+                    }
                 }
                 let for_backup = || directory.join(Manifest::disk_file(device));
                 target
