@@ -54,6 +54,7 @@ MODULES = {
         "copies",
         "drills",
         "benchmark",
+        "repositories",
         "backup_benchmark",
     ],
     "voters": ["histories", "careless"],

@@ -132,6 +132,7 @@ impl Agent {
             has_cd_drives: true,
             keeps_serials: true,
             directory_id: directory_id(&setup.directory),
+            has_repository_checks: true,
             ceph_problem,
             uefi_layouts,
             restic_problem: if is_real { restic_problem().await } else { None },

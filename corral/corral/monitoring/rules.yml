@@ -121,6 +121,12 @@ groups:
         annotations:
           summary: The backup repository {{ $labels.repository }} is unusable.
           description: No backup can be taken or restored there. corral backup repo ls shows the reason.
+      - alert: CorralBackupRepositoryDamaged
+        expr: max without (instance, severity) (corral_alerts{kind="backup-repository-damaged"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A backup repository has missing or damaged data.
+          description: New backups can inherit the damage. Run corral backup repo repair.
       - alert: CorralBackupOverdue
         expr: max without (instance) (corral_vm_info and on (job, instance, vm_id) corral_vm_backup_overdue == 1)
         for: 5m
@@ -133,7 +139,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A backup of the VM {{ $labels.vm }} of the account {{ $labels.account }} failed its restore test.
-          description: Take a full backup, and test it with corral backup verify.
+          description: corral alerts shows the cause and the remedy.
       - alert: CorralBackupProblem
         expr: max without (instance, severity) (corral_alerts{kind=~"backup-failed|backup-repository-upkeep|backup-repository-shared|state-not-saved"}) > 0
         for: 5m

@@ -95,7 +95,7 @@ export const backupList = (parameters) => commandList({
   empty: { icon: "backup", title: "No backups", text: "A backup stores a VM's volumes outside the cloud. Take one in the Backups tab of the VM." },
   columns: [
     { title: "Backup", value: (row) => row.name, cell: (row) => named(row.name, { detail: detailOf(row) }) },
-    { title: "State", narrow: "aside", value: (row) => row.status, cell: (row) => explainedState(STATES[row.status] ?? row.status, row.corralreason) },
+    { title: "State", narrow: "aside", value: (row) => row.status, cell: (row) => explainedState(row.corraldamage ? "Damaged" : STATES[row.status] ?? row.status, row.corralreason ?? row.corraldamage) },
     ...parameters.virtualmachineid ? [] : [
       /** @type {import("./lists.js").Column} */ ({ title: "VM", narrow: "line", value: (row) => row.virtualmachinename, cell: machineOf }),
       ...ownerColumn(),

@@ -73,6 +73,10 @@ function repositoryActions(repository) {
       done: `Saved the cluster state to ${name}`,
     }),
     immediate({ label: "Prune", icon: "minus", disabled, command: "pruneBackupRepository", parameters: { id }, title: `Prune ${name}`, done: `Pruned ${name}` }),
+    immediate({ label: "Check", icon: "reload", command: "checkBackupRepository", parameters: { id }, title: `Check ${name}`, done: `Checked ${name}` }),
+    repository.corralstate === "Damaged" && immediate({
+      label: "Repair", icon: "edit", disabled, command: "repairBackupRepository", parameters: { id }, title: `Repair ${name}`, done: `Repaired ${name}`,
+    }),
     withForm({
       label: "Edit", icon: "edit", command: "updateBackupRepository", parameters: { id }, title: `Edit ${name}`, submit: "Save", done: `Saved ${name}`,
       text: "These settings tell Corral how to open the repository. To give it another password, run restic key add first.",

@@ -13,7 +13,7 @@ const TONES = [
   ["good", ["running", "up", "ready", "active", "enabled", "implemented", "backedup", "done", "passed"]],
   ["info", ["starting", "stopping", "migrating", "creating", "uploading", "downloading", "add", "initialized", "in progress", "joining", "reverting", "opening", "deleting"]],
   ["warn", ["draining", "maintenance", "disabled", "locked", "suspended", "destroyed", "destroy", "expunging", "warning", "agent stopped"]],
-  ["bad", ["error", "down", "failed", "uploaderror", "critical"]],
+  ["bad", ["error", "down", "failed", "damaged", "uploaderror", "critical"]],
 ];
 
 /** @param {string} state @returns {Tone} */

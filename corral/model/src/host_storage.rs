@@ -164,4 +164,7 @@ pub struct StorageFacts {
     /// A value that changes when the host's data directory is copied, or is restored from an archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory_id: Option<String>,
+    /// Whether the host can check and repair backup repositories. Earlier versions of Corral cannot.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub has_repository_checks: bool,
 }

@@ -34,7 +34,7 @@ pub struct BackupRepository {
     pub zonename: Option<String>,
     #[schemars(extend("cloudstackType" = "date"))]
     pub created: String,
-    /// `Opening`, `Up` or `Error`.
+    /// `Opening`, `Up`, `Damaged` or `Error`.
     pub corralstate: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralreason: Option<String>,
@@ -55,7 +55,14 @@ pub struct BackupRepository {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("cloudstackType" = "date"))]
     pub corralstatesaved: Option<String>,
-    /// The number of complete backups.
+    /// The time at which the repository was last checked for damage.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub corralchecked: Option<String>,
+    /// The number of backups of which the repository has lost data, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corrallostbackups: Option<u64>,
+    /// The number of complete backups, including the copies of another repository's backups.
     pub corralbackups: u64,
     /// The total size of those backups in bytes, before restic's compression and deduplication.
     pub corralsize: u64,
@@ -148,6 +155,13 @@ pub struct Backup {
     pub corralverificationdetail: Option<String>,
     /// `ThisCloud`, `OtherCloud`, or `Unknown` for a backup with this cloud's zone ID that the cloud has no record of taking.
     pub corralwriter: String,
+    /// The time at which all data of the backup was last read and found intact.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub corralreadback: Option<String>,
+    /// The reason why the backup's data is known to be unreadable in its repository.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corraldamage: Option<String>,
     /// The name of the account that owned the VM, if the backup now belongs to another account.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralformeraccount: Option<String>,

@@ -52,21 +52,24 @@ class Minio:
 
 
 class Repository:
-    """A restic repository in a directory or in MinIO, as `client` reaches it. Corral initializes the one in MinIO."""
+    """A restic repository in a directory or in MinIO, as `client` reaches it.
 
-    def __init__(self, work: Path, client: Node, minio: Minio | None = None) -> None:
+    Corral initializes a repository with a real key, which the one in MinIO always has.
+    """
+
+    def __init__(self, work: Path, client: Node, minio: Minio | None = None, has_real_key: bool = False) -> None:
         self.directory, self.client, self.minio = work / f"repository-{secrets.token_hex(4)}", client, minio
         # The files that were read from the repository.
         self.copies = self.directory / "copies"
         self.copies.mkdir(parents=True)
         self.address = f"{minio.bucket}/{self.directory.name}" if minio else str(self.directory / "data")
-        self.password = secrets.token_hex(16) if minio else FIXTURE_PASSWORD
+        self.password = secrets.token_hex(16) if minio or has_real_key else FIXTURE_PASSWORD
         self.password_file = self.directory / "password"
         self.password_file.write_text(self.password)
         self.environment = {"RESTIC_REPOSITORY": self.address, "RESTIC_PASSWORD_FILE": str(self.password_file)}
         self.environment |= {"RESTIC_CACHE_DIR": str(self.directory / "cache")} | (minio.keys if minio else {})
         self.ca = str(minio.ca) if minio and minio.ca else None
-        if not minio:
+        if not minio and not has_real_key:
             for name in ("data", "index", "locks", "snapshots"):
                 Path(self.address, name).mkdir(parents=True)
             shutil.copy(FIXTURE / "config", self.address)

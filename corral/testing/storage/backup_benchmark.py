@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from rig.node import spawn
+from rig.restic import Repository
 from rig.scenarios import registrar
 from storage.backups import BackupRig
 from storage.benchmark import report
@@ -39,6 +40,10 @@ def read_peaks(peaks: dict[str, int]) -> None:
                 peaks[found[1]] = max(peaks.get(found[1], 0), int(found[2]))
 
 
+def stored_bytes(rig: BackupRig) -> int:
+    return sum(path.stat().st_size for path in Path(rig.repository.address).rglob("*") if path.is_file())
+
+
 def measure(rig: BackupRig, vm: Vm) -> Measurement:
     """Takes a backup, while it watches the guest's writes and the memory of all processes."""
     log, gaps, peaks, is_done = vm.host.data / f"logs/{vm.id}.log", [0.0], dict[str, int](), threading.Event()
@@ -54,14 +59,11 @@ def measure(rig: BackupRig, vm: Vm) -> Measurement:
         while not is_done.wait(0.1):
             read_peaks(peaks)
 
-    def stored_bytes() -> int:
-        return sum(path.stat().st_size for path in Path(rig.repository.address).rglob("*") if path.is_file())
-
     # Resets the peaks of the processes that are already running.
     for process in [*(host.agent for host in rig.all_hosts), *rig.storage.storage_daemon()]:
         Path(f"/proc/{process}/clear_refs").write_text("5")
     vm.await_writes()
-    before, watchers, began = stored_bytes(), [spawn(watch_guest), spawn(watch_memory)], time.monotonic()
+    before, watchers, began = stored_bytes(rig), [spawn(watch_guest), spawn(watch_memory)], time.monotonic()
     try:
         row = json.loads(rig.server.corral("backup", "create", vm.name, "--json", timeout=3600))
         seconds = time.monotonic() - began
@@ -69,7 +71,7 @@ def measure(rig: BackupRig, vm: Vm) -> Measurement:
         is_done.set()
     for watcher in watchers:
         watcher.join()
-    return Measurement(seconds, row["size"], stored_bytes() - before, max(gaps), peaks)
+    return Measurement(seconds, row["size"], stored_bytes(rig) - before, max(gaps), peaks)
 
 
 def write_noise(rig: BackupRig, vm: Vm, offsets: list[int], length: int) -> None:
@@ -103,6 +105,34 @@ def targets(rig: BackupRig) -> None:
         print(f"     the increment has {share:.1%} of the bytes; target of at most 5 % {verdict(share <= 0.05)}")
         print(f"     longest time between two writes: {gap:.2f} s; target under 1 s {verdict(gap < 1)}")
         rig.corral("rm", "db")
+
+
+@registrar(BackupRig, is_default=False)
+def deduplication(rig: BackupRig) -> None:
+    """The size of a repository with a real key after four full backups of an unchanged VM, and the cost of that key."""
+    rig.add_repository(Repository(rig.work, rig.server, has_real_key=True))
+    for kind in KINDS:
+        vm = rig.deploy("db", kind, rig.h1, rootdisksize=1)
+        write_noise(rig, vm, list(range(CHUNK, CHUNK + DATA_MIB[0] * MIB, CHUNK)), CHUNK)
+        seconds = []
+        rig.corral("stop", "db")
+        sizes = [stored_bytes(rig)]
+        for options in [["--full"]] * 4 + [[]] * 3:
+            began = time.monotonic()
+            rig.server.corral("backup", "create", "db", *options, timeout=3600)
+            seconds.append(time.monotonic() - began)
+            sizes.append(stored_bytes(rig))
+        grown = [size - sizes[0] for size in sizes[1:5]]
+        print(f"   {kind}: {', '.join(f'{size / MIB:.1f}' for size in grown)} MiB after each full backup")
+        ratio = grown[-1] / grown[0]
+        print(f"     four take {ratio:.3f} times the bytes of one; target of at most 1.1 {verdict(ratio <= 1.1)}")
+        print(f"     an empty increment takes {sorted(seconds[4:])[1]:.1f} s (median of three)")
+        rig.corral("rm", "db")
+    for name, repository in (("real", rig.repository), ("cheap", Repository(rig.work, rig.server))):
+        began = time.monotonic()
+        for _ in range(5):
+            repository.restic("cat", "config")
+        print(f"   opening a repository with a {name} key takes {(time.monotonic() - began) / 5:.2f} s")
 
 
 @registrar(BackupRig, is_default=False)

@@ -12,8 +12,10 @@ use std::time::Duration;
 
 use corral_planner::outbound::Outbound;
 use http_body_util::{BodyExt as _, Limited};
-use hyper::body::{Body as _, Incoming};
+use hyper::StatusCode;
+use hyper::body::{Body as _, Bytes, Incoming};
 use hyper::header::LOCATION;
+use hyper::http::request;
 use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -78,6 +80,22 @@ pub(crate) async fn download_trusted(
     Ok(bytes.map_err(|_| too_slow())?.map_err(failed)?.to_bytes().into())
 }
 
+/// Sends one request to a server that an administrator has configured, and follows no redirect. `build` receives the value
+/// of the header `Host`. `ca` is a PEM file that replaces the host's CAs.
+pub(crate) async fn exchange(
+    (url, ca): (&str, Option<&Path>),
+    build: impl FnOnce(&str) -> request::Builder,
+    body: Bytes,
+    bytes_max: usize,
+) -> Result<(StatusCode, Bytes), Cause> {
+    let url = Url::parse(url)?;
+    let route = proxy::route(&url, |name| std::env::var(name).ok())?;
+    let mut connection = timeout(CONNECT_TIMEOUT, Connection::open(&url, route, ca)).await??;
+    let request = build(&url.host_header());
+    let (head, body) = connection.request(&url, request, body).await?.into_parts();
+    Ok((head.status, Limited::new(body, bytes_max).collect().await?.to_bytes()))
+}
+
 /// Follows redirects, and returns the body of a successful response. The body needs its connection.
 async fn request(
     url: &str,
@@ -89,7 +107,7 @@ async fn request(
     let mut url = Url::parse(url).map_err(failed)?;
     for _ in 0..=redirects_max {
         let route = route(&url, sources).await?;
-        let connected = timeout(CONNECT_TIMEOUT, Connection::open(&url, route)).await;
+        let connected = timeout(CONNECT_TIMEOUT, Connection::open(&url, route, None)).await;
         let mut connection = connected.map_err(|_| connect_timeout(&url))?.map_err(failed)?;
         let response = timeout(PROGRESS_TIMEOUT, connection.get(&url)).await;
         let response = response.map_err(|_| too_slow())?.map_err(failed)?;

@@ -269,7 +269,7 @@ fn accounts_use_only_their_own_backups_within_their_quotas() {
     eve.refused(&format!("createVMFromBackup backupid={of_project} name=a"), 531, "not a member");
     let copy = ada.send(&format!("createVMFromBackup backupid={of_project} name=a startvm=false"));
     assert_eq!(copy["virtualmachine"]["projectid"], json!(project));
-    for verb in ["add", "update", "delete", "sync", "prune", "saveStateTo"] {
+    for verb in ["add", "update", "delete", "sync", "prune", "check", "repair", "saveStateTo"] {
         ada.refused(&format!("{verb}BackupRepository id={repository}"), 432, "not available");
     }
     ada.refused("listBackupRepositories listall=true", 432, "not available");

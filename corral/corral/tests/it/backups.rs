@@ -243,6 +243,35 @@ fn backups_are_verified_counted_and_deleted_with_their_increments() {
 }
 
 #[test]
+fn copy_of_a_repository_serves_restores_when_the_original_is_damaged_or_lost() {
+    let (home, cloud) = start();
+    let (vault, offsite) = (home.path().join("vault"), home.path().join("offsite"));
+    cloud.line_ok("backup create db --name first");
+    cloud.line_ok(&add(home.path(), "offsite"));
+    let entries = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    for snapshot in entries(&vault).filter(|path| path.is_dir() && path.extension().is_none()) {
+        let copy = offsite.join(snapshot.file_name().unwrap());
+        fs::create_dir(&copy).unwrap();
+        entries(&snapshot).for_each(|it| _ = fs::copy(&it, copy.join(it.file_name().unwrap())).unwrap());
+        let _ = fs::remove_file(snapshot.join("disk-0.qcow2"));
+    }
+    assert_eq!(cloud.line_ok("backup repo sync offsite"), "offsite  1 backup found\n");
+    assert_refused(
+        &cloud,
+        &[("backup verify first", "missing or damaged"), ("backup repo prune vault", "repo repair vault")],
+    );
+    assert_eq!(column(&cloud, "backup repo ls", "corralstate"), json!(["Damaged", "Up"]));
+    cloud.line_ok("backup restore first --volume root --as volume");
+    assert_eq!(cloud.line_ok("backup repo repair vault"), "vault  repaired\n");
+    let repaired = parsed(&cloud, "backup show db");
+    assert!(repaired["corralreadback"].is_string() && cloud.line_ok("backup show first").contains("Damaged"));
+
+    fs::remove_dir_all(&vault).unwrap();
+    cloud.line_err("backup repo sync vault");
+    cloud.line_ok("backup restore first --as db2 --no-start");
+}
+
+#[test]
 fn changed_schedule_keeps_the_omitted_options() {
     let (_home, cloud) = start();
     cloud.line_ok("backup schedule db weekly --on fri --keep all --freeze never --verify monthly --no-boot");

@@ -81,6 +81,22 @@ pub struct BackupStatus {
     /// The result of the latest restore test.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verification: Option<Verification>,
+    /// The result of the latest attempt to read all data of the backup, by itself or in a restore test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub read_back: Option<ReadBack>,
+    /// The other repositories that have the backup, because `restic copy` has put it there.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub copies: BTreeSet<BackupRepositoryId>,
+}
+
+/// The result of reading all files that a restore of a backup needs, and comparing their checksums.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReadBack {
+    /// The time at which the reading ended, in milliseconds since 1970.
+    pub ended_ms: i64,
+    /// The reason why the backup cannot be restored, or `None` if its data is intact.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub defect: Option<String>,
 }
 
 /// The state of a backup.

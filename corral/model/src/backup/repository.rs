@@ -1,11 +1,11 @@
 //! Backup repositories, and the offerings through which VMs use them.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
 use serde::{Deserialize, Serialize};
 
-use crate::id::{BackupOfferingId, BackupRepositoryId, HostId};
+use crate::id::{BackupId, BackupOfferingId, BackupRepositoryId, HostId};
 use crate::resource::{Directory, Managed, Resource, plain_resource};
 use crate::secret::Secret;
 use crate::target::JobCommand;
@@ -79,6 +79,40 @@ pub struct RepositoryStatus {
     /// milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub adopted_ms: Option<i64>,
+    /// Like `failures`, for the commands that release `0cf569a2` cannot decode.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub check_failures: BTreeMap<RepositoryCommand, FailedAttempts>,
+    /// The time at which the latest check ended, in milliseconds since 1970.
+    pub checked_ms: Option<i64>,
+    /// The number of finished checks, which selects the part of the data that the next one reads.
+    pub checks: u32,
+    /// The first damage that was found since the last repair.
+    pub damage: Option<Damage>,
+    /// The backups of which the repository is known to lack data.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub lost: BTreeSet<BackupId>,
+}
+
+impl RepositoryStatus {
+    /// Returns the consecutive failures of a command, if its latest attempt failed.
+    pub fn failures_of(&self, command: RepositoryCommand) -> Option<&FailedAttempts> {
+        self.failures.get(&command).or_else(|| self.check_failures.get(&command))
+    }
+}
+
+/// Missing or damaged data in a repository. New backups can inherit it, because restic never uploads data that its index
+/// lists.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Damage {
+    /// The time at which the damage was found, in milliseconds since 1970.
+    pub at_ms: i64,
+    /// The error that showed the damage.
+    pub reason: String,
+}
+
+impl Damage {
+    /// The text in every error of a task that has met such data. Earlier releases use the same text.
+    pub const SIGN: &str = "data in the repository is missing or damaged";
 }
 
 /// The consecutive failures of a [`RepositoryCommand`].
@@ -118,6 +152,12 @@ pub enum RepositoryCommand {
     Remove,
     /// Removes the backups that their schedules no longer keep. Only the controller creates such jobs.
     Expire,
+    /// Checks the repository's structure, and reads its data: a part in a periodic job, and otherwise all.
+    Check,
+    /// Reads the backups for which retention is waiting. Only the controller creates such jobs.
+    ReadBack,
+    /// Sets damaged files aside, rebuilds the index, backs up the repository's VMs in full, and reads those backups.
+    Repair,
 }
 
 impl JobCommand for RepositoryCommand {

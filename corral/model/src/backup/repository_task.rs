@@ -19,6 +19,10 @@ pub enum RepositoryTask {
     Open {
         /// Whether to initialize the repository if its location is empty.
         may_create: bool,
+        /// Further work on the open repository. This is not a variant of its own, so that release `0cf569a2` can
+        /// decode the plans and jobs that hold it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        maintenance: Option<Maintenance>,
     },
     /// Uploads the files in this agent's scratch directory of a capture.
     Upload {
@@ -68,7 +72,64 @@ pub enum RepositoryTask {
     },
 }
 
+/// Work that finds or repairs damage. It needs a host with `StorageFacts::has_repository_checks`, and returns [`Findings`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Maintenance {
+    /// Checks the repository's structure, and reads one of several equal parts of its data.
+    Check {
+        /// The part to read, from 1.
+        part: u32,
+        /// The number of parts.
+        parts: u32,
+    },
+    /// Reads all files that a restore of the backup needs, and compares their checksums. Needs no scratch space.
+    ReadBack(BackupId),
+    /// Sets damaged files aside, rebuilds the index, and copies the intact data of those files back.
+    Repair {
+        /// The damaged packs that a check has found.
+        packs: BTreeSet<String>,
+        /// Whether the repair ends with this task.
+        is_last: bool,
+    },
+}
+
+/// The state of a repository's data, as far as a task has read it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Findings {
+    /// A description of missing or damaged data. A check leaves out the damage that `lost` describes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub damage: Option<String>,
+    /// For a check, the ids of the damaged packs.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub packs: BTreeSet<String>,
+    /// For a check or repair, the backups that need data which the index does not list.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub lost: BTreeSet<BackupId>,
+    /// For a task that reads one backup, whether all its data was correct. The guest may still have failed to boot.
+    pub is_intact: bool,
+}
+
+impl Findings {
+    /// The size at which `packs` and `lost` are cut off. All reports of an agent share one znode.
+    pub const MAX: usize = 2000;
+}
+
 impl RepositoryTask {
+    /// Returns the task that performs `maintenance`.
+    pub const fn maintain(maintenance: Maintenance) -> Self {
+        Self::Open { may_create: false, maintenance: Some(maintenance) }
+    }
+
+    /// Returns the task's maintenance, if it has any.
+    pub const fn maintenance(&self) -> Option<&Maintenance> {
+        match self {
+            Self::Open { maintenance, .. } => maintenance.as_ref(),
+            _ => None,
+        }
+    }
+
     /// The number of ids in one page of `List`. All reports of an agent share one znode.
     pub const LIST_MAX: usize = 2000;
     /// The number of manifests that one `Read` returns.
@@ -97,7 +158,10 @@ pub struct RepositoryResult {
     /// For `Verify`, how the copy showed that it had booted, as a phrase.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub booted: Option<String>,
-    /// For `Verify`, the defect that the test found in the backup. The task fails instead if the test could not run.
+    /// For `Verify` and a read-back, the defect that the test found. The task fails instead if the test could not run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub defect: Option<String>,
+    /// For `Verify` and [`Maintenance`], the state of the data. Release `0cf569a2` does not report it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub findings: Option<Findings>,
 }

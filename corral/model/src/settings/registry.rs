@@ -231,6 +231,10 @@ declare! {
     BACKUP_STATE_INTERVAL: Duration = Setting::seconds("backup.state.interval", "3600", 0, 604_800);
     /// The least time between two automatic prunes of a backup repository. With 0, it is pruned only on request.
     BACKUP_PRUNE_INTERVAL: Duration = Setting::seconds("backup.prune.interval", "21600", 0, 2_592_000);
+    /// How often each writable backup repository is checked for damage. With 0, it is checked only on request.
+    BACKUP_CHECK_INTERVAL: Duration = Setting::seconds("backup.check.interval", "86400", 0, 2_592_000);
+    /// The number of checks after which all data of a backup repository has been read. Each check reads one part.
+    BACKUP_CHECK_PARTS: u64 = Setting::integer("backup.check.parts", "32", 1, 256);
 
     // Voters
 

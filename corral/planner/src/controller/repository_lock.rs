@@ -5,7 +5,8 @@
 //! tasks: restic's own lock is what protects the data, also against other clouds.
 
 use corral_model::{
-    BackupCommand, BackupId, BackupRepositoryId, DiskSource, Job, RepositoryCommand, RepositoryTask, Task,
+    BackupCommand, BackupId, BackupRepositoryId, DiskSource, Job, Maintenance, RepositoryCommand,
+    RepositoryTask, Task,
 };
 
 use super::calendar::{HOUR_MS, MINUTE_MS};
@@ -17,8 +18,9 @@ const DRAIN_MS: i64 = 10 * MINUTE_MS;
 
 /// Returns the repository that a task uses, and whether the task locks it exclusively.
 const fn lock_of(task: &Task) -> Option<(BackupRepositoryId, bool)> {
-    use RepositoryTask::{Expire, Forget, Prune};
+    use RepositoryTask::{Expire, Forget, Open, Prune};
     match task {
+        Task::Repository(id, Open { maintenance: Some(Maintenance::Repair { .. }), .. }) => Some((*id, true)),
         Task::Repository(id, task) => Some((*id, matches!(task, Forget(_) | Expire { .. } | Prune { .. }))),
         Task::Create { source: DiskSource::Backup(source), .. } => Some((source.repository, false)),
         _ => None,
@@ -44,6 +46,10 @@ fn is_draining(round: &mut Round<'_>, id: BackupRepositoryId) -> bool {
     let is_here = |backup: BackupId| world.backups.spec(backup).is_some_and(|spec| spec.repository == id);
     let removes = |job: &Job| match (job.decode(), job.decode()) {
         (Some((repository, RepositoryCommand::Prune | RepositoryCommand::Expire)), _) => repository == id,
+        // A repair with a running task is not waiting for the lock.
+        (Some((repository, RepositoryCommand::Repair)), _) => {
+            repository == id && job.work.tasks.values().all(|task| task.result.is_some())
+        }
         (_, Some((backup, BackupCommand::Delete))) => is_here(backup),
         _ => false,
     };

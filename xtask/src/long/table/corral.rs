@@ -117,7 +117,7 @@ const STORAGE: [Group; 12] = [
 const STRICT_STORAGE: [&str; 5] =
     ["volumes/snapshots", "volumes/moves", "volumes/migration", "volumes/uefi", "volumes/storage-host"];
 
-const BACKUPS: [Group; 11] = [
+const BACKUPS: [Group; 12] = [
     ("local", "backups", "increments_local restores_local vm_snapshot_local"),
     ("nbd", "backups", "increments_nbd restores_nbd vm_snapshot_nbd"),
     ("ceph", "backups", "increments_ceph restores_ceph vm_snapshot_ceph"),
@@ -125,6 +125,7 @@ const BACKUPS: [Group; 11] = [
     ("control", "backups", "control vm_snapshot_mixed lost_agent"),
     ("moves", "backups", "migrations moves_and_resizes"),
     ("repository", "backups", "manual removal local_bitmaps"),
+    ("damage", "repositories", "deleted_packs changed_bytes copied"),
     ("s3", "backups", "slow_repository unreachable_repository"),
     ("full", "backups", "full_file_systems slow_cuts"),
     ("safety", "backup_safety", "swapped_volumes same_hardware endings"),

@@ -1,10 +1,10 @@
 //! One HTTP connection of a download: direct or through a proxy, with or without TLS.
 
 use std::net::SocketAddr;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use http_body_util::Empty;
+use http_body_util::Full;
 use hyper::body::{Bytes, Incoming};
 use hyper::client::conn::http1::{Builder, SendRequest};
 use hyper::header::{ACCEPT, AUTHORIZATION, HOST, HeaderValue, PROXY_AUTHORIZATION, USER_AGENT};
@@ -47,7 +47,7 @@ type Stream = Box<dyn Transport>;
 
 /// An HTTP/1.1 connection, which closes when it is dropped.
 pub(super) struct Connection {
-    sender: SendRequest<Empty<Bytes>>,
+    sender: SendRequest<Full<Bytes>>,
     /// The HTTP proxy that receives the requests, if any.
     proxy: Option<Intercept>,
     /// The task that drives the connection.
@@ -55,7 +55,8 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) async fn open(url: &Url, route: Route) -> Result<Self, Cause> {
+    /// `ca` is a PEM file that replaces the host's CAs for the URL's server.
+    pub(super) async fn open(url: &Url, route: Route, ca: Option<&Path>) -> Result<Self, Cause> {
         let stream: Stream = match route {
             Route::Pinned(addresses) => Box::new(TcpStream::connect(&addresses[..]).await?),
             Route::Direct => Box::new(connector().call(server(url)?).await?.into_inner()),
@@ -68,17 +69,26 @@ impl Connection {
             }
             Route::Proxy(proxy) => Box::new(socks(&proxy, server(url)?).await?),
         };
-        Self::start(if url.is_https() { tls(stream, url.host()).await? } else { stream }, None).await
+        Self::start(if url.is_https() { tls(stream, url.host(), ca).await? } else { stream }, None).await
     }
 
     pub(super) async fn get(&mut self, url: &Url) -> Result<Response<Incoming>, Cause> {
-        let origin = if self.proxy.is_some() { url.origin() } else { String::new() };
-        let mut request =
-            Request::get(origin + &url.target()).header(HOST, url.host_header()).header(ACCEPT, "*/*");
+        let mut request = Request::builder().header(ACCEPT, "*/*");
         if let Some(authorization) = url.authorization() {
             request = request.header(AUTHORIZATION, authorization);
         }
-        self.send(request).await
+        self.request(url, request, Bytes::new()).await
+    }
+
+    /// Sends a request that has its method and its own headers to `url`.
+    pub(super) async fn request(
+        &mut self,
+        url: &Url,
+        request: request::Builder,
+        body: Bytes,
+    ) -> Result<Response<Incoming>, Cause> {
+        let origin = if self.proxy.is_some() { url.origin() } else { String::new() };
+        self.send(request.uri(origin + &url.target()).header(HOST, url.host_header()), body).await
     }
 
     async fn start(stream: Stream, proxy: Option<Intercept>) -> Result<Self, Cause> {
@@ -93,28 +103,29 @@ impl Connection {
         let address = proxy_address(&proxy)?;
         let mut stream: Stream = Box::new(connector().call(address.clone()).await?.into_inner());
         if address.scheme_str() == Some("https") {
-            stream = tls(stream, address.host().unwrap_or_default().trim_matches(['[', ']'])).await?;
+            stream = tls(stream, address.host().unwrap_or_default().trim_matches(['[', ']']), None).await?;
         }
         Self::start(stream, Some(proxy)).await
     }
 
     /// Asks the proxy for a tunnel to the server of `url`.
     async fn tunnel(mut self, url: &Url) -> Result<Stream, Cause> {
-        let response =
-            self.send(Request::connect(url.host_and_port()).header(HOST, url.host_and_port())).await?;
+        let response = self
+            .send(Request::connect(url.host_and_port()).header(HOST, url.host_and_port()), Bytes::new())
+            .await?;
         if !response.status().is_success() {
             return Err(format!("the proxy returned HTTP status {}", response.status()).into());
         }
         Ok(Box::new(TokioIo::new(hyper::upgrade::on(response).await?)))
     }
 
-    async fn send(&mut self, request: request::Builder) -> Result<Response<Incoming>, Cause> {
+    async fn send(&mut self, request: request::Builder, body: Bytes) -> Result<Response<Incoming>, Cause> {
         let mut request = request
             .header(USER_AGENT, HeaderValue::from_static(concat!("corral/", env!("CARGO_PKG_VERSION"))));
         if let Some(authorization) = self.proxy.as_ref().and_then(Intercept::basic_auth) {
             request = request.header(PROXY_AUTHORIZATION, authorization);
         }
-        let request = request.body(Empty::new())?;
+        let request = request.body(Full::new(body))?;
         Ok(self.sender.send_request(request).await?)
     }
 }
@@ -155,11 +166,11 @@ async fn socks(proxy: &Intercept, server: Uri) -> Result<TcpStream, Cause> {
 }
 
 /// Starts TLS, and verifies the server's certificate for `host`.
-async fn tls(stream: Stream, host: &str) -> Result<Stream, Cause> {
+async fn tls(stream: Stream, host: &str, ca: Option<&Path>) -> Result<Stream, Cause> {
     #[allow(deprecated, reason = "the project links only ring, although it lacks post-quantum key exchange")]
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let for_verifier = Arc::clone(&provider);
-    let verifier = tokio::task::spawn_blocking(move || verifier(for_verifier)).await??;
+    let (for_verifier, ca) = (Arc::clone(&provider), ca.map(Path::to_path_buf));
+    let verifier = tokio::task::spawn_blocking(move || verifier(for_verifier, ca)).await??;
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?
         .dangerous()
@@ -177,10 +188,11 @@ async fn tls(stream: Stream, host: &str) -> Result<Stream, Cause> {
     })?))
 }
 
-/// Builds a verifier from the system's CA certificates. They are not cached, so a newly installed CA applies without a restart.
-fn verifier(provider: Arc<CryptoProvider>) -> Result<PinnedVerifier, Cause> {
-    let loaded = match std::env::var_os("CURL_CA_BUNDLE").filter(|file| !file.is_empty()) {
-        Some(file) => rustls_native_certs::load_certs_from_paths(Some(Path::new(&file)), None),
+/// Builds a verifier from `ca` or the system's CA certificates. They are not cached, so a newly installed CA applies without a restart.
+fn verifier(provider: Arc<CryptoProvider>, ca: Option<PathBuf>) -> Result<PinnedVerifier, Cause> {
+    let bundle = std::env::var_os("CURL_CA_BUNDLE").filter(|file| !file.is_empty());
+    let loaded = match ca.or_else(|| bundle.map(PathBuf::from)) {
+        Some(file) => rustls_native_certs::load_certs_from_paths(Some(&file), None),
         None => rustls_native_certs::load_native_certs(),
     };
     let mut roots = RootCertStore::empty();

@@ -114,9 +114,11 @@ async fn proxied_download_sends_an_absolute_url_for_http_and_sends_a_connect_req
     let served = serve(&listener, &["200 OK\r\n\r\n", "403 Forbidden\r\n\r\n"]);
     let variable = |name: &str| (name == "all_proxy").then(|| format!("http://user:word@{address}"));
     let [plain, secure] = ["http://a.invalid/b", "https://a.invalid/b"].map(|url| Url::parse(url).unwrap());
-    let mut connection = Connection::open(&plain, proxy::route(&plain, variable).unwrap()).await.unwrap();
+    let mut connection =
+        Connection::open(&plain, proxy::route(&plain, variable).unwrap(), None).await.unwrap();
     assert!(connection.get(&plain).await.unwrap().status().is_success());
-    let error = Connection::open(&secure, proxy::route(&secure, variable).unwrap()).await.err().unwrap();
+    let error =
+        Connection::open(&secure, proxy::route(&secure, variable).unwrap(), None).await.err().unwrap();
     assert!(error.to_string().contains("403"), "{error}");
     for (request, line) in
         served.join().unwrap().iter().zip(["GET http://a.invalid/b ", "CONNECT a.invalid:443 "])

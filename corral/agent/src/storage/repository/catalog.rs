@@ -118,8 +118,7 @@ impl Catalog {
     pub(super) fn check_complete(&self) -> Result<(), Problem> {
         let Some(gap) = &self.gap else { return Ok(()) };
         Err(Problem::other(format!(
-            "a snapshot in the repository cannot be read. If `restic check` confirms that it is damaged, move its file out of the \
-             directory `snapshots` ({gap})"
+            "a snapshot in the repository cannot be read. If this lasts, run `corral backup repo repair` ({gap})"
         )))
     }
 
@@ -171,6 +170,20 @@ impl Catalog {
             next = if listed.is_empty() { self.all(Kind::Files).filter(is_listed).collect() } else { listed };
         }
         Ok(next.into_iter().map(|it| it.id.clone()).collect())
+    }
+
+    /// Returns the backups that need one of `snapshots` for their own files, and the cluster states among `snapshots`.
+    pub(super) fn affected_by(&self, snapshots: &BTreeSet<String>) -> (BTreeSet<BackupId>, Vec<String>) {
+        let is_affected = |manifest: &&Snapshot| {
+            let files =
+                manifest.values::<String>("files").filter_map(|id| self.files(manifest.backup()?, &id));
+            files.chain([manifest.id.as_str()]).any(|id| snapshots.contains(id))
+        };
+        let states = self.all(Kind::State).filter(|it| snapshots.contains(&it.id));
+        (
+            self.all(Kind::Manifest).filter(is_affected).filter_map(Snapshot::backup).collect(),
+            states.map(|it| it.id.clone()).collect(),
+        )
     }
 
     /// Returns the snapshots of files that the cloud `zone` uploaded and that no manifest names.

@@ -5,9 +5,12 @@
 
 mod catalog;
 mod chain;
+mod check;
 mod manifest;
 mod problem;
+mod raw;
 mod removal;
+mod repair;
 mod restic;
 mod scratch;
 mod session;
@@ -21,8 +24,8 @@ mod verify;
 use std::collections::BTreeSet;
 
 use corral_model::{
-    BackedUpVolume, BackupId, BackupRepository, BackupRepositoryId, RepositoryResult, RepositoryTask,
-    Resource as _,
+    BackedUpVolume, BackupId, BackupRepository, BackupRepositoryId, Findings, Maintenance, RepositoryResult,
+    RepositoryTask, Resource as _,
 };
 
 use self::catalog::Kind;
@@ -43,9 +46,8 @@ pub(super) async fn run(
     repository: BackupRepositoryId,
     task: &RepositoryTask,
 ) -> Result<RepositoryResult, Error> {
-    let may_create = if let RepositoryTask::Open { may_create } = task { Some(*may_create) } else { None };
-    let (mut session, name) = open(work, repository, may_create).await?;
-    if matches!(task, RepositoryTask::Verify { .. }) {
+    let (mut session, name) = open(work, repository, Some(task)).await?;
+    if matches!(task, RepositoryTask::Verify { .. }) || task.maintenance().is_some() {
         session.bypass_cache();
     }
     perform(work, &session, task).await.map_err(|problem| in_repository(&name, problem))
@@ -87,17 +89,29 @@ fn in_repository(name: &str, problem: Problem) -> Error {
     problem.within(format_args!("backup repository {name}")).into()
 }
 
-/// Opens a repository, and returns it with its name. Only an `Open` task has a value for `may_create`.
+/// Opens a repository, and returns it with its name. A restore has no `task`.
 async fn open(
     work: &Work<'_>,
     id: BackupRepositoryId,
-    may_create: Option<bool>,
+    task: Option<&RepositoryTask>,
 ) -> Result<(Session, String), Error> {
     let paths = [BackupRepository::path(work.zone, id), BackupRepository::status_path(work.zone, id)];
     let records = work.store.read(paths).await?;
     let spec = records.backup_repositories.spec(id).ok_or_else(Error::records_gone)?;
     let spec = work.store.sealer().opened(&spec.record)?;
-    let known = records.backup_repositories.status(id).and_then(|status| status.restic_id.as_deref());
+    let status = records.backup_repositories.status(id);
+    let known = status.and_then(|status| status.restic_id.as_deref());
+    let may_create = match task {
+        Some(RepositoryTask::Open { may_create, maintenance: None }) => Some(*may_create),
+        // A controller of an earlier release does not know about damage.
+        Some(RepositoryTask::Expire { .. } | RepositoryTask::Prune { .. })
+            if status.is_some_and(|status| status.damage.is_some()) =>
+        {
+            let refusal = Problem::other("it is damaged; run `corral backup repo repair` first");
+            return Err(in_repository(&spec.name, refusal));
+        }
+        _ => None,
+    };
     let session = match known.map(Expected::Id).or(may_create.map(|may_create| Expected::Any { may_create }))
     {
         Some(expected) => Session::open(&work.files, &spec, expected).await,
@@ -113,7 +127,10 @@ async fn perform(
 ) -> Result<RepositoryResult, Problem> {
     let (mut result, zone) = (RepositoryResult::default(), work.zone);
     match task {
-        RepositoryTask::Open { .. } => result.restic_id = Some(session.id.clone()),
+        RepositoryTask::Open { maintenance: None, .. } => result.restic_id = Some(session.id.clone()),
+        RepositoryTask::Open { maintenance: Some(maintenance), .. } => {
+            result = Box::pin(maintain(work, session, maintenance)).await?;
+        }
         RepositoryTask::Upload { backup, capture } => {
             let directory = work.files.disks.capture(*capture);
             result.files = upload::upload(session, (zone, *backup), &directory, work.progress).await?;
@@ -136,11 +153,7 @@ async fn perform(
             session.save_bytes(state::FILE, &file, &Kind::State.tags(zone, None)).await?;
         }
         RepositoryTask::Verify { backup, boot } => {
-            match verify::verify(work, session, *backup, boot.as_ref()).await {
-                Ok(booted) => result.booted = booted,
-                Err(problem) if problem.cause == Cause::Damaged => result.defect = Some(problem.text),
-                Err(problem) => return Err(problem),
-            }
+            result = verdict(verify::verify(work, session, *backup, boot.as_ref()).await)?;
         }
         RepositoryTask::RestoreUefi { backup, vm } => {
             let mut reader = Reader::new(session).await?;
@@ -152,6 +165,39 @@ async fn perform(
     Ok(result)
 }
 
+async fn maintain(
+    work: &Work<'_>,
+    session: &Session,
+    maintenance: &Maintenance,
+) -> Result<RepositoryResult, Problem> {
+    let findings = match maintenance {
+        Maintenance::ReadBack(backup) => {
+            return verdict(check::read_back(session, *backup).await.map(|()| None));
+        }
+        Maintenance::Check { part, parts } => check::check(session, *part, *parts).await?,
+        Maintenance::Repair { packs, is_last } => {
+            let repair = Box::pin(async { Ok(repair::repair(session, packs, *is_last).await) });
+            work.files.partial()?.fill(repair).await??
+        }
+    };
+    Ok(RepositoryResult { findings: Some(findings), ..RepositoryResult::default() })
+}
+
+/// Returns the result of a task that has tested a backup, or the reason why the test could not run.
+fn verdict(booted: Result<Option<String>, Problem>) -> Result<RepositoryResult, Problem> {
+    let (mut result, mut findings) = (RepositoryResult::default(), Findings::default());
+    match booted {
+        Ok(booted) => (result.booted, findings.is_intact) = (booted, true),
+        Err(Problem { cause: cause @ (Cause::Damaged | Cause::Corrupt | Cause::Unbootable), text }) => {
+            findings.is_intact = cause == Cause::Unbootable;
+            findings.damage = (cause == Cause::Corrupt).then(|| text.clone());
+            result.defect = Some(text);
+        }
+        Err(problem) => return Err(problem),
+    }
+    Ok(RepositoryResult { findings: Some(findings), ..result })
+}
+
 async fn read(session: &Session, backups: &BTreeSet<BackupId>) -> Result<RepositoryResult, Problem> {
     // A manifest that is left out of the result counts as deleted.
     if backups.len() > RepositoryTask::READ_MAX {
@@ -161,7 +207,7 @@ async fn read(session: &Session, backups: &BTreeSet<BackupId>) -> Result<Reposit
     for &backup in backups {
         match session.manifest(&catalog, backup).await {
             Ok(manifest) => result.manifests.extend(manifest),
-            Err(Problem { cause: Cause::Damaged | Cause::TooNew, text }) => {
+            Err(Problem { cause: Cause::Damaged | Cause::Corrupt | Cause::TooNew, text }) => {
                 result.unreadable.push((backup, text))
             }
             Err(problem) => return Err(problem),

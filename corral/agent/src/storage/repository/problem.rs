@@ -11,8 +11,12 @@ pub(super) enum Cause {
     Locked,
     /// The repository has no free space.
     Full,
-    /// The stored data is missing or invalid. A restore test reports this as a defect of the backup.
+    /// A backup is missing or invalid. A restore test reports this as a defect of the backup.
     Damaged,
+    /// The repository does not return the data that it was given, which can affect any backup.
+    Corrupt,
+    /// The data of a backup is intact, but its guest did not boot.
+    Unbootable,
     /// The manifest has a later format.
     TooNew,
     Other,
@@ -28,6 +32,10 @@ pub(super) struct Problem {
 impl Problem {
     pub(super) fn damaged(text: impl Into<String>) -> Self {
         Self { cause: Cause::Damaged, text: text.into() }
+    }
+
+    pub(super) fn corrupt(text: impl Into<String>) -> Self {
+        Self { cause: Cause::Corrupt, text: text.into() }
     }
 
     pub(super) fn other(text: impl Into<String>) -> Self {

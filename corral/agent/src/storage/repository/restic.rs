@@ -1,7 +1,9 @@
 //! The restic commands that Corral uses. They work with restic 0.14 and later.
 
 mod failure;
+mod findings;
 mod locks;
+mod maintenance;
 mod process;
 
 use std::cmp::Reverse;
@@ -19,6 +21,8 @@ use serde::de::DeserializeOwned;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 
+pub(super) use self::findings::Findings;
+pub(super) use self::maintenance::Listed;
 use self::process::{End, Outcome, Output};
 use super::catalog::{Catalog, OWN_TAG, Snapshot, is_digest};
 use super::problem::{Cause, Problem};
@@ -120,7 +124,7 @@ pub(super) struct Restic {
     environment: Vec<(&'static str, OsString)>,
     address: PathBuf,
     secrets: Vec<String>,
-    ca: Option<PathBuf>,
+    pub(super) ca: Option<PathBuf>,
     scratch: PathBuf,
     pub(super) cache: PathBuf,
     is_read_only: bool,
@@ -195,7 +199,7 @@ impl Restic {
             // restic skips the snapshots that it cannot read, and still succeeds.
             let is_gap = |line: &&str| ["could not load", "Ignoring"].iter().any(|sign| line.contains(sign));
             let gap = listed.as_ref().ok().and_then(|it| it.stderr.lines().find(is_gap)).map(failure::detail);
-            let is_doubtful = gap.is_some() || listed.as_ref().is_err_and(|it| it.cause == Cause::Damaged);
+            let is_doubtful = gap.is_some() || listed.as_ref().is_err_and(|it| it.cause == Cause::Corrupt);
             if !is_doubtful || attempts.next().is_none() {
                 // A failed listing is no defect of any one backup.
                 let outcome = listed.map_err(|problem| Problem::other(problem.text))?;
@@ -222,15 +226,13 @@ impl Restic {
         let tags = tags.join(",");
         let mut arguments = vec!["backup", "--json", "--force", "--tag", &tags, "--"];
         arguments.extend(files.iter().map(|(name, _)| name.as_str()));
-        let mut wait = LockWait::within(SHARED_LOCK_TIMEOUT);
-        let summary: Summary = loop {
+        let command = || {
             let mut command = self.command(&arguments);
             command.current_dir(directory);
-            match self.supervise(command, Output::Status(progress)).await {
-                Ok(outcome) => break decode(&outcome)?,
-                Err(problem) => self.wait_for_lock(problem, &mut wait).await?,
-            }
+            command
         };
+        let wait = LockWait::within(SHARED_LOCK_TIMEOUT);
+        let summary: Summary = decode(&self.run_locked(command, Output::Status(progress), wait).await?)?;
         // restic skips a missing file, and still succeeds.
         let expected = (files.len(), files.iter().map(|(_, bytes)| bytes).sum());
         if (summary.total_files_processed, summary.total_bytes_processed) != expected
@@ -246,25 +248,45 @@ impl Restic {
     /// Writes a snapshot's file to `path`. Fails if it has more than `bytes` bytes.
     pub(super) async fn dump(
         &self,
-        (snapshot, name): (&str, &str),
+        file: (&str, &str),
         path: &Path,
         bytes: u64,
         progress: &Progress,
     ) -> Result<(), Problem> {
-        let (name, output) = (format!("/{name}"), Output::File { path, bytes, progress });
+        self.read(file, Output::File { path, bytes, progress }).await.map(drop)
+    }
+
+    /// Returns the SHA-256 digest of a snapshot's file. Fails if it has more than `bytes` bytes.
+    pub(super) async fn digest(&self, file: (&str, &str), bytes: u64) -> Result<String, Problem> {
+        Ok(scratch::hex(&self.read(file, Output::Digest(bytes)).await?.stdout))
+    }
+
+    async fn read(&self, (snapshot, name): (&str, &str), output: Output<'_>) -> Result<Outcome, Problem> {
+        let name = format!("/{name}");
         // A lock is a new file, for which a full repository has no room.
         let unlocked = ["dump", snapshot, &name, "--no-lock"];
         match self.run(&unlocked, output).await {
-            Err(problem) if problem.cause == Cause::Damaged => {}
-            result => return result.map(drop),
+            Err(problem) if problem.cause == Cause::Corrupt => {}
+            result => return result,
         }
         // A prune may have moved the data.
         let arguments = if self.is_read_only { &unlocked[..] } else { &unlocked[..3] };
-        let mut wait = LockWait::within(SHARED_LOCK_TIMEOUT);
-        while let Err(problem) = self.run(arguments, output).await {
-            self.wait_for_lock(problem, &mut wait).await?;
+        self.run_locked(|| self.command(arguments), output, LockWait::within(SHARED_LOCK_TIMEOUT)).await
+    }
+
+    /// Repeats a command until it gets its lock.
+    async fn run_locked(
+        &self,
+        command: impl Fn() -> Command,
+        output: Output<'_>,
+        mut wait: LockWait,
+    ) -> Result<Outcome, Problem> {
+        loop {
+            match self.supervise(command(), output).await {
+                Err(problem) => self.wait_for_lock(problem, &mut wait).await?,
+                outcome => return outcome,
+            }
         }
-        Ok(())
     }
 
     /// Removes snapshots. Does not wait for the lock, because the caller must decide again afterwards.

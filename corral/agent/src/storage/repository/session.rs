@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::catalog::Catalog;
 use super::problem::{Cause, Problem};
+use super::raw::Raw;
 use super::restic::{LockWait, Restic};
 use super::simulated::{MARKER, Simulated};
 use super::{manifest, scratch};
@@ -28,6 +29,8 @@ enum Backend {
 /// An open repository whose id has been checked.
 pub(super) struct Session {
     backend: Backend,
+    /// Direct access to the files, unless the repository is simulated.
+    raw: Option<Raw>,
     is_read_only: bool,
     /// A private directory that lasts as long as the task.
     pub(super) scratch: PathBuf,
@@ -53,12 +56,13 @@ impl Session {
         let credentials = credentials.filter(|it| !it.password.is_empty());
         let credentials = credentials.ok_or_else(|| Problem::other("the repository has no password"))?;
         let scratch = scratch::directory(files)?;
-        let backend = if files.disks.is_real() {
-            Backend::Restic(Restic::new(files, &scratch, spec, credentials)?)
+        let (raw, backend) = if files.disks.is_real() {
+            let restic = Restic::new(files, &scratch, spec, credentials.clone())?;
+            (Some(Raw::new(spec, &credentials, restic.ca.as_deref())), Backend::Restic(restic))
         } else {
-            Backend::Simulated(Simulated::new(&spec.address, &credentials.password)?)
+            (None, Backend::Simulated(Simulated::new(&spec.address, &credentials.password)?))
         };
-        let mut session = Self { backend, is_read_only: spec.is_read_only, scratch, id: String::new() };
+        let mut session = Self { backend, raw, is_read_only: spec.is_read_only, scratch, id: String::new() };
         session.id = match (session.read_id().await, expected) {
             (Err(problem), Expected::Any { may_create }) if problem.cause == Cause::Absent => {
                 if spec.address.starts_with('/') {
@@ -157,6 +161,18 @@ impl Session {
         }
     }
 
+    /// Returns restic and the repository's files, or `None` if the repository is simulated.
+    pub(super) const fn real(&self) -> Option<(&Restic, &Raw)> {
+        match (&self.backend, &self.raw) {
+            (Backend::Restic(restic), Some(raw)) => Some((restic, raw)),
+            _ => None,
+        }
+    }
+
+    pub(super) fn check_writable(&self) -> Result<(), Problem> {
+        self.writable().map(drop)
+    }
+
     fn writable(&self) -> Result<&Backend, Problem> {
         if self.is_read_only { Err(Problem::other("the repository is read-only")) } else { Ok(&self.backend) }
     }
@@ -196,23 +212,48 @@ impl Session {
         path: &Path,
         progress: &Progress,
     ) -> Result<(), Problem> {
-        let download = async {
+        self.verify(catalog, (backup, file), Some((path, progress))).await
+    }
+
+    /// Like [`download`](Self::download), but does not store the file.
+    pub(super) async fn compare(
+        &self,
+        catalog: &Catalog,
+        file: (BackupId, &StoredFile),
+    ) -> Result<(), Problem> {
+        self.verify(catalog, file, None).await
+    }
+
+    async fn verify(
+        &self,
+        catalog: &Catalog,
+        (backup, file): (BackupId, &StoredFile),
+        target: Option<(&Path, &Progress)>,
+    ) -> Result<(), Problem> {
+        let verify = async {
             let Some(snapshot) = catalog.files(backup, &file.snapshot) else {
                 catalog.check_complete()?;
-                return Err(Problem::damaged(format!(
+                return Err(Problem::corrupt(format!(
                     "the repository does not have the snapshot {}",
                     file.snapshot
                 )));
             };
-            self.dump((snapshot, &file.name), path, file.bytes, progress).await?;
-            let (bytes, sha256) = scratch::digest(path).await?;
-            if (bytes, &sha256) != (file.bytes, &file.sha256) {
-                return Err(Problem::damaged("its size or SHA-256 checksum differs from the manifest's"));
+            let is_correct = if let (None, Backend::Restic(restic)) = (target, &self.backend) {
+                restic.digest((snapshot, &file.name), file.bytes).await? == file.sha256
+            } else {
+                let (own_path, own_progress) = (self.scratch.join("read"), Progress::default());
+                let (path, progress) = target.unwrap_or((&own_path, &own_progress));
+                self.dump((snapshot, &file.name), path, file.bytes, progress).await?;
+                let (bytes, sha256) = scratch::digest(path).await?;
+                (bytes, &sha256) == (file.bytes, &file.sha256)
+            };
+            if !is_correct {
+                return Err(Problem::corrupt("its size or SHA-256 checksum differs from the manifest's"));
             }
             Ok(())
         };
-        let downloaded: Result<(), Problem> = download.await;
-        downloaded.map_err(|problem| problem.within(format_args!("{} of backup {backup}", file.name)))
+        let verified: Result<(), Problem> = verify.await;
+        verified.map_err(|problem| problem.within(format_args!("{} of backup {backup}", file.name)))
     }
 
     /// Like [`download`](Self::download), but returns the contents of a small file.

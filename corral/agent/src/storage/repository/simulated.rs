@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
+use corral_model::Damage;
 use corral_store::Sealer;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -125,7 +126,7 @@ impl Simulated {
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(Error::file("reading", file)(error).into())
             }
-            _ => Err(Problem::damaged("data in the repository is missing or damaged")),
+            _ => Err(Problem::corrupt(Damage::SIGN)),
         }
     }
 

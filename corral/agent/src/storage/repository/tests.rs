@@ -1,5 +1,6 @@
 //! Tests of the tasks on real and simulated repositories.
 
+mod damage;
 mod faults;
 mod rig;
 mod s3;

@@ -6,7 +6,7 @@ use corral_model::{BackupId, BootTest, DiskRates, Manifest, Scope, Seed, VolumeL
 use corral_store::HostKey;
 
 use super::chain::{self, Reader};
-use super::problem::Problem;
+use super::problem::{Cause, Problem};
 use super::scratch;
 use super::session::Session;
 use crate::confinement::Confinement;
@@ -55,7 +55,12 @@ pub(super) async fn verify(
     let variables = uefi_variables(&reader, &manifest).await?;
     match boot {
         Some(boot) if work.files.disks.is_real() => {
-            boot_copy(work, &manifest, &disks, variables, boot).await.map(Some)
+            match boot_copy(work, &manifest, &disks, variables, boot).await {
+                Err(Problem { cause: Cause::Damaged, text }) => {
+                    Err(Problem { cause: Cause::Unbootable, text })
+                }
+                booted => booted.map(Some),
+            }
         }
         Some(_) => Ok(Some("the boot was simulated".into())),
         None => Ok(None),

@@ -45,6 +45,8 @@ enum Kind {
     Restore(BackupRepositoryId),
     /// A restore test, which boots a VM.
     Verify(BackupRepositoryId),
+    /// A check or repair of a repository, which can take hours.
+    Maintenance(BackupRepositoryId),
     /// A short run of restic. It has a lane of its own, so that finishing a backup does not wait for other uploads.
     Manifests(BackupRepositoryId),
 }
@@ -55,7 +57,7 @@ impl Kind {
             Self::Fence => 16,
             Self::Quick | Self::Clone | Self::Upload { .. } => 8,
             Self::Snapshot | Self::Copy | Self::Settle | Self::Restore(_) | Self::Manifests(_) => 4,
-            Self::Store(_) => 2,
+            Self::Store(_) | Self::Maintenance(_) => 2,
             Self::Verify(_) => 1,
         }
     }
@@ -195,6 +197,7 @@ fn lane(task: &Task) -> Option<Lane> {
         Task::Capture(_) => return None,
         Task::Repository(repository, RepositoryTask::Upload { .. }) => Kind::Store(*repository),
         Task::Repository(repository, RepositoryTask::Verify { .. }) => Kind::Verify(*repository),
+        Task::Repository(repository, task) if task.maintenance().is_some() => Kind::Maintenance(*repository),
         Task::Repository(repository, _) => Kind::Manifests(*repository),
         Task::Create { source: DiskSource::Backup(volume), .. } => Kind::Restore(volume.repository),
         Task::Close { .. } => Kind::Fence,

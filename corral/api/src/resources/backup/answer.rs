@@ -6,7 +6,7 @@ use corral_model::{
     Backup, BackupCommand, BackupId, BackupRepository, BackupRepositoryId, BackupState, Consistency, Job,
     Manifest, ROOT_DEVICE, RepositoryCommand, SavedVolume, VolumeCommand, World,
 };
-use corral_planner::controller::backups::{Writer, writer};
+use corral_planner::controller::backups::{CatalogEntry, Writer, defect, writer};
 use corral_responses as responses;
 use serde_json::{Value, json};
 use uuid::Uuid;
@@ -47,7 +47,9 @@ pub(super) fn repository(
     let (zone, status) = (world.zone(), world.backup_repositories.status(id));
     let problem = status.and_then(|status| status.problem.clone());
     let synced_ms = status.and_then(|status| status.synced_ms);
-    let held = world.backups.specs().filter(|(_, backup)| backup.repository == id);
+    let damage = status.and_then(|status| Some(status.damage.as_ref()?.reason.clone()));
+    let is_copied = |backup| world.backups.status(backup).is_some_and(|status| status.copies.contains(&id));
+    let held = world.backups.specs().filter(|(backup, spec)| spec.repository == id || is_copied(*backup));
     let sizes: Vec<_> = held.filter_map(|(id, _)| Some(manifest(world, id)?.bytes())).collect();
     responses::BackupRepository {
         id: id.to_string(),
@@ -62,10 +64,11 @@ pub(super) fn repository(
         corralstate: match (&problem, synced_ms) {
             (Some(_), _) => "Error",
             (None, None) => "Opening",
+            (None, Some(_)) if damage.is_some() => "Damaged",
             (None, Some(_)) => "Up",
         }
         .into(),
-        corralreason: problem,
+        corralreason: problem.or(damage),
         corralreadonly: repository.is_read_only,
         corralregion: repository.region.clone(),
         corralprunerid: repository.pruner.map(|id| id.to_string()),
@@ -73,6 +76,8 @@ pub(super) fn repository(
         corralresticid: status.and_then(|status| status.restic_id.clone()),
         corralsynced: synced_ms.map(time),
         corralstatesaved: status.and_then(|status| status.state_saved_ms).map(time),
+        corralchecked: status.and_then(|status| status.checked_ms).map(time),
+        corrallostbackups: status.map(|status| status.lost.len() as u64).filter(|&count| count > 0),
         corralbackups: sizes.len() as u64,
         corralsize: sizes.into_iter().fold(0, u64::saturating_add),
         jobid: None,
@@ -155,6 +160,10 @@ pub(super) fn backup(request: &Request<'_>, id: BackupId, backup: &Backup) -> re
             Writer::Unknown => "Unknown",
         }
         .into(),
+        corralreadback: CatalogEntry { id, spec: backup, status: status.map(|it| &it.record) }
+            .intact_ms()
+            .map(time),
+        corraldamage: defect(world, id).map(shown),
         corralformeraccount: manifest
             .map(|manifest| &manifest.vm.account)
             .filter(|former| former.id != backup.account)

@@ -105,6 +105,26 @@ pub(crate) const COMMANDS: &[Command] = &[
     .only_for(Role::Admin)
     .event("BACKUP.REPOSITORY.PRUNE", "BackupRepository")
     .returns::<responses::BackupRepository>(),
+    Command::change(
+        "checkBackupRepository",
+        "Reads all data in a repository, and fails if any is damaged",
+        |request| run(request, RepositoryCommand::Check, "checking"),
+    )
+    .takes(&[ID.required()])
+    .asynchronous()
+    .only_for(Role::Admin)
+    .event("BACKUP.REPOSITORY.CHECK", "BackupRepository")
+    .returns::<responses::BackupRepository>(),
+    Command::change(
+        "repairBackupRepository",
+        "Sets a repository's damaged files aside, backs up its VMs in full, and reads those backups",
+        |request| run(request, RepositoryCommand::Repair, "repairing"),
+    )
+    .takes(&[ID.required()])
+    .asynchronous()
+    .only_for(Role::Admin)
+    .event("BACKUP.REPOSITORY.REPAIR", "BackupRepository")
+    .returns::<responses::BackupRepository>(),
     Command::change("saveStateToBackupRepository", "Saves the cluster state to a repository", |request| {
         run(request, RepositoryCommand::SaveState, "saving the cluster state to")
     })

@@ -4,7 +4,7 @@ use corral_model::{
     BackedUpVolume, Backup, DiskOffering, DiskOfferingId, Resource as _, SavedVolume, Transaction,
     VolumeCommand, VolumeId, VolumeOrigin, World, path,
 };
-use corral_planner::controller::backups::check_restore;
+use corral_planner::controller::backups::{check_restore, source_repository};
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -76,8 +76,8 @@ fn restore_volume(request: &Request<'_>) -> Result<Change, ApiError> {
     let vm = parameters.is_set("virtualmachineid").then(|| request.vm("virtualmachineid")).transpose()?;
     let account = vm.map_or(backup.account, |(_, vm)| vm.account);
     request.check_restore_owner(backup, manifest, account)?;
-    let origin =
-        VolumeOrigin::Backup(BackedUpVolume { repository: backup.repository, backup: id, volume: saved.id });
+    let repository = source_repository(request.world, id).unwrap_or(backup.repository);
+    let origin = VolumeOrigin::Backup(BackedUpVolume { repository, backup: id, volume: saved.id });
     let mut spec =
         create::new_spec(account, disk_offering(request.world, saved), origin, saved_size_mib(saved)?);
     spec.name = match parameters.text("corralname")? {

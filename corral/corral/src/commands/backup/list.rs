@@ -55,7 +55,7 @@ pub(super) fn show(client: &Client, text: &str, json: bool) -> Result<(), Failur
     add("id", Some(backup.id.clone()));
     add("description", Some(backup.description.clone()).filter(|text| !text.is_empty()));
     add("state", Some(state(&backup).into()));
-    add("reason", backup.corralreason.as_deref().map(wording::translate));
+    add("reason", backup.corralreason.as_deref().or(backup.corraldamage.as_deref()).map(wording::translate));
     add("vm", Some(vm_label(&backup)));
     add("vm id", Some(backup.virtualmachineid.clone()));
     let saved = |key: &str| backup.vmdetails.as_ref()?.get(key).filter(|it| !it.is_empty()).cloned();
@@ -79,6 +79,7 @@ pub(super) fn show(client: &Client, text: &str, json: bool) -> Result<(), Failur
         add(if index == 0 { "volumes" } else { "" }, Some(describe_volume(volume)));
     }
     add("restore test", Some(test_result(&backup)));
+    add("read back", backup.corralreadback.as_deref().map(plain_time));
     add("account", Some(backup.owner.text()));
     add("former account", backup.corralformeraccount.clone());
     say!("{}", aligned(&lines));
@@ -105,6 +106,7 @@ pub(super) fn consistency(backup: &Backup) -> Option<&str> {
 
 fn state(backup: &Backup) -> &str {
     match &*backup.status {
+        READY if backup.corraldamage.is_some() => "Damaged",
         READY => "Ready",
         "BackingUp" => "Creating",
         "Removed" => "Deleting",

@@ -70,6 +70,10 @@ pub(crate) enum Command {
     },
     /// Frees the space of deleted and failed backups now
     Prune(Target),
+    /// Reads all data in the repository, and fails if any is missing or damaged. Corral also reads a part every day
+    Check(Target),
+    /// Sets damaged files aside, rebuilds the index, backs up the repository's VMs in full, and reads those backups
+    Repair(Target),
     /// Saves the cluster state to the repository now. Corral also does that every hour
     SaveState(Target),
     /// Makes Corral forget a repository, its password and its schedules. The repository's data stays as it is
@@ -168,6 +172,8 @@ pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Sync(target) => run_job(client, "syncBackupRepository", &target, None)?,
         Command::Adopt { repo, yes } => adopt(client, &repo, yes)?,
         Command::Prune(target) => run_job(client, "pruneBackupRepository", &target, Some("pruned"))?,
+        Command::Check(target) => run_job(client, "checkBackupRepository", &target, Some("checked"))?,
+        Command::Repair(target) => run_job(client, "repairBackupRepository", &target, Some("repaired"))?,
         Command::SaveState(target) => {
             run_job(client, "saveStateToBackupRepository", &target, Some("cluster state saved"))?
         }
@@ -235,6 +241,13 @@ fn run_job(client: &Client, command: &str, target: &Target, done: Option<&str>) 
     } else {
         say!("{}  {}", one_field(&repository.name), done.map_or_else(|| found(&repository), Into::into));
     }
+    if let Some(lost) = repository.corrallostbackups {
+        print_notice(format_args!(
+            "the repository has lost data of {}; `corral backup ls --all` shows the damaged backups, and no space is \
+             freed until they are deleted",
+            counted(lost as usize, "backup")
+        ));
+    }
     Ok(())
 }
 
@@ -248,8 +261,13 @@ fn list(client: &Client, json: bool) -> Result<(), Failure> {
     for repository in repositories.iter().filter(|_| !json) {
         if let Some(reason) = &repository.corralreason {
             print_notice(format_args!(
-                "repository {} is unusable: {}",
+                "repository {} is {}: {}",
                 repository.name,
+                if repository.corralstate == "Damaged" {
+                    "damaged, and needs `corral backup repo repair`"
+                } else {
+                    "unusable"
+                },
                 wording::translate(reason)
             ));
         }

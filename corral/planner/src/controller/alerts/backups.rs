@@ -4,11 +4,13 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 
 use corral_model::settings::BACKUP_STATE_INTERVAL;
-use corral_model::{BackupRepositoryId, RepositoryCommand, RepositoryStatus, Scope, VmId, World};
+use corral_model::{
+    BackupRepositoryId, Damage, FailedAttempts, RepositoryCommand, RepositoryStatus, Scope, VmId, World,
+};
 
 use super::kinds::{
-    BACKUP_FAILED, BACKUP_OVERDUE, BACKUP_REPOSITORY_DOWN, BACKUP_REPOSITORY_SHARED,
-    BACKUP_REPOSITORY_UPKEEP, RESTORE_TEST_FAILED, STATE_NOT_SAVED,
+    BACKUP_FAILED, BACKUP_OVERDUE, BACKUP_REPOSITORY_DAMAGED, BACKUP_REPOSITORY_DOWN,
+    BACKUP_REPOSITORY_SHARED, BACKUP_REPOSITORY_UPKEEP, RESTORE_TEST_FAILED, STATE_NOT_SAVED,
 };
 use super::scan::{Scan, clause};
 use crate::controller::backups::{self, Catalog, CatalogEntry, Writer};
@@ -24,6 +26,17 @@ pub(super) fn repositories(scan: &mut Scan<'_>) {
         if !spec.is_read_only {
             shared(scan, id, name);
         }
+        if let Some(damage) = &status.damage {
+            scan.found(
+                &BACKUP_REPOSITORY_DAMAGED,
+                id,
+                format!("Backup repository {name} is damaged: {}.", clause(&damage.reason)),
+                format!(
+                    "Check its storage, and run `corral backup repo repair {name}`. Until then, even full backups can \
+                     inherit the damage, and retention and pruning are stopped."
+                ),
+            );
+        }
         if let Some(problem) = &status.problem {
             scan.found(
                 &BACKUP_REPOSITORY_DOWN,
@@ -35,7 +48,9 @@ pub(super) fn repositories(scan: &mut Scan<'_>) {
             scan.cannot_tell(&STATE_NOT_SAVED, id);
             continue;
         }
-        upkeep(scan, id, name, status);
+        if status.damage.is_none() {
+            upkeep(scan, id, name, status);
+        }
         let interval_ms = world.setting(&BACKUP_STATE_INTERVAL, Scope::Cloud).as_millis() as i64;
         let age_ms = scan.round.now_ms - status.state_saved_ms.unwrap_or(spec.created_ms);
         if !spec.is_read_only
@@ -90,7 +105,27 @@ fn shared(scan: &mut Scan<'_>, id: BackupRepositoryId, name: &str) {
 fn upkeep(scan: &mut Scan<'_>, id: BackupRepositoryId, name: &str, status: &RepositoryStatus) {
     let failures = [RepositoryCommand::Expire, RepositoryCommand::Prune].map(|it| status.failures.get(&it));
     let is_recent = |at_ms| scan.round.now_ms - at_ms < RECENT_MS;
-    if let Some(failure) = failures.into_iter().flatten().find(|it| it.count > 1 && is_recent(it.at_ms)) {
+    let is_lasting = |it: &&FailedAttempts| it.count > 1 && is_recent(it.at_ms);
+    let reading = [RepositoryCommand::ReadBack, RepositoryCommand::Check].map(|it| status.failures_of(it));
+    if let Some(backup) = backups::first_lost(scan.world, status) {
+        scan.found(
+            &BACKUP_REPOSITORY_UPKEEP,
+            id,
+            format!(
+                "Backup repository {name} cannot be pruned while it has incomplete backups, such as {} of VM {}.",
+                backup.name, backup.vm_name
+            ),
+            "`corral backup ls --all` shows them as damaged. Restore any intact volume that you need, and delete them \
+             with `corral backup rm`.",
+        );
+    } else if let Some(failure) = reading.into_iter().flatten().find(is_lasting) {
+        scan.found(
+            &BACKUP_REPOSITORY_UPKEEP,
+            id,
+            format!("The data in backup repository {name} cannot be checked: {}.", clause(&failure.reason)),
+            "Remove the cause. Retention removes old backups only after a newer one has been read back.",
+        );
+    } else if let Some(failure) = failures.into_iter().flatten().find(is_lasting) {
         scan.found(
             &BACKUP_REPOSITORY_UPKEEP,
             id,
@@ -102,7 +137,7 @@ fn upkeep(scan: &mut Scan<'_>, id: BackupRepositoryId, name: &str, status: &Repo
             &BACKUP_REPOSITORY_UPKEEP,
             id,
             format!("Backup repository {name} has backups that cannot be listed: {}.", clause(problem)),
-            "Run `restic check` on the repository. Upgrade Corral if a later version wrote those backups.",
+            format!("Run `corral backup repo check {name}`. Upgrade Corral if a later version wrote those backups."),
         );
     }
 }
@@ -150,11 +185,18 @@ fn failed(scan: &mut Scan<'_>, catalog: &Catalog<'_>) {
     }
     for (vm, reason) in reasons {
         let Some(name) = name(world, vm) else { continue };
+        let advice = if reason.contains(Damage::SIGN) {
+            "Repair the VM's backup repository with `corral backup repo repair`.".into()
+        } else {
+            format!(
+                "Remove the cause, and run `corral backup create {name}`. The earlier backups are not affected."
+            )
+        };
         scan.found(
             &BACKUP_FAILED,
             vm,
             format!("The latest backup of VM {name} failed: {}.", clause(reason)),
-            format!("Remove the cause, and run `corral backup create {name}`. The earlier backups are not affected."),
+            advice,
         );
     }
 }
@@ -176,11 +218,23 @@ fn failed_tests(scan: &mut Scan<'_>, catalog: &Catalog<'_>) {
         let Some((tested, test)) = backups::last_tested(backups) else { continue };
         let Some(defect) = &test.failure else { continue };
         let name = name(world, vm).unwrap_or(&tested.spec.vm_name);
+        let is_damaged =
+            world.backup_repositories.status(tested.spec.repository).is_some_and(|it| it.damage.is_some());
+        let advice = match world.backup_repositories.spec(tested.spec.repository) {
+            Some(repository) if is_damaged => format!("Run `corral backup repo repair {}`.", repository.name),
+            _ if tested.intact_ms().is_some() => format!(
+                "The data is intact, but the guest did not boot. Fix the guest or the schedule's boot test, and run \
+                 `corral backup verify {name}`. Until then, each backup is full, and a schedule keeps up to twice its number."
+            ),
+            _ => format!(
+                "Take a new backup with `corral backup create {name} --full`, and test it with `corral backup verify {name}`."
+            ),
+        };
         scan.found(
             &RESTORE_TEST_FAILED,
             vm,
             format!("Backup {} of VM {name} failed its restore test: {}.", tested.spec.name, clause(defect)),
-            format!("Take a new backup with `corral backup create {name} --full`, and test it with `corral backup verify {name}`."),
+            advice,
         );
     }
 }

@@ -1,12 +1,13 @@
 //! A job's access to a repository: the host that runs restic, and the changes to the repository's status.
 
 use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Agent, BackupRepository, BackupRepositoryId, FailedAttempts, HostEntry, HostId, JobCommand,
-    RepositoryCommand, RepositoryResult, RepositoryStatus, RepositoryTask, Resource as _, Task, Transaction,
-    World,
+    Agent, BackupRepository, BackupRepositoryId, FailedAttempts, Findings, HostEntry, HostId, JobCommand,
+    Maintenance, RepositoryCommand, RepositoryResult, RepositoryStatus, RepositoryTask, Resource as _, Task,
+    Transaction, World,
 };
 
 use crate::controller::job::CurrentJob;
@@ -121,6 +122,45 @@ impl<'r, 'w> Access<'r, 'w> {
         if repository_lock::is_locked(self.round, self.id, true) { Err(Halt::Wait) } else { Ok(agent) }
     }
 
+    /// Returns whether a task has the repository to itself.
+    pub(super) fn is_locked(&self) -> bool {
+        repository_lock::is_locked(self.round, self.id, false)
+    }
+
+    /// Runs a task that checks or repairs the repository. Returns its findings, and the defect of the backup that it read.
+    pub(super) fn maintain(
+        &mut self,
+        step: u8,
+        maintenance: Maintenance,
+    ) -> Step<(Findings, Option<String>)> {
+        let world = self.round.world;
+        let is_able = |host: &HostId| {
+            let facts = world.hosts.get(host).and_then(|entry| entry.facts.as_ref()?.storage.as_ref());
+            facts.is_some_and(|it| it.has_repository_checks)
+        };
+        let too_old = || {
+            Halt::unavailable(format!(
+                "the hosts that can use the backup repository {} run an earlier release, which cannot check or repair it; \
+                 upgrade them",
+                self.spec.name
+            ))
+        };
+        let agent = match self.work.agent(step) {
+            Some(agent) => agent,
+            None if self.spec.pruner.is_some() && matches!(maintenance, Maintenance::Repair { .. }) => {
+                let pruner = self.wait_to_remove()?;
+                self.spec.pruner.filter(is_able).map(|_| pruner).ok_or_else(too_old)?
+            }
+            None => {
+                let hosts = Vec::from_iter(able_hosts(self.round)?.into_iter().filter(is_able));
+                self.choose_among(&hosts).ok_or_else(too_old)?
+            }
+        };
+        let result = self.run_on(step, agent, RepositoryTask::maintain(maintenance))?;
+        let lacking = || Halt::failed("the host did not check the repository; upgrade the host");
+        Ok((result.findings.ok_or_else(lacking)?, result.defect))
+    }
+
     /// Follows the task that `step` has been given. Returns `None` if there is none.
     pub(super) fn resume(&mut self, step: u8) -> Option<(RepositoryTask, Step<RepositoryResult>)> {
         let (task, agent) = self.assigned(step).zip(self.work.agent(step))?;
@@ -132,22 +172,31 @@ impl<'r, 'w> Access<'r, 'w> {
         Ok(result.repository.map(|result| *result).unwrap_or_default())
     }
 
-    /// Prefers the host that last reached the repository, because a directory may not be mounted everywhere.
     fn choose_host(&self) -> Step<Agent> {
-        let hosts = able_hosts(self.round)?;
+        self.choose_among(&able_hosts(self.round)?).ok_or(Halt::Wait)
+    }
+
+    /// Prefers the host that last reached the repository, because a directory may not be mounted everywhere.
+    fn choose_among(&self, hosts: &[HostId]) -> Option<Agent> {
         let proven = [self.status.host, self.spec.pruner].into_iter().flatten().find(|it| hosts.contains(it));
-        let next = hosts[self.retries.div_ceil(2) as usize % hosts.len()];
-        Ok(Agent::Host(proven.filter(|_| self.retries.is_multiple_of(2)).unwrap_or(next)))
+        let next = hosts[(self.retries.div_ceil(2) as usize).checked_rem(hosts.len())?];
+        Some(Agent::Host(proven.filter(|_| self.retries.is_multiple_of(2)).unwrap_or(next)))
     }
 
     /// Records the result of a command that has ended.
     pub(super) fn note(&mut self, command: RepositoryCommand, outcome: &Step) {
+        let failures = match command {
+            RepositoryCommand::Check | RepositoryCommand::ReadBack | RepositoryCommand::Repair => {
+                &mut self.status.check_failures
+            }
+            _ => &mut self.status.failures,
+        };
         match outcome {
-            Ok(()) => drop(self.status.failures.remove(&command)),
+            Ok(()) => drop(failures.remove(&command)),
             Err(Halt::Fail(failure)) => {
-                let count = self.status.failures.get(&command).map_or(0, |it| it.count).saturating_add(1);
+                let count = failures.get(&command).map_or(0, |it| it.count).saturating_add(1);
                 let (at_ms, reason) = (self.round.now_ms, failure.text.clone());
-                self.status.failures.insert(command, FailedAttempts { count, at_ms, reason });
+                failures.insert(command, FailedAttempts { count, at_ms, reason });
             }
             Err(Halt::Wait) => {}
         }

@@ -3,7 +3,9 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use corral_model::{Backup, BackupId, BackupState, BackupStatus, Manifest, Verification, VmId, World};
+use corral_model::{
+    Backup, BackupId, BackupState, BackupStatus, Damage, Manifest, ReadBack, Verification, VmId, World,
+};
 
 use super::writers::{Writer, writer};
 
@@ -51,6 +53,20 @@ impl<'w> CatalogEntry<'w> {
     pub fn verification(self) -> Option<&'w Verification> {
         self.status?.verification.as_ref()
     }
+
+    /// Returns the result of the latest attempt to read all data of the backup.
+    pub fn read_back(self) -> Option<&'w ReadBack> {
+        self.status?.read_back.as_ref()
+    }
+
+    /// Returns the time at which all data of the backup was read, unless a later attempt has failed. Release `0cf569a2`
+    /// records only the restore test.
+    pub fn intact_ms(self) -> Option<i64> {
+        match self.read_back() {
+            Some(read) => read.defect.is_none().then_some(read.ended_ms),
+            None => self.verification().filter(|test| test.failure.is_none()).map(|test| test.ended_ms),
+        }
+    }
 }
 
 /// The backups of each VM, the newest first.
@@ -73,6 +89,15 @@ pub fn catalog(world: &World) -> Catalog<'_> {
         backups.sort_unstable_by_key(|entry| core::cmp::Reverse((entry.time_ms(), entry.id)));
     }
     catalog
+}
+
+/// Returns the records of a backup.
+pub(super) fn entry(world: &World, id: BackupId) -> Option<CatalogEntry<'_>> {
+    Some(CatalogEntry {
+        id,
+        spec: world.backups.spec(id)?,
+        status: world.backups.status(id).map(|it| &it.record),
+    })
 }
 
 fn manifest(world: &World, id: BackupId) -> Option<&Manifest> {
@@ -100,17 +125,38 @@ pub(super) fn dependents(world: &World, id: BackupId) -> impl Iterator<Item = Ca
     entries(world).filter(move |entry| entry.id != id && entry.manifest().is_some_and(depends))
 }
 
-/// Returns whether a backup can be relied on: the repository has its whole chain, and no restore test speaks against it.
+/// Returns the reason why the data of a backup, or of one that it depends on, is known to be unreadable.
+pub fn defect(world: &World, id: BackupId) -> Option<&str> {
+    let own = entry(world, id)?;
+    let repository = world.backup_repositories.status(own.spec.repository);
+    with_ancestors(world, [id]).into_iter().find_map(|link| {
+        if repository.is_some_and(|it| it.lost.contains(&link)) {
+            return Some("the repository has lost some of the backup's data");
+        }
+        let read = entry(world, link)?.read_back()?;
+        read.defect.as_deref().filter(|_| own.intact_ms() <= Some(read.ended_ms))
+    })
+}
+
+/// Returns whether nothing speaks against the data of a backup: the repository has its whole chain without a known
+/// [`defect`]. In a damaged repository, the backup must also have been read since the damage was found.
+pub(super) fn is_restorable(world: &World, id: BackupId) -> bool {
+    let Some(own) = entry(world, id) else { return false };
+    let damage = world.backup_repositories.status(own.spec.repository).and_then(|it| it.damage.as_ref());
+    damage.is_none_or(|damage| own.intact_ms() > Some(damage.at_ms))
+        && defect(world, id).is_none()
+        && with_ancestors(world, [id])
+            .into_iter()
+            .all(|link| entry(world, link).is_some_and(CatalogEntry::is_ready))
+}
+
+/// Returns whether a backup can be relied on: nothing speaks against its data, and no restore test has failed.
 ///
 /// An untested increment shares the failed test of any backup that it depends on.
 pub fn is_good(world: &World, id: BackupId) -> bool {
-    let is_tested = world.backups.status(id).is_some_and(|status| status.verification.is_some());
-    with_ancestors(world, [id]).into_iter().all(|link| {
-        world.backups.status(link).is_some_and(|status| {
-            let has_failed = status.verification.as_ref().is_some_and(|test| test.failure.is_some());
-            status.state == BackupState::Ready && (!has_failed || is_tested && link != id)
-        })
-    })
+    let test = |id| world.backups.status(id).and_then(|status| status.verification.as_ref());
+    let links = if test(id).is_some() { [id].into() } else { with_ancestors(world, [id]) };
+    is_restorable(world, id) && links.into_iter().filter_map(test).all(|test| test.failure.is_none())
 }
 
 /// Returns the newest [good](is_good) one of a VM's backups in the [`Catalog`], except those of a copy of the cloud.
@@ -121,10 +167,15 @@ pub fn newest_good<'w>(world: &World, backups: &[CatalogEntry<'w>]) -> Option<Ca
         .find(|entry| writer(world, entry.id) != Writer::Unknown && is_good(world, entry.id))
 }
 
-/// Returns the one of `backups` whose restore test ended last, with the result.
+/// Returns the one of `backups` whose restore test ended last, with the result. A test that met damage in the repository no
+/// longer counts once a newer backup has been read.
 pub fn last_tested<'w>(backups: &[CatalogEntry<'w>]) -> Option<(CatalogEntry<'w>, &'w Verification)> {
     let tested = backups.iter().filter_map(|&entry| Some((entry, entry.verification()?)));
-    tested.max_by_key(|(_, test)| test.ended_ms)
+    tested.max_by_key(|(_, test)| test.ended_ms).filter(|(tested, test)| {
+        let replaces =
+            |it: &CatalogEntry<'_>| it.time_ms() > tested.time_ms() && it.intact_ms() > Some(test.ended_ms);
+        test.failure.as_ref().is_none_or(|text| !text.contains(Damage::SIGN)) || !backups.iter().any(replaces)
+    })
 }
 
 /// Returns the newest [good](is_good) backup of a VM.

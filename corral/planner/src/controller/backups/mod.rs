@@ -16,6 +16,8 @@
 //! | `removal` | the jobs that remove data from a repository |
 //! | `writers` | which backups are this cloud's own, and whether the cloud is a copy |
 //! | `bitmaps` | the removal of dirty bitmaps and RBD snapshots that no backup needs |
+//! | `damage`, `repair` | the jobs that find and repair damage in a repository |
+//! | `copies` | the repository from which a backup is restored |
 //! | `verify` | restore tests |
 //! | `cleanup` | the records that depend on a VM, account or repository that is gone |
 
@@ -24,9 +26,12 @@ mod bitmaps;
 mod chains;
 mod checks;
 mod cleanup;
+mod copies;
+mod damage;
 mod readers;
 mod records;
 mod removal;
+mod repair;
 mod repository;
 mod restore;
 mod retention;
@@ -41,9 +46,13 @@ mod writers;
 use corral_model::BackupCommand;
 
 pub use self::bitmaps::release_bitmaps;
-pub use self::chains::{Catalog, CatalogEntry, catalog, is_good, last_good, last_tested, newest_good};
+pub use self::chains::{
+    Catalog, CatalogEntry, catalog, defect, is_good, last_good, last_tested, newest_good,
+};
 pub use self::checks::{backups_in_use, check_backup, check_restore, check_volume_restore, ready_manifest};
+pub use self::copies::source_repository;
 pub(super) use self::restore::{create_from_backup, restore_vm};
+pub(super) use self::rules::first_lost;
 pub use self::rules::{
     check_deletion, check_offering_removal, check_repository_command, check_repository_idle,
     check_verification,
@@ -76,8 +85,8 @@ pub(super) fn plan(round: &mut Round<'_>) {
     }
     repository::plan(round, &catalog);
     // The schedules check records that the cleanup may delete.
-    let expiring = schedule::plan(round, &catalog, &busy);
-    upkeep::plan(round, &catalog, &expiring);
+    let pending = schedule::plan(round, &catalog, &busy);
+    upkeep::plan(round, &catalog, &pending);
     upkeep::delete_ended(round);
     cleanup::plan(round, &catalog, &busy);
     bitmaps::plan(round);

@@ -7,8 +7,8 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 
 use corral_model::{
-    Backup, BackupCommand, BackupId, BackupSchedule, LogEntry, RepositoryCommand, RepositoryTask,
-    Resource as _, Transaction, derive_id,
+    Backup, BackupCommand, BackupId, BackupRepository, BackupSchedule, LogEntry, RepositoryCommand,
+    RepositoryTask, Resource as _, Transaction, derive_id,
 };
 
 use super::access::Access;
@@ -85,6 +85,7 @@ fn drop_records(access: &mut Access<'_, '_>, backups: &BTreeSet<BackupId>) -> St
     access
         .work
         .push(recorded().fold(Transaction::default(), |all, id| records::delete(access.round, all, id)));
+    access.status.lost.retain(|id| !backups.contains(id));
     access.status.garbage_ms.get_or_insert(access.round.now_ms);
     Ok(())
 }
@@ -135,7 +136,9 @@ pub(super) fn expire(access: &mut Access<'_, '_>, catalog: &Catalog<'_>) -> Step
     if !surplus.iter().chain(&kept).all(|&id| readers::claim(access.round, id)) {
         return Err(Halt::Wait);
     }
-    // The restore test of a kept backup may just have failed.
+    // The restore test of a kept backup may just have failed, or a check may have found damage.
+    let status = world.backup_repositories.status(access.id);
+    unchanged = unchanged.check_same(BackupRepository::status_path(zone, access.id), status);
     for &id in &kept {
         unchanged = unchanged.check_same(Backup::status_path(zone, id), world.backups.status(id));
     }

@@ -13,8 +13,8 @@ use corral_model::{
 use super::access::{self, Access};
 use super::chains::Catalog;
 use super::upkeep::is_periodic;
-use super::{removal, rules, sync, writers};
-use crate::controller::calendar::MINUTE_MS;
+use super::{damage, removal, repair, rules, sync, writers};
+use crate::controller::calendar::{HOUR_MS, MINUTE_MS};
 use crate::controller::job::{CurrentJob, unfinished_jobs};
 use crate::controller::round::Round;
 use crate::controller::task;
@@ -28,6 +28,9 @@ const FIRST: u8 = 0;
 
 /// How long a task that lists or reads manifests, or saves the cluster state, may take. A hung mount never fails.
 const TIMEOUT_MINUTES: i64 = 30;
+
+/// How long the addition of a repository waits for a sync of the other repositories, in milliseconds.
+const OTHERS_WAIT_MS: i64 = 20_000;
 
 pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>) {
     let mut jobs: Vec<_> = unfinished_jobs::<RepositoryCommand>(round.world).collect();
@@ -73,7 +76,7 @@ fn run(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>, catalog: &Catalog<'
     let command = job.command;
     rules::check_repository_command(access.round.world, access.id, command).map_err(Halt::refused)?;
     if is_periodic(job.id, job.record) {
-        access.retries = access.status.failures.get(&command).map_or(0, |failures| failures.count);
+        access.retries = access.status.failures_of(command).map_or(0, |failures| failures.count);
     }
     let outcome = match command {
         RepositoryCommand::Remove => return delete_records(access),
@@ -81,6 +84,9 @@ fn run(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>, catalog: &Catalog<'
         RepositoryCommand::SaveState => in_time(access, save_state),
         RepositoryCommand::Prune => removal::prune(access),
         RepositoryCommand::Expire => removal::expire(access, catalog),
+        RepositoryCommand::Check => damage::check(access, is_periodic(job.id, job.record)),
+        RepositoryCommand::ReadBack => damage::read_all(access, catalog, job.record.created_ms + HOUR_MS),
+        RepositoryCommand::Repair => repair::repair(access, (job.id, job.record), catalog),
     };
     match (command, &outcome) {
         (RepositoryCommand::Add, Err(Halt::Fail(failure))) => {
@@ -93,6 +99,10 @@ fn run(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>, catalog: &Catalog<'
         _ => {}
     }
     access.note(command, &outcome);
+    // A check that has found damage has done its work, but a user's command must not succeed.
+    if command == RepositoryCommand::Check && outcome.is_ok() && !is_periodic(job.id, job.record) {
+        rules::check_undamaged(access.spec, &access.status).map_err(Halt::failed)?;
+    }
     outcome
 }
 
@@ -119,12 +129,15 @@ fn in_time(access: &mut Access<'_, '_>, handler: impl FnOnce(&mut Access<'_, '_>
 fn synchronize(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>) -> Step {
     if access.status.restic_id.is_none() {
         let may_create = job.command == RepositoryCommand::Add && !access.spec.is_read_only;
-        let opened = access.run(FIRST, RepositoryTask::Open { may_create })?.restic_id;
+        let opened = access.run(FIRST, RepositoryTask::Open { may_create, maintenance: None })?.restic_id;
         let restic_id =
             opened.ok_or_else(|| Halt::failed("the host did not report the id of the repository"))?;
         check_unique(access, &restic_id)?;
         // The agent compares this id in all further tasks, so it must be stored first.
         access.status.restic_id = Some(restic_id);
+        return Err(Halt::Wait);
+    }
+    if job.command == RepositoryCommand::Add && awaits_others(access, job.record.created_ms) {
         return Err(Halt::Wait);
     }
     sync::run(access)?;
@@ -138,6 +151,14 @@ fn synchronize(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>) -> Step {
         status.host = Some(host);
     }
     Ok(())
+}
+
+/// Returns whether another repository has yet to be read since `since_ms`. The new one may be the copy of a repository that
+/// has just been lost, and restores use a copy only once the loss is known.
+fn awaits_others(access: &mut Access<'_, '_>, since_ms: i64) -> bool {
+    let mut others = access.round.world.backup_repositories.statuses().filter(|(id, _)| *id != access.id);
+    others.any(|(_, it)| it.problem.is_none() && it.synced_ms.is_some_and(|synced_ms| synced_ms < since_ms))
+        && access.round.is_before(since_ms + OTHERS_WAIT_MS)
 }
 
 /// Refuses a second record for one repository, which would not share the order of tasks with the first.

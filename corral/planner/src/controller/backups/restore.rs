@@ -82,7 +82,7 @@ struct Target<'w> {
 pub(in crate::controller) fn restore_vm(op: &mut Operation<'_, '_>, id: BackupId) -> Step {
     let world = op.round.world;
     let manifest = readers::read(op.round, &mut op.work, op.job.id, id)?;
-    let repository = world.backups.spec(id).ok_or(Halt::Wait)?.repository;
+    let repository = super::copies::source_repository(world, id).ok_or(Halt::Wait)?;
     let has_begun = op.work.state.issued > 0;
     check_stopped(op, id, has_begun)?;
     let targets = targets(op, manifest)?;

@@ -2,6 +2,9 @@
 //!
 //! Retention follows each successful backup of a schedule. It considers only the backups that this cloud took of the VM
 //! at that interval, in the repository of the latest one.
+//!
+//! A manifest does not prove its data, and even full backups share data. Retention therefore counts from the newest backup
+//! that was read back, and asks for a newer one to be read only if that would let it remove more.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -26,10 +29,24 @@ pub(super) struct Verdict {
     pub(super) kept: BTreeSet<BackupId>,
     /// Whether a job still uses a backup that is no longer kept.
     pub(super) is_delayed: bool,
+    /// The backup that must be read back before more can be removed.
+    pub(super) unread: Option<BackupId>,
+}
+
+/// The repositories in which retention has work to do.
+#[derive(Debug, Default)]
+pub(super) struct Pending {
+    /// The repositories with backups that are no longer kept.
+    pub(super) expiring: BTreeSet<BackupRepositoryId>,
+    /// The repositories with a backup that must be read back first.
+    pub(super) unread: BTreeSet<BackupRepositoryId>,
+    /// The repositories in which a job is reading such a backup.
+    pub(super) reading: BTreeSet<BackupRepositoryId>,
 }
 
 /// Returns the repository in which retention has yet to follow a schedule's latest backup. Retention waits for a
-/// restore test that is due or running, because its result decides which backups are good.
+/// restore test that is due or running, because its result decides which backups are good, and for the repair of a
+/// damaged repository.
 pub(super) fn pending_in(
     world: &World,
     schedule: &BackupSchedule,
@@ -43,7 +60,9 @@ pub(super) fn pending_in(
     let latest =
         schedule.latest.filter(|&latest| schedule.keep > 0 && schedule.progress.retained != Some(latest))?;
     world.backups.status(latest).filter(|status| status.state == BackupState::Ready)?;
-    Some(world.backups.spec(latest)?.repository)
+    let is_sound =
+        |id: &BackupRepositoryId| world.backup_repositories.status(*id).is_none_or(|it| it.damage.is_none());
+    Some(world.backups.spec(latest)?.repository).filter(is_sound)
 }
 
 /// Applies a schedule's limit to `backups`, which are all backups of its VM, the newest first.
@@ -64,23 +83,15 @@ pub(super) fn evaluate(
     let mut own: Vec<_> = backups.iter().copied().filter(is_own).collect();
     // The latest backup is not the newest one if the clock was set back.
     own.sort_by_key(|entry| Some(entry.id) != schedule.latest);
-    let mut rest = own.iter();
-    let good = rest.by_ref().map(|entry| entry.id).filter(|&id| chains::is_good(world, id));
-    let kept: Vec<_> = good.take(schedule.keep as usize).collect();
-    let mut surplus: Vec<_> = rest.copied().collect();
-    if let Some((failed, _)) = chains::last_tested(backups).filter(|(_, test)| test.failure.is_some()) {
-        // The untested backups may have the same defect. The failed one stays as the evidence.
-        let is_proven = |it: &&CatalogEntry<'_>| it.verification().is_some() && chains::is_good(world, it.id);
-        let proven = own.iter().find(is_proven).map(|entry| entry.id);
-        surplus.retain(|entry| entry.id != failed.id && Some(entry.id) != proven);
-    }
-    if !surplus.is_empty() {
-        let shared_ms = writers::shared_until_ms(world, repository);
-        surplus.retain(|entry| Some(entry.time_ms()) > shared_ms);
-    }
+    let is_proven = |it: &CatalogEntry<'_>| it.intact_ms().is_some() && counts(world, *it).is_some();
+    let (newer, proven) = own.split_at(own.iter().position(is_proven).unwrap_or(own.len()));
+    let (kept, mut surplus) = divide(world, (repository, schedule.keep as usize), proven, backups);
+    let unread = newer.iter().find(|it| chains::is_good(world, it.id)).map(|it| it.id);
+    let unread = unread.filter(|_| {
+        divide(world, (repository, schedule.keep as usize), &own, backups).1.len() > surplus.len()
+    });
     let is_busy =
         |it: &CatalogEntry<'_>| busy.contains(&it.id) || it.status.is_some_and(|it| !it.readers.is_empty());
-    spare_ancestors(world, backups, &mut surplus);
     let is_delayed = surplus.iter().any(is_busy);
     surplus.retain(|entry| !is_busy(entry));
     spare_ancestors(world, backups, &mut surplus);
@@ -91,7 +102,57 @@ pub(super) fn evaluate(
         surplus: surplus.iter().map(|entry| entry.id).collect(),
         kept: chains::with_ancestors(world, kept.into_iter().take(CONFIRMED_MAX)),
         is_delayed,
+        unread,
     }
+}
+
+/// The two classes of backups, of each of which a schedule keeps its number.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Class {
+    Good,
+    /// The data is intact, but the guest did not boot. Without a limit, such a guest would fill the repository.
+    Unbootable,
+}
+
+fn counts(world: &World, entry: CatalogEntry<'_>) -> Option<Class> {
+    if chains::is_good(world, entry.id) {
+        return Some(Class::Good);
+    }
+    let has_failed = entry.verification().is_some_and(|test| test.failure.is_some());
+    (has_failed && entry.intact_ms().is_some() && chains::is_restorable(world, entry.id))
+        .then_some(Class::Unbootable)
+}
+
+/// Returns the backups in `own` that count as kept, and those that no other one of `backups` needs.
+fn divide<'w>(
+    world: &World,
+    (repository, keep): (BackupRepositoryId, usize),
+    own: &[CatalogEntry<'w>],
+    backups: &[CatalogEntry<'_>],
+) -> (Vec<BackupId>, Vec<CatalogEntry<'w>>) {
+    let (mut good, mut unbootable, mut surplus) = (Vec::new(), Vec::new(), Vec::new());
+    for &entry in own {
+        match (good.len() < keep).then(|| counts(world, entry)) {
+            None => surplus.push(entry),
+            Some(Some(Class::Good)) => good.push(entry.id),
+            Some(_) if unbootable.len() >= keep => surplus.push(entry),
+            Some(Some(Class::Unbootable)) => unbootable.push(entry.id),
+            Some(None) => {}
+        }
+    }
+    if let Some((failed, _)) = chains::last_tested(backups).filter(|(_, test)| test.failure.is_some()) {
+        // The untested backups may have the same defect. The failed one stays as the evidence.
+        let has_passed =
+            |it: &&CatalogEntry<'_>| it.verification().is_some() && chains::is_good(world, it.id);
+        let passed = own.iter().find(has_passed).map(|entry| entry.id);
+        surplus.retain(|entry| entry.id != failed.id && Some(entry.id) != passed);
+    }
+    if !surplus.is_empty() {
+        let shared_ms = writers::shared_until_ms(world, repository);
+        surplus.retain(|entry| Some(entry.time_ms()) > shared_ms);
+    }
+    spare_ancestors(world, backups, &mut surplus);
+    ([good, unbootable].concat(), surplus)
 }
 
 /// Removes the backups from `surplus` that any other one of `backups` depends on.

@@ -6,7 +6,8 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    BackupCommand, BackupId, BackupOfferingId, BackupRepository, BackupRepositoryId, RepositoryCommand, World,
+    Backup, BackupCommand, BackupId, BackupOfferingId, BackupRepository, BackupRepositoryId,
+    RepositoryCommand, RepositoryStatus, World,
 };
 
 use super::chains;
@@ -57,9 +58,23 @@ pub fn check_repository_command(
 ) -> Result<(), String> {
     let spec = repository(world, id)?;
     match command {
-        RepositoryCommand::Add | RepositoryCommand::Sync => Ok(()),
-        RepositoryCommand::SaveState | RepositoryCommand::Prune | RepositoryCommand::Expire => {
-            check_writable(spec)
+        RepositoryCommand::Add
+        | RepositoryCommand::Sync
+        | RepositoryCommand::Check
+        | RepositoryCommand::ReadBack => Ok(()),
+        RepositoryCommand::SaveState | RepositoryCommand::Repair => check_writable(spec),
+        RepositoryCommand::Prune | RepositoryCommand::Expire => {
+            check_writable(spec)?;
+            let Some(status) = world.backup_repositories.status(id) else { return Ok(()) };
+            check_undamaged(spec, status)?;
+            match first_lost(world, status).filter(|_| command == RepositoryCommand::Prune) {
+                Some(backup) => Err(format!(
+                    "restic cannot prune the backup repository {} while it has incomplete backups, such as {} of the VM \
+                     {}; delete them with `corral backup rm`",
+                    spec.name, backup.name, backup.vm_name
+                )),
+                None => Ok(()),
+            }
         }
         RepositoryCommand::Remove => {
             check_repository_idle(world, id)?;
@@ -72,6 +87,22 @@ pub fn check_repository_command(
             }
         }
     }
+}
+
+/// Returns one of the backups of which a repository has lost data.
+pub(in crate::controller) fn first_lost<'w>(
+    world: &'w World,
+    status: &RepositoryStatus,
+) -> Option<&'w Backup> {
+    status.lost.iter().find_map(|&id| Some(&world.backups.spec(id)?.record))
+}
+
+pub(super) fn check_undamaged(spec: &BackupRepository, status: &RepositoryStatus) -> Result<(), String> {
+    let Some(damage) = &status.damage else { return Ok(()) };
+    Err(format!(
+        "the backup repository {0} is damaged: {1}; run `corral backup repo repair {0}`",
+        spec.name, damage.reason
+    ))
 }
 
 /// Checks that no backup in a repository is being taken, restored, tested or deleted.

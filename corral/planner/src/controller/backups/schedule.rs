@@ -5,13 +5,14 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    Backup, BackupAssignment, BackupCommand, BackupId, BackupRepositoryId, BackupSchedule, BackupScheduleId,
-    Interval, Job, JobId, LogEntry, Notes, RepositoryCommand, Resource as _, TargetState, Transaction,
-    Versioned, Vm, VmId, World, derive_id,
+    Backup, BackupAssignment, BackupCommand, BackupId, BackupSchedule, BackupScheduleId, Interval, Job,
+    JobId, LogEntry, Notes, RepositoryCommand, Resource as _, TargetState, Transaction, Versioned, Vm, VmId,
+    World, derive_id,
 };
 
 use super::chains::{self, Catalog, CatalogEntry};
 use super::checks::check_backup;
+use super::retention::Pending;
 use super::take::request_backup;
 use super::writers::{Writer, writer};
 use super::{retention, verify};
@@ -45,23 +46,25 @@ pub fn overdue(world: &World, catalog: &Catalog<'_>, now_ms: i64) -> BTreeMap<Vm
     overdue
 }
 
-/// Returns the repositories that hold backups which are no longer kept.
-pub(super) fn plan(
-    round: &mut Round<'_>,
-    catalog: &Catalog<'_>,
-    busy: &BTreeSet<BackupId>,
-) -> BTreeSet<BackupRepositoryId> {
+/// Returns the repositories in which retention has work to do.
+pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, busy: &BTreeSet<BackupId>) -> Pending {
     let (world, zone) = (round.world, round.zone);
-    let expiries =
-        job::unfinished_jobs::<RepositoryCommand>(world).filter(|it| it.command == RepositoryCommand::Expire);
-    let mut expiring: BTreeSet<_> = expiries.map(|job| job.target).collect();
+    let (mut pending, mut is_repairing) = (Pending::default(), false);
+    for job in job::unfinished_jobs::<RepositoryCommand>(world) {
+        pending.expiring.extend((job.command == RepositoryCommand::Expire).then_some(job.target));
+        pending.reading.extend((job.command == RepositoryCommand::ReadBack).then_some(job.target));
+        is_repairing |= job.command == RepositoryCommand::Repair;
+    }
     let mut shortest: BTreeMap<VmId, Interval> = BTreeMap::new();
     for schedule in world.backup_schedules.values() {
         let interval = shortest.entry(schedule.vm).or_insert(schedule.interval);
         *interval = schedule.interval.min(*interval);
     }
     for (id, known) in world.backup_schedules.specs() {
-        if round.is_excluded(id) {
+        // A repair makes its backup the schedule's latest one.
+        let is_written =
+            || round.has_outdated(&Transaction::default().check_exists(BackupSchedule::path(zone, id)));
+        if round.is_excluded(id) || is_repairing && is_written() {
             continue;
         }
         if !world.backup_assignments.contains_key(&known.vm) {
@@ -75,14 +78,14 @@ pub(super) fn plan(
         // A time that is too far ahead was computed with a wrong clock.
         let is_plausible = known.next_ms - draft.round.now_ms <= calendar::longest_gap_ms(known.interval);
         if is_plausible && draft.round.is_before(known.next_ms) {
-            draft.retain(busy, &mut expiring);
+            draft.retain(busy, &mut pending);
             draft.test();
         } else {
             draft.advance(is_plausible && known.next_ms != 0, shortest[&known.vm] < known.interval);
         }
         draft.commit();
     }
-    expiring
+    pending
 }
 
 /// A schedule with the changes of this round.
@@ -182,20 +185,25 @@ impl<'c> Draft<'_, '_, 'c> {
         self.schedule.keep > 0 && length >= self.schedule.keep as usize
     }
 
-    /// Adds the repository to `expiring` if it holds backups to remove. Otherwise, notes that retention has finished.
-    fn retain(&mut self, busy: &BTreeSet<BackupId>, expiring: &mut BTreeSet<BackupRepositoryId>) {
+    /// Adds the repository to `pending` if it holds backups to remove or to read. Otherwise, notes that retention has finished.
+    fn retain(&mut self, busy: &BTreeSet<BackupId>, pending: &mut Pending) {
         let (world, zone) = (self.round.world, self.round.zone);
-        // A removal may wait for hours, during which no round should walk the chains of all schedules.
-        let pending = retention::pending_in(world, &self.schedule, self.round.now_ms)
-            .filter(|it| !expiring.contains(it));
-        let Some(repository) = pending else { return };
+        // A removal or a read may take hours, during which no round should walk the chains of all schedules.
+        let repository = retention::pending_in(world, &self.schedule, self.round.now_ms)
+            .filter(|it| !pending.expiring.contains(it) && !pending.reading.contains(it));
+        let Some(repository) = repository else { return };
         let verdict = retention::evaluate(world, (zone, repository), &self.schedule, self.backups, busy);
         let is_deleting =
             |it: CatalogEntry<'_>| it.manifest().is_some() && !it.is_ready() && it.failure().is_none();
-        if verdict.surplus.is_empty() && !verdict.is_delayed && !self.own().any(is_deleting) {
+        if verdict.surplus.is_empty()
+            && verdict.unread.is_none()
+            && !verdict.is_delayed
+            && !self.own().any(is_deleting)
+        {
             self.schedule.progress.retained = self.schedule.latest;
         }
-        expiring.extend((!verdict.surplus.is_empty()).then_some(repository));
+        pending.expiring.extend((!verdict.surplus.is_empty()).then_some(repository));
+        pending.unread.extend(verdict.unread.map(|_| repository));
     }
 
     /// Requests a restore test of the schedule's newest backup if one is due, and follows it.

@@ -55,12 +55,21 @@ fn differences(
     let backups = &access.round.world.backups;
     let is_here = |id| backups.spec(id).is_some_and(|spec| spec.repository == access.id);
     let state = |id| backups.status(id).filter(|_| is_here(id)).map(|status| &status.state);
+    // Whether the record of another repository's backup lists this repository as a copy.
+    let is_copied = |id| {
+        let status = backups.status(id).filter(|it| !is_here(id) && it.state == BackupState::Ready);
+        status.map(|status| status.copies.contains(&access.id))
+    };
     let is_unknown = |&id: &BackupId| {
         let has_manifest = backups.status(id).is_some_and(|status| status.manifest.is_some());
-        !backups.contains_key(&id) || matches!(state(id), Some(BackupState::Failed(_))) && !has_manifest
+        !backups.contains_key(&id)
+            || is_copied(id) == Some(false)
+            || matches!(state(id), Some(BackupState::Failed(_))) && !has_manifest
     };
-    let is_missing =
-        |&id: &BackupId| state(id) == Some(&BackupState::Ready) && page.binary_search(&id).is_err();
+    let is_missing = |&id: &BackupId| {
+        (state(id) == Some(&BackupState::Ready) || is_copied(id) == Some(true))
+            && page.binary_search(&id).is_err()
+    };
     let unknown = page.iter().copied().filter(|&id| Some(id) > after).filter(is_unknown);
     let recorded = backups.range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
     let missing =
@@ -104,12 +113,26 @@ fn apply(access: &mut Access<'_, '_>, asked: &BTreeSet<BackupId>, mut result: Re
                 let event = event.about("Backup", id.into(), Some(&spec.name));
                 Some(if is_own { event.add_to(zone, removal) } else { removal })
             }
+            (found, None) => note_copy(access, id, found.as_ref()),
             _ => None,
         };
         if let Some(change) = change.filter(|_| readers::claim(access.round, id)) {
             access.work.push(change);
         }
     }
+}
+
+/// Returns the transaction that records whether this repository has a copy of another repository's backup.
+fn note_copy(access: &Access<'_, '_>, id: BackupId, found: Option<&Manifest>) -> Option<Transaction> {
+    let backups = &access.round.world.backups;
+    let known = backups.spec(id).filter(|spec| spec.repository != access.id).and(backups.status(id))?;
+    let mut noted = known.record.clone();
+    let has_changed = if found.is_some() && found == known.manifest.as_deref() {
+        noted.copies.insert(access.id)
+    } else {
+        noted.copies.remove(&access.id)
+    };
+    has_changed.then(|| Transaction::default().set(Backup::status_path(access.round.zone, id), known, &noted))
 }
 
 /// Returns the transaction that creates the records of a backup that was found in the repository.
@@ -149,5 +172,7 @@ fn ready(manifest: Manifest) -> BackupStatus {
         paused_ms: None,
         readers: BTreeSet::new(),
         verification: None,
+        read_back: None,
+        copies: BTreeSet::new(),
     }
 }

@@ -4,14 +4,17 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
-use corral_model::settings::{BACKUP_PRUNE_INTERVAL, BACKUP_STATE_INTERVAL, BACKUP_SYNC_INTERVAL, Setting};
+use corral_model::settings::{
+    BACKUP_CHECK_INTERVAL, BACKUP_PRUNE_INTERVAL, BACKUP_STATE_INTERVAL, BACKUP_SYNC_INTERVAL, Setting,
+};
 use corral_model::{
-    BackupRepository, BackupRepositoryId, Job, JobId, RepositoryCommand, RepositoryStatus, Resource as _,
-    Scope, Transaction, World, derive_id,
+    BackupRepository, BackupRepositoryId, Damage, Job, JobId, RepositoryCommand, RepositoryStatus,
+    Resource as _, Scope, Transaction, World, derive_id,
 };
 
 use super::chains::Catalog;
-use super::{access, records, writers};
+use super::retention::Pending;
+use super::{access, damage, records, rules, writers};
 use crate::controller::calendar::{DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::controller::job::unfinished_jobs;
 use crate::controller::round::Round;
@@ -31,21 +34,28 @@ pub fn is_periodic(id: JobId, job: &Job) -> bool {
     job.decode().is_some_and(|(repository, command)| id == periodic_id(repository, command, job.created_ms))
 }
 
-/// `expiring` holds the repositories with backups that their schedules no longer keep.
-pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, expiring: &BTreeSet<BackupRepositoryId>) {
-    let (world, zone, now_ms) = (round.world, round.zone, round.now_ms);
+pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, pending: &Pending) {
+    let (world, zone, now_ms, expiring) = (round.world, round.zone, round.now_ms, &pending.expiring);
     // While the cloud starts, a job would fail only because no host has connected yet.
     if !world.hosts.values().any(|host| host.alive) {
         return;
     }
     let running: BTreeSet<_> =
         unfinished_jobs::<RepositoryCommand>(world).map(|it| (it.target, it.command)).collect();
-    let mut failed_ms = BTreeMap::new();
+    let additions =
+        unfinished_jobs::<RepositoryCommand>(world).filter(|it| it.command == RepositoryCommand::Add);
+    let added_ms = additions.map(|it| it.record.created_ms).filter(|&at_ms| at_ms <= now_ms).max();
+    let suspects = damage::suspects(world, now_ms);
+    let (mut failed_ms, mut suspected_ms) = (BTreeMap::new(), BTreeMap::new());
     for entry in
         catalog.values().flatten().filter(|it| it.failure().is_some() && it.spec.created_ms <= now_ms)
     {
         let latest_ms = failed_ms.entry(entry.spec.repository).or_insert(entry.spec.created_ms);
         *latest_ms = entry.spec.created_ms.max(*latest_ms);
+        if entry.failure().is_some_and(|reason| reason.contains(Damage::SIGN)) {
+            let latest_ms = suspected_ms.entry(entry.spec.repository).or_insert(entry.spec.created_ms);
+            *latest_ms = entry.spec.created_ms.max(*latest_ms);
+        }
     }
     for (id, spec) in world.backup_repositories.specs() {
         let is_running = |command| running.contains(&(id, command));
@@ -63,8 +73,13 @@ pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, expiring: &BTre
             elected_ms: round.elected_ms,
             now_ms,
         };
+        let is_unread =
+            pending.unread.contains(&id) && state.may_remove() || suspects.iter().any(|it| it.0 == id);
         let due = [
-            (RepositoryCommand::Sync, Some(state.sync_ms())),
+            // The addition of a repository waits for this sync.
+            (RepositoryCommand::Sync, Some(if added_ms > status.synced_ms { 0 } else { state.sync_ms() })),
+            (RepositoryCommand::Check, state.check_ms(suspected_ms.get(&id).copied())),
+            (RepositoryCommand::ReadBack, (is_unread && status.problem.is_none()).then_some(0)),
             (RepositoryCommand::SaveState, state.save_ms()),
             (RepositoryCommand::Expire, (expiring.contains(&id) && state.may_remove()).then_some(0)),
             (
@@ -73,7 +88,11 @@ pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, expiring: &BTre
             ),
         ];
         for (command, due_ms) in due {
-            let Some(due_ms) = due_ms.filter(|_| !is_running(command)) else { continue };
+            let is_paused = is_running(RepositoryCommand::Repair) && command != RepositoryCommand::Sync;
+            let is_allowed = || rules::check_repository_command(world, id, command).is_ok();
+            let Some(due_ms) = due_ms.filter(|_| !is_running(command) && !is_paused && is_allowed()) else {
+                continue;
+            };
             let job_id = periodic_id(id, command, now_ms);
             if round.is_before(due_ms.max(state.retry_ms(command))) || world.jobs.contains_key(&job_id) {
                 continue;
@@ -150,6 +169,22 @@ impl State<'_> {
         Some(self.after(self.status.state_saved_ms, interval_ms))
     }
 
+    /// A check is due at once after a task has met damaged data. `backup_ms` is the time of the latest such backup.
+    fn check_ms(&self, backup_ms: Option<i64>) -> Option<i64> {
+        let failures = self.status.failures.values().filter(|it| it.reason.contains(Damage::SIGN));
+        let suspected_ms =
+            failures.map(|it| it.at_ms).filter(|&at_ms| at_ms <= self.now_ms).chain(backup_ms).max();
+        if !self.is_writable() || self.status.damage.is_some() {
+            return None;
+        } else if suspected_ms > self.status.checked_ms {
+            return Some(0);
+        }
+        Some(self.after(
+            self.status.checked_ms.or(Some(self.spec.created_ms)),
+            self.interval_ms(&BACKUP_CHECK_INTERVAL)?,
+        ))
+    }
+
     fn is_expiry_failing(&self) -> bool {
         self.status.failures.contains_key(&RepositoryCommand::Expire)
     }
@@ -179,7 +214,7 @@ impl State<'_> {
     /// The delay doubles with each failure, up to about an hour. That of a sync stays short, because everything else
     /// waits for one.
     fn retry_ms(&self, command: RepositoryCommand) -> i64 {
-        let Some(failures) = self.status.failures.get(&command) else { return 0 };
+        let Some(failures) = self.status.failures_of(command) else { return 0 };
         let delay_ms = RETRY_MS << failures.count.saturating_sub(1).min(6);
         let longest_ms = match command {
             RepositoryCommand::Sync => {

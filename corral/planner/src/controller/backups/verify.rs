@@ -5,11 +5,12 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    AccountId, Agent, Backup, BackupCommand, BackupId, BackupRepositoryId, BackupStatus, BootTest, Failure,
-    HostId, Manifest, RepositoryTask, Resource as _, Task, Transaction, Verification, VolumeLocation,
+    AccountId, Agent, Backup, BackupCommand, BackupId, BackupRepository, BackupRepositoryId, BackupStatus,
+    BootTest, Failure, Findings, HostId, Manifest, RepositoryTask, Resource as _, Task, Transaction,
+    Verification, VolumeLocation,
 };
 
-use super::{access, chains, readers};
+use super::{access, chains, damage, readers};
 use crate::controller::job::CurrentJob;
 use crate::controller::round::Round;
 use crate::controller::work::{Halt, Step, Work};
@@ -61,11 +62,26 @@ fn run(
     let result = work.run(round, VERIFY, agent, task)?.repository;
     let result =
         result.ok_or_else(|| Halt::failed("the host did not report the result of the restore test"))?;
-    if !readers::claim(round, id) {
+    if access::is_written(round, spec.repository) || !readers::claim(round, id) {
         return Err(Halt::Wait);
     }
+    // A host with an earlier release does not report the cause of a defect.
+    let passed = || result.defect.is_none().then(|| Findings { is_intact: true, ..Findings::default() });
+    let mut repository = access::status(world, spec.repository);
+    let read = match result.findings.clone().or_else(passed) {
+        Some(findings) => {
+            damage::with_reading(round, (id, known), (findings, result.defect.clone()), &mut repository)
+        }
+        None => BackupStatus { read_back: None, ..known.record.clone() },
+    };
+    if let Some(stored) =
+        world.backup_repositories.status(spec.repository).filter(|it| it.record != repository)
+    {
+        let path = BackupRepository::status_path(round.zone, spec.repository);
+        work.push(Transaction::default().set(path, stored, &repository));
+    }
     let test = Verification { ended_ms: round.now_ms, failure: result.defect.clone(), booted: result.booted };
-    let tested = BackupStatus { verification: Some(test), ..known.record.clone() };
+    let tested = BackupStatus { verification: Some(test), ..read };
     work.push(Transaction::default().set(Backup::status_path(round.zone, id), known, &tested));
     result.defect.map_or(Ok(()), |defect| Err(Halt::failed(format!("{DEFECT}{defect}"))))
 }

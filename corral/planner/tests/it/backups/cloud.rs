@@ -8,8 +8,9 @@ use corral_model::{
     AccountId, Backup, BackupAssignment, BackupId, BackupOffering, BackupOfferingId, BackupRepository,
     BackupRepositoryId, BackupSchedule, BackupScheduleId, BackupState, CaptureResult, CaptureTask,
     Consistency, CopiedDisk, DesiredState, DomainId, Ending, GuestReport, GuestState, HostId, HostReport,
-    Interval, Job, JobCommand, JobId, RepositoryCommand, RepositoryStatus, RepositoryTask, Resource as _,
-    Task, TaskId, TaskReport, TaskResult, Transaction, VmCommand, VmId, World, Write, ZoneId, path,
+    Interval, Job, JobCommand, JobId, Maintenance, RepositoryCommand, RepositoryStatus, RepositoryTask,
+    Resource as _, Task, TaskId, TaskReport, TaskResult, Transaction, VmCommand, VmId, World, Write, ZoneId,
+    path,
 };
 use corral_planner::controller::{self, Exclusions, backups};
 use serde_json::{Value, json};
@@ -64,7 +65,7 @@ impl Cloud {
         for (number, id) in HOSTS.into_iter().enumerate() {
             let facts = json!({
                 "address": "127.0.0.1", "hypervisor": "qemu", "version": "7", "cpus": 8, "mhz": 1000,
-                "memory_mib": 4000, "disk_mib": 20_000, "storage": {},
+                "memory_mib": 4000, "disk_mib": 20_000, "storage": {"has_repository_checks": true},
             });
             all = all
                 .create(path::host(zone, id), &json!({"name": format!("h{number}")}))
@@ -357,4 +358,5 @@ impl Cloud {
 
 pub(super) const fn removes(task: &RepositoryTask) -> bool {
     matches!(task, RepositoryTask::Forget(_) | RepositoryTask::Expire { .. } | RepositoryTask::Prune { .. })
+        || matches!(task.maintenance(), Some(Maintenance::Repair { .. }))
 }

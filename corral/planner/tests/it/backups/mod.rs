@@ -2,6 +2,7 @@
 
 mod alerts;
 mod cloud;
+mod damage;
 mod faults;
 mod repositories;
 mod restic;

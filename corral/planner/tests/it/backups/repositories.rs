@@ -96,7 +96,13 @@ fn read_only_repository_is_never_written() {
     }
     assert!(second.run(backup, &BackupCommand::Delete).unwrap_err().contains("read-only"));
     second.pass(26 * HOUR_MS);
-    assert_eq!(second.count(|task| !matches!(task, Open { may_create: false } | List { .. } | Read(_))), 0);
+    assert_eq!(
+        second.count(|task| !matches!(
+            task,
+            Open { may_create: false, maintenance: None } | List { .. } | Read(_)
+        )),
+        0
+    );
 }
 
 #[test]

@@ -2,7 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corral_model::{BackupId, Manifest, RepositoryResult, RepositoryTask, StoredFile, ZoneId};
+use corral_model::{
+    BackupId, Damage, Findings, Maintenance, Manifest, RepositoryResult, RepositoryTask, StoredFile, ZoneId,
+};
 
 /// The size of each stored disk file.
 pub(super) const FILE_BYTES: u64 = 100 << 20;
@@ -16,6 +18,12 @@ pub(super) struct Restic {
     pub(super) files: BTreeMap<BackupId, ZoneId>,
     /// The backups that fail a restore test.
     pub(super) defective: BTreeSet<BackupId>,
+    /// Whether the index lists a damaged pack, which each new backup then uses.
+    pub(super) has_bad_pack: bool,
+    /// The backups whose own files cannot be read.
+    pub(super) incomplete: BTreeSet<BackupId>,
+    /// Whether every boot test fails.
+    pub(super) is_unbootable: bool,
     pub(super) unreadable: BTreeSet<BackupId>,
     /// The number of removals that were refused because of the repository's contents.
     pub(super) refusals: usize,
@@ -28,13 +36,17 @@ impl Restic {
             return Err("connection refused".into());
         }
         match task {
-            RepositoryTask::Open { may_create } => {
+            RepositoryTask::Open { maintenance: Some(maintenance), .. } => {
+                result = self.maintain(maintenance)
+            }
+            RepositoryTask::Open { may_create, .. } => {
                 self.exists |= may_create;
                 result.restic_id =
                     Some(self.exists.then(|| "1234".to_owned()).ok_or("there is no repository")?);
             }
             RepositoryTask::Upload { backup, .. } => {
                 self.files.insert(*backup, zone);
+                self.incomplete.extend(self.has_bad_pack.then_some(*backup));
                 let (snapshot, sha256) = (backup.to_string(), String::new());
                 result.files =
                     vec![StoredFile { snapshot, name: Manifest::disk_file(0), bytes: FILE_BYTES, sha256 }];
@@ -74,12 +86,47 @@ impl Restic {
             }
             RepositoryTask::Verify { backup, boot } => {
                 self.manifests.get(backup).ok_or("the backup is not in the repository")?;
-                result.defect = self.defective.contains(backup).then(|| "a checksum differs".into());
+                result = self.read_back(*backup);
+                if self.defective.contains(backup) {
+                    (result.defect, result.findings) =
+                        (Some("a checksum differs".into()), Some(Findings::default()));
+                }
+                result.defect =
+                    result.defect.or_else(|| self.is_unbootable.then(|| "no login prompt".into()));
                 result.booted = boot.as_ref().map(|_| "a login prompt appeared".into());
             }
             RepositoryTask::SaveState | RepositoryTask::RestoreUefi { .. } => {}
         }
         Ok(result)
+    }
+
+    /// Returns whether all files of a backup and its parents can be read.
+    pub(super) fn is_restorable(&self, id: BackupId) -> bool {
+        let has_parents = |it: &Manifest| it.parents().into_iter().all(|parent| self.is_restorable(parent));
+        !self.incomplete.contains(&id) && self.manifests.get(&id).is_some_and(has_parents)
+    }
+
+    fn read_back(&self, id: BackupId) -> RepositoryResult {
+        let defect = (!self.is_restorable(id)).then(|| Damage::SIGN.to_owned());
+        let damage = defect.clone().filter(|_| !self.incomplete.is_empty());
+        let findings = Findings { is_intact: defect.is_none(), damage, ..Findings::default() };
+        RepositoryResult { defect, findings: Some(findings), ..RepositoryResult::default() }
+    }
+
+    fn maintain(&mut self, maintenance: &Maintenance) -> RepositoryResult {
+        let mut findings = Findings::default();
+        match maintenance {
+            Maintenance::ReadBack(id) => return self.read_back(*id),
+            // The bad pack is in the third part.
+            &Maintenance::Check { part, parts } if self.has_bad_pack && (parts == 1 || part == 3) => {
+                (findings.damage, findings.packs) = (Some(Damage::SIGN.into()), ["bad".into()].into());
+            }
+            Maintenance::Check { .. } => {}
+            Maintenance::Repair { packs, .. } => self.has_bad_pack &= packs.is_empty(),
+        }
+        let lost = self.incomplete.iter().filter(|id| !self.has_bad_pack && self.manifests.contains_key(id));
+        findings.lost = lost.copied().collect();
+        RepositoryResult { findings: Some(findings), ..RepositoryResult::default() }
     }
 
     fn forget(&mut self, ids: &BTreeSet<BackupId>, kept: &BTreeSet<BackupId>) -> Result<(), String> {
@@ -100,6 +147,10 @@ impl Restic {
         let replaces = |it: &Manifest| {
             (it.zone, it.vm.id, it.schedule.map(|it| it.1)) == (zone, removed.vm.id, Some(interval))
         };
-        assert!(self.manifests.values().any(replaces), "retention removed the last backup");
+        let mut others = self.manifests.values().filter(|it| replaces(it));
+        assert!(
+            others.any(|it| self.is_restorable(it.id)),
+            "retention removed the last backup that can be restored"
+        );
     }
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::cloud::{Cloud, HOUR_MS, MINUTE_MS};
 
-fn hourly(keep: u32) -> (Cloud, VmId) {
+pub(super) fn hourly(keep: u32) -> (Cloud, VmId) {
     let mut cloud = Cloud::new(1);
     let vm = cloud.deploy(100);
     cloud.schedule(vm, Interval::Hourly, keep, Value::Null);

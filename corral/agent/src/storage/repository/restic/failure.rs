@@ -2,6 +2,8 @@
 
 use std::os::unix::process::ExitStatusExt as _;
 
+use corral_model::Damage;
+
 use super::process::End;
 use crate::storage::repository::problem::{Cause, Problem};
 
@@ -9,7 +11,7 @@ use crate::storage::repository::problem::{Cause, Problem};
 const DETAIL_CHARS_MAX: usize = 240;
 
 /// The text with which restic announces that it repeats a failed request.
-const RETRY: &str = "retrying after";
+pub(super) const RETRY: &str = "retrying after";
 
 /// The text with which restic reports a file that it could not delete. It may still exit with code 0.
 pub(super) const NOT_REMOVED: &str = "unable to remove";
@@ -82,9 +84,15 @@ const KNOWN: [Known; 9] = [
             "no such file or directory",
             "key does not exist",
             "file is too short",
+            "nonce is invalid",
+            "invalid hash",
+            "wrong data returned",
+            "index is not complete",
+            "packs from index missing",
+            "pack size does not match",
         ],
-        Cause::Damaged,
-        "data in the repository is missing or damaged; run `restic check --read-data`",
+        Cause::Corrupt,
+        Damage::SIGN,
     ),
 ];
 
@@ -95,6 +103,11 @@ fn identify(stderr: &str) -> Option<(&'static Known, &str)> {
         let shows = |line: &&str| known.signs.iter().any(|sign| line.to_lowercase().contains(sign));
         Some((known, stderr.lines().find(shows)?))
     })
+}
+
+/// Returns whether a line reports missing or damaged data, and not a failure to reach the data.
+pub(super) fn is_damage(line: &str) -> bool {
+    identify(line).is_some_and(|(known, _)| known.cause == Cause::Corrupt)
 }
 
 /// Returns whether restic is repeating a request that will fail again. It would do so for up to 15 minutes.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
+use sha2::{Digest as _, Sha256};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 use tokio::runtime::Handle;
@@ -38,6 +39,10 @@ pub(super) enum Output<'a> {
     Status(&'a Progress),
     /// Writes the output to the file `path`. `bytes` is the maximum size of that file.
     File { path: &'a Path, bytes: u64, progress: &'a Progress },
+    /// Returns only the SHA-256 digest of the output, which may have this many bytes.
+    Digest(u64),
+    /// Ignores the output, and passes each line of stderr to a function. The outcome has only the first and last lines.
+    Errors(&'a (dyn Fn(&str) + Sync)),
 }
 
 /// The reason why the supervision ended.
@@ -89,13 +94,14 @@ pub(super) async fn run(
 ) -> std::io::Result<Outcome> {
     let stdout = match output {
         Output::File { path, .. } => scratch::create(path)?.into(),
-        Output::Text | Output::Status(_) => Stdio::piped(),
+        Output::Text | Output::Status(_) | Output::Digest(_) | Output::Errors(_) => Stdio::piped(),
     };
     command.stdin(Stdio::null()).stdout(stdout).stderr(Stdio::piped());
     let mut process = Interruptible(None);
     let child = process.0.insert(programs.spawn(&mut command).await?).child();
     let mut activity = Activity::new(child.id());
     let (mut stdout, mut stderr, mut summary) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut digest, mut digested, mut reported) = (Sha256::new(), 0, 0);
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let end = loop {
@@ -114,8 +120,15 @@ pub(super) async fn run(
         };
         match (event, output) {
             (Some(true), _) => {
+                if let Output::Errors(report) = output {
+                    while let Some(length) = stderr[reported..].iter().position(|byte| *byte == b'\n') {
+                        report(&String::from_utf8_lossy(&stderr[reported..reported + length]));
+                        reported += length + 1;
+                    }
+                }
                 if stderr.len() > 2 * MESSAGE_BYTES_MAX {
-                    stderr.drain(MESSAGE_BYTES_MAX..stderr.len() - MESSAGE_BYTES_MAX);
+                    let dropped = stderr.drain(MESSAGE_BYTES_MAX..stderr.len() - MESSAGE_BYTES_MAX).len();
+                    reported = reported.saturating_sub(dropped).max(MESSAGE_BYTES_MAX);
                 }
                 if is_hopeless(&String::from_utf8_lossy(&stderr)) {
                     break End::Hopeless;
@@ -136,6 +149,17 @@ pub(super) async fn run(
                     }
                 }
             }
+            (Some(false), Output::Digest(bytes)) => {
+                digest.update(&stdout);
+                digested += stdout.len() as u64;
+                stdout.clear();
+                activity.record(&digested.to_be_bytes());
+                if digested > bytes {
+                    break End::TooLarge;
+                }
+            }
+            // The status lines show the elapsed time, so only the kernel's counters count as activity.
+            (Some(false), Output::Errors(_)) => stdout.clear(),
             (Some(false), _) => activity.record(&stdout.len().to_be_bytes()),
             (None, Output::File { path, bytes, progress }) => {
                 let length = std::fs::metadata(path)?.len();
@@ -161,14 +185,18 @@ pub(super) async fn run(
         Output::File { path, bytes, .. } if std::fs::metadata(path)?.len() > bytes => End::TooLarge,
         _ => end,
     };
-    let stdout = if matches!(output, Output::Status(_)) { summary } else { stdout };
+    let stdout = match output {
+        Output::Status(_) => summary,
+        Output::Digest(_) => digest.finalize().to_vec(),
+        _ => stdout,
+    };
     Ok(Outcome { end, stdout, stderr: String::from_utf8_lossy(&stderr).into_owned() })
 }
 
 /// Appends the next bytes from a pipe, and drops the pipe at its end. Never returns if there is no pipe.
 async fn read_some(pipe: &mut Option<impl AsyncRead + Unpin>, bytes: &mut Vec<u8>) -> std::io::Result<()> {
     let Some(reader) = pipe else { return std::future::pending().await };
-    bytes.reserve(4096);
+    bytes.reserve(64 << 10);
     if reader.read_buf(bytes).await? == 0 {
         *pipe = None;
     }

@@ -162,12 +162,12 @@ impl Cloud {
     }
 
     pub(super) async fn run(&self, task: Task) -> Result<RepositoryResult, Error> {
-        run(&self.work(), REPOSITORY, &task).await
+        Box::pin(run(&self.work(), REPOSITORY, &task)).await
     }
 
     /// Opens the repository, and records its id as the controller does.
     pub(super) async fn open(&self, may_create: bool) -> Result<(), Error> {
-        let restic_id = self.run(Task::Open { may_create }).await?.restic_id;
+        let restic_id = self.run(Task::Open { may_create, maintenance: None }).await?.restic_id;
         let status = RepositoryStatus { restic_id, ..RepositoryStatus::default() };
         let write =
             Transaction::default().overwrite(BackupRepository::status_path(self.zone, REPOSITORY), &status);

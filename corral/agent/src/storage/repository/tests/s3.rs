@@ -4,8 +4,11 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use corral_model::{Findings, RepositoryCredentials};
+
 use super::exercise;
 use super::rig::{Cloud, PASSWORD, refusal};
+use crate::storage::repository::raw::{Raw, pack_path};
 
 const KEYS: (&str, &str) = ("tester", "a long secret key");
 
@@ -50,6 +53,37 @@ async fn s3_repository_works_with_the_right_ca_and_keys() {
     refusal(cloud.open(false).await, "finds no repository");
     cloud.open(true).await.unwrap();
     exercise(&cloud, &cloud.neighbor(true).await).await;
+    repair_changed_headers(&cloud, &format!("s3:https://{address}/bucket/prefix")).await;
     minio.kill().await.unwrap();
     refusal(cloud.open(true).await, "cannot be reached");
+}
+
+/// Damages the header of each pack of a backup, which a repair must then set aside and rescue.
+async fn repair_changed_headers(cloud: &Cloud, address: &str) {
+    cloud.back_up(5, None, &["write -P 5 0 64k"]).await;
+    let spec = serde_json::json!({ "name": "", "address": address, "credentials": "", "created_ms": 0 });
+    let keys = RepositoryCredentials {
+        password: String::new(),
+        access_key: Some(KEYS.0.into()),
+        secret_key: Some(KEYS.1.into()),
+    };
+    let raw =
+        Raw::new(&serde_json::from_value(spec).unwrap(), &keys, Some(&cloud.home.path().join("public.crt")));
+    let entries = |path| fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path());
+    let mut changed = Vec::new();
+    for object in entries(cloud.home.path().join("objects/bucket/prefix/data")).flat_map(entries) {
+        let path = pack_path(object.file_name().unwrap().to_str().unwrap());
+        let mut bytes = raw.read(&path).await.unwrap().unwrap().to_vec();
+        *bytes.iter_mut().nth_back(10).unwrap() ^= 1;
+        raw.write(&path, bytes.clone().into()).await.unwrap();
+        changed.push((path, bytes));
+    }
+    assert_eq!(cloud.check().await.packs.len(), 4);
+    cloud.begin_repair().await;
+    assert_eq!(cloud.end_repair().await, Findings::default());
+    for (path, bytes) in changed {
+        assert_eq!(raw.read(&path).await.unwrap(), None);
+        assert_eq!(raw.read(&format!("damaged/{path}")).await.unwrap().unwrap(), bytes);
+    }
+    cloud.check_restore(5, &["read -P 5 0 64k"]).await;
 }

@@ -103,5 +103,13 @@ fn is_incomplete(world: &World, id: BackupId) -> bool {
 }
 
 const fn status(state: BackupState) -> BackupStatus {
-    BackupStatus { state, manifest: None, paused_ms: None, readers: BTreeSet::new(), verification: None }
+    BackupStatus {
+        state,
+        manifest: None,
+        paused_ms: None,
+        readers: BTreeSet::new(),
+        verification: None,
+        read_back: None,
+        copies: BTreeSet::new(),
+    }
 }

@@ -1,6 +1,7 @@
 //! Uploads the scratch files of a backup, and publishes its manifest. The VM is not needed for either.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use corral_model::{
@@ -100,6 +101,8 @@ fn complete(
         paused_ms: Some(paused_ms),
         readers: stored.map(|status| status.readers.clone()).unwrap_or_default(),
         verification: None,
+        read_back: None,
+        copies: BTreeSet::new(),
     };
     work.push(Transaction::default().put(path, stored, &ready));
     Ok(())

@@ -1,0 +1,95 @@
+//! Collects the errors that `restic check` and `restic rebuild-index` print. restic 0.14 has no JSON form of them.
+
+use std::collections::BTreeSet;
+
+use super::failure::{RETRY, detail, is_damage};
+use crate::storage::repository::catalog::is_digest;
+
+/// The errors of one run of restic.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(in crate::storage::repository) struct Findings {
+    /// The packs that any message names. A failed request names a pack too, so this proves no damage.
+    pub(in crate::storage::repository) suspects: BTreeSet<String>,
+    /// The packs that restic has read completely, and in which it found a damaged blob.
+    pub(in crate::storage::repository) invalid: BTreeSet<String>,
+    /// The first digits of the ids of the trees that are damaged, or that need a blob which the index lacks.
+    pub(in crate::storage::repository) trees: BTreeSet<String>,
+    /// The first message about an index that is damaged, or that does not match the packs.
+    pub(in crate::storage::repository) bad_index: Option<String>,
+    /// Whether the check has run to its end despite its errors.
+    pub(in crate::storage::repository) is_complete: bool,
+    /// The first message about a tree that restic could not reach.
+    pub(super) unchecked: Option<String>,
+    /// The tree that the following indented lines describe.
+    tree: Option<String>,
+}
+
+impl Findings {
+    pub(super) fn note(&mut self, line: &str) {
+        if line.contains(RETRY) {
+            return;
+        } else if let Some(tree) = line.strip_prefix("error for tree ") {
+            self.tree = Some(tree.trim_end_matches(':').into());
+            return;
+        } else if let Some(tree) = self.tree.as_ref().filter(|_| line.starts_with("  ")) {
+            if is_damage(line) {
+                self.trees.insert(tree.clone());
+            } else {
+                self.unchecked.get_or_insert_with(|| detail(line.trim()));
+            }
+            return;
+        }
+        self.is_complete |= line.contains("repository contains errors");
+        let first_id = line.split(|it: char| !it.is_ascii_hexdigit()).find(|word| is_digest(word));
+        let pack = first_id.filter(|_| line.to_lowercase().contains("pack"));
+        self.suspects.extend(pack.map(Into::into));
+        if line.contains(" errors: ") && !line.contains("download error") {
+            self.invalid.extend(pack.map(Into::into));
+        }
+        let mismatches = [": does not exist", ": unexpected file size", "has different data in indexes"];
+        if pack.is_some() && mismatches.iter().any(|sign| line.contains(sign))
+            || line.contains("error loading index") && is_damage(line)
+        {
+            self.bad_index.get_or_insert_with(|| detail(line));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(text: &str) -> Findings {
+        let mut findings = Findings::default();
+        text.replace("PACK", &"a".repeat(64))
+            .replace("HASH", &"b".repeat(64))
+            .lines()
+            .for_each(|it| findings.note(it));
+        findings
+    }
+
+    #[test]
+    fn damaged_pack_is_named_in_the_messages_of_old_and_new_versions() {
+        for (line, is_invalid) in [
+            ("Pack ID does not match, want PACK, got HASH", false),
+            ("pack PACK contains 1 errors: [unexpected pack id HASH]", true),
+            ("pack PACK contains 1 errors: [partial download error: unexpected EOF]", false),
+            ("reindexing pack file PACK with unexpected size 5 instead of 9", false),
+        ] {
+            let findings = parse(line);
+            assert_eq!(findings.suspects, ["a".repeat(64)].into(), "{line}");
+            assert_eq!(findings.invalid.len(), usize::from(is_invalid), "{line}");
+        }
+    }
+
+    #[test]
+    fn network_failure_is_no_damage() {
+        let findings = parse(
+            "error for tree 0123abcd:\n  dial tcp 127.0.0.1:9: connection refused\n\
+             error loading index HASH: dial tcp 127.0.0.1:9: connection refused\n\
+             pack PACK failed to download: dial tcp 127.0.0.1:9: connection refused",
+        );
+        assert!(findings.trees.is_empty() && findings.invalid.is_empty() && findings.bad_index.is_none());
+        assert!(findings.unchecked.is_some());
+    }
+}

@@ -1,0 +1,150 @@
+//! Checks and repairs of real repositories.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+use corral_model::{Findings, Maintenance, RepositoryTask as Task};
+
+use super::rig::{Cloud, backup, files_below};
+
+impl Cloud {
+    async fn maintain(&self, maintenance: Maintenance) -> Findings {
+        self.run(Task::maintain(maintenance)).await.unwrap().findings.unwrap()
+    }
+
+    pub(super) async fn check(&self) -> Findings {
+        self.maintain(Maintenance::Check { part: 1, parts: 1 }).await
+    }
+
+    async fn is_intact(&self, number: u8) -> bool {
+        self.maintain(Maintenance::ReadBack(backup(number))).await.is_intact
+    }
+
+    /// Runs the tasks of a repair that precede its backups.
+    pub(super) async fn begin_repair(&self) {
+        self.maintain(Maintenance::Repair { packs: BTreeSet::new(), is_last: false }).await;
+        let packs = self.check().await.packs;
+        self.maintain(Maintenance::Repair { packs, is_last: false }).await;
+    }
+
+    pub(super) async fn end_repair(&self) -> Findings {
+        self.maintain(Maintenance::Repair { packs: BTreeSet::new(), is_last: true }).await
+    }
+
+    /// Takes a full backup of a disk that starts with `data`.
+    async fn back_up_data(&self, number: u8, data: &[u8]) {
+        let file = self.home.path().join("noise");
+        fs::write(&file, data).unwrap();
+        self.back_up(number, None, &[&format!("write -s {} 0 {}", file.display(), data.len())]).await;
+    }
+}
+
+fn noise(mib: usize) -> Vec<u8> {
+    let mut bytes = vec![0; mib << 20];
+    fs::File::open("/dev/urandom").unwrap().read_exact(&mut bytes).unwrap();
+    bytes
+}
+
+fn largest(directory: &Path) -> (PathBuf, Vec<u8>) {
+    files_below(directory).into_iter().max_by_key(|(_, bytes)| bytes.len()).unwrap()
+}
+
+/// restic's files are read-only.
+fn replace(file: &Path, bytes: &[u8]) {
+    fs::remove_file(file).unwrap();
+    fs::write(file, bytes).unwrap();
+}
+
+fn flip(file: &Path, at: usize) -> Vec<u8> {
+    let mut bytes = fs::read(file).unwrap();
+    bytes[at] ^= 1;
+    replace(file, &bytes);
+    bytes
+}
+
+#[tokio::test]
+#[ignore = "needs restic and qemu-img"]
+async fn repair_keeps_a_changed_pack_and_lets_a_new_backup_replace_its_data() {
+    let (cloud, data) = (Cloud::real().await, noise(2));
+    cloud.back_up_data(1, &data).await;
+    assert_eq!(cloud.check().await, Findings::default());
+    let pack = largest(&cloud.directory().join("data")).0;
+    let changed = flip(&pack, 100_000);
+    cloud.back_up_data(2, &data).await;
+    assert!(cloud.maintain(Maintenance::ReadBack(backup(2))).await.damage.is_some());
+
+    let (id, relative) =
+        (pack.file_name().unwrap().to_str().unwrap(), pack.strip_prefix(cloud.directory()).unwrap());
+    let part = u32::from_str_radix(&id[..2], 16).unwrap() % 2 + 1;
+    assert_eq!(cloud.maintain(Maintenance::Check { part: 3 - part, parts: 2 }).await, Findings::default());
+    assert_eq!(cloud.maintain(Maintenance::Check { part, parts: 2 }).await.packs, [id.into()].into());
+    cloud.begin_repair().await;
+    assert_eq!(cloud.check().await, Findings { lost: [1, 2].map(backup).into(), ..Findings::default() });
+    cloud.back_up_data(3, &data).await;
+    assert_eq!(cloud.end_repair().await, Findings::default());
+    assert!(cloud.is_intact(1).await && cloud.is_intact(3).await);
+    cloud.prune().await.unwrap();
+    assert_eq!(fs::read(cloud.directory().join("damaged").join(relative)).unwrap(), changed);
+}
+
+#[tokio::test]
+#[ignore = "needs restic and qemu-img"]
+async fn repair_saves_the_backups_that_need_only_intact_blobs_of_a_damaged_pack() {
+    let cloud = Cloud::real().await;
+    for number in 1..=3 {
+        cloud.back_up(number, None, &[&format!("write -P {number} 0 64k")]).await;
+    }
+    // A damaged header, or a missing end of it, hides all blobs from a new index.
+    let packs = files_below(&cloud.directory().join("data"));
+    for (index, (pack, bytes)) in packs.iter().enumerate() {
+        match index % 2 {
+            0 => drop(flip(pack, bytes.len() - 10)),
+            _ => replace(pack, &bytes[..bytes.len() - 10]),
+        }
+    }
+    assert!(cloud.is_intact(1).await);
+    cloud.begin_repair().await;
+    assert_eq!(cloud.end_repair().await, Findings::default());
+    assert_eq!(files_below(&cloud.directory().join("damaged/data")).len(), packs.len());
+    assert_eq!(files_below(&cloud.directory().join("snapshots")).len(), 6);
+    assert_eq!(cloud.check().await, Findings::default());
+    cloud.check_restore(2, &["read -P 2 0 64k"]).await;
+}
+
+#[tokio::test]
+#[ignore = "needs restic and qemu-img"]
+async fn repair_reports_the_backups_of_a_deleted_pack_as_lost() {
+    let cloud = Cloud::real().await;
+    cloud.back_up(1, None, &["write -P 1 0 64k"]).await;
+    cloud.back_up_data(2, &noise(1)).await;
+    fs::remove_file(largest(&cloud.directory().join("data")).0).unwrap();
+    assert!(cloud.check().await.damage.unwrap().contains("does not exist"));
+    cloud.begin_repair().await;
+    assert_eq!(cloud.end_repair().await.lost, [backup(2)].into());
+    assert!(cloud.is_intact(1).await && !cloud.is_intact(2).await);
+    cloud.run(Task::Forget([backup(2)].into())).await.unwrap();
+    cloud.prune().await.unwrap();
+    assert_eq!(cloud.check().await, Findings::default());
+}
+
+#[tokio::test]
+#[ignore = "needs restic and qemu-img"]
+async fn repair_replaces_damaged_indexes_and_sets_damaged_snapshots_aside() {
+    let cloud = Cloud::real().await;
+    cloud.run(Task::SaveState).await.unwrap();
+    let state = largest(&cloud.directory().join("snapshots")).0;
+    cloud.back_up(1, None, &["write -P 1 0 64k"]).await;
+    let indexes = cloud.directory().join("index");
+    flip(&largest(&indexes).0, 50);
+    assert!(cloud.check().await.damage.is_some());
+    fs::remove_dir_all(&indexes).unwrap();
+    assert_eq!(cloud.check().await.lost, [backup(1)].into());
+    flip(&state, 50);
+    cloud.begin_repair().await;
+    assert_eq!(cloud.end_repair().await, Findings::default());
+    assert_eq!(files_below(&cloud.directory().join("damaged")).len(), 1);
+    assert_eq!(cloud.check().await, Findings::default());
+    assert!(cloud.is_intact(1).await);
+}

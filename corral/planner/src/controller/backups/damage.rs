@@ -1,0 +1,146 @@
+//! Finds damage in a repository, by checking the repository and by reading backups back.
+//!
+//! Missing or damaged data marks the whole repository, because any backup may share that data. Only a repair removes the mark.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use corral_model::settings::BACKUP_CHECK_PARTS;
+use corral_model::{
+    Backup, BackupId, BackupRepositoryId, BackupStatus, Damage, Findings, Maintenance, ReadBack,
+    RepositoryStatus, Resource as _, Scope, Transaction, VolumeCommand, VolumeOrigin, World,
+};
+
+use super::access::Access;
+use super::chains::{self, Catalog};
+use super::{readers, retention};
+use crate::controller::round::Round;
+use crate::controller::work::{Halt, Step};
+
+/// The step of a job's only task.
+const READ: u8 = 0;
+
+/// Marks a repository as damaged, unless it has that mark.
+pub(super) fn mark(status: &mut RepositoryStatus, at_ms: i64, reason: Option<String>) {
+    status.damage = status.damage.take().or_else(|| reason.map(|reason| Damage { at_ms, reason }));
+}
+
+/// Records the findings of a task that has examined all backups.
+pub(super) fn record(access: &mut Access<'_, '_>, findings: &Findings) {
+    let new = findings.lost.difference(&access.status.lost).next();
+    let lost = new.map(|id| format!("{} (backup {id} is incomplete)", Damage::SIGN));
+    mark(&mut access.status, access.round.now_ms, findings.damage.clone().or(lost));
+    // A check that meets a damaged index ends before it has seen all backups.
+    if findings.damage.is_none() {
+        access.status.lost.clear();
+    }
+    access
+        .status
+        .lost
+        .extend(findings.lost.iter().take(Findings::MAX.saturating_sub(access.status.lost.len())));
+}
+
+/// Returns a backup's status with the result of reading its data, and notes any damage in that of its `repository`.
+pub(super) fn with_reading(
+    round: &Round<'_>,
+    (id, known): (BackupId, &BackupStatus),
+    (findings, defect): (Findings, Option<String>),
+    repository: &mut RepositoryStatus,
+) -> BackupStatus {
+    // A backup that a repair could not save is no new damage.
+    if chains::defect(round.world, id).is_none() {
+        mark(repository, round.now_ms, findings.damage);
+    }
+    if findings.is_intact {
+        repository.lost.remove(&id);
+    }
+    let read = ReadBack { ended_ms: round.now_ms, defect: defect.filter(|_| !findings.is_intact) };
+    BackupStatus { read_back: Some(read), ..known.clone() }
+}
+
+/// Checks the repository. A periodic job reads the next part of the data, and any other job reads all.
+pub(super) fn check(access: &mut Access<'_, '_>, is_periodic: bool) -> Step {
+    let parts = if is_periodic {
+        access.round.world.setting(&BACKUP_CHECK_PARTS, Scope::Cloud).max(1) as u32
+    } else {
+        1
+    };
+    let assigned = access.assigned(READ).and_then(|task| task.maintenance().cloned());
+    let next = Maintenance::Check { part: access.status.checks % parts + 1, parts };
+    let (findings, _) = access.maintain(READ, assigned.unwrap_or(next))?;
+    record(access, &findings);
+    access.status.checked_ms = Some(access.round.now_ms);
+    access.status.checks = access.status.checks.wrapping_add(is_periodic.into());
+    Ok(())
+}
+
+/// Reads the backups for which retention is waiting, or whose restore has failed, one after the other. Retention waits for
+/// the job, so the job leaves the backups that remain at `end_ms` to the next one.
+pub(super) fn read_all(access: &mut Access<'_, '_>, catalog: &Catalog<'_>, end_ms: i64) -> Step {
+    if let Some(&Maintenance::ReadBack(id)) =
+        access.assigned(READ).as_ref().and_then(|task| task.maintenance())
+    {
+        read_back(access, READ, id)?;
+        access.work.cancel(access.round, READ);
+        return if access.round.now_ms < end_ms { Err(Halt::Wait) } else { Ok(()) };
+    }
+    if access.is_locked() {
+        return Err(Halt::Wait);
+    }
+    let (world, place, now_ms) = (access.round.world, (access.round.zone, access.id), access.round.now_ms);
+    let pending = world
+        .backup_schedules
+        .values()
+        .filter(|it| retention::pending_in(world, it, now_ms) == Some(access.id));
+    let unread = pending.filter_map(|it| {
+        retention::evaluate(world, place, it, catalog.get(&it.vm)?, &BTreeSet::new()).unread
+    });
+    // The schedule that has gone without a read for the longest time is first, so that none of them starves.
+    let last_read = |id: &BackupId| {
+        let backups = world.backups.spec(*id).and_then(|spec| catalog.get(&spec.vm));
+        backups.into_iter().flatten().filter_map(|entry| entry.read_back()).map(|read| read.ended_ms).max()
+    };
+    let suspect = suspects(world, now_ms)
+        .into_iter()
+        .find(|&(repository, _)| repository == access.id)
+        .map(|(_, id)| id);
+    suspect.or_else(|| unread.min_by_key(last_read)).map_or(Ok(()), |id| read_back(access, READ, id))
+}
+
+/// Reads a backup with the task of `step`, and records the result.
+pub(super) fn read_back(access: &mut Access<'_, '_>, step: u8, id: BackupId) -> Step {
+    let reading = access.maintain(step, Maintenance::ReadBack(id))?;
+    let Some(known) = access.round.world.backups.status(id) else { return Ok(()) };
+    if !readers::claim(access.round, id) {
+        return Err(Halt::Wait);
+    }
+    let read = with_reading(access.round, (id, known), reading, &mut access.status);
+    access.work.push(Transaction::default().set(Backup::status_path(access.round.zone, id), known, &read));
+    Ok(())
+}
+
+/// Returns the backups that have not been read back since a restore met damaged data in them.
+pub(super) fn suspects(world: &World, now_ms: i64) -> Vec<(BackupRepositoryId, BackupId)> {
+    let suspects = world.jobs.values().filter_map(|job| {
+        let outcome = job
+            .outcome
+            .as_ref()
+            .filter(|it| it.failure.as_ref().is_some_and(|it| it.text.contains(Damage::SIGN)))?;
+        let id = match job.decode()? {
+            (_, VolumeCommand::RestoreVm(id)) => id,
+            (volume, VolumeCommand::Create { .. }) => match &world.data_volumes.spec(volume)?.origin {
+                VolumeOrigin::Backup(source) => source.backup,
+                _ => return None,
+            },
+            _ => return None,
+        };
+        let entry = chains::entry(world, id).filter(|entry| entry.is_ready())?;
+        let is_read =
+            entry.read_back().is_some_and(|read| read.defect.is_some() || read.ended_ms >= outcome.at_ms);
+        // No read could end after a time that comes from a wrong clock.
+        (!is_read && outcome.at_ms <= now_ms).then_some((entry.spec.repository, id))
+    });
+    suspects.collect()
+}

@@ -1,0 +1,168 @@
+//! The job that repairs a damaged repository.
+//!
+//! | Step | Blocks other tasks | Purpose |
+//! |---|---|---|
+//! | Rebuild the index | Yes | restic would retry each missing pack for minutes. |
+//! | Read all data | No | Only this finds changed bytes. |
+//! | Set the damaged packs aside | Yes | New backups then upload their data again. |
+//! | Back up each VM in full, and read the backup | No | This also completes older backups that share the data. |
+//! | Find the backups that still lack data | Yes | They never count as good. |
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+
+use corral_model::{
+    Backup, BackupId, BackupSchedule, Findings, Job, JobId, Maintenance, Notes, Resource as _, Transaction,
+    Vm, VmId, derive_id,
+};
+
+use super::access::Access;
+use super::chains::{self, Catalog};
+use super::schedule::scheduled_vm;
+use super::take::request_backup;
+use super::{checks, damage};
+use crate::controller::calendar;
+use crate::controller::work::{Halt, Step};
+
+const REINDEX: u8 = 0;
+const CHECK: u8 = 1;
+const SET_ASIDE: u8 = 2;
+const READ: u8 = 3;
+const FINISH: u8 = 4;
+
+/// The number of backups that one transaction requests.
+const REQUESTS_MAX: usize = 20;
+
+pub(super) fn repair(access: &mut Access<'_, '_>, job: (JobId, &Job), catalog: &Catalog<'_>) -> Step {
+    if access.status.restic_id.is_none() {
+        return Err(Halt::refused("the backup repository has not been opened yet; synchronize it first"));
+    }
+    examine(access, REINDEX, Maintenance::Repair { packs: BTreeSet::new(), is_last: false })?;
+    let packs = examine(access, CHECK, Maintenance::Check { part: 1, parts: 1 })?.packs;
+    if !packs.is_empty() {
+        examine(access, SET_ASIDE, Maintenance::Repair { packs, is_last: false })?;
+    }
+    if access.work.agent(FINISH).is_none() {
+        back_up_all(access, job, catalog)?;
+    }
+    let lost = examine(access, FINISH, Maintenance::Repair { packs: BTreeSet::new(), is_last: true })?.lost;
+    let world = access.round.world;
+    if let Some((_, vm)) = world.vms.specs().find(|(vm, _)| lost.contains(&ids(job.0, *vm).1)) {
+        return Err(damaged_again(&vm.name, "the repository has lost some of its data"));
+    }
+    let status = &mut access.status;
+    (status.damage, status.lost, status.checked_ms) = (None, lost, Some(access.round.now_ms));
+    // The damage may have caused these failures.
+    status.check_failures.clear();
+    status.garbage_ms.get_or_insert(access.round.now_ms);
+    Ok(())
+}
+
+/// Runs a task that examines the whole repository, and records its findings once.
+fn examine(access: &mut Access<'_, '_>, step: u8, maintenance: Maintenance) -> Step<Findings> {
+    let is_new = access.work.result(step).is_none();
+    let (findings, _) = access.maintain(step, maintenance)?;
+    if is_new {
+        damage::record(access, &findings);
+    }
+    if findings.packs.len().max(findings.lost.len()) >= Findings::MAX {
+        return Err(Halt::refused(format!(
+            "{} or more packs or backups are damaged, which is too many to repair; back up to a new repository",
+            Findings::MAX
+        )));
+    }
+    Ok(findings)
+}
+
+/// Returns the ids of the job and the backup that a repair requests for a VM.
+fn ids(repair: JobId, vm: VmId) -> (JobId, BackupId) {
+    let bits = u128::from_be_bytes(*vm.as_bytes());
+    // The tasks of a job take the low numbers.
+    let job = derive_id(repair, (bits >> 64) as u64 ^ bits as u64 | 1 << 63);
+    (job, derive_id(job, u64::MAX))
+}
+
+/// Waits until each VM that uses the repository has a new full backup that was read back.
+fn back_up_all(access: &mut Access<'_, '_>, job: (JobId, &Job), catalog: &Catalog<'_>) -> Step {
+    if let Some(&Maintenance::ReadBack(id)) =
+        access.assigned(READ).as_ref().and_then(|task| task.maintenance())
+    {
+        damage::read_back(access, READ, id)?;
+        access.work.cancel(access.round, READ);
+        return Err(Halt::Wait);
+    }
+    let (world, repository) = (access.round.world, access.id);
+    let (mut requests, mut unread, mut is_waiting, mut failure) = (0, None, false, None);
+    for (vm_id, assignment) in world.backup_assignments.specs() {
+        let is_here =
+            world.backup_offerings.get(&assignment.offering).is_some_and(|it| it.repository == repository);
+        let has_backups =
+            || catalog.get(&vm_id).into_iter().flatten().any(|it| it.spec.repository == repository);
+        let Some(vm) = scheduled_vm(world, vm_id).filter(|_| is_here && has_backups()) else { continue };
+        let (own_job, id) = ids(job.0, vm_id);
+        let Some(entry) = chains::entry(world, id) else {
+            // If the job exists, a user has deleted its backup, or retention has replaced it.
+            if !world.jobs.contains_key(&own_job) && checks::check_backup(world, vm_id, repository).is_ok() {
+                (is_waiting, requests) = (true, requests + 1);
+                if requests <= REQUESTS_MAX {
+                    request(access, job, (vm_id, vm));
+                }
+            }
+            continue;
+        };
+        match (entry.failure(), entry.read_back()) {
+            (Some(reason), _) => {
+                failure = Some(Halt::failed(format!(
+                    "the full backup of the VM {} failed: {reason}. Remove the cause, or remove the VM from its backup \
+                     offering, and repair the repository again",
+                    vm.name
+                )));
+            }
+            (None, Some(read)) => {
+                failure = failure.or_else(|| Some(damaged_again(&vm.name, read.defect.as_ref()?)))
+            }
+            (None, None) if entry.is_ready() => unread = Some(id),
+            (None, None) => is_waiting = true,
+        }
+    }
+    match unread.filter(|_| requests == 0) {
+        Some(id) => damage::read_back(access, READ, id).and(Err(Halt::Wait)),
+        None if is_waiting => Err(Halt::Wait),
+        None => failure.map_or(Ok(()), Err),
+    }
+}
+
+fn damaged_again(vm: &str, reason: &str) -> Halt {
+    Halt::failed(format!(
+        "the new backup of the VM {vm} cannot be read: {reason}. Check the repository's storage, and repair it again"
+    ))
+}
+
+/// Requests a full backup, whatever the quotas are. It belongs to the VM's most frequent schedule, so that it expires.
+fn request(access: &mut Access<'_, '_>, (repair, job): (JobId, &Job), (vm_id, vm): (VmId, &Vm)) {
+    let (world, zone, now_ms) = (access.round.world, access.round.zone, access.round.now_ms);
+    let (own_job, id) = ids(repair, vm_id);
+    let schedules = world.backup_schedules.specs().filter(|(_, schedule)| schedule.vm == vm_id);
+    let schedule = schedules.min_by_key(|(_, schedule)| schedule.interval);
+    let backup = Backup {
+        name: format!("{}_{}_repair", vm.name, calendar::timestamp(now_ms)),
+        description: String::new(),
+        account: vm.account,
+        vm: vm_id,
+        vm_name: vm.name.clone(),
+        repository: access.id,
+        offering: world.backup_assignments.get(&vm_id).map(|assignment| assignment.offering),
+        schedule: schedule.map(|(id, schedule)| (id, schedule.interval)),
+        wants_full: true,
+        is_cancelled: false,
+        freeze: schedule.map(|(_, schedule)| schedule.freeze).unwrap_or_default(),
+        created_ms: now_ms,
+        notes: Notes::default(),
+    };
+    access.work.push(request_backup(zone, id, &backup, own_job, job.account, None));
+    if let Some((schedule, known)) = schedule {
+        let advanced = BackupSchedule { latest: Some(id), ..known.record.clone() };
+        access.work.push(Transaction::default().set(BackupSchedule::path(zone, schedule), known, &advanced));
+    }
+}

@@ -1,0 +1,148 @@
+//! Reading backups back, checks of a repository, and its repair.
+
+use corral_model::RepositoryTask::{Expire, Prune, Upload};
+use corral_model::{
+    BackupCommand, Interval, Maintenance, RepositoryCommand, RepositoryTask, Transaction, path,
+};
+use corral_planner::controller::backups::{defect, is_good};
+use serde_json::json;
+
+use super::alerts::kinds;
+use super::cloud::{Cloud, HOSTS, HOUR_MS, MINUTE_MS, REPOSITORY};
+use super::schedules::hourly;
+
+const VERIFY: BackupCommand = BackupCommand::Verify { boot: None };
+
+const fn reads_back(task: &RepositoryTask) -> bool {
+    matches!(task.maintenance(), Some(Maintenance::ReadBack(_)))
+}
+
+#[test]
+fn last_readable_backup_outlives_inherited_damage_until_the_repair() {
+    let (mut cloud, _) = hourly(1);
+    cloud.pass(2 * HOUR_MS);
+    let good = cloud.ready()[0];
+    cloud.restic.borrow_mut().has_bad_pack = true;
+    cloud.log.clear();
+    cloud.pass(8 * HOUR_MS);
+    assert_eq!((cloud.ready().len(), cloud.ready()[0]), (9, good));
+    assert_eq!(cloud.count(|task| matches!(task, Expire { .. } | Prune { .. })), 0);
+    assert!(cloud.ready().iter().all(|&id| !is_good(cloud.world(), id)));
+    assert_eq!(kinds(&mut cloud), ["backup-overdue", "backup-repository-damaged"]);
+    assert!(cloud.run(REPOSITORY, &RepositoryCommand::Prune).unwrap_err().contains("repo repair vault"));
+    cloud.run(good, &VERIFY).unwrap();
+    assert!(is_good(cloud.world(), good));
+
+    cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap();
+    let [new] = cloud.ready()[..] else { panic!("{:?}", cloud.ready()) };
+    assert!(new != good && is_good(cloud.world(), new) && cloud.status().lost.is_empty());
+    cloud.pass(2 * HOUR_MS);
+    assert_eq!((cloud.ready().len(), kinds(&mut cloud)), (1, vec![]));
+}
+
+#[test]
+fn chain_is_read_back_only_when_an_older_one_can_expire() {
+    let (mut cloud, _) = hourly(3);
+    let counts = [(); 9].map(|()| {
+        cloud.pass(HOUR_MS);
+        cloud.count(reads_back)
+    });
+    assert_eq!(counts, [0, 0, 0, 0, 0, 1, 1, 1, 2]);
+}
+
+#[test]
+fn retention_continues_if_reading_takes_longer_than_the_interval() {
+    let (mut cloud, _) = hourly(1);
+    cloud.withholds = reads_back;
+    cloud.pass(4 * HOUR_MS);
+    let [_, read, ..] = cloud.ready()[..] else { panic!("{:?}", cloud.ready()) };
+    cloud.withholds = |_| false;
+    cloud.fails = |_, task| reads_back(task);
+    cloud.pass(10 * MINUTE_MS);
+    assert_eq!((cloud.ready().len(), cloud.ready()[0]), (3, read));
+    assert_eq!(kinds(&mut cloud), ["backup-repository-upkeep"]);
+}
+
+#[test]
+fn daily_checks_read_one_part_after_the_other() {
+    let mut cloud = Cloud::new(1);
+    cloud.restic.borrow_mut().has_bad_pack = true;
+    let states = [(); 3].map(|()| {
+        cloud.now_ms += 25 * HOUR_MS;
+        cloud.settle();
+        cloud.status().damage.is_some()
+    });
+    assert_eq!(states, [false, false, true]);
+    assert!(cloud.run(REPOSITORY, &RepositoryCommand::Check).unwrap_err().contains("is damaged"));
+}
+
+#[test]
+fn backup_that_a_repair_cannot_save_is_no_new_damage() {
+    let mut cloud = Cloud::new(1);
+    let vm = cloud.deploy(100);
+    let [lost, increment] = [(); 2].map(|()| cloud.back_up(vm));
+    cloud.restic.borrow_mut().incomplete.insert(lost);
+    cloud.run(increment, &VERIFY).unwrap_err();
+    assert_eq!(kinds(&mut cloud), ["backup-repository-damaged", "restore-test-failed"]);
+    cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap();
+    assert_eq!(kinds(&mut cloud), ["backup-repository-upkeep"]);
+    assert!([lost, increment].iter().all(|&id| defect(cloud.world(), id).is_some()));
+    cloud.run(lost, &VERIFY).unwrap_err();
+    cloud.run(REPOSITORY, &RepositoryCommand::Check).unwrap();
+    assert!(cloud.run(REPOSITORY, &RepositoryCommand::Prune).unwrap_err().contains("incomplete backups"));
+    for id in [increment, lost] {
+        cloud.run(id, &BackupCommand::Delete).unwrap();
+    }
+    cloud.run(REPOSITORY, &RepositoryCommand::Prune).unwrap();
+    assert_eq!(kinds(&mut cloud), [""; 0]);
+}
+
+#[test]
+fn repair_succeeds_only_after_its_backups_were_read_back() {
+    let mut cloud = Cloud::new(1);
+    let vm = cloud.deploy(100);
+    cloud.back_up(vm);
+    cloud.restic.borrow_mut().has_bad_pack = true;
+    cloud.fails = |_, task| matches!(task, Upload { .. });
+    let job = cloud.submit(REPOSITORY, &RepositoryCommand::Repair);
+    cloud.pass(5 * MINUTE_MS);
+    assert!(cloud.outcome(job).unwrap().unwrap_err().contains("the full backup of the VM vm0 failed"));
+
+    cloud.fails = |_, _| false;
+    cloud.withholds = |task| matches!(task, Upload { .. });
+    let job = cloud.submit(REPOSITORY, &RepositoryCommand::Repair);
+    cloud.settle();
+    let Some((_, Upload { backup, .. })) = cloud.log.last().cloned() else { panic!("{:?}", cloud.log) };
+    cloud.restic.borrow_mut().incomplete.insert(backup);
+    cloud.withholds = |_| false;
+    assert!(cloud.outcome(job).unwrap().unwrap_err().contains("cannot be read"));
+    assert!(cloud.status().damage.is_some());
+}
+
+#[test]
+fn guest_that_never_boots_keeps_a_bounded_number_of_backups() {
+    let mut cloud = Cloud::new(1);
+    let vm = cloud.deploy(100);
+    cloud.schedule(vm, Interval::Hourly, 2, json!({"interval": "hourly", "boot": {"timeout_seconds": 5}}));
+    cloud.pass(HOUR_MS);
+    let booted = cloud.ready()[0];
+    cloud.restic.borrow_mut().is_unbootable = true;
+    cloud.pass(8 * HOUR_MS);
+    assert_eq!((cloud.ready().len(), cloud.ready()[0], &cloud.status().damage), (3, booted, &None));
+    assert_eq!(kinds(&mut cloud), ["backup-overdue", "restore-test-failed"]);
+}
+
+#[test]
+fn hosts_of_an_earlier_release_get_no_maintenance() {
+    let (mut cloud, _) = hourly(1);
+    for host in HOSTS {
+        let mut facts = cloud.world().hosts[&host].facts.as_ref().unwrap().record.clone();
+        facts.storage = Some(Default::default());
+        cloud.commit(&Transaction::default().overwrite(path::facts(cloud.zone, host), &facts));
+    }
+    cloud.pass(3 * HOUR_MS);
+    assert!(cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap_err().contains("upgrade them"));
+    assert_eq!((cloud.ready().len(), cloud.count(|task| task.maintenance().is_some())), (3, 0));
+    // That release could not decode another key.
+    assert!(cloud.status().failures.is_empty());
+}
