@@ -8,23 +8,27 @@ use crate::{Connection, Domain, Error, procedure_ids};
 const RESIZE_BYTES: u32 = 1;
 /// libvirt's `VIR_DOMAIN_BLOCK_COPY_SHALLOW` flag.
 const COPY_SHALLOW: u32 = 1;
-/// libvirt's `VIR_DOMAIN_BLOCK_COPY_` flags `REUSE_EXT`, `TRANSIENT_JOB` and `SYNCHRONOUS_WRITES`.
-const COPY_FLAGS: u32 = 2 | 4 | 8;
+/// libvirt's `VIR_DOMAIN_BLOCK_COPY_` flags `REUSE_EXT` and `TRANSIENT_JOB`. `SYNCHRONOUS_WRITES` is left out, because
+/// QEMU can crash if such a copy fails while the guest writes.
+const COPY_FLAGS: u32 = 2 | 4;
 /// libvirt's `VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT` flag.
 const PIVOT: u32 = 2;
+/// libvirt's `VIR_DOMAIN_AFFECT_LIVE` flag.
+const AFFECT_LIVE: u32 = 1;
+/// libvirt's `VIR_TYPED_PARAM_ULLONG` type tag.
+const UNSIGNED_LONG: i32 = 4;
 
 /// The progress of a disk copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockJob {
-    /// The amount of work that is done, in an arbitrary unit.
+    /// The number of bytes that have been copied.
     pub done: u64,
-    /// The total amount of work. It grows when the guest writes.
+    /// The number of bytes to copy. It grows when the guest writes.
     pub total: u64,
 }
 
 impl BlockJob {
-    /// Returns whether the copy is complete and receives every new write. libvirt keeps `done` below `total`
-    /// until then.
+    /// Returns whether the copy has caught up with the guest's writes. It falls behind again with the next write.
     pub const fn is_ready(self) -> bool {
         self.total > 0 && self.done == self.total
     }
@@ -87,7 +91,20 @@ impl Connection {
         Ok(is_found.then_some(job))
     }
 
-    /// Ends a disk's copy. The domain keeps using the original. This call has no timeout.
+    /// Gives QEMU the I/O limits that the domain's XML has for a disk, in place of any that were set through
+    /// [`monitor_command`](Self::monitor_command).
+    ///
+    /// # Errors
+    /// Fails if the domain or disk does not exist, the domain is migrating, or the connection breaks.
+    pub async fn restore_block_limits(&self, domain: &Domain, disk: &str) -> Result<(), Error> {
+        // libvirt sends all limits to QEMU, but needs at least one parameter. This one has its default value.
+        let arguments = encode_domain(domain).string(disk).uint(1).string("size_iops_sec");
+        let arguments = arguments.int(UNSIGNED_LONG).hyper(0).uint(AFFECT_LIVE);
+        self.call(procedure_ids::DOMAIN_SET_BLOCK_IO_TUNE, arguments).await.map(drop)
+    }
+
+    /// Ends a disk's copy. The domain keeps using the original. A copy that has caught up once ends only when it has
+    /// caught up again, so this call has no timeout.
     ///
     /// # Errors
     /// Fails if the disk has no copy, the daemon rejects the call, or the connection breaks.
@@ -95,7 +112,7 @@ impl Connection {
         self.end_block_job(domain, disk, 0).await
     }
 
-    /// Ends a disk's copy, and switches the domain to the copy. This call has no timeout.
+    /// Copies the remaining writes, flushes the copy, and switches the domain to it. This call has no timeout.
     ///
     /// # Errors
     /// Fails if the copy is not ready, the daemon rejects the call, or the connection breaks.

@@ -108,7 +108,17 @@ impl Connection {
         arguments: Encoder,
     ) -> Result<Vec<u8>, Error> {
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
-        let message = message::call(procedure, serial, &arguments.into_bytes())?;
+        self.exchange(serial, message::call(procedure, serial, &arguments.into_bytes())?).await
+    }
+
+    /// Like [`call`](Self::call), for a procedure of the RPC program for QEMU.
+    pub(crate) async fn call_qemu(&self, procedure: i32, arguments: Encoder) -> Result<Vec<u8>, Error> {
+        let serial = self.serial.fetch_add(1, Ordering::Relaxed);
+        let message = message::qemu_call(procedure, serial, &arguments.into_bytes())?;
+        timeout(TIMEOUT, self.exchange(serial, message)).await.map_err(|_| Error::Timeout(TIMEOUT))?
+    }
+
+    async fn exchange(&self, serial: u32, message: Vec<u8>) -> Result<Vec<u8>, Error> {
         let (answer, answered) = oneshot::channel();
         match &mut *lock(&self.calls) {
             Calls::Open(calls) => drop(calls.insert(serial, answer)),

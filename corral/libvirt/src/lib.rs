@@ -26,6 +26,7 @@ mod events;
 mod guest_agent;
 mod message;
 mod migration;
+mod monitor;
 mod network;
 mod procedure_ids;
 mod procedures;

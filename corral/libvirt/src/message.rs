@@ -5,6 +5,8 @@ use crate::{Error, Refusal};
 
 /// The RPC program number for domains and networks (`REMOTE_PROGRAM`).
 const PROGRAM: u32 = 0x2000_8086;
+/// The RPC program number for calls that only QEMU supports (`QEMU_PROGRAM`).
+const QEMU_PROGRAM: u32 = 0x2000_8087;
 const VERSION: u32 = 1;
 /// The header size in bytes, including the length prefix.
 const HEADER_LEN: usize = 28;
@@ -37,16 +39,21 @@ pub(crate) enum Received {
 
 /// Encodes a call.
 pub(crate) fn call(procedure: i32, serial: u32, arguments: &[u8]) -> Result<Vec<u8>, Error> {
-    encode(procedure, (CALL, OK), serial, arguments)
+    encode((PROGRAM, procedure), (CALL, OK), serial, arguments)
+}
+
+/// Encodes a call of the RPC program for QEMU.
+pub(crate) fn qemu_call(procedure: i32, serial: u32, arguments: &[u8]) -> Result<Vec<u8>, Error> {
+    encode((QEMU_PROGRAM, procedure), (CALL, OK), serial, arguments)
 }
 
 /// Encodes data for the stream that the call with this procedure and serial number has opened.
 pub(crate) fn stream_data(procedure: i32, serial: u32, data: &[u8]) -> Result<Vec<u8>, Error> {
-    encode(procedure, (STREAM, CONTINUE), serial, data)
+    encode((PROGRAM, procedure), (STREAM, CONTINUE), serial, data)
 }
 
 fn encode(
-    procedure: i32,
+    (program, procedure): (u32, i32),
     (kind, status): (u32, u32),
     serial: u32,
     arguments: &[u8],
@@ -55,7 +62,7 @@ fn encode(
     if len > MESSAGE_MAX {
         return Err(Error::TooLong(len));
     }
-    let header = Encoder::default().uint(len as u32).uint(PROGRAM).uint(VERSION).int(procedure);
+    let header = Encoder::default().uint(len as u32).uint(program).uint(VERSION).int(procedure);
     let mut message = header.uint(kind).uint(serial).uint(status).into_bytes();
     message.extend(arguments);
     Ok(message)
@@ -77,10 +84,10 @@ pub(crate) fn read(message: &[u8]) -> Result<Received, Error> {
     let (kind, serial, status) = (header.uint()?, header.uint()?, header.uint()?);
     let body = &message[HEADER_LEN - 4..];
     Ok(match (program, kind, status) {
-        (PROGRAM, REPLY | REPLY_WITH_DESCRIPTORS, OK) => {
+        (PROGRAM | QEMU_PROGRAM, REPLY | REPLY_WITH_DESCRIPTORS, OK) => {
             Received::Reply { serial, result: Ok(body.to_vec()) }
         }
-        (PROGRAM, REPLY, _) => Received::Reply { serial, result: Err(refusal(body)?) },
+        (PROGRAM | QEMU_PROGRAM, REPLY, _) => Received::Reply { serial, result: Err(refusal(body)?) },
         (PROGRAM, STREAM, CONTINUE) if !body.is_empty() => Received::Stream(Some(body.to_vec())),
         (PROGRAM, STREAM, _) => Received::Stream(None),
         (PROGRAM, EVENT, _) => Received::Event { procedure, body: body.to_vec() },

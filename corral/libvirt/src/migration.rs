@@ -18,9 +18,9 @@ const FLAGS: u32 = LIVE | 1 << 5 | 1 << 12 | 1 << 13;
 /// libvirt's `VIR_MIGRATE_LIVE` flag, which keeps the domain running while its memory is transferred.
 const LIVE: u32 = 1;
 
-/// The libvirt migration flags `VIR_MIGRATE_NON_SHARED_DISK` and `_NON_SHARED_SYNCHRONOUS_WRITES`. With them,
-/// disks are copied in full, and the copy finishes however fast the guest writes.
-const COPY_DISKS: u32 = 1 << 6 | 1 << 18;
+/// The libvirt migration flag `VIR_MIGRATE_NON_SHARED_DISK`, which copies disks in full.
+/// `_NON_SHARED_SYNCHRONOUS_WRITES` is left out, because QEMU can crash if such a copy fails while the guest writes.
+const COPY_DISKS: u32 = 1 << 6;
 
 /// libvirt's `VIR_TYPED_PARAM_STRING` type tag, which marks a typed parameter as a string.
 const STRING: i32 = 7;

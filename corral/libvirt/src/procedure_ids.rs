@@ -38,6 +38,7 @@ pub(crate) const DOMAIN_GET_STATE: i32 = 212;
 pub(crate) const DOMAIN_BLOCK_JOB_ABORT: i32 = 237;
 pub(crate) const DOMAIN_GET_BLOCK_JOB_INFO: i32 = 238;
 pub(crate) const DOMAIN_BLOCK_RESIZE: i32 = 251;
+pub(crate) const DOMAIN_SET_BLOCK_IO_TUNE: i32 = 252;
 pub(crate) const DOMAIN_SHUTDOWN_FLAGS: i32 = 258;
 pub(crate) const LIST_ALL_DOMAINS: i32 = 273;
 pub(crate) const NETWORK_UPDATE: i32 = 291;
@@ -59,3 +60,6 @@ pub(crate) const DOMAIN_LIST_ALL_CHECKPOINTS: i32 = 413;
 pub(crate) const DOMAIN_CHECKPOINT_DELETE: i32 = 417;
 pub(crate) const DOMAIN_AGENT_SET_RESPONSE_TIMEOUT: i32 = 420;
 pub(crate) const DOMAIN_BACKUP_BEGIN: i32 = 421;
+
+/// A procedure of the RPC program for QEMU, which has its own numbers.
+pub(crate) const QEMU_MONITOR_COMMAND: i32 = 1;

@@ -104,9 +104,9 @@ pub struct SavedMirror {
 pub enum MirrorPhase {
     /// The agent starts the copy, and waits until the new disk has all data.
     Copying,
-    /// The new disk has all data, and receives each write before the guest sees the write complete.
+    /// The copy has caught up with the guest once. QEMU copies later writes in the background.
     Ready,
-    /// The agent pauses the guest and makes the new disk durable.
+    /// The agent pauses the guest, waits until its last writes are copied, and makes the new disk durable.
     Pausing,
     /// The agent makes the paused guest use the new disk.
     Pivoting,

@@ -6,7 +6,6 @@ import hashlib
 import http.server
 import json
 import random
-import re
 import signal
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -415,34 +414,6 @@ def full_ceph(rig: Rig) -> None:
         until(lambda: rig.pool("ceph")["state"] == "Up", "the pool is up", 180, 0.5)
 
 
-def fail_move_under_writes(rig: Rig, vm: Vm, place: str) -> None:
-    """Moves the root volume to a full place, and checks that the old disk has every write.
-
-    The failure can corrupt QEMU's heap (see docs/internals/volume-moves.md). The guest may stop only if QEMU crashes.
-    """
-    disk, host = rig.disk(vm.name), vm.host
-    log = host.directory / f"log/qemu/{vm.domain}.log"
-    boot, start = vm.await_writes(1), log.stat().st_size
-
-    def has_crashed() -> bool:
-        return b"reason=crashed" in log.read_bytes()[start:]
-
-    move = rig.server.attempt("volume", "move", vm.name, place)
-    assert move.returncode != 0, move.stdout
-    writes = vm.acknowledged()[boot]
-    until(lambda: has_crashed() or vm.acknowledged()[boot] > writes + 1, f"{vm.name} writes", 180)
-    if has_crashed():
-        print(f"   QEMU crashed after the failed move to {place}")
-    else:
-        assert re.search(NO_ROOM, move.stderr), move.stderr
-    # A damaged heap could crash QEMU at any later time.
-    rig.corral("stop", vm.name, "--force")
-    assert rig.disk(vm.name) == disk
-    vm.check()
-    rig.api("startVirtualMachine", id=vm.id, hostid=host.id)
-    vm.await_writes()
-
-
 @scenario
 def full_file_system(rig: Rig) -> None:
     """A snapshot or a move that runs out of space fails, and loses no write."""
@@ -455,11 +426,11 @@ def full_file_system(rig: Rig) -> None:
     for kind, place, directory in (("local", "h1", rig.local_disks), ("nbd", "nbd", rig.volumes)):
         vm = rig.deploy(kind, kind, rig.h1, rootdisksize=1)
         vm.write(kind, MIB, 2, 16 * MIB)
-        with vm.unharmed(), rig.nearly_full(directory, 4 * MIB):
-            with other.unharmed():
-                rig.refuses(NO_ROOM, "snapshot", "create", kind)
-                rig.refuses(NO_ROOM, "volume", "move", "idle", place)
-            fail_move_under_writes(rig, other, place)
+        with vm.unharmed(), rig.nearly_full(directory, 4 * MIB), other.unharmed():
+            rig.refuses(NO_ROOM, "snapshot", "create", kind)
+            for name in ("idle", "other"):
+                rig.refuses(NO_ROOM, "volume", "move", name, place)
+                assert rig.volume(name)["storage"] == "ceph"
         rig.expect(rig.disk(kind), GIB, {16 * MIB: 2})
     for name in ("other", "idle"):
         rig.expect(rig.disk(name), GIB, {16 * MIB: 1})

@@ -1,6 +1,7 @@
 """Moves of a running guest's disks, with and without faults. moving_disks.py has the cloud and its checks."""
 
 import contextlib
+import json
 import shutil
 import signal
 import time
@@ -37,6 +38,22 @@ def nearly_full(host: Host) -> Iterator[None]:
     host.start()
 
 
+def write_limit(rig: Rig) -> int:
+    """Returns the bytes per second that QEMU lets the guest write to its root volume, or 0 if there is no limit."""
+    answer = rig.host.virsh("qemu-monitor-command", f"corral-{rig.vm}", '{"execute": "query-block"}')
+    return int(next(it["inserted"]["bps_wr"] for it in json.loads(answer)["return"] if "virtio-disk0" in it["qdev"]))
+
+
+@contextlib.contextmanager
+def flooded(rig: Rig) -> Iterator[None]:
+    """Makes the guest overwrite 16 MiB of its root volume again and again, faster than its host's link can carry."""
+    loop = "while [ -e /flood ]; do dd if=/flood of=/dev/vda bs=1M seek=200 oflag=direct conv=notrunc; done"
+    rig.guest.run(f"yes | head -c 16777216 >/flood; setsid sh -c '{loop}' </dev/null &>/dev/null &")
+    with rig.slow_link(64):
+        yield
+    rig.guest.run("rm /flood")
+
+
 def visit(rig: Rig, *places: str) -> None:
     """Moves the root volume from its host to each place in turn, and back."""
     rig.place(rig.host.name)
@@ -68,6 +85,31 @@ def migrate(rig: Rig) -> None:
         assert not process.poll(), "tcpdump has failed"
     packets = run("tcpdump", "-Z", "root", "-n", "-r", str(capture))
     assert not packets, f"the hosts had a TCP connection outside the tunnel: {packets}"
+
+
+@scenario
+def busy_guest(rig: Rig) -> None:
+    """A guest that outruns the copy is slowed down until its move or migration has ended, also if the agent dies."""
+    rig.place(rig.host.name, "t")
+    with flooded(rig):
+        rig.begin_migration()
+        until(lambda: write_limit(rig), "the guest is slowed down", TIMEOUT_S, 0.3)
+        rig.host.kill()
+        rig.host.start()
+        rig.await_job("cancelled")
+        until(lambda: not write_limit(rig), "the limit is lifted", TIMEOUT_S, 0.3)
+        rig.verify(rig.host.name)
+
+        rig.begin_migration()
+        rig.await_job()
+        rig.verify(rig.other.name)
+        assert not write_limit(rig), "the limit has followed the VM"
+
+        rig.begin_move("t")
+        until(lambda: write_limit(rig), "the guest is slowed down", TIMEOUT_S, 0.3)
+        rig.await_job()
+        assert not write_limit(rig), "the limit has outlasted the move"
+    rig.verify("t")
 
 
 @scenario

@@ -216,11 +216,11 @@ class Rig(Cloud):
         return ""
 
     @contextlib.contextmanager
-    def slow_link(self) -> Iterator[None]:
+    def slow_link(self, mbits: int = 16) -> Iterator[None]:
         """Limits the link of the guest's host in both directions, so that a copy lasts long enough to interrupt it."""
         ends = ((self.host, "e0"), (self.wire, f"{self.host.name}e0"))
         for node, device in ends:
-            node.run("tc", *f"qdisc add dev {device} root tbf rate 16mbit burst 64k latency 50ms".split())
+            node.run("tc", *f"qdisc add dev {device} root tbf rate {mbits}mbit burst 64k latency 50ms".split())
         yield
         for node, device in ends:
             node.run("tc", "qdisc", "del", "dev", device, "root")

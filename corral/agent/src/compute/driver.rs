@@ -10,6 +10,7 @@ use super::libvirt::Libvirt;
 use super::meter::Meter;
 use super::namespace_guests::{NamespaceGuest, has_namespace_guests};
 use super::simulated::SimulatedHypervisor;
+use super::throttle;
 use super::transfer::{LocalDisks, Transfer};
 use super::transfers::TransferSide;
 use super::types::{Call, GuestEnd, RunningGuest, Work};
@@ -150,7 +151,14 @@ impl HypervisorDriver {
             });
         };
         let options = libvirt.options.clone();
-        Box::pin(async move { transfer.send(&options.connect().await?, own, options.kvm, disks).await })
+        Box::pin(async move {
+            let has_disks = disks.is_some();
+            let sent = transfer.send(&options.connect().await?, own, options.kvm, disks).await;
+            if sent.is_err() && has_disks {
+                throttle::restore_after_migration(options, transfer.vm);
+            }
+            sent
+        })
     }
 
     /// Returns a future that receives a migrating VM on `address`. `register` runs once QEMU has opened the

@@ -1,10 +1,9 @@
 //! Checks that the new disk of a mirror durably holds everything that QEMU has written to it.
 //!
-//! QEMU flushes all disks when it pauses a guest, but does not report a failure. A guest's own flushes reach only
-//! the old disk. A storage daemon that crashed shortly before the pause could therefore lose acknowledged writes
-//! unnoticed. The agent opens the new disk before the copy begins, and flushes it through that handle during the
-//! pause. The flush fails if the disk had an error or the daemon restarted in between. For a local file, the flush
-//! covers only data that QEMU has passed to the kernel, not qcow2 tables that QEMU failed to write.
+//! QEMU flushes the new disk during the pivot, and fails the pivot if that flush fails. But QEMU reconnects to a
+//! restarted storage daemon without noticing that an earlier release's export has lost its cache. The agent
+//! therefore opens the new disk before the copy begins, and flushes it through that handle once the paused guest's
+//! last writes have been copied. The flush fails if the disk had an error or the daemon restarted in between.
 
 use std::io;
 

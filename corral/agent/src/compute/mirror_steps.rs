@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use corral_libvirt::{Connection, Domain, Refusal};
-use corral_model::{SavedMirror, VmId, ZoneId};
+use corral_model::{DiskId, SavedMirror, VmId, ZoneId};
 use corral_planner::mirror::DiskInUse;
 use tokio::time::{sleep, timeout};
 
 use super::durability::FlushHandle;
+use super::throttle::{self, Throttle};
 use crate::connection::LibvirtOptions;
 use crate::disk_fence::DiskFence;
 use crate::error::Error;
@@ -20,10 +21,16 @@ use crate::xml::{self, CopyState};
 /// How often the progress of a copy is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long a copy may make no progress. The guest's writes wait for the new disk in the meantime.
+/// How often the progress is read while the guest is paused.
+const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The number of bytes that may be left to copy when the guest is paused.
+const MAX_BACKLOG: u64 = 16 << 20;
+
+/// How long a copy may make no progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long pausing the guest and flushing the new disk may take.
+/// How long pausing the guest, copying its last writes and flushing the new disk may take.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The means with which a host mirrors the disks of VMs that run under QEMU.
@@ -65,34 +72,46 @@ impl MirrorDriver {
 }
 
 impl MirrorStep<'_> {
-    /// Copies the disk to `target` until the two are identical. Returns `None` if the guest already uses `target`.
+    /// Copies the disk to `target` until the copy has caught up. Returns `None` if the guest already uses `target`.
     pub(super) async fn copy(
         &self,
         target: &GuestDisk,
-        mut progress: impl FnMut(u8),
+        progress: impl FnMut(u8),
     ) -> Result<Option<FlushHandle>, Error> {
         // The copy of a killed agent cannot be continued, because its flush handle is gone.
         if self.cancel().await? == DiskInUse::New {
             return Ok(None);
         }
         let handle = timeout(STALL_TIMEOUT, self.begin(target)).await.map_err(|_| stalled())??;
-        let (mut copied, mut since) = (0, Instant::now());
+        self.catch_up(progress).await.map(|()| Some(handle))
+    }
+
+    /// Waits until the rest of the copy fits into a short pause, and slows the guest down if necessary.
+    async fn catch_up(&self, mut progress: impl FnMut(u8)) -> Result<(), Error> {
+        let (mut copied, mut since, mut throttle) = (0, Instant::now(), Throttle::default());
         loop {
-            match self.state().await? {
-                (_, CopyState::Ready) => return Ok(Some(handle)),
-                (_, CopyState::Absent) => return Err(failed()),
-                (_, CopyState::Busy) => {}
+            let (_, state) = self.state().await?;
+            let job = self.libvirt.block_job(&self.domain, &self.device).await?.ok_or_else(failed)?;
+            if state == CopyState::Ready && job.total.saturating_sub(job.done) <= MAX_BACKLOG {
+                return Ok(());
             }
-            let job = self.libvirt.block_job(&self.domain, &self.device).await?;
-            if let Some(job) = job.filter(|job| job.done != copied) {
+            if job.done != copied {
                 (copied, since) = (job.done, Instant::now());
                 progress(percent(job.done, job.total));
+            }
+            throttle.follow(&self.libvirt, self.source(), job).await;
+            if throttle.is_exhausted() {
+                return Err(outrun());
             }
             if since.elapsed() > STALL_TIMEOUT {
                 return Err(stalled());
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    const fn source(&self) -> (VmId, DiskId) {
+        (self.vm, self.saved.mirror.from.disk.id)
     }
 
     async fn begin(&self, target: &GuestDisk) -> Result<FlushHandle, Error> {
@@ -117,9 +136,15 @@ impl MirrorStep<'_> {
     pub(super) async fn pause(&self, handle: Option<FlushHandle>) -> Result<DiskInUse, Error> {
         let handle = handle
             .ok_or_else(|| Error::Storage("Corral was restarted on the VM's host during the move".into()))?;
+        // The copy may have fallen behind while the agent waited for the ensemble.
+        self.catch_up(|_| ()).await?;
         let pause = async {
             let _turn = PAUSES.enter(self.vm).await;
             self.libvirt.suspend(&self.domain).await?;
+            // QEMU copies writes in the background, so a flush before this point would miss the last ones.
+            while !self.libvirt.block_job(&self.domain, &self.device).await?.ok_or_else(failed)?.is_ready() {
+                sleep(DRAIN_POLL_INTERVAL).await;
+            }
             let flushed = handle.flush().await;
             flushed.map_err(|error| Error::Storage(format!("cannot flush the copy of the disk: {error}")))?;
             match self.state().await? {
@@ -142,10 +167,17 @@ impl MirrorStep<'_> {
         }
     }
 
-    /// Ends the disk's copy, if there is one.
+    /// Ends the disk's copy, if there is one, and restores the disk's limits.
     pub(super) async fn cancel(&self) -> Result<DiskInUse, Error> {
+        // QEMU ends a ready copy only once it has caught up again, which a running guest could prevent.
+        if self.state().await?.1 == CopyState::Ready
+            && self.libvirt.pause_reason(&self.domain).await?.is_none()
+        {
+            throttle::limit_writes(&self.libvirt, self.source(), throttle::MIN_RATE).await;
+        }
         // libvirt serializes changes to a domain, so this call also waits for an abandoned call to finish.
         ignore_refusal(self.libvirt.cancel_block_job(&self.domain, &self.device).await)?;
+        self.restore_limits().await?;
         match self.state().await? {
             // The next attempt opens the target with the same epoch, which a registered writer would prevent.
             (DiskInUse::Old, CopyState::Absent) => {
@@ -161,8 +193,12 @@ impl MirrorStep<'_> {
         match self.libvirt.resume(&self.domain).await {
             // libvirt refuses if the guest is already running.
             Err(error) if !error.is(Refusal::INVALID_OPERATION) => Err(error.into()),
-            _ => Ok(in_use),
+            _ => self.restore_limits().await.map(|()| in_use),
         }
+    }
+
+    async fn restore_limits(&self) -> Result<(), Error> {
+        ignore_refusal(self.libvirt.restore_block_limits(&self.domain, &self.device).await)
     }
 
     /// Reads the disk in use and the state of its copy from the domain's XML.
@@ -184,7 +220,7 @@ impl MirrorStep<'_> {
     }
 }
 
-/// Ignores libvirt's refusal to end a copy, because only the domain's XML shows the outcome. A refusal that is
+/// Ignores a refusal by libvirt, because only the domain's XML shows the outcome of a copy. A refusal that is
 /// caused by another unfinished call is kept, since that call may still change the XML.
 fn ignore_refusal(result: Result<(), corral_libvirt::Error>) -> Result<(), Error> {
     match result {
@@ -202,6 +238,14 @@ fn failed() -> Error {
     Error::Storage(
         "QEMU could not copy the disk. Check that the destination has free space and is reachable, and that the old \
          disk is readable"
+            .into(),
+    )
+}
+
+fn outrun() -> Error {
+    Error::Storage(
+        "the copy of the disk cannot keep up with the VM's writes, even at 1 MiB/s. Check the speed of the new \
+         storage, or stop the VM for the move"
             .into(),
     )
 }

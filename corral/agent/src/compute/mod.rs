@@ -14,6 +14,7 @@ mod mirrors;
 mod namespace_guests;
 mod reconciler;
 mod simulated;
+mod throttle;
 mod transfer;
 mod transfers;
 mod types;

@@ -23,6 +23,7 @@ use super::held::Held;
 use super::meter::Meter;
 use super::mirror_steps::MirrorDriver;
 use super::mirrors::Mirrors;
+use super::throttle;
 use super::transfer::{LocalDisks, Transfer};
 use super::transfers::{FinishedTransfer, TransferSide, TransferTasks, Transfers};
 use super::types::{Call, GuestEnd, RunningGuest, Work};
@@ -95,6 +96,12 @@ impl ComputeReconciler {
         });
         let (set_sent_percent, sent_percent) = watch::channel(BTreeMap::new());
         let transfers = Transfers::open(directory, tasks).await?;
+        if let Some(libvirt) = driver.qemu() {
+            // The previous process may have been killed during a migration for which it had slowed the guest down.
+            for (vm, _) in transfers.departures().into_iter().filter(|(_, it)| it.failure.is_some()) {
+                throttle::restore_after_migration(libvirt.options.clone(), vm);
+            }
+        }
         let writers = Writers::open(directory, fence, store.clone(), zone)?;
         Ok(Self {
             driver,

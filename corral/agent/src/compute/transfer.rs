@@ -26,6 +26,7 @@ use tokio::time::{sleep, timeout};
 
 use super::disk_relay::{self, Invitation, SourceRelay};
 use super::mirror_steps::percent;
+use super::throttle::Throttle;
 use super::types::Work;
 use crate::error::Error;
 use crate::guest::{GuestSpec, HostSpecifics, loopback_address};
@@ -102,15 +103,18 @@ impl LocalDisks {
             .await
     }
 
-    async fn publish_progress(&self, libvirt: &Connection, vm: VmId) -> Infallible {
+    /// Publishes the progress of the copies, and slows down a guest that outruns them.
+    async fn follow_copies(&self, libvirt: &Connection, vm: VmId) -> Infallible {
+        let mut throttles: Vec<_> = self.disks.iter().map(|_| Throttle::default()).collect();
         loop {
             sleep(PROGRESS_INTERVAL).await;
             let (mut done, mut total) = (0, 0);
-            for disk in &self.disks {
+            for (disk, throttle) in self.disks.iter().zip(&mut throttles) {
                 if let Ok(Some(job)) =
                     libvirt.block_job(&xml::domain_of(vm), &xml::disk_target(disk.device)).await
                 {
                     (done, total) = (done + job.done, total + job.total);
+                    throttle.follow(libvirt, (vm, disk.disk.id), job).await;
                 }
             }
             let share = percent(done, total);
@@ -185,7 +189,7 @@ impl Transfer {
             tokio::select! {
                 sent = &mut sending => sent,
                 never = relay.run() => match never {},
-                never = disks.publish_progress(libvirt, self.vm) => match never {},
+                never = disks.follow_copies(libvirt, self.vm) => match never {},
             }
         };
         let limit = send_timeout(sent_disks);

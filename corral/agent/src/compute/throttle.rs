@@ -1,0 +1,198 @@
+//! Slows down a guest that writes to a disk faster than QEMU can copy the disk.
+//!
+//! The limit is set through QEMU's monitor, because libvirt refuses to change limits during a migration. libvirt
+//! therefore still has the disk's own limits, and any later agent can restore them.
+
+use std::time::{Duration, Instant};
+
+use corral_libvirt::{BlockJob, Connection, Refusal};
+use corral_model::{DiskId, VmId};
+use serde_json::{Map, Value, json};
+use tokio::time::sleep;
+
+use crate::connection::LibvirtOptions;
+use crate::error::Error;
+use crate::xml;
+
+/// The time over which the speed of the copy is compared with that of the guest.
+const WINDOW: Duration = Duration::from_secs(2);
+
+/// The lowest limit in bytes per second. Below it, the queued requests of a guest could time out.
+pub(super) const MIN_RATE: u64 = 1 << 20;
+
+/// The number of bytes that QEMU copies again for even the smallest write.
+const GRANULARITY: u64 = 64 << 10;
+
+/// The number of windows at [`MIN_RATE`] after which a copy is not expected to finish.
+const MAX_WINDOWS_AT_MIN_RATE: u32 = 30;
+
+const RESTORE_ATTEMPTS: u32 = 10;
+const RESTORE_RETRY_DELAY: Duration = Duration::from_secs(3);
+
+/// Follows the copy of one disk, and chooses the limit for the guest's writes.
+#[derive(Debug, Default)]
+pub(super) struct Throttle {
+    /// The amount of data at the start. The copy passes over it once, however fast the guest writes.
+    first_pass: Option<u64>,
+    window_start: Option<(Instant, BlockJob)>,
+    has_caught_up: bool,
+    limit: Option<u64>,
+    windows_at_min_rate: u32,
+}
+
+impl Throttle {
+    /// Records the progress of the copy of `disk`, and lowers the limit if the copy does not gain on the guest.
+    pub(super) async fn follow(&mut self, libvirt: &Connection, (vm, disk): (VmId, DiskId), job: BlockJob) {
+        if let Some(rate) = self.next_limit(job, Instant::now()) {
+            limit_writes(libvirt, (vm, disk), rate).await;
+        }
+    }
+
+    /// Returns whether the guest outruns the copy even with the lowest limit.
+    pub(super) const fn is_exhausted(&self) -> bool {
+        self.windows_at_min_rate >= MAX_WINDOWS_AT_MIN_RATE
+    }
+
+    fn next_limit(&mut self, job: BlockJob, now: Instant) -> Option<u64> {
+        self.has_caught_up |= job.is_ready();
+        // QEMU knows the amount of data only once it has begun to copy.
+        if job.done == 0 || job.done < *self.first_pass.get_or_insert(job.total) {
+            return None;
+        }
+        let (since, before) = *self.window_start.get_or_insert((now, job));
+        let elapsed = now.duration_since(since);
+        if elapsed < WINDOW {
+            return None;
+        }
+        self.window_start = Some((now, job));
+        let (copied, written) =
+            (job.done.saturating_sub(before.done), job.total.saturating_sub(before.total));
+        let copy_rate = copied.saturating_mul(1000) / elapsed.as_millis() as u64;
+        // A migration keeps a finished copy current while it sends the memory.
+        let keeps_up = self.has_caught_up && job.total.saturating_sub(job.done) <= copy_rate;
+        // A limit does not help if the new disk hangs.
+        if copied == 0 || written < copied / 4 * 3 || keeps_up {
+            self.windows_at_min_rate = 0;
+            return None;
+        }
+        let limit = (self.limit.map_or(copy_rate, |limit| limit.min(copy_rate)) / 2).max(MIN_RATE);
+        self.windows_at_min_rate += u32::from(limit == MIN_RATE);
+        self.limit = Some(limit);
+        self.limit
+    }
+}
+
+/// Limits the guest's writes to a disk to `rate` bytes per second. A failure is only logged, because the copy may
+/// finish anyway.
+pub(super) async fn limit_writes(libvirt: &Connection, (vm, disk): (VmId, DiskId), rate: u64) {
+    let run = async |command: &str, arguments: Value| {
+        let request = json!({ "execute": command, "arguments": arguments }).to_string();
+        let response = libvirt.monitor_command(&xml::domain_of(vm), &request).await?;
+        let result = serde_json::from_str::<Value>(&response).ok().and_then(|it| it.get("return").cloned());
+        result.ok_or_else(|| Error::Storage(format!("QEMU refused the command {command}: {response}")))
+    };
+    let limit = async {
+        let arguments = lowered_limits(&run("query-block", json!({})).await?, disk, rate)
+            .ok_or_else(|| Error::Storage("QEMU does not list the disk".into()))?;
+        run("block_set_io_throttle", arguments).await
+    };
+    match limit.await {
+        Ok(_) => {
+            tracing::info!(%vm, %disk, rate, "limited the guest's writes so that a disk copy can finish")
+        }
+        Err(error) => {
+            tracing::warn!(%vm, %disk, %error, "failed to limit the guest's writes for a disk copy")
+        }
+    }
+}
+
+/// Returns the arguments of `block_set_io_throttle` for one of the `devices` of `query-block`. The command replaces
+/// all limits, so the arguments repeat those for reads, and those that are already lower.
+fn lowered_limits(devices: &Value, disk: DiskId, rate: u64) -> Option<Value> {
+    let name = disk.to_string();
+    let has_disk = |device: &&Value| device["inserted"]["file"].as_str().is_some_and(|it| it.contains(&name));
+    let device = devices.as_array()?.iter().find(has_disk)?;
+    let is_kept = |key: &str| (key.starts_with("bps") || key.starts_with("iops")) && !key.contains("_wr_max");
+    let current = device["inserted"].as_object()?.iter().filter(|(key, _)| is_kept(key));
+    let mut limits: Map<_, _> = current.map(|(key, value)| (key.clone(), value.clone())).collect();
+    for (key, limit) in [("bps_wr", rate), ("iops_wr", rate / GRANULARITY)] {
+        let own = limits.get(key).and_then(Value::as_u64).filter(|&own| own > 0);
+        limits.insert(key.into(), own.map_or(limit, |own| own.min(limit)).into());
+    }
+    limits.insert("id".into(), device["qdev"].clone());
+    Some(limits.into())
+}
+
+/// Restores the limits of all disks of a VM whose migration has failed, in the background.
+pub(super) fn restore_after_migration(options: LibvirtOptions, vm: VmId) {
+    tokio::spawn(async move {
+        for _ in 0..RESTORE_ATTEMPTS {
+            let Err(error) = restore_all(&options, vm).await else { return };
+            tracing::warn!(%vm, %error, "failed to restore the disk limits after a failed migration");
+            sleep(RESTORE_RETRY_DELAY).await;
+        }
+    });
+}
+
+async fn restore_all(options: &LibvirtOptions, vm: VmId) -> Result<(), Error> {
+    let (libvirt, domain) = (options.connect().await?, xml::domain_of(vm));
+    let description = match libvirt.describe(&domain).await {
+        Err(error) if error.is(Refusal::NO_DOMAIN) => return Ok(()),
+        description => description?,
+    };
+    for disk in xml::domain_disks(&description, vm)? {
+        libvirt.restore_block_limits(&domain, &xml::disk_target(disk.device)).await?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Returns the limits in MiB/s that follow these amounts of `done` and `total` in MiB, which are one window apart.
+    fn limits(throttle: &mut Throttle, progress: impl IntoIterator<Item = (u64, u64)>) -> Vec<u64> {
+        let start = Instant::now();
+        let limit = |(window, (done, total)): (u32, (u64, u64))| {
+            throttle.next_limit(BlockJob { done: done * MIB, total: total * MIB }, start + WINDOW * window)
+        };
+        (0..).zip(progress).filter_map(limit).map(|limit| limit / MIB).collect()
+    }
+
+    #[test]
+    fn guest_is_limited_only_while_it_outruns_the_copy() {
+        for (case, progress, expected) in [
+            ("first pass", &[(0, 0), (80, 900), (160, 990), (240, 1080)][..], &[][..]),
+            ("gaining", &[(80, 100), (160, 400), (240, 420), (320, 440)], &[]),
+            ("hung", &[(80, 100), (160, 200), (160, 300), (160, 400)], &[]),
+            ("keeping up", &[(100, 100), (180, 181), (260, 262)], &[]),
+            ("falling behind", &[(100, 100), (180, 300)], &[20]),
+            ("outrun", &[(80, 100), (160, 200), (240, 280), (320, 360), (400, 380)], &[20, 10]),
+        ] {
+            assert_eq!(limits(&mut Throttle::default(), progress.iter().copied()), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn throttle_is_exhausted_after_a_minute_at_the_lowest_rate() {
+        for (windows, is_exhausted) in [(20, false), (40, true)] {
+            let mut throttle = Throttle::default();
+            let all = limits(&mut throttle, (1..windows).map(|window| (window, window + 2)));
+            assert_eq!((all.last(), throttle.is_exhausted()), (Some(&1), is_exhausted));
+        }
+    }
+
+    #[test]
+    fn limit_keeps_read_limits_and_lower_write_limits() {
+        let disk = DiskId::from_bytes([7; 16]);
+        let inserted = json!({
+            "file": format!("/disks/{disk}.qcow2"), "bps_rd": 5, "bps_rd_max": 6, "bps_wr": 0, "iops_wr": 9,
+            "iops_wr_max": 900, "iops_wr_max_length": 2,
+        });
+        let devices = json!([{ "qdev": "cd" }, { "qdev": "data", "inserted": inserted }]);
+        let expected = json!({ "id": "data", "bps_rd": 5, "bps_rd_max": 6, "bps_wr": MIB, "iops_wr": 9 });
+        assert_eq!(lowered_limits(&devices, disk, MIB), Some(expected));
+    }
+}
