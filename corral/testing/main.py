@@ -53,6 +53,8 @@ MODULES = {
         "split",
         "copies",
         "drills",
+        "durability",
+        "write_benchmark",
         "benchmark",
         "repositories",
         "backup_benchmark",

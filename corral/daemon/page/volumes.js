@@ -67,7 +67,8 @@ function volumeActions(volume) {
         // A volume with a fixed-size offering needs an offering that allows any size, on the same kind of storage.
         const offerings = isData ? await list("listDiskOfferings") : [];
         const own = offerings.find((offering) => offering.id === volume.diskofferingid);
-        const custom = own && !own.iscustomized ? offerings.find((offering) => offering.iscustomized && offering.storagetype === own.storagetype) : undefined;
+        const fitting = own && !own.iscustomized ? offerings.filter((offering) => offering.iscustomized && offering.storagetype === own.storagetype) : [];
+        const custom = fitting.find((offering) => offering.corralwriteback === own?.corralwriteback) ?? fitting.find((offering) => !offering.corralwriteback);
         return { ...filled(values), diskofferingid: custom?.id };
       },
     }),

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::history::History;
 
-/// Data that the API keeps with an object. The controller and the hosts do not read it.
+/// Data that the API keeps with an object. The controller reads only the cache mode of a disk offering.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notes {
     /// The resource's user-defined tags, as a map from key to value.

@@ -100,6 +100,17 @@ pub struct VolumePlan {
     /// Whether the volume must be deleted.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub erase: bool,
+    /// The highest epoch whose export may have a write cache. This is not a flag, because a controller of an earlier
+    /// release would carry a flag over to later epochs, whatever the volume's offering.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_back: Option<Epoch>,
+}
+
+impl VolumePlan {
+    /// Returns whether the export for `grant` may have a write cache.
+    pub fn allows_cache(&self, grant: WriteGrant) -> bool {
+        self.write_back.is_some_and(|highest| grant.epoch <= highest)
+    }
 }
 
 /// The observed state of a storage pool's volumes. Only the pool's agent writes it.
@@ -132,7 +143,7 @@ pub struct PoolReport {
     /// The state of the tasks.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tasks: TaskReports,
-    /// Whether the agent opens exports without a write cache. `false` in reports from earlier versions of Corral.
+    /// Whether the agent records which exports have a write cache. `false` in reports from earlier versions of Corral.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub writes_through: bool,
 }

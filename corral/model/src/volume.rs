@@ -39,11 +39,24 @@ pub struct DiskOffering {
     /// The storage that the offering's volumes may use.
     #[serde(default, skip_serializing_if = "StorageNeeds::is_empty")]
     pub storage: StorageNeeds,
+    /// Whether the offering was created for write-back. Earlier releases store a cache mode without this field, and
+    /// such a mode has no effect.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub allows_write_back: bool,
     /// The creation time, in milliseconds since 1970.
     pub created_ms: i64,
     /// Additional settings that only the API uses.
     #[serde(default, skip_serializing_if = "Notes::is_empty")]
     pub notes: Notes,
+}
+
+impl DiskOffering {
+    /// Returns whether storage hosts may keep the writes to the offering's volumes in a cache until the guest flushes.
+    pub fn is_write_back(&self) -> bool {
+        // The mode is in the notes, because earlier releases update it there.
+        let mode = self.notes.settings.get("cacheMode").and_then(|mode| mode.as_str());
+        self.allows_write_back && mode.is_some_and(|mode| mode.eq_ignore_ascii_case("writeback"))
+    }
 }
 
 /// The spec of a data volume, as requested by the user.

@@ -34,7 +34,7 @@ pub struct ObservedPool {
     /// The volumes that are currently exported to hosts, each with the write grant (fencing token) for which
     /// the export was opened.
     pub open: BTreeSet<(DiskId, WriteGrant)>,
-    /// The volumes whose stored grant an earlier version of Corral may have exported with a write cache.
+    /// The volumes whose stored grant may have been exported with a write cache.
     pub write_back: BTreeSet<DiskId>,
     /// The volumes whose files exist.
     pub disks: BTreeSet<DiskId>,

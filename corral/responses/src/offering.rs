@@ -77,6 +77,9 @@ pub struct DiskOffering {
     pub created: String,
     #[serde(rename = "cacheMode", skip_serializing_if = "Option::is_none")]
     pub cache_mode: Option<String>,
+    /// Present if storage hosts cache the writes to the offering's volumes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralwriteback: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub hypervisorsnapshotreserve: Option<i32>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -282,7 +282,11 @@ class Drill:
             case ["attach", pool]:
                 self.enable_pools(*POOLS)
                 if "data" not in self.ledgers:
-                    self.rig.corral("volume", "create", "data", "1G", "--pool", pool)
+                    options = ["--pool", pool]
+                    if pool == "write-back":
+                        self.rig.corral("disk-offering", "add", "cached", "--write-back")
+                        options = ["--pool", "nbd", "--offering", "cached"]
+                    self.rig.corral("volume", "create", "data", "1G", *options)
                     self.ledgers["data"] = Ledger(self.rig, self.vm, self.rig.volume("data")["id"])
                 return ["volume", "attach", "data", VM]
             case ["detach"]:

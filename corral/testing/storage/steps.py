@@ -28,7 +28,7 @@ JOB_LENGTHS = {
     "vm-restore": 12,
 }
 JOBS = {
-    *("start", "stop", "reboot", "migrate", "detach", "vm-backup", "vm-restore"),
+    *("start", "stop", "reboot", "migrate", "detach", "vm-backup", "vm-restore", "attach:write-back"),
     *(f"{job}:{pool}" for job in ("deploy", "attach") for pool in POOLS),
     *(f"{job}:{volume}" for job in ("snapshot", "revert", "delete") for volume in VOLUMES),
     *(f"move:{volume}:{place}" for volume in VOLUMES for place in PLACES),

@@ -38,6 +38,16 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const SOCKET_FILE: &str = "exports.sock";
 const PID_FILE: &str = "exports.pid";
 
+/// The moment at which the daemon makes a guest's writes durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum CacheMode {
+    /// Before it acknowledges each write. The guest can continue after a crash of the daemon or of this host.
+    WriteThrough,
+    /// When the guest flushes. The guest cannot tell that a crash has lost cached writes, so the caller must never
+    /// open the export again for the same grant.
+    WriteBack,
+}
+
 /// The NBD exports of this host. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Exports(Arc<Mutex<ExportBackend>>);
@@ -124,7 +134,13 @@ impl Exports {
     }
 
     /// Exports a volume over NBD, writable only by the host and VM epoch named in `grant`.
-    pub(crate) async fn open(&self, volume: DiskId, grant: WriteGrant, disk: &Path) -> Result<(), Error> {
+    pub(crate) async fn open(
+        &self,
+        volume: DiskId,
+        grant: WriteGrant,
+        disk: &Path,
+        mode: CacheMode,
+    ) -> Result<(), Error> {
         match &mut *self.0.lock().await {
             ExportBackend::Simulated(open) => {
                 open.insert((volume, grant));
@@ -132,7 +148,7 @@ impl Exports {
             }
             ExportBackend::Daemon(daemon) => {
                 let export =
-                    Export { id: id(volume, grant), name: volume_name(volume, grant), is_writable: true };
+                    Export { id: id(volume, grant), name: volume_name(volume, grant), writes: Some(mode) };
                 // A backup admits no new writer, and a VM's start must not wait for a snapshot.
                 daemon.cancel_backup(volume).await?;
                 daemon.export(volume.as_bytes(), disk, export).await
@@ -199,7 +215,8 @@ type Operation<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + '
 struct Export {
     id: String,
     name: String,
-    is_writable: bool,
+    /// `None` for a read-only export.
+    writes: Option<CacheMode>,
 }
 
 impl Daemon {
@@ -316,8 +333,7 @@ impl Daemon {
             self.close(&node, &image_name(*gone)).await?;
         }
         for (template, file) in images.iter().filter(|(template, _)| !shared.contains(template)) {
-            let export =
-                Export { id: image_name(*template), name: image_name(*template), is_writable: false };
+            let export = Export { id: image_name(*template), name: image_name(*template), writes: None };
             self.export(template.as_bytes(), file, export).await?;
         }
         Ok(())
@@ -346,17 +362,47 @@ impl Daemon {
 
     /// Opens the file of a disk or image unless it is open, and returns the name of its block node.
     async fn open_node(&mut self, id: &[u8; 16], file: &Path, is_writable: bool) -> Result<String, Error> {
+        self.open_node_with(id, file, is_writable, json!({})).await
+    }
+
+    /// Like [`open_node`](Self::open_node), with `options` for QEMU's `file` driver. They do not apply to a backing
+    /// file, so the disks of one template share its pages in memory.
+    async fn open_node_with(
+        &mut self,
+        id: &[u8; 16],
+        file: &Path,
+        is_writable: bool,
+        mut options: Value,
+    ) -> Result<String, Error> {
         let (node, exists) = self.node(id).await?;
         if !exists {
             crate::qcow2_header::check(file)?;
             let format = super::disks::stored_format(file);
-            let file = json!({ "driver": "file", "filename": file });
+            (options["driver"], options["filename"]) = (json!("file"), json!(file));
             let disk = json!({
-                "driver": format, "node-name": node, "file": file, "discard": "unmap", "read-only": !is_writable,
+                "driver": format, "node-name": node, "file": options, "discard": "unmap", "read-only": !is_writable,
             });
             self.run("blockdev-add", disk).await?;
         }
         Ok(node)
+    }
+
+    /// Opens a disk whose writes are synced one by one. The page cache would only slow them down.
+    async fn open_uncached(&mut self, id: &[u8; 16], file: &Path) -> Result<String, Error> {
+        // The kernel may forbid io_uring, and the file system may lack direct I/O.
+        for aio in ["io_uring", "threads"] {
+            match self
+                .open_node_with(id, file, true, json!({ "cache": { "direct": true }, "aio": aio }))
+                .await
+            {
+                // A daemon that does not respond would only time out again.
+                Err(error) if error.to_string().contains("blockdev-add: ") => {
+                    tracing::debug!(%error, aio, file = %file.display(), "cannot open a disk for direct I/O");
+                }
+                result => return result,
+            }
+        }
+        self.open_node(id, file, true).await
     }
 
     /// Closes a block node if it exists. Fails while an export or job uses the node.
@@ -368,12 +414,13 @@ impl Daemon {
     }
 
     async fn export(&mut self, id: &[u8; 16], file: &Path, export: Export) -> Result<(), Error> {
-        let node = self.open_node(id, file, export.is_writable).await?;
-        // A guest outlives a crash of the daemon or of this host, and cannot tell that it has lost cached writes. Each
-        // write is therefore durable before the daemon acknowledges it.
+        let node = match export.writes {
+            Some(CacheMode::WriteThrough) => self.open_uncached(id, file).await?,
+            writes => self.open_node(id, file, writes.is_some()).await?,
+        };
         let export = json!({
-            "type": "nbd", "id": export.id, "node-name": node, "name": export.name, "writable": export.is_writable,
-            "writethrough": true,
+            "type": "nbd", "id": export.id, "node-name": node, "name": export.name, "writable": export.writes.is_some(),
+            "writethrough": export.writes != Some(CacheMode::WriteBack),
         });
         self.run("block-export-add", export).await.map(drop)
     }
@@ -485,10 +532,10 @@ mod tests {
         assert!(create.unwrap().success());
         let address = SocketAddr::from(([127, 0, 0, 1], zabra_testkit::free_port().unwrap()));
         let exports = Exports::at(address, directory.path());
-        exports.open(VOLUME, grant(1), &disk).await.unwrap();
+        exports.open(VOLUME, grant(1), &disk, CacheMode::WriteThrough).await.unwrap();
         assert!(export_exists(address, &volume_name(VOLUME, grant(1))).await);
         exports.close(VOLUME, grant(1)).await.unwrap();
-        exports.open(VOLUME, grant(2), &disk).await.unwrap();
+        exports.open(VOLUME, grant(2), &disk, CacheMode::WriteBack).await.unwrap();
         assert!(!export_exists(address, &volume_name(VOLUME, grant(1))).await);
         assert!(export_exists(address, &volume_name(VOLUME, grant(2))).await);
         // A new process finds the exports that this one left open.

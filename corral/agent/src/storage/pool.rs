@@ -23,7 +23,7 @@ use crate::presence::Presence;
 use crate::saved::Saved;
 use crate::storage::ceph::CephPools;
 use crate::storage::disks::Disks;
-use crate::storage::exports::Exports;
+use crate::storage::exports::{CacheMode, Exports};
 use crate::storage::fetches::Fetches;
 use crate::storage::images::Images;
 use crate::storage::reserve::Reserve;
@@ -250,7 +250,7 @@ impl PoolAgent {
                 skipped.insert(volume_id);
                 continue;
             }
-            let Err(error) = self.act(volume_id, act).await else {
+            let Err(error) = self.act(plan, volume_id, act).await else {
                 acted = true;
                 continue;
             };
@@ -358,7 +358,19 @@ impl PoolAgent {
         Ok(())
     }
 
-    async fn act(&mut self, volume_id: DiskId, act: PoolAction) -> Result<(), Error> {
+    /// Exports a volume with the cache mode that `plan` allows for `grant`.
+    async fn export(&mut self, plan: &PoolPlan, id: DiskId, grant: WriteGrant) -> Result<(), Error> {
+        let mode = if plan.volumes.get(&id).is_some_and(|volume| volume.allows_cache(grant)) {
+            // This must be on disk before the cache exists, so that any release revokes the grant after a crash.
+            self.change_grants(|grants| _ = grants.write_through.remove(&id))?;
+            CacheMode::WriteBack
+        } else {
+            CacheMode::WriteThrough
+        };
+        self.exports.open(id, grant, &self.volumes.disk(id), mode).await
+    }
+
+    async fn act(&mut self, plan: &PoolPlan, volume_id: DiskId, act: PoolAction) -> Result<(), Error> {
         match act {
             PoolAction::Create { template, disk_mib } => {
                 self.images.obtain(template).await?;
@@ -373,14 +385,12 @@ impl PoolAgent {
             }
             PoolAction::Grant(promise) => self.save_grants([(volume_id, promise)].into()),
             PoolAction::Close(promise) => self.exports.close(volume_id, promise).await,
-            PoolAction::Open(promise) => {
-                self.exports.open(volume_id, promise, &self.volumes.disk(volume_id)).await
-            }
+            PoolAction::Open(promise) => self.export(plan, volume_id, promise).await,
             PoolAction::OpenStandby(promise) => {
                 self.change_grants(|grants| {
                     _ = grants.write_through.entry(volume_id).or_insert(promise.epoch)
                 })?;
-                self.exports.open(volume_id, promise, &self.volumes.disk(volume_id)).await
+                self.export(plan, volume_id, promise).await
             }
             PoolAction::Erase => self.volumes.erase(volume_id),
             PoolAction::Forget => self.grants.change(|promises| {

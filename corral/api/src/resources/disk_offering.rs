@@ -49,7 +49,7 @@ pub(super) const COMMANDS: &[Command] = &[
             text("tags"),
             list("zoneid"),
         ])
-        .shares(&[RECORDED, RECORDED_ON_CREATE, disk_rates::PARAMETERS])
+        .shares(&[CACHE_MODE, RECORDED_ON_CREATE, disk_rates::PARAMETERS])
         .only_for(Role::Admin)
         .restricts(&[
             Unsupported(&["details", "domainid", "storagepolicy"]),
@@ -74,7 +74,7 @@ pub(super) const COMMANDS: &[Command] = &[
         text("tags"),
         text("zoneid"),
     ])
-    .shares(&[RECORDED, SORT_KEY, disk_rates::PARAMETERS])
+    .shares(&[CACHE_MODE, SORT_KEY, disk_rates::PARAMETERS])
     .only_for(Role::Admin)
     .restricts(&[
         Fixed(&["customizediops"], "false"),
@@ -94,7 +94,10 @@ pub(super) const COMMANDS: &[Command] = &[
     .returns::<responses::Success>(),
 ];
 
-const RECORDED: &[Parameter] = &[text("cachemode")];
+const CACHE_MODE: &[Parameter] = &[text("cachemode").about(
+    "writeback lets storage hosts cache writes until the guest flushes, but only if the offering was created with it; \
+     none, writethrough and hypervisor_default do not",
+)];
 /// Settings that the API stores and returns. Only `disksizestrictness` has an effect: it forbids resizing.
 const RECORDED_ON_CREATE: &[Parameter] = &[
     flag("disksizestrictness").about("Whether to refuse resizing the offering's volumes"),
@@ -116,6 +119,7 @@ pub fn with_default_disk_offerings(transaction: Transaction, zone: ZoneId, creat
             size_mib: size_gib.map(|gib| gib * 1024),
             rates: DiskRates::default(),
             storage: StorageNeeds::default(),
+            allows_write_back: false,
             created_ms,
             notes: Notes::default(),
         };
@@ -211,10 +215,12 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
         location.is_none_or(|location| check_allows(world, &offering.storage, location).is_ok())
             && volume.is_none_or(|view| offering.size_mib.is_none_or(|size| size >= view.volume.size_mib))
     });
-    // Libcloud takes the first offering that fits, so fixed sizes come before customized ones.
+    // Libcloud takes the first offering that fits, so fixed sizes come before customized ones, and write-back
+    // comes last.
     offerings.sort_by_key(|(id, offering)| {
         let key = offering.notes.settings.get("sortkey").and_then(Value::as_i64);
-        (key.unwrap_or(0), offering.size_mib.unwrap_or(u64::MAX), offering.created_ms, *id)
+        let size_mib = offering.size_mib.unwrap_or(u64::MAX);
+        (key.unwrap_or(0), offering.is_write_back(), size_mib, offering.created_ms, *id)
     });
     let mut rows = to_rows(offerings.into_iter().map(|(id, offering)| describe_offering(id, offering)));
     keep(&mut rows, parameters, &["storagetype"])?;
@@ -242,10 +248,13 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         size_mib,
         rates: DiskRates::default(),
         storage: storage_needs(parameters)?,
+        allows_write_back: parameters
+            .text("cachemode")?
+            .is_some_and(|it| it.eq_ignore_ascii_case("writeback")),
         created_ms: now_ms(),
         notes: Notes::default(),
     };
-    for settings in [RECORDED, RECORDED_ON_CREATE] {
+    for settings in [CACHE_MODE, RECORDED_ON_CREATE] {
         recorded::store(&mut offering.notes, settings, parameters)?;
     }
     save(request, Uuid::new_v4().into(), None, offering)
@@ -276,7 +285,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         Some(state @ ("active" | "inactive")) => set_active(&mut offering, state == "active"),
         Some(_) => return Err(ApiError::parameter("state must be Active or Inactive")),
     }
-    for settings in [RECORDED, SORT_KEY] {
+    for settings in [CACHE_MODE, SORT_KEY] {
         recorded::store(&mut offering.notes, settings, parameters)?;
     }
     save(request, id, Some(known), offering)
@@ -341,6 +350,7 @@ fn describe_offering(id: DiskOfferingId, offering: &DiskOffering) -> responses::
         state: describe::recorded(notes, "state").unwrap_or_else(|| "Active".into()),
         created: time(offering.created_ms),
         cache_mode: describe::recorded(notes, "cacheMode"),
+        corralwriteback: offering.is_write_back().then_some(true),
         hypervisorsnapshotreserve: describe::recorded(notes, "hypervisorsnapshotreserve"),
         sortkey: describe::recorded(notes, "sortkey"),
     }

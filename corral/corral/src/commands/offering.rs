@@ -64,6 +64,10 @@ pub(crate) enum DiskCommand {
         /// The fixed size of the volumes, such as 20G (default: users choose the size)
         #[arg(long, value_name = "SIZE", value_parser = size::parse_volume_gib)]
         size: Option<u64>,
+        /// Lets storage hosts cache writes until the guest flushes. Writes are faster, but a crash or reboot of the
+        /// storage host restarts the VMs
+        #[arg(long, conflicts_with = "local")]
+        write_back: bool,
     },
     /// Lists disk offerings
     Ls {
@@ -170,17 +174,23 @@ pub(crate) fn run_size(client: &Client, command: SizeCommand) -> Result<(), Fail
 
 pub(crate) fn run_disk(client: &Client, command: DiskCommand) -> Result<(), Failure> {
     match command {
-        DiskCommand::Add { common, size } => {
+        DiskCommand::Add { common, size, write_back } => {
             let gib = size.map(|gib| gib.to_string());
-            let parameters = [("disksize", gib.as_deref()), ("customized", gib.is_none().then_some("true"))];
+            let parameters = [
+                ("disksize", gib.as_deref()),
+                ("customized", gib.is_none().then_some("true")),
+                ("cachemode", write_back.then_some("writeback")),
+            ];
             common.create(client, "createDiskOffering", &parameters)?;
         }
         DiskCommand::Ls { json } => {
             let offerings = client.list::<DiskOffering>(&[])?;
             let has_rates = shows_rates(offerings.iter().map(|it| &it.disk_rates));
+            let has_write_back = is_terminal() && offerings.iter().any(|it| it.corralwriteback.is_some());
             table!(offerings, json, |it| {
                 "name" => it.name, "size" => if it.iscustomized { "any".into() } else { fixed_size(it.disksize) },
                 "storage" => it.storagetype, "storagetags" => it.tags,
+                "cache" if has_write_back => it.corralwriteback.map(|_| "write-back".to_owned()),
                 "disk limits" if has_rates => size::show_rates(&it.disk_rates),
             });
         }

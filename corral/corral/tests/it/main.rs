@@ -64,6 +64,7 @@ mod vm_snapshots;
 mod voters;
 mod vpcs;
 mod web_console;
+mod write_back;
 
 use std::fs;
 use std::path::Path;

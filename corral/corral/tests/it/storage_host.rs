@@ -82,7 +82,12 @@ impl StorageHost {
     }
 
     fn request(&self, promise: WriteGrant) {
-        let plan = json!({ "volumes": { DISK.to_string(): { "promise": promise, "disk_mib": 64 } } });
+        self.request_with(json!({ "promise": promise }));
+    }
+
+    fn request_with(&self, mut volume: serde_json::Value) {
+        volume["disk_mib"] = 64.into();
+        let plan = json!({ "volumes": { DISK.to_string(): volume } });
         self.with_store(async |store, zone, pool| {
             store
                 .commit(&Transaction::default().overwrite(path::pool_plan(zone, pool), &plan))
@@ -198,6 +203,47 @@ fn lost_export_of_an_earlier_release_is_not_opened_again_for_the_same_guest() {
     host.await_export(grant(2));
     host.kill_daemon();
     host.await_export(grant(2));
+}
+
+#[test]
+#[ignore = "needs qemu-img, qemu-io and qemu-storage-daemon"]
+fn lost_write_back_export_is_not_opened_again_for_the_same_guest() {
+    let host = StorageHost::new();
+    let _cloud = host.start();
+    let await_revocation = |epoch| {
+        let revoked = WriteGrant { host: None, ..grant(epoch) };
+        until("the grant is revoked", || host.report().filter(|it| it.promise == revoked));
+        assert!(!host.is_exported(grant(epoch)));
+    };
+    host.request_with(json!({ "promise": grant(1), "write_back": 1 }));
+    host.await_export(grant(1));
+    let mut guest = Guest::open(&host.url(grant(1)));
+    assert!(guest.run("write -f -P 1 0 512").contains("wrote"));
+    assert!(guest.run("write -P 2 1M 512").contains("wrote"));
+    // The export keeps its cache although the volume's offering has changed.
+    host.kill_daemon();
+    host.request(grant(1));
+    await_revocation(1);
+    assert!(guest.run("write -f -P 3 2M 512").contains("failed"));
+
+    // A controller of an earlier release has kept the field, which does not apply to this epoch.
+    host.request_with(json!({ "promise": grant(2), "write_back": 1 }));
+    host.await_export(grant(2));
+    host.kill_daemon();
+    host.request(grant(2));
+    host.await_export(grant(2));
+    let mut reader = Guest::open(&host.url(grant(2)));
+    assert!(reader.run("read -P 1 0 512").contains("read 512/512"));
+    assert!(reader.run("read -P 0 1M 512").contains("read 512/512"), "the export had no cache");
+
+    // The export for the destination of a migration has a cache too.
+    host.request_with(json!({ "promise": grant(2), "beside": grant(3), "write_back": 3 }));
+    host.await_export(grant(3));
+    host.request_with(json!({ "promise": grant(3), "write_back": 3 }));
+    until("the handover is complete", || host.report().filter(|it| it.promise == grant(3)));
+    host.kill_daemon();
+    host.request(grant(3));
+    await_revocation(3);
 }
 
 #[test]

@@ -281,8 +281,15 @@ impl Deletion<'_, '_> {
         let floor = planned.map_or(self.stored.epoch, |plan| plan.promise.epoch.max(self.stored.epoch));
         let promise = WriteGrant { epoch: floor.max(highest).next(), host: None };
         let disk_mib = self.stored.size_mib;
-        let erase =
-            VolumePlan { promise, beside: None, disk_mib, template: None, restoration: None, erase: true };
+        let erase = VolumePlan {
+            promise,
+            beside: None,
+            disk_mib,
+            template: None,
+            restoration: None,
+            erase: true,
+            write_back: None,
+        };
         let failure = reported.and_then(|report| match &report.state {
             VolumeState::Failed(reason) if planned.is_some_and(|plan| plan.erase) => Some(reason.clone()),
             _ => None,

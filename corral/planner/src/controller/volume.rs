@@ -124,6 +124,12 @@ pub(super) fn check_room(round: &Round<'_>, volume: &Volume, size_mib: u64) -> R
     }
 }
 
+/// Returns the value of [`VolumePlan::write_back`] that the offering of a disk's volume asks for.
+pub(super) fn write_back(world: &World, attached: &AttachedDisk) -> Option<Epoch> {
+    let offering = world.disk_offerings.get(&world.data_volumes.spec(attached.volume)?.offering?)?;
+    offering.is_write_back().then_some(attached.epoch)
+}
+
 /// Gives write access to a VM's disks on storage hosts to its instance on the host `writer`, or to no instance.
 /// Also cancels any pending migration or disk replacement, and erases the root disk of an expunged VM.
 pub(super) fn grant_all(
@@ -134,7 +140,8 @@ pub(super) fn grant_all(
     allocation: &VmAllocation,
     writer: Option<HostId>,
 ) -> Transaction {
-    for AttachedDisk { device, disk, size_mib, epoch, .. } in allocation.all_disks(id, spec) {
+    for attached in allocation.all_disks(id, spec) {
+        let AttachedDisk { device, disk, size_mib, epoch, .. } = attached;
         let Some(pool) = storage_host(round.world, disk.location) else { continue };
         let is_root = device == ROOT_DEVICE;
         let plan = VolumePlan {
@@ -145,6 +152,7 @@ pub(super) fn grant_all(
                 .then_some(spec.template),
             restoration: None,
             erase: is_root && allocation.wanted == TargetState::Expunged,
+            write_back: write_back(round.world, &attached),
         };
         transaction = round.set_volume(transaction, pool, disk.id, Some(plan));
     }
@@ -168,6 +176,7 @@ pub(super) fn close(
         template: None,
         restoration: None,
         erase: false,
+        write_back: None,
     };
     round.set_volume(transaction, pool, disk.id, Some(plan))
 }
@@ -225,7 +234,8 @@ impl PooledVolume {
         transaction: Transaction,
         to: Destination,
     ) -> Transaction {
-        self.write(round, transaction, VolumePlan { beside: Some(to.grant()), ..self.plan })
+        let write_back = self.plan.allows_cache(self.plan.promise).then_some(to.epoch);
+        self.write(round, transaction, VolumePlan { beside: Some(to.grant()), write_back, ..self.plan })
     }
 
     /// Transfers write access to the migration's destination, which fences off the source host.

@@ -94,7 +94,7 @@ const HISTORIES: [Group; 4] = [
     ("careless/majority", "careless", "majority"),
 ];
 
-const STORAGE: [Group; 12] = [
+const STORAGE: [Group; 13] = [
     ("volumes/attach", "volumes", "attach_and_grow_local attach_and_grow_nbd attach_and_grow_ceph"),
     ("volumes/snapshots", "volumes", "snapshots_local snapshots_nbd snapshots_ceph"),
     (
@@ -108,6 +108,7 @@ const STORAGE: [Group; 12] = [
     ("volumes/hung", "volumes", "hung_ceph hung_storage_host"),
     ("volumes/full", "volumes", "full_ceph full_file_system"),
     ("volumes/storage-host", "volumes", "storage_host_killed storage_host_reset storage_path_broken"),
+    ("durability", "durability", "storage_host_crashes direct_io pivot_to_local_file"),
     ("faults/control", "faults", "control"),
     ("confinement/users", "confinement", "neighbours refusals killed_relays"),
     ("confinement/limits", "confinement", "limits rates backups"),
@@ -145,7 +146,7 @@ const SWEEPS: [(&str, &str, &[&str]); 8] = [
     ("restore", "crash-restic", &["1.."]),
 ];
 
-const VMS: [Group; 31] = [
+const VMS: [Group; 32] = [
     ("hosts/founders", "voters", "founders"),
     ("first-steps/root", "first_steps", "as_root"),
     ("first-steps/user", "first_steps", "advice as_user"),
@@ -175,6 +176,7 @@ const VMS: [Group; 31] = [
     ("moves/kills", "moves", "agent_dies libvirtd_dies target_dies"),
     ("moves/pauses", "moves", "target_full pause guest_dies"),
     ("moves/migration", "moves", "failover receiver_dies placements"),
+    ("moves/busy", "moves", "busy_guest"),
     ("moves/ceph", "moves", "ceph"),
     ("moves/control", "moves", "control host_full"),
 ];
@@ -300,6 +302,9 @@ fn storage() -> Vec<Piece> {
         pieces.push(scenarios(&template, &format!("storage/faults/campaign/{seed}"), &arguments));
     }
     pieces.push(scenarios(&template, "drills/undelete", "storage.drills --steps deploy:ceph,stop,undelete"));
+    let cached =
+        "deploy:nbd,attach:write-back,vm-backup,crash-daemon,vm-backup,migrate+crash-daemon@8,reset-storage";
+    pieces.push(scenarios(&template, "drills/write-back", &format!("storage.drills --steps {cached}")));
     // A seed takes up to five minutes, so each of the two clouds gets only one.
     let fixed = scenarios(&template, "drills/01-02", "storage.drills --seed 1 --seeds 2 --jobs 2");
     let fresh = fixed.run("corral/drills/fresh", fixed.command.replace("--seed 1", "--seed {seed}"));

@@ -247,10 +247,13 @@ pub(crate) fn custom_offering(client: &Client) -> Result<String, Failure> {
         .ok_or_else(|| Failure::Refused(advice.into()))
 }
 
-/// Returns the ID of a custom-size disk offering that selects the same storage as `offering`.
+/// Returns the ID of a custom-size disk offering that selects the same storage as `offering`. It has write-back
+/// only if `offering` has it too.
 fn custom_like(offerings: &[Row<DiskOffering>], offering: &DiskOffering) -> Option<String> {
     let storage = |it: &DiskOffering| (it.storagetype.clone(), it.tags.clone().unwrap_or_default());
-    offerings.iter().find(|it| it.iscustomized && storage(it) == storage(offering)).map(|it| it.id.clone())
+    let fitting = || offerings.iter().filter(|it| it.iscustomized && storage(it) == storage(offering));
+    let with_cache = |cache| fitting().find(|it| it.corralwriteback == cache);
+    with_cache(offering.corralwriteback).or_else(|| with_cache(None)).map(|it| it.id.clone())
 }
 
 fn grow(client: &Client, volume: &Volume, gib: u64) -> Result<(), Failure> {

@@ -263,6 +263,7 @@ impl VmPlanner<'_, '_> {
             template: None,
             restoration: None,
             erase: false,
+            write_back: volume::write_back(self.world, &to),
         };
         let granted = self.round.set_volume(Transaction::default(), pool, to.disk.id, Some(plan));
         self.push_unless_empty(vm, granted);

@@ -7,12 +7,17 @@ mod host;
 mod paths;
 mod storage;
 
-use corral_model::{Agent, JobId, MirrorPhase, MoveStage, VmCommand, VmState, VolumeId, VolumeLocation};
+use corral_model::{
+    Agent, DiskOffering, DiskOfferingId, JobId, MirrorPhase, MoveStage, Resource as _, Transaction,
+    VmCommand, VmState, VolumeId, VolumeLocation, VolumeSpec,
+};
 use corral_planner::{StorageUsage, controller};
+use serde_json::json;
 
 use self::cloud::{Cloud, DATA, HOSTS, ROOT, STORAGE_HOSTS, VM, locations};
 use self::host::Rules;
 use self::storage::CEPH;
+use crate::cloud::ZONE;
 
 const LOCAL: VolumeLocation = VolumeLocation::Host(HOSTS[0]);
 const OTHER_HOST: VolumeLocation = VolumeLocation::Host(HOSTS[1]);
@@ -273,6 +278,44 @@ fn vm_restarts_if_a_storage_host_loses_an_export_with_a_write_cache() {
         cloud.crash_storage_daemon(STORAGE_HOSTS[0]);
         cloud.settle();
         assert!(cloud.host().guest.as_ref().unwrap().epoch > epoch);
+    }
+}
+
+#[test]
+fn only_volumes_of_an_offering_created_for_write_back_may_have_a_cache() {
+    for (allows_write_back, mode, expected) in
+        [(true, "writeback", true), (false, "writeback", false), (true, "none", false)]
+    {
+        let mut cloud = Cloud::new();
+        let id = DiskOfferingId::from_bytes([8; 16]);
+        let offering = json!({
+            "name": "fast", "display_text": "", "created_ms": 0, "allows_write_back": allows_write_back,
+            "notes": { "settings": { "cacheMode": mode } },
+        });
+        let stored = cloud.world().data_volumes.spec(DATA).unwrap().clone();
+        let spec = VolumeSpec { offering: Some(id), ..stored.record.clone() };
+        let created = Transaction::default().create(DiskOffering::path(ZONE, id), &offering);
+        cloud.commit(&created.set(VolumeSpec::path(ZONE, DATA), &stored, &spec));
+        let has_cache = |cloud: &Cloud, volume| {
+            let plan = cloud.world().pools[&STORAGE_HOSTS[0]].plan.as_ref().unwrap();
+            let plan = plan.volumes[&cloud.disk(volume).unwrap().id];
+            plan.allows_cache(plan.promise)
+        };
+        for volume in [ROOT, DATA] {
+            cloud.begin_move(volume, EXPORTED);
+            cloud.settle();
+        }
+        for command in [
+            VmCommand::Migrate { host: None },
+            VmCommand::Stop { forced: true },
+            VmCommand::Start { host: None },
+        ] {
+            assert_eq!([ROOT, DATA].map(|volume| has_cache(&cloud, volume)), [false, expected]);
+            let job = cloud.submit(VM, &command);
+            cloud.settle();
+            assert_eq!(cloud.failure(job), None);
+        }
+        assert_eq!(has_cache(&cloud, DATA), expected);
     }
 }
 

@@ -12,7 +12,7 @@ use corral_model::{CaptureTask, Epoch, HostId, PoolId, VolumeLocation, WriteGran
 
 use self::bench::{Bench, DISK_MIB, output, qemu_io, unique};
 use crate::storage::export_names::volume_name;
-use crate::storage::exports::{BackupJob, BackupState};
+use crate::storage::exports::{BackupJob, BackupState, CacheMode};
 
 #[tokio::test]
 #[ignore = "needs qemu-img, qemu-io and qemu-storage-daemon"]
@@ -34,7 +34,7 @@ async fn increments_of_an_exported_disk_restore_each_cut() {
     let (disk, grant) =
         (bench.overlay(), WriteGrant { epoch: Epoch(1), host: Some(HostId::from_bytes(unique())) });
     let file = bench.site.disks.disk(disk.id);
-    server.open(disk.id, grant, &file).await.unwrap();
+    server.open(disk.id, grant, &file, CacheMode::WriteThrough).await.unwrap();
     let url = format!("nbd://{address}/{}", volume_name(disk.id, grant));
     bench.check_backups(disk, None, true, async |command| qemu_io(&url, command)).await;
 

@@ -365,6 +365,7 @@ impl Site {
             template: None,
             restoration: None,
             erase: false,
+            write_back: None,
         };
         self.edit(|plan| plan.volumes.extend([(disk.id, volume)])).await;
         format!("nbd://{}/{}", self.settings.address.unwrap(), volume_name(disk.id, promise))
