@@ -49,6 +49,7 @@ MODULES = {
         "faults",
         "backups",
         "backup_safety",
+        "undo",
         "confinement",
         "split",
         "copies",

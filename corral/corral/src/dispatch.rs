@@ -14,7 +14,7 @@ use crate::commands::keys::{key_pair, ssh_key};
 use crate::commands::monitoring::{alerts, events, metrics};
 use crate::commands::network::{acl, address, balancer, certificate, group, net, rule, vpc};
 use crate::commands::settings::set;
-use crate::commands::storage::{catalog, image, iso, pool, snapshot, volume};
+use crate::commands::storage::{catalog, image, iso, pool, snapshot, undo, volume};
 use crate::commands::vm::{self, lifecycle, resize, run, show};
 use crate::commands::vm_console::{attach, follow, log, ssh, vnc};
 use crate::commands::{backup, offering, quota, why};
@@ -107,6 +107,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Volume(command) => volume::run(client, command)?,
         Command::Snapshot(command) => snapshot::run(client, command)?,
         Command::Backup(command) => backup::run(client, command)?,
+        Command::Undo(arguments) => undo::run(client, &arguments)?,
         Command::Pool(command) => pool::run(client, command)?,
         Command::Net(command) => net::run(client, command)?,
         Command::Vpc(command) => vpc::run(client, command)?,

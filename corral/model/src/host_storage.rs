@@ -90,6 +90,9 @@ pub struct HostStorageReport {
     /// The problems of probed Ceph pools that need an administrator, but do not make the pool unusable.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub warnings: BTreeMap<PoolId, String>,
+    /// The probed Ceph pools that have little free space left.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub nearly_full: BTreeSet<PoolId>,
     /// The Ceph disks that this host could not claim, each with the highest epoch in its register.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub outranked: BTreeMap<DiskId, Epoch>,

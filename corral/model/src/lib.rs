@@ -42,6 +42,7 @@ mod identity;
 mod instance;
 mod ipv6;
 mod job;
+mod kept_disk;
 mod limits_lookup;
 mod live_move;
 mod login_user;
@@ -147,6 +148,7 @@ pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Se
 pub use instance::Instance;
 pub use ipv6::{Ipv6Prefix, Ipv6Subnet, Ipv6Uplink};
 pub use job::{Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
+pub use kept_disk::{KeptDisk, KeptSystem, Replacement, ReplacementKind};
 pub use live_move::{LiveMove, Mirror, MirrorPhase, MirrorReport, MirrorState, MoveStage, SavedMirror};
 pub use login_user::LOGIN_USER;
 pub use mac_address::MacAddress;
@@ -213,6 +215,7 @@ pub use volume::{
 };
 pub use vpc::{Acl, AclRule, Direction, NetworkRole, Vpc};
 pub use work::{
-    Agent, AssignedTask, CapturePart, CaptureWork, Fencing, Garbage, JobWork, ReservedDisk, derive_id,
+    Agent, AssignedTask, CapturePart, CaptureWork, Fencing, Garbage, JobWork, ReservedDisk, Salvage,
+    derive_id,
 };
 pub use world::World;

@@ -21,7 +21,7 @@ pub struct Switch {
     /// The new disk.
     pub disk: Disk,
     /// The number of disks that the volume had between the two. Of two records for one old disk, the one with the
-    /// higher number is newer.
+    /// higher number is newer. A switch back to an earlier disk gets a higher number than the switch that it undoes.
     pub between: u32,
 }
 

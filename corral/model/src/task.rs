@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::backup::{CaptureResult, CaptureTask, RepositoryResult, RepositoryTask};
 use crate::disk::{Disk, DiskSource, SharedExport, StoredSnapshot};
 use crate::fencing::Epoch;
-use crate::id::{BackupRepositoryId, TaskId, TemplateId};
+use crate::id::{BackupRepositoryId, SnapshotId, TaskId, TemplateId};
 use crate::instance::Instance;
 
 /// The tasks in an agent's plan.
@@ -72,7 +72,14 @@ pub enum Task {
         epoch: Epoch,
     },
     /// Checks whether a disk exists, without opening it. A VM may be using the disk.
-    Find(Disk),
+    Find {
+        /// The disk.
+        #[serde(flatten)]
+        disk: Disk,
+        /// A snapshot of the disk to look for as well. Earlier versions ignore this field.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        snapshot: Option<SnapshotId>,
+    },
     /// Deletes a disk, but not its snapshots. On Ceph, all writers are fenced first.
     Delete(Disk),
     /// Deletes a disk that a job has created in vain. Keeps the disk if a VM has ever opened it, which shows that the
@@ -113,6 +120,18 @@ pub enum TaskReport {
     Failed(String),
 }
 
+impl TaskReport {
+    /// The start of the reason with which a copy fails before it fills its file system.
+    pub const NO_SPACE: &str = "the copy does not fit into the free disk space";
+
+    /// Returns whether `task` has failed for lack of space in its agent's file system, and not in a repository.
+    pub fn is_out_of_space(&self, task: &Task) -> bool {
+        let Self::Failed(reason) = self else { return false };
+        reason.contains(Self::NO_SPACE)
+            || reason.contains("No space left on device") && !matches!(task, Task::Repository(..))
+    }
+}
+
 /// The result of a successful task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskResult {
@@ -128,10 +147,34 @@ pub struct TaskResult {
     /// Whether the disk of a `Find` task does not exist.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_missing: bool,
+    /// Whether the snapshot of a `Find` task exists.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub has_snapshot: bool,
     /// The result of a `Capture` task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capture: Option<Box<CaptureResult>>,
     /// The result of a `Repository` task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub repository: Option<Box<RepositoryResult>>,
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::disk::VolumeLocation;
+    use crate::id::{DiskId, HostId};
+
+    #[test]
+    fn earlier_versions_read_a_find_task_as_its_disk() {
+        let disk = Disk {
+            id: DiskId::from_bytes([1; 16]),
+            location: VolumeLocation::Host(HostId::from_bytes([2; 16])),
+        };
+        let released: Task = serde_json::from_value(json!({"find": disk})).unwrap();
+        assert_eq!(released, Task::Find { disk, snapshot: None });
+        let task = json!(Task::Find { disk, snapshot: Some(SnapshotId::from_bytes([3; 16])) });
+        assert_eq!(serde_json::from_value::<Disk>(task["find"].clone()).unwrap(), disk);
+    }
 }

@@ -1,5 +1,6 @@
 //! Volumes. Data volumes have records of their own, and a root volume is derived from its VM's records.
 
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -209,6 +210,9 @@ pub enum VolumeCommand {
     BackUpVm(BackupId),
     /// Replaces the contents of all volumes of a stopped VM with a backup. The job targets the VM's root volume.
     RestoreVm(BackupId),
+    /// Gives these [kept disks](crate::KeptDisk) back to their volumes, which are the job's volume and others of its VM.
+    /// The VM must be stopped.
+    Undo(BTreeSet<DiskId>),
     /// Marks a detached data volume as destroyed.
     Destroy {
         /// Whether to also delete its disk and records permanently.

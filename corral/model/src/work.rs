@@ -15,7 +15,9 @@ use crate::failure::Failure;
 use crate::fencing::Epoch;
 use crate::id::{BackupId, DiskId, HostId, PoolId, TaskId, VolumeId};
 use crate::instance::Instance;
+use crate::kept_disk::KeptDisk;
 use crate::resource::{Directory, plain_resource};
+use crate::snapshot::Snapshot;
 use crate::task::{Task, TaskResult};
 
 /// An agent that runs storage tasks.
@@ -132,6 +134,10 @@ pub struct AssignedTask {
     /// The time since which the agent has been unreachable, in milliseconds since 1970.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<i64>,
+    /// If an earlier attempt has run out of space, the time until which this one waits for the deletion of kept disks,
+    /// in milliseconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub awaits_space_ms: Option<i64>,
 }
 
 /// The id and space of a disk that a job is about to create.
@@ -167,10 +173,16 @@ pub struct Garbage {
     /// Whether the disk is the leftover of a job, so that no VM should ever have opened it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_unused: bool,
-    /// The volume and the disk that this disk was to replace. This disk is deleted only once the other one is
-    /// known to exist, because a job that fails after a restore from a backup may have succeeded before.
+    /// The volume and the disk that this disk was to replace, or the current disk if this one is `kept`. This disk is
+    /// deleted only once the other one is known to exist. After a restore from a backup, it may be the volume's only disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<(VolumeId, Disk)>,
+    /// The reason why the disk stays for a while.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept: Option<KeptDisk>,
+    /// The snapshot that becomes ready, instead of being deleted, if its data turns out to be complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub salvage: Option<Box<Salvage>>,
     /// The agent that is deleting the disk, or looking for the disk in `replaces`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<Agent>,
@@ -183,6 +195,24 @@ pub struct Garbage {
     /// The error of the last attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
+}
+
+impl Garbage {
+    /// Returns `kept` if the disk can still be brought back. The controller of an earlier version does not release a
+    /// disk, but begins its deletion with a change to one of the other fields.
+    pub fn undoable(&self) -> Option<&KeptDisk> {
+        let is_untouched = self.replaces.is_some() && self.agent.is_none() && self.attempts == 0;
+        self.kept.as_ref().filter(|kept| is_untouched && !kept.is_released)
+    }
+}
+
+/// A snapshot whose job has failed, but may have succeeded before the cluster state was restored from a backup.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Salvage {
+    /// The snapshot's spec.
+    pub spec: Snapshot,
+    /// The volume's size in MiB.
+    pub size_mib: u64,
 }
 
 /// The fencing of a VM instance that must stop although its host is lost.

@@ -45,13 +45,15 @@ pub(crate) fn snapshot_mib(world: &World, location: VolumeLocation, size_mib: u6
 }
 
 /// The space allocated on every host and in every pool: volumes, snapshots, downloads, the reservations of
-/// unfinished jobs, and disks that await deletion.
+/// unfinished jobs, and disks that await deletion. Kept disks are not allocated, because they give way to anything else.
 #[derive(Clone, Debug, Default)]
 pub struct StorageUsage {
     /// The totals, without the root disks of VMs on hosts.
     totals: BTreeMap<VolumeLocation, Total>,
     /// The space of the root disks on each host, which the host's plan grants.
     local_roots: BTreeMap<VolumeLocation, u64>,
+    /// The size of the disks that reverts and restores have replaced.
+    kept: BTreeMap<VolumeLocation, u64>,
     /// The volume that uses each disk, except for the original root disks on hosts.
     owners: BTreeMap<DiskId, VolumeId>,
 }
@@ -96,12 +98,20 @@ impl StorageUsage {
             }
         }
         for (&pool, entry) in &world.pools {
-            for (&id, volume) in entry.plan.iter().flat_map(|plan| &plan.volumes) {
+            let planned = entry.plan.iter().flat_map(|plan| &plan.volumes);
+            for (&id, volume) in
+                planned.filter(|(id, _)| world.garbage.get(id).is_none_or(|it| it.kept.is_none()))
+            {
                 count(Disk { id, location: VolumeLocation::Pool(pool) }, volume.disk_mib);
             }
         }
         for (id, garbage) in world.garbage.specs() {
-            count(Disk { id, location: garbage.location }, garbage.size_mib);
+            if garbage.kept.is_some() {
+                let mib = usage.kept.entry(garbage.location).or_default();
+                *mib = mib.saturating_add(garbage.size_mib);
+            } else {
+                count(Disk { id, location: garbage.location }, garbage.size_mib);
+            }
         }
         for job in world.jobs.values() {
             job.work.disks.values().for_each(|reserved| count(reserved.disk, reserved.size_mib));
@@ -131,6 +141,11 @@ impl StorageUsage {
     /// Returns the allocated space of a host or pool in MiB.
     pub fn allocated_mib(&self, location: VolumeLocation) -> u64 {
         self.stored_mib(location).saturating_add(self.local_roots.get(&location).copied().unwrap_or(0))
+    }
+
+    /// Returns the size in MiB of the replaced disks that a host or pool keeps, or is still deleting.
+    pub fn kept_mib(&self, location: VolumeLocation) -> u64 {
+        self.kept.get(&location).copied().unwrap_or(0)
     }
 
     /// Returns whether nothing is stored or reserved on a host or in a pool.

@@ -76,8 +76,8 @@ pub use rule::{
 pub use setting::{SecurityNotice, Setting, SettingChange};
 pub use snapshot::{Snapshot, SnapshotPolicy, VmSnapshot, ZoneSummary};
 pub use storage::{
-    StoragePool, StoragePoolForMigration, StorageProvider, Volume, VolumeAttachment, VolumeDisk,
-    VolumeDownload, VolumeJob,
+    ReplacedDisk, ReplacedDisks, StoragePool, StoragePoolForMigration, StorageProvider, Volume,
+    VolumeAttachment, VolumeDisk, VolumeDownload, VolumeJob,
 };
 pub use tag::Tag;
 pub use template::{CatalogImage, Template};

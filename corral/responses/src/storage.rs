@@ -100,6 +100,47 @@ pub struct VolumeJob {
     pub jobstatus: u8,
 }
 
+/// The disks that one revert, restore or undo has replaced, and that can be brought back.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ReplacedDisks {
+    pub id: String,
+    /// `revert`, `restore` or `undo`.
+    pub operation: String,
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub created: String,
+    /// The time at which the disks are deleted, unless their space is needed earlier.
+    #[schemars(extend("cloudstackType" = "date"))]
+    pub expires: String,
+    /// The sum of the disks' sizes in bytes.
+    pub size: u64,
+    /// Whether every volume of the operation that still exists has its disk in the list.
+    pub complete: bool,
+    pub disks: Vec<ReplacedDisk>,
+    #[serde(flatten, deserialize_with = "group")]
+    pub owner: Option<Owner>,
+}
+
+/// The disk that a volume had before an operation.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct ReplacedDisk {
+    pub volumeid: String,
+    pub volumename: String,
+    pub size: u64,
+    /// The VM that the volume is attached to.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub virtualmachineid: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vmname: Option<String>,
+    /// The pool or host that has the disk. Only root administrators see it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub storage: Option<String>,
+    /// The disk's ID, which is part of the name of its file or RBD image. Only root administrators see it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub path: Option<String>,
+}
+
 /// A copy of a volume that can be downloaded.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -146,6 +187,9 @@ pub struct StoragePool {
     pub tags: String,
     pub provider: String,
     pub managed: bool,
+    /// The size of the replaced disks that the pool keeps, which is not part of `disksizeallocated`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralreplacedsize: Option<u64>,
     /// The reason why the pool is unusable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralreason: Option<String>,

@@ -23,7 +23,7 @@ from rig.node import Node, run, send_signal, until
 from rig.restic import Repository
 from rig.scenarios import registrar
 from storage.cloud import CEPH_ADDRESS, Host, Rig, Vm
-from storage.ledger import Ledger, build_image
+from storage.ledger import Disk, Ledger, build_image
 from storage.restore_points import RestorePoint, check_no_remains
 from storage.steps import CRASH_RESTIC, JOBS, POOLS, Event, Step, generate, parse, simplifications, spell
 
@@ -67,6 +67,10 @@ class Drill:
         self.transactions = TransactionCounter(self.records)
         self.ledgers: dict[str, Ledger] = {}
         self.snapshots: dict[str, dict[int, int]] = {}
+        # The writes that each replaced disk holds.
+        self.replaced: dict[Disk | None, dict[int, int]] = {}
+        # The disks that the current undo brings back, by the ids of their volumes.
+        self.returning: dict[str, Disk] = {}
         self.is_restored = self.is_deleted = False
         # The volumes whose records do not name the disk with their data.
         self.disputed: set[str] = set()
@@ -173,7 +177,7 @@ class Drill:
             raise RefusedError("vm-restore: there is no backup")
         return dict(rows[-1])
 
-    def revert_ledgers(self, backup: Json, disks: dict[str, object]) -> None:
+    def revert_ledgers(self, backup: Json, disks: dict[str, Disk | None]) -> None:
         """Follows a restore of the VM, which must have replaced all disks in the backup or none of them."""
         point = self.points[backup["name"]]
         saved = {volume["id"] for volume in backup["corralvolumes"]}
@@ -182,6 +186,14 @@ class Drill:
         assert replaced == ledgers or not (replaced or self.has_succeeded), f"only {list(replaced)} were restored"
         for ledger in replaced.values():
             ledger.revert(point.writes.get(ledger.saved_id, {}))
+
+    def undo_ledgers(self, disks: dict[str, Disk | None]) -> None:
+        """Follows an undo, which must have brought back all its disks or none of them."""
+        ledgers = {name: it for name, it in self.ledgers.items() if it.id in self.returning}
+        changed = {name: it for name, it in ledgers.items() if it.named_disk() != disks[name]}
+        assert changed == ledgers or not (changed or self.has_succeeded), f"only {list(changed)} were undone"
+        for ledger in changed.values():
+            ledger.revert(self.replaced.get(self.returning[ledger.id], {}))
 
     def row(self) -> Json:
         return next(iter(self.rig.api("listVirtualMachines", name=VM)), {})
@@ -217,7 +229,7 @@ class Drill:
         ledger = self.ledgers.get(name)
         writes, disk = (ledger.acknowledged(), ledger.named_disk()) if ledger else ({}, None)
         self.locate()
-        disks: dict[str, object] = {name: it.named_disk() for name, it in self.ledgers.items()}
+        disks = {name: it.named_disk() for name, it in self.ledgers.items()}
         first, remark = self.transactions.read(), ""
         command: list[str] = []
         try:
@@ -229,7 +241,13 @@ class Drill:
             remark = f"; {str(error).partition(': ')[2].strip().splitlines()[-1]}"
         self.has_succeeded = not remark
 
+        if step.action.startswith(("revert", "vm-restore", "undo")):
+            for key, it in self.ledgers.items():
+                if key not in self.disputed and it.named_disk() != disks[key]:
+                    self.replaced[disks[key]] = it.acknowledged()
         match step.action.split(":"):
+            case ["undo"] if command:
+                self.undo_ledgers(disks)
             case ["vm-restore"] if command:
                 self.revert_ledgers(self.rig.api("listBackups", id=command[2])[0], disks)
             case ["deploy", _]:
@@ -302,6 +320,11 @@ class Drill:
                 return ["backup", "create", VM, "--name", name]
             case ["vm-restore"] if self.row():
                 return ["backup", "restore", self.latest_backup()["id"], "--yes", "--no-start"]
+            case ["undo"] if self.row() and (rows := self.rig.api("listReplacedDisks")):
+                self.returning = {it["volumeid"]: self.rig.disk_of(it) for it in rows[-1]["disks"]}
+                return ["undo", rows[-1]["disks"][0]["volumeid"], "--operation", rows[-1]["id"]]
+            case ["undo"]:
+                raise RefusedError("undo: there is nothing to undo")
             case ["delete", "root"]:
                 return ["rm", VM]
             case ["delete", "data"]:

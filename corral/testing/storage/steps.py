@@ -26,9 +26,10 @@ JOB_LENGTHS = {
     "delete": 5,
     "vm-backup": 36,
     "vm-restore": 12,
+    "undo": 8,
 }
 JOBS = {
-    *("start", "stop", "reboot", "migrate", "detach", "vm-backup", "vm-restore", "attach:write-back"),
+    *("start", "stop", "reboot", "migrate", "detach", "vm-backup", "vm-restore", "undo", "attach:write-back"),
     *(f"{job}:{pool}" for job in ("deploy", "attach") for pool in POOLS),
     *(f"{job}:{volume}" for job in ("snapshot", "revert", "delete") for volume in VOLUMES),
     *(f"move:{volume}:{place}" for volume in VOLUMES for place in PLACES),
@@ -120,6 +121,7 @@ class Guess:
     is_attached: bool = False
     snapshots: set[str] = field(default_factory=set)
     has_backup: bool = False
+    can_undo: bool = False
 
     def jobs(self) -> dict[str, float]:
         """Returns the possible jobs with their weights."""
@@ -130,6 +132,7 @@ class Guess:
             jobs |= {f"move:{volume}:{other}": 3 for other in PLACES if other != place}
             jobs |= {f"snapshot:{volume}": 0.5, f"revert:{volume}": 1}
         jobs |= {"vm-backup": 6, "vm-restore": 3} if self.has_backup else {}
+        jobs |= {"undo": 8} if self.can_undo else {}
         jobs |= {"detach": 1} if self.is_attached else {f"attach:{pool}": 1.5 for pool in POOLS}
         return jobs | {"delete:root": 0.5} | ({"delete:data": 2} if "data" in self.places else {})
 
@@ -137,7 +140,7 @@ class Guess:
         match job.split(":"):
             case ["revert", volume]:
                 return [f"snapshot:{volume}"] * (volume not in self.snapshots) + ["stop"] * self.is_running
-            case ["vm-restore"]:
+            case ["vm-restore" | "undo"]:
                 return ["stop"] * self.is_running
             case ["delete", "data"] if self.is_attached and "root" in self.places:
                 return ["detach"]
@@ -155,6 +158,8 @@ class Guess:
                 self.is_attached = False
             case ["snapshot", volume]:
                 self.snapshots.add(volume)
+            case ["revert", _] | ["vm-restore"]:
+                self.can_undo = True
             case ["delete", volume]:
                 del self.places[volume]
                 self.snapshots.discard(volume)
@@ -179,7 +184,8 @@ def generate(seed: int) -> list[Step]:
         guess.has_backup = True
         steps.append(Step("vm-backup"))
         pools.append({pool})
-    while len(steps) < 5 and (jobs := guess.jobs()):
+    # A revert or a restore makes the sequence longer, so that there is room to undo it.
+    while len(steps) < 5 + 2 * guess.can_undo and (jobs := guess.jobs()):
         chosen = choose(jobs)
         for job in [*guess.prerequisites(chosen), chosen]:
             before = set(guess.places.values())
@@ -210,7 +216,7 @@ def generate(seed: int) -> list[Step]:
         place(choose({it: n for faults in relevant for it, n in faults.items() if it not in excluded}), number)
 
     # Jobs that replace a disk are the most dangerous ones to interrupt and to undo.
-    risks = [5 if step.action.startswith(("move", "revert", "vm-")) else 1 for step in steps]
+    risks = [5 if step.action.startswith(("move", "revert", "undo", "vm-")) else 1 for step in steps]
     (focus,) = dice.choices(range(1, last + 1), risks[1:])
     other = dice.choice([number for number in range(last + 1) if number != focus])
     place_fault(other)

@@ -201,6 +201,8 @@ impl Images {
         let mut spares = isos::Spares::default();
         loop {
             let began = Instant::now();
+            let mut stored = self.disks.images()?;
+            stored.extend(self.disks.isos()?.into_iter().map(|(id, _)| id));
             let (mut waiting, mut updates, needed, disks) = {
                 let world = cache.world_and_mark_seen();
                 spares.update(self, &world, host);
@@ -226,8 +228,16 @@ impl Images {
                 // A template that exceeded its quota has failed after its download.
                 let usable =
                     world.templates.specs().filter(|(_, it)| !matches!(it.state, TemplateState::Failed(_)));
-                let needed: BTreeSet<_> =
-                    usable.map(|(id, _)| id).chain(of_vms).chain([TemplateId::BLANK]).collect();
+                // Only a tombstone proves a deletion. A record can also be absent after a restore from a backup.
+                let unknown = stored.into_iter().filter(|id| {
+                    !world.templates.contains_key(id) && !world.removed_templates.contains_key(id)
+                });
+                let needed: BTreeSet<_> = usable
+                    .map(|(id, _)| id)
+                    .chain(of_vms)
+                    .chain(unknown)
+                    .chain([TemplateId::BLANK])
+                    .collect();
                 let vms = world.vms.iter().filter(|(_, entry)| entry.spec.is_some()).map(|(&id, _)| id);
                 let listed = world.vms.keys().filter_map(|&id| world.vms.status(id)).flat_map(|vm| &vm.disks);
                 let disks = vms.map(DiskId::root_of).chain(listed.map(|attached| attached.disk.id));

@@ -144,7 +144,9 @@ pub(crate) fn volume_state(world: &World, view: &VolumeView<'_>, job: Option<&Jo
         Some(VolumeCommand::Attach { .. }) => "Attaching",
         Some(VolumeCommand::Resize { .. }) => "Resizing",
         Some(VolumeCommand::Snapshot(_) | VolumeCommand::SnapshotVm(_)) => "Snapshotting",
-        Some(VolumeCommand::Revert(_) | VolumeCommand::RevertVm(_)) => "RevertSnapshotting",
+        Some(VolumeCommand::Revert(_) | VolumeCommand::RevertVm(_) | VolumeCommand::Undo(_)) => {
+            "RevertSnapshotting"
+        }
         Some(VolumeCommand::Move { .. }) => "Migrating",
         Some(VolumeCommand::Destroy { expunge: true }) => "Expunging",
         _ if allocation.is_some_and(|it| it.destroyed_ms.is_some()) => "Destroy",

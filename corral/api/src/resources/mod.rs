@@ -48,6 +48,7 @@ mod quota;
 mod rebalance;
 mod reconnect;
 mod recorded;
+mod replaced_disks;
 mod role;
 mod router;
 mod rule;
@@ -149,6 +150,7 @@ pub(crate) const TABLES: &[&[Command]] = &[
     snapshot::COMMANDS,
     snapshot_policy::COMMANDS,
     vm_snapshot::COMMANDS,
+    replaced_disks::COMMANDS,
     power::COMMANDS,
     host_ha::COMMANDS,
     quorum::COMMANDS,

@@ -31,7 +31,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "size",
         ],
     ),
-    ("Storage commands", &["image", "iso", "volume", "snapshot", "backup", "pool", "disk-offering"]),
+    ("Storage commands", &["image", "iso", "volume", "snapshot", "backup", "undo", "pool", "disk-offering"]),
     ("Network commands", &["net", "ip", "rule", "lb", "cert", "sg", "vpc", "acl"]),
     ("Host commands", &["hosts", "host", "voters", "cluster", "pod", "rebalance"]),
     ("Account commands", &["account", "user", "domain", "project", "quota"]),

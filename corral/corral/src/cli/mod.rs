@@ -17,7 +17,7 @@ use crate::commands::keys::ssh_key;
 use crate::commands::monitoring::{alerts, events, metrics, top};
 use crate::commands::network::{acl, address, balancer, certificate, group, net, rule, vpc};
 use crate::commands::settings::set;
-use crate::commands::storage::{iso, pool, snapshot, volume};
+use crate::commands::storage::{iso, pool, snapshot, undo, volume};
 use crate::commands::vm::{devices, lifecycle, resize, run};
 use crate::commands::vm_console::{attach, ssh, vnc};
 use crate::commands::{backup, import, mirror, offering, quota};
@@ -207,6 +207,8 @@ pub(crate) enum Command {
     /// Backs up VMs to a repository outside the cloud, and restores them
     #[command(subcommand)]
     Backup(backup::Command),
+    /// Brings back the disks that a revert to a snapshot or a restore from a backup has replaced
+    Undo(undo::Arguments),
     /// Manages storage pools
     #[command(subcommand)]
     Pool(pool::Command),

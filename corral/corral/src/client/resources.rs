@@ -77,6 +77,7 @@ resources! {
     PublicAddress: "listPublicIpAddresses";
     PublicRange: "listVlanIpRanges";
     RebalancePlan: "listClusterDrsPlan";
+    ReplacedDisks: "listReplacedDisks";
     ResourceLimit: "listResourceLimits";
     Role: "listRoles";
     SecurityGroup: "listSecurityGroups", "security group", summary.id, summary.name;

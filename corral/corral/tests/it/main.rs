@@ -57,6 +57,7 @@ mod terraform;
 mod topology;
 mod tutorials;
 mod uefi;
+mod undo;
 mod upgrade;
 mod user;
 mod vm_imports;

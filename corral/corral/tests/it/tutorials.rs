@@ -16,10 +16,11 @@ const NETWORKING: &str = concat!(
     include_str!("../../../../docs/corral/load-balancers.md"),
 );
 
-/// The storage tutorials. The second page uses the VM and the volume that the first page creates.
+/// The storage tutorials. The later pages use the VM and the volume that the first page creates.
 const STORAGE: &str = concat!(
     include_str!("../../../../docs/corral/volumes.md"),
-    include_str!("../../../../docs/corral/snapshots.md")
+    include_str!("../../../../docs/corral/snapshots.md"),
+    include_str!("../../../../docs/corral/undo.md")
 );
 
 /// The backup guides. The second page uses the first page's VM, and the third one its repository.

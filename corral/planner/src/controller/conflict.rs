@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
+use alloc::vec::Vec;
 
 use corral_model::{Agent, Disk, DiskId, Switch, SwitchPlan, Switches, VmId, VolumeId, World};
 
@@ -82,7 +83,15 @@ pub(super) fn known(world: &World) -> Switches {
             switch.add_to(&mut all, old);
         }
     }
+    let undone: Vec<_> =
+        all.iter().filter(|(old, it)| is_undone(&all, **old, it)).map(|(&old, _)| old).collect();
+    all.retain(|old, _| !undone.contains(old));
     all
+}
+
+/// Returns whether the volume has returned to the disk `old` since `switch`. An agent can report such a switch late.
+pub(super) fn is_undone(known: &Switches, old: DiskId, switch: &Switch) -> bool {
+    known.get(&switch.disk.id).is_some_and(|back| back.disk.id == old && back.between > switch.between)
 }
 
 /// Returns the volumes whose recorded disk is outdated.

@@ -7,15 +7,22 @@
 //! deleted the old disk. The new disk of a failed job is therefore deleted only if the old disk still exists, and only
 //! if no VM has opened the new one.
 
+mod kept;
+mod salvage;
+
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::string::String;
 
 use corral_model::{
-    Agent, Disk, DiskId, Epoch, Garbage, GuestDisks, HostId, JobWork, Mirror, ReservedDisk, Resource as _,
-    SnapshotId, StoredSnapshot, TargetState, Task, TaskId, TaskReport, Transaction, Versioned, VolumeId,
-    VolumeLocation, VolumePlan, VolumeSpec, VolumeState, World, WriteGrant, derive_id, path,
+    Agent, Disk, DiskId, Epoch, Garbage, GuestDisks, HostId, JobWork, KeptDisk, Mirror, ReservedDisk,
+    Resource as _, Salvage, SnapshotId, StoredSnapshot, Task, TaskId, TaskReport, Transaction, Versioned,
+    VolumeId, VolumeLocation, VolumePlan, VolumeSpec, VolumeState, World, WriteGrant, derive_id, path,
 };
 
+pub(super) use self::kept::make_room;
+pub use self::kept::{Replaced, disks_being_restored};
+use self::salvage::Verdict;
 use super::round::Round;
 use super::{task, volume};
 use crate::health;
@@ -39,7 +46,23 @@ pub(super) fn discard(
         ReservedDisk { disk, size_mib, creator: None },
         Some(epoch.max(reported.unwrap_or(epoch))),
         None,
+        None,
     )
+}
+
+/// Like [`discard`], but postpones the deletion so that the user can bring the disk back. `current` replaces the disk.
+pub(super) fn keep(
+    round: &mut Round<'_>,
+    (disk, size_mib, epoch): (Disk, u64, Epoch),
+    current: Disk,
+    kept: KeptDisk,
+) -> Transaction {
+    let planned = disk.location.pool().and_then(|pool| round.ledger.volume_plan(pool, disk.id));
+    let epoch =
+        volume::fresh_epoch(round.world, disk, planned.map_or(epoch, |it| it.promise.epoch.max(epoch)));
+    let closed = volume::close(round, Transaction::default(), disk, size_mib, epoch);
+    let reserved = ReservedDisk { disk, size_mib, creator: None };
+    write_order(round, closed, reserved, Some(epoch), Some((kept.volume, current)), Some(kept))
 }
 
 /// Orders the deletion of the new disk of a live move that was cancelled.
@@ -48,7 +71,7 @@ pub(super) fn discard_mirror(round: &Round<'_>, transaction: Transaction, mirror
     let reported = volume::highest_epoch(round.world, to.disk.id, to.disk.location.pool());
     let reserved = ReservedDisk { disk: to.disk, size_mib: to.size_mib, creator: None };
     let epoch = to.epoch.max(reported.unwrap_or_default());
-    write_order(round, transaction, reserved, Some(epoch), Some((from.volume, from.disk)))
+    write_order(round, transaction, reserved, Some(epoch), Some((from.volume, from.disk)), None)
 }
 
 /// Orders the deletion of a disk that a job has reserved, and that may or may not exist.
@@ -58,7 +81,7 @@ pub(super) fn discard_reserved(
     reserved: ReservedDisk,
     replaces: Option<(VolumeId, Disk)>,
 ) -> Transaction {
-    write_order(round, transaction, reserved, None, replaces)
+    write_order(round, transaction, reserved, None, replaces, None)
 }
 
 /// Orders the deletion of a snapshot's data. `taker` is the host that may still be taking the snapshot.
@@ -68,6 +91,7 @@ pub(super) fn discard_snapshot(
     snapshot: StoredSnapshot,
     size_mib: u64,
     taker: Option<HostId>,
+    salvage: Option<Salvage>,
 ) -> Transaction {
     let location = snapshot.disk.location;
     let garbage = Garbage {
@@ -78,6 +102,8 @@ pub(super) fn discard_snapshot(
         creator: taker,
         is_unused: false,
         replaces: None,
+        kept: None,
+        salvage: salvage.map(Box::new),
         agent: None,
         attempts: 0,
         retry_ms: 0,
@@ -86,7 +112,7 @@ pub(super) fn discard_snapshot(
     transaction.create(Garbage::path(round.zone, DiskId::from_bytes(*snapshot.id.as_bytes())), &garbage)
 }
 
-/// Withdraws the order to delete the newer disk of a [conflict](super::Conflict), if there is one.
+/// Withdraws the order to delete a kept disk or the newer disk of a [conflict](super::Conflict), if there is one.
 pub(super) fn revoke(round: &mut Round<'_>, disk: DiskId) -> Transaction {
     let path = Garbage::path(round.zone, disk);
     let Some(stored) = round.world.garbage.get(&disk) else {
@@ -120,6 +146,7 @@ fn write_order(
     reserved: ReservedDisk,
     epoch: Option<Epoch>,
     replaces: Option<(VolumeId, Disk)>,
+    kept: Option<KeptDisk>,
 ) -> Transaction {
     let ReservedDisk { disk, size_mib, creator } = reserved;
     let path = Garbage::path(round.zone, disk.id);
@@ -142,6 +169,8 @@ fn write_order(
         creator,
         is_unused,
         replaces,
+        kept,
+        salvage: None,
         agent: None,
         attempts: 0,
         retry_ms: 0,
@@ -157,13 +186,14 @@ pub(super) fn plan(round: &mut Round<'_>) {
     if world.garbage.is_empty() || world.hosts.values().any(|host| host.is_quiet()) {
         return;
     }
-    let in_use = disks_in_use(world);
+    let (in_use, due) = (disks_in_use(world), kept::due(round));
     for (id, stored) in world.garbage.specs() {
         let is_quiet =
             stored.location.pool().and_then(|pool| world.pools.get(&pool)).is_some_and(|it| it.is_quiet());
         let is_disputed = round.conflicts.values().any(|conflict| conflict.new.id == id);
         if !is_quiet && !is_disputed && !round.is_excluded(id) {
-            Deletion { round, disk: Disk { id, location: stored.location }, stored }.advance(&in_use);
+            Deletion { round, disk: Disk { id, location: stored.location }, stored }
+                .advance(&in_use, due.contains(&id));
             round.end_decision_about(id);
         }
     }
@@ -186,7 +216,8 @@ struct Deletion<'r, 'w> {
 }
 
 impl Deletion<'_, '_> {
-    fn advance(&mut self, in_use: &BTreeSet<DiskId>) {
+    /// `is_due` says whether a kept disk must be released.
+    fn advance(&mut self, in_use: &BTreeSet<DiskId>, is_due: bool) {
         let (world, zone, disk) = (self.round.world, self.round.zone, self.disk);
         if let Some(owner) = self.round.ledger.usage.owner(disk.id) {
             return self.check_volume(owner).into_iter().for_each(|checks| self.end(checks));
@@ -197,6 +228,12 @@ impl Deletion<'_, '_> {
                 VolumeLocation::Pool(pool) => path::pool(zone, pool),
             };
             return self.end(Transaction::default().check_absent(path));
+        }
+        if let Some(replaced) = Replaced::find(world, disk.id) {
+            if is_due && let Some(checks) = self.check_volume(replaced.kept.volume) {
+                self.round.push(replaced.release(world, zone, checks));
+            }
+            return;
         }
         if let Some(agent) = self.stored.agent {
             return self.await_task(agent);
@@ -242,8 +279,8 @@ impl Deletion<'_, '_> {
     /// Returns whether a volume has been deleted, is being deleted with its VM, or has another disk than `old`.
     fn has_left(&self, volume: VolumeId, old: Disk) -> bool {
         let world = self.round.world;
-        world.vms.status(volume.vm_if_root()).is_some_and(|vm| vm.wanted == TargetState::Expunged)
-            || world.volume(volume).is_none_or(|it| it.disk.is_some_and(|disk| disk != old))
+        kept::is_deleted(world, volume)
+            || world.volume(volume).and_then(|it| it.disk).is_some_and(|disk| disk != old)
     }
 
     /// Returns a check that the cached state of a volume, which may not exist, is current. Returns `None` if this
@@ -307,7 +344,20 @@ impl Deletion<'_, '_> {
         let (world, id) = (self.round.world, self.task_id());
         let search = self.stored.replaces;
         let is_replaceable = search.is_some() || task::home(agent) != self.disk.location;
+        let mut checks = Transaction::default();
         let next = match task::report(world, agent, id) {
+            Some(TaskReport::Done(result)) if self.stored.salvage.is_some() => {
+                let found =
+                    self.snapshot().zip(self.stored.salvage.as_deref()).filter(|_| result.has_snapshot);
+                match found.map(|(snapshot, salvage)| salvage::decide(self.round, snapshot, salvage)) {
+                    Some(Verdict::Keep(transaction)) => return self.end(transaction),
+                    Some(Verdict::Wait) => return,
+                    Some(Verdict::Delete(is_gone)) => checks = is_gone,
+                    None => {}
+                }
+                let attempts = self.stored.attempts + 1;
+                Garbage { salvage: None, agent: None, attempts, failure: None, ..self.stored.record.clone() }
+            }
             // A later job may have replaced and deleted the old disk during the search. `look_for` then decides.
             Some(TaskReport::Done(result))
                 if search.is_some_and(|(volume, old)| !result.is_missing || self.has_left(volume, old)) =>
@@ -345,7 +395,7 @@ impl Deletion<'_, '_> {
                 return;
             }
         };
-        let written = self.set(&next);
+        let written = checks.set(self.path(), self.stored, &next);
         let transaction = task::withdraw(self.round, written, agent, id);
         self.round.push(transaction);
     }
@@ -393,16 +443,21 @@ impl Deletion<'_, '_> {
 
     fn task(&self) -> Task {
         if let Some((_, old)) = self.stored.replaces {
-            return Task::Find(old);
+            return Task::Find { disk: old, snapshot: None };
         }
-        match self.stored.snapshot_of {
-            Some(id) => Task::DeleteSnapshot(StoredSnapshot {
-                id: SnapshotId::from_bytes(*self.disk.id.as_bytes()),
-                disk: Disk { id, ..self.disk },
-            }),
+        match self.snapshot() {
+            Some(StoredSnapshot { id, disk }) if self.stored.salvage.is_some() => {
+                Task::Find { disk, snapshot: Some(id) }
+            }
+            Some(snapshot) => Task::DeleteSnapshot(snapshot),
             None if self.stored.is_unused => Task::Discard(self.disk),
             None => Task::Delete(self.disk),
         }
+    }
+
+    fn snapshot(&self) -> Option<StoredSnapshot> {
+        let id = SnapshotId::from_bytes(*self.disk.id.as_bytes());
+        Some(StoredSnapshot { id, disk: Disk { id: self.stored.snapshot_of?, ..self.disk } })
     }
 
     fn task_id(&self) -> TaskId {

@@ -19,7 +19,7 @@
 //! | `work`, `task` | the storage tasks and new disks of a job, and the agents that run the tasks |
 //! | `repository_lock` | which tasks may use a backup repository at the same time |
 //! | `rebalance` | the next migration of an approved rebalancing plan |
-//! | `garbage` | the deletion of disks |
+//! | `garbage` | the deletion of disks, and how long replaced disks are kept |
 //! | `switches` | the records of replaced disks that agents keep |
 //! | `conflict` | which volumes contradict those records |
 //! | `ceph` | the hosts that probe each Ceph pool |
@@ -84,6 +84,7 @@ use corral_model::{HostId, Lease, Target, Transaction, World};
 pub use conflict::{Conflict, conflicts};
 pub use deletion::DeletionScope;
 pub use event_log::event_cutoff_ms;
+pub use garbage::{Replaced, disks_being_restored};
 pub use network::network_obstacle;
 use round::Round;
 pub use storage::{progress, volume_destinations, volume_obstacle};

@@ -9,9 +9,10 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    Agent, Area, DesiredState, Disk, DiskOfferingId, DiskSource, Epoch, HostId, Instance, Resource as _,
-    StorageNeeds, TargetState, Task, Transaction, Vm, VmAllocation, VmId, VmState, Volume, VolumeAllocation,
-    VolumeId, VolumeLocation, VolumeSpec, VolumeState, WriteGrant, path,
+    Agent, Area, DesiredState, Disk, DiskOfferingId, DiskSource, Epoch, HostId, Instance, KeptDisk,
+    KeptSystem, Replacement, ReplacementKind, Resource as _, StorageNeeds, TargetState, Task, Transaction,
+    Vm, VmAllocation, VmId, VmState, Volume, VolumeAllocation, VolumeId, VolumeLocation, VolumeSpec,
+    VolumeState, World, WriteGrant, path,
 };
 
 use super::queue::{self, VolumeJob};
@@ -19,6 +20,7 @@ use super::round::Round;
 use super::vm::VmDraft;
 use super::work::{self, Halt, Step, Work};
 use super::{garbage, host, nic, switches, volume, volume_checks};
+use crate::health;
 use crate::schedule::{self, PoolSearch};
 
 /// The step that creates a root disk which may not exist yet. Handlers use the steps below this one.
@@ -56,6 +58,8 @@ pub(super) struct Operation<'r, 'w> {
     records: BTreeMap<VolumeId, VolumeAllocation>,
     /// Whether the job deletes the volume's records.
     pub(super) is_expunged: bool,
+    /// The replacement whose old disks are kept.
+    replacement: Option<Replacement>,
 }
 
 impl<'r, 'w> Operation<'r, 'w> {
@@ -115,6 +119,7 @@ impl<'r, 'w> Operation<'r, 'w> {
             spec,
             records,
             is_expunged: false,
+            replacement: None,
         })
     }
 
@@ -371,6 +376,21 @@ impl<'r, 'w> Operation<'r, 'w> {
         )?)
     }
 
+    /// Makes [`switch_disk`](Self::switch_disk) keep the current disks of `volumes`, so that the user can undo the job.
+    pub(super) fn keep_disks_of(
+        &mut self,
+        kind: ReplacementKind,
+        volumes: impl IntoIterator<Item = VolumeId>,
+    ) {
+        let has_storage = |&id: &VolumeId| {
+            let attached = self.draft.as_ref().and_then(|draft| draft.disk(id));
+            let location = attached.map(|it| it.disk.location).or(self.volume.location());
+            location.is_some_and(|it| health::exists(self.round.world, it))
+        };
+        let volumes = volumes.into_iter().filter(has_storage).collect();
+        self.replacement = Some(Replacement { job: self.job.id, kind, at_ms: self.round.now_ms, volumes });
+    }
+
     /// Makes `disk` the disk of the job's volume or of another volume of its VM, and orders the deletion of the old
     /// disk. `epoch` is the new disk's epoch if the running VM has already opened it.
     pub(super) fn switch_disk(&mut self, id: VolumeId, disk: Disk, size_mib: u64, epoch: Option<Epoch>) {
@@ -388,7 +408,14 @@ impl<'r, 'w> Operation<'r, 'w> {
             (self.volume.disk, self.volume.size_mib) = (Some(disk), size_mib);
         }
         if let Some((old, size_mib, epoch)) = old.filter(|&(old, ..)| old != disk) {
-            let discarded = garbage::discard(self.round, Transaction::default(), old, size_mib, epoch);
+            let discarded = match self.replacement.clone().filter(|it| it.volumes.contains(&id)) {
+                Some(replacement) => {
+                    let system = system_of(self.round.world, id.vm_if_root());
+                    let kept = KeptDisk { volume: id, replacement, system, is_released: false };
+                    garbage::keep(self.round, (old, size_mib, epoch), disk, kept)
+                }
+                None => garbage::discard(self.round, Transaction::default(), old, size_mib, epoch),
+            };
             let transaction =
                 switches::record(self.round, discarded, (id, old, disk), [old_host, host(&self.draft)]);
             self.work.push(transaction);
@@ -452,4 +479,11 @@ impl<'r, 'w> Operation<'r, 'w> {
             nic::follow(self.round, draft.id);
         }
     }
+}
+
+/// Returns a VM's settings before this round's changes, or `None` if `id` is not a VM's.
+fn system_of(world: &World, id: VmId) -> Option<KeptSystem> {
+    let (vm, allocation) = (world.vms.spec(id)?, world.vms.status(id)?);
+    let serials = allocation.all_disks(id, vm).into_iter().map(|it| (it.volume, vm.disk_serial(it.volume)));
+    Some(KeptSystem { template: vm.template, devices: vm.devices, serials: serials.collect() })
 }

@@ -63,6 +63,8 @@ pub(super) struct Round<'a> {
     pub(super) claimed_backups: BTreeSet<BackupId>,
     /// The storage in which backups have reserved scratch space in this round.
     pub(super) scratch_locations: BTreeSet<VolumeLocation>,
+    /// The storage in which a task has run out of space.
+    pub(super) short_of_space: BTreeSet<VolumeLocation>,
     pub(super) admissions: Admissions,
     pub(super) utc_offset: UtcOffset,
     /// The earliest time at which a timeout expires, so that another planning round is needed even if the
@@ -161,6 +163,7 @@ impl<'a> Round<'a> {
             claimed: BTreeSet::new(),
             claimed_backups: BTreeSet::new(),
             scratch_locations: BTreeSet::new(),
+            short_of_space: BTreeSet::new(),
             admissions: Admissions::default(),
             utc_offset: |_, _| 0,
             wake_ms: None,

@@ -1,7 +1,7 @@
 //! Chooses the serial numbers of a VM's disks. Guests mount their volumes by these numbers, so a restored volume keeps
 //! the one in its backup, and no two disks of a VM have the same.
 
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use corral_model::{Disk, DiskSerial, SavedVolume, VolumeId, World, derive_id};
@@ -25,6 +25,14 @@ pub(super) fn restore(world: &World, draft: &mut VmDraft<'_>, disks: &[(Disk, &S
     let mut wanted: Vec<_> = saved.collect();
     let others = current(draft, |volume| wanted.iter().all(|&(id, _)| id != volume));
     wanted.extend(others);
+    assign(draft, wanted);
+}
+
+/// Gives a VM's volumes the numbers back that they had `before` an operation that is undone.
+pub(super) fn undo(draft: &mut VmDraft<'_>, before: &BTreeMap<VolumeId, DiskSerial>) {
+    let attached = before.iter().filter(|(id, _)| draft.disk(**id).is_some());
+    let mut wanted: Vec<_> = attached.map(|(&id, &serial)| (id, serial)).collect();
+    wanted.extend(current(draft, |volume| !before.contains_key(&volume)));
     assign(draft, wanted);
 }
 

@@ -2,16 +2,21 @@
 //!
 //! The transaction that gives a volume a new disk also orders the deletion of the old disk, and adds the switch to the
 //! plans of the VM's host and of the new disk's storage. The switch is forgotten once that deletion has ended.
+//!
+//! If the old disk cannot be deleted promptly, all agents get the switch. Any one of them can then prevent a start on
+//! the old disk after a restore from a backup.
 
 use alloc::vec::Vec;
 
 use corral_model::{
-    Agent, Disk, DiskId, Garbage, HostId, Resource as _, Switch, Transaction, VolumeId, World,
+    Agent, Disk, DiskId, Garbage, HostId, Resource as _, Switch, SwitchPlan, Switches, Transaction, VolumeId,
+    World,
 };
 
-use super::conflict::{keepers, known};
+use super::conflict::{is_undone, keepers, known};
 use super::round::Round;
 use super::task;
+use crate::health;
 
 /// How long a new controller waits for connected agents to report their switches, in milliseconds.
 const REPORT_TIMEOUT_MS: i64 = 15_000;
@@ -27,7 +32,7 @@ pub(super) fn are_awaited(round: &mut Round<'_>, elected_ms: Option<i64>) -> boo
         && elected_ms.is_none_or(|elected_ms| round.is_before(elected_ms + REPORT_TIMEOUT_MS))
 }
 
-/// Makes `hosts` and the storage of `new` record that `volume` has left the disk `old`. Add the result to the
+/// Makes `hosts` and the storage of both disks record that `volume` has left the disk `old`. Add the result to the
 /// transaction that switches the volume and discards `old`.
 pub(super) fn record(
     round: &mut Round<'_>,
@@ -37,15 +42,17 @@ pub(super) fn record(
 ) -> Transaction {
     // The volume's earlier disks that still exist are replaced by the new disk too.
     let mut switches = known(round.world);
+    let between = switches.get(&new.id).map_or(0, |undone| undone.between.saturating_add(1));
     switches.retain(|&earlier, switch| earlier == old.id || earlier != new.id && switch.disk == old);
     for switch in switches.values_mut().filter(|switch| switch.disk != new) {
         *switch = Switch { volume, disk: new, between: switch.between.saturating_add(1) };
     }
-    switches.entry(old.id).or_insert(Switch { volume, disk: new, between: 0 });
+    switches.entry(old.id).or_insert(Switch { volume, disk: new, between });
     transaction = dismiss(round, transaction, new.id);
     let storage =
         task::owner(round.world, new.location).or_else(|| task::choose_agent(round, new.location, 0).ok());
-    for agent in hosts.into_iter().flatten().map(Agent::Host).chain(storage) {
+    let storages = storage.into_iter().chain(task::owner(round.world, old.location));
+    for agent in hosts.into_iter().flatten().map(Agent::Host).chain(storages) {
         transaction = round.change_switches(transaction, agent, |plan| {
             plan.forget.retain(|old| !switches.contains_key(old));
             plan.record.extend(&switches);
@@ -68,7 +75,7 @@ pub(super) fn dismiss(round: &mut Round<'_>, transaction: Transaction, old: Disk
 
 /// Brings the switches in each agent's plan in line with the deletions of their old disks.
 pub(super) fn plan(round: &mut Round<'_>) {
-    let world = round.world;
+    let (world, known) = (round.world, known(round.world));
     for (agent, planned, reported) in keepers(world) {
         let is_complete = match agent {
             Agent::Host(id) => {
@@ -93,7 +100,10 @@ pub(super) fn plan(round: &mut Round<'_>) {
                     wanted.record.insert(old, *switch);
                     checks = checks.check(path, order);
                 }
-                None if planned.record.contains_key(&old) || is_settled(world, old, switch) => {
+                None if planned.record.contains_key(&old)
+                    || is_settled(world, old, switch)
+                    || is_undone(&known, old, switch) =>
+                {
                     wanted.record.remove(&old);
                     wanted.forget.extend(reported.contains_key(&old).then_some(old));
                     checks = checks.check_absent(path);
@@ -107,12 +117,43 @@ pub(super) fn plan(round: &mut Round<'_>) {
             round.end_decision();
         }
     }
+    spread(round, &known);
+}
+
+/// Adds the switches whose old disks cannot be deleted at the moment to the plans of all agents.
+fn spread(round: &mut Round<'_>, known: &Switches) {
+    let world = round.world;
+    for (&old, switch) in known {
+        // The storage of a kept disk has recorded the switch itself.
+        let Some(order) = world.garbage.get(&old).filter(|order| order.kept.is_none()) else { continue };
+        let check = Transaction::default().check(Garbage::path(round.zone, old), order);
+        if order.failure.is_none() && health::outage(world, order.location).is_none()
+            || round.has_outdated(&check)
+        {
+            continue;
+        }
+        let hosts = world.hosts.keys().copied().map(Agent::Host);
+        for agent in hosts.chain(world.pools.keys().copied().map(Agent::Pool)) {
+            let lacks_it = |plan: &SwitchPlan| {
+                !plan.forget.contains(&old)
+                    && plan.record.get(&old).is_none_or(|it| it.between < switch.between)
+            };
+            if round.switch_plan(agent).is_some_and(lacks_it) {
+                let add = |plan: &mut SwitchPlan| plan.record.extend([(old, *switch)]);
+                let transaction = round.change_switches(check.clone(), agent, add);
+                round.push(transaction);
+                round.end_decision();
+            }
+        }
+    }
 }
 
 /// Returns whether the cluster state has gone past a switch, because the volume has the new disk or has left it too.
 fn is_settled(world: &World, old: DiskId, switch: &Switch) -> bool {
     let current = world.volume(switch.volume).and_then(|volume| volume.disk);
-    let has_left =
-        world.garbage.get(&switch.disk.id).is_some_and(|it| it.replaces.is_none() && !it.is_unused);
+    let has_left = world
+        .garbage
+        .get(&switch.disk.id)
+        .is_some_and(|it| it.kept.is_some() || it.replaces.is_none() && !it.is_unused);
     current == Some(switch.disk) || has_left && current.is_none_or(|disk| disk.id != old)
 }

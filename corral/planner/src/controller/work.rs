@@ -23,6 +23,9 @@ use crate::health;
 /// How long a job waits for a storage host to reconnect, in milliseconds.
 const POOL_GRACE_MS: i64 = 60_000;
 
+/// How long a task that has run out of space waits for the deletion of kept disks, in milliseconds.
+const SPACE_WAIT_MS: i64 = 120_000;
+
 /// The result of a part of a job.
 pub(super) type Step<T = ()> = Result<T, Halt>;
 
@@ -185,7 +188,14 @@ impl Work {
                 return Err(Halt::unavailable(task::unreachable(round.world, agent)));
             }
             None if repository_lock::must_wait(round, &task) => return Err(Halt::Wait),
-            None => AssignedTask { id: self.next_id(), agent, task, result: None, silent_ms: None },
+            None => AssignedTask {
+                id: self.next_id(),
+                agent,
+                task,
+                result: None,
+                silent_ms: None,
+                awaits_space_ms: None,
+            },
         };
         let result = self.follow(round, &mut assigned);
         self.state.tasks.insert(step, assigned);
@@ -193,6 +203,7 @@ impl Work {
     }
 
     fn follow(&mut self, round: &mut Round<'_>, assigned: &mut AssignedTask) -> Step<TaskResult> {
+        self.await_space(round, assigned)?;
         let (world, agent, id) = (round.world, assigned.agent, assigned.id);
         match task::report(world, agent, id) {
             Some(TaskReport::Failed(reason)) => return Err(Halt::failed(reason.clone())),
@@ -213,6 +224,32 @@ impl Work {
         }
         self.transaction = task::assign(round, take(&mut self.transaction), agent, id, &assigned.task);
         assigned.result.clone().ok_or(Halt::Wait)
+    }
+
+    /// Repeats a task once if it has run out of space that kept disks occupy, and waits until those are deleted.
+    fn await_space(&mut self, round: &mut Round<'_>, assigned: &mut AssignedTask) -> Step {
+        let (agent, home) = (assigned.agent, task::home(assigned.agent));
+        let is_repeatable = match assigned.task {
+            Task::Capture(CaptureTask::Stage(_)) => assigned.result.is_none(),
+            // The later steps of a capture depend on each other, and restic runs only under the repository's lock.
+            Task::Capture(_) | Task::Repository(..) => false,
+            _ => true,
+        };
+        match (task::report(round.world, agent, assigned.id), assigned.awaits_space_ms) {
+            (Some(report), None) if report.is_out_of_space(&assigned.task) => {
+                if garbage::make_room(round, home) && is_repeatable {
+                    self.transaction = task::withdraw(round, take(&mut self.transaction), agent, assigned.id);
+                    (assigned.id, assigned.result) = (self.next_id(), None);
+                    assigned.awaits_space_ms = Some(round.now_ms + SPACE_WAIT_MS);
+                    return Err(Halt::Wait);
+                }
+            }
+            (None, Some(until_ms)) if round.is_before(until_ms) && garbage::make_room(round, home) => {
+                return Err(Halt::Wait);
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     /// Returns the result of `step` if its finished task had the effect that `task` would have.

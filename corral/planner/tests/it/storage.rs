@@ -219,7 +219,7 @@ impl ModelTasks {
                 }
                 0
             }
-            Task::Find(disk) => {
+            Task::Find { disk, .. } => {
                 reach(storage, disk, None)?;
                 return Ok(TaskResult {
                     is_missing: !storage.images.contains_key(&disk),

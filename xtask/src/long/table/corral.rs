@@ -118,7 +118,7 @@ const STORAGE: [Group; 13] = [
 const STRICT_STORAGE: [&str; 5] =
     ["volumes/snapshots", "volumes/moves", "volumes/migration", "volumes/uefi", "volumes/storage-host"];
 
-const BACKUPS: [Group; 12] = [
+const BACKUPS: [Group; 13] = [
     ("local", "backups", "increments_local restores_local vm_snapshot_local"),
     ("nbd", "backups", "increments_nbd restores_nbd vm_snapshot_nbd"),
     ("ceph", "backups", "increments_ceph restores_ceph vm_snapshot_ceph"),
@@ -131,6 +131,7 @@ const BACKUPS: [Group; 12] = [
     ("full", "backups", "full_file_systems slow_cuts"),
     ("safety", "backup_safety", "swapped_volumes same_hardware endings"),
     ("copied-cloud", "backup_safety", "copied_cloud"),
+    ("undo", "undo", "restore_and_revert moved_volume short_of_space"),
 ];
 
 /// The drills that kill a process at every step of a job: the job, the fault, and the steps of each piece. They take
@@ -305,6 +306,9 @@ fn storage() -> Vec<Piece> {
     let cached =
         "deploy:nbd,attach:write-back,vm-backup,crash-daemon,vm-backup,migrate+crash-daemon@8,reset-storage";
     pieces.push(scenarios(&template, "drills/write-back", &format!("storage.drills --steps {cached}")));
+    let steps =
+        "deploy:nbd,attach:ceph,vm-backup,stop,vm-restore,backup,undo+crash-controller@2,start,stop,restore";
+    pieces.push(scenarios(&template, "drills/undo", &format!("storage.drills --steps {steps}")));
     // A seed takes up to five minutes, so each of the two clouds gets only one.
     let fixed = scenarios(&template, "drills/01-02", "storage.drills --seed 1 --seeds 2 --jobs 2");
     let fresh = fixed.run("corral/drills/fresh", fixed.command.replace("--seed 1", "--seed {seed}"));

@@ -184,7 +184,7 @@ impl CephPool {
             Task::Discard(disk) => self.discard(disk.id, report).await.map(|()| 0),
             Task::DeleteSnapshot(snapshot) => self.delete_snapshot(*snapshot, report).await.map(|()| 0),
             Task::Grow { .. }
-            | Task::Find(_)
+            | Task::Find { .. }
             | Task::Share(_)
             | Task::MakeTemplate { .. }
             | Task::Extract(_)
@@ -205,6 +205,10 @@ impl CephPool {
         }
         // Unlike `rbd info`, listing the pool does not open the image.
         Ok(self.images.list().await?.contains(&rbd_image(disk)))
+    }
+
+    pub(crate) async fn has_snapshot(&self, snapshot: StoredSnapshot) -> Result<bool, Error> {
+        Ok(self.images.find(&snapshot_name(snapshot)).await?.is_some())
     }
 
     /// Returns the options of a QEMU block device that reads a disk or snapshot.

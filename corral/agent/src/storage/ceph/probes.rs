@@ -59,6 +59,7 @@ struct Findings {
     /// `None` before the first probe.
     probe: Option<PoolProbe>,
     capacity_mib: Option<u64>,
+    is_nearly_full: bool,
     warning: Option<String>,
     /// `None` until the pool's switches have been read.
     switches: Option<Switches>,
@@ -114,7 +115,9 @@ impl Probes {
                 };
                 let warning = reported.warnings.get(&id).cloned();
                 let switches = (!self.shared.setup.is_real).then(Switches::new);
-                let findings = Arc::new(Mutex::new(Findings { probe, capacity_mib, warning, switches }));
+                let is_nearly_full = reported.nearly_full.contains(&id);
+                let findings = Findings { probe, capacity_mib, is_nearly_full, warning, switches };
+                let findings = Arc::new(Mutex::new(findings));
                 let probe = Probe { shared: self.shared.clone(), id, findings: findings.clone() };
                 (self.tasks.spawn(probe.run()), findings)
             });
@@ -125,7 +128,8 @@ impl Probes {
     pub(crate) fn report(&self, plan: &HostStoragePlan, report: &mut HostStorageReport) {
         report.outranked.extend(self.shared.setup.pools.outranked(&plan.tasks));
         for (&id, (_, findings)) in &self.running {
-            let Findings { probe, warning, .. } = findings.lock().clone();
+            let Findings { probe, is_nearly_full, warning, .. } = findings.lock().clone();
+            report.nearly_full.extend(is_nearly_full.then_some(id));
             report.pools.extend(probe.map(|probe| (id, probe)));
             report.warnings.extend(warning.map(|warning| (id, warning)));
         }
@@ -298,9 +302,11 @@ impl Probe {
             )
         });
         self.update(|findings| findings.warning = warning);
-        let measured =
-            output::capacity_mib(&client.ceph(&["df", "--format=json"]).await?, &client.access.pool);
-        self.update(|findings| findings.capacity_mib = steady(findings.capacity_mib, measured));
+        let (usage, name) = (client.ceph(&["df", "--format=json"]).await?, &client.access.pool);
+        self.update(|findings| {
+            findings.capacity_mib = steady(findings.capacity_mib, output::capacity_mib(&usage, name));
+            findings.is_nearly_full = output::is_nearly_full(&usage, name);
+        });
         Ok(())
     }
 }

@@ -198,3 +198,23 @@ async fn only_a_catalog_image_of_an_ordinary_account_may_come_from_a_private_add
     let state = rig.outcome(id).await.state;
     assert!(matches!(&state, TemplateState::Failed(text) if text.contains("no public address")), "{state:?}");
 }
+
+#[tokio::test]
+#[ignore = "needs qemu-img"]
+async fn image_is_removed_only_if_its_template_has_a_tombstone() {
+    let rig = Rig::start().await;
+    let [unknown, deleted] = [8, 9].map(|id| TemplateId::from_bytes([id; 16]));
+    for id in [unknown, deleted] {
+        std::fs::write(rig.images.path(id), "").unwrap();
+    }
+    let tombstone = json!({ "name": "os", "removed_ms": 0 });
+    rig.images
+        .store
+        .commit(&Transaction::default().create(path::removed_template(deleted), &tombstone))
+        .await
+        .unwrap();
+    while rig.images.path(deleted).exists() {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert!(rig.images.path(unknown).exists());
+}

@@ -140,7 +140,7 @@ pub(super) const fn target(task: &Task) -> Option<Disk> {
         Task::Create { disk, .. }
         | Task::Grow { disk, .. }
         | Task::Close { disk, .. }
-        | Task::Find(disk)
+        | Task::Find { disk, .. }
         | Task::Discard(disk)
         | Task::Delete(disk) => *disk,
         Task::Snapshot { snapshot, .. } | Task::DeleteSnapshot(snapshot) => snapshot.disk,
@@ -175,7 +175,7 @@ fn subjects(task: &Task) -> BTreeSet<Subject> {
         Task::MakeTemplate { template, .. } => [Subject::Template(*template)].into(),
         // A failover waits for `Close`, so `Close` waits for no other task.
         Task::Close { .. }
-        | Task::Find(_)
+        | Task::Find { .. }
         | Task::Share(_)
         | Task::Extract(_)
         | Task::Capture(_)
@@ -204,7 +204,7 @@ fn lane(task: &Task) -> Option<Lane> {
         Task::Create { source: DiskSource::Upload(upload), .. } => Kind::Upload { is_admin: upload.anywhere },
         Task::Create { source: DiskSource::Blank, .. }
         | Task::Grow { .. }
-        | Task::Find(_)
+        | Task::Find { .. }
         | Task::Delete(_)
         | Task::Discard(_)
         | Task::DeleteSnapshot(_) => Kind::Quick,

@@ -82,7 +82,7 @@ impl Simulation<'_> {
             Task::Snapshot { snapshot, .. } => {
                 store(&self.disks.snapshot(snapshot.id), self.size_mib(Original::Disk(snapshot.disk))?)
             }
-            Task::Find(disk) if is_here => find(&self.disks.disk(disk.id)),
+            Task::Find { disk, snapshot } if is_here => find(self.disks, disk.id, *snapshot),
             Task::Delete(disk) | Task::Discard(disk) if is_here => {
                 remove(&self.disks.disk(disk.id)).await.map(|()| TaskResult::default())
             }
@@ -90,7 +90,7 @@ impl Simulation<'_> {
                 remove(&self.disks.snapshot(snapshot.id)).await.map(|()| TaskResult::default())
             }
             Task::Close { .. }
-            | Task::Find(_)
+            | Task::Find { .. }
             | Task::Delete(_)
             | Task::Discard(_)
             | Task::DeleteSnapshot(_) => Ok(TaskResult::default()),
@@ -138,7 +138,7 @@ const fn is_copy(task: &Task) -> bool {
         Task::Snapshot { .. } | Task::MakeTemplate { .. } | Task::Extract(_) => true,
         Task::Grow { .. }
         | Task::Close { .. }
-        | Task::Find(_)
+        | Task::Find { .. }
         | Task::Delete(_)
         | Task::Discard(_)
         | Task::DeleteSnapshot(_)

@@ -434,10 +434,18 @@ impl Worker {
             (Task::Snapshot { snapshot, guest }, true) => {
                 self.snapshot_file(attempt, *snapshot, *guest).await
             }
-            (Task::Find(_), true) => find(&disks.disk(target.id)),
-            (Task::Find(_), false) => {
-                let exists = self.ceph(attempt, target).await?.pool.has_disk(target.id).await?;
-                Ok(TaskResult { is_missing: !exists, ..TaskResult::default() })
+            (Task::Find { snapshot, .. }, true) => find(disks, target.id, *snapshot),
+            (Task::Find { snapshot, .. }, false) => {
+                let pool = self.ceph(attempt, target).await?.pool;
+                let has_snapshot = match *snapshot {
+                    Some(id) => pool.has_snapshot(StoredSnapshot { id, disk: target }).await?,
+                    None => false,
+                };
+                Ok(TaskResult {
+                    is_missing: !pool.has_disk(target.id).await?,
+                    has_snapshot,
+                    ..TaskResult::default()
+                })
             }
             (Task::Delete(_) | Task::Discard(_), true) => {
                 files.delete(target.id).await.map(|()| TaskResult::default())

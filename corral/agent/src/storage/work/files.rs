@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corral_model::{DiskId, Original, TaskId, TaskResult};
+use corral_model::{DiskId, Original, SnapshotId, TaskId, TaskResult};
 use tokio::time::{Instant, sleep};
 
 use super::partial::{Partial, sync};
@@ -176,10 +176,15 @@ pub(in crate::storage) fn existing(file: PathBuf) -> Result<PathBuf, Error> {
     Err(Error::Storage(format!("the file {file} is missing; restore the file or mount its file system")))
 }
 
-/// Returns the result of a `Find` task for a disk's file.
-pub(in crate::storage) fn find(file: &Path) -> Result<TaskResult, Error> {
-    let exists = file.try_exists().map_err(Error::file("checking for", file))?;
-    Ok(TaskResult { is_missing: !exists, ..TaskResult::default() })
+/// Returns the result of a `Find` task for the files of a disk and a snapshot.
+pub(in crate::storage) fn find(
+    disks: &Disks,
+    disk: DiskId,
+    snapshot: Option<SnapshotId>,
+) -> Result<TaskResult, Error> {
+    let exists = |file: PathBuf| file.try_exists().map_err(Error::file("checking for", &file));
+    let has_snapshot = snapshot.map_or(Ok(false), |id| exists(disks.snapshot(id)))?;
+    Ok(TaskResult { is_missing: !exists(disks.disk(disk))?, has_snapshot, ..TaskResult::default() })
 }
 
 /// Removes a file durably. Succeeds if the file does not exist.

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use corral_model::TaskId;
+use corral_model::{TaskId, TaskReport};
 use rustix::fs::{FallocateFlags, fallocate};
 use rustix::io::Errno;
 use tokio::fs::{self, File};
@@ -132,9 +132,7 @@ fn check_space(file: &Path, bytes: u64, reserve: u64) -> Result<(), Error> {
 }
 
 fn no_space() -> Error {
-    Error::Storage(
-        "the copy does not fit into the free disk space; delete volumes or snapshots, or add space".into(),
-    )
+    Error::Storage(format!("{}; delete volumes or snapshots, or add space", TaskReport::NO_SPACE))
 }
 
 /// Syncs a file or directory.

@@ -82,6 +82,7 @@ pub(super) fn describe_pool(
         tags: comma_list(&pool.settings.tags).unwrap_or_default(),
         provider: PROVIDER.into(),
         managed: false,
+        corralreplacedsize: Some(to_bytes(usage.kept_mib(location))).filter(|bytes| *bytes > 0),
         corralreason,
     })
 }
@@ -113,6 +114,7 @@ fn describe_local_storage(world: &World, usage: &StorageUsage, id: HostId) -> Op
         tags: comma_list(&host.labels).unwrap_or_default(),
         provider: PROVIDER.into(),
         managed: false,
+        corralreplacedsize: Some(to_bytes(usage.kept_mib(location))).filter(|bytes| *bytes > 0),
         corralreason: None,
     })
 }

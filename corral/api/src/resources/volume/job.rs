@@ -28,6 +28,7 @@ pub(crate) fn check(world: &World, view: &VolumeView<'_>, command: &VolumeComman
         }
         VolumeCommand::SnapshotVm(_) => copies::check_vm_snapshot(world, id.vm_if_root()),
         VolumeCommand::RevertVm(snapshot) => copies::check_vm_revert(world, *snapshot),
+        VolumeCommand::Undo(disks) => copies::check_undo(world, id, disks).map(drop),
         _ => Ok(()),
     };
     checked.map_err(ApiError::parameter)

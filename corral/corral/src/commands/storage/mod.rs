@@ -7,5 +7,6 @@ pub(crate) mod iso;
 pub(crate) mod pool;
 pub(crate) mod schedule;
 pub(crate) mod snapshot;
+pub(crate) mod undo;
 mod vm_snapshot;
 pub(crate) mod volume;

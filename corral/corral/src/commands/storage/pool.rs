@@ -159,11 +159,19 @@ fn remove(client: &Client, id: &str, force: bool) -> Result<(), Failure> {
     // The disks of volumes that were just deleted or moved away are erased in the background, and the session of
     // a storage host that was just stopped takes a moment to end.
     let may_pass = |text: &str| text.starts_with("Corral is still ") && began.elapsed() < ERASE_TIMEOUT;
-    let removed =
-        poll(|| match client.call("deleteStoragePool", &[("id", id), ("forced", &force.to_string())]) {
+    let removed = poll(|| {
+        // Replaced disks do not prevent the removal, but nothing would delete them afterwards.
+        let pool = client.get::<StoragePool>(id)?;
+        let is_erasing =
+            pool.corralreplacedsize.is_some() && pool.disksizeallocated == 0 && pool.corralreason.is_none();
+        if is_erasing && began.elapsed() < ERASE_TIMEOUT {
+            return Ok(None);
+        }
+        match client.call("deleteStoragePool", &[("id", id), ("forced", &force.to_string())]) {
             Err(Failure::Refused(text)) if may_pass(&text) => Ok(None),
             result => result.map(Some),
-        });
+        }
+    });
     if removed.is_err() && was_in_service {
         client.wait("cancelStorageMaintenance", &[("id", id)])?;
     }
@@ -194,6 +202,12 @@ fn list(client: &Client, of_hosts: bool, json: bool) -> Result<(), Failure> {
     for pool in pools.iter().filter(|_| !json) {
         if let Some(reason) = &pool.corralreason {
             print_notice(format_args!("pool {} is unusable: {reason}", pool.name));
+        }
+        if let Some(bytes) = pool.corralreplacedsize {
+            let (name, size) = (&pool.name, size::show(bytes));
+            print_notice(format_args!(
+                "{name} also keeps {size} of replaced disks until the space is needed; see `corral undo --list --all`"
+            ));
         }
     }
     Ok(())

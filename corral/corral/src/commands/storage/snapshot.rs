@@ -40,7 +40,7 @@ pub(crate) enum Command {
         #[arg(long)]
         json: bool,
     },
-    /// Replaces a volume's contents with a snapshot, which discards all later writes. The VM must be stopped
+    /// Replaces a volume's contents with a snapshot. The VM must be stopped. `corral undo` brings the later writes back
     Revert {
         /// The snapshot's name or ID
         snapshot: String,

@@ -10,9 +10,9 @@ use alloc::vec::Vec;
 
 use corral_model::{
     AttachedDisk, Attachment, BackedUpVolume, BackupId, BackupRepositoryId, DiskOfferingId, DiskSource,
-    Epoch, Failure, FailureKind, HostId, MAX_DEVICE, Manifest, Notes, ROOT_DEVICE, RepositoryTask,
-    Resource as _, SavedVolume, StorageNeeds, TargetState, Task, Transaction, Vm, VolumeAllocation, VolumeId,
-    VolumeLocation, VolumeOrigin, VolumeSpec, World,
+    Epoch, Failure, FailureKind, HostId, MAX_DEVICE, Manifest, Notes, ROOT_DEVICE, ReplacementKind,
+    RepositoryTask, Resource as _, SavedVolume, StorageNeeds, TargetState, Task, Transaction, Vm,
+    VolumeAllocation, VolumeId, VolumeLocation, VolumeOrigin, VolumeSpec, World,
 };
 
 use super::checks::{check_restore, counterparts, own_manifest};
@@ -100,6 +100,7 @@ pub(in crate::controller) fn restore_vm(op: &mut Operation<'_, '_>, id: BackupId
         admit(op, &targets)?;
     }
     restore_uefi_variables(op, repository, manifest)?;
+    op.keep_disks_of(ReplacementKind::Restore, targets.iter().filter_map(|target| Some(target.old?.volume)));
     let mut targets: Vec<_> = targets.into_iter().zip(disks).collect();
     // Volumes whose device number is free get it, before the others take the lowest free ones.
     let used = devices(op);

@@ -160,7 +160,7 @@ fn check_state(kind: &str, state: &SnapshotState) -> Result<(), String> {
     }
 }
 
-fn volume_with_data(world: &World, id: VolumeId) -> Result<Volume, String> {
+pub(super) fn volume_with_data(world: &World, id: VolumeId) -> Result<Volume, String> {
     let volume = world.volume(id).ok_or("the volume no longer exists")?;
     if let Some(allocation) = world.data_volumes.status(id) {
         if allocation.destroyed_ms.is_some() {
@@ -182,7 +182,7 @@ fn volume_with_data(world: &World, id: VolumeId) -> Result<Volume, String> {
 }
 
 /// Checks that the volume's VM, if any, is stopped or stopping. A job waits for a VM that is stopping.
-fn check_stopped(world: &World, volume: &Volume) -> Result<(), String> {
+pub(super) fn check_stopped(world: &World, volume: &Volume) -> Result<(), String> {
     match volume.attached.map(|(vm, _)| VmState::of(world, vm)) {
         Some(state @ (VmState::Starting | VmState::Running | VmState::Migrating)) => {
             Err(format!("the volume's VM is {state}; stop the VM first"))

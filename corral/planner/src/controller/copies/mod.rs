@@ -9,6 +9,7 @@
 //! | `copy` | which agents copy data from one location to another |
 //! | `snapshot` | the jobs that take and delete snapshots |
 //! | `volume` | reverts, volumes from snapshots, uploads, and moves |
+//! | `undo` | the return to the disks that a revert or a restore has replaced |
 //! | `template` | templates from snapshots and volumes |
 //! | `extract` | copies for download, and their expiry |
 //! | `vm_snapshot` | snapshots of all volumes of a VM |
@@ -21,6 +22,7 @@ mod policy;
 mod records;
 mod snapshot;
 mod template;
+mod undo;
 mod vm_snapshot;
 mod volume;
 
@@ -34,6 +36,8 @@ pub use self::checks::{
 pub(super) use self::extract::extract;
 pub(super) use self::snapshot::take_snapshot;
 pub(super) use self::template::template_from_volume;
+pub use self::undo::check_undo;
+pub(super) use self::undo::undo;
 pub(super) use self::vm_snapshot::{revert_vm, take_vm_snapshot};
 pub(super) use self::volume::{create_from_snapshot, move_offline, revert, upload};
 use super::job::current_jobs;

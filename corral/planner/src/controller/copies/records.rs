@@ -10,7 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Job, JobId, Notes, Resource as _, Snapshot, SnapshotAllocation, SnapshotId, SnapshotState,
+    Job, JobId, Notes, Resource as _, Salvage, Snapshot, SnapshotAllocation, SnapshotId, SnapshotState,
     StoredSnapshot, Transaction, Volume, VolumeLocation, World, path,
 };
 
@@ -160,7 +160,13 @@ fn discard(
         return transaction;
     }
     let snapshot = StoredSnapshot { id, disk: allocation.disk };
-    garbage::discard_snapshot(round, transaction, snapshot, allocation.size_mib, allocation.taker)
+    // A restore of the cluster state causes an election, so only a job from before the election can be running again.
+    let may_be_repeated =
+        |spec: &&Snapshot| round.elected_ms.is_some_and(|elected_ms| spec.created_ms <= elected_ms);
+    let spec = round.world.snapshots.spec(id).map(|spec| &spec.record).filter(may_be_repeated);
+    let spec = spec.filter(|_| allocation.state == SnapshotState::Creating);
+    let salvage = spec.map(|spec| Salvage { spec: spec.clone(), size_mib: allocation.size_mib });
+    garbage::discard_snapshot(round, transaction, snapshot, allocation.size_mib, allocation.taker, salvage)
 }
 
 /// Marks the snapshots on hosts and pools that were removed as failed.

@@ -5,8 +5,9 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use corral_model::{
-    AttachedDisk, Original, Resource as _, Snapshot, SnapshotId, SnapshotState, StoredSnapshot, Transaction,
-    VmSnapshot, VmSnapshotAllocation, VmSnapshotCommand, VmSnapshotId, VolumeId, derive_id, path,
+    AttachedDisk, Original, ReplacementKind, Resource as _, Snapshot, SnapshotId, SnapshotState,
+    StoredSnapshot, Transaction, VmSnapshot, VmSnapshotAllocation, VmSnapshotCommand, VmSnapshotId, VolumeId,
+    derive_id, path,
 };
 
 use super::checks::{SnapshotsInUse, check_snapshot, check_vm_revert, check_vm_snapshot, volumes_of};
@@ -128,6 +129,7 @@ pub(in crate::controller) fn revert_vm(op: &mut Operation<'_, '_>, id: VmSnapsho
         let size_mib = size_mib.max(attached(op, volume)?.size_mib);
         Ok((volume, copy(op.round, &mut op.work, slot, Original::Snapshot(snapshot), size_mib, location)?))
     }))?;
+    op.keep_disks_of(ReplacementKind::Revert, parts.keys().copied());
     for (volume, new) in copies {
         op.switch_disk(volume, new.disk, new.size_mib, None);
     }

@@ -26,7 +26,7 @@ pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
             return Err(Halt::refused(format!("the disk {} is in use, or is being deleted", disk.id)));
         }
     }
-    if op.work.run_at(op.round, FIND_STEP, disk.location, Task::Find(disk))?.is_missing {
+    if op.work.run_at(op.round, FIND_STEP, disk.location, Task::Find { disk, snapshot: None })?.is_missing {
         if disk == current && disk.location.pool().is_some_and(|pool| world.is_ceph(pool)) {
             return copy_imported(op, disk);
         }

@@ -58,6 +58,7 @@ fn dispatch(op: &mut Operation<'_, '_>) -> Step {
             | VolumeCommand::Revert(_)
             | VolumeCommand::RevertVm(_)
             | VolumeCommand::RestoreVm(_)
+            | VolumeCommand::Undo(_)
     ) && live::outcome(op).is_none()
         && let Some(conflict) = volume_checks::conflict(&op.round.conflicts, &op.volume)
     {
@@ -80,6 +81,7 @@ fn dispatch(op: &mut Operation<'_, '_>) -> Step {
         VolumeCommand::Extract { token } => copies::extract(op, token),
         VolumeCommand::SnapshotVm(id) => copies::take_vm_snapshot(op, *id),
         VolumeCommand::RevertVm(id) => copies::revert_vm(op, *id),
+        VolumeCommand::Undo(disks) => copies::undo(op, disks),
         VolumeCommand::BackUpVm(id) => backups::back_up(op, *id),
         VolumeCommand::RestoreVm(id) => backups::restore_vm(op, *id),
     }

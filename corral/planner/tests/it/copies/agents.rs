@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{
     Agent, Assignment, AttachedDisk, CaptureTask, DesiredState, Disk, DiskId, DiskSource, Ending, Epoch,
-    GuestDisks, GuestReport, GuestState, HostId, HostPlan, HostReport, Original, PoolId, PoolPlan, PoolProbe,
-    PoolReport, ROOT_DEVICE, RepositoryTask, SharedExport, SnapshotId, Task, TaskId, TaskReport, TaskReports,
-    TaskResult, Tasks, TemplateId, VmId, VolumeId, VolumeLocation, WriteGrant,
+    GuestDisks, GuestReport, GuestState, HostId, HostPlan, HostReport, LowDisk, Original, PoolId, PoolPlan,
+    PoolProbe, PoolReport, ROOT_DEVICE, RepositoryTask, SharedExport, SnapshotId, Task, TaskId, TaskReport,
+    TaskReports, TaskResult, Tasks, TemplateId, VmId, VolumeId, VolumeLocation, WriteGrant,
 };
 use corral_planner::pool::{ObservedPool, PoolAction, admit};
 
@@ -47,6 +47,8 @@ pub(super) struct File {
 #[derive(Clone, Default)]
 pub(super) struct Storage {
     pub(super) files: BTreeMap<Key, File>,
+    /// The number of files that fit into the storage.
+    pub(super) files_max: Option<usize>,
     /// The disks that a guest has opened.
     used: BTreeSet<Disk>,
     /// The open exports of `Share` tasks, by name.
@@ -175,10 +177,12 @@ impl Storage {
                 let export = Some(SharedExport { address: "127.0.0.1:1".into(), name: id.to_string() });
                 return Ok(TaskResult { export, ..TaskResult::default() });
             }
-            Task::Find(disk) => {
+            Task::Find { disk, snapshot } => {
                 assert!(is_reachable(disk.location), "{home:?} cannot run {task:?}");
                 let is_missing = !self.files.contains_key(&key_of(disk));
-                return Ok(TaskResult { is_missing, ..TaskResult::default() });
+                let has_snapshot =
+                    snapshot.is_some_and(|id| self.files.contains_key(&(disk.location, Name::Snapshot(id))));
+                return Ok(TaskResult { is_missing, has_snapshot, ..TaskResult::default() });
             }
             Task::Close { disk, epoch } => {
                 let highest = self.registers.entry(disk.id).or_default();
@@ -196,6 +200,9 @@ impl Storage {
             self.files.remove(&key);
             return Ok(TaskResult::default());
         };
+        if self.files_max.is_some_and(|max| self.files.len() >= max) {
+            return Err(TaskReport::NO_SPACE.into());
+        }
         let size_mib = self.files.entry(key).or_insert(file).size_mib;
         Ok(TaskResult { size_mib, file_bytes: 1 << 20, ..TaskResult::default() })
     }
@@ -227,6 +234,7 @@ pub(super) struct ModelAgent {
     pub(super) fails: bool,
     /// Whether copies make no progress.
     pub(super) is_slow: bool,
+    pub(super) low_disk: Option<LowDisk>,
     has_restarted: bool,
     /// Whether the last step left a task running that nothing delays.
     has_work: bool,
@@ -324,6 +332,7 @@ impl ModelAgent {
                 .insert(vm, GuestDisks { epoch: guest.epoch, open, root, ..GuestDisks::default() });
         }
         report.storage.tasks = self.run_tasks(Agent::Host(host), &plan.storage.tasks, storage);
+        report.low_disk.clone_from(&self.low_disk);
         let probes = plan.storage.probes.iter();
         report.storage.pools = probes.map(|&pool| (pool, PoolProbe::Up { capacity_mib: None })).collect();
         report

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{
-    Agent, BackedUpVolume, Backup, BackupId, BackupRepository, BackupRepositoryId, BackupState, DiskOffering,
-    DiskOfferingId, DownloadToken, Failure, HostId, Job, JobCommand, JobId, PoolId, Resource as _, Snapshot,
-    SnapshotCommand, SnapshotId, SnapshotState, StorageNeeds, TargetState, TemplateId, TemplateState,
-    Transaction, VmCommand, VmId, VmSnapshot, VmSnapshotCommand, VmSnapshotId, VolumeCommand, VolumeId,
-    VolumeLocation, VolumeOrigin, VolumeSpec, World, path,
+    Agent, BackedUpVolume, Backup, BackupId, BackupRepository, BackupRepositoryId, BackupState, Disk, DiskId,
+    DiskOffering, DiskOfferingId, DownloadToken, Failure, HostId, Job, JobCommand, JobId, PoolId,
+    Resource as _, Snapshot, SnapshotCommand, SnapshotId, SnapshotState, StorageNeeds, TargetState,
+    TemplateId, TemplateState, Transaction, VmCommand, VmId, VmSnapshot, VmSnapshotCommand, VmSnapshotId,
+    VolumeCommand, VolumeId, VolumeLocation, VolumeOrigin, VolumeSpec, World, path,
 };
-use corral_planner::{StorageUsage, controller};
+use corral_planner::StorageUsage;
+use corral_planner::controller::{self, Replaced};
 use serde_json::{Value, json};
 
 use super::agents::{CEPH, Contents, INSTALLED, ModelAgent, Name, Storage, UPLOADED, ZEROS, key_of};
@@ -48,6 +49,9 @@ pub(super) struct Cloud {
     requested: BTreeMap<BackupId, BTreeMap<VolumeId, usize>>,
     /// The contents of the volumes in the backups that have been ready.
     backed_up: BTreeMap<(BackupId, VolumeId), Contents>,
+    /// The contents of the replaced disks that can be brought back, if they are known.
+    kept: BTreeMap<DiskId, (VolumeId, Option<Contents>)>,
+    pub(super) exclusions: controller::Exclusions,
     /// Whether new snapshots require a freeze.
     pub(super) freezes_snapshots: bool,
 }
@@ -100,6 +104,8 @@ impl Cloud {
             promised: BTreeMap::new(),
             requested: BTreeMap::new(),
             backed_up: BTreeMap::new(),
+            kept: BTreeMap::new(),
+            exclusions: controller::Exclusions::default(),
             freezes_snapshots: false,
         };
         cloud.commit(&all.create(path::pool(ZONE, CEPH), &ceph));
@@ -303,9 +309,22 @@ impl Cloud {
         self.submit(volume, &VolumeCommand::Extract { token: DownloadToken::new("secret".into()) })
     }
 
+    /// Requests the undoing of the latest replacement whose disks are still kept.
+    pub(super) fn undo(&mut self) -> Option<JobId> {
+        let latest = Replaced::all(self.world()).max_by_key(|it| it.kept.replacement.at_ms)?.kept.clone();
+        let disks = Replaced::all(self.world()).filter(|it| it.kept.replacement == latest.replacement);
+        let command = VolumeCommand::Undo(disks.map(|it| it.id).collect());
+        Some(self.submit(latest.volume, &command))
+    }
+
+    /// Returns whether a disk awaits its deletion, and is not merely kept.
+    pub(super) fn has_garbage(&self) -> bool {
+        self.world().garbage.values().any(|order| order.undoable().is_none())
+    }
+
     /// Lets the current controller plan once. Returns whether it wrote anything.
     pub(super) fn control(&mut self) -> bool {
-        let transactions = controller::plan(self.world(), self.now_ms);
+        let transactions = controller::plan_without(self.world(), self.now_ms, &self.exclusions).transactions;
         transactions.iter().for_each(|transaction| self.commit(transaction));
         !transactions.is_empty()
     }
@@ -408,6 +427,11 @@ impl Cloud {
         self.storage.files.remove(&key_of(disk));
     }
 
+    pub(super) fn lose_kept_disk(&mut self, disk: Disk) {
+        self.kept.entry(disk.id).and_modify(|(_, contents)| *contents = None);
+        self.storage.files.remove(&key_of(disk));
+    }
+
     /// Removes a host from the cloud, together with its disks.
     pub(super) fn remove_host(&mut self, host: HostId) {
         let world = self.ensemble.snapshot();
@@ -457,10 +481,7 @@ impl Cloud {
             }
             let plan =
                 controller::plan_without(self.world(), self.now_ms, &controller::Exclusions::default());
-            match plan
-                .wake_ms
-                .filter(|wake_ms| wake_ms - self.now_ms < 600_000 || !self.world().garbage.is_empty())
-            {
+            match plan.wake_ms.filter(|wake_ms| wake_ms - self.now_ms < 600_000 || self.has_garbage()) {
                 Some(wake_ms) => self.now_ms = wake_ms,
                 None => return self.stale = self.world().clone(),
             }
@@ -473,6 +494,7 @@ impl Cloud {
     pub(super) fn restore(&mut self, backup: &Ensemble) {
         self.restore_state_only(backup);
         self.history.clear();
+        self.kept.clear();
     }
 
     /// Like [`restore`](Self::restore), for a state since which no volume has got another disk.
@@ -494,6 +516,16 @@ impl Cloud {
     fn check(&mut self) {
         let world = self.ensemble.snapshot();
         self.check_backups(&world);
+        for Replaced { id, order, kept } in Replaced::all(&world) {
+            let before = (kept.volume, self.contents(kept.volume));
+            let contents = self.kept.entry(id).or_insert(before).1;
+            // A host erases a VM's original root disk together with the VM.
+            let is_expunged =
+                world.vms.status(id.vm_if_root()).is_some_and(|it| it.wanted == TargetState::Expunged);
+            if let Some(contents) = contents.filter(|_| !is_expunged && world.volume(kept.volume).is_some()) {
+                assert_eq!(self.stored(order.location, Name::Disk(id)), contents, "a kept disk has changed");
+            }
+        }
         for (id, job) in world.jobs.specs() {
             if self.ended.contains(&id) {
                 continue;
@@ -507,6 +539,7 @@ impl Cloud {
                 self.record_success(&world, id, job, &lengths);
             }
         }
+        self.kept.retain(|id, _| world.garbage.get(id).is_some_and(|order| order.undoable().is_some()));
         for volume in world.volumes() {
             let is_expunging =
                 world.vms.status(volume.id.vm_if_root()).is_some_and(|it| it.wanted == TargetState::Expunged);
@@ -616,6 +649,12 @@ impl Cloud {
             VolumeCommand::RestoreVm(backup) => {
                 return self.record_restore(world, volume.vm_if_root(), backup);
             }
+            VolumeCommand::Undo(disks) => {
+                for (volume, contents) in disks.iter().map(|id| self.kept[id]) {
+                    self.history.entry(volume).or_default().extend(contents);
+                }
+                return;
+            }
             VolumeCommand::BackUpVm(id) => return assert!(self.backed_up.contains_key(&(id, volume))),
             VolumeCommand::Create { .. } => {
                 let first = match world.data_volumes.spec(volume).unwrap().origin {
@@ -664,7 +703,7 @@ impl Cloud {
         for &job in world.jobs.keys() {
             self.failure(job);
         }
-        assert!(world.garbage.is_empty(), "{:?}", world.garbage);
+        assert!(!self.has_garbage(), "{:?}", world.garbage);
         assert!(world.templates.values().all(|template| template.state != TemplateState::Copying));
         let states = world.snapshots.values().map(|entry| entry.status.as_ref().map(|it| &it.state));
         for state in
@@ -681,8 +720,12 @@ impl Cloud {
         assert!(self.storage.captures.is_idle(), "a scratch directory or a hold was left");
         for &(location, name) in self.storage.files.keys() {
             let is_owned = match name {
-                Name::Disk(_) => {
-                    world.volumes().filter_map(|it| it.disk).any(|disk| key_of(disk) == (location, name))
+                Name::Disk(id) => {
+                    world.garbage.contains_key(&id)
+                        || world
+                            .volumes()
+                            .filter_map(|it| it.disk)
+                            .any(|disk| key_of(disk) == (location, name))
                 }
                 Name::Snapshot(id) => {
                     world.snapshots.status(id).is_some_and(|it| it.state == SnapshotState::Ready)
@@ -718,6 +761,7 @@ impl Cloud {
         self.settle();
         self.assert_tidy();
         let (world, usage) = (self.world(), StorageUsage::of(self.world()));
+        assert!(world.garbage.is_empty(), "{:?}", world.garbage);
         let left = (&world.vms, &world.data_volumes, &world.snapshots);
         assert!(left.0.is_empty() && left.1.is_empty() && left.2.is_empty(), "{left:?}");
         assert!(

@@ -59,6 +59,11 @@ const TRANSFERS: &[(&str, Request)] = &[
         it.cloud.run(it.detached, &move_to(to));
         it.cloud.submit(it.detached, &VolumeCommand::Revert(it.of_detached))
     }),
+    ("undo the revert of a moved volume", |it, to| {
+        it.cloud.run(it.detached, &VolumeCommand::Revert(it.of_detached));
+        it.cloud.run(it.detached, &move_to(to));
+        it.cloud.undo().unwrap()
+    }),
 ];
 
 const OTHERS: &[(&str, Request)] = &[
@@ -79,6 +84,10 @@ const OTHERS: &[(&str, Request)] = &[
     ("extract", |it, _| it.cloud.extract(it.root)),
     ("snapshot a VM", |it, _| it.cloud.snapshot_vm(it.vm).1),
     ("revert a VM", |it, _| it.cloud.submit(it.root, &VolumeCommand::RevertVm(it.of_vm))),
+    ("undo the revert of a VM", |it, _| {
+        it.cloud.run(it.root, &VolumeCommand::RevertVm(it.of_vm));
+        it.cloud.undo().unwrap()
+    }),
     ("delete a VM snapshot", |it, _| it.cloud.submit(it.of_vm, &VmSnapshotCommand::Delete)),
 ];
 
@@ -204,7 +213,7 @@ fn assert_survives_backups(mut cloud: Cloud, job: JobId, volume: VolumeId, then:
                 }
             }
             assert!(copies(&cloud) > 0, "data was lost with the backup of step {step}; tasks fail: {fails}");
-            assert!(cloud.world().garbage.is_empty(), "{:?}", cloud.world().garbage);
+            assert!(!cloud.has_garbage(), "{:?}", cloud.world().garbage);
         }
     }
 }
@@ -230,6 +239,17 @@ fn revert_from_a_backup_does_not_delete_the_only_copy() {
         println!("in {location:?}");
         let Stage { mut cloud, vm, root, of_root, .. } = Stage::new(location);
         let job = cloud.submit(root, &VolumeCommand::Revert(of_root));
+        assert_survives_backups(cloud, job, root, |cloud| start_and_stop(cloud, vm));
+    }
+}
+
+#[test]
+fn undo_from_a_backup_does_not_delete_the_only_copy() {
+    for location in KINDS {
+        println!("in {location:?}");
+        let Stage { mut cloud, vm, root, of_root, .. } = Stage::new(location);
+        cloud.run(root, &VolumeCommand::Revert(of_root));
+        let job = cloud.undo().unwrap();
         assert_survives_backups(cloud, job, root, |cloud| start_and_stop(cloud, vm));
     }
 }
@@ -265,7 +285,7 @@ fn submit_random_job(cloud: &mut Cloud, vm: VmId) {
     let volume = volumes[cloud.rng.usize(..volumes.len())];
     let to = KINDS[cloud.rng.usize(..KINDS.len())];
     let is_stopped = volume.attached.is_none() || world.is_off(vm);
-    match (cloud.rng.u8(0..16), cloud.rng.choice(snapshots), cloud.rng.choice(wholes)) {
+    match (cloud.rng.u8(0..18), cloud.rng.choice(snapshots), cloud.rng.choice(wholes)) {
         (0, ..) => cloud.submit(vm, &START),
         (1 | 2, ..) => cloud.submit(vm, &VmCommand::Stop { forced: true }),
         (3, Some((id, spec)), _) => cloud.submit(spec.volume, &VolumeCommand::Revert(id)),
@@ -287,6 +307,7 @@ fn submit_random_job(cloud: &mut Cloud, vm: VmId) {
         (11, ..) => cloud.snapshot_vm(vm).1,
         (12, _, Some(id)) => cloud.submit(VolumeId::root_of(vm), &VolumeCommand::RevertVm(id)),
         (13, _, Some(id)) => cloud.submit(id, &VmSnapshotCommand::Delete),
+        (14 | 15, ..) => cloud.undo().unwrap_or_else(|| cloud.submit(vm, &STOP)),
         _ => cloud.snapshot(volume.id).1,
     };
 }

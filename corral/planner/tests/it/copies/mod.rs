@@ -10,8 +10,10 @@ mod cloud;
 mod faults;
 mod policies;
 mod quotas;
+mod repeated_snapshots;
 mod restore_targets;
 mod scenarios;
+mod undo;
 
 use corral_model::{ImageFormat, Upload, VmCommand, VolumeLocation, VolumeOrigin};
 

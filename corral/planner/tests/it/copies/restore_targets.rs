@@ -43,6 +43,24 @@ fn substitute_that_is_in_the_backup_gets_only_its_own_data() {
 }
 
 #[test]
+fn undo_gives_the_volumes_their_serial_numbers_back() {
+    let (mut cloud, vm) = cloud_with(&[KINDS[1]; 2]);
+    let (original, backup) = (volumes(&cloud, vm)[1].1, cloud.back_up(vm));
+    cloud.run(original, &VolumeCommand::Detach);
+    let (other, job) =
+        cloud.create_volume(VolumeOrigin::Backup(in_backup(backup, original)), KINDS[1], Some(vm));
+    cloud.complete(job);
+    let serial = |cloud: &Cloud| cloud.world().vms.spec(vm).unwrap().disk_serial(other);
+    let before = serial(&cloud);
+    restore_in_place(&mut cloud, vm, backup);
+    assert_ne!(serial(&cloud), before);
+    cloud.run(vm, &STOP);
+    let job = cloud.undo().unwrap();
+    cloud.complete(job);
+    assert_eq!((serial(&cloud), serials(&cloud, vm).len()), (before, 3));
+}
+
+#[test]
 fn volume_that_was_restored_for_another_vm_is_not_overwritten() {
     let (mut cloud, vm) = cloud_with(&[KINDS[1]; 2]);
     let (original, backup) = (volumes(&cloud, vm)[1].1, cloud.back_up(vm));

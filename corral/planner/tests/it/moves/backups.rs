@@ -146,6 +146,19 @@ fn new_disk_survives_if_its_storage_host_returns_last() {
 }
 
 #[test]
+fn vm_does_not_fail_over_to_its_old_disk_while_its_host_and_its_new_storage_are_absent() {
+    let moved = Moved::new(ROOT, &[LOCAL]);
+    let mut cloud = moved.restored(0);
+    let host = moved.cloud.allocation().host.unwrap();
+    let recorded = cloud.allocation().host.unwrap();
+    assert_eq!((recorded, moved.new.location), (host, VolumeLocation::Host(host)));
+    cloud.cut(Agent::Host(host));
+    (0..30).for_each(|_| _ = cloud.step());
+    moved.check(&cloud);
+    assert!(controller::obstacle(cloud.world(), VM, 0).unwrap().contains("corral volume adopt"));
+}
+
+#[test]
 fn deleted_ceph_disk_is_restored_from_an_imported_image() {
     let mut cloud = Cloud::with_volumes_in(ON_CEPH);
     cloud.submit(VM, &VmCommand::Stop { forced: true });

@@ -84,7 +84,7 @@ impl Storage {
             }
             Task::Grow { size_mib, .. } => result.size_mib = *size_mib,
             Task::Close { disk, epoch } => self.claim(*disk, *epoch),
-            Task::Find(disk) => {
+            Task::Find { disk, .. } => {
                 result.is_missing = !self.disks.contains_key(disk) || self.deleted.contains(disk)
             }
             Task::Delete(disk) | Task::Discard(disk) => {

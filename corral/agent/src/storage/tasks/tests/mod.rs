@@ -113,9 +113,12 @@ async fn single_host_and_storage_host_create_grow_snapshot_extract_and_delete_di
         assert_is_copy(&site.file(copy.id), 32);
         qemu_io(site.file(disk.id), "write -P 8 0 8M");
         site.run(Task::Snapshot { snapshot, guest: None }).await.unwrap();
-        assert!(!site.run(Task::Find(disk)).await.unwrap().is_missing);
+        assert!(!site.run(Task::Find { disk, snapshot: None }).await.unwrap().is_missing);
+        for (id, exists) in [(snapshot.id, true), (snapshot_of(site.new_disk()).id, false)] {
+            assert_eq!(site.run(Task::Find { disk, snapshot: Some(id) }).await.unwrap().has_snapshot, exists);
+        }
         site.run(Task::Delete(disk)).await.unwrap();
-        assert!(site.run(Task::Find(disk)).await.unwrap().is_missing);
+        assert!(site.run(Task::Find { disk, snapshot: None }).await.unwrap().is_missing);
         site.run(Task::Create { disk: restored, size_mib: 48, source: DiskSource::Snapshot(snapshot) })
             .await
             .unwrap();

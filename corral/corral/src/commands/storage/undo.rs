@@ -1,0 +1,124 @@
+//! `corral undo`: brings back the disks that a revert or a restore has replaced.
+
+use clap::Args;
+use corral_daemon::Failure;
+use corral_responses::{ReplacedDisks, VirtualMachine};
+use zabra_cli::escape::one_field;
+
+use super::volume::find_volume;
+use crate::client::Client;
+use crate::client::lookup::{find_machine, id_filter};
+use crate::input::require_consent;
+use crate::output::{plain_time, print_notice, say, table};
+use crate::size;
+
+#[derive(Debug, Args)]
+pub(crate) struct Arguments {
+    /// The name or ID of a VM or a volume
+    #[arg(value_name = "VM-OR-VOLUME", required_unless_present = "list")]
+    name: Option<String>,
+    /// Lists the operations that can be undone, and the size of their disks
+    #[arg(long, conflicts_with_all = ["operation", "only", "discard", "yes"])]
+    list: bool,
+    /// Includes the operations of other accounts in the list
+    #[arg(long, requires = "list")]
+    all: bool,
+    /// Prints the list as JSON
+    #[arg(long, requires = "list")]
+    json: bool,
+    /// Chooses an operation by its ID in the list (default: the latest one)
+    #[arg(long, value_name = "ID")]
+    operation: Option<String>,
+    /// Brings back only the disk of this volume. Can be repeated
+    #[arg(long, value_name = "VOLUME")]
+    only: Vec<String>,
+    /// Permanently deletes the replaced disks of the operation instead, which frees their space
+    #[arg(long, conflicts_with = "only")]
+    discard: bool,
+    /// Stops a running VM, or discards the disks, without asking
+    #[arg(short, long)]
+    yes: bool,
+}
+
+pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
+    let subject = arguments.name.as_deref().map(|name| find_subject(client, name)).transpose()?;
+    let filter = subject.as_ref().map(|(parameter, id)| (*parameter, id.as_str()));
+    let rows = client.list_owned::<ReplacedDisks>(arguments.all || filter.is_some(), filter.as_slice())?;
+    let (Some(name), false) = (&arguments.name, arguments.list) else {
+        let json = arguments.json;
+        table!(rows, json, |it| {
+            "id" => it.id, "operation" => it.operation, "volumes" => volume_names(it),
+            "size" => size::show(it.size), "created" => it.created, "expires" => it.expires,
+            "account" if arguments.all => it.owner,
+        });
+        return Ok(());
+    };
+    let wanted = arguments.operation.as_deref();
+    let Some(chosen) = rows.iter().rfind(|it| wanted.is_none_or(|id| it.id.eq_ignore_ascii_case(id))) else {
+        return Err(Failure::Refused(match wanted {
+            Some(id) => format!("{name} has no operation {id} to undo; see `corral undo --list {name}`"),
+            None => format!(
+                "{name} has nothing to undo; the disks that a revert or a restore replaces are kept for \
+                 storage.undo.period, or until their space is needed"
+            ),
+        }));
+    };
+    if !arguments.discard {
+        return undo(client, chosen, arguments);
+    }
+    require_consent(arguments.yes, &format!("permanently deletes {}", describe(chosen)))?;
+    client.call("deleteReplacedDisks", &[("id", &chosen.id)])?;
+    say!("{name}  discarded {}", size::show(chosen.size));
+    Ok(())
+}
+
+/// Returns the filter that selects the operations on all volumes of a VM, or on one data volume.
+fn find_subject(client: &Client, name: &str) -> Result<(&'static str, String), Failure> {
+    match find_volume(client, name) {
+        Ok(volume) => Ok(match volume.attachment.filter(|_| volume.kind == "ROOT") {
+            Some(attachment) => ("virtualmachineid", attachment.virtualmachineid),
+            None => ("volumeid", volume.id),
+        }),
+        Err(_) if id_filter(name).is_some() => Ok(("virtualmachineid", find_machine(client, name)?)),
+        Err(failure) => Err(failure),
+    }
+}
+
+fn undo(client: &Client, chosen: &ReplacedDisks, arguments: &Arguments) -> Result<(), Failure> {
+    let only = arguments.only.iter().map(|name| find_volume(client, name).map(|volume| volume.id));
+    let only = only.collect::<Result<Vec<_>, _>>()?;
+    let disks: Vec<_> =
+        chosen.disks.iter().filter(|it| only.is_empty() || only.contains(&it.volumeid)).collect();
+    let vm = disks.first().and_then(|disk| disk.virtualmachineid.as_deref());
+    // The server refuses an incomplete operation, so the VM need not be stopped for it.
+    let vm = vm.filter(|_| chosen.complete || !only.is_empty()).map(|id| client.get::<VirtualMachine>(id));
+    let running = vm.transpose()?.filter(|vm| vm.state == "Running");
+    if let Some(vm) = &running {
+        let effect = format!("stops {}, brings back {}, and starts the VM again", vm.name, describe(chosen));
+        require_consent(arguments.yes, &effect)?;
+        client.wait("stopVirtualMachine", &[("id", &vm.id)])?;
+    }
+    let only = only.join(",");
+    let mut parameters = vec![("id", &*chosen.id)];
+    parameters.extend((!only.is_empty()).then_some(("volumeids", &*only)));
+    let outcome = client.wait("restoreReplacedDisks", &parameters);
+    if outcome.is_ok() {
+        for disk in disks {
+            say!("{}  {} undone", one_field(&disk.volumename), chosen.operation);
+        }
+        print_notice(format_args!(
+            "the disks that this command has replaced are kept too; run it again to get them back"
+        ));
+    }
+    // A failed job has changed nothing, so the VM starts in either case.
+    let started = running.map_or(Ok(()), |vm| client.wait("startVirtualMachine", &[("id", &vm.id)]));
+    outcome.and(started)
+}
+
+fn volume_names(row: &ReplacedDisks) -> String {
+    row.disks.iter().map(|disk| disk.volumename.as_str()).collect::<Vec<_>>().join(",")
+}
+
+fn describe(row: &ReplacedDisks) -> String {
+    format!("the disks from before the {} at {}", row.operation, plain_time(&row.created))
+}

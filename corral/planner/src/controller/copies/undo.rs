@@ -1,0 +1,120 @@
+//! The job that brings back the disks which a revert or a restore has replaced.
+//!
+//! The job exchanges each volume's disk for the kept one in a single transaction, and keeps the disks that it replaces
+//! in turn. If a volume has moved since, the job copies the kept disk to the volume's current storage.
+
+use alloc::collections::BTreeSet;
+use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
+
+use corral_model::{
+    Disk, DiskId, Failure, FailureKind, Garbage, Original, ReplacementKind, Resource as _, Task, Transaction,
+    VolumeId, World,
+};
+
+use super::checks::{check_stopped, volume_with_data, volumes_of};
+use super::copy::copy;
+use crate::controller::garbage::{self, Replaced};
+use crate::controller::operation::Operation;
+use crate::controller::work::{Halt, NewDisk, Step, all};
+use crate::controller::{quota, serials, volume};
+use crate::health;
+use crate::quota::{Amounts, Refusal, ResourceType};
+
+/// The steps that look for and grow the disk in slot 0. Each further slot uses the next step.
+const FIRST_FIND_STEP: u8 = 64;
+const FIRST_GROW_STEP: u8 = 96;
+
+/// Checks that `disks` can be brought back by a job of the volume `target`, and returns them.
+///
+/// # Errors
+/// The reason why not, for the user.
+pub fn check_undo<'w>(
+    world: &'w World,
+    target: VolumeId,
+    disks: &BTreeSet<DiskId>,
+) -> Result<Vec<Replaced<'w>>, String> {
+    let found: Option<Vec<_>> = disks.iter().map(|&id| Replaced::find(world, id)).collect();
+    let found = found.ok_or("the replaced disks have been deleted or brought back in the meantime")?;
+    let volume = volume_with_data(world, target)?;
+    let mut together = volume.attached.map(|(vm, _)| volumes_of(world, vm)).unwrap_or_default();
+    together.insert(target);
+    if let Some(apart) = found.iter().find(|disk| !together.remove(&disk.kept.volume)) {
+        let id = apart.kept.volume;
+        let name = world.data_volumes.spec(id).map_or_else(|| format!("{id}"), |spec| spec.name.clone());
+        return Err(format!(
+            "the volume {name} has been detached since its disk was replaced; attach it to the same VM again, or choose \
+             the volumes to bring back (`corral undo --only VOLUME`)"
+        ));
+    }
+    if let Some(outage) = found.iter().find_map(|disk| health::outage(world, disk.order.location)) {
+        return Err(format!("a replaced disk is on {outage}; bring that storage back first"));
+    }
+    check_stopped(world, &volume).map(|()| found)
+}
+
+pub(in crate::controller) fn undo(op: &mut Operation<'_, '_>, disks: &BTreeSet<DiskId>) -> Step {
+    let (world, zone) = (op.round.world, op.round.zone);
+    for &id in disks {
+        op.work.guard(Transaction::default().check_same(Garbage::path(zone, id), world.garbage.get(&id)));
+    }
+    let replaced = check_undo(world, op.volume.id, disks).map_err(Halt::refused)?;
+    if op.instance()?.is_some() {
+        return Err(Halt::refused("the volume's VM is running; stop the VM first"));
+    }
+    let prepared = all(replaced.iter().zip(0..).map(|(disk, slot)| prepare(op, disk, slot)))?;
+    let growth_mib = prepared.iter().map(|&(_, growth_mib)| growth_mib).sum();
+    let growth = Amounts::new(&[(ResourceType::PrimaryStorage, growth_mib)]);
+    quota::admit(op.round, op.volume.account, growth).map_err(|refusal| match refusal {
+        Refusal::Exceeded(text) => Halt::Fail(Failure { kind: FailureKind::OverQuota, text }),
+        Refusal::Stale => Halt::Wait,
+    })?;
+    op.keep_disks_of(ReplacementKind::Undo, replaced.iter().map(|disk| disk.kept.volume));
+    for (old, (NewDisk { disk, size_mib }, _)) in replaced.iter().zip(prepared) {
+        op.switch_disk(old.kept.volume, disk, size_mib, None);
+        if disk.id == old.id {
+            let revoked = garbage::revoke(op.round, old.id);
+            op.work.push(revoked);
+            // The next writer must outrank every instance that had the disk before it was replaced.
+            op.close(old.kept.volume, disk, volume::fresh_epoch(world, disk, old.order.epoch));
+        } else {
+            op.work.push(old.release_for(Some(disk), zone, Transaction::default()));
+        }
+        if let Some((draft, system)) = op.draft.as_mut().zip(old.kept.system.as_ref()) {
+            (draft.spec.template, draft.spec.devices) = (system.template, system.devices);
+            serials::undo(draft, &system.serials);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the disk that the volume gets, and the MiB by which the volume grows.
+fn prepare(op: &mut Operation<'_, '_>, replaced: &Replaced<'_>, slot: u8) -> Step<(NewDisk, u64)> {
+    let (id, disk) = (replaced.kept.volume, Disk { id: replaced.id, location: replaced.order.location });
+    let (current, current_mib) = match op.draft.as_ref().and_then(|draft| draft.disk(id)) {
+        Some(attached) => (attached.disk, attached.size_mib),
+        None if id == op.volume.id => (op.disk()?, op.volume.size_mib),
+        None => return Err(Halt::refused("the VM has lost its root disk")),
+    };
+    let find = Task::Find { disk, snapshot: None };
+    if op.work.run_at(op.round, FIRST_FIND_STEP + slot, disk.location, find)?.is_missing {
+        let storage = health::describe(op.round.world, disk.location);
+        return Err(Halt::failed(format!("the replaced disk {} is missing on {storage}", disk.id)));
+    }
+    // A volume never shrinks.
+    let size_mib = replaced.order.size_mib.max(current_mib);
+    let new = if disk.location == current.location {
+        op.round.ledger.check_room(disk.location, size_mib - current_mib).map_err(Halt::no_room)?;
+        op.round.ledger.reserve(disk.location, size_mib - current_mib);
+        if size_mib > replaced.order.size_mib {
+            let grow = Task::Grow { disk, size_mib, guest: None };
+            op.work.run_at(op.round, FIRST_GROW_STEP + slot, disk.location, grow)?;
+        }
+        NewDisk { disk, size_mib }
+    } else {
+        op.work.will_replace(slot, id, current);
+        copy(op.round, &mut op.work, slot, Original::Disk(disk), size_mib, current.location)?
+    };
+    Ok((new, new.size_mib - current_mib))
+}

@@ -1,0 +1,192 @@
+//! Decides how long the disks that a revert or a restore has replaced are kept.
+//!
+//! Kept disks count towards neither quotas nor the allocated space. They are therefore released as soon as anything
+//! else needs their space.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use corral_model::settings::STORAGE_UNDO_PERIOD;
+use corral_model::{
+    Disk, DiskId, Garbage, KeptDisk, Resource as _, Scope, TargetState, Transaction, Versioned,
+    VolumeCommand, VolumeId, VolumeLocation, World, ZoneId,
+};
+
+use crate::controller::round::Round;
+use crate::controller::volume;
+use crate::health;
+use crate::ledger::VOLUMES_MAX;
+use crate::usage::storage_capacity_mib;
+
+/// The number of disks that are kept for one volume.
+const PER_VOLUME_MAX: usize = 10;
+
+/// The number of disks that are kept in the cloud. Each has a switch in the plans and reports of hosts, and a znode is
+/// limited to 1 MB.
+const PER_CLOUD_MAX: usize = 500;
+
+/// A replaced disk that can be brought back.
+#[derive(Clone, Copy, Debug)]
+pub struct Replaced<'w> {
+    /// The disk's id.
+    pub id: DiskId,
+    /// The order to delete the disk, which has its location and size.
+    pub order: &'w Versioned<Garbage>,
+    /// The volume and the operation.
+    pub kept: &'w KeptDisk,
+}
+
+impl<'w> Replaced<'w> {
+    /// Iterates over all such disks.
+    pub fn all(world: &'w World) -> impl Iterator<Item = Self> {
+        world.garbage.keys().filter_map(|&id| Self::find(world, id))
+    }
+
+    pub(in crate::controller) fn find(world: &'w World, id: DiskId) -> Option<Self> {
+        let order = world.garbage.get(&id)?;
+        Some(Self { id, order, kept: order.undoable()? })
+    }
+
+    /// Returns the time at which the disk is released at the latest, in milliseconds since 1970.
+    pub fn expires_ms(&self, world: &World) -> i64 {
+        let period = world.setting(&STORAGE_UNDO_PERIOD, Scope::Cloud);
+        self.kept.replacement.at_ms.saturating_add(period.as_millis() as i64)
+    }
+
+    /// Extends `transaction` so that the disk is deleted once the volume's current disk is known to exist. If the
+    /// cluster state comes from a backup, an undo may have made the kept disk the only one.
+    pub fn release(&self, world: &World, zone: ZoneId, transaction: Transaction) -> Transaction {
+        self.release_for(world.volume(self.kept.volume).and_then(|volume| volume.disk), zone, transaction)
+    }
+
+    /// Like [`release`](Self::release), for a volume whose disk is `current` after the transaction.
+    pub(in crate::controller) fn release_for(
+        &self,
+        current: Option<Disk>,
+        zone: ZoneId,
+        transaction: Transaction,
+    ) -> Transaction {
+        let released = Garbage {
+            kept: Some(KeptDisk { is_released: true, ..self.kept.clone() }),
+            replaces: current.map(|disk| (self.kept.volume, disk)).or(self.order.replaces),
+            ..self.order.record.clone()
+        };
+        transaction.set(Garbage::path(zone, self.id), self.order, &released)
+    }
+}
+
+/// Returns the disks that unfinished jobs are about to bring back.
+pub fn disks_being_restored(world: &World) -> BTreeSet<DiskId> {
+    let unfinished = world.jobs.values().filter(|job| job.outcome.is_none());
+    let sets = unfinished.filter_map(|job| match job.decode()? {
+        (_, VolumeCommand::Undo(disks)) => Some(disks),
+        _ => None,
+    });
+    sets.flatten().collect()
+}
+
+/// Releases all disks that are kept in `location`, because a task has run out of space there. Returns whether any of
+/// them has yet to be deleted.
+pub(in crate::controller) fn make_room(round: &mut Round<'_>, location: VolumeLocation) -> bool {
+    round.short_of_space.insert(location);
+    let needed = disks_being_restored(round.world);
+    let mut orders = round.world.garbage.specs();
+    orders.any(|(id, order)| order.location == location && order.kept.is_some() && !needed.contains(&id))
+}
+
+/// Returns the disks to release in this round.
+pub(super) fn due(round: &mut Round<'_>) -> BTreeSet<DiskId> {
+    let world = round.world;
+    let mut disks: Vec<_> = Replaced::all(world).collect();
+    let mut due = BTreeSet::new();
+    if disks.is_empty() {
+        return due;
+    }
+    let needed = disks_being_restored(world);
+    disks.retain(|disk| !needed.contains(&disk.id) && round.ledger.usage.owner(disk.id).is_none());
+    disks.sort_unstable_by_key(|disk| core::cmp::Reverse((disk.kept.replacement.at_ms, disk.id)));
+    let mut per_volume: BTreeMap<VolumeId, usize> = BTreeMap::new();
+    let mut per_location: BTreeMap<VolumeLocation, (u64, usize)> = BTreeMap::new();
+    disks.retain(|disk| {
+        let (volume, location) = (disk.kept.volume, disk.order.location);
+        let (count, total) =
+            (per_volume.entry(volume).or_default(), per_location.entry(location).or_default());
+        let with_disk = (total.0.saturating_add(disk.order.size_mib), total.1 + 1);
+        let stays = round.is_before(disk.expires_ms(world))
+            && !is_deleted(world, volume)
+            && *count < PER_VOLUME_MAX
+            && has_room(round, location, with_disk);
+        if stays {
+            (*count, *total) = (*count + 1, with_disk);
+        } else {
+            due.insert(disk.id);
+        }
+        stays
+    });
+    // One disk at a time is released, because the reports do not say how much space is missing.
+    for &location in per_location.keys().filter(|&&it| is_nearly_full(world, it) && !is_freeing(world, it)) {
+        due.extend(disks.iter().rfind(|disk| disk.order.location == location).map(|disk| disk.id));
+    }
+    due.extend(surplus(world, &disks));
+    due
+}
+
+/// Returns whether a volume has been deleted, or is being deleted with its VM.
+pub(super) fn is_deleted(world: &World, volume: VolumeId) -> bool {
+    world.volume(volume).is_none()
+        || world.vms.status(volume.vm_if_root()).is_some_and(|vm| vm.wanted == TargetState::Expunged)
+}
+
+/// Returns whether `location` can keep `count` disks of `mib` in total, next to its allocated space.
+fn has_room(round: &Round<'_>, location: VolumeLocation, (mib, count): (u64, usize)) -> bool {
+    let (world, allocated_mib) = (round.world, round.ledger.allocated_mib(location));
+    let pool = location.pool().and_then(|pool| world.pools.spec(pool));
+    // Such a pool is about to be removed, and nothing would delete the disks afterwards.
+    let is_retiring = pool.is_some_and(|pool| pool.settings.maintenance) && allocated_mib == 0;
+    let is_crowded = volume::storage_host(world, location).is_some()
+        && round.ledger.usage.items(location) + count > VOLUMES_MAX;
+    !is_retiring
+        && !is_crowded
+        && !round.short_of_space.contains(&location)
+        && storage_capacity_mib(world, location).is_none_or(|it| allocated_mib.saturating_add(mib) <= it)
+}
+
+/// Returns whether a connected agent reports that the storage itself is running out of space.
+fn is_nearly_full(world: &World, location: VolumeLocation) -> bool {
+    let of_host = |host| world.hosts.get(&host).filter(|it| it.alive).and_then(|it| it.report.as_ref());
+    match location {
+        VolumeLocation::Host(host) => of_host(host).is_some_and(|report| report.low_disk.is_some()),
+        VolumeLocation::Pool(pool) if world.is_ceph(pool) => {
+            world.hosts.keys().copied().filter_map(of_host).any(|it| it.storage.nearly_full.contains(&pool))
+        }
+        VolumeLocation::Pool(pool) => {
+            let entry = world.pools.get(&pool).filter(|it| it.alive);
+            entry.and_then(|it| it.report.as_ref()).is_some_and(|report| report.low_disk.is_some())
+        }
+    }
+}
+
+/// Returns whether the deletion of a released disk in `location` is making progress.
+fn is_freeing(world: &World, location: VolumeLocation) -> bool {
+    world.garbage.values().any(|order| {
+        order.location == location
+            && order.kept.is_some()
+            && order.undoable().is_none()
+            && order.failure.is_none()
+            && order.replaces.is_none_or(|(_, current)| health::outage(world, current.location).is_none())
+    })
+}
+
+/// Returns the disks beyond [`PER_CLOUD_MAX`]. They are the oldest ones of the accounts that have the most, so that one
+/// account cannot displace the disks of the others.
+fn surplus(world: &World, newest_first: &[Replaced<'_>]) -> impl Iterator<Item = DiskId> + use<> {
+    let mut counts = BTreeMap::new();
+    let rank = |disk: &Replaced<'_>| {
+        let count = counts.entry(world.volume(disk.kept.volume).map(|it| it.account)).or_insert(0_usize);
+        *count += 1;
+        (*count, disk.id)
+    };
+    let mut ranked: Vec<_> = newest_first.iter().map(rank).collect();
+    ranked.sort_by_key(|&(rank, _)| rank);
+    ranked.into_iter().skip(PER_CLOUD_MAX).map(|(_, id)| id)
+}

@@ -1,0 +1,283 @@
+//! The disks that reverts and restores replace: how they come back, and when they are deleted.
+
+use corral_model::{
+    Agent, Disk, DiskId, Garbage, JobId, LowDisk, Resource as _, Scope, SnapshotId, TaskReport, Transaction,
+    VmCommand, VmId, VolumeCommand, VolumeId, VolumeLocation, VolumeOrigin, path, settings,
+};
+use corral_planner::StorageUsage;
+use corral_planner::controller::{self, Replaced};
+
+use super::agents::key_of;
+use super::cloud::{ANYWHERE, CAPACITY_MIB, Cloud, HOSTS, HOUR_MS, SIZE_MIB, STORAGE_HOSTS};
+use super::{KINDS, START, STOP};
+use crate::cloud::ZONE;
+
+/// A stopped VM whose root volume was reverted after the guest had written more.
+struct Reverted {
+    cloud: Cloud,
+    vm: VmId,
+    root: VolumeId,
+    snapshot: SnapshotId,
+    old: Disk,
+}
+
+impl Reverted {
+    fn new(location: VolumeLocation) -> Self {
+        let mut cloud = Cloud::new(0);
+        let vm = cloud.deploy(location);
+        let root = VolumeId::root_of(vm);
+        let (snapshot, job) = cloud.snapshot(root);
+        cloud.complete(job);
+        cloud.run(vm, &STOP);
+        let old = disk(&cloud, root);
+        cloud.run(root, &VolumeCommand::Revert(snapshot));
+        assert_eq!(kept(&cloud), [old.id]);
+        Self { cloud, vm, root, snapshot, old }
+    }
+}
+
+fn disk(cloud: &Cloud, volume: VolumeId) -> Disk {
+    cloud.world().volume(volume).unwrap().disk.unwrap()
+}
+
+fn kept(cloud: &Cloud) -> Vec<DiskId> {
+    Replaced::all(cloud.world()).map(|it| it.id).collect()
+}
+
+fn exists(cloud: &Cloud, disk: Disk) -> bool {
+    cloud.storage.files.contains_key(&key_of(disk))
+}
+
+fn undo(cloud: &mut Cloud) {
+    let job = cloud.undo().unwrap();
+    cloud.complete(job);
+}
+
+fn boot(cloud: &mut Cloud, vm: VmId) {
+    cloud.run(vm, &START);
+    cloud.run(vm, &STOP);
+}
+
+#[track_caller]
+fn assert_refused(cloud: &mut Cloud, job: JobId, text: &str) {
+    cloud.settle();
+    assert!(cloud.failure(job).is_some_and(|it| it.text.contains(text)), "{:?}", cloud.failure(job));
+}
+
+#[test]
+fn undo_exchanges_the_disks_of_all_volumes_of_a_restore() {
+    let mut cloud = Cloud::with_backups();
+    let vm = cloud.deploy_with_volumes(&KINDS);
+    let backup = cloud.back_up(vm);
+    cloud.run(vm, &STOP);
+    let state = |cloud: &Cloud| -> Vec<_> {
+        cloud.world().volumes().map(|it| (it.disk, cloud.contents(it.id))).collect()
+    };
+    let original = state(&cloud);
+    cloud.run(VolumeId::root_of(vm), &VolumeCommand::RestoreVm(backup));
+    boot(&mut cloud, vm);
+    let restored = state(&cloud);
+
+    undo(&mut cloud);
+    assert_eq!(state(&cloud), original);
+    boot(&mut cloud, vm);
+    undo(&mut cloud);
+    assert_eq!(state(&cloud), restored);
+    boot(&mut cloud, vm);
+    assert!(controller::conflicts(cloud.world()).is_empty());
+    cloud.assert_nothing_remains_after_deletion();
+}
+
+#[test]
+fn undo_keeps_the_size_and_the_storage_that_the_volume_has_got_since() {
+    for (number, location) in KINDS.into_iter().enumerate() {
+        for to in [location, KINDS[(number + 1) % KINDS.len()]] {
+            let Reverted { mut cloud, vm, root, .. } = Reverted::new(location);
+            cloud.run(root, &VolumeCommand::Resize { size_mib: 2 * SIZE_MIB, offering: None });
+            cloud.run(root, &VolumeCommand::Move { to, offering: Some(ANYWHERE) });
+            let current = disk(&cloud, root);
+            undo(&mut cloud);
+            let volume = cloud.world().volume(root).unwrap();
+            assert_eq!((volume.location(), volume.size_mib), (Some(to), 2 * SIZE_MIB));
+            assert_eq!(kept(&cloud), [current.id]);
+            boot(&mut cloud, vm);
+            cloud.assert_tidy();
+        }
+    }
+}
+
+#[test]
+fn undo_changes_nothing_if_the_vm_runs_or_the_disk_is_gone() {
+    let Reverted { mut cloud, vm, root, old, .. } = Reverted::new(KINDS[1]);
+    let current = disk(&cloud, root);
+    cloud.run(vm, &START);
+    let job = cloud.undo().unwrap();
+    assert_refused(&mut cloud, job, "stop the VM first");
+    cloud.run(vm, &STOP);
+    cloud.lose_kept_disk(old);
+    let job = cloud.undo().unwrap();
+    assert_refused(&mut cloud, job, "is missing");
+    assert_eq!(disk(&cloud, root), current);
+}
+
+#[test]
+fn undo_of_a_vm_needs_all_its_volumes() {
+    let mut cloud = Cloud::new(0);
+    let vm = cloud.deploy_with_volumes(&[KINDS[1], KINDS[2]]);
+    let data = *cloud.world().data_volumes.keys().next().unwrap();
+    cloud.run(vm, &STOP);
+    let (whole, _) = cloud.snapshot_vm(vm);
+    cloud.run(VolumeId::root_of(vm), &VolumeCommand::RevertVm(whole));
+    cloud.run(data, &VolumeCommand::Detach);
+    let job = cloud.submit(VolumeId::root_of(vm), &VolumeCommand::Undo(kept(&cloud).into_iter().collect()));
+    assert_refused(&mut cloud, job, "has been detached");
+
+    cloud.run(data, &VolumeCommand::Destroy { expunge: true });
+    assert_eq!(kept(&cloud), [DiskId::root_of(vm)]);
+    undo(&mut cloud);
+    cloud.assert_nothing_remains_after_deletion();
+}
+
+#[test]
+fn replaced_disk_is_deleted_after_a_day_or_the_configured_time() {
+    for (location, hours) in KINDS.into_iter().zip([24, 1, 48]) {
+        let Reverted { mut cloud, old, .. } = Reverted::new(location);
+        if hours != 24 {
+            let (setting, seconds) = (&settings::STORAGE_UNDO_PERIOD.definition, (hours * 3600).to_string());
+            cloud.commit(&settings::store(cloud.world(), ZONE, setting, Scope::Cloud, Some(&seconds)));
+        }
+        cloud.now_ms += hours * HOUR_MS - HOUR_MS / 2;
+        cloud.settle();
+        assert!(exists(&cloud, old));
+        cloud.now_ms += HOUR_MS;
+        cloud.settle();
+        assert!(!exists(&cloud, old) && cloud.world().garbage.is_empty());
+    }
+}
+
+#[test]
+fn only_the_latest_ten_disks_of_a_volume_are_kept() {
+    let Reverted { mut cloud, root, snapshot, old, .. } = Reverted::new(KINDS[0]);
+    for _ in 0..10 {
+        assert!(exists(&cloud, old));
+        cloud.run(root, &VolumeCommand::Revert(snapshot));
+    }
+    assert_eq!((kept(&cloud).len(), exists(&cloud, old)), (10, false));
+}
+
+#[test]
+fn replaced_disk_gives_way_to_an_allocation() {
+    for location in [KINDS[0], KINDS[1]] {
+        let Reverted { mut cloud, root, old, .. } = Reverted::new(location);
+        let usage = StorageUsage::of(cloud.world());
+        // The volume and its snapshot are allocated.
+        assert_eq!((usage.allocated_mib(location), usage.kept_mib(location)), (2 * SIZE_MIB, SIZE_MIB));
+        for (free_mib, stays) in [(SIZE_MIB, true), (0, false)] {
+            let size_mib = CAPACITY_MIB - SIZE_MIB - free_mib;
+            cloud.run(root, &VolumeCommand::Resize { size_mib, offering: None });
+            assert_eq!(exists(&cloud, old), stays);
+        }
+    }
+}
+
+#[test]
+fn oldest_disk_is_deleted_first_if_a_file_system_is_nearly_full() {
+    let Reverted { mut cloud, root, snapshot, old, .. } = Reverted::new(KINDS[0]);
+    let newer = disk(&cloud, root);
+    cloud.run(root, &VolumeCommand::Revert(snapshot));
+    let set_low_disk = |cloud: &mut Cloud, low_disk| {
+        cloud.agents.get_mut(&Agent::Host(HOSTS[0])).unwrap().low_disk = low_disk;
+    };
+    set_low_disk(&mut cloud, Some(LowDisk { directory: "/data".into(), is_full: false }));
+    for _ in 0..30 {
+        cloud.step();
+        if !exists(&cloud, old) {
+            set_low_disk(&mut cloud, None);
+        }
+    }
+    assert_eq!((kept(&cloud), exists(&cloud, old)), (vec![newer.id], false));
+}
+
+#[test]
+fn copy_that_runs_out_of_space_is_repeated_once_the_replaced_disks_are_gone() {
+    let Reverted { mut cloud, root, old, .. } = Reverted::new(KINDS[1]);
+    cloud.storage.files_max = Some(cloud.storage.files.len());
+    let (_, job) = cloud.snapshot(root);
+    cloud.complete(job);
+    assert!(!exists(&cloud, old));
+    let (_, job) = cloud.snapshot(root);
+    assert_refused(&mut cloud, job, TaskReport::NO_SPACE);
+    cloud.assert_tidy();
+}
+
+#[test]
+fn replaced_disk_does_not_keep_an_empty_pool_in_use() {
+    let Reverted { mut cloud, root, snapshot, old, .. } = Reverted::new(KINDS[1]);
+    cloud.run(snapshot, &corral_model::SnapshotCommand::Delete);
+    cloud.run(root, &VolumeCommand::Move { to: KINDS[2], offering: Some(ANYWHERE) });
+    assert!(StorageUsage::of(cloud.world()).is_unused(KINDS[1]) && exists(&cloud, old));
+    let stored = cloud.world().pools.spec(STORAGE_HOSTS[0]).unwrap().clone();
+    let mut pool = stored.record.clone();
+    pool.settings.maintenance = true;
+    cloud.commit(&Transaction::default().set(path::pool(ZONE, STORAGE_HOSTS[0]), &stored, &pool));
+    cloud.settle();
+    assert!(!exists(&cloud, old));
+}
+
+#[test]
+fn replaced_disk_is_deleted_with_its_vm() {
+    for location in KINDS {
+        let Reverted { mut cloud, vm, old, .. } = Reverted::new(location);
+        cloud.run(vm, &VmCommand::Destroy { expunge: false });
+        assert!(exists(&cloud, old));
+        cloud.run(vm, &VmCommand::Expunge);
+        assert!(!exists(&cloud, old) && cloud.world().garbage.is_empty());
+    }
+}
+
+#[test]
+fn disk_whose_deletion_an_earlier_version_has_begun_is_not_brought_back() {
+    let Reverted { mut cloud, root, old, .. } = Reverted::new(KINDS[0]);
+    let stored = cloud.world().garbage[&old.id].clone();
+    let begun = Garbage { agent: Some(Agent::Host(HOSTS[0])), ..stored.record.clone() };
+    cloud.commit(&Transaction::default().set(Garbage::path(ZONE, old.id), &stored, &begun));
+    let job = cloud.submit(root, &VolumeCommand::Undo([old.id].into()));
+    assert_refused(&mut cloud, job, "have been deleted");
+    assert!(!exists(&cloud, old));
+}
+
+#[test]
+fn restored_state_does_not_expire_a_disk_that_was_brought_back_since() {
+    for location in KINDS {
+        let Reverted { mut cloud, vm, root, snapshot, old } = Reverted::new(location);
+        cloud.run(root, &VolumeCommand::Revert(snapshot));
+        let backup = cloud.ensemble.clone();
+        cloud.run(root, &VolumeCommand::Undo([old.id].into()));
+        boot(&mut cloud, vm);
+        cloud.now_ms += 25 * HOUR_MS;
+        cloud.settle();
+        cloud.restore(&backup);
+        cloud.settle();
+        assert!(exists(&cloud, old) && cloud.world().garbage.is_empty(), "{location:?}");
+    }
+}
+
+#[test]
+fn switch_that_an_agent_reports_after_the_undo_is_no_conflict() {
+    let mut cloud = Cloud::new(0);
+    let vm = cloud.deploy(KINDS[2]);
+    let (volume, _) = cloud.create_volume(VolumeOrigin::Blank, KINDS[2], Some(vm));
+    let (snapshot, _) = cloud.snapshot(volume);
+    cloud.run(vm, &STOP);
+    cloud.run(volume, &VolumeCommand::Revert(snapshot));
+    let recorded = cloud.world().hosts[&HOSTS[0]].plan.as_ref().unwrap().storage.switches.record.clone();
+    undo(&mut cloud);
+    let stored = cloud.world().hosts.status(HOSTS[2]).unwrap().clone();
+    let mut late = stored.record.clone();
+    late.storage.switches.clone_from(&recorded);
+    cloud.commit(&Transaction::default().set(path::report(ZONE, HOSTS[2]), &stored, &late));
+    assert!(controller::conflicts(cloud.world()).is_empty());
+    cloud.control();
+    let forgotten = &cloud.world().hosts[&HOSTS[2]].plan.as_ref().unwrap().storage.switches.forget;
+    assert!(!forgotten.is_empty() && forgotten.iter().eq(recorded.keys()));
+}

@@ -1,0 +1,115 @@
+"""Restores and reverts that are undone. Each disk is compared byte for byte with a copy from before the operation."""
+
+import functools
+import json
+import os
+import tempfile
+from pathlib import Path
+
+from rig.node import run, until
+from storage.backups import LAYOUTS, MARKS, Backup, BackupRig, Subject, compare, scenario
+from storage.cloud import MIB, Rig
+from storage.ledger import Disk
+
+
+class Moment:
+    """Copies of a stopped VM's disks, made without Corral."""
+
+    def __init__(self, db: Subject) -> None:
+        self.db, self.copies = db, dict[str, Path]()
+        self.expected: Backup = db.expect()
+        directory = Path(tempfile.mkdtemp(dir=db.rig.work))
+        for volume, disk in db.disks().items():
+            self.copies[volume] = directory / f"{volume}.qcow2"
+            with db.rig.export(disk) as file:
+                run("qemu-img", "convert", "-fraw", "-Oqcow2", file.name, str(self.copies[volume]))
+
+    def check(self) -> None:
+        """Fails unless the VM has these contents again."""
+        for volume, disk in self.db.disks().items():
+            compare(self.db.rig, disk, self.copies[volume])
+        self.db.revert(self.expected)
+
+
+def write_and_stop(db: Subject, byte: int) -> Moment:
+    db.start()
+    db.mark(byte, byte)
+    db.rig.corral("stop", "db")
+    db.check_disks()
+    return Moment(db)
+
+
+def operations(rig: Rig) -> list[str]:
+    return [it["operation"] for it in json.loads(rig.server.corral("undo", "--list", "--json"))]
+
+
+def exists(db: Subject, disk: Disk) -> bool:
+    return disk in db.ledgers["db"].all_disks()
+
+
+@scenario
+def restore_and_revert(rig: BackupRig) -> None:
+    """Undoes a restore, that undo, and a revert of a VM with a disk on each kind of storage."""
+    db = Subject(rig, *LAYOUTS["mixed"])
+    backup = db.back_up([])
+    db.mark(0, 9)
+    rig.corral("stop", "db")
+    original = Moment(db)
+    rig.corral("backup", "restore", backup.id, "--yes")
+    db.revert(backup)
+    restored = write_and_stop(db, 1)
+    assert rig.pool("ceph")["corralreplacedsize"] == rig.pool("nbd")["corralreplacedsize"] == 1 << 30
+
+    rig.corral("undo", "db")
+    original.check()
+    write_and_stop(db, 2)
+    # The dirty bitmaps of the disks that came back still cover all changes since the backup.
+    db.back_up(list(db.ledgers))
+    rig.corral("undo", "db")
+    restored.check()
+
+    snapshot = rig.api("createVMSnapshot", virtualmachineid=db.vm.id, name="whole")
+    latest = write_and_stop(db, 3)
+    rig.api("revertToVMSnapshot", vmsnapshotid=snapshot["id"])
+    restored.check()
+    assert operations(rig) == ["undo", "revert"]
+    rig.corral("undo", "db")
+    latest.check()
+    db.start()
+    db.check_disks()
+
+
+@scenario
+def moved_volume(rig: BackupRig) -> None:
+    """Undoes the revert of a volume that has since grown and moved to other storage."""
+    db = Subject(rig, "local", "any")
+    rig.corral("snapshot", "create", "data1", "early")
+    db.mark(0, 1)
+    rig.corral("stop", "db")
+    old = rig.disk("data1")
+    rig.corral("snapshot", "revert", "early")
+    rig.corral("volume", "grow", "data1", "2G")
+    rig.corral("volume", "move", "data1", "ceph")
+    rig.corral("undo", "data1")
+    assert rig.volume("data1")["storage"] == "ceph"
+    rig.expect(rig.disk("data1"), 2 << 30, {MARKS: 1})
+    db.check_disks()
+    until(lambda: not exists(db, old), "the disk on the storage host is deleted", 60, 0.5)
+
+
+@scenario
+def short_of_space(rig: BackupRig) -> None:
+    """A snapshot that fits only without a replaced disk succeeds, and a nearly full file system frees such a disk."""
+    db = Subject(rig, "local", "nbd")
+    (noise := rig.work / "noise").write_bytes(os.urandom(64 * MIB))
+    db.vm.request("data1", f"write -s {noise} {MARKS} 64M")
+    rig.corral("stop", "db")
+    rig.corral("snapshot", "create", "data1", "first")
+    for free_mib, command in ((48, ["snapshot", "create", "data1", "second"]), (8, [])):
+        old = rig.disk("data1")
+        rig.corral("snapshot", "revert", "first")
+        assert operations(rig) == ["revert"]
+        with rig.nearly_full(rig.volumes, free_mib * MIB):
+            if command:
+                rig.corral(*command)
+            until(functools.partial(lambda it: not exists(db, it), old), "the replaced disk is deleted", 60, 0.5)
