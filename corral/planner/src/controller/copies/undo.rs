@@ -48,9 +48,6 @@ pub fn check_undo<'w>(
              the volumes to bring back (`corral undo --only VOLUME`)"
         ));
     }
-    if let Some(outage) = found.iter().find_map(|disk| health::outage(world, disk.order.location)) {
-        return Err(format!("a replaced disk is on {outage}; bring that storage back first"));
-    }
     check_stopped(world, &volume).map(|()| found)
 }
 
