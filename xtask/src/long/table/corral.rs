@@ -29,7 +29,7 @@ pub(super) const TEST_FILTERS: [&str; 6] = [UPGRADES, CLOUDSTACK_CLIENTS, CEPH, 
 /// The name of a piece, a module of `corral/testing/run`, and the scenarios that the piece runs from that module.
 type Group = (&'static str, &'static str, &'static str);
 
-const NETWORKS: [Group; 28] = [
+const NETWORKS: [Group; 29] = [
     ("guests/traffic", "guests", "shared_network overlapping_networks migration stale_guest"),
     ("guests/fences", "guests", "spoofing tunnel_ports cluster_ports exit_during_start"),
     ("guests/groups", "guests", "security_groups address_reuse migration_grace"),
