@@ -6,7 +6,6 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::id::VolumeId;
-use crate::vm::Vm;
 
 /// The number of characters of a serial number that a virtio disk passes to the guest.
 const DIGITS: usize = 20;
@@ -42,13 +41,6 @@ impl TryFrom<String> for DiskSerial {
         let is_valid = text.len() == DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         let number = u128::from_str_radix(&text, 16).ok().filter(|_| is_valid);
         number.map(Self).ok_or("a serial number must have 20 hexadecimal digits")
-    }
-}
-
-impl Vm {
-    /// Returns the serial number that the guest reads from one of its volumes.
-    pub fn disk_serial(&self, volume: VolumeId) -> DiskSerial {
-        self.serials.get(&volume).copied().unwrap_or(DiskSerial::of(volume))
     }
 }
 

@@ -100,6 +100,11 @@ pub struct Vm {
 }
 
 impl Vm {
+    /// Returns the serial number that the guest reads from one of its volumes.
+    pub fn disk_serial(&self, volume: VolumeId) -> DiskSerial {
+        self.serials.get(&volume).copied().unwrap_or(DiskSerial::of(volume))
+    }
+
     /// Returns the template or ISO that users see as the VM's origin.
     pub fn source(&self) -> TemplateId {
         self.cd.installer.filter(|_| self.template == TemplateId::BLANK).unwrap_or(self.template)
