@@ -32,7 +32,9 @@ fn key_of(file: &Path) -> String {
 /// Searches the directory of `disk` and that of the file that the user has named, with their `Snapshots` directories.
 pub(super) fn find(disk: &Path, own: Header, given: &Path) -> Children {
     let mut found = Children::default();
-    let mut directories: Vec<_> = [disk, given].into_iter().filter_map(Path::parent).collect();
+    // The directory of a block device is /dev, whose only regular files are links such as /dev/core.
+    let mut directories: Vec<_> =
+        [disk, given].into_iter().filter(|it| it.is_file()).filter_map(Path::parent).collect();
     directories.dedup();
     let mut files = list(&directories, &mut found.is_incomplete);
     files.retain(|file| file != disk);
@@ -78,7 +80,8 @@ pub(super) fn find(disk: &Path, own: Header, given: &Path) -> Children {
     let listed: std::collections::BTreeSet<_> = files.iter().map(|file| key_of(file)).collect();
     let is_child = |file: &Path, header: &Header| {
         let parents = || header.parent_paths.iter().map(|path| key(path));
-        // A name is useless if the parent was renamed, or if the child has it in an unknown encoding.
+        // The IDs and the child's own name count only if its parent's name matches no file. The parent may have been
+        // renamed, or its name may be in an unknown encoding.
         parents().any(|parent| names.contains(&parent))
             || !parents().any(|parent| listed.contains(&parent))
                 && (header.parent_ids.iter().any(|id| ids.contains(id))

@@ -2,8 +2,9 @@
 
 use std::fs;
 
+use super::formats::header::Header;
 use super::formats::samples::{differencing_vhd, fixed_vhd, qcow2, sparse_vmdk, vhdx, vmdk_descriptor};
-use super::package;
+use super::{children, package};
 
 type Files = Vec<(&'static str, Vec<u8>)>;
 
@@ -122,6 +123,17 @@ fn search_in_a_large_directory_opens_similar_names_and_reports_the_rest() {
     assert!(open(&home, "web.qcow2", false).unwrap().contains("too many to check"));
     fs::write(home.path().join("web.snap1"), qcow2("web.qcow2")).unwrap();
     assert!(open(&home, "web.qcow2", false).unwrap_err().contains("web.snap1"));
+}
+
+#[test]
+fn directory_of_a_device_is_not_searched() {
+    let home = write(&vec![("dev/top", qcow2("disk")), ("1.conf", Vec::new())]);
+    let device = home.path().join("dev/disk");
+    std::os::unix::fs::symlink("/dev/null", &device).unwrap();
+    let search = || children::find(&device, Header::default(), &home.path().join("1.conf")).files;
+    assert!(search().is_empty());
+    fs::rename(home.path().join("dev/top"), home.path().join("top")).unwrap();
+    assert_eq!(search(), [home.path().join("top")]);
 }
 
 #[test]

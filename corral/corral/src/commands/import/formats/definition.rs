@@ -59,6 +59,14 @@ pub(super) const LOCAL_TIME: &str = "the clock in local time; the VM's clock run
 pub(super) const KERNEL: &str = "the kernel on the host; the boot disk needs a boot loader";
 pub(super) const NETWORK_BOOT: &str = "booting from the network; the VM boots from its root volume";
 
+pub(super) fn check_disk_count(count: usize) -> Result<(), String> {
+    let max = usize::from(MAX_DEVICE) + 1;
+    if count > max {
+        return Err(format!("defines {count} disks, but a VM can have at most {max}"));
+    }
+    Ok(())
+}
+
 impl Definition {
     pub(super) fn lose(&mut self, setting: impl Into<String>) {
         self.lost.push(setting.into());
@@ -81,10 +89,7 @@ impl Definition {
             }
             Some(_) => {}
         }
-        let (count, max) = (self.disks.len(), usize::from(MAX_DEVICE) + 1);
-        if count > max {
-            return Err(format!("defines {count} disks, but a VM can have at most {max}"));
-        }
+        check_disk_count(self.disks.len())?;
         let mut seen = std::collections::BTreeSet::new();
         self.lost.retain(|setting| seen.insert(setting.clone()));
         Ok(self)

@@ -114,7 +114,7 @@ fn read_os(os: &Element, vm: &mut Definition) -> Result<(), String> {
         || ["ovmf", "edk2"].iter().any(|name| loader.contains(name));
     if !vm.uefi && !loader.is_empty() {
         vm.lose(format!("the firmware {}", os.child_text("loader").unwrap_or_default()));
-    } else if loader.contains("ia32") || loader.contains("ovmf32") {
+    } else if ["ia32", "ovmf32", "edk2-i386"].iter().any(|name| loader.contains(name)) {
         vm.lose("the 32-bit UEFI; the boot disk needs a 64-bit boot loader");
     }
     let is_secure =
@@ -223,7 +223,7 @@ fn disk(disk: &Element, target: &str, has_virtio_scsi: bool, vm: &mut Definition
     }
     if format.is_none() {
         vm.lose(format!(
-            "libvirt's default format for the disk {target}; Corral detects the format from the content"
+            "the format of the disk {target}, which the file does not give; Corral detects it from the content"
         ));
     }
     let bus = match disk.child_attribute("target", "bus") {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::definition::{
-    Content, Definition, Disk, LOCAL_TIME, NETWORK_BOOT, Nic, Reference, SECURE_BOOT, TPM,
+    Content, Definition, Disk, LOCAL_TIME, NETWORK_BOOT, Nic, Reference, SECURE_BOOT, TPM, check_disk_count,
 };
 use super::xml::{Element, is_listed};
 use super::{ovirt, units, virtualbox};
@@ -20,13 +20,18 @@ const KNOWN_SECTIONS: [&str; 8] = [
     "VirtualHardwareSection",
 ];
 
-/// Likewise for the other elements of a VM and of a disk's item, and for the attributes of a `Disk` and a `File`.
+/// The same for the other elements of a VM and of a disk's item, and for the attributes of a `Disk` and a `File`.
+/// vSphere repeats `CoresPerSocket` in every item, and Cloud Director repeats a disk's capacity as `VirtualQuantity`.
 const KNOWN_SETTINGS: &str = "Description Info Machine Name";
-const KNOWN_ITEM_SETTINGS: &str = "Address AddressOnParent AllocationUnits AutomaticAllocation Caption Config Description \
-    ElementName HostResource InstanceID Parent ResourceSubType ResourceType";
+const KNOWN_ITEM_SETTINGS: &str = "Address AddressOnParent AllocationUnits AutomaticAllocation Caption Config \
+    CoresPerSocket Description ElementName HostResource InstanceID Parent ResourceSubType ResourceType StorageGroup \
+    VirtualQuantity VirtualQuantityUnits";
 const KNOWN_DISK_ATTRIBUTES: &str =
     "capacity capacityAllocationUnits diskId fileRef format populatedSize uuid";
 const KNOWN_FILE_ATTRIBUTES: &str = "compression description disk_storage_type href id size";
+
+/// VMware's advanced settings that select the boot device.
+const VMWARE_BOOT_ORDER: &str = "bios.bootDeviceClasses bios.bootOrder bios.hddOrder";
 
 /// The maximum number of devices, which bounds the time for looking up their controllers and files.
 const ITEMS_MAX: usize = 1000;
@@ -44,6 +49,8 @@ pub(super) fn parse(envelope: &Element) -> Result<Definition, String> {
     for &item in &items {
         read_item(item, &mut vm, &mut disks)?;
     }
+    // Each disk is searched for in the whole descriptor.
+    check_disk_count(disks.len())?;
     let disks =
         disks.into_iter().map(|item| DiskItem::find(envelope, item)).collect::<Result<Vec<_>, _>>()?;
     read_unused_disks(envelope, &disks, &mut vm);
@@ -58,7 +65,7 @@ pub(super) fn parse(envelope: &Element) -> Result<Definition, String> {
     if let Some(machine) = system.child("Machine") {
         virtualbox::read(machine, &mut vm)?;
     }
-    read_vmware_settings(hardware, &mut vm);
+    read_vmware_settings(system, hardware, &mut vm);
     read_sections(envelope, system, &mut vm)?;
     Ok(vm)
 }
@@ -120,7 +127,7 @@ fn read_item<'a>(item: &'a Element, vm: &mut Definition, disks: &mut Vec<&'a Ele
     }
     match kind {
         "3" => {
-            ovirt::read_cpus(item, vm)?;
+            ovirt::read_cpus(item, vm);
             vm.cpus = quantity.map(units::count).transpose()?.or(vm.cpus);
             if item.child_text("CoresPerSocket").is_some_and(|cores| cores != "1") {
                 vm.lose("the CPU topology; each CPU is a socket");
@@ -325,7 +332,7 @@ fn capacity(envelope: &Element, disk: &Element) -> Result<u64, String> {
     units::bytes(property.unwrap_or(capacity), disk.attribute("capacityAllocationUnits").unwrap_or("byte"))
 }
 
-fn read_vmware_settings(hardware: &Element, vm: &mut Definition) {
+fn read_vmware_settings(system: &Element, hardware: &Element, vm: &mut Definition) {
     let mut has_nvram = false;
     for setting in hardware.children.iter().filter(|it| it.name.ends_with("Config")) {
         let value = setting.attribute("value").unwrap_or_default().to_ascii_lowercase();
@@ -333,7 +340,7 @@ fn read_vmware_settings(hardware: &Element, vm: &mut Definition) {
             ("firmware", firmware) => vm.uefi |= firmware == "efi",
             ("bootOptions.efiSecureBootEnabled" | "uefi.secureBoot.enabled", "true") => vm.lose(SECURE_BOOT),
             ("nvram", _) => has_nvram = true,
-            (key, _) if key.starts_with("bios.") || key.starts_with("bootOptions.bootOrder") => {
+            (key, _) if is_listed(key, &[VMWARE_BOOT_ORDER]) || key.starts_with("bootOptions.bootOrder") => {
                 vm.lose(format!("VMware's boot setting {key}; check the root volume above"));
             }
             (key, "true") if !key.contains('.') || key.starts_with("flags.") => {
@@ -343,7 +350,10 @@ fn read_vmware_settings(hardware: &Element, vm: &mut Definition) {
             _ => {}
         }
     }
-    if has_nvram && !vm.uefi && vm.disks.len() > 1 {
+    // A boot order in the descriptor overrides the one in the BIOS settings.
+    let has_order =
+        system.descendants("BootOrderSection").iter().any(|it| it.attribute("type") == Some("disk"));
+    if has_nvram && !has_order && !vm.uefi && vm.disks.len() > 1 {
         vm.lose("the BIOS settings, which can choose another boot disk; check the root volume above");
     }
 }

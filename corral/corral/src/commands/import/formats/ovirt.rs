@@ -13,9 +13,10 @@ pub(super) const KNOWN_SETTINGS: &str = "AllowConsoleReconnect app_list AutoStar
     IsSpiceFileTransferEnabled kernel_url MaxMemorySizeMb MigrationDowntime MigrationPolicyId MigrationSupport \
     MinAllocatedMem MultiQueuesEnabled NumaTuneMode NumOfIoThreads Origin OriginalTemplateId OriginalTemplateName Priority \
     quota_id ResumeBehavior SsoMethod StopTime TemplateId TemplateName TemplateType TemplateVersionName \
-    TemplateVersionNumber TimeZone TunnelMigration UseHostCpu UseLatestVersion VirtioScsiMultiQueuesEnabled VmType";
+    TemplateVersionNumber TimeZone TunnelMigration UseHostCpu UseLatestVersion VirtioScsiMultiQueuesEnabled VmType \
+    DedicatedVmForVds IsDisabled LeaseDomainId ParallelMigrations TemplateSealed VncKeyboardLayout";
 
-/// Likewise for the elements of a disk's item, and for the attributes of a `Disk`.
+/// The same for the elements of a disk's item, and for the attributes of a `Disk`.
 pub(super) const KNOWN_ITEM_SETTINGS: &str = "Alias ApplicationList BootOrder CreationDate Device DiskStorageType IsPlugged \
     last_modified_date LastModified StorageId StoragePoolId Template Type";
 pub(super) const KNOWN_DISK_ATTRIBUTES: &str = "actual_size boot description disk-alias disk-description disk-interface \
@@ -45,15 +46,15 @@ pub(super) fn read_system(system: &Element, vm: &mut Definition) {
 }
 
 /// Reads the topology of a CPU item. Older descriptors have no other number of CPUs.
-pub(super) fn read_cpus(item: &Element, vm: &mut Definition) -> Result<(), String> {
-    let Some(sockets) = item.child_text("num_of_sockets") else { return Ok(()) };
-    let count = |name| item.child_text(name).map_or(Ok(1), units::count);
-    let per_socket = count("cpu_per_socket")?.saturating_mul(count("threads_per_cpu")?);
-    vm.cpus = Some(units::count(sockets)?.saturating_mul(per_socket));
+pub(super) fn read_cpus(item: &Element, vm: &mut Definition) {
+    let count = |name| units::count(item.child_text(name)?).ok();
+    let Some(sockets) = count("num_of_sockets") else { return };
+    let per_socket =
+        count("cpu_per_socket").unwrap_or(1).saturating_mul(count("threads_per_cpu").unwrap_or(1));
+    vm.cpus = Some(sockets.saturating_mul(per_socket));
     if per_socket > 1 {
         vm.lose("the CPU topology; each CPU is a socket");
     }
-    Ok(())
 }
 
 /// Reads a device that has oVirt's element `Type`, but no standard resource type.
@@ -80,6 +81,7 @@ pub(super) fn nic_model(subtype: &str) -> Option<&'static str> {
         "0" | "3" => Some("virtio"),
         "1" => Some("rtl8139"),
         "2" => Some("e1000"),
+        "6" => Some("e1000e"),
         _ => None,
     }
 }

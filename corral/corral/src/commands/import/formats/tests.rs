@@ -80,6 +80,7 @@ fn ovirt_ovf_yields_its_firmware_and_boot_disk() {
     let uefi = [0, 1, 2, 3]
         .map(|kind| parse(&OVIRT.replace("<BiosType>2", &format!("<BiosType>{kind}"))).unwrap().uefi);
     assert_eq!(uefi, [false, false, true, true]);
+    assert_eq!(parse(&OVIRT.replace("SubType>3", "SubType>6")).unwrap().nic_model(), NicModel::E1000e);
 }
 
 #[test]
@@ -127,7 +128,8 @@ fn setting_that_affects_a_disk_or_the_boot_is_listed() {
         (LIBVIRT, "<backingStore/>", "<blockio logical_block_size='4096'/>", "sectors of 4096 bytes"),
         (LIBVIRT, "mail-sdb'/>", "mail-sdb'><snapshot name='a'/></source>", "<snapshot> of the disk vdb"),
         (LIBVIRT, "device='disk'", "device='lun'", "SCSI passthrough"),
-        (LIBVIRT, " type='raw'", "", "default format"),
+        (LIBVIRT, " type='raw'", "", "the format of the disk vd"),
+        (LIBVIRT, "<os>", "<os><loader>/usr/share/qemu/edk2-i386-code.fd</loader>", "32-bit UEFI"),
         (LIBVIRT, "<os>", "<os><boot dev='network'/><boot dev='hd'/>", NETWORK),
         (LIBVIRT, "<os>", "<os><acpi/>", "<acpi> of <os>"),
         (LIBVIRT, ">hvm<", ">xen<", "boot loader"),
@@ -146,6 +148,44 @@ fn setting_that_affects_a_disk_or_the_boot_is_listed() {
         let listed = lost(&sample.replacen(old, new, 1));
         assert!(listed.contains(phrase) && !lost(sample).contains(phrase), "{new}: {listed}");
     }
+}
+
+#[test]
+fn usual_elements_of_real_exports_change_nothing() {
+    let nvram = r#"<vmw:ExtraConfig vmw:key="nvram" vmw:value="shop.nvram"/></VirtualHardwareSection>
+        <vmw:BootOrderSection vmw:type="disk" vmw:instanceId="5"/>"#;
+    let bios = VMWARE.replace(r#"value="efi""#, r#"value="bios""#);
+    let advanced = VMWARE
+        .replace("</VirtualHardwareSection>", r#"<vmw:ExtraConfig vmw:key="a.b"/></VirtualHardwareSection>"#);
+    let disk = "<rasd:AddressOnParent>";
+    let in_disk = |elements| format!("{elements}{disk}");
+    for (sample, old, new) in [
+        (
+            VMWARE,
+            disk,
+            in_disk("<vmw:CoresPerSocket>1</vmw:CoresPerSocket><vmw:StorageGroup>group1</vmw:StorageGroup>"),
+        ),
+        (VMWARE, disk, in_disk("<rasd:VirtualQuantity>1073741824</rasd:VirtualQuantity>")),
+        (VMWARE, disk, in_disk(r#"<rasd:Weight xsi:nil="true"/>"#)),
+        (&bios, "</VirtualHardwareSection>", nvram.into()),
+        (&advanced, "a.b", "bios.bootDelay".into()),
+        (
+            OVIRT,
+            "<Name>",
+            "<VncKeyboardLayout>de</VncKeyboardLayout><LeaseDomainId>1</LeaseDomainId><Name>".into(),
+        ),
+        (OVIRT, "cpu_per_socket>1", "cpu_per_socket>0".into()),
+    ] {
+        assert!(sample.contains(old), "{old}");
+        assert_eq!(parse(&sample.replacen(old, &new, 1)).unwrap(), parse(sample).unwrap(), "{new}");
+    }
+}
+
+#[test]
+fn ovf_with_too_many_disks_is_refused_before_they_are_looked_up() {
+    let items = "<Item><ResourceType>17</ResourceType></Item>".repeat(500);
+    let error = parse(&VMWARE.replacen("<Item>", &format!("{items}<Item>"), 1)).unwrap_err();
+    assert!(error.contains("defines 503 disks"), "{error}");
 }
 
 #[test]

@@ -90,15 +90,17 @@ impl Element {
         found.map(|(_, value)| value.trim()).filter(|value| !value.is_empty())
     }
 
-    /// Iterates over the names of the attributes that have another value than a usual default.
+    /// Iterates over the names of the attributes whose value is not empty, 0 or false.
     pub(super) fn set_attributes(&self) -> impl Iterator<Item = &str> {
         self.attributes.iter().filter(|(_, value)| !is_default(value)).map(|(name, _)| &**name)
     }
 
-    /// Iterates over the names of the children that have another content than a usual default.
+    /// Iterates over the names of the children whose content is not empty, 0 or false.
     pub(super) fn set_children(&self) -> impl Iterator<Item = &str> {
         let is_set = |it: &&Self| {
-            !is_default(&it.text) || !it.children.is_empty() || it.set_attributes().next().is_some()
+            // `xsi:nil` and `ovf:required` describe the element, and are not settings.
+            let has_setting = it.set_attributes().any(|name| !["nil", "required"].contains(&name));
+            !is_default(&it.text) || !it.children.is_empty() || has_setting
         };
         self.children.iter().filter(is_set).map(|it| &*it.name)
     }
