@@ -99,7 +99,7 @@ pub(super) fn warn_of_omitted_volumes(client: &Client, volume: &Volume) {
         volumes.iter().filter(|it| it.id != volume.id).map(|it| one_field(&it.name)).collect();
     if !omitted.is_empty() {
         print_notice(format_args!(
-            "this covers only the root volume of {}, and leaves out {}; `corral snapshot vm create {}` covers all volumes",
+            "a snapshot of the root volume of {} leaves out {}; `corral snapshot vm create {}` covers all volumes",
             vm.vmname,
             omitted.join(", "),
             shell_word(&vm.vmname)
