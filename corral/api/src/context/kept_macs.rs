@@ -3,6 +3,7 @@
 use corral_model::{Lease, MacAddress, NetworkId, NicRequest, Vm, World};
 
 use super::networks::NetworkView;
+use super::request::Request;
 use crate::error::ApiError;
 
 /// Iterates over the kept MAC addresses in a network, with their VMs.
@@ -16,7 +17,10 @@ fn in_network(world: &World, network: NetworkId) -> impl Iterator<Item = (&Vm, M
 ///
 /// A duplicate would harm no other VM, because hosts translate these addresses. It usually means that the VM has been
 /// imported before.
-pub(crate) fn check(world: &World, nics: &[NicRequest]) -> Result<(), ApiError> {
+pub(crate) fn check(request: &Request<'_>, nics: &[NicRequest]) -> Result<(), ApiError> {
+    let world = request.world;
+    request.require_overlay("kept MAC addresses")?;
+    corral_planner::settings::require_kept_macs(world).map_err(ApiError::parameter)?;
     for (nic, mac) in nics.iter().filter_map(|nic| Some((nic, nic.mac?))) {
         let refusal = |reason: String| {
             Err(ApiError::parameter(format_args!(

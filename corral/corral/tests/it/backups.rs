@@ -123,6 +123,42 @@ fn new_cloud_restores_the_vms_of_a_deleted_cloud() {
 }
 
 #[test]
+fn new_vm_gets_the_kept_mac_addresses_that_are_free() {
+    const MACS: [&str; 2] = ["00:50:56:00:00:01", "00:50:56:00:00:02"];
+    let (home, cloud) = start();
+    let disk = home.path().join("old.raw");
+    fs::write(&disk, [0; 512]).unwrap();
+    cloud.line_ok(
+        "ip range 203.0.113.10 203.0.113.20 --subnet 203.0.113.0/24 --router 203.0.113.1 --uplink up0",
+    );
+    cloud.line_ok("net create app");
+    cloud.line_ok("net create lab");
+    let nics = format!("--net guests --net app --mac {} --mac {}", MACS[0], MACS[1]);
+    cloud.line_ok(&format!("import {} --size tiny {nics}", disk.display()));
+    cloud.line_ok("backup create old");
+    assert!(cloud.line_ok("backup show old").contains(&format!("in app, MAC address {}", MACS[1])));
+
+    // Returns which saved address each NIC has.
+    let restore = |options: &str| {
+        let line = format!("backup restore old --no-start --json {options}");
+        let output = cloud.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(output.status.success(), "{output:?}");
+        let vm: Value = serde_json::from_slice(&output.stdout).unwrap();
+        let nics = vm["nic"].as_array().unwrap().iter();
+        let kept: Vec<_> = nics.map(|nic| MACS.iter().position(|mac| nic["macaddress"] == *mac)).collect();
+        for (index, mac) in MACS.iter().enumerate() {
+            let is_named = String::from_utf8_lossy(&output.stderr).contains(mac);
+            assert_eq!(is_named, !kept.contains(&Some(index)), "{output:?}");
+        }
+        kept
+    };
+    assert_eq!(restore("--as twin"), [None, None]);
+    assert_eq!(restore("--as moved --net lab --net guests"), [Some(1), None]);
+    cloud.line_ok("rm old");
+    assert_eq!(restore("--as heir"), [Some(0), Some(1)]);
+}
+
+#[test]
 fn copy_of_a_cloud_does_not_pass_for_the_original() {
     let (home, cloud) = start();
     let [first, second] = ["first", "second"].map(|name| home.path().join(name));

@@ -151,6 +151,9 @@ pub struct SavedNic {
     /// The NIC's IP address, if it had one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<Ipv4Addr>,
+    /// The MAC address that the guest saw, if it was not the derived one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mac: Option<crate::MacAddress>,
 }
 
 /// A volume in a backup.

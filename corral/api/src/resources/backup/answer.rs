@@ -193,9 +193,14 @@ fn volume(volume: &SavedVolume) -> responses::BackupVolume {
 }
 
 fn vm_details(Manifest { vm, .. }: &Manifest) -> BTreeMap<String, String> {
-    let nics = vm.nics.iter().map(
-        |nic| json!({ "networkid": nic.network.id, "networkname": nic.network.name, "ipaddress": nic.address }),
-    );
+    let nics = vm.nics.iter().map(|nic| {
+        let mut saved =
+            json!({ "networkid": nic.network.id, "networkname": nic.network.name, "ipaddress": nic.address });
+        if let Some(mac) = nic.mac {
+            saved["macaddress"] = mac.to_string().into();
+        }
+        saved
+    });
     let details = [
         ("account", vm.account.name.clone()),
         ("boottype", if vm.uefi { "Uefi" } else { "Bios" }.into()),

@@ -13,6 +13,7 @@ use super::deploy;
 use crate::change::Change;
 use crate::command::{Command, Fixed, Ignored, OWNER, Unsupported, flag, id, list, long, map, text};
 use crate::context::backups::saved_size_mib;
+use crate::context::kept_macs;
 use crate::context::networks::NetworkView;
 use crate::context::request::Request;
 use crate::describe::{self, OsType};
@@ -135,6 +136,7 @@ fn create(given: &Request<'_>) -> Result<Change, ApiError> {
     let user = saved.login_user.as_deref().filter(|user| check_login_user(user).is_ok());
     vm.notes.settings.extend(user.map(|user| describe::login_user_entry(TemplateId::BLANK, user)));
     add_security_groups(request, saved, (id, &mut vm), &mut checks)?;
+    restore_macs(request, manifest, (id, &mut vm))?;
     deploy::queue(request, id, &vm, checks.check_exists(Backup::path(zone, backup_id)))
 }
 
@@ -254,6 +256,36 @@ fn find_network(
         .or(by_name)
         .map(|network| network.id)
         .ok_or(named.len())
+}
+
+/// Gives the NICs the MAC addresses that the original had kept, where the rules for such addresses allow it. The other
+/// NICs get derived addresses, because a VM that needs its network reconfigured is better than a refused restore.
+fn restore_macs(
+    request: &Request<'_>,
+    manifest: &Manifest,
+    (id, vm): (VmId, &mut Vm),
+) -> Result<(), ApiError> {
+    let mut nics: Vec<_> = vm.requested_nics(request.zone()?.0, id).collect();
+    let in_same_network = |saved| {
+        let network = find_network(request.world, manifest, saved, vm.account).ok()?;
+        nics.iter().position(|nic| nic.network == network)
+    };
+    let matches: Vec<_> = manifest.vm.nics.iter().map(in_same_network).collect();
+    // The NICs in other networks than the saved ones replace the remaining saved NICs, in their order.
+    let mut others = (0..nics.len()).filter(|index| !matches.contains(&Some(*index)));
+    for (saved, index) in manifest.vm.nics.iter().zip(&matches) {
+        let Some(index) = index.or_else(|| others.next()) else { continue };
+        if saved.mac.is_some() && nics[index].mac.is_none() {
+            nics[index].mac = saved.mac;
+            if kept_macs::check(request, &nics).is_err() {
+                nics[index].mac = None;
+            }
+        }
+    }
+    if nics.iter().any(|nic| nic.mac.is_some()) {
+        vm.nics = nics;
+    }
+    Ok(())
 }
 
 /// Gives the VM its saved security groups, unless the request decides otherwise or they would filter none of its NICs.

@@ -89,8 +89,6 @@ fn keep_macs(request: &Request<'_>, id: VmId, vm: &mut Vm) -> Result<(), ApiErro
     if macs.is_empty() {
         return Ok(());
     }
-    request.require_overlay("kept MAC addresses")?;
-    corral_planner::settings::require_kept_macs(request.world).map_err(ApiError::parameter)?;
     vm.nics = vm.requested_nics(request.zone()?.0, id).collect();
     if macs.len() > vm.nics.len() {
         return Err(ApiError::parameter(
@@ -100,7 +98,7 @@ fn keep_macs(request: &Request<'_>, id: VmId, vm: &mut Vm) -> Result<(), ApiErro
     for (nic, mac) in vm.nics.iter_mut().zip(macs) {
         nic.mac = Some(mac.parse::<MacAddress>().map_err(ApiError::parameter)?);
     }
-    kept_macs::check(request.world, &vm.nics)
+    kept_macs::check(request, &vm.nics)
 }
 
 fn import_volume(request: &Request<'_>) -> Result<Change, ApiError> {

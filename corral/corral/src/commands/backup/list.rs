@@ -13,9 +13,17 @@ use crate::size;
 
 /// An element of the JSON list in the API's `vmdetails.nics`.
 #[derive(Deserialize)]
-struct SavedNic {
+pub(super) struct SavedNic {
     networkname: String,
     ipaddress: Option<String>,
+    /// The MAC address, if the NIC had kept one from an import.
+    pub(super) macaddress: Option<String>,
+}
+
+/// Returns the NICs of a backup that was listed with `listvmdetails`.
+pub(super) fn saved_nics(backup: &Backup) -> Vec<SavedNic> {
+    let nics = backup.vmdetails.as_ref().and_then(|details| details.get("nics"));
+    nics.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default()
 }
 
 pub(super) fn list(client: &Client, vm: Option<&str>, of_all: bool, json: bool) -> Result<(), Failure> {
@@ -61,11 +69,11 @@ pub(super) fn show(client: &Client, text: &str, json: bool) -> Result<(), Failur
     let saved = |key: &str| backup.vmdetails.as_ref()?.get(key).filter(|it| !it.is_empty()).cloned();
     let cpus = saved("cpunumber").and_then(|count| count.parse().ok()).map(|count| counted(count, "CPU"));
     add("vm size", cpus.zip(saved("memory")).map(|(cpus, mib)| format!("{cpus}, {mib} MiB")));
-    let nics: Vec<SavedNic> = saved("nics").and_then(|it| serde_json::from_str(&it).ok()).unwrap_or_default();
-    for (index, nic) in nics.iter().enumerate() {
+    for (index, nic) in saved_nics(&backup).iter().enumerate() {
+        let mac = nic.macaddress.as_ref().map(|mac| format!(", MAC address {mac}")).unwrap_or_default();
         add(
             if index == 0 { "addresses" } else { "" },
-            Some(format!("{} in {}", nic.ipaddress.text(), nic.networkname)),
+            Some(format!("{} in {}{mac}", nic.ipaddress.text(), nic.networkname)),
         );
     }
     add("security groups", saved("securitygroupnames"));

@@ -6,7 +6,7 @@ use corral_responses::{Backup, BackupVolume, SecurityGroup, VirtualMachine, Volu
 use serde::de::IgnoredAny;
 use zabra_cli::escape::one_field;
 
-use super::list::describe;
+use super::list::{describe, saved_nics};
 use super::select;
 use crate::client::lookup::find_machine;
 use crate::client::{Client, Row, given};
@@ -184,9 +184,21 @@ fn create_vm(
     ]);
     parameters.extend(size.iter().map(|(name, value)| (*name, value.as_str())));
     parameters.extend(nics.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    let details = client.first::<Backup>(&[("id", &backup.id), ("listvmdetails", "true")])?;
+    let saved = details.map(|it| saved_nics(&it)).unwrap_or_default();
     let job = client.start("createVMFromBackup", &parameters)?;
     print_notice(format_args!("creating {name} from {}", describe(backup)));
-    await_deployment(client, &job)
+    let vm = await_deployment(client, &job)?;
+    for mac in saved.into_iter().filter_map(|nic| nic.macaddress) {
+        if vm.nic.iter().all(|nic| nic.macaddress != mac) {
+            print_notice(format_args!(
+                "{name} did not get the saved MAC address {mac}, so its guest may need a new network configuration; \
+                 the address needs a NIC in a network where it is free and that has no IPv6, network.overlay, and \
+                 upgraded hosts"
+            ));
+        }
+    }
+    Ok(vm)
 }
 
 fn restore_volume(
