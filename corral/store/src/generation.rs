@@ -1,7 +1,10 @@
 //! The fencing token of a whole cloud.
 
-use std::sync::Arc;
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use corral_model::PoolId;
 
 /// A number that grows whenever a recovery or a restore replaces the cluster state. Storage that both the old and the new
 /// cloud can reach obeys only the higher number. Clones share the value.
@@ -12,6 +15,26 @@ pub struct Generation(Arc<Shared>);
 struct Shared {
     value: AtomicU64,
     excluded_session: AtomicI64,
+    rights: Mutex<PoolRights>,
+}
+
+/// The facts that decide which Ceph pools a cloud may take over. They are not part of the cluster state, because a
+/// rehearsal restores that state too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PoolRights {
+    /// The pools that this history of the cloud, or one that it has replaced, has owned.
+    pub owned: BTreeSet<PoolId>,
+    /// The generation with which an operator has given the cloud all its pools, or 0.
+    pub kept: u64,
+    /// The ensemble's first epoch after the latest recovery or restore, or 0.
+    pub fork_epoch: u32,
+}
+
+impl PoolRights {
+    /// Returns whether a cloud with this generation may take a pool from another copy of the cloud.
+    pub fn may_take(&self, pool: PoolId, generation: u64) -> bool {
+        self.owned.contains(&pool) || self.kept > 0 && self.kept == generation
+    }
 }
 
 impl Generation {
@@ -23,6 +46,11 @@ impl Generation {
     /// Changes the number.
     pub fn set(&self, value: u64) {
         self.0.value.store(value, Ordering::SeqCst);
+    }
+
+    /// Locks the cloud's rights to Ceph pools.
+    pub fn rights(&self) -> MutexGuard<'_, PoolRights> {
+        self.0.rights.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Keeps later numbers from a session with the cloud that this host is leaving. Otherwise that cloud could take a

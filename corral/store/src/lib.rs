@@ -28,7 +28,7 @@ mod voters;
 pub use alerter::{Attempt, run_alerter};
 pub use cache::StateCache;
 pub use control::control;
-pub use generation::Generation;
+pub use generation::{Generation, PoolRights};
 pub use host_key::HostKey;
 pub use networks::{NetworkCache, NetworkRecords};
 pub use power::{BmcAccess, PowerDriver, manage_power};

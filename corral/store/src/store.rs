@@ -10,7 +10,7 @@ use zabra_client::{Acl, Client, ClientBuilder, CreateMode, KeeperError, Outcome,
 use zabra_recipes::Loss;
 use zabra_recipes::lock::{Lock as _, Mutex};
 
-use crate::generation::Generation;
+use crate::generation::{Generation, PoolRights};
 use crate::sealer::Sealer;
 use crate::statistics::ControllerStatistics;
 
@@ -155,6 +155,11 @@ impl Store {
     /// Returns the cloud's generation, unless the ensemble is standalone or external.
     pub fn generation(&self) -> Option<u64> {
         Some(self.generation.as_ref()?.of_session(self.session()))
+    }
+
+    /// Locks the cloud's rights to Ceph pools, unless the ensemble is standalone or external.
+    pub fn pool_rights(&self) -> Option<std::sync::MutexGuard<'_, PoolRights>> {
+        self.generation.as_ref().map(Generation::rights)
     }
 
     /// Returns the counters of the controller that uses this connection.

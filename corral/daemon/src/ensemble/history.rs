@@ -8,7 +8,8 @@ use std::net::SocketAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use corral_model::Roster;
+use corral_model::{PoolId, Roster};
+use corral_store::Generation;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use zabra_server::Lineage;
@@ -130,9 +131,13 @@ struct Replaced {
 pub(super) struct History {
     pub(super) position: Position,
     pub(super) roster: Roster,
-    /// The value of the cloud's [`Generation`](corral_store::Generation). A cloud that refuses to be replaced adds one,
+    /// The value of the cloud's [`Generation`]. A cloud that refuses to be replaced adds one,
     /// so that the refusal outlasts its quorum.
     pub(super) generation: u64,
+    /// The generation that `corral voters keep` has set last.
+    pub(super) kept: u64,
+    /// The Ceph pools that this history or one of its predecessors has owned.
+    pools: BTreeSet<PoolId>,
     replaced: Vec<Replaced>,
 }
 
@@ -203,6 +208,18 @@ impl History {
             self.replaced.clone_from(&other.replaced);
         }
         self.generation = self.generation.max(other.generation);
+        self.kept = self.kept.max(other.kept);
+        self.pools.extend(&other.pools);
+    }
+
+    /// Passes the generation and the rights to Ceph pools to the agent, and records the pools that the agent has owned.
+    pub(super) fn share_with(&mut self, generation: &Generation) {
+        let mut rights = generation.rights();
+        self.pools.extend(&rights.owned);
+        rights.owned.extend(&self.pools);
+        rights.kept = self.kept;
+        rights.fork_epoch = self.position.lineage.forks().last().map_or(0, |fork| fork.epoch.get());
+        generation.set(self.generation);
     }
 
     /// Continues at `position` after a recovery or restore that contains this history up to the zxid `until`.
@@ -382,6 +399,24 @@ mod tests {
             successor.inherit_generation(&before);
             assert_eq!(successor.generation, expected);
         }
+    }
+
+    #[test]
+    fn restore_may_take_only_the_pools_that_a_host_of_the_replaced_history_has_owned() {
+        let [owned, foreign] = [1, 2].map(|number| PoolId::from_bytes([number; 16]));
+        let (mut agent, of_agent) = (original(), Generation::default());
+        of_agent.rights().owned.insert(owned);
+        agent.share_with(&of_agent);
+        let mut voter = History { generation: 9, kept: 9, ..original() };
+        let may_take = |history: &mut History| {
+            let shared = Generation::default();
+            history.share_with(&shared);
+            [owned, foreign].map(|pool| shared.rights().may_take(pool, shared.get()))
+        };
+        assert_eq!(may_take(&mut voter), [true, true]);
+        voter.merge(&agent);
+        voter.fork(Position::of_epoch(2 * EPOCH_STEP), roster(0, &[1]), 0);
+        assert_eq!(may_take(&mut voter), [true, false]);
     }
 
     #[test]

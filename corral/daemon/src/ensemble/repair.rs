@@ -163,6 +163,7 @@ impl Embedded {
                     history.generation = history.generation.max(rival.history.generation);
                 }
                 history.generation = history.generation.saturating_add(2).max(now);
+                history.kept = history.generation;
             });
             self.notify_hosts();
             self.known.send_modify(|_| {});

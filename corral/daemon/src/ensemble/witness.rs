@@ -87,12 +87,12 @@ impl Witness {
     pub(super) fn start(
         data: &Path,
         own: SocketAddr,
-        memory: Memory,
+        mut memory: Memory,
         port: &HostPort,
         server: watch::Receiver<Option<HistoryHandle>>,
     ) -> Arc<Self> {
         let generation = Generation::default();
-        generation.set(memory.history.generation);
+        memory.history.share_with(&generation);
         let witness = Arc::new(Self {
             own,
             file: data.join(FILE),
@@ -127,7 +127,7 @@ impl Witness {
         former.extend(before.history.roster.servers.values());
         former.retain(|&host| history.roster.id_of(host).is_none());
         former.drain(..former.len().saturating_sub(FORMER_MAX));
-        self.generation.set(history.generation);
+        history.share_with(&self.generation);
         let (old, new) = (&mut before.history.position, &history.position);
         if old.epoch == new.epoch && old.matches(new) {
             old.clone_from(new);

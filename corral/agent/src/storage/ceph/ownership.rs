@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use corral_model::{PoolId, ZoneId, path};
+use corral_model::{PoolId, ZoneId, derive_id, path};
 use corral_planner::ownership::{Mark, MarkRecord, OwnershipStep, decide};
 use corral_store::Store;
 use rustix::io::Errno;
@@ -29,7 +29,13 @@ pub(super) struct Ownership<'a> {
     ceph: &'a Client,
     /// A later session may belong to another cloud than the one that has ordered the operation.
     session: zabra_client::Client,
+    store: Store,
+    /// The pool's entry in [`corral_store::PoolRights`].
+    key: PoolId,
+    /// 0 if the cloud may not take the pool over.
     generation: u64,
+    /// A record from before this epoch of the ensemble is that of another cloud, whose state this cloud has restored.
+    first_epoch: u32,
     object: String,
     znode: String,
 }
@@ -47,7 +53,13 @@ impl<'a> Ownership<'a> {
         let session = store.client().pinned();
         // Unrelated clouds can share a Ceph pool, and each has its own ID for it.
         let (object, znode) = (format!("owner.corral-{pool}"), path::pool_mark(zone, pool));
-        Some(Self { ceph, session, generation: store.generation()?, object, znode })
+        // A rehearsal that has owned a copy of the pool has no right to the original.
+        let names = ceph.access.monitors.iter().map(|it| &it.host).chain([&ceph.access.pool]);
+        let key = names.flat_map(|it| it.bytes()).fold(pool, |key, byte| derive_id(key, byte.into()));
+        let (generation, rights) = (store.generation()?, store.pool_rights()?);
+        let (generation, first_epoch) =
+            if rights.may_take(key, generation) { (generation, 0) } else { (0, rights.fork_epoch) };
+        Some(Self { ceph, session, store: store.clone(), key, generation, first_epoch, object, znode })
     }
 
     /// Fails if another cloud has the pool. Writes nothing, and returns the cloud's latest mark.
@@ -73,6 +85,9 @@ impl<'a> Ownership<'a> {
             let (step, marks, current) = self.next_step(initial).await?;
             let mark = match step {
                 OwnershipStep::Proceed => {
+                    if let Some(mut rights) = self.store.pool_rights() {
+                        rights.owned.insert(self.key);
+                    }
                     if has_committed {
                         self.remove_outdated(&marks, limit).await;
                     }
@@ -116,7 +131,8 @@ impl<'a> Ownership<'a> {
             let (synced, node) = (self.session.sync("/").send(), self.session.get(&self.znode).send());
             match synced.await.and(node.await) {
                 Ok((data, stat)) => {
-                    let record = MarkRecord::parse(&String::from_utf8_lossy(&data));
+                    let record = MarkRecord::parse(&String::from_utf8_lossy(&data))
+                        .filter(|_| stat.mzxid >> 32 >= i64::from(self.first_epoch));
                     return Ok(Stored { record, version: Some(stat.version) });
                 }
                 Err(error) if error.is_no_node() => return Ok(Stored::default()),

@@ -53,6 +53,10 @@ async fn copy_of_a_cloud_gets_no_disk_until_its_generation_is_raised() {
     let disk = host.create(8, DiskSource::Blank).await;
     host.pool.take_ownership().await.unwrap();
     let copy = cloud.copy().await;
+    // A restore on other hosts has the pool's current mark, but from before its first epoch.
+    let restored = cloud.copy().await;
+    restored.generation.rights().fork_epoch = 1000;
+    assert!(restored.host(&rig, 9).pool.take_ownership().await.is_err());
     host.run(Task::Grow { disk, size_mib: 16, guest: None }).await.unwrap();
 
     let (other, before) = (copy.host(&rig, 2), marks(&rig).await);
@@ -81,6 +85,8 @@ async fn copy_of_a_cloud_gets_no_disk_until_its_generation_is_raised() {
     assert_eq!(marks(&rig).await, format!("{}\n", advanced.unwrap()));
 
     copy.generation.set(1);
+    assert!(other.pool.take_ownership().await.is_err(), "the copy has never owned the pool");
+    copy.generation.rights().kept = 1;
     other.fence.claim(&rig.attached(disk, 9), Purpose::Open).await.unwrap();
     assert!(host.run(Task::Delete(disk)).await.is_err());
     cloud.generation.set(2);
