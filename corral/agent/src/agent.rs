@@ -11,10 +11,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use corral_model::settings::VM_SHUTDOWN_TIMEOUT;
 use corral_model::{
-    AttachedDisk, Destination, DiskId, DiskOffering, DiskSerial, Epoch, Facts, Host, HostId, HostPlan,
-    HostReport, Instance, MigrationRole, MirrorPhase, NetworkFacts, NetworkId, Nic, PoolId, ROOT_DEVICE,
-    Resource as _, Scope, StorageFacts, Switches, Transaction, Versioned, Vm, VmAllocation, VmId,
-    VolumeLocation, VolumeSpec, World, ZoneId, path,
+    AttachedDisk, Destination, DirectoryId, DiskId, DiskOffering, DiskSerial, Epoch, Facts, Host, HostId,
+    HostPlan, HostReport, Instance, MigrationRole, MirrorPhase, NetworkFacts, NetworkId, Nic, PoolId,
+    ROOT_DEVICE, Resource as _, Scope, StorageFacts, Switches, Transaction, Versioned, Vm, VmAllocation,
+    VmId, VolumeLocation, VolumeSpec, World, ZoneId, path,
 };
 use corral_planner::host::{
     Decision, HostAction, ObservedHost, hold_writers, planned_disks, reconcile, update_access,
@@ -71,12 +71,16 @@ pub struct HostSetup {
     pub wants_address: bool,
 }
 
-/// Identifies a data directory by the inode and the birth time of its file `host.id`. A rename keeps both, and neither `cp`
-/// nor `tar` can reproduce them.
-fn directory_id(data: &Path) -> Option<String> {
+fn directory_id(data: &Path) -> Option<DirectoryId> {
     let file = std::fs::metadata(data.join("host.id")).ok()?;
-    let born = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok()).unwrap_or_default();
-    Some(format!("{}-{}", file.ino(), born.as_nanos()))
+    let born = file.created().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let machine = std::fs::read_to_string("/sys/class/dmi/id/product_uuid").ok();
+    Some(DirectoryId {
+        inode: file.ino(),
+        born_ns: born.and_then(|it| it.as_nanos().try_into().ok()).filter(|&ns| ns > 0),
+        // Linux has changed the letter case of this file.
+        machine: machine.map(|it| it.trim().to_lowercase()),
+    })
 }
 
 /// The agent that runs the VMs assigned to one host and reports their state to the ensemble.

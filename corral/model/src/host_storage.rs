@@ -142,6 +142,31 @@ pub enum PoolProbe {
     Down(String),
 }
 
+/// Identifies a data directory by its file `host.id`, and by the machine that has it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DirectoryId {
+    /// The file's inode number.
+    pub inode: u64,
+    /// The file's birth time in nanoseconds since 1970, if the file system reports one.
+    pub born_ns: Option<u64>,
+    /// The machine's SMBIOS UUID, if Corral can read it.
+    pub machine: Option<String>,
+}
+
+impl DirectoryId {
+    /// Returns whether the directory was copied or restored from an archive since `before`. A rename keeps the birth time
+    /// and the inode number, but overlayfs and FUSE can change the number at each mount.
+    pub fn is_copy_of(&self, before: &Self) -> bool {
+        self.born_ns.zip(before.born_ns).map_or(self.inode != before.inode, |(now, before)| now != before)
+    }
+
+    /// Returns whether the directory is on another machine than `before`, as on a clone of the host's disk.
+    pub fn has_moved_from(&self, before: &Self) -> bool {
+        self.machine.as_ref().zip(before.machine.as_ref()).is_some_and(|(now, before)| now != before)
+    }
+}
+
 /// The storage features that a host supports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StorageFacts {
@@ -164,9 +189,9 @@ pub struct StorageFacts {
     /// Whether the host gives disks the serial numbers in [`Vm::serials`](crate::Vm::serials).
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keeps_serials: bool,
-    /// A value that changes when the host's data directory is copied, or is restored from an archive.
+    /// The identity of the host's data directory, which a copy of the directory does not share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub directory_id: Option<String>,
+    pub directory_id: Option<DirectoryId>,
     /// Whether the host can check and repair backup repositories. Earlier versions of Corral cannot.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_repository_checks: bool,

@@ -74,7 +74,11 @@ pub struct RepositoryStatus {
     /// The [directory ids](crate::StorageFacts::directory_id) of the hosts that use the repository with this cluster
     /// state. A copy of the state finds other ones.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
-    pub directories: BTreeMap<HostId, String>,
+    pub directories: BTreeMap<HostId, crate::DirectoryId>,
+    /// The time at which the controller of the latest sync was elected, in milliseconds since 1970. The cloud may have
+    /// been cloned just before then.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub elected_ms: Option<i64>,
     /// The time up to which an operator has declared all backups with the cloud's zone id to be the cloud's own, in
     /// milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]

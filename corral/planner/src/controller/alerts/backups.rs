@@ -83,7 +83,7 @@ fn shared(scan: &mut Scan<'_>, id: BackupRepositoryId, name: &str) {
     };
     let summary = if backups::is_copy(world, id) {
         format!(
-            "This cloud runs on copied or new data directories, so the original may still use backup repository {name}. \
+            "This cloud runs on copied or new data directories or machines, so the original may still use backup repository {name}. \
              Corral neither expires backups nor saves the cluster state there."
         )
     } else if takes_backups() && backups::unknown_times(world, id).next().is_some() {

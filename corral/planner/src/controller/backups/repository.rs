@@ -145,6 +145,7 @@ fn synchronize(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>) -> Step {
     let began_ms = job.record.created_ms;
     let status = &mut access.status;
     writers::follow_hosts(access.round.world, access.id, &mut status.directories);
+    status.elected_ms = access.round.elected_ms.or(status.elected_ms);
     status.unreadable.take_if(|(seen_ms, _)| *seen_ms < began_ms);
     (status.problem, status.synced_ms) = (None, Some(began_ms));
     if let Some(Agent::Host(host)) = access.work.state.tasks.values().next().map(|task| task.agent) {

@@ -81,6 +81,11 @@ pub(super) fn evaluate(
             && interval.map(|it| it.1) == Some(schedule.interval)
     };
     let mut own: Vec<_> = backups.iter().copied().filter(is_own).collect();
+    if schedule.keep == 1
+        && let Some(inherited) = writers::inherited(world, repository, own.iter().map(|it| it.time_ms()))
+    {
+        own.remove(inherited);
+    }
     // The latest backup is not the newest one if the clock was set back.
     own.sort_by_key(|entry| Some(entry.id) != schedule.latest);
     let is_proven = |it: &CatalogEntry<'_>| it.intact_ms().is_some() && counts(world, *it).is_some();

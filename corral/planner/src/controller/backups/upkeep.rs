@@ -70,6 +70,7 @@ pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, pending: &Pendi
             status,
             failed_ms: failed_ms.get(&id).copied(),
             is_copy: writers::is_copy(world, id),
+            has_new_host: writers::has_new_host(world, id),
             elected_ms: round.elected_ms,
             now_ms,
         };
@@ -126,6 +127,8 @@ struct State<'w> {
     failed_ms: Option<i64>,
     /// Whether the cloud may be a copy, which must not replace or remove the original's files.
     is_copy: bool,
+    /// Whether a sync must record a host. Otherwise, the cloud would count as a copy once the older hosts are removed.
+    has_new_host: bool,
     elected_ms: Option<i64>,
     now_ms: i64,
 }
@@ -153,12 +156,12 @@ impl State<'_> {
         let interval_ms = self.interval_ms(&BACKUP_SYNC_INTERVAL).unwrap_or(HOUR_MS);
         self.after(
             self.status.synced_ms,
-            if self.is_in_doubt() { RETRY_MS.min(interval_ms) } else { interval_ms },
+            if self.is_in_doubt() || self.has_new_host { RETRY_MS.min(interval_ms) } else { interval_ms },
         )
     }
 
-    /// A new controller syncs first. A copy of the cloud shows only once a host has described its data directory, or the
-    /// sync has found the original's backups.
+    /// A new controller syncs first. A copy of the cloud is detected only after a host has reported its data directory,
+    /// or after a sync has found the original's backups.
     fn is_writable(&self) -> bool {
         let has_synced = self.elected_ms.filter(|&at_ms| at_ms <= self.now_ms) <= self.status.synced_ms;
         has_synced && !self.spec.is_read_only && !self.is_copy && self.status.problem.is_none()

@@ -4,9 +4,8 @@
 //! operator adopts the repository.
 
 use alloc::collections::BTreeMap;
-use alloc::string::String;
 
-use corral_model::{BackupId, BackupRepositoryId, HostEntry, HostId, World};
+use corral_model::{BackupId, BackupRepositoryId, DirectoryId, HostEntry, HostId, World};
 
 /// The cloud that took a backup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +51,20 @@ pub(super) fn shared_until_ms(world: &World, repository: BackupRepositoryId) -> 
     if is_copy(world, repository) { Some(i64::MAX) } else { unknown_times(world, repository).min() }
 }
 
+/// Returns the position of a backup that a schedule keeps beyond its limit of one. `times` has the times of the
+/// schedule's backups, the newest first.
+///
+/// An exact clone of a cloud looks like a restart. The newest backup from before a restart therefore stays until the
+/// second one after it. By then, a running original has a newer backup of its own.
+pub(super) fn inherited(
+    world: &World,
+    repository: BackupRepositoryId,
+    mut times: impl Iterator<Item = i64>,
+) -> Option<usize> {
+    let elected_ms = world.backup_repositories.status(repository)?.elected_ms?;
+    times.position(|time_ms| time_ms < elected_ms).filter(|&newer| newer == 1)
+}
+
 /// Returns whether the cluster state has come to other data directories than those with which it used a repository.
 /// This reveals a copy before the original has written anything.
 pub(in crate::controller) fn is_copy(world: &World, repository: BackupRepositoryId) -> bool {
@@ -59,16 +72,19 @@ pub(in crate::controller) fn is_copy(world: &World, repository: BackupRepository
     let known = &status.directories;
     let mut connected = world.hosts.iter().filter(|(_, host)| host.alive && host.facts.is_some());
     let has_changed = |(id, host): (&HostId, &HostEntry)| {
-        known.get(id).zip(directory_id(host)).is_some_and(|(before, now)| before != now)
+        known.get(id).zip(directory_id(host)).is_some_and(|(before, now)| now.is_copy_of(before))
     };
-    let has_only_new_hosts = !known.is_empty()
-        && connected.clone().next().is_some()
-        && connected.clone().all(|(id, _)| !known.contains_key(id));
+    // One host on another machine has only been repaired.
+    let is_new = |(id, host): (&HostId, &HostEntry)| {
+        known.get(id).is_none_or(|before| directory_id(host).is_some_and(|now| now.has_moved_from(before)))
+    };
+    let has_only_new_hosts =
+        !known.is_empty() && connected.clone().next().is_some() && connected.clone().all(is_new);
     has_only_new_hosts || connected.any(has_changed)
 }
 
 /// Returns the data directories of the connected hosts. The facts of another host may come from the original cloud.
-pub fn directories(world: &World) -> BTreeMap<HostId, String> {
+pub fn directories(world: &World) -> BTreeMap<HostId, DirectoryId> {
     world
         .hosts
         .iter()
@@ -77,15 +93,22 @@ pub fn directories(world: &World) -> BTreeMap<HostId, String> {
         .collect()
 }
 
-fn directory_id(host: &HostEntry) -> Option<&String> {
+fn directory_id(host: &HostEntry) -> Option<&DirectoryId> {
     host.facts.as_ref()?.storage.as_ref()?.directory_id.as_ref()
+}
+
+/// Returns whether a host has joined that [`follow_hosts`] would add.
+pub(super) fn has_new_host(world: &World, repository: BackupRepositoryId) -> bool {
+    let Some(status) = world.backup_repositories.status(repository) else { return false };
+    let mut described = world.hosts.iter().filter(|(_, host)| host.alive && directory_id(host).is_some());
+    described.any(|(id, _)| !status.directories.contains_key(id)) && !is_copy(world, repository)
 }
 
 /// Adds the hosts that have joined to `known`, and drops those that were removed. A copy keeps the original's hosts.
 pub(super) fn follow_hosts(
     world: &World,
     repository: BackupRepositoryId,
-    known: &mut BTreeMap<HostId, String>,
+    known: &mut BTreeMap<HostId, DirectoryId>,
 ) {
     if !is_copy(world, repository) {
         known.retain(|id, _| world.hosts.contains_key(id));

@@ -32,6 +32,8 @@ pub(super) struct Cloud {
     pub(super) ensemble: Ensemble,
     pub(super) restic: Rc<RefCell<Restic>>,
     pub(super) now_ms: i64,
+    /// The time at which the controller was elected.
+    pub(super) elected_ms: Option<i64>,
     /// The repository tasks that have run, in order.
     pub(super) log: Vec<(HostId, RepositoryTask)>,
     /// Selects the tasks that take effect, but whose outcome is not reported.
@@ -83,6 +85,7 @@ impl Cloud {
             restic,
             // Ten minutes after a full hour.
             now_ms: 277_778 * HOUR_MS + 10 * MINUTE_MS,
+            elected_ms: None,
             log: Vec::new(),
             withholds: |_| false,
             fails: |_, _| false,
@@ -230,9 +233,14 @@ impl Cloud {
         self.stale = self.world().clone();
     }
 
+    fn exclusions(&self) -> Exclusions {
+        Exclusions { elected_ms: self.elected_ms, ..Exclusions::default() }
+    }
+
     /// Lets the controller plan once. Returns whether it wrote anything.
     pub(super) fn control(&mut self) -> bool {
-        let transactions = controller::plan(self.world(), self.now_ms);
+        let transactions =
+            controller::plan_without(self.world(), self.now_ms, &self.exclusions()).transactions;
         for transaction in &transactions {
             let size = |write: &Write| match write {
                 Write::Create { path, data } | Write::Set { path, data, .. } => path.len() + data.len(),
@@ -350,7 +358,7 @@ impl Cloud {
             if self.now_ms >= end_ms {
                 return;
             }
-            let plan = controller::plan_without(self.world(), self.now_ms, &Exclusions::default());
+            let plan = controller::plan_without(self.world(), self.now_ms, &self.exclusions());
             self.now_ms = plan.wake_ms.map_or(end_ms, |wake_ms| wake_ms.min(end_ms));
         }
     }

@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use corral_model::RepositoryTask::SaveState;
 use corral_model::{
-    BackupId, BackupRepository, Interval, RepositoryCommand, RepositoryStatus, Resource as _, Transaction,
-    path,
+    BackupId, BackupRepository, DirectoryId, HostId, Interval, RepositoryCommand, RepositoryStatus,
+    Resource as _, Transaction, path,
 };
 use corral_planner::controller::backups::{self, Writer};
 use corral_planner::controller::{self, Exclusions};
@@ -16,18 +16,24 @@ use super::cloud::{Cloud, HOSTS, HOUR_MS, MINUTE_MS, REPOSITORY, removes};
 
 const ALERT: [&str; 1] = ["backup-repository-shared"];
 
-fn set_directories(cloud: &mut Cloud, name: &str) {
-    for host in HOSTS {
-        let mut facts = cloud.world().hosts[&host].facts.as_ref().unwrap().record.clone();
-        facts.storage.as_mut().unwrap().directory_id = Some(name.into());
-        cloud.commit(&Transaction::default().overwrite(path::facts(cloud.zone, host), &facts));
-    }
+fn directory(inode: u64, born_ns: u64, machine: &str) -> DirectoryId {
+    DirectoryId { inode, born_ns: Some(born_ns), machine: Some(machine.into()) }
+}
+
+fn set_directory(cloud: &mut Cloud, host: HostId, directory: DirectoryId) {
+    let mut facts = cloud.world().hosts[&host].facts.as_ref().unwrap().record.clone();
+    facts.storage.as_mut().unwrap().directory_id = Some(directory);
+    cloud.commit(&Transaction::default().overwrite(path::facts(cloud.zone, host), &facts));
+}
+
+fn set_directories(cloud: &mut Cloud, directory: &DirectoryId) {
+    HOSTS.into_iter().for_each(|host| set_directory(cloud, host, directory.clone()));
 }
 
 /// Returns a cloud that keeps one hourly backup, an exact copy of that cloud, and the backup that both have.
 fn original_and_copy() -> (Cloud, Cloud, BackupId) {
     let mut original = Cloud::new(1);
-    set_directories(&mut original, "original");
+    set_directories(&mut original, &directory(1, 1, "a"));
     let vm = original.deploy(100);
     original.schedule(vm, Interval::Hourly, 1, Value::Null);
     original.pass(HOUR_MS);
@@ -59,7 +65,7 @@ fn adopt(cloud: &mut Cloud) {
 #[test]
 fn cloud_in_copied_directories_removes_nothing_until_it_adopts_the_repository() {
     let (_original, mut copy, inherited) = original_and_copy();
-    set_directories(&mut copy, "copy");
+    set_directories(&mut copy, &directory(2, 2, "a"));
     copy.pass(26 * HOUR_MS);
     assert_eq!((copy.ready()[0], copy.count(removes)), (inherited, 0));
     assert_eq!(copy.count(|task| matches!(task, SaveState)), 0);
@@ -85,7 +91,7 @@ fn new_controller_syncs_before_it_writes_to_the_repository() {
 #[test]
 fn state_on_new_hosts_removes_nothing() {
     let (_original, mut copy, inherited) = original_and_copy();
-    let directories = [(corral_model::HostId::from_bytes([99; 16]), "original".into())].into();
+    let directories = [(HostId::from_bytes([99; 16]), directory(1, 1, "a"))].into();
     let status = RepositoryStatus { directories, ..copy.status().clone() };
     copy.commit(
         &Transaction::default().overwrite(BackupRepository::status_path(copy.zone, REPOSITORY), &status),
@@ -108,7 +114,7 @@ fn exact_copy_expires_none_of_the_originals_backups() {
 #[test]
 fn backups_from_before_another_writer_stay_while_later_ones_expire() {
     let (mut original, mut copy, inherited) = original_and_copy();
-    set_directories(&mut copy, "copy");
+    set_directories(&mut copy, &directory(2, 2, "a"));
     copy.pass(HOUR_MS);
     let foreign = copy.ready()[1];
     run_schedule_late(&mut original);
@@ -130,4 +136,44 @@ fn restored_state_expires_the_later_backups_once_they_are_adopted() {
     adopt(&mut cloud);
     cloud.pass(HOUR_MS);
     assert_eq!((cloud.ready().len(), kinds(&mut cloud)), (1, Vec::new()));
+}
+
+#[test]
+fn exact_copy_keeps_the_originals_newest_backup_until_the_original_has_had_a_whole_interval() {
+    let (_original, mut copy, inherited) = original_and_copy();
+    copy.elected_ms = Some(copy.now_ms);
+    copy.pass(HOUR_MS);
+    assert_eq!((copy.ready().len(), copy.ready()[0]), (2, inherited));
+    // An original that stays silent is no different from a cloud that has restarted.
+    copy.pass(HOUR_MS);
+    assert_eq!(copy.ready().len(), 1);
+}
+
+#[test]
+fn clone_on_other_machines_removes_nothing() {
+    let (_original, mut copy, inherited) = original_and_copy();
+    set_directories(&mut copy, &directory(1, 1, "b"));
+    copy.pass(3 * HOUR_MS);
+    assert_eq!((copy.ready()[0], kinds(&mut copy)), (inherited, ALERT.map(String::from).into()));
+}
+
+#[test]
+fn remounted_or_repaired_host_is_no_copy() {
+    let (mut cloud, ..) = original_and_copy();
+    let without_birth_time = DirectoryId { inode: 1, ..DirectoryId::default() };
+    for changed in [directory(2, 1, "a"), directory(1, 1, "b"), without_birth_time] {
+        set_directory(&mut cloud, HOSTS[0], changed);
+        cloud.pass(HOUR_MS);
+        assert_eq!((cloud.ready().len(), kinds(&mut cloud)), (1, Vec::new()));
+    }
+}
+
+#[test]
+fn new_host_is_recorded_before_it_can_replace_the_others() {
+    let mut cloud = Cloud::new(1);
+    for host in HOSTS {
+        set_directory(&mut cloud, host, directory(1, 1, "a"));
+        cloud.pass(2 * MINUTE_MS);
+        assert!(cloud.status().directories.contains_key(&host));
+    }
 }
