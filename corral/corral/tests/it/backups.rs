@@ -184,6 +184,8 @@ fn copy_of_a_cloud_does_not_pass_for_the_original() {
             ("backup cancel db", "neither an unfinished backup"),
         ],
     );
+    cloud.line_ok("backup restore db --as other --no-start");
+    cloud.line_ok("backup restore foreign --yes");
     assert_eq!(cloud.line_ok("backup repo adopt vault --yes"), "vault  1 backup adopted\n");
     assert_eq!(parsed(&cloud, "backup show db")["id"], foreign["id"]);
 }

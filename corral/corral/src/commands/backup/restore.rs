@@ -95,6 +95,7 @@ fn restore_in_place(
     backup: &Backup,
     arguments: &Arguments,
 ) -> Result<Row<VirtualMachine>, Failure> {
+    select::check_overwrite(backup, &arguments.backup)?;
     let vm = client.get::<VirtualMachine>(&backup.virtualmachineid)?;
     let (name, id, was_running) = (&vm.name, [("id", &*vm.id)], vm.state == "Running");
     if !arguments.sizing().is_empty()

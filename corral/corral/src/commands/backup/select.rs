@@ -27,11 +27,23 @@ pub(super) fn is_of_other_cloud(backup: &Backup) -> bool {
     backup.corralwriter == "OtherCloud"
 }
 
-/// Explains why a VM does not select `count` backups.
+/// Fails if `text` has selected a backup of an unknown writer only through its VM, which must not overwrite that VM.
+pub(super) fn check_overwrite(backup: &Backup, text: &str) -> Result<(), Failure> {
+    if !has_unknown_writer(backup) || backup.is(text) {
+        return Ok(());
+    }
+    Err(Failure::Refused(format!(
+        "a copy of this cloud may have taken the latest backup of {text}; pass its ID {} to restore it anyway, add \
+         --as NAME to create a new VM, or run `corral backup repo adopt REPO` if this cloud was restored",
+        backup.id
+    )))
+}
+
+/// Explains why a VM's name or ID does not select `count` of its backups.
 pub(super) fn unknown_writer_note(vm: &str, count: usize) -> String {
     format!(
         "ignoring {} of {vm} that a copy of this cloud may have taken; pass an ID from `corral backup ls {vm}`, or run \
-         `corral backup repo adopt` if this cloud was restored",
+         `corral backup repo adopt REPO` if this cloud was restored",
         counted(count, "backup")
     )
 }
@@ -129,15 +141,13 @@ fn latest(mut history: Vec<Row<Backup>>, vm: &str, date: Option<&str>) -> Result
     history.sort_by_key(|backup| time_of(backup));
     let oldest = history.first().map(|backup| plain_time(&backup.created));
     history.retain(|backup| end.is_none_or(|end| time_of(backup).is_some_and(|time| time < end)));
-    // The backups of a deleted VM overwrite nothing, and may be all that is left of it.
-    let has_own = history.iter().any(|backup| !has_unknown_writer(backup));
-    let is_skipped = |it: &Row<Backup>| has_unknown_writer(it) && (has_own || !it.isbackupvmexpunged);
-    let newer = history.iter().rev().take_while(|it| is_skipped(it)).count();
-    history.retain(|it| !is_skipped(it));
-    if newer > 0 && history.is_empty() {
-        return Err(Failure::Refused(unknown_writer_note(vm, newer)));
-    } else if newer > 0 {
-        print_notice(format_args!("{}", unknown_writer_note(vm, newer)));
+    // Without backups of this cloud, the others may be all that is left of the VM.
+    if history.iter().any(|backup| !has_unknown_writer(backup)) {
+        let newer = history.iter().rev().take_while(|it| has_unknown_writer(it)).count();
+        history.retain(|it| !has_unknown_writer(it));
+        if newer > 0 {
+            print_notice(format_args!("{}", unknown_writer_note(vm, newer)));
+        }
     }
     let Some(newest) = history.last() else {
         return Err(Failure::Refused(match date.zip(oldest) {
@@ -207,9 +217,9 @@ mod tests {
     }
 
     #[test]
-    fn name_of_an_existing_vm_never_selects_a_backup_of_an_unknown_writer() {
+    fn name_of_a_vm_selects_a_backup_of_an_unknown_writer_only_if_it_has_no_other() {
         assert_eq!(chosen(&[("a", 3, READY), ("a", 25, READY)], None).unwrap(), "a-3");
-        assert!(chosen(&[("a", 25, READY)], None).unwrap_err().contains("repo adopt"));
+        assert_eq!(chosen(&[("a", 25, READY)], None).unwrap(), "a-25");
         assert_eq!(chosen(&[("old", 3, READY), ("old", 25, READY)], None).unwrap(), "old-3");
         assert_eq!(chosen(&[("old", 25, READY)], None).unwrap(), "old-25");
     }
