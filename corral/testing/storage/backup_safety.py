@@ -105,11 +105,13 @@ def swapped_volumes(rig: BackupRig) -> None:
 
 
 def hardware(description: str) -> list[str]:
-    """Lists the parts of a running domain that its guest can see, except the NICs and the device in their port."""
+    """Lists the parts of a running domain that its guest can see, except the MAC addresses."""
     domain = ElementTree.fromstring(description)
     parts = [it for name in ("memory", "vcpu", "os/*", "features/*", "cpu", "cpu/*") for it in domain.findall(name)]
     for device in domain.findall("devices/*"):
-        if device.tag not in ("interface", "rng", "graphics", "serial", "console", "channel"):
+        if device.tag == "interface":
+            parts += [it for it in device if it.tag in ("model", "address")]
+        elif device.tag not in ("graphics", "serial", "console", "channel"):
             parts += [device, *(it for it in device if it.tag in ("target", "serial", "address", "boot", "model"))]
     # The type of a disk is that of its storage.
     return [f"{it.tag} {it.attrib | {'type': ''} if it.tag == 'disk' else it.attrib} {it.text}".strip() for it in parts]

@@ -31,7 +31,7 @@ def check_nothing_is_left(rig: Rig) -> None:
 
 @scenario
 def boot(rig: Rig) -> None:
-    """A chain of backups boots without a NIC. The copy ends with its test or with Corral, and is not a VM."""
+    """A chain of backups boots without a network. The copy ends with its test or with Corral, and is not a VM."""
     add_repository(rig)
     rig.run_test_image()
     rig.corral("backup", "create", "web")
@@ -44,7 +44,8 @@ def boot(rig: Rig) -> None:
     endless = rig.host.corral_command("backup", "verify", "web", "--text", "never", "--timeout", "600")
     with running(endless, rig.work / "verify.log"):
         (copy,) = until(lambda: copies(rig), "the copy starts", 120, 0.5)
-        assert "<interface" not in rig.host.virsh("dumpxml", copy), "the copy has a NIC"
+        description = rig.host.virsh("dumpxml", copy)
+        assert description.count("<interface") == description.count("<interface type='udp'") == 1, description
         assert [row["name"] for row in rig.host.api("listVirtualMachines")] == ["web"]
         rig.host.kill()
         until(lambda: not copies(rig), "libvirt ends the copy", 60, 0.5)

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use corral_libvirt::{Connection, ConsoleConnection, Domain, Refusal};
 use corral_model::{
-    AttachedDisk, BootTest, Disk, DiskRates, Epoch, HostId, Instance, SavedVm, SavedVolume, TaskId, VmId,
-    VolumeLocation, World,
+    AttachedDisk, BootTest, Disk, DiskRates, Epoch, HostId, Instance, Lease, NicId, SavedNic, SavedVm,
+    SavedVolume, TaskId, VmId, VolumeLocation, World,
 };
 use tokio::time::{sleep, timeout};
 
 use super::LiveDisks;
 use crate::error::Error;
 use crate::firmware::Firmware;
-use crate::guest::{DiskBackend, GuestDisk, GuestFiles, GuestSpec};
+use crate::guest::{DiskBackend, GuestDisk, GuestFiles, GuestNic, GuestSpec};
 use crate::xml;
 
 /// The text that shows a boot if the test names none.
@@ -56,9 +56,19 @@ impl TestGuest<'_> {
             let plain = GuestDisk::new(attached, DiskBackend::File(file.clone()));
             GuestDisk { serial: volume.guest_serial(), rates: self.rates, ..plain }
         };
+        // The lease only gives the NIC a new MAC address, as a restore under another name does.
+        let nic = |(saved, number): (&SavedNic, u8)| GuestNic {
+            id: NicId::from_bytes([number; 16]),
+            network: saved.network.id,
+            is_shared: false,
+            lease: Lease([192, 0, 2, number].into()),
+            mtu: 1500,
+            mac: saved.mac,
+        };
         let (vm, instance) = (self.vm, Instance { vm: self.id, epoch: Epoch::default() });
         GuestSpec {
             disks: self.disks.iter().map(disk).collect(),
+            nics: vm.nics.iter().zip(1..=u8::MAX).map(nic).collect(),
             firmware: self.firmware.clone(),
             system_user: self.system_user,
             ..GuestSpec::bare(instance, &vm.name, (vm.size, vm.uefi, vm.devices), self.settings, self.host)
@@ -190,9 +200,10 @@ mod tests {
     }
 
     #[test]
-    fn copy_has_the_vms_disks_but_no_nic_and_is_not_a_vm_of_the_zone() {
+    fn copy_has_the_vms_devices_but_no_network_and_is_not_a_vm_of_the_zone() {
         let manifest = include_str!("../../tests/fixtures/manifest/format-1.json");
-        let Manifest { vm, mut volumes, zone, .. } = serde_json::from_str(manifest).unwrap();
+        let Manifest { mut vm, mut volumes, zone, .. } = serde_json::from_str(manifest).unwrap();
+        vm.nics.push(vm.nics[0].clone());
         volumes[1].serial = Some("7".repeat(20).try_into().unwrap());
         let guest = TestGuest {
             id: VmId::from_bytes([9; 16]),
@@ -209,7 +220,10 @@ mod tests {
         assert!(text.contains("/disk-0.qcow2") && text.contains("/disk-1.qcow2"), "{text}");
         let serials = ["a1".repeat(10), "7".repeat(20)].map(|it| format!("<serial>{it}</serial>"));
         assert!(serials.iter().all(|it| text.contains(it)) && text.contains("cdrom"), "{text}");
-        assert!(!text.contains("interface") && !text.contains("/serial.log"), "{text}");
+        for part in ["<interface", r#"<interface type="udp">"#, r#"<model type="e1000e"/>"#] {
+            assert_eq!(text.matches(part).count(), 2, "{text}");
+        }
+        assert!(text.contains(r#"bus="8""#) && !text.contains("/serial.log"), "{text}");
         assert_eq!((xml::epoch(&text, zone), xml::system_user(&text)), (None, Some(70_000)));
         assert!(xml::is_test_of(&text, zone) && !xml::is_test_of(&text, ZoneId::from_bytes([0; 16])));
     }

@@ -8,7 +8,7 @@ use crate::guest::{GuestFiles, GuestSpec};
 /// The start of the names of such domains.
 pub(crate) const TEST_PREFIX: &str = "corral-test-";
 
-/// Returns the XML of a domain with the devices of `guest`, but without a NIC, a log or a VNC server. It has no
+/// Returns the XML of a domain with the devices of `guest`, but without a network, a log or a VNC server. It has no
 /// metadata either, so the agent does not take it for a VM.
 pub(crate) fn test_domain(
     guest: &GuestSpec,
@@ -18,16 +18,25 @@ pub(crate) fn test_domain(
 ) -> String {
     let ordinary = super::domain(guest, zone, hypervisor, files, false);
     let mut domain = Element::parse(&ordinary).expect("Corral's own XML should be valid");
-    for name in ["metadata", "interface", "graphics", "log"] {
+    for name in ["metadata", "graphics", "log"] {
         domain.remove(name, |_| true);
     }
-    // Another device takes the NIC's port. The disks would otherwise move, and UEFI boot entries can name their addresses.
-    let port = element("address").attr("type", "pci").attr("bus", 1).attr("slot", 0);
-    for device in domain.find_mut("devices").flat_map(|devices| devices.find_mut("rng")) {
-        device.push(port.clone());
-    }
+    domain.find_mut("devices").flat_map(|devices| devices.find_mut("interface")).for_each(disconnect);
     domain.find_mut("name").for_each(|name| name.set_text(test_name(guest.vm)));
     domain.child(element("description").text(description(zone))).to_string()
+}
+
+/// Keeps a NIC's virtual hardware, and connects it to nothing.
+///
+/// libvirt has no empty backend for QEMU, and QEMU can raise the link of an e1000e by itself. The backend is therefore a
+/// UDP socket whose peer has port 0, to which Linux sends nothing.
+fn disconnect(interface: &mut Element) {
+    let nowhere = |name| element(name).attr("address", "127.0.0.1").attr("port", 0);
+    *interface = element("interface")
+        .attr("type", "udp")
+        .child(nowhere("source").child(nowhere("local")))
+        .child(element("link").attr("state", "down"))
+        .children(["mac", "model", "address"].into_iter().flat_map(|name| interface.find(name).cloned()));
 }
 
 pub(crate) fn test_name(id: VmId) -> String {
