@@ -3,18 +3,22 @@
 import fcntl
 import json
 import os
+import re
 import signal
+import socket
 import struct
 from collections.abc import Callable
 from pathlib import Path
 
-from rig.node import run, send_signal, until
+from rig.node import LIBC, run, send_signal, until
 from rig.scenarios import Options, registrar
 from storage.cloud import GIB, MIB, Rig, Vm
 from storage.ledger import Ledger, build_image
 
 # The request and flag with which ext4 stops all I/O, without writing its journal or any cached page.
 EXT4_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
+# The number of the system call `pidfd_getfd`.
+PIDFD_GETFD = 438
 # An offset that the guest never reaches.
 MARK = 900 * MIB
 
@@ -151,6 +155,20 @@ def direct_io(rig: Ext4Rig) -> None:
     rig.corral("volume", "detach", "data")
     rig.expect(memory / "disk", GIB, {0: 1})
     run("umount", "--lazy", disk)
+
+
+@scenario
+def no_delay(rig: Ext4Rig) -> None:
+    """The storage daemon's connection to a guest does not use Nagle's algorithm."""
+    rig.deploy("db", "nbd", rig.h1)
+    listed = rig.storage.run("ss", "-Htnp", "state", "established", "sport", "=", ":8094")
+    connections = re.findall(r"pid=(\d+),fd=(\d+)", listed)
+    assert connections, listed
+    for process, number in connections:
+        handle = os.pidfd_open(int(process))
+        with socket.socket(fileno=LIBC.syscall(PIDFD_GETFD, handle, int(number), 0)) as connection:
+            assert connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+        os.close(handle)
 
 
 def pivot(rig: Rig, old: Path, new: Path, *, is_writable: bool) -> None:

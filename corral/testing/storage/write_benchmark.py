@@ -8,7 +8,7 @@ from rig.node import end_process, run
 from rig.scenarios import Options, registrar
 from storage.cloud import GIB, MIB, Rig
 
-ROUNDS = 9
+ROUNDS = 7
 CORRAL_PORT, PLAIN_PORT = 8094, 10809
 TARGET = 0.9
 
@@ -26,8 +26,8 @@ class Load(NamedTuple):
 LOADS = [
     Load("4 KiB, sequential", 4096, 4096, 1, 1, (128, 256)),
     Load("4 KiB, sequential", 4096, 4096, 1, 64, (128, 2048)),
-    Load("4 KiB, sequential", 4096, 4096, 16, 256, (768, 8192)),
-    Load("4 KiB, scattered", 4096, MIB + 4096, 16, 256, (256, 1024)),
+    Load("4 KiB, sequential", 4096, 4096, 16, 256, (512, 1024)),
+    Load("4 KiB, scattered", 4096, MIB + 4096, 16, 256, (256, 512)),
     Load("1 MiB, sequential", MIB, MIB, 16, 32, (32, 32)),
 ]
 
@@ -98,7 +98,7 @@ def exports(rig: Rig) -> None:
         ratio = statistics.median(own / other for other, own in zip(rates[2], rates[3], strict=True))
         ratios += [ratio] if load.size == 4096 else []
         medians = [f"{statistics.median(it):,.0f}" for it in rates]
-        print("", load.name, load.depth, load.writes_per_flush, *medians, f"{ratio:.0%} |", sep=" | ")
+        print(f"| {load.name}", load.depth, load.writes_per_flush, *medians, f"{ratio:.0%} |", sep=" | ")
     print(
         f"   4 KiB with write-back: at least {min(ratios):.0%}; target {'met' if min(ratios) >= TARGET else 'MISSED'}"
     )

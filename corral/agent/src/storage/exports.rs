@@ -17,6 +17,7 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use corral_model::{DiskId, Epoch, HostId, TemplateId, WriteGrant};
+use rustix::process::Pid;
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 use tokio::process::Command;
@@ -27,6 +28,7 @@ pub(crate) use self::copies::{BackupJob, BackupState, Offer, Owner};
 use crate::error::Error;
 use crate::storage::export_names::{image_name, volume_name};
 use crate::storage::qmp::{EXPORT_DELETED, Qmp};
+use crate::storage::sockets::send_without_delay;
 
 /// How long to wait for room in the backlog of the daemon's control socket.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -268,7 +270,11 @@ impl Daemon {
             };
             let stream = stream.map_err(Error::file("connecting to", self.socket()))?;
             self.check_address()?;
+            let pid = stream.peer_cred().ok().and_then(|peer| Pid::from_raw(peer.pid()?));
             self.qmp = Some(Qmp::negotiate(stream).await?);
+            if let Some(Err(error)) = pid.map(send_without_delay) {
+                tracing::debug!(%error, "cannot set TCP_NODELAY on the sockets of qemu-storage-daemon");
+            }
         }
         Ok(self.qmp.as_mut().expect("the QMP connection should have just been opened"))
     }

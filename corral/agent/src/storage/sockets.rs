@@ -31,6 +31,20 @@ pub(super) fn qemu_processes() -> impl Iterator<Item = Pid> {
 
 /// Returns duplicates of a process's connected TCP sockets, each with its peer. This needs the right to trace the process.
 pub(super) fn connections(pid: Pid) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
+    let with_peer = |socket: TcpStream| socket.peer_addr().ok().map(|peer| (socket, peer));
+    Ok(sockets(pid)?.into_iter().filter_map(with_peer).collect())
+}
+
+/// Turns off Nagle's algorithm for a process's TCP sockets. New connections inherit this from their listener.
+///
+/// The NBD server of QEMU 7.2 leaves the algorithm on, which delays the responses to concurrent requests by up to 40 ms.
+pub(super) fn send_without_delay(pid: Pid) -> io::Result<()> {
+    // Only TCP sockets have an IP address.
+    sockets(pid)?.iter().filter(|it| it.local_addr().is_ok()).try_for_each(|it| it.set_nodelay(true))
+}
+
+/// Returns duplicates of all sockets of a process, of any kind.
+fn sockets(pid: Pid) -> io::Result<Vec<TcpStream>> {
     let (process, mut found) = (pidfd_open(pid, PidfdFlags::empty())?, Vec::new());
     for entry in fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero()))?.flatten() {
         let is_socket =
@@ -44,7 +58,7 @@ pub(super) fn connections(pid: Pid) -> io::Result<Vec<(TcpStream, SocketAddr)>> 
             Err(Errno::BADF) => continue,
             socket => TcpStream::from(socket?),
         };
-        found.extend(socket.peer_addr().ok().map(|peer| (socket, peer)));
+        found.push(socket);
     }
     Ok(found)
 }

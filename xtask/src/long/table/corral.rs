@@ -108,7 +108,7 @@ const STORAGE: [Group; 13] = [
     ("volumes/hung", "volumes", "hung_ceph hung_storage_host"),
     ("volumes/full", "volumes", "full_ceph full_file_system"),
     ("volumes/storage-host", "volumes", "storage_host_killed storage_host_reset storage_path_broken"),
-    ("durability", "durability", "storage_host_crashes direct_io pivot_to_local_file"),
+    ("durability", "durability", "storage_host_crashes direct_io no_delay pivot_to_local_file"),
     ("faults/control", "faults", "control"),
     ("confinement/users", "confinement", "neighbours refusals killed_relays"),
     ("confinement/limits", "confinement", "limits rates backups"),
