@@ -1,7 +1,7 @@
 //! Checks that the new disk of a mirror durably holds everything that QEMU has written to it.
 //!
-//! QEMU flushes the new disk during the pivot, and fails the pivot if that flush fails. But QEMU reconnects to a
-//! restarted storage daemon without noticing that an earlier release's export has lost its cache. The agent
+//! QEMU flushes the new disk during the pivot, and fails the pivot if that flush fails. But some earlier releases
+//! reopen an export whose cache a crash has dropped, and QEMU reconnects to it without an error. The agent
 //! therefore opens the new disk before the copy begins, and flushes it through that handle once the paused guest's
 //! last writes have been copied. The flush fails if the disk had an error or the daemon restarted in between.
 

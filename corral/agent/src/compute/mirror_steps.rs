@@ -99,10 +99,7 @@ impl MirrorStep<'_> {
                 (copied, since) = (job.done, Instant::now());
                 progress(percent(job.done, job.total));
             }
-            throttle.follow(&self.libvirt, self.source(), job).await;
-            if throttle.is_exhausted() {
-                return Err(outrun());
-            }
+            throttle.follow(&self.libvirt, self.source(), job).await?;
             if since.elapsed() > STALL_TIMEOUT {
                 return Err(stalled());
             }
@@ -170,9 +167,7 @@ impl MirrorStep<'_> {
     /// Ends the disk's copy, if there is one, and restores the disk's limits.
     pub(super) async fn cancel(&self) -> Result<DiskInUse, Error> {
         // QEMU ends a ready copy only once it has caught up again, which a running guest could prevent.
-        if self.state().await?.1 == CopyState::Ready
-            && self.libvirt.pause_reason(&self.domain).await?.is_none()
-        {
+        if self.state().await?.1 == CopyState::Ready && self.is_advancing().await? {
             throttle::limit_writes(&self.libvirt, self.source(), throttle::MIN_RATE).await;
         }
         // libvirt serializes changes to a domain, so this call also waits for an abandoned call to finish.
@@ -186,6 +181,16 @@ impl MirrorStep<'_> {
             (in_use, CopyState::Absent) => Ok(in_use),
             _ => Err(Error::Storage("libvirt has not ended an earlier copy of the disk".into())),
         }
+    }
+
+    /// Returns whether QEMU is copying data. A limit would only harm the guest if the new disk hangs.
+    async fn is_advancing(&self) -> Result<bool, Error> {
+        let done = async || {
+            self.libvirt.block_job(&self.domain, &self.device).await.map(|job| job.map(|it| it.done))
+        };
+        let before = done().await?;
+        sleep(POLL_INTERVAL * 2).await;
+        Ok(done().await? > before)
     }
 
     pub(super) async fn resume(&self) -> Result<DiskInUse, Error> {
@@ -238,14 +243,6 @@ fn failed() -> Error {
     Error::Storage(
         "QEMU could not copy the disk. Check that the destination has free space and is reachable, and that the old \
          disk is readable"
-            .into(),
-    )
-}
-
-fn outrun() -> Error {
-    Error::Storage(
-        "the copy of the disk cannot keep up with the VM's writes, even at 1 MiB/s. Check the speed of the new \
-         storage, or stop the VM for the move"
             .into(),
     )
 }

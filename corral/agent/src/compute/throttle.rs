@@ -41,15 +41,29 @@ pub(super) struct Throttle {
 }
 
 impl Throttle {
-    /// Records the progress of the copy of `disk`, and lowers the limit if the copy does not gain on the guest.
-    pub(super) async fn follow(&mut self, libvirt: &Connection, (vm, disk): (VmId, DiskId), job: BlockJob) {
+    /// Records the progress of the copy of `disk`, and lowers the limit if the copy does not gain on the guest. Fails
+    /// if even the lowest limit does not help.
+    pub(super) async fn follow(
+        &mut self,
+        libvirt: &Connection,
+        (vm, disk): (VmId, DiskId),
+        job: BlockJob,
+    ) -> Result<(), Error> {
         if let Some(rate) = self.next_limit(job, Instant::now()) {
             limit_writes(libvirt, (vm, disk), rate).await;
         }
+        if self.is_exhausted() {
+            return Err(Error::Storage(
+                "the copy of the disk cannot keep up with the VM, even at 1 MiB or 16 writes per second. Check the \
+                 speed of the new storage, or stop the VM for the move"
+                    .into(),
+            ));
+        }
+        Ok(())
     }
 
     /// Returns whether the guest outruns the copy even with the lowest limit.
-    pub(super) const fn is_exhausted(&self) -> bool {
+    const fn is_exhausted(&self) -> bool {
         self.windows_at_min_rate >= MAX_WINDOWS_AT_MIN_RATE
     }
 
@@ -111,7 +125,12 @@ pub(super) async fn limit_writes(libvirt: &Connection, (vm, disk): (VmId, DiskId
 fn lowered_limits(devices: &Value, disk: DiskId, rate: u64) -> Option<Value> {
     let name = disk.to_string();
     let has_disk = |device: &&Value| device["inserted"]["file"].as_str().is_some_and(|it| it.contains(&name));
-    let device = devices.as_array()?.iter().find(has_disk)?;
+    // The files of the UEFI variables and of the seed are named after the VM, and so is its first root disk.
+    let is_volume = |device: &&Value| {
+        device["inserted"]["ro"] != true
+            && device["qdev"].as_str().is_some_and(|it| !it.contains("system.flash"))
+    };
+    let device = devices.as_array()?.iter().filter(is_volume).find(has_disk)?;
     let is_kept = |key: &str| (key.starts_with("bps") || key.starts_with("iops")) && !key.contains("_wr_max");
     let current = device["inserted"].as_object()?.iter().filter(|(key, _)| is_kept(key));
     let mut limits: Map<_, _> = current.map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -185,13 +204,18 @@ mod tests {
     }
 
     #[test]
-    fn limit_keeps_read_limits_and_lower_write_limits() {
+    fn limit_applies_to_the_volume_and_keeps_its_other_limits() {
         let disk = DiskId::from_bytes([7; 16]);
         let inserted = json!({
             "file": format!("/disks/{disk}.qcow2"), "bps_rd": 5, "bps_rd_max": 6, "bps_wr": 0, "iops_wr": 9,
             "iops_wr_max": 900, "iops_wr_max_length": 2,
         });
-        let devices = json!([{ "qdev": "cd" }, { "qdev": "data", "inserted": inserted }]);
+        let devices = json!([
+            { "qdev": "cd" },
+            { "qdev": "/machine/system.flash1", "inserted": { "file": format!("/nvram/{disk}.nvram") } },
+            { "qdev": "seed", "inserted": { "file": format!("/seeds/{disk}.img"), "ro": true } },
+            { "qdev": "data", "inserted": inserted },
+        ]);
         let expected = json!({ "id": "data", "bps_rd": 5, "bps_rd_max": 6, "bps_wr": MIB, "iops_wr": 9 });
         assert_eq!(lowered_limits(&devices, disk, MIB), Some(expected));
     }

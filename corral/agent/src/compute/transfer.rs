@@ -10,7 +10,7 @@
 //! If the VM has local disks, QEMU copies them before the memory, through the relay in [`disk_relay`].
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
+use std::convert::identity;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -103,8 +103,8 @@ impl LocalDisks {
             .await
     }
 
-    /// Publishes the progress of the copies, and slows down a guest that outruns them.
-    async fn follow_copies(&self, libvirt: &Connection, vm: VmId) -> Infallible {
+    /// Publishes the progress of the copies, and slows down a guest that outruns them. Returns only if that does not help.
+    async fn follow_copies(&self, libvirt: &Connection, vm: VmId) -> Error {
         let mut throttles: Vec<_> = self.disks.iter().map(|_| Throttle::default()).collect();
         loop {
             sleep(PROGRESS_INTERVAL).await;
@@ -114,7 +114,9 @@ impl LocalDisks {
                     libvirt.block_job(&xml::domain_of(vm), &xml::disk_target(disk.device)).await
                 {
                     (done, total) = (done + job.done, total + job.total);
-                    throttle.follow(libvirt, (vm, disk.disk.id), job).await;
+                    if let Err(error) = throttle.follow(libvirt, (vm, disk.disk.id), job).await {
+                        return error;
+                    }
                 }
             }
             let share = percent(done, total);
@@ -185,16 +187,16 @@ impl Transfer {
             pin!(libvirt.perform_migration(domain, ready.address, &cookie, is_live, copied.as_ref()));
         // The relay closes before an abort, which ends any write that hangs on the destination.
         let with_disks = async {
-            let Some((relay, disks)) = relay.zip(disks.as_ref()) else { return (&mut sending).await };
+            let Some((relay, disks)) = relay.zip(disks.as_ref()) else { return Ok((&mut sending).await) };
             tokio::select! {
-                sent = &mut sending => sent,
+                sent = &mut sending => Ok(sent),
                 never = relay.run() => match never {},
-                never = disks.follow_copies(libvirt, self.vm) => match never {},
+                error = disks.follow_copies(libvirt, self.vm) => Err(error),
             }
         };
         let limit = send_timeout(sent_disks);
-        let arrived = match self.with_timeout_or_cancel(limit, "the VM's memory to be sent", with_disks).await
-        {
+        let sent = self.with_timeout_or_cancel(limit, "the VM's memory to be sent", with_disks).await;
+        let arrived = match sent.and_then(identity) {
             Ok(sent) => self.exchange("sent", &sent?.0, "arrived", ARRIVAL_TIMEOUT).await.map(Cookie),
             Err(error) => loop {
                 // QEMU is hung. Closing the connection leaves the cleanup to libvirt, as when the agent is
