@@ -89,9 +89,11 @@ export async function machineId(filter, name) {
 export async function volumeSizeFields() {
   const offerings = await list("listDiskOfferings");
   const custom = offerings.filter((offering) => offering.iscustomized).map((offering) => offering.id);
+  const plain = offerings.filter((offering) => !offering.corralwriteback);
+  const preselected = plain.find((offering) => offering.iscustomized) ?? plain[0];
   const label = (/** @type {Row} */ offering) => `${offering.name}: ${offering.iscustomized ? "any size" : `${offering.disksize} GiB`}, ${offering.storagetype} storage${offering.corralwriteback ? ", write-back" : ""}`;
   return [
-    { ...choice("diskofferingid", "Disk offering", options(offerings, label), "This cloud has no disk offerings."), value: custom[0] },
+    { ...choice("diskofferingid", "Disk offering", options(offerings, label), "This cloud has no disk offerings."), value: preselected?.id },
     { name: "size", label: "Size in GiB", type: "number", min: 1, value: "10", required: true, when: (values) => custom.includes(values.diskofferingid) },
   ];
 }
