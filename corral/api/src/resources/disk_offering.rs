@@ -95,8 +95,8 @@ pub(super) const COMMANDS: &[Command] = &[
 ];
 
 const CACHE_MODE: &[Parameter] = &[text("cachemode").about(
-    "writeback lets storage hosts cache writes until the guest flushes, but only if the offering was created with it; \
-     none, writethrough and hypervisor_default do not",
+    "writeback lets storage hosts cache writes until the guest flushes, if the offering was created with \
+     writeback; none, writethrough and hypervisor_default have no cache",
 )];
 /// Settings that the API stores and returns. Only `disksizestrictness` has an effect: it forbids resizing.
 const RECORDED_ON_CREATE: &[Parameter] = &[

@@ -181,7 +181,7 @@ fn copy_of_a_cloud_does_not_pass_for_the_original() {
             ("backup restore db --yes", "a copy of this cloud may have taken"),
             ("backup rm --of db --yes", "a copy of this cloud may have taken"),
             ("backup repo adopt vault", "pass --yes"),
-            ("backup cancel db", "neither an unfinished backup"),
+            ("backup cancel db", "not a backup in progress"),
         ],
     );
     cloud.line_ok("backup restore db --as other --no-start");

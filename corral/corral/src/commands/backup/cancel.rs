@@ -31,7 +31,7 @@ pub(super) fn run(client: &Client, text: &str) -> Result<(), Failure> {
     }
     if backups.is_empty() {
         return Err(Failure::Refused(format!(
-            "{text:?} names neither an unfinished backup nor a VM that has one; see `corral backup ls`"
+            "{text:?} is not a backup in progress, or a VM that has one; see `corral backup ls`"
         )));
     }
     // The newest goes first, or it would begin as soon as its predecessor has ended.

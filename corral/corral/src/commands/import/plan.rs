@@ -107,7 +107,7 @@ impl Plan {
                 settings.into_iter().filter_map(|(name, is_guess)| is_guess.then_some(name)).collect();
             if !guessed.is_empty() {
                 lost.push(format!(
-                    "what a disk image does not record, so check it above: {}",
+                    "settings that a disk image lacks; check these defaults above: {}",
                     guessed.join(", ")
                 ));
             }
