@@ -69,7 +69,7 @@ impl Arguments {
 }
 
 pub(super) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
-    let backup = select::find_ready(client, &arguments.backup)?;
+    let backup = select::find_restorable(client, &arguments.backup)?;
     if backup.corralverification.as_deref() == Some("Failed") {
         let reason = backup.corralverificationdetail.text();
         print_notice(format_args!("{} has failed its restore test: {reason}", describe(&backup)));

@@ -111,6 +111,39 @@ pub(super) fn find_ready(client: &Client, text: &str) -> Result<Row<Backup>, Fai
     )))
 }
 
+/// Like [`find_ready`], but a VM does not select a damaged backup. Its own name or ID does, because some of its volumes
+/// may be intact, and another repository may have a copy.
+pub(super) fn find_restorable(client: &Client, text: &str) -> Result<Row<Backup>, Failure> {
+    let backup = find_ready(client, text)?;
+    if backup.corraldamage.is_none() || backup.is(text) {
+        return Ok(backup);
+    }
+    Err(damaged(&backup, &history(client, &backup.virtualmachineid, false)?))
+}
+
+/// The error for a damaged backup, which names the newest earlier one in `history` that has no known defect.
+fn damaged(backup: &Backup, history: &[Row<Backup>]) -> Failure {
+    let usable = history.iter().filter(|it| {
+        it.status == READY
+            && it.corraldamage.is_none()
+            && it.corralverification.as_deref() != Some("Failed")
+            && (!has_unknown_writer(it) || has_unknown_writer(backup))
+            && time_of(it) <= time_of(backup)
+    });
+    let advice = match usable.max_by_key(|it| time_of(it)) {
+        Some(it) => format!(
+            "To restore the newest good backup before it, from {}, pass {}",
+            plain_time(&it.created),
+            it.id
+        ),
+        None => "The VM has no earlier good backup".into(),
+    };
+    Failure::Refused(format!(
+        "the backup {} is damaged. {advice}. To restore its intact volumes, or its copy in another repository, pass {}",
+        backup.name, backup.id
+    ))
+}
+
 pub(super) fn no_backups(vm: &str) -> Failure {
     Failure::Refused(format!(
         "no VM named {vm:?} has backups; see `corral backup ls`. For another account's VM, use an ID from \
@@ -214,6 +247,20 @@ mod tests {
         }
         assert!(chosen(&backups, Some("2027-01-02")).unwrap_err().ends_with("from 2027-01-03 03:00:00 UTC"));
         assert!(chosen(&backups[2..], None).unwrap_err().contains("no complete backup"));
+    }
+
+    #[test]
+    fn refusal_of_a_damaged_backup_names_the_newest_good_one_before_it() {
+        let row = |day: u8| {
+            json!({
+                "id": format!("day-{day}"), "created": format!("2027-01-0{day}T03:00:00+0000"), "status": READY,
+                "corraldamage": ([3, 4].contains(&day).then_some("lost")),
+            })
+        };
+        let history: Vec<Row<Backup>> = from_value((1..=5).map(row).collect()).unwrap();
+        let error = damaged(&history[3], &history).to_string();
+        assert!(error.contains("UTC, pass day-2.") && error.ends_with("pass day-4"), "{error}");
+        assert!(damaged(&history[3], &history[2..]).to_string().contains("no earlier good backup"));
     }
 
     #[test]
