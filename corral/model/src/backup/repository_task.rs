@@ -109,6 +109,8 @@ pub struct Findings {
     pub lost: BTreeSet<BackupId>,
     /// For a task that reads one backup, whether all its data was correct. The guest may still have failed to boot.
     pub is_intact: bool,
+    /// For a check that has found damage, whether it ended early, so that further packs may be damaged.
+    pub is_partial: bool,
 }
 
 impl Findings {

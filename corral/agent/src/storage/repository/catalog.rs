@@ -12,6 +12,9 @@ use super::problem::Problem;
 /// The tag of every snapshot that Corral writes. Corral ignores all other snapshots.
 pub(super) const OWN_TAG: &str = "corral";
 
+/// The tag of the files whose manifest may be among the snapshots that a repair has set aside. Pruning spares them.
+pub(super) const KEEP_TAG: &str = "corral-keep";
+
 /// The number of the latest cluster states that pruning keeps.
 const STATES_KEPT: usize = 24;
 
@@ -172,12 +175,13 @@ impl Catalog {
         Ok(next.into_iter().map(|it| it.id.clone()).collect())
     }
 
-    /// Returns the backups that need one of `snapshots` for their own files, and the cluster states among `snapshots`.
+    /// Returns the backups whose own files need one of `snapshots` or a missing snapshot, and the cluster states among
+    /// `snapshots`.
     pub(super) fn affected_by(&self, snapshots: &BTreeSet<String>) -> (BTreeSet<BackupId>, Vec<String>) {
         let is_affected = |manifest: &&Snapshot| {
-            let files =
-                manifest.values::<String>("files").filter_map(|id| self.files(manifest.backup()?, &id));
-            files.chain([manifest.id.as_str()]).any(|id| snapshots.contains(id))
+            let files = manifest.values::<String>("files").map(|id| self.files(manifest.backup()?, &id));
+            let mut needed = files.chain([Some(manifest.id.as_str())]);
+            needed.any(|id| id.map_or(self.gap.is_none(), |id| snapshots.contains(id)))
         };
         let states = self.all(Kind::State).filter(|it| snapshots.contains(&it.id));
         (
@@ -186,8 +190,18 @@ impl Catalog {
         )
     }
 
-    /// Returns the snapshots of files that the cloud `zone` uploaded and that no manifest names.
+    /// Returns the [orphans](Self::orphans) that the cloud `zone` uploaded, except those that an increment needs.
     pub(super) fn unnamed_files(&self, zone: ZoneId) -> Vec<&Snapshot> {
+        let parents: BTreeSet<BackupId> =
+            self.all(Kind::Manifest).flat_map(|it| it.values("parent")).collect();
+        let needed = &parents - &self.backups();
+        let mut files = self.orphans();
+        files.retain(|it| it.is_from(zone) && it.backup().is_none_or(|backup| !needed.contains(&backup)));
+        files
+    }
+
+    /// Returns the snapshots of files that no manifest names, and that lack [`KEEP_TAG`].
+    pub(super) fn orphans(&self) -> Vec<&Snapshot> {
         let named: BTreeSet<String> = self.all(Kind::Manifest).flat_map(|it| it.values("files")).collect();
         // The files of a manifest that has lost these tags are unknown.
         let untagged = self.all(Kind::Manifest).filter(|it| it.values::<String>("files").next().is_none());
@@ -196,7 +210,9 @@ impl Catalog {
             [Some(&it.id), it.original.as_ref()].into_iter().flatten().any(|id| named.contains(id))
                 || untagged.contains(&it.backup())
         };
-        self.all(Kind::Files).filter(|it| it.is_from(zone) && !is_named(it)).collect()
+        self.all(Kind::Files)
+            .filter(|it| !is_named(it) && !it.tags.iter().any(|tag| tag == KEEP_TAG))
+            .collect()
     }
 
     /// Returns the saved cluster states of the cloud `zone` that are no longer needed.
@@ -272,6 +288,13 @@ mod tests {
         assert_eq!(Vec::from_iter(catalog.unnamed_files(ZONE).iter().map(|it| it.id.clone())), [id(1)]);
         assert_eq!(catalog.files(backup(1), &id(99)), Some(id(2).as_str()));
         assert_eq!(catalog.files(backup(2), &id(99)), None);
+    }
+
+    #[test]
+    fn files_of_a_parent_outlive_its_manifest() {
+        let increment = snapshot(2, Kind::Manifest, ZONE, 2, &[format!("parent={}", backup(1))]);
+        let catalog = Catalog::new(vec![snapshot(1, Kind::Files, ZONE, 1, &[]), increment], None);
+        assert!(catalog.unnamed_files(ZONE).is_empty());
     }
 
     #[test]

@@ -30,26 +30,34 @@ pub(super) async fn check(session: &Session, part: u32, parts: u32) -> Result<Fi
     let Some((restic, raw)) = session.real() else { return Ok(Findings::default()) };
     // A lock would keep all backups out for as long as the reading takes.
     let (read, failure) = restic.find_errors(&[&format!("--read-data-subset={part}/{parts}")], false).await?;
-    let Some(failure) = failure else { return Ok(Findings::default()) };
+    // restic does not know that a manifest needs another snapshot.
+    if failure.is_none() && session.catalog().await?.affected_by(&BTreeSet::new()).0.is_empty() {
+        return Ok(Findings::default());
+    }
+    let is_partial = failure.is_some() && !read.is_complete;
+    let describe = |reason: String| format!("{} ({reason})", Damage::SIGN);
     let packs = damaged_packs(raw, &read).await?;
+    // This damage is certain, and must not wait for a lock that uploads may hold for hours.
+    if let Some(id) = packs.first() {
+        let damage = Some(describe(format!("the pack {id} has changed or cannot be read")));
+        let packs = packs.into_iter().take(Findings::MAX).collect();
+        return Ok(Findings { damage, packs, is_partial, ..Findings::default() });
+    }
     // Another cloud's prune makes packs and indexes disappear, so a check with a lock must confirm their absence.
     let structure = structure(restic, &[]).await?;
-    // Apart from trees, every error must have an explanation. Otherwise, some of the data has not been read.
-    let is_explained = read.is_complete && !read.trees.is_empty() && read.suspects.is_empty();
-    if packs.is_empty() && structure.bad_index.is_none() && !is_explained {
+    if let Some(failure) = failure.filter(|_| structure.bad_file.is_none() && !read.has_read_all()) {
         return Err(Problem::other(failure.text));
     }
     let (lost, states) = session.catalog().await?.affected_by(&broken_snapshots(restic, &structure).await?);
     let reasons = [
-        packs.first().map(|id| format!("the pack {id} has changed")),
-        structure.bad_index.map(|line| format!("restic: {line}")),
+        structure.bad_file.map(|line| format!("restic: {line}")),
         states.first().map(|id| format!("the saved cluster state {id} is incomplete")),
     ];
     Ok(Findings {
-        damage: reasons.into_iter().flatten().next().map(|reason| format!("{} ({reason})", Damage::SIGN)),
-        packs: packs.into_iter().take(Findings::MAX).collect(),
+        damage: reasons.into_iter().flatten().next().map(describe),
         lost: lost.into_iter().take(Findings::MAX).collect(),
-        is_intact: false,
+        is_partial,
+        ..Findings::default()
     })
 }
 
@@ -57,7 +65,7 @@ pub(super) async fn check(session: &Session, part: u32, parts: u32) -> Result<Fi
 pub(super) async fn structure(restic: &Restic, options: &[&str]) -> Result<restic::Findings, Problem> {
     match restic.find_errors(options, true).await? {
         (findings, None) => Ok(findings),
-        (findings, Some(_)) if findings.bad_index.is_some() => Ok(findings),
+        (findings, Some(_)) if findings.bad_file.is_some() => Ok(findings),
         (findings, Some(_)) if !findings.trees.is_empty() && findings.is_complete => Ok(findings),
         (_, Some(problem)) => Err(problem),
     }
@@ -83,9 +91,13 @@ pub(super) async fn damaged_packs(
     let mut damaged = BTreeSet::new();
     for id in &findings.suspects {
         let path = raw::pack_path(id);
-        if let Some(bytes) = raw.read(&path).await?
-            && (findings.invalid.contains(id) || !raw::is_intact(&path, &bytes).await)
-        {
+        let is_damaged = match raw.read(&path).await {
+            Ok(Some(bytes)) => findings.invalid.contains(id) || !raw::is_intact(&path, &bytes).await,
+            Ok(None) => false,
+            Err(_) if raw.has_bad_sector(&path).await => true,
+            Err(problem) => return Err(problem),
+        };
+        if is_damaged {
             damaged.insert(id.clone());
         }
     }

@@ -3,12 +3,14 @@
 mod s3;
 
 use std::io::ErrorKind;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use corral_model::{BackupRepository, RepositoryCredentials};
 use hyper::Method;
 use hyper::body::Bytes;
+use rustix::io::Errno;
 use sha2::{Digest as _, Sha256};
 use tokio::fs;
 use tokio::io::AsyncWriteExt as _;
@@ -25,6 +27,9 @@ pub(super) const ASIDE: &str = "damaged";
 
 /// The maximum size of a file in bytes. restic's packs have 16 MiB by default, and about 128 MiB at most.
 pub(super) const FILE_BYTES_MAX: usize = 256 << 20;
+
+/// The number of bytes that one bad sector makes unreadable.
+const SECTOR_BYTES: usize = 4096;
 
 /// How long reading or writing one file may take.
 const TIMEOUT: Duration = Duration::from_secs(600);
@@ -77,6 +82,43 @@ impl Raw {
         in_time("read", path, read).await
     }
 
+    /// Returns whether reading a file fails with an I/O error, while the rest of the storage works.
+    pub(super) async fn has_bad_sector(&self, path: &str) -> bool {
+        let Self::Directory(root) = self else { return false };
+        matches!(timeout(TIMEOUT, fs::read(root.join(path))).await, Ok(Err(error)) if is_io_error(&error))
+            && matches!(self.read("config").await, Ok(Some(_)))
+    }
+
+    /// Like [`read`](Self::read), but returns zeros for the bad sectors of a file.
+    pub(super) async fn read_remains(&self, path: &str) -> Result<Option<Bytes>, Problem> {
+        let file = match (self.read(path).await, self) {
+            (Err(_), Self::Directory(root)) if self.has_bad_sector(path).await => root.join(path),
+            (read, _) => return read,
+        };
+        let read = tokio::task::spawn_blocking(move || {
+            let file = std::fs::File::open(file)?;
+            let mut bytes = vec![0; FILE_BYTES_MAX.min(file.metadata()?.len() as usize)];
+            for (offset, sector) in (0..).step_by(SECTOR_BYTES).zip(bytes.chunks_mut(SECTOR_BYTES)) {
+                file.read_exact_at(sector, offset)
+                    .or_else(|it| if is_io_error(&it) { Ok(()) } else { Err(it) })?;
+            }
+            Ok::<_, std::io::Error>(Some(Bytes::from(bytes)))
+        });
+        in_time("read", path, async { read.await? }).await
+    }
+
+    /// Moves a file of a directory below [`ASIDE`] without reading it.
+    pub(super) async fn rename_aside(&self, path: &str) -> Result<(), Problem> {
+        let rename = async {
+            let Self::Directory(root) = self else { return Err(ErrorKind::Unsupported.into()) };
+            let file = root.join(ASIDE).join(path);
+            create_parents(root, &file)?;
+            fs::rename(root.join(path), &file).await?;
+            sync(file.parent().unwrap_or(root)).await
+        };
+        in_time("move", path, rename).await
+    }
+
     /// Creates or replaces a file atomically and durably.
     pub(super) async fn write(&self, path: &str, bytes: Bytes) -> Result<(), Problem> {
         let write = async {
@@ -84,10 +126,7 @@ impl Raw {
                 Self::S3(bucket) => bucket.send(Method::PUT, path, bytes).await.map(drop),
                 Self::Directory(root) => {
                     let (file, next) = (root.join(path), root.join(path).with_extension("next"));
-                    let mut directories: Vec<_> =
-                        file.ancestors().skip(1).take_while(|it| it != root).collect();
-                    directories.reverse();
-                    directories.iter().try_for_each(|it| create_directory(it))?;
+                    let directories = create_parents(root, &file)?;
                     let mut opened = fs::File::create(&next).await?;
                     opened.write_all(&bytes).await?;
                     opened.flush().await?;
@@ -128,6 +167,18 @@ impl Raw {
         }
         Ok(())
     }
+}
+
+fn is_io_error(error: &std::io::Error) -> bool {
+    Errno::from_io_error(error) == Some(Errno::IO)
+}
+
+/// Creates the directories between `root` and `file`, and returns them.
+fn create_parents<'a>(root: &Path, file: &'a Path) -> std::io::Result<Vec<&'a Path>> {
+    let mut directories: Vec<_> = file.ancestors().skip(1).take_while(|it| *it != root).collect();
+    directories.reverse();
+    directories.iter().try_for_each(|it| create_directory(it))?;
+    Ok(directories)
 }
 
 async fn in_time<T>(

@@ -10,7 +10,7 @@ use std::path::Path;
 use corral_model::{Damage, Findings};
 use hyper::body::Bytes;
 
-use super::catalog::is_digest;
+use super::catalog::{KEEP_TAG, is_digest};
 use super::check;
 use super::problem::Problem;
 use super::raw::{self, ASIDE, FILE_BYTES_MAX, Raw};
@@ -87,10 +87,14 @@ impl Repair<'_> {
             }
         }
         if !kept.is_empty() {
-            self.journal.extend(kept.iter().cloned());
-            self.raw.write(JOURNAL, Vec::from_iter(self.journal.iter().cloned()).join("\n").into()).await?;
+            self.record(&kept).await?;
         }
         Ok(kept)
+    }
+
+    async fn record(&mut self, paths: &[String]) -> Result<(), Problem> {
+        self.journal.extend(paths.iter().cloned());
+        self.raw.write(JOURNAL, Vec::from_iter(self.journal.iter().cloned()).join("\n").into()).await
     }
 
     /// Only the old index knows the blobs of a pack whose header is damaged.
@@ -102,12 +106,21 @@ impl Repair<'_> {
 
     /// Returns whether any of the packs existed.
     async fn set_packs_aside(&mut self, packs: &BTreeSet<String>) -> Result<bool, Problem> {
-        let kept =
-            self.keep(packs.iter().filter(|id| is_digest(id)).map(|id| raw::pack_path(id)).collect()).await?;
+        let (mut readable, mut has_moved) = (Vec::new(), false);
+        for path in packs.iter().filter(|id| is_digest(id)).map(|id| raw::pack_path(id)) {
+            if self.raw.has_bad_sector(&path).await {
+                self.record(std::slice::from_ref(&path)).await?;
+                self.raw.rename_aside(&path).await?;
+                has_moved = true;
+            } else {
+                readable.push(path);
+            }
+        }
+        let kept = self.keep(readable).await?;
         for path in &kept {
             self.raw.remove(path).await?;
         }
-        Ok(!kept.is_empty())
+        Ok(has_moved || !kept.is_empty())
     }
 
     /// Sets the damaged files of snapshots aside, and returns whether there were any.
@@ -119,6 +132,9 @@ impl Repair<'_> {
             if let Some(bytes) = self.raw.read(&path).await?
                 && !raw::is_intact(&path, &bytes).await
             {
+                if !has_found {
+                    self.keep_orphans().await?;
+                }
                 self.raw.keep(&path, bytes).await?;
                 self.raw.remove(&path).await?;
                 has_found = true;
@@ -127,12 +143,19 @@ impl Repair<'_> {
         Ok(has_found)
     }
 
+    /// A damaged snapshot may be a manifest, whose intact disks a prune would take for the rest of a failed upload.
+    async fn keep_orphans(&self) -> Result<(), Problem> {
+        let catalog = self.session.catalog().await?;
+        let orphans = Vec::from_iter(catalog.orphans().into_iter().map(|it| it.id.as_str()));
+        self.restic.add_tag(KEEP_TAG, &orphans).await
+    }
+
     /// Returns the snapshots that lack data. This also fills restic's cache with the packs that hold trees.
     async fn broken_snapshots(&self) -> Result<BTreeSet<String>, Problem> {
         let findings = check::structure(self.restic, &["--with-cache"]).await?;
-        if let Some(line) = &findings.bad_index {
+        if let Some(line) = &findings.bad_file {
             return Err(Problem::other(format!(
-                "the new index is already damaged; check the repository's storage, and repair it again (restic: {line})"
+                "the repository is damaged again; check the repository's storage, and repair it again (restic: {line})"
             )));
         }
         check::broken_snapshots(self.restic, &findings).await
@@ -155,7 +178,7 @@ impl Repair<'_> {
             }
         }
         for path in &self.journal {
-            if let Some(bytes) = self.raw.read(&format!("{ASIDE}/{path}")).await?
+            if let Some(bytes) = self.raw.read_remains(&format!("{ASIDE}/{path}")).await?
                 && (path.starts_with("data/") || raw::is_intact(path, &bytes).await)
             {
                 let file = place(&source, path, bytes).await?;

@@ -3,7 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 
-use corral_model::settings::BACKUP_STATE_INTERVAL;
+use corral_model::settings::{BACKUP_CHECK_INTERVAL, BACKUP_STATE_INTERVAL};
 use corral_model::{
     BackupRepositoryId, Damage, FailedAttempts, RepositoryCommand, RepositoryStatus, Scope, VmId, World,
 };
@@ -32,8 +32,9 @@ pub(super) fn repositories(scan: &mut Scan<'_>) {
                 id,
                 format!("Backup repository {name} is damaged: {}.", clause(&damage.reason)),
                 format!(
-                    "Check its storage, and run `corral backup repo repair {name}`. Until then, even full backups can \
-                     inherit the damage, and retention and pruning are stopped."
+                    "Check its storage, and {}. Until then, even full backups can inherit the damage, and retention and \
+                     pruning are stopped.",
+                    backups::repair_advice(spec)
                 ),
             );
         }
@@ -104,9 +105,12 @@ fn shared(scan: &mut Scan<'_>, id: BackupRepositoryId, name: &str) {
 
 fn upkeep(scan: &mut Scan<'_>, id: BackupRepositoryId, name: &str, status: &RepositoryStatus) {
     let failures = [RepositoryCommand::Expire, RepositoryCommand::Prune].map(|it| status.failures.get(&it));
-    let is_recent = |at_ms| scan.round.now_ms - at_ms < RECENT_MS;
+    let is_recent = |at_ms: i64| scan.round.now_ms - at_ms < RECENT_MS;
     let is_lasting = |it: &&FailedAttempts| it.count > 1 && is_recent(it.at_ms);
-    let reading = [RepositoryCommand::ReadBack, RepositoryCommand::Check].map(|it| status.failures_of(it));
+    // A check that keeps failing pauses for its interval.
+    let pause_ms = scan.world.setting(&BACKUP_CHECK_INTERVAL, Scope::Cloud).as_millis() as i64;
+    let check = status.failures_of(RepositoryCommand::Check);
+    let check = check.filter(|it| it.count > 1 && is_recent(it.at_ms.saturating_add(pause_ms)));
     if let Some(backup) = backups::first_lost(scan.world, status) {
         scan.found(
             &BACKUP_REPOSITORY_UPKEEP,
@@ -118,7 +122,8 @@ fn upkeep(scan: &mut Scan<'_>, id: BackupRepositoryId, name: &str, status: &Repo
             "`corral backup ls --all` shows them as damaged. Restore any intact volume that you need, and delete them \
              with `corral backup rm`.",
         );
-    } else if let Some(failure) = reading.into_iter().flatten().find(is_lasting) {
+    } else if let Some(failure) = status.failures_of(RepositoryCommand::ReadBack).filter(is_lasting).or(check)
+    {
         scan.found(
             &BACKUP_REPOSITORY_UPKEEP,
             id,
@@ -221,10 +226,13 @@ fn failed_tests(scan: &mut Scan<'_>, catalog: &Catalog<'_>) {
         let is_damaged =
             world.backup_repositories.status(tested.spec.repository).is_some_and(|it| it.damage.is_some());
         let advice = match world.backup_repositories.spec(tested.spec.repository) {
-            Some(repository) if is_damaged => format!("Run `corral backup repo repair {}`.", repository.name),
+            Some(repository) if is_damaged => {
+                format!("The repository is damaged; {}.", backups::repair_advice(repository))
+            }
             _ if tested.intact_ms().is_some() => format!(
                 "The data is intact, but the guest did not boot. Fix the guest or the schedule's boot test, and run \
-                 `corral backup verify {name}`. Until then, each backup is full, and a schedule keeps up to twice its number."
+                 `corral backup verify {name}`. Until then, each backup is full, and a schedule keeps up to twice as \
+                 many backups as its `--keep` specifies."
             ),
             _ => format!(
                 "Take a new backup with `corral backup create {name} --full`, and test it with `corral backup verify {name}`."

@@ -1,6 +1,7 @@
 //! Finds damage in a repository, by checking the repository and by reading backups back.
 //!
-//! Missing or damaged data marks the whole repository, because any backup may share that data. Only a repair removes the mark.
+//! Missing or damaged data marks the whole repository, because any backup may share that data. Only a repair removes the mark,
+//! or a clean check of all data if the repository is read-only.
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -21,6 +22,9 @@ use crate::controller::work::{Halt, Step};
 
 /// The step of a job's only task.
 const READ: u8 = 0;
+
+/// The number of failed attempts after which the periodic checks skip a part, and pause until their next time.
+pub(super) const CHECK_ATTEMPTS: u32 = 3;
 
 /// Marks a repository as damaged, unless it has that mark.
 pub(super) fn mark(status: &mut RepositoryStatus, at_ms: i64, reason: Option<String>) {
@@ -69,8 +73,19 @@ pub(super) fn check(access: &mut Access<'_, '_>, is_periodic: bool) -> Step {
     };
     let assigned = access.assigned(READ).and_then(|task| task.maintenance().cloned());
     let next = Maintenance::Check { part: access.status.checks % parts + 1, parts };
-    let (findings, _) = access.maintain(READ, assigned.unwrap_or(next))?;
+    let outcome = access.maintain(READ, assigned.unwrap_or(next));
+    if is_periodic
+        && matches!(outcome, Err(Halt::Fail(_)))
+        && access.retries % CHECK_ATTEMPTS == CHECK_ATTEMPTS - 1
+    {
+        access.status.checks = access.status.checks.wrapping_add(1);
+    }
+    let (findings, _) = outcome?;
     record(access, &findings);
+    // Another cloud repairs such a repository, and its prune can look like damage to a check without a lock.
+    if access.spec.is_read_only && parts == 1 && findings == Findings::default() {
+        access.status.damage = None;
+    }
     access.status.checked_ms = Some(access.round.now_ms);
     access.status.checks = access.status.checks.wrapping_add(is_periodic.into());
     Ok(())

@@ -7,6 +7,7 @@
 //! | Set the damaged packs aside | Yes | New backups then upload their data again. |
 //! | Back up each VM in full, and read the backup | No | This also completes older backups that share the data. |
 //! | Find the backups that still lack data | Yes | They never count as good. |
+//! | Read the other backups that had a defect | No | The repair may have completed them. |
 
 use alloc::collections::BTreeSet;
 use alloc::format;
@@ -39,24 +40,48 @@ pub(super) fn repair(access: &mut Access<'_, '_>, job: (JobId, &Job), catalog: &
         return Err(Halt::refused("the backup repository has not been opened yet; synchronize it first"));
     }
     examine(access, REINDEX, Maintenance::Repair { packs: BTreeSet::new(), is_last: false })?;
-    let packs = examine(access, CHECK, Maintenance::Check { part: 1, parts: 1 })?.packs;
+    let Findings { packs, is_partial, .. } =
+        examine(access, CHECK, Maintenance::Check { part: 1, parts: 1 })?;
     if !packs.is_empty() {
         examine(access, SET_ASIDE, Maintenance::Repair { packs, is_last: false })?;
+    }
+    if is_partial {
+        return Err(Halt::failed(
+            "restic stopped before it had read all data, so more may be damaged; repair the repository again",
+        ));
+    }
+    if let Some(&Maintenance::ReadBack(id)) =
+        access.assigned(READ).as_ref().and_then(|task| task.maintenance())
+    {
+        damage::read_back(access, READ, id)?;
+        access.work.cancel(access.round, READ);
+        return Err(Halt::Wait);
     }
     if access.work.agent(FINISH).is_none() {
         back_up_all(access, job, catalog)?;
     }
+    let is_new = access.work.result(FINISH).is_none();
     let lost = examine(access, FINISH, Maintenance::Repair { packs: BTreeSet::new(), is_last: true })?.lost;
     let world = access.round.world;
     if let Some((_, vm)) = world.vms.specs().find(|(vm, _)| lost.contains(&ids(job.0, *vm).1)) {
         return Err(damaged_again(&vm.name, "the repository has lost some of its data"));
     }
-    let status = &mut access.status;
-    (status.damage, status.lost, status.checked_ms) = (None, lost, Some(access.round.now_ms));
-    // The damage may have caused these failures.
-    status.check_failures.clear();
-    status.garbage_ms.get_or_insert(access.round.now_ms);
-    Ok(())
+    // Damage that another job finds during the last step is new, and keeps its mark.
+    if is_new {
+        let status = &mut access.status;
+        (status.damage, status.lost, status.checked_ms) = (None, lost, Some(access.round.now_ms));
+        // The damage may have caused these failures.
+        status.check_failures.clear();
+        status.garbage_ms.get_or_insert(access.round.now_ms);
+    }
+    let began_ms = job.1.created_ms.min(access.round.now_ms);
+    let outdated = catalog.values().flatten().find(|entry| {
+        entry.spec.repository == access.id
+            && entry.is_ready()
+            && entry.read_back().is_some_and(|read| read.defect.is_some() && read.ended_ms < began_ms)
+            && chains::with_ancestors(world, [entry.id]).is_disjoint(&access.status.lost)
+    });
+    outdated.map_or(Ok(()), |entry| damage::read_back(access, READ, entry.id).and(Err(Halt::Wait)))
 }
 
 /// Runs a task that examines the whole repository, and records its findings once.
@@ -85,13 +110,6 @@ fn ids(repair: JobId, vm: VmId) -> (JobId, BackupId) {
 
 /// Waits until each VM that uses the repository has a new full backup that was read back.
 fn back_up_all(access: &mut Access<'_, '_>, job: (JobId, &Job), catalog: &Catalog<'_>) -> Step {
-    if let Some(&Maintenance::ReadBack(id)) =
-        access.assigned(READ).as_ref().and_then(|task| task.maintenance())
-    {
-        damage::read_back(access, READ, id)?;
-        access.work.cancel(access.round, READ);
-        return Err(Halt::Wait);
-    }
     let (world, repository) = (access.round.world, access.id);
     let (mut requests, mut unread, mut is_waiting, mut failure) = (0, None, false, None);
     for (vm_id, assignment) in world.backup_assignments.specs() {

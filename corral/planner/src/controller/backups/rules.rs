@@ -99,10 +99,19 @@ pub(in crate::controller) fn first_lost<'w>(
 
 pub(super) fn check_undamaged(spec: &BackupRepository, status: &RepositoryStatus) -> Result<(), String> {
     let Some(damage) = &status.damage else { return Ok(()) };
-    Err(format!(
-        "the backup repository {0} is damaged: {1}; run `corral backup repo repair {0}`",
-        spec.name, damage.reason
-    ))
+    Err(format!("the backup repository {} is damaged: {}; {}", spec.name, damage.reason, repair_advice(spec)))
+}
+
+/// Tells users how to get a damaged repository repaired. The text starts in lower case.
+pub(in crate::controller) fn repair_advice(spec: &BackupRepository) -> String {
+    if spec.is_read_only {
+        format!(
+            "repair it in the cloud that writes to it, then run `corral backup repo check {}` here",
+            spec.name
+        )
+    } else {
+        format!("run `corral backup repo repair {}`", spec.name)
+    }
 }
 
 /// Checks that no backup in a repository is being taken, restored, tested or deleted.

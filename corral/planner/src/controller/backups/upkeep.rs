@@ -215,13 +215,17 @@ impl State<'_> {
     }
 
     /// The delay doubles with each failure, up to about an hour. That of a sync stays short, because everything else
-    /// waits for one.
+    /// waits for one. Each attempt of a check reads data, so only a few are made in each interval.
     fn retry_ms(&self, command: RepositoryCommand) -> i64 {
         let Some(failures) = self.status.failures_of(command) else { return 0 };
         let delay_ms = RETRY_MS << failures.count.saturating_sub(1).min(6);
         let longest_ms = match command {
             RepositoryCommand::Sync => {
                 self.interval_ms(&BACKUP_SYNC_INTERVAL).unwrap_or(HOUR_MS).min(5 * MINUTE_MS)
+            }
+            RepositoryCommand::Check if failures.count.is_multiple_of(damage::CHECK_ATTEMPTS) => {
+                return self
+                    .after(Some(failures.at_ms), self.interval_ms(&BACKUP_CHECK_INTERVAL).unwrap_or(DAY_MS));
             }
             _ => HOUR_MS,
         };

@@ -9,6 +9,7 @@ use serde_json::json;
 
 use super::alerts::kinds;
 use super::cloud::{Cloud, HOSTS, HOUR_MS, MINUTE_MS, REPOSITORY};
+use super::repositories::second_cloud;
 use super::schedules::hourly;
 
 const VERIFY: BackupCommand = BackupCommand::Verify { boot: None };
@@ -74,6 +75,56 @@ fn daily_checks_read_one_part_after_the_other() {
     });
     assert_eq!(states, [false, false, true]);
     assert!(cloud.run(REPOSITORY, &RepositoryCommand::Check).unwrap_err().contains("is damaged"));
+}
+
+#[test]
+fn part_that_cannot_be_checked_is_skipped_after_a_few_attempts() {
+    const fn reads_first_part(task: &RepositoryTask) -> bool {
+        matches!(task.maintenance(), Some(Maintenance::Check { part: 1, .. }))
+    }
+    let mut cloud = Cloud::new(1);
+    cloud.fails = |_, task| reads_first_part(task);
+    cloud.now_ms += 25 * HOUR_MS;
+    cloud.pass(4 * HOUR_MS);
+    assert_eq!((cloud.count(reads_first_part), cloud.status().checked_ms), (3, None));
+    assert_eq!(kinds(&mut cloud), ["backup-repository-upkeep"]);
+    cloud.now_ms += 24 * HOUR_MS;
+    cloud.settle();
+    assert_eq!((cloud.count(reads_first_part), cloud.status().checks), (3, 2));
+}
+
+#[test]
+fn clean_check_clears_the_damage_of_a_read_only_repository() {
+    let first = Cloud::new(1);
+    let mut second = second_cloud(&first, json!({"is_read_only": true}));
+    second.restic.borrow_mut().has_bad_pack = true;
+    assert!(second.run(REPOSITORY, &RepositoryCommand::Check).unwrap_err().contains("repo check vault"));
+    second.restic.borrow_mut().has_bad_pack = false;
+    second.run(REPOSITORY, &RepositoryCommand::Check).unwrap();
+    assert_eq!(second.status().damage, None);
+}
+
+#[test]
+fn repair_fails_unless_it_has_read_all_data() {
+    let mut cloud = Cloud::new(1);
+    cloud.restic.borrow_mut().has_bad_pack = true;
+    cloud.restic.borrow_mut().stops_early = true;
+    assert!(cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap_err().contains("read all data"));
+    assert!(cloud.status().damage.is_some() && !cloud.restic.borrow().has_bad_pack);
+    cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap();
+}
+
+#[test]
+fn backup_that_a_repair_has_completed_loses_its_defect() {
+    let mut cloud = Cloud::new(1);
+    let vm = cloud.deploy(100);
+    let backup = cloud.back_up(vm);
+    cloud.restic.borrow_mut().incomplete.insert(backup);
+    cloud.run(backup, &VERIFY).unwrap_err();
+    cloud.pass(MINUTE_MS);
+    cloud.restic.borrow_mut().incomplete.clear();
+    cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap();
+    assert_eq!((defect(cloud.world(), backup), &cloud.status().damage), (None, &None));
 }
 
 #[test]

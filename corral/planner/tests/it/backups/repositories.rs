@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use super::cloud::{Cloud, HOSTS, HOUR_MS, MINUTE_MS, OFFERING, REPOSITORY, removes};
 
-fn second_cloud(first: &Cloud, spec: Value) -> Cloud {
+pub(super) fn second_cloud(first: &Cloud, spec: Value) -> Cloud {
     let mut second = Cloud::empty(1, 2, Rc::clone(&first.restic));
     second.add_repository(spec).unwrap();
     second

@@ -20,6 +20,8 @@ pub(super) struct Restic {
     pub(super) defective: BTreeSet<BackupId>,
     /// Whether the index lists a damaged pack, which each new backup then uses.
     pub(super) has_bad_pack: bool,
+    /// Whether a check ends at the damaged pack.
+    pub(super) stops_early: bool,
     /// The backups whose own files cannot be read.
     pub(super) incomplete: BTreeSet<BackupId>,
     /// Whether every boot test fails.
@@ -120,6 +122,7 @@ impl Restic {
             // The bad pack is in the third part.
             &Maintenance::Check { part, parts } if self.has_bad_pack && (parts == 1 || part == 3) => {
                 (findings.damage, findings.packs) = (Some(Damage::SIGN.into()), ["bad".into()].into());
+                findings.is_partial = self.stops_early;
             }
             Maintenance::Check { .. } => {}
             Maintenance::Repair { packs, .. } => self.has_bad_pack &= packs.is_empty(),

@@ -134,6 +134,8 @@ pub(super) fn detail(line: &str) -> String {
 pub(super) fn explain(end: End, stderr: &str, local: &[&str]) -> Problem {
     let first = stderr.lines().find(|line| line.contains("Fatal: ")).or_else(|| stderr.lines().next());
     let is_local = |line: &str| local.iter().any(|path| line.contains(path));
+    // The temporary repository of a repair lacks the packs that the real one has lost.
+    let is_lost_pack = |line: &str| line.contains("/salvage/data/") && is_damage(line);
     let (cause, text, line) = match (end, identify(stderr)) {
         (End::TooLarge, _) => {
             (Cause::Damaged, "a file in the repository is larger than expected".into(), None)
@@ -144,7 +146,7 @@ pub(super) fn explain(end: End, stderr: &str, local: &[&str]) -> Problem {
         (End::Exited(status), _) if status.code() == Some(3) && !stderr.contains(NOT_REMOVED) => {
             (Cause::Other, "restic could not read the files to upload".into(), first)
         }
-        (_, Some((_, line))) if is_local(line) => (
+        (_, Some((_, line))) if is_local(line) && !is_lost_pack(line) => (
             Cause::Other,
             "restic cannot use this host's data directory; check its free space".into(),
             Some(line),

@@ -14,17 +14,24 @@ pub(in crate::storage::repository) struct Findings {
     pub(in crate::storage::repository) invalid: BTreeSet<String>,
     /// The first digits of the ids of the trees that are damaged, or that need a blob which the index lacks.
     pub(in crate::storage::repository) trees: BTreeSet<String>,
-    /// The first message about an index that is damaged, or that does not match the packs.
-    pub(in crate::storage::repository) bad_index: Option<String>,
+    /// The first message about a damaged index or snapshot, or about an index that does not match the packs.
+    pub(in crate::storage::repository) bad_file: Option<String>,
     /// Whether the check has run to its end despite its errors.
     pub(in crate::storage::repository) is_complete: bool,
     /// The first message about a tree that restic could not reach.
     pub(super) unchecked: Option<String>,
+    /// The packs that were intact when restic read them a second time. restic still fails because of them.
+    reread: BTreeSet<String>,
     /// The tree that the following indented lines describe.
     tree: Option<String>,
 }
 
 impl Findings {
+    /// Returns whether a failed check has read all its data, because no error stands for a pack that it skipped.
+    pub(in crate::storage::repository) fn has_read_all(&self) -> bool {
+        self.is_complete && self.suspects == self.reread && !(self.trees.is_empty() && self.reread.is_empty())
+    }
+
     pub(super) fn note(&mut self, line: &str) {
         if line.contains(RETRY) {
             return;
@@ -43,14 +50,19 @@ impl Findings {
         let first_id = line.split(|it: char| !it.is_ascii_hexdigit()).find(|word| is_digest(word));
         let pack = first_id.filter(|_| line.to_lowercase().contains("pack"));
         self.suspects.extend(pack.map(Into::into));
+        if line.contains("successful on second attempt") {
+            self.reread.extend(pack.map(Into::into));
+            return;
+        }
         if line.contains(" errors: ") && !line.contains("download error") {
             self.invalid.extend(pack.map(Into::into));
         }
         let mismatches = [": does not exist", ": unexpected file size", "has different data in indexes"];
         if pack.is_some() && mismatches.iter().any(|sign| line.contains(sign))
             || line.contains("error loading index") && is_damage(line)
+            || line.contains("<snapshot/") && line.contains("invalid data returned")
         {
-            self.bad_index.get_or_insert_with(|| detail(line));
+            self.bad_file.get_or_insert_with(|| detail(line));
         }
     }
 }
@@ -83,13 +95,24 @@ mod tests {
     }
 
     #[test]
+    fn pack_that_is_intact_at_the_second_attempt_is_no_damage() {
+        let reread =
+            "check successful on second attempt, original error pack PACK contains 1 errors: [blob HASH]";
+        let findings = parse(&format!("{reread}\nFatal: repository contains errors"));
+        assert!(findings.invalid.is_empty() && findings.has_read_all());
+        assert!(!parse(reread).has_read_all());
+        let skipped = format!("{reread}\npack HASH failed to download\nFatal: repository contains errors");
+        assert!(!parse(&skipped).has_read_all());
+    }
+
+    #[test]
     fn network_failure_is_no_damage() {
         let findings = parse(
             "error for tree 0123abcd:\n  dial tcp 127.0.0.1:9: connection refused\n\
              error loading index HASH: dial tcp 127.0.0.1:9: connection refused\n\
              pack PACK failed to download: dial tcp 127.0.0.1:9: connection refused",
         );
-        assert!(findings.trees.is_empty() && findings.invalid.is_empty() && findings.bad_index.is_none());
+        assert!(findings.trees.is_empty() && findings.invalid.is_empty() && findings.bad_file.is_none());
         assert!(findings.unchecked.is_some());
     }
 }

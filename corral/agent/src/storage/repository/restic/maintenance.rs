@@ -1,4 +1,4 @@
-//! The restic commands that check and repair a repository. None of them rewrites a snapshot.
+//! The restic commands that check and repair a repository. None of them changes the contents of a snapshot.
 
 use std::path::Path;
 
@@ -91,6 +91,19 @@ impl Restic {
                 Err(problem) if problem.cause != Cause::Corrupt => return Err(problem),
                 _ => {}
             }
+        }
+        Ok(())
+    }
+
+    /// Adds a tag to snapshots. Each gets a new id, and keeps its first one as `original`.
+    pub(in crate::storage::repository) async fn add_tag(
+        &self,
+        tag: &str,
+        snapshots: &[&str],
+    ) -> Result<(), Problem> {
+        for batch in snapshots.chunks(500) {
+            let arguments = [&["tag", "--add", tag], batch].concat();
+            self.run_locked(|| self.command(&arguments), Output::Text, LockWait::exclusive()).await?;
         }
         Ok(())
     }

@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
 
 use corral_model::{Findings, Maintenance, RepositoryTask as Task};
 
@@ -79,7 +81,16 @@ async fn repair_keeps_a_changed_pack_and_lets_a_new_backup_replace_its_data() {
         (pack.file_name().unwrap().to_str().unwrap(), pack.strip_prefix(cloud.directory()).unwrap());
     let part = u32::from_str_radix(&id[..2], 16).unwrap() % 2 + 1;
     assert_eq!(cloud.maintain(Maintenance::Check { part: 3 - part, parts: 2 }).await, Findings::default());
-    assert_eq!(cloud.maintain(Maintenance::Check { part, parts: 2 }).await.packs, [id.into()].into());
+    // This upload waits for its input, and holds its lock meanwhile.
+    let mut upload = tokio::process::Command::from(cloud.restic(&["backup", "--stdin"]));
+    let mut upload = upload.stdin(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+    while files_below(&cloud.directory().join("locks")).is_empty() {
+        assert!(upload.try_wait().unwrap().is_none());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let findings = cloud.maintain(Maintenance::Check { part, parts: 2 }).await;
+    assert_eq!((findings.packs, findings.is_partial), ([id.into()].into(), false));
+    upload.wait().await.unwrap();
     cloud.begin_repair().await;
     assert_eq!(cloud.check().await, Findings { lost: [1, 2].map(backup).into(), ..Findings::default() });
     cloud.back_up_data(3, &data).await;
@@ -147,4 +158,46 @@ async fn repair_replaces_damaged_indexes_and_sets_damaged_snapshots_aside() {
     assert_eq!(files_below(&cloud.directory().join("damaged")).len(), 1);
     assert_eq!(cloud.check().await, Findings::default());
     assert!(cloud.is_intact(1).await);
+}
+
+#[tokio::test]
+#[ignore = "needs restic and qemu-img"]
+async fn repair_copes_with_missing_unreadable_and_changed_packs_together() {
+    let (cloud, mut packs) = (Cloud::real().await, Vec::new());
+    for number in 1..=3 {
+        cloud.back_up_data(number, &noise(1)).await;
+        let mut files = files_below(&cloud.directory().join("data")).into_iter();
+        packs.push(files.find(|(path, bytes)| bytes.len() > 1 << 19 && !packs.contains(path)).unwrap().0);
+    }
+    fs::remove_file(&packs[0]).unwrap();
+    fs::remove_file(&packs[1]).unwrap();
+    // Reading the start of this file fails with EIO, as a bad sector does.
+    std::os::unix::fs::symlink("/proc/self/mem", &packs[1]).unwrap();
+    flip(&packs[2], fs::read(&packs[2]).unwrap().len() - 10);
+    cloud.begin_repair().await;
+    assert_eq!(cloud.end_repair().await.lost, [1, 2].map(backup).into());
+    let aside = cloud.directory().join("damaged").join(packs[1].strip_prefix(cloud.directory()).unwrap());
+    assert!(aside.is_symlink() && !packs[1].is_symlink());
+    assert!(cloud.is_intact(3).await);
+}
+
+#[tokio::test]
+#[ignore = "needs restic and qemu-img"]
+async fn disks_outlive_their_damaged_manifest_and_a_manifest_without_disks_is_lost() {
+    let cloud = Cloud::real().await;
+    let snapshots = cloud.directory().join("snapshots");
+    let first = cloud.back_up(1, None, &["write -P 1 0 64k"]).await;
+    let mut files = files_below(&snapshots).into_iter();
+    let (manifest, _) = files.find(|(path, _)| !path.ends_with(&first.volumes[0].file.snapshot)).unwrap();
+    let second = cloud.back_up(2, None, &["write -P 2 0 64k"]).await;
+    fs::remove_file(snapshots.join(&second.volumes[0].file.snapshot)).unwrap();
+    assert_eq!(cloud.check().await.lost, [backup(2)].into());
+
+    flip(&manifest, 50);
+    assert!(cloud.check().await.damage.unwrap().contains("snapshot"));
+    assert_eq!(cloud.end_repair().await.lost, [backup(2)].into());
+    cloud.prune().await.unwrap();
+    let kept = cloud.restic(&["dump", "--tag", "corral-keep", "latest", "/disk-0.qcow2"]).output().unwrap();
+    assert_eq!(kept.stdout.len() as u64, first.volumes[0].file.bytes, "{kept:?}");
+    assert!(!manifest.exists());
 }
