@@ -86,7 +86,8 @@ impl DiskGuard {
             let now =
                 DiskState { host: shortage("disks", &before.host), pool: shortage("volumes", &before.pool) };
             if now != before {
-                if let Some(LowDisk { directory, is_full }) = now.host.low.as_ref().or(now.pool.low.as_ref())
+                if let Some(LowDisk { directory, is_full, .. }) =
+                    now.host.low.as_ref().or(now.pool.low.as_ref())
                 {
                     let state = if *is_full { "full" } else { "nearly full" };
                     tracing::warn!("the disk that holds {directory} is {state}; free space or enlarge it");
@@ -124,12 +125,11 @@ fn has_ample_space(data: &Path) -> bool {
 
 /// `disks` names the subdirectory of `data` with the disks of VMs.
 fn check(data: &Path, disks: &str, uses_reserve: bool, before: &Shortage) -> Shortage {
-    let describe =
-        |directory: &Path, is_full| LowDisk { directory: directory.display().to_string(), is_full };
-    if uses_reserve {
-        let holds_guests = is_same_file_system(data, &data.join(disks));
-        return Shortage { low: Some(describe(data, true)), holds_guests };
-    }
+    let describe = |directory: &Path, is_full| LowDisk {
+        directory: directory.display().to_string(),
+        is_full,
+        is_apart_from_disks: false,
+    };
     let shortage = |directory: PathBuf| {
         let (free, total) = space(&directory)?;
         let limit = LOW_BELOW_BYTES.min(total / 10);
@@ -137,10 +137,14 @@ fn check(data: &Path, disks: &str, uses_reserve: bool, before: &Shortage) -> Sho
         let limit = if before.low.is_some() { limit + limit / 4 } else { limit };
         (free < limit).then(|| describe(&directory, free < FULL_BELOW_BYTES))
     };
+    let holds_guests = uses_reserve && is_same_file_system(data, &data.join(disks));
     // An operator may mount a file system on any of these directories.
     let directories = [data.to_owned(), data.join("records"), data.join(disks)];
-    let low = directories.into_iter().filter_map(shortage).min_by_key(|disk| !disk.is_full);
-    Shortage { low, holds_guests: false }
+    let found = directories.map(shortage);
+    let is_apart_from_disks = !holds_guests && found[2].is_none();
+    let reserve = uses_reserve.then(|| describe(data, true));
+    let low = reserve.or_else(|| found.into_iter().flatten().min_by_key(|disk| !disk.is_full));
+    Shortage { low: low.map(|low| LowDisk { is_apart_from_disks, ..low }), holds_guests }
 }
 
 /// Returns the free and the total bytes of a file system. Some network file systems report no size.
@@ -202,5 +206,20 @@ impl Reserve {
         let allocated = File::create(self.file(self.slices))
             .map(|file| fallocate(file, FallocateFlags::KEEP_SIZE, 0, SLICE_BYTES));
         !matches!(allocated, Ok(Err(Errno::NOSPC)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shortage_says_whether_the_disks_are_in_another_file_system() {
+        let data = tempfile::tempdir().unwrap();
+        std::os::unix::fs::symlink("/proc", data.path().join("volumes")).unwrap();
+        for (disks, is_apart) in [("disks", false), ("volumes", true)] {
+            let low = check(data.path(), disks, true, &Shortage::default()).low.unwrap();
+            assert_eq!(low.is_apart_from_disks, is_apart);
+        }
     }
 }

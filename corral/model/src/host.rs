@@ -217,6 +217,9 @@ pub struct LowDisk {
     pub directory: String,
     /// Whether no space is left for VMs.
     pub is_full: bool,
+    /// Whether the disks of VMs are in another file system that has enough space, so that deleting one does not help.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_apart_from_disks: bool,
 }
 
 /// The observed state of one VM on a host.

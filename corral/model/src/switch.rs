@@ -20,8 +20,7 @@ pub struct Switch {
     pub volume: VolumeId,
     /// The new disk.
     pub disk: Disk,
-    /// The number of disks that the volume had between the two. Of two records for one old disk, the one with the
-    /// higher number is newer. A switch back to an earlier disk gets a higher number than the switch that it undoes.
+    /// The sequence number, which is higher than that of every switch of the volume that was known at the time.
     pub between: u32,
 }
 

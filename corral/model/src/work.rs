@@ -189,7 +189,8 @@ pub struct Garbage {
     /// The number of earlier attempts to delete the disk.
     #[serde(default)]
     pub attempts: u32,
-    /// The earliest time of the next attempt, in milliseconds since 1970.
+    /// The earliest time of the next attempt, in milliseconds since 1970. A nearly full pool does not cause the
+    /// release of a kept disk before this time.
     #[serde(default)]
     pub retry_ms: i64,
     /// The error of the last attempt.

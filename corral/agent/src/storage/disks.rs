@@ -269,13 +269,20 @@ impl Disks {
         log::prepare(&self.log(vm), epoch).map_err(Error::file("writing", self.log(vm)))
     }
 
-    /// Deletes a volume's file. For a VM's root volume, also deletes the VM's serial log and cloud-init seed
-    /// disk.
-    pub(crate) fn erase(&self, volume: DiskId) -> Result<(), Error> {
-        let vm = volume.vm_if_root();
+    /// Deletes a disk's file. The serial log and the seed disk stay, because the VM may run here on another root disk.
+    pub(crate) fn erase(&self, disk: DiskId) -> Result<(), Error> {
+        Self::remove_files([self.disk(disk)])
+    }
+
+    /// Deletes a VM's serial log, cloud-init seed disk and original root disk.
+    pub(crate) fn erase_vm(&self, vm: VmId) -> Result<(), Error> {
         log::remove_companions(&self.log(vm))
             .map_err(Error::file("removing the backups of", self.log(vm)))?;
-        for path in [self.log(vm), self.seed(vm), self.disk(volume)] {
+        Self::remove_files([self.log(vm), self.seed(vm), self.disk(DiskId::root_of(vm))])
+    }
+
+    fn remove_files(paths: impl IntoIterator<Item = PathBuf>) -> Result<(), Error> {
+        for path in paths {
             match std::fs::remove_file(&path) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                     return Err(Error::file("removing", path)(error));
@@ -492,6 +499,22 @@ mod tests {
         assert_eq!(disks.images().unwrap(), [new]);
         assert!(disks.restore(DiskId::root_of(vm), order(old)).await.is_err());
         assert_eq!(backing_file(&disks.disk(DiskId::root_of(vm))), Some(disks.image(new)));
+    }
+
+    #[test]
+    fn log_and_seed_are_erased_with_the_vm_but_not_with_its_original_root_disk() {
+        let (directory, vm) = (tempfile::tempdir().unwrap(), VmId::from_bytes([1; 16]));
+        let disks = Disks::open(directory.path(), false).unwrap();
+        let volumes = Disks::open_volumes(directory.path(), false).unwrap();
+        let files = [disks.log(vm), disks.seed(vm), volumes.disk(DiskId::root_of(vm))];
+        for file in &files {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, "").unwrap();
+        }
+        volumes.erase(DiskId::root_of(vm)).unwrap();
+        assert_eq!(files.each_ref().map(|it| it.exists()), [true, true, false]);
+        disks.erase_vm(vm).unwrap();
+        assert!(files.iter().all(|it| !it.exists()));
     }
 
     #[test]

@@ -67,7 +67,7 @@ impl LocalDisks {
 
     /// Deletes a VM's disk, cloud-init seed disk and serial log, if they exist.
     pub(crate) fn erase(&mut self, vm: VmId) -> Result<(), Error> {
-        self.disks.erase(DiskId::root_of(vm))?;
+        self.disks.erase_vm(vm)?;
         self.found.remove(&vm);
         self.created.change(|made| {
             made.remove(&vm);

@@ -222,6 +222,8 @@ fn restore_overwrites_only_the_named_vm_and_only_after_confirmation() {
     cloud.api(&["updateVirtualMachine", &format!("id={}", text(&restored["id"])), "name=renamed"]);
     assert!(cloud.line_err("backup restore db --yes").contains("no VM named \"db\" has backups"));
     assert_eq!(parsed(&cloud, "backup restore renamed --yes")["state"], "Stopped");
+    let hint = crate::undo::hint(&cloud, "backup restore renamed --yes").unwrap();
+    assert!(cloud.line_ok(&hint).contains("restore undone"));
 }
 
 #[test]

@@ -93,3 +93,29 @@ fn schedules_are_listed_and_removed_by_interval() {
     assert!(cloud.line_err("snapshot unschedule web daily").contains("no such schedule"));
     assert!(cloud.line_err("snapshot schedule web daily --timezone Mars/Olympus").contains("Mars/Olympus"));
 }
+
+#[test]
+fn ceph_pool_with_only_a_replaced_disk_keeps_its_url() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let keyring = data.path().join("keyring");
+    fs::write(&keyring, format!("[client.corral]\n\tkey = {CEPH_KEY}\n")).unwrap();
+    for name in ["one", "two"] {
+        let url = format!("rbd://corral@127.0.0.1:3300/{name}");
+        cloud.line_ok(&format!("pool add {name} {url} --key-file {}", keyring.display()));
+    }
+    cloud.line_ok("volume create data 1G --pool one");
+    for line in
+        ["snapshot create data early", "snapshot revert early", "snapshot rm early", "volume move data two"]
+    {
+        cloud.line_ok(line);
+    }
+    let id = crate::user::until("only the replaced disk is left", || {
+        let pool = rows(&cloud, "pool ls").into_iter().find(|it| it["name"] == "one")?;
+        (pool["disksizeallocated"] == 0).then(|| pool["id"].as_str().unwrap().to_owned())
+    });
+    let key = CEPH_KEY.replace('+', "-").replace('/', "_");
+    let update = format!("api updateStoragePool id={id} url=rbd://corral:{key}@127.0.0.1:3300/three");
+    let error = cloud.line_err(&update);
+    assert!(error.contains("that pool holds disks"), "{error}");
+}

@@ -13,6 +13,34 @@ fn disks(cloud: &Cloud) -> Vec<Value> {
     cloud.api(&["listVolumes"])["volume"].as_array().unwrap().iter().map(|it| it["path"].clone()).collect()
 }
 
+/// Runs a command, and returns the command in the last line of its stderr.
+pub(crate) fn hint(cloud: &Cloud, line: &str) -> Option<String> {
+    let output = cloud.run(&line.split(' ').collect::<Vec<_>>());
+    let stderr = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{stderr}");
+    Some(stderr.lines().last()?.split_once("`corral ")?.1.split_once('`')?.0.into())
+}
+
+#[test]
+fn revert_names_the_command_that_undoes_it_if_disks_are_kept() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    for line in ["run hello --name db", "stop db", "snapshot create db one", "snapshot vm create db all"] {
+        cloud.line_ok(line);
+    }
+    let original = disks(&cloud);
+    for line in ["snapshot revert one", "snapshot vm revert db all"] {
+        let output = cloud.run(&hint(&cloud, line).unwrap().split(' ').collect::<Vec<_>>());
+        assert!(
+            String::from_utf8_lossy(&output.stderr).contains("from before the revert at 20"),
+            "{output:?}"
+        );
+        assert_eq!(disks(&cloud), original);
+    }
+    cloud.api(&["updateConfiguration", "name=storage.undo.period", "value=0"]);
+    assert_eq!(hint(&cloud, "snapshot revert one"), None);
+}
+
 #[test]
 fn revert_of_a_vm_is_undone_and_only_by_its_owner() {
     let data = tempfile::tempdir().unwrap();
@@ -50,8 +78,10 @@ fn revert_of_a_vm_is_undone_and_only_by_its_owner() {
 
     cloud.line_ok("stop db");
     cloud.line_ok("volume detach data");
+    cloud.line_ok("start db");
+    // The command does not ask to stop the VM for a request that the server refuses.
     assert!(cloud.line_err("undo db").contains("--only"));
-    cloud.line_ok("undo db --only db");
+    cloud.line_ok("undo db --only db --yes");
     assert_eq!(disks(&cloud), [reverted[0].clone(), original[1].clone()]);
     assert!(cloud.line_err("undo data").contains("--only"));
 

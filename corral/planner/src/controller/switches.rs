@@ -42,12 +42,12 @@ pub(super) fn record(
 ) -> Transaction {
     // The volume's earlier disks that still exist are replaced by the new disk too.
     let mut switches = known(round.world);
-    let between = switches.get(&new.id).map_or(0, |undone| undone.between.saturating_add(1));
+    // One sequence for the whole volume orders a switch and its reversal, which have different old disks.
+    let numbers = switches.values().filter(|it| it.volume == volume).map(|it| it.between.saturating_add(1));
+    let switch = Switch { volume, disk: new, between: numbers.max().unwrap_or(0) };
     switches.retain(|&earlier, switch| earlier == old.id || earlier != new.id && switch.disk == old);
-    for switch in switches.values_mut().filter(|switch| switch.disk != new) {
-        *switch = Switch { volume, disk: new, between: switch.between.saturating_add(1) };
-    }
-    switches.entry(old.id).or_insert(Switch { volume, disk: new, between });
+    switches.values_mut().for_each(|earlier| *earlier = switch);
+    switches.insert(old.id, switch);
     transaction = dismiss(round, transaction, new.id);
     let storage =
         task::owner(round.world, new.location).or_else(|| task::choose_agent(round, new.location, 0).ok());

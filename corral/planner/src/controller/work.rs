@@ -236,13 +236,15 @@ impl Work {
             _ => true,
         };
         match (task::report(round.world, agent, assigned.id), assigned.awaits_space_ms) {
-            (Some(report), None) if report.is_out_of_space(&assigned.task) => {
-                if garbage::make_room(round, home) && is_repeatable {
-                    self.transaction = task::withdraw(round, take(&mut self.transaction), agent, assigned.id);
-                    (assigned.id, assigned.result) = (self.next_id(), None);
-                    assigned.awaits_space_ms = Some(round.now_ms + SPACE_WAIT_MS);
-                    return Err(Halt::Wait);
-                }
+            (Some(report), None)
+                if report.is_out_of_space(&assigned.task)
+                    && garbage::make_room(round, home)
+                    && is_repeatable =>
+            {
+                self.transaction = task::withdraw(round, take(&mut self.transaction), agent, assigned.id);
+                (assigned.id, assigned.result) = (self.next_id(), None);
+                assigned.awaits_space_ms = Some(round.now_ms + SPACE_WAIT_MS);
+                return Err(Halt::Wait);
             }
             (None, Some(until_ms)) if round.is_before(until_ms) && garbage::make_room(round, home) => {
                 return Err(Halt::Wait);

@@ -503,7 +503,7 @@ fn failing_webhook_is_retried_for_a_day_and_reported_to_the_others() {
 #[test]
 fn each_missing_dependency_of_a_host_raises_its_alert_and_appears_in_the_console() {
     fn disk(is_full: bool) -> Option<corral_model::LowDisk> {
-        Some(corral_model::LowDisk { directory: "/data".into(), is_full })
+        Some(corral_model::LowDisk { directory: "/data".into(), is_full, is_apart_from_disks: false })
     }
     type Break = fn(&mut HostReport);
     let cases: [(&str, &str, Break); 4] = [

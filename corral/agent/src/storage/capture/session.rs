@@ -178,9 +178,12 @@ impl Driver {
         for members in split(site, &capture.disks, |captured| captured.disk) {
             let disks: Vec<_> = members.iter().map(|captured| captured.disk).collect();
             let source = Source::open(site, &disks, capture.guest).await?;
-            self.groups.push(Group { source, disks, parts: Vec::new() });
+            let group = Group { source, disks, parts: Vec::new() };
+            // This comes first, because a failure removes the snapshots of all groups that have been added.
+            group.check_no_snapshots(site, capture).await?;
+            self.groups.push(group);
             let group = self.groups.last_mut().expect("a group should have just been added");
-            // A killed agent or an earlier attempt may have left jobs, marks and snapshots of another moment.
+            // A killed agent or an earlier attempt may have left jobs and marks of another moment.
             if let (Source::Guest(_), Some(guest)) = (&group.source, capture.guest) {
                 site.guests()?.abort_backup(guest).await?;
             }
@@ -274,7 +277,27 @@ impl Driver {
 }
 
 impl Group {
-    /// Removes the marks and snapshots that any attempt at the capture has created for these disks.
+    /// Fails if an earlier attempt has completed a snapshot. After a restore of the cluster state, that snapshot may be
+    /// the only copy of its data, so the controller decides about it.
+    async fn check_no_snapshots(&self, site: &Site, capture: &Capture) -> Result<(), Error> {
+        for captured in capture.disks.iter().filter(|it| self.disks.contains(&it.disk)) {
+            let Some(id) = captured.snapshot else { continue };
+            let exists = if let Source::Ceph(pool, _) = &self.source {
+                pool.snapshots(captured.disk.id).await?.contains(&id.to_string())
+            } else {
+                let file = site.disks.snapshot(id);
+                file.try_exists().map_err(Error::file("reading", &file))?
+            };
+            if exists {
+                return Err(Error::Storage(format!(
+                    "an earlier attempt has already taken the snapshot {id}; take a new snapshot"
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the marks of any attempt at the capture, and the snapshots of this attempt, for these disks.
     async fn remove_results(&self, site: &Site, capture: &Capture) -> Result<(), Error> {
         if let Some(backup) = capture.backup {
             let marks: Vec<_> = self.disks.iter().map(|&disk| (disk, Marks::Of(backup))).collect();

@@ -168,15 +168,14 @@ pub(super) fn capacity_mib(text: &str, pool: &str) -> Option<u64> {
     Some(bytes / MIB).filter(|mib| *mib > 0)
 }
 
-/// Returns whether less than 15% of a pool is free according to `ceph df --format=json`. Ceph warns at that level too.
-pub(super) fn is_nearly_full(text: &str, pool: &str) -> bool {
-    let is_low = || {
-        let report: serde_json::Value = json(text)?;
-        let stats = &report["pools"].as_array()?.iter().find(|it| it["name"] == pool)?["stats"];
-        let (stored, free) = (stats["stored"].as_u64()?, stats["max_avail"].as_u64()?);
-        Some(free < stored.saturating_add(free) / 100 * 15)
-    };
-    is_low() == Some(true)
+/// Returns the free share of a pool from `ceph df detail --format=json`. `max_avail` ignores the pool's quota.
+pub(super) fn free_percent(text: &str, pool: &str) -> Option<u64> {
+    let report: serde_json::Value = json(text)?;
+    let stats = &report["pools"].as_array()?.iter().find(|it| it["name"] == pool)?["stats"];
+    let (stored, available) = (stats["stored"].as_u64()?, stats["max_avail"].as_u64()?);
+    let quota = stats["quota_bytes"].as_u64().filter(|bytes| *bytes > 0);
+    let free = quota.map_or(available, |quota| available.min(quota.saturating_sub(stored)));
+    free.saturating_mul(100).checked_div(stored.saturating_add(free))
 }
 
 /// Returns the last progress in the stderr of `rbd`, such as `Image flatten: 12% complete...`.
@@ -219,7 +218,7 @@ pub fn fuzz_ceph_output(bytes: &[u8]) {
         assert_ne!(address.nonce, 0);
     }
     let _ = (info(text).map(|info| info.size_mib()), names(text), capacity_mib(text, "corral"));
-    let _ = is_nearly_full(text, "corral");
+    let _ = free_percent(text, "corral");
     assert!(changes(text).iter().flatten().all(|change| change.bytes.start <= change.bytes.end));
     let _ = (snapshots(text), percent(text), errno(text), summary(text), trashed_parents(text));
 }
@@ -258,9 +257,10 @@ mod tests {
         assert_eq!(lock_owners(LOCKS), Some([address("[fd00::1]:0/24628")].into()));
         assert_eq!(info(INFO).map(|info| info.size_mib()), Some(65));
         assert_eq!((capacity_mib(USAGE, "corral"), capacity_mib(USAGE, "other")), (Some(4), None));
-        assert!(
-            !is_nearly_full(USAGE, "corral") && is_nearly_full(&USAGE.replace("3145728", "100000"), "corral")
-        );
+        for (quota, percent) in [(0, 75), (1 << 30, 75), (2 << 20, 50), (1000, 0)] {
+            let usage = USAGE.replace("3145728", &format!(r#"3145728,"quota_bytes":{quota}"#));
+            assert_eq!(free_percent(&usage, "corral"), Some(percent));
+        }
         assert_eq!(percent("\rImage flatten: 6% complete...\rImage flatten: 12% complete...\rIma"), Some(12));
         assert_eq!(errno(ERROR), Some(2));
         assert_eq!(errno("[errno 110] RADOS timed out (error connecting to the cluster)"), Some(110));

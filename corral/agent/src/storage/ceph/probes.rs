@@ -31,8 +31,15 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often a probe checks that no other cloud has the pool, and advances the mark of an idle pool.
 const OWNERSHIP_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The interval at which a pool's capacity, blocklist and base images are checked.
+/// The interval at which a pool's blocklist and base images are checked, and the free space of a mostly empty pool.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(300);
+
+/// The interval at which the free space is measured once half of a pool is used. After the controller has deleted a
+/// replaced disk, it waits a minute for the next measurement.
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The free share below which a pool is nearly full. Ceph warns at that level too.
+const NEARLY_FULL_PERCENT: u64 = 15;
 
 /// The number of probes after which emptying the trash is left to the next survey. An attempt fails while
 /// another host works on the same image, and for 30 s after a program that had the image open was killed.
@@ -253,7 +260,7 @@ impl Probe {
         let ProbeSetup { catalog, fence, .. } = &self.shared.setup;
         let (mut next_survey, mut removed) = (Instant::now(), BTreeSet::<TemplateId>::new());
         let mut unreleased = BTreeMap::<DiskId, Epoch>::new();
-        let mut trash_attempts = 0;
+        let (mut trash_attempts, mut next_measurement) = (0, Instant::now());
         while usable.changed().await.is_ok() {
             let Some(pool) = usable.borrow_and_update().clone() else { continue };
             let mut results = Vec::new();
@@ -267,6 +274,13 @@ impl Probe {
                 (next_survey, removed) = (Instant::now() + SURVEY_INTERVAL, BTreeSet::new());
                 results.push(self.survey(&pool).await);
                 trash_attempts = TRASH_ATTEMPTS;
+            }
+            if Instant::now() >= next_measurement {
+                let measured = self.measure(&pool).await;
+                let is_ample = measured.as_ref().is_ok_and(|free| free.is_some_and(|percent| percent >= 50));
+                next_measurement =
+                    Instant::now() + if is_ample { SURVEY_INTERVAL } else { MEASUREMENT_INTERVAL };
+                results.push(measured.map(drop));
             }
             // Only a tombstone proves a deletion. A record can also be absent after a restore from a backup.
             let deleted: BTreeSet<_> = catalog.world().removed_templates.keys().copied().collect();
@@ -302,12 +316,19 @@ impl Probe {
             )
         });
         self.update(|findings| findings.warning = warning);
-        let (usage, name) = (client.ceph(&["df", "--format=json"]).await?, &client.access.pool);
+        Ok(())
+    }
+
+    /// Updates the pool's capacity, and returns the percentage that is free.
+    async fn measure(&self, pool: &CephPool) -> Result<Option<u64>, Error> {
+        let client = pool.client();
+        let (usage, name) = (client.ceph(&["df", "detail", "--format=json"]).await?, &client.access.pool);
+        let free = output::free_percent(&usage, name);
         self.update(|findings| {
             findings.capacity_mib = steady(findings.capacity_mib, output::capacity_mib(&usage, name));
-            findings.is_nearly_full = output::is_nearly_full(&usage, name);
+            findings.is_nearly_full = free.is_some_and(|percent| percent < NEARLY_FULL_PERCENT);
         });
-        Ok(())
+        Ok(free)
     }
 }
 

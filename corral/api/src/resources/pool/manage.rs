@@ -205,7 +205,8 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     if let Some(before) = known.ceph.as_ref().filter(|_| parameters.is_set("url")) {
         let ceph = ceph_access(request, id)?;
-        if ceph.pool != before.pool && !StorageUsage::of(request.world).is_unused(VolumeLocation::Pool(id)) {
+        let (usage, location) = (StorageUsage::of(request.world), VolumeLocation::Pool(id));
+        if ceph.pool != before.pool && (!usage.is_unused(location) || usage.kept_mib(location) > 0) {
             return Err(ApiError::parameter(format_args!(
                 "url must still name the Ceph pool {}, because that pool holds disks",
                 before.pool

@@ -11,7 +11,7 @@ use super::select;
 use crate::client::lookup::find_machine;
 use crate::client::{Client, Row, given};
 use crate::commands::network::net;
-use crate::commands::storage::volume;
+use crate::commands::storage::{undo, volume};
 use crate::commands::vm::run::{await_deployment, print_row};
 use crate::commands::vm::sizing::Sizing;
 use crate::input::{parse_name, require_consent};
@@ -74,27 +74,31 @@ pub(super) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         let reason = backup.corralverificationdetail.text();
         print_notice(format_args!("{} has failed its restore test: {reason}", describe(&backup)));
     }
-    let vm = match (&arguments.volume, &arguments.name) {
+    let (vm, job) = match (&arguments.volume, &arguments.name) {
         (Some(volume), _) => return restore_volume(client, &backup, volume, arguments),
-        (None, Some(name)) => create_vm(client, &backup, name, arguments)?,
+        (None, Some(name)) => (create_vm(client, &backup, name, arguments)?, None),
         (None, None) if backup.isbackupvmexpunged => {
-            create_vm(client, &backup, &backup.virtualmachinename, arguments)?
+            (create_vm(client, &backup, &backup.virtualmachinename, arguments)?, None)
         }
-        (None, None) => restore_in_place(client, &backup, arguments)?,
+        (None, None) => restore_in_place(client, &backup, arguments).map(|(vm, job)| (vm, Some(job)))?,
     };
     if arguments.json {
         print_json(&vm);
     } else {
         print_row(&vm);
     }
+    if let Some(job) = job {
+        undo::print_hint(client, &job, &vm.name);
+    }
     Ok(())
 }
 
+/// Returns the VM, and the ID of the job that has replaced its disks.
 fn restore_in_place(
     client: &Client,
     backup: &Backup,
     arguments: &Arguments,
-) -> Result<Row<VirtualMachine>, Failure> {
+) -> Result<(Row<VirtualMachine>, String), Failure> {
     select::check_overwrite(backup, &arguments.backup)?;
     let vm = client.get::<VirtualMachine>(&backup.virtualmachineid)?;
     let (name, id, was_running) = (&vm.name, [("id", &*vm.id)], vm.state == "Running");
@@ -137,17 +141,20 @@ fn restore_in_place(
         client.wait("stopVirtualMachine", &id)?;
     }
     // After a failure, the VM stays stopped, because the user has just declared its data unwanted.
-    client.wait("restoreBackup", &[("id", &backup.id)]).map_err(|failure| match failure {
-        Failure::Refused(reason) if was_running => Failure::Refused(format!(
-            "{reason}\n{name} is stopped now; start it with `corral start {}`.",
-            vm.id
-        )),
-        other => other,
-    })?;
+    let job =
+        undo::replace_disks(client, "restoreBackup", ("id", &backup.id)).map_err(
+            |failure| match failure {
+                Failure::Refused(reason) if was_running => Failure::Refused(format!(
+                    "{reason}\n{name} is stopped now; start it with `corral start {}`.",
+                    vm.id
+                )),
+                other => other,
+            },
+        )?;
     if vm.state != "Stopped" && !arguments.no_start {
-        return client.wait_for("startVirtualMachine", &id);
+        return Ok((client.wait_for("startVirtualMachine", &id)?, job));
     }
-    client.get(&vm.id)
+    Ok((client.get(&vm.id)?, job))
 }
 
 fn create_vm(

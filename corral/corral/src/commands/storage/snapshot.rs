@@ -8,6 +8,7 @@ use zabra_cli::escape::one_field;
 use super::image;
 use super::pool::find_pool;
 use super::schedule::{self, Interval};
+use super::undo;
 use super::vm_snapshot;
 use super::volume::{self, find_volume};
 use crate::client::Client;
@@ -128,9 +129,10 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Create { volume, name, freeze } => create(client, &volume, name.as_deref(), freeze)?,
         Command::Ls { volume, all: of_all, json } => list(client, volume.as_deref(), of_all, json)?,
         Command::Revert { snapshot } => {
-            let reverted: Snapshot =
-                client.wait_for("revertSnapshot", &[("id", &find_snapshot(client, &snapshot)?)])?;
+            let queued = client.start("revertSnapshot", &[("id", &find_snapshot(client, &snapshot)?)])?;
+            let reverted: Snapshot = client.result(&queued)?;
             say!("{}  reverted to {snapshot}", one_field(&reverted.volumename));
+            undo::print_hint(client, &queued.jobid, &reverted.volumename);
         }
         Command::Restore { .. } => {
             return Err(Failure::Refused(

@@ -3,11 +3,12 @@
 use clap::Args;
 use corral_daemon::Failure;
 use corral_responses::{ReplacedDisks, VirtualMachine};
+use serde::de::IgnoredAny;
 use zabra_cli::escape::one_field;
 
 use super::volume::find_volume;
-use crate::client::Client;
 use crate::client::lookup::{find_machine, id_filter};
+use crate::client::{Client, shell_word};
 use crate::input::require_consent;
 use crate::output::{plain_time, print_notice, say, table};
 use crate::size;
@@ -89,30 +90,55 @@ fn undo(client: &Client, chosen: &ReplacedDisks, arguments: &Arguments) -> Resul
     let only = only.collect::<Result<Vec<_>, _>>()?;
     let disks: Vec<_> =
         chosen.disks.iter().filter(|it| only.is_empty() || only.contains(&it.volumeid)).collect();
-    let vm = disks.first().and_then(|disk| disk.virtualmachineid.as_deref());
-    // The server refuses an incomplete operation, so the VM need not be stopped for it.
-    let vm = vm.filter(|_| chosen.complete || !only.is_empty()).map(|id| client.get::<VirtualMachine>(id));
-    let running = vm.transpose()?.filter(|vm| vm.state == "Running");
+    let only = only.join(",");
+    let mut parameters = vec![("id", &*chosen.id)];
+    parameters.extend((!only.is_empty()).then_some(("volumeids", &*only)));
+    let mut outcome = client.wait("restoreReplacedDisks", &parameters);
+    // The server checks the VM's state last, so the VM is not stopped for a request that has another problem.
+    let must_stop = matches!(&outcome, Err(Failure::Refused(reason)) if reason.contains("stop the VM first"));
+    let vm = disks.first().and_then(|disk| disk.virtualmachineid.as_deref()).filter(|_| must_stop);
+    let running =
+        vm.map(|id| client.get::<VirtualMachine>(id)).transpose()?.filter(|vm| vm.state == "Running");
     if let Some(vm) = &running {
         let effect = format!("stops {}, brings back {}, and starts the VM again", vm.name, describe(chosen));
         require_consent(arguments.yes, &effect)?;
         client.wait("stopVirtualMachine", &[("id", &vm.id)])?;
+        outcome = client.wait("restoreReplacedDisks", &parameters);
     }
-    let only = only.join(",");
-    let mut parameters = vec![("id", &*chosen.id)];
-    parameters.extend((!only.is_empty()).then_some(("volumeids", &*only)));
-    let outcome = client.wait("restoreReplacedDisks", &parameters);
     if outcome.is_ok() {
         for disk in disks {
             say!("{}  {} undone", one_field(&disk.volumename), chosen.operation);
         }
         print_notice(format_args!(
-            "the disks that this command has replaced are kept too; run it again to get them back"
+            "brought back {}; `corral undo --list` shows the disks that they replace",
+            describe(chosen)
         ));
     }
     // A failed job has changed nothing, so the VM starts in either case.
     let started = running.map_or(Ok(()), |vm| client.wait("startVirtualMachine", &[("id", &vm.id)]));
     outcome.and(started)
+}
+
+/// Runs a revert or a restore, and returns the ID of its job.
+pub(crate) fn replace_disks(client: &Client, command: &str, id: (&str, &str)) -> Result<String, Failure> {
+    let queued = client.start(command, &[id])?;
+    client.result::<IgnoredAny>(&queued)?;
+    Ok(queued.jobid)
+}
+
+/// Prints the command that undoes `job`, if that job has kept disks of the VM or volume `name`.
+pub(crate) fn print_hint(client: &Client, job: &str, name: &str) {
+    // The job has succeeded, and a server of an earlier release lacks this list.
+    let rows = client.list::<ReplacedDisks>(&[("id", job)]).unwrap_or_default();
+    // With a period of 0, the list has the disks until the controller's next round.
+    for row in rows.iter().filter(|it| it.expires != it.created) {
+        print_notice(format_args!(
+            "to undo this {}, run `corral undo {} --operation {job}` before {}",
+            row.operation,
+            shell_word(name),
+            plain_time(&row.expires)
+        ));
+    }
 }
 
 fn volume_names(row: &ReplacedDisks) -> String {

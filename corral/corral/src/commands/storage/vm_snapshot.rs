@@ -5,6 +5,7 @@ use corral_daemon::Failure;
 use corral_responses::{VmSnapshot, Volume};
 use zabra_cli::escape::one_field;
 
+use super::undo;
 use crate::client::lookup::{find_machine, pick};
 use crate::client::{Client, Row, shell_word};
 use crate::input::parse_name;
@@ -75,8 +76,10 @@ pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             });
         }
         Command::Revert { vm, snapshot } => {
-            client.wait("revertToVMSnapshot", &[("vmsnapshotid", &find(client, &vm, &snapshot)?.id)])?;
+            let found = find(client, &vm, &snapshot)?;
+            let job = undo::replace_disks(client, "revertToVMSnapshot", ("vmsnapshotid", &found.id))?;
             say!("{vm}  reverted to {snapshot}");
+            undo::print_hint(client, &job, &vm);
         }
         Command::Rm { vm, snapshot } => {
             client.wait("deleteVMSnapshot", &[("vmsnapshotid", &find(client, &vm, &snapshot)?.id)])?;

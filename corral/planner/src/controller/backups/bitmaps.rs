@@ -43,15 +43,22 @@ fn order(world: &World, zone: ZoneId, transaction: Transaction, id: BackupId) ->
     let is_due = writer(world, id) == Writer::ThisCloud && !world.bitmap_cleanups.contains_key(&id);
     let Some(manifest) = manifest.filter(|_| is_due) else { return transaction };
     let is_tracked = |&(volume, disk): &(VolumeId, DiskId)| {
-        world.volume(volume).and_then(|it| it.disk).is_some_and(|it| it.id == disk)
+        (world.volume(volume).and_then(|it| it.disk).is_some_and(|it| it.id == disk) || is_kept(world, disk))
             && latest_of_disk(world, manifest.vm.id, disk).is_none_or(|it| it.cut_ms <= manifest.cut_ms)
     };
-    let disks: Vec<_> =
+    let mut disks: Vec<_> =
         manifest.volumes.iter().map(|saved| (saved.id, saved.disk)).filter(is_tracked).collect();
     if disks.is_empty() {
         return transaction;
     }
+    // The cleanup begins with the last disk, and waits at a kept one.
+    disks.sort_by_key(|&(_, disk)| !is_kept(world, disk));
     transaction.create(BitmapCleanup::path(zone, id), &BitmapCleanup { disks, ..BitmapCleanup::default() })
+}
+
+/// Returns whether an undo can still bring a replaced disk back, together with its bitmaps.
+fn is_kept(world: &World, disk: DiskId) -> bool {
+    world.garbage.get(&disk).is_some_and(|order| order.undoable().is_some())
 }
 
 pub(super) fn plan(round: &mut Round<'_>) {
@@ -112,7 +119,7 @@ fn next_task(round: &Round<'_>, backup: BackupId, id: VolumeId, disk: DiskId) ->
     let is_expunged =
         found.is_root() && world.vms.status(vm).is_some_and(|it| it.wanted == TargetState::Expunged);
     let current = found.disk.filter(|it| it.id == disk && health::exists(world, it.location) && !is_expunged);
-    let Some(disk) = current else { return Ok(None) };
+    let Some(disk) = current else { return if is_kept(world, disk) { Err(Halt::Wait) } else { Ok(None) } };
     // A job may be creating a bitmap, or handing the disk to the guest.
     if unfinished_jobs::<VolumeCommand>(world).any(|job| [id, VolumeId::root_of(vm)].contains(&job.target)) {
         return Err(Halt::Wait);

@@ -36,7 +36,8 @@ pub fn check_undo<'w>(
     disks: &BTreeSet<DiskId>,
 ) -> Result<Vec<Replaced<'w>>, String> {
     let found: Option<Vec<_>> = disks.iter().map(|&id| Replaced::find(world, id)).collect();
-    let found = found.ok_or("the replaced disks have been deleted or brought back in the meantime")?;
+    let found = found
+        .ok_or("the replaced disks are no longer kept; `corral undo --list` shows what can be undone")?;
     let volume = volume_with_data(world, target)?;
     let mut together = volume.attached.map(|(vm, _)| volumes_of(world, vm)).unwrap_or_default();
     together.insert(target);

@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 
 use corral_model::settings::STORAGE_UNDO_PERIOD;
 use corral_model::{
-    Disk, DiskId, Garbage, KeptDisk, Resource as _, Scope, TargetState, Transaction, Versioned,
-    VolumeCommand, VolumeId, VolumeLocation, World, ZoneId,
+    Disk, DiskId, Garbage, KeptDisk, LowDisk, PoolProbe, Resource as _, Scope, TargetState, Transaction,
+    Versioned, VolumeCommand, VolumeId, VolumeLocation, World, ZoneId,
 };
 
 use crate::controller::round::Round;
@@ -24,6 +24,9 @@ const PER_VOLUME_MAX: usize = 10;
 /// The number of disks that are kept in the cloud. Each has a switch in the plans and reports of hosts, and a znode is
 /// limited to 1 MB.
 const PER_CLOUD_MAX: usize = 500;
+
+/// The time in which all hosts measure a nearly full Ceph pool again, in milliseconds.
+const MEASUREMENT_MS: i64 = 60_000;
 
 /// A replaced disk that can be brought back.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +72,7 @@ impl<'w> Replaced<'w> {
         let released = Garbage {
             kept: Some(KeptDisk { is_released: true, ..self.kept.clone() }),
             replaces: current.map(|disk| (self.kept.volume, disk)).or(self.order.replaces),
+            retry_ms: 0,
             ..self.order.record.clone()
         };
         transaction.set(Garbage::path(zone, self.id), self.order, &released)
@@ -123,12 +127,32 @@ pub(super) fn due(round: &mut Round<'_>) -> BTreeSet<DiskId> {
         }
         stays
     });
-    // One disk at a time is released, because the reports do not say how much space is missing.
-    for &location in per_location.keys().filter(|&&it| is_nearly_full(world, it) && !is_freeing(world, it)) {
-        due.extend(disks.iter().rfind(|disk| disk.order.location == location).map(|disk| disk.id));
-    }
     due.extend(surplus(world, &disks));
+    // One disk at a time is released, because the reports do not say how much space is missing.
+    for &location in per_location.keys().filter(|&&it| is_nearly_full(world, it)) {
+        let oldest = disks.iter().rfind(|disk| disk.order.location == location);
+        let Some(oldest) = oldest.filter(|disk| !due.contains(&disk.id)) else { continue };
+        if is_freeing(world, location) {
+            spare(round, oldest);
+        } else if !round.is_before(oldest.order.retry_ms) {
+            due.insert(oldest.id);
+        }
+    }
     due
+}
+
+/// Keeps a Ceph disk until the reports include the space that a deletion in progress frees.
+fn spare(round: &mut Round<'_>, disk: &Replaced<'_>) {
+    let is_ceph = disk.order.location.pool().is_some_and(|pool| round.world.is_ceph(pool));
+    if !is_ceph || round.is_excluded(disk.id) || round.is_before(disk.order.retry_ms - MEASUREMENT_MS) {
+        return;
+    }
+    let spared = Garbage { retry_ms: round.now_ms + 2 * MEASUREMENT_MS, ..disk.order.record.clone() };
+    let transaction = Transaction::default().set(Garbage::path(round.zone, disk.id), disk.order, &spared);
+    if !round.has_outdated(&transaction) {
+        round.push(transaction);
+        round.end_decision_about(disk.id);
+    }
 }
 
 /// Returns whether a volume has been deleted, or is being deleted with its VM.
@@ -154,14 +178,19 @@ fn has_room(round: &Round<'_>, location: VolumeLocation, (mib, count): (u64, usi
 /// Returns whether a connected agent reports that the storage itself is running out of space.
 fn is_nearly_full(world: &World, location: VolumeLocation) -> bool {
     let of_host = |host| world.hosts.get(&host).filter(|it| it.alive).and_then(|it| it.report.as_ref());
+    let is_short = |low: Option<&LowDisk>| low.is_some_and(|it| !it.is_apart_from_disks);
     match location {
-        VolumeLocation::Host(host) => of_host(host).is_some_and(|report| report.low_disk.is_some()),
+        VolumeLocation::Host(host) => of_host(host).is_some_and(|report| is_short(report.low_disk.as_ref())),
         VolumeLocation::Pool(pool) if world.is_ceph(pool) => {
-            world.hosts.keys().copied().filter_map(of_host).any(|it| it.storage.nearly_full.contains(&pool))
+            // A host that cannot reach the pool reports its last measurement.
+            world.hosts.keys().copied().filter_map(of_host).any(|it| {
+                it.storage.nearly_full.contains(&pool)
+                    && matches!(it.storage.pools.get(&pool), Some(PoolProbe::Up { .. }))
+            })
         }
         VolumeLocation::Pool(pool) => {
             let entry = world.pools.get(&pool).filter(|it| it.alive);
-            entry.and_then(|it| it.report.as_ref()).is_some_and(|report| report.low_disk.is_some())
+            entry.and_then(|it| it.report.as_ref()).is_some_and(|report| is_short(report.low_disk.as_ref()))
         }
     }
 }

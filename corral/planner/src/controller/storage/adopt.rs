@@ -17,11 +17,15 @@ const GROW_STEP: u8 = 2;
 pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
     let (world, id, current) = (op.round.world, op.volume.id, op.disk()?);
     let conflict = op.round.conflicts.get(&id).copied();
+    // An undo since the backup may have brought back a disk that the records list as kept.
+    let kept = world.garbage.get(&disk.id).filter(|it| it.undoable().is_some_and(|kept| kept.volume == id));
     if disk != current {
         check_stopped(op)?;
         op.check_location(disk.location)?;
         // The records of a move that failed after the restore may order the deletion of the newer disk.
-        let is_doomed = world.garbage.contains_key(&disk.id) && conflict.is_none_or(|it| it.new != disk);
+        let is_doomed = world.garbage.contains_key(&disk.id)
+            && kept.is_none()
+            && conflict.is_none_or(|it| it.new != disk);
         if is_doomed || is_taken(world, disk) {
             return Err(Halt::refused(format!("the disk {} is in use, or is being deleted", disk.id)));
         }
@@ -50,7 +54,7 @@ pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
     op.work.push(revoked);
     op.switch_disk(id, disk, size_mib, None);
     // This also replaces an order to erase the disk in a storage host's plan.
-    op.close(id, disk, volume::fresh_epoch(world, disk, Epoch(0)));
+    op.close(id, disk, volume::fresh_epoch(world, disk, kept.map_or(Epoch(0), |it| it.epoch)));
     Ok(())
 }
 

@@ -235,6 +235,8 @@ pub(super) struct ModelAgent {
     /// Whether copies make no progress.
     pub(super) is_slow: bool,
     pub(super) low_disk: Option<LowDisk>,
+    /// Whether the last measurement found the probed pools nearly full.
+    pub(super) sees_full_pools: bool,
     has_restarted: bool,
     /// Whether the last step left a task running that nothing delays.
     has_work: bool,
@@ -334,6 +336,7 @@ impl ModelAgent {
         report.storage.tasks = self.run_tasks(Agent::Host(host), &plan.storage.tasks, storage);
         report.low_disk.clone_from(&self.low_disk);
         let probes = plan.storage.probes.iter();
+        report.storage.nearly_full = probes.clone().copied().filter(|_| self.sees_full_pools).collect();
         report.storage.pools = probes.map(|&pool| (pool, PoolProbe::Up { capacity_mib: None })).collect();
         report
     }

@@ -1,13 +1,14 @@
 //! The disks that reverts and restores replace: how they come back, and when they are deleted.
 
 use corral_model::{
-    Agent, Disk, DiskId, Garbage, JobId, LowDisk, Resource as _, Scope, SnapshotId, TaskReport, Transaction,
-    VmCommand, VmId, VolumeCommand, VolumeId, VolumeLocation, VolumeOrigin, path, settings,
+    Agent, BackupCommand, Disk, DiskId, Garbage, JobId, LowDisk, Resource as _, Scope, SnapshotId,
+    TaskReport, Transaction, VmCommand, VmId, VolumeCommand, VolumeId, VolumeLocation, VolumeOrigin, path,
+    settings,
 };
 use corral_planner::StorageUsage;
 use corral_planner::controller::{self, Replaced};
 
-use super::agents::key_of;
+use super::agents::{CEPH, key_of};
 use super::cloud::{ANYWHERE, CAPACITY_MIB, Cloud, HOSTS, HOUR_MS, SIZE_MIB, STORAGE_HOSTS};
 use super::{KINDS, START, STOP};
 use crate::cloud::ZONE;
@@ -188,7 +189,11 @@ fn oldest_disk_is_deleted_first_if_a_file_system_is_nearly_full() {
     let set_low_disk = |cloud: &mut Cloud, low_disk| {
         cloud.agents.get_mut(&Agent::Host(HOSTS[0])).unwrap().low_disk = low_disk;
     };
-    set_low_disk(&mut cloud, Some(LowDisk { directory: "/data".into(), is_full: false }));
+    let low = LowDisk { directory: "/data".into(), is_full: false, is_apart_from_disks: false };
+    set_low_disk(&mut cloud, Some(LowDisk { is_apart_from_disks: true, ..low.clone() }));
+    cloud.settle();
+    assert_eq!(kept(&cloud).len(), 2);
+    set_low_disk(&mut cloud, Some(low));
     for _ in 0..30 {
         cloud.step();
         if !exists(&cloud, old) {
@@ -196,6 +201,37 @@ fn oldest_disk_is_deleted_first_if_a_file_system_is_nearly_full() {
         }
     }
     assert_eq!((kept(&cloud), exists(&cloud, old)), (vec![newer.id], false));
+}
+
+#[test]
+fn nearly_full_ceph_pool_is_measured_again_before_the_next_disk_is_deleted() {
+    let Reverted { mut cloud, root, snapshot, old, .. } = Reverted::new(VolumeLocation::Pool(CEPH));
+    let newer = disk(&cloud, root);
+    cloud.run(root, &VolumeCommand::Revert(snapshot));
+    cloud.agents.values_mut().for_each(|agent| agent.sees_full_pools = true);
+    let until_ms = cloud.now_ms + 50_000;
+    while cloud.now_ms < until_ms {
+        cloud.step();
+        cloud.now_ms += 1000;
+    }
+    assert_eq!((kept(&cloud), exists(&cloud, old)), (vec![newer.id], false));
+    cloud.now_ms += 120_000;
+    cloud.settle();
+    assert!(!exists(&cloud, newer));
+}
+
+#[test]
+fn disk_that_is_brought_back_loses_the_bitmap_of_a_deleted_backup() {
+    let mut cloud = Cloud::with_backups();
+    let vm = cloud.deploy(KINDS[0]);
+    let backup = cloud.back_up(vm);
+    cloud.run(vm, &STOP);
+    cloud.run(VolumeId::root_of(vm), &VolumeCommand::RestoreVm(backup));
+    cloud.run(backup, &BackupCommand::Delete);
+    assert_eq!(cloud.storage.captures.bitmaps.len(), 1);
+    undo(&mut cloud);
+    cloud.settle();
+    assert_eq!((cloud.storage.captures.bitmaps.len(), cloud.world().bitmap_cleanups.len()), (0, 0));
 }
 
 #[test]
@@ -242,7 +278,7 @@ fn disk_whose_deletion_an_earlier_version_has_begun_is_not_brought_back() {
     let begun = Garbage { agent: Some(Agent::Host(HOSTS[0])), ..stored.record.clone() };
     cloud.commit(&Transaction::default().set(Garbage::path(ZONE, old.id), &stored, &begun));
     let job = cloud.submit(root, &VolumeCommand::Undo([old.id].into()));
-    assert_refused(&mut cloud, job, "have been deleted");
+    assert_refused(&mut cloud, job, "no longer kept");
     assert!(!exists(&cloud, old));
 }
 
@@ -259,6 +295,40 @@ fn restored_state_does_not_expire_a_disk_that_was_brought_back_since() {
         cloud.restore(&backup);
         cloud.settle();
         assert!(exists(&cloud, old) && cloud.world().garbage.is_empty(), "{location:?}");
+    }
+}
+
+#[test]
+fn undo_outranks_the_switches_of_a_restored_state() {
+    let Reverted { mut cloud, root, snapshot, old, .. } = Reverted::new(KINDS[0]);
+    for _ in 0..2 {
+        cloud.run(root, &VolumeCommand::Revert(snapshot));
+    }
+    let backup = cloud.ensemble.clone();
+    cloud.run(root, &VolumeCommand::Revert(snapshot));
+    cloud.run(root, &VolumeCommand::Undo([old.id].into()));
+    let recorded = cloud.world().hosts[&HOSTS[0]].plan.as_ref().unwrap().storage.switches.record.clone();
+    cloud.restore(&backup);
+    let stored = cloud.world().hosts.status(HOSTS[0]).unwrap().clone();
+    let mut report = stored.record.clone();
+    report.storage.switches = recorded;
+    cloud.commit(&Transaction::default().set(path::report(ZONE, HOSTS[0]), &stored, &report));
+    assert_eq!(controller::conflicts(cloud.world()).get(&root).map(|it| it.new), Some(old));
+}
+
+#[test]
+fn disk_that_a_restored_state_lists_as_kept_can_be_adopted() {
+    for location in KINDS {
+        let Reverted { mut cloud, root, old, .. } = Reverted::new(location);
+        let backup = cloud.ensemble.clone();
+        undo(&mut cloud);
+        let world = cloud.world();
+        let discarded = Replaced::all(world).next().unwrap().release(world, ZONE, Transaction::default());
+        cloud.commit(&discarded);
+        cloud.settle();
+        cloud.restore(&backup);
+        cloud.run(root, &VolumeCommand::Adopt(old));
+        assert!(disk(&cloud, root) == old && exists(&cloud, old) && kept(&cloud).is_empty());
     }
 }
 

@@ -245,13 +245,13 @@ impl Bench {
 
         let id = SnapshotId::from_bytes(unique());
         let disks = vec![CapturedDisk { device: 0, disk, parent: None, snapshot: Some(id) }];
-        for command in ["write -P 9 30M 64k", "write -P 10 30M 64k"] {
-            // The second attempt must replace the snapshot of the first.
-            write(command).await;
-            let (capture, _) =
-                self.back_up(Capture { backup: None, disks: disks.clone(), ..next(None) }).await;
-            self.captures.clean(&self.site.disks, &CaptureTask::Stage(capture)).await;
-        }
+        write("write -P 9 30M 64k").await;
+        let stage = CaptureTask::Stage(self.back_up(Capture { backup: None, disks, ..next(None) }).await.0);
+        self.captures.clean(&self.site.disks, &stage).await;
+        // A restored cluster state repeats the task, which must leave the snapshot as it is.
+        let error = self.run(stage.clone()).await.unwrap_err();
+        assert!(error.contains("has already taken the snapshot"), "{error}");
+        self.captures.clean(&self.site.disks, &stage).await;
         self.settle(&full, None).await;
         let Input(snapshot) = if disk.location == self.site.location {
             Input::qcow2(&self.site.disks.snapshot(id))
