@@ -25,6 +25,7 @@ mod cidr;
 mod cidr6;
 mod console;
 mod deletion;
+mod directory_id;
 mod disk;
 mod disk_rates;
 mod disk_serial;
@@ -116,6 +117,7 @@ pub use cidr::Cidr;
 pub use cidr6::Cidr6;
 pub use console::{ConsoleKind, ConsoleTicket, SSH_NO_ANSWER, SSH_NO_ROUTE, SSH_SIMULATED};
 pub use deletion::{AccountCommand, DomainCommand};
+pub use directory_id::DirectoryId;
 pub use disk::{
     AttachedDisk, BackedUpVolume, Disk, DiskSource, FileExtent, MAX_DEVICE, ROOT_DEVICE, SharedExport,
     StoredSnapshot, Upload, VolumeLocation,
@@ -133,9 +135,7 @@ pub use host::{
     Hypervisor, LowDisk,
 };
 pub use host_network::{AllocatedNic, GatewayReport, HostNetworkPlan, HostNetworkReport};
-pub use host_storage::{
-    DirectoryId, GuestDisks, HostStoragePlan, HostStorageReport, PoolProbe, StorageFacts,
-};
+pub use host_storage::{GuestDisks, HostStoragePlan, HostStorageReport, PoolProbe, StorageFacts};
 pub use id::Ipv6PrefixId;
 pub use id::SecondaryAddressId;
 pub use id::{
