@@ -13,8 +13,10 @@ mod ensemble;
 mod ip;
 mod registry;
 pub mod sasl;
+mod session;
 mod x509;
 
 pub use digest::{DigestAlgorithm, UnknownAlgorithm};
 pub use ip::ip_identity;
 pub use registry::{AuthOptions, AuthRejection, Providers, SaslOptions, X509Options};
+pub use session::toggle_password_mask;

@@ -28,7 +28,7 @@ pub use listen::Listen;
 pub use observe::{Audit, LogLevel, MessageTracker, Metrics, MetricsProvider, PathStats};
 pub use quorum::{Failover, MultiAddress, QuorumAuth, QuorumSettings};
 pub use requests::{ConnectionThrottle, LargeRequests, RequestThrottle, Requests};
-pub use session::Sessions;
+pub use session::{PasswordMask, Sessions};
 pub use storage::{Purge, SnapshotCompression, Storage};
 pub use tree::{Containers, Tree};
 pub use zabra_tls::{ClientAuth, IdentityOptions, IdentitySource, Secret, StoreOptions, TlsOptions};

@@ -1,5 +1,7 @@
 //! Session settings.
 
+use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The tick time and session timeout bounds.
@@ -16,6 +18,24 @@ pub struct Sessions {
     /// Whether a local session is upgraded to a global one when it creates an ephemeral znode
     /// (`localSessionsUpgradingEnabled`).
     pub local_upgrading: bool,
+    /// Prevents clients with a certificate from resuming other clients' sessions. This has no configuration key,
+    /// because ZooKeeper servers in the same ensemble would reject the passwords.
+    pub password_mask: Option<Arc<PasswordMask>>,
+}
+
+/// Makes the session passwords of TLS clients unpredictable. ZooKeeper's passwords follow from the session id.
+#[derive(PartialEq, Eq)]
+pub struct PasswordMask {
+    /// A secret that all servers of the ensemble share.
+    pub secret: [u8; 32],
+    /// The subject of the certificate whose clients keep ZooKeeper's passwords, as plaintext clients do.
+    pub trusted_subject: String,
+}
+
+impl fmt::Debug for PasswordMask {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("PasswordMask").field("trusted_subject", &self.trusted_subject).finish_non_exhaustive()
+    }
 }
 
 impl Sessions {
@@ -34,6 +54,7 @@ impl Default for Sessions {
             timeout_max: tick_time * Self::TIMEOUT_MAX_TICKS,
             local_enabled: false,
             local_upgrading: false,
+            password_mask: None,
         }
     }
 }

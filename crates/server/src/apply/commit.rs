@@ -312,7 +312,7 @@ impl Commit<'_> {
         self.tally.executed(OpCode::CreateSession);
         core.stats.packets_sent.increment();
         let mut outbox = conn.outbox();
-        sessions::put_connect_response(&mut outbox.bytes, &response);
+        sessions::put_connect_response(&mut outbox.bytes, &conn, &response);
         // Attach the session only after the connect response is queued: the connection task starts answering
         // requests as soon as it sees the session.
         conn.attach(session, response.timeout_ms);

@@ -25,7 +25,7 @@ pub(crate) fn close_previous_connection(conns: &Connections, conn: &Conn, former
 pub(crate) fn send_connect_response(stats: &ServerStats, conn: &Conn, response: &ConnectResponse) {
     let accepted = response.session != SessionId::NONE;
     let mut outbox = conn.outbox();
-    put_connect_response(&mut outbox.bytes, response);
+    put_connect_response(&mut outbox.bytes, conn, response);
     outbox.stats.sent += 1;
     stats.packets_sent.increment();
     outbox.closing |= !accepted;
@@ -39,9 +39,10 @@ pub(crate) fn send_connect_response(stats: &ServerStats, conn: &Conn, response: 
     }
 }
 
-/// Appends a framed connect response to `out`.
-pub(crate) fn put_connect_response(out: &mut Vec<u8>, response: &ConnectResponse) {
+/// Appends a framed connect response for `conn` to `out`.
+pub(crate) fn put_connect_response(out: &mut Vec<u8>, conn: &Conn, response: &ConnectResponse) {
     let frame = begin_frame(out);
-    response.encode(out);
+    let password = conn.convert_password(response.session, response.password);
+    ConnectResponse { password, ..*response }.encode(out);
     end_frame(out, frame);
 }

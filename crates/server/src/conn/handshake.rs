@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tracing::{debug, info};
 use zabra_node::{Admission, ConnectOutcome, DeclineReason, ServingRole, SessionRefused};
 use zabra_proto::{ConnectRequest, Reader};
-use zabra_types::SessionId;
+use zabra_types::{SessionId, SessionPassword};
 
 use super::closed::Closed;
 use super::memory::admits_session;
@@ -39,6 +39,10 @@ pub(super) fn connect(core: &Arc<Core>, conn: &Arc<Conn>, frame: &[u8]) -> Resul
     let mut reader = Reader::with_limit(frame, core.rules.field_limit());
     let request = ConnectRequest::decode(&mut reader)
         .map_err(|error| Closed::ProtocolError(format!("the connect request cannot be read: {error}")))?;
+    let password = request.password.and_then(|bytes| bytes.try_into().ok());
+    let password =
+        password.map(|bytes| conn.convert_password(request.session, SessionPassword::from_bytes(bytes)));
+    let request = ConnectRequest { password: password.as_ref().map(|it| &it.as_bytes()[..]), ..request };
     if !core.lifecycle.is_running() {
         return Err(Closed::ByServer);
     }

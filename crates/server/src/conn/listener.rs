@@ -163,7 +163,11 @@ async fn serve_with_tls(
         let count = if is_local { &core.stats.plain_local_clients } else { &core.stats.plain_remote_clients };
         count.increment();
     }
-    match security.identity(&stream, remote.ip()) {
+    let identity = security.identity(&stream, remote.ip());
+    let subject = identity.as_ref().ok().and_then(Option::as_ref);
+    let mask = core.config.sessions.password_mask.clone();
+    client.password_mask = mask.filter(|mask| stream.has_tls() && subject != Some(&mask.trusted_subject));
+    match identity {
         Ok(None) => {}
         Ok(Some(name)) => {
             debug!(client = %remote, name, "client authenticated with a certificate");

@@ -13,12 +13,12 @@ use std::time::Duration;
 
 use atomic_waker::AtomicWaker;
 use parking_lot::{Mutex, MutexGuard, RwLock};
-use zabra_auth::ip_identity;
-use zabra_config::EnforcedAuth;
+use zabra_auth::{ip_identity, toggle_password_mask};
+use zabra_config::{EnforcedAuth, PasswordMask};
 use zabra_net::transport::WriteHalf;
 use zabra_node::{ConnId, Dialect, Gate, GateToken, QueuedRead, SharedDataInsert};
 use zabra_system::Clock;
-use zabra_types::{Identity, Now, SessionId};
+use zabra_types::{Identity, Now, SessionId, SessionPassword};
 use zabra_zab::Lease;
 
 use super::lease::SharedLease;
@@ -78,12 +78,20 @@ pub(crate) struct Incoming {
     pub(crate) identities: Vec<Identity>,
     /// The schemes that the client must authenticate with, if any.
     pub(crate) required_auth: Option<Arc<EnforcedAuth>>,
+    /// Set if the client must see only masked session passwords.
+    pub(crate) password_mask: Option<Arc<PasswordMask>>,
 }
 
 impl Incoming {
     /// Creates a client whose only identity is its IP address.
     pub(crate) fn new(remote: SocketAddr, port: ClientPortKind) -> Self {
-        Self { remote, port, identities: vec![ip_identity(remote.ip())], required_auth: None }
+        Self {
+            remote,
+            port,
+            identities: vec![ip_identity(remote.ip())],
+            required_auth: None,
+            password_mask: None,
+        }
     }
 }
 
@@ -107,6 +115,7 @@ pub(crate) struct Conn {
     identities: Mutex<Arc<[Identity]>>,
     /// The authentication that was required when the connection was opened. A reload does not change it.
     required_auth: Option<Arc<EnforcedAuth>>,
+    password_mask: Option<Arc<PasswordMask>>,
     /// The dialect of the client protocol, which the first request decides.
     dialect: OnceLock<Dialect>,
     lease: Arc<SharedLease>,
@@ -310,6 +319,14 @@ impl Conn {
         self.port
     }
 
+    /// Converts a session password between the server's form and this client's form, in either direction.
+    pub(crate) fn convert_password(&self, session: SessionId, password: SessionPassword) -> SessionPassword {
+        match &self.password_mask {
+            Some(mask) if session != SessionId::NONE => toggle_password_mask(&mask.secret, session, password),
+            _ => password,
+        }
+    }
+
     /// Returns whether this connection may send requests with `identities` (`enforce.auth.*`).
     pub(crate) fn is_authenticated(&self, identities: &[Identity]) -> bool {
         self.required_auth.as_ref().is_none_or(|required| required.is_met_by(identities))
@@ -489,7 +506,7 @@ impl Connections {
 
     /// Registers a new connection.
     pub(crate) fn open(&self, client: Incoming, now: Now) -> Arc<Conn> {
-        let Incoming { remote, port, identities, required_auth } = client;
+        let Incoming { remote, port, identities, required_auth, password_mask } = client;
         let mut slots = self.slots.write();
         let number = slots.free.pop().unwrap_or_else(|| {
             slots.conns.push(None);
@@ -509,6 +526,7 @@ impl Connections {
             aborted: AtomicBool::new(false),
             identities: Mutex::new(identities.into()),
             required_auth,
+            password_mask,
             dialect: OnceLock::new(),
             lease: Arc::clone(&self.lease),
             needs_lease: AtomicBool::new(true),
