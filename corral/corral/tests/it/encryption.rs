@@ -141,11 +141,28 @@ fn new_host_refuses_an_empty_key_file() {
 }
 
 #[test]
-fn new_host_falls_back_to_plaintext_only_if_its_key_is_from_an_earlier_release() {
+fn new_host_falls_back_to_plaintext_only_on_request() {
     let generated = corral(Path::new("/")).arg("key").output().unwrap().stdout;
     assert!(!Site::with_key(&String::from_utf8(generated).unwrap()).uses_plaintext("host", &[]));
-    assert!(!Site::with_key(OLD_KEY).uses_plaintext("host", &["--require-encryption"]));
-    assert!(Site::with_key(OLD_KEY).uses_plaintext("host", &[]));
+    assert!(!Site::with_key(OLD_KEY).uses_plaintext("host", &[]));
+    assert!(Site::with_key(OLD_KEY).uses_plaintext("host", &["--no-encryption"]));
+}
+
+#[test]
+fn founder_adopts_plaintext_only_from_a_host_that_has_the_cloud_key() {
+    let (site, [first, second, absent]) = (Site::with_key(OLD_KEY), [(); 3].map(|()| free_address()));
+    let hosts = [first.as_str(), &second, &absent].join(",");
+    let unencrypted = ["--hosts", &hosts, "--address", &first, "--no-encryption"];
+    let (own, stranger) = (["--hosts", &hosts, "--address", &second], Site::with_key("another key"));
+
+    let impostor = stranger.spawn("first", &unencrypted);
+    let refusal = site.refusal("refused", &own);
+    assert!(refusal.contains("did not prove that it has the cloud's key"), "{refusal}");
+    drop(impostor);
+
+    let _first = site.spawn("first", &unencrypted);
+    let host = site.spawn("second", &own).ready();
+    assert!(host.greeting.contains("NOT ENCRYPTED") && answers_plaintext(&second), "{}", host.greeting);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::path::Path;
 
 use serde_json::{Value, json};
-use zabra_client::{Acl, AddWatchMode, Client, Perms, Tls, TlsOptions};
+use zabra_client::{Acl, AddWatchMode, Client, ClientBuilder, Perms, Tls, TlsOptions};
 
 use crate::cloud::Cloud;
 use crate::encryption::pem;
@@ -29,6 +29,7 @@ fn settings_are_scoped_recorded_obeyed_and_published() {
     cloud.line_ok(&format!("set log.level info --host {host}"));
     until("the host logs more", || fs::read_to_string(&log).unwrap().contains("is now info").then_some(()));
     outside_client_can_only_read(&admin, &data, &server, &host);
+    outside_client_resumes_only_its_own_session(&data, &server);
     logins_are_throttled(&admin);
     for line in ["set", "set --json", "set --history", "set --history --json", "api listEvents listall=true"]
     {
@@ -99,16 +100,36 @@ fn scopes_inherit_and_reset(cloud: &Cloud, admin: &User, host: &str) {
     admin.send("resetConfiguration name=vm.restart.limit");
 }
 
+fn client_with(data: &Path, certificate: &str) -> ClientBuilder {
+    let options = TlsOptions {
+        key_store: pem(data.join("tls").join(certificate)),
+        trust_store: pem(data.join("tls/ensemble-ca.pem")),
+        hostname_verification: false,
+        ..TlsOptions::client()
+    };
+    Client::builder().dial(Tls::new(options).unwrap())
+}
+
+fn outside_client_resumes_only_its_own_session(data: &Path, server: &str) {
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let (host, reader) =
+            (|| client_with(data, "ensemble.pem"), || client_with(data, "settings-reader.pem"));
+        let victim = host().connect(server).await.unwrap();
+        // ZooKeeper's password follows from the session id, so a reader can compute this ticket.
+        let ticket = victim.ticket();
+        assert!(reader().session(ticket).connect(server).await.is_err());
+        victim.sync("/").await.unwrap();
+        host().session(ticket).connect(server).await.unwrap();
+
+        let own = reader().connect(server).await.unwrap();
+        reader().session(own.ticket()).connect(server).await.unwrap();
+    });
+}
+
 fn outside_client_can_only_read(admin: &User, data: &Path, server: &str, host: &str) {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let connect = |password: &str| {
-        let options = TlsOptions {
-            key_store: pem(data.join("tls/settings-reader.pem")),
-            trust_store: pem(data.join("tls/ensemble-ca.pem")),
-            hostname_verification: false,
-            ..TlsOptions::client()
-        };
-        let client = Client::builder().dial(Tls::new(options).unwrap());
+        let client = client_with(data, "settings-reader.pem");
         runtime.block_on(client.auth("digest", format!("settings:{password}")).connect(server)).unwrap()
     };
     let get = |client: &Client, path: &str| runtime.block_on(async { client.get(path).await }).map(|it| it.0);

@@ -67,6 +67,8 @@ impl TestCloud {
                 Ok(member) => {
                     up.args(["--hosts", &self.members.join(","), "--address", &self.members[member]])
                 }
+                // The member may be too old for TLS.
+                Err(_) if version == New => up.args(["--join", &self.members[0], "--no-encryption"]),
                 Err(_) => up.args(["--join", &self.members[0]]),
             };
             up.args(["--pretend", "--session-timeout", "10", "--only", parts, "--key"]).arg(self.file("key"));

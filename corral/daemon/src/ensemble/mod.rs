@@ -8,6 +8,7 @@ mod gate;
 mod history;
 mod options;
 mod peers;
+mod plaintext;
 mod rebuild;
 mod records;
 mod recovery;
@@ -43,7 +44,7 @@ use self::peers::Peers;
 use self::records::Records;
 pub use self::recovery::Recovery;
 use self::server::{DISK_RESERVE_BYTES, Members, Server, TlsMode};
-use self::transport::{EnsembleFiles, Transport, answers_plaintext};
+use self::transport::{EnsembleFiles, Transport, renew_reader_certificate};
 use crate::failure::Failure;
 use crate::files::make_private;
 use crate::http::host_port::HostPort;
@@ -105,7 +106,7 @@ impl Ensemble {
     pub(crate) async fn open(data: &Path, hosts: &ClusterOptions, key: &CloudKey) -> Result<Self, Failure> {
         let own = hosts.address.as_deref().map(resolve_host).transpose()?;
         let saved = Commitment::load(data)?;
-        // Only a host that joins with a key that may be from an earlier release allows plaintext by default.
+        // A key from an earlier release may belong to an unencrypted cloud, whose servers do not require TLS.
         let tls_only = !hosts.no_encryption && (key.implies_tls() || hosts.join.is_empty());
         let mut commitment = saved.unwrap_or(Commitment { stage: EncryptionStage::Off, tls_only });
         commitment.tls_only |= hosts.require_encryption;
@@ -128,9 +129,21 @@ impl Ensemble {
             };
             let (files, mode) = (EnsembleFiles::write(data, key)?, commitment.tls_mode());
             let peers = Peers::new(Transport::new(&files)?, key);
-            peers.transport.allow_plaintext(mode == TlsMode::Accepted);
-            let server = Server::new(Records::of(data), address, mode, files, peers.super_digest());
+            // Plaintext exposes the key, and an attacker can make any TLS handshake fail. A new host therefore waits until
+            // it has learned over TLS that the cloud is not encrypted.
+            peers
+                .transport
+                .allow_plaintext(mode == TlsMode::Accepted && (saved.is_some() || hosts.no_encryption));
+            let server = Server::new(
+                Records::of(data),
+                address,
+                mode,
+                files,
+                peers.super_digest(),
+                key.password_mask(),
+            );
             let port = port.insert(HostPort::open(address, data, key)?);
+            plaintext::serve(port, peers.transport.clone());
             let embedded = Embedded::new(data, peers, server, known, port, [founders, joined]);
             embedded.start_server().await?;
             (Kind::Embedded(Box::new(embedded)), Some(address))
@@ -229,16 +242,18 @@ impl Ensemble {
         pending().await
     }
 
-    /// Lets this host's new ensemble server use plaintext if another server uses plaintext, because that
-    /// shows that the cloud is unencrypted.
+    /// Lets this host's new ensemble server use plaintext if another founder does, because that shows that the
+    /// cloud is unencrypted.
     async fn adapt_to_plaintext_servers(&self) -> Result<(), Failure> {
-        let Some(Embedded { server, founders, .. }) = self.embedded().filter(|_| self.is_undecided) else {
+        let (Some(Embedded { server, founders, .. }), Some(port), true) =
+            (self.embedded(), &self.port, self.is_undecided)
+        else {
             return Ok(());
         };
         let mut unknown: Vec<_> = founders.iter().filter(|other| **other != server.address).collect();
         while !unknown.is_empty() {
             for other in std::mem::take(&mut unknown) {
-                match answers_plaintext(*other).await {
+                match plaintext::is_used_by(&port.client, *other).await? {
                     Some(true) => {
                         self.set_commitment(Commitment::default());
                         return server.change(Ok).await;
@@ -300,10 +315,11 @@ impl Ensemble {
     }
 
     /// Does the work that must go on without a quorum. Returns only if the process must restart.
-    pub(crate) async fn watch(&self) -> Failure {
+    pub(crate) async fn watch(&self, key: &CloudKey) -> Failure {
         let Some(embedded) = self.embedded() else { return pending().await };
         tokio::select! {
             never = embedded.answer_requests() => match never {},
+            never = renew_reader_certificate(&self.data, key) => match never {},
             failure = embedded.keep_surveying() => failure,
         }
     }

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::future::pending;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use corral_model::Roster;
@@ -12,7 +13,7 @@ use tokio::sync::{Mutex, oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 use zabra_config::properties::escape;
-use zabra_config::{Config, Flags};
+use zabra_config::{Config, Flags, PasswordMask};
 use zabra_server::{Founding, HistoryHandle};
 
 use super::records::Records;
@@ -83,6 +84,7 @@ pub(super) struct Server {
     pub(super) history: watch::Sender<Option<HistoryHandle>>,
     files: EnsembleFiles,
     super_digest: String,
+    password_mask: Arc<PasswordMask>,
     seat: watch::Sender<Option<Seat>>,
     running: Mutex<Option<Running>>,
 }
@@ -109,9 +111,11 @@ impl Server {
         mode: TlsMode,
         files: EnsembleFiles,
         super_digest: String,
+        password_mask: PasswordMask,
     ) -> Self {
         let (history, seat, running) = Default::default();
-        Self { records, address, wanted_mode: Cell::new(mode), history, files, super_digest, seat, running }
+        let (wanted_mode, password_mask) = (Cell::new(mode), Arc::new(password_mask));
+        Self { records, address, wanted_mode, history, files, super_digest, password_mask, seat, running }
     }
 
     /// Returns the seat with which the server runs, or should run.
@@ -231,6 +235,7 @@ impl Server {
         let loaded = Config::from_bytes(&file, text.as_bytes(), &Flags::default());
         let mut config = loaded.map_err(Failure::local)?.config;
         config.quorum.guards_founding = is_unproven;
+        config.sessions.password_mask = Some(self.password_mask.clone());
         Ok(config)
     }
 }

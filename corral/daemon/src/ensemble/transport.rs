@@ -1,25 +1,24 @@
 //! How this host connects to the ensemble: with TLS, or in plaintext while the cloud is not encrypted.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::sleep;
 use zabra_client::{BoxFuture, Dial, Host, Stream, Tcp, Tls, TlsOptions};
 
 use crate::failure::Failure;
 use crate::files::{make_private, write_private};
 use crate::tls::keys::{CloudKey, pem_store};
 
-/// How long a server gets to answer a probe.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often the certificate for outside readers is replaced, so that each copy has nearly its full lifetime.
+const READER_RENEWAL_INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// The files with this host's certificate for the embedded ensemble.
 #[derive(Clone, Debug)]
@@ -42,10 +41,25 @@ impl EnsembleFiles {
         };
         write_private(&files.identity, &credentials.identity)?;
         write_private(&files.authority, &credentials.authority)?;
-        let reader = key.reader_credentials()?;
-        write_private(&directory.join("settings-reader.pem"), &reader.identity)?;
-        write_private(&files.client_authorities, &(credentials.authority + &reader.authority))?;
+        let reader_authority = write_reader_certificate(data, key)?;
+        write_private(&files.client_authorities, &(credentials.authority + &reader_authority))?;
         Ok(files)
+    }
+}
+
+/// Issues a new certificate for outside readers of the settings, and returns the certificate of its CA.
+fn write_reader_certificate(data: &Path, key: &CloudKey) -> Result<String, Failure> {
+    let reader = key.reader_credentials(SystemTime::now())?;
+    write_private(&data.join("tls/settings-reader.pem"), &reader.identity)?;
+    Ok(reader.authority)
+}
+
+pub(crate) async fn renew_reader_certificate(data: &Path, key: &CloudKey) -> Infallible {
+    loop {
+        sleep(READER_RENEWAL_INTERVAL).await;
+        if let Err(error) = write_reader_certificate(data, key) {
+            tracing::warn!(%error, "failed to renew the certificate for readers of the settings; retrying tomorrow");
+        }
     }
 }
 
@@ -87,6 +101,10 @@ impl Transport {
         self.allows_plaintext.store(is_allowed, Ordering::SeqCst);
     }
 
+    pub(crate) fn allows_plaintext(&self) -> bool {
+        self.allows_plaintext.load(Ordering::SeqCst)
+    }
+
     /// Waits until the predicate `is_true` holds for the set of servers whose last TLS handshake failed.
     pub(crate) async fn until_refused(&self, is_true: impl FnMut(&Refusals) -> bool) {
         let _ = self.refusals.subscribe().wait_for(is_true).await;
@@ -100,7 +118,7 @@ impl Dial for Transport {
             let secured = this.tls.connect(&host, address).await;
             let failure = secured.as_ref().err().map(io::Error::kind);
             let lacks_tls = matches!(failure, Some(ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset));
-            let falls_back = lacks_tls && this.allows_plaintext.load(Ordering::SeqCst);
+            let falls_back = lacks_tls && this.allows_plaintext();
             this.refusals.send_modify(|Refusals { foreign, without_tls }| {
                 let is_foreign = failure == Some(ErrorKind::InvalidData);
                 for (servers, is_listed) in [(foreign, is_foreign), (without_tls, lacks_tls && !falls_back)] {
@@ -113,20 +131,9 @@ impl Dial for Transport {
     }
 }
 
-/// Returns whether a server answers plaintext requests, or `None` if it cannot be reached. The probe contains
-/// no secret.
-pub(crate) async fn answers_plaintext(server: SocketAddr) -> Option<bool> {
-    let probe = async {
-        let mut stream = TcpStream::connect(server).await.ok()?;
-        stream.write_all(b"srvr\n").await.ok()?;
-        // A TLS port sends an alert or closes the connection.
-        Some(stream.read_u8().await.is_ok_and(|first| first.is_ascii_alphabetic()))
-    };
-    timeout(PROBE_TIMEOUT, probe).await.ok().flatten()
-}
-
 #[cfg(test)]
 mod tests {
+    use tokio::io::AsyncReadExt as _;
     use tokio::net::TcpListener;
 
     use super::*;

@@ -12,6 +12,7 @@ use rcgen::{
 };
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::SystemRandom;
+use zabra_config::PasswordMask;
 use zabra_tls::StoreOptions;
 
 use crate::failure::Failure;
@@ -29,6 +30,9 @@ const STRONG_LEN: usize = 32;
 
 /// The lifetime of a certificate for the API. Some browsers reject lifetimes above 398 days.
 const API_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
+
+/// The lifetime of a certificate for outside readers of the settings.
+const READER_LIFETIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The allowance for a client's clock running behind this host's, used when setting the start of a
 /// certificate's validity.
@@ -97,6 +101,14 @@ impl CloudKey {
         self.derive("ensemble super user")
     }
 
+    /// Returns the mask that keeps all clients of the embedded ensemble but hosts from resuming a host's session.
+    pub(crate) fn password_mask(&self) -> PasswordMask {
+        PasswordMask {
+            secret: self.derive("session passwords"),
+            trusted_subject: "CN=Corral ensemble".into(),
+        }
+    }
+
     /// Issues a certificate for the servers and clients of the embedded ensemble. It never expires, so a
     /// wrong clock cannot lock a host out.
     pub(crate) fn ensemble_credentials(&self) -> Result<Credentials, Failure> {
@@ -108,8 +120,9 @@ impl CloudKey {
 
     /// Issues a certificate for outside clients that read the settings. Its CA is trusted only on the ensemble's
     /// client port, so its holder cannot pose as a server. Its subject differs from a host's, which ACLs contain.
-    pub(crate) fn reader_credentials(&self) -> Result<Credentials, Failure> {
+    pub(crate) fn reader_credentials(&self, now: SystemTime) -> Result<Credentials, Failure> {
         let mut reader = CertificateParams::default();
+        limit_validity(&mut reader, now, READER_LIFETIME);
         reader.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         self.issue("settings reader", reader)
     }
@@ -125,8 +138,7 @@ impl CloudKey {
     /// Issues a server certificate for the API under these host names and IP addresses.
     pub(crate) fn api_credentials(&self, names: &[String], now: SystemTime) -> Result<Credentials, Failure> {
         let mut server = CertificateParams::new(names).map_err(Failure::local)?;
-        let now = date_time_ymd(1970, 1, 1) + now.duration_since(UNIX_EPOCH).unwrap_or_default();
-        (server.not_before, server.not_after) = (now - CLOCK_SKEW, now + API_LIFETIME);
+        limit_validity(&mut server, now, API_LIFETIME);
         server.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         self.issue("API", server)
     }
@@ -187,6 +199,11 @@ impl CloudKey {
     }
 }
 
+fn limit_validity(certificate: &mut CertificateParams, now: SystemTime, lifetime: Duration) {
+    let now = date_time_ymd(1970, 1, 1) + now.duration_since(UNIX_EPOCH).unwrap_or_default();
+    (certificate.not_before, certificate.not_after) = (now - CLOCK_SKEW, now + lifetime);
+}
+
 /// Returns the settings of a key store or trust store in a PEM file.
 pub(crate) fn pem_store(file: &Path) -> StoreOptions {
     StoreOptions { location: Some(file.into()), format: Some("PEM".into()), ..StoreOptions::default() }
@@ -205,6 +222,16 @@ mod tests {
         assert!(key.0.len() == 64 && key.0.bytes().all(|digit| digit.is_ascii_hexdigit()));
         assert!(key.implies_tls() && !key.is_weak() && key.0 != other.0);
         assert!(!CloudKey::new("0".repeat(64)).implies_tls());
+    }
+
+    #[test]
+    fn reader_certificate_expires_after_a_year() {
+        let issued = CloudKey::generate().reader_credentials(UNIX_EPOCH + CLOCK_SKEW).unwrap().identity;
+        let encoded = issued.split("-----").nth(6).unwrap();
+        let certificate = STANDARD.decode(encoded.split_whitespace().collect::<String>()).unwrap();
+        // The two times of the validity period, in ASN.1's UTCTime.
+        let validity = b"700101000000Z\x17\x0d710108000000Z";
+        assert!(certificate.windows(validity.len()).any(|bytes| bytes == validity));
     }
 
     /// Checks that key derivation gives fixed results. The expected values come from Python's `hmac` module.

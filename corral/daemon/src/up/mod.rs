@@ -70,7 +70,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
     };
     let host = tokio::select! {
         host = serve_cloud => host?,
-        failure = ensemble.watch() => return Err(failure),
+        failure = ensemble.watch(key) => return Err(failure),
     };
     ensemble.stop().await;
     api_file::forget_process(data)?;
