@@ -28,8 +28,9 @@ pub(super) const CERTIFICATES: &str = "certificates";
 const TLS_OPTIONS: &str = "ssl-min-ver TLSv1.2 ciphers ECDHE+AESGCM:ECDHE+CHACHA20";
 
 /// The lines of a load balancer for HTTPS. Connections to members end with each response, because an idle one would delay
-/// a drain.
-const HTTP_OPTIONS: &str = "  mode http\n  option forwardfor\n  option http-server-close\n  http-request set-header X-Forwarded-Proto https\n";
+/// a drain. A member therefore cannot close an idle client, which would otherwise hold its connection for an hour.
+const HTTP_OPTIONS: &str = "  mode http\n  option forwardfor\n  option http-server-close\n  timeout http-keep-alive 60s\n  \
+    timeout http-request 60s\n  http-request set-header X-Forwarded-Proto https\n";
 
 /// The start of the comment that records which certificate the running process has for a load balancer.
 const CERTIFICATE_NOTE: &str = "  # certificate ";
