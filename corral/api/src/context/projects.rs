@@ -67,7 +67,8 @@ impl<'a> ProjectView<'a> {
     }
 
     /// Returns the project with other members. It starts to count against the quota of a new administrator, or of the
-    /// `named` one, only if the caller belongs to that account or manages its domain.
+    /// `named` one, only if the caller belongs to that account or manages its domain. Removing the last member that the
+    /// project counts against has the effect of naming each administrator.
     pub(crate) fn with_members(
         &self,
         request: &Request<'_>,
@@ -75,9 +76,13 @@ impl<'a> ProjectView<'a> {
         named: Option<AccountId>,
     ) -> Project {
         let is_manager = request.caller.may_manage(request.world, self.account.domain);
+        let charged = self.project.charged_accounts();
+        let removes_charged = !members.iter().any(|member| charged.contains(&member.account));
         self.project.with_members(members, |account| {
             (is_manager || account == request.caller.account)
-                && (named == Some(account) || self.project.admins().all(|it| it.account != account))
+                && (removes_charged
+                    || named == Some(account)
+                    || self.project.admins().all(|it| it.account != account))
         })
     }
 }

@@ -206,6 +206,8 @@ fn quotas_limit_a_projects_resources_and_the_number_of_projects() {
     ada.send(&name("bob"));
     assert_eq!(totals(), [1, 1], "Bob has not accepted the project");
     bob.refused(&name("bob"), 535, "bob would exceed its quota of projects");
+    let expel = format!("deleteAccountFromProject projectid={project} account=ada");
+    bob.refused(&expel, 535, "bob would exceed its quota of projects");
     admin.send("updateConfiguration name=max.account.projects value=-1");
     bob.send(&name("bob"));
     assert_eq!(totals(), [0, 2]);
