@@ -38,7 +38,7 @@ pub(crate) fn check(
     if command.is_reading {
         return Ok(());
     }
-    let request = Circumstances { parameters, world, caller };
+    let request = Circumstances { command: command.name, parameters, world, caller };
     reject_unknown(command, request)?;
     command.all_parameters().try_for_each(|parameter| check_value(parameter, request))?;
     retry::check(command, parameters)

@@ -13,9 +13,14 @@ use crate::parameters::Parameters;
 /// The least share of equal letters with which a name counts as a misspelling of another.
 const LIKENESS_MIN: f64 = 0.7;
 
+/// The commands that create a rule which can only allow traffic.
+const ALLOWING_COMMANDS: [&str; 3] =
+    ["createFirewallRule", "authorizeSecurityGroupIngress", "authorizeSecurityGroupEgress"];
+
 /// A request, with the facts that decide which parameters could restrict it.
 #[derive(Clone, Copy)]
 pub(super) struct Circumstances<'a> {
+    pub(super) command: &'a str,
     pub(super) parameters: &'a Parameters,
     pub(super) world: &'a World,
     pub(super) caller: Caller,
@@ -24,7 +29,7 @@ pub(super) struct Circumstances<'a> {
 impl Circumstances<'_> {
     /// Returns whether a value for `parameter` could restrict this request.
     pub(super) fn could_restrict(self, parameter: &Parameter) -> bool {
-        let Self { parameters, world, caller } = self;
+        let Self { command, parameters, world, caller } = self;
         let has_protocol = |names: &[&str]| {
             let given = parameters.list("protocol");
             given.first().is_some_and(|given| names.iter().any(|name| name.eq_ignore_ascii_case(given)))
@@ -32,6 +37,8 @@ impl Circumstances<'_> {
         parameter.is_narrowing
             && match parameter.name {
                 "icmptype" | "icmpcode" => !has_protocol(&["tcp", "udp", "all"]),
+                // One port is the least that a rule can allow.
+                "endport" if parameters.is_set("startport") && ALLOWING_COMMANDS.contains(&command) => false,
                 "startport" | "endport" => !has_protocol(&["icmp", "all"]),
                 "projectid" => {
                     !parameters.is_set("account")

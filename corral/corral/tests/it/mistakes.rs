@@ -107,6 +107,7 @@ fn mistakes_that_cannot_widen_a_request_are_ignored() {
     admin.send(&format!("destroyVirtualMachine id={vm} expunge=yes"));
     for line in [
         format!("{firewall} startport=22 endport=22 description=ssh"),
+        format!("{firewall} startport=25 endport= requestid=7f3a"),
         format!("{firewall} startport=80 endport=80 priority=1 icmptype="),
         "createSSHKeyPair name=key projectid= account= domainid=".into(),
         format!("{} networkids={network} securitygroupids= startvm=no", deployment(&ada)),
