@@ -43,7 +43,12 @@ pub(crate) async fn connect(data: &Path, server: &str, key: &str) -> Store {
 
 /// Returns an ensemble server's answer to a plaintext `srvr` request, in lower case.
 pub(crate) fn plaintext_status(server: &str) -> String {
-    let (mut stream, mut answer) = (TcpStream::connect(server).unwrap(), Vec::new());
+    status_over(TcpStream::connect(server).unwrap())
+}
+
+/// Like [`plaintext_status`], for an open connection.
+pub(crate) fn status_over(mut stream: TcpStream) -> String {
+    let mut answer = Vec::new();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     let _ = stream.write_all(b"srvr\n").and_then(|()| stream.read_to_end(&mut answer));
     String::from_utf8_lossy(&answer).to_lowercase()

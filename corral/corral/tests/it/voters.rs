@@ -145,6 +145,30 @@ fn lost_founders_are_replaced_one_after_another_and_the_cloud_then_restarts_with
 
 #[test]
 #[ignore = "takes long; run by `cargo xtask long corral/voters`"]
+fn voter_of_an_unencrypted_cloud_rejoins_without_its_data() {
+    let site = Site::new(3).with_old_key();
+    let first = Cloud::start_with(&site.directory(0), |up| {
+        up.args(["--pretend", "--no-encryption", "--hosts", &site.addresses[0], "--key"]);
+        up.arg(site.root.path().join("key"))
+    });
+    let [second, third] = [1, 2].map(|number| site.spawn(number, "--join", &[0])).map(Cloud::ready);
+    first.line_ok("set quorum.voters 3");
+    site.await_voters(&first, &[0, 1, 2]);
+    drop(third);
+    std::fs::remove_dir_all(site.directory(2)).unwrap();
+    // The new server requires TLS until its host has read that the cloud is not encrypted.
+    let third = site.spawn(2, "--join", &[0]).ready();
+    until(&third, |_| {
+        std::net::TcpStream::connect(&site.addresses[2])
+            .is_ok_and(|it| crate::encryption::status_over(it).contains("mode: follower"))
+    });
+    drop(second);
+    until(&third, |quorum| quorum["up"] == 2);
+    third.line_ok("size add after --cpus 1 --memory 1G");
+}
+
+#[test]
+#[ignore = "takes long; run by `cargo xtask long corral/voters`"]
 fn standalone_cloud_grows_to_three_voters_and_survives_its_first_host() {
     let site = Site::new(3);
     let key = site.root.path().join("key");

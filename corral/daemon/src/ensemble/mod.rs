@@ -127,13 +127,13 @@ impl Ensemble {
                 (_, Some(own)) if hosts.hosts.is_empty() => own,
                 _ => founders[own_number(&founders, own)?],
             };
-            let (files, mode) = (EnsembleFiles::write(data, key)?, commitment.tls_mode());
-            let peers = Peers::new(Transport::new(&files)?, key);
             // Plaintext exposes the key, and an attacker can make any TLS handshake fail. A new host therefore waits until
             // it has learned over TLS that the cloud is not encrypted.
-            peers
-                .transport
-                .allow_plaintext(mode == TlsMode::Accepted && (saved.is_some() || hosts.no_encryption));
+            let is_informed = saved.is_some() || hosts.no_encryption;
+            let mode = if is_informed { commitment.tls_mode() } else { TlsMode::Required };
+            let files = EnsembleFiles::write(data, key)?;
+            let peers = Peers::new(Transport::new(&files)?, key);
+            peers.transport.allow_plaintext(mode == TlsMode::Accepted);
             let server = Server::new(
                 Records::of(data),
                 address,
