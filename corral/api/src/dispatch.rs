@@ -2,12 +2,13 @@
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, LazyLock};
+use std::time::Instant;
 
 use corral_model::{Transaction, World};
 use corral_responses as responses;
 
 use crate::auth::caller::Caller;
-use crate::change::audit;
+use crate::change::{ENSEMBLE_UNREACHABLE, WRITE_TIMEOUT, audit};
 use crate::command::discovery::{ResponseFields, describe_command};
 use crate::command::retry;
 use crate::command::summary;
@@ -20,6 +21,7 @@ use crate::output::redaction::redact;
 use crate::parameters::Parameters;
 use crate::resources::TABLES;
 use crate::time::now_ms;
+use crate::time_limit::TimeLimit;
 
 const LIST_APIS: &[Command] = &[Command::read("listApis", "Lists the available commands", apis)
     .takes(&[text("name")])
@@ -38,28 +40,59 @@ pub(crate) fn available(caller: Caller) -> impl Iterator<Item = &'static Command
     all_commands().filter(move |command| command.is_open_to(caller))
 }
 
-/// Runs a command and returns its response.
-pub(crate) async fn run(
+/// Runs a command within the share of the caller's account. `encode` builds the response, which can take as long as the
+/// command.
+pub(crate) async fn run<R>(
     api: &Api,
     caller: Caller,
     name: &str,
     parameters: &Parameters,
+    encode: impl Fn(Result<Answer, ApiError>) -> R,
+) -> R {
+    let Some(command) = available(caller).find(|command| command.name == name) else {
+        return encode(Err(ApiError::unknown_command(name)));
+    };
+    let share = api.shares.of(&api.cache.world(), caller);
+    let (api, arrived) = (&Api { share, ..api.clone() }, Instant::now());
+    let work = async {
+        // During an outage, each queued change would otherwise add its own timeout to the wait of the next one.
+        if !command.is_reading && api.cache.is_disconnected() && arrived.elapsed() >= WRITE_TIMEOUT {
+            return encode(Err(ApiError::internal(format_args!(
+                "nothing was changed: {ENSEMBLE_UNREACHABLE}"
+            ))));
+        }
+        let answer = execute(api, caller, command, parameters).await;
+        api.share.compute(|| encode(answer))
+    };
+    let outcome = api.share.run(command.lane, parameters.size(), work).await;
+    outcome.unwrap_or_else(|refusal| encode(Err(refusal)))
+}
+
+async fn execute(
+    api: &Api,
+    caller: Caller,
+    command: &Command,
+    parameters: &Parameters,
 ) -> Result<Answer, ApiError> {
-    let command = available(caller).find(|command| command.name == name);
-    let command = command.ok_or_else(|| ApiError::unknown_command(name))?;
+    caller.confirm(&api.cache.world())?;
     command::check(command, parameters, &api.cache.world(), caller)?;
     let may_change = matches!(command.action, Action::Change(_) | Action::Wait(_));
     let acting = may_change.then(|| Arc::new(summary::acting(command, caller, parameters)));
     let api = &Api { acting: acting.clone(), ..api.clone() };
     let mut answer = match command.action {
-        Action::Read(read) => read(&Request::new(api, &api.cache.world(), caller, parameters)),
+        Action::Read(read) => {
+            let attempt = |world: &World, limit: TimeLimit| {
+                read(&Request::new(api, world, caller, &parameters.clone().with_time_limit(limit)))
+            };
+            api.share.read(&api.cache, attempt).await
+        }
         Action::Change(plan) => {
             let prepared = match command.preparation {
                 Some(prepare) => &prepare(parameters).await?,
                 None => parameters,
             };
             let _turn = if command.is_serialized { Some(api.wait_for_turn().await?) } else { None };
-            retry::change_once(api, caller, name, parameters, |world| {
+            retry::change_once(api, caller, command.name, parameters, |world| {
                 plan(&Request::new(api, world, caller, prepared))
             })
             .await

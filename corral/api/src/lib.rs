@@ -1,9 +1,9 @@
 //! Corral's CloudStack-compatible API: authentication, commands and responses.
 //!
 //! [`Api::router`] serves the API. Start reading at `resources/mod.rs`: its tables list every command, and
-//! any other command is rejected. Apart from the counters of failed logins, this crate keeps no state. Every
-//! response is built from the cluster state in the ensemble, so any process can serve any request. The types of the
-//! responses are in `corral-responses`.
+//! any other command is rejected. This crate keeps no state, apart from the counters of failed logins and the
+//! queues of accounts. Every response is built from the cluster state in the ensemble, so any process can serve any
+//! request. The types of the responses are in `corral-responses`.
 //!
 //! This crate never talks to hypervisors and never decides VM placement.
 
@@ -25,7 +25,9 @@ mod parameters;
 #[cfg(test)]
 mod reference;
 mod resources;
+mod share;
 mod time;
+mod time_limit;
 #[cfg(test)]
 mod widening;
 
@@ -52,3 +54,4 @@ pub use parameters::rbd_url::fuzz_rbd_url;
 pub use parameters::repository_address::fuzz_repository_address;
 pub use parameters::webhook_input::webhook_key;
 pub use resources::{BalancerSummary, balancer_summaries, with_default_disk_offerings};
+pub use share::RequestMemory;

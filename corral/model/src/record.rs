@@ -23,12 +23,13 @@ impl<T: Serialize + DeserializeOwned + PartialEq> Record for T {}
 
 /// A decoded record and the version that its znode had when it was read. Writes pass this version to detect
 /// concurrent changes.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Versioned<T> {
     /// The decoded record.
     pub record: T,
     /// The data version of the znode.
     pub version: i32,
+    stored_len: u32,
     /// The znode's original JSON, kept only if re-encoding `record` gives different bytes. It may contain
     /// fields added by a later Corral version, which must be preserved when the znode is updated.
     stored: Option<Arc<[u8]>>,
@@ -37,9 +38,23 @@ pub struct Versioned<T> {
 impl<T> Versioned<T> {
     /// Wraps a record that has no unknown fields.
     pub const fn new(record: T, version: i32) -> Self {
-        Self { record, version, stored: None }
+        Self { record, version, stored_len: 0, stored: None }
+    }
+
+    /// Returns the size of the znode's data in bytes, or 0 if the record was not decoded from a znode.
+    pub const fn stored_len(&self) -> u64 {
+        self.stored_len as u64
     }
 }
+
+/// Ignores the size, so that a wrapped record equals a decoded one.
+impl<T: PartialEq> PartialEq for Versioned<T> {
+    fn eq(&self, other: &Self) -> bool {
+        self.record == other.record && self.version == other.version && self.stored == other.stored
+    }
+}
+
+impl<T: Eq> Eq for Versioned<T> {}
 
 impl<T: Record> Versioned<T> {
     /// Decodes a znode. Returns `None` if it does not exist.
@@ -50,7 +65,7 @@ impl<T: Record> Versioned<T> {
         let Some((data, version)) = znode else { return Ok(None) };
         let record = decode(data)?;
         let stored = (encode(&record) != data).then(|| data.into());
-        Ok(Some(Self { record, version, stored }))
+        Ok(Some(Self { record, version, stored_len: data.len().try_into().unwrap_or(u32::MAX), stored }))
     }
 
     /// Encodes `new` as the replacement for this record, preserving any fields in the stored JSON that this

@@ -8,9 +8,10 @@ use corral_model::{
 };
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
-use zabra_recipes::cache::{Cache, CacheEvent, CacheState, CachedNode};
+use zabra_recipes::cache::{Cache, CacheEvent, CacheState};
 
-use crate::store::{Error, Store, apply_or_log};
+use crate::replica::{Replica, Update};
+use crate::store::{Error, Store};
 
 /// How long a disconnection must last to count as an ensemble outage. After an outage, other processes may
 /// have lost their sessions.
@@ -32,6 +33,7 @@ pub(crate) enum SyncState {
 #[derive(Clone, Debug)]
 pub struct StateCache {
     world: watch::Receiver<World>,
+    replica: Arc<Replica>,
     pub(crate) sync_state: watch::Receiver<SyncState>,
 }
 
@@ -122,13 +124,20 @@ impl StateCache {
         let caches: Arc<[Cache]> = caches.collect::<Result<_, _>>()?;
         let (world_tx, world) = watch::channel(World::default());
         let (sync_state_tx, contact) = watch::channel(SyncState::InSync(None));
-        let updater = CacheUpdater { store: store.clone(), caches: caches.clone(), world_tx, sync_state_tx };
+        let replica = Arc::<Replica>::default();
+        let updater = CacheUpdater {
+            store: store.clone(),
+            caches: caches.clone(),
+            world_tx,
+            replica: replica.clone(),
+            sync_state_tx,
+        };
         for cache in caches.iter() {
             let (all_read, is_read) = oneshot::channel();
             tokio::spawn(updater.clone().run(cache.clone(), all_read));
             is_read.await.map_err(|_| zabra_recipes::Error::Closed)?;
         }
-        Ok(Self { world, sync_state: contact })
+        Ok(Self { world, replica, sync_state: contact })
     }
 
     /// Borrows the cached state. Updates are blocked while the borrow is held, so release it quickly.
@@ -140,6 +149,15 @@ impl StateCache {
     /// updates.
     pub fn world_and_mark_seen(&mut self) -> watch::Ref<'_, World> {
         self.world.borrow_and_update()
+    }
+
+    /// Calls `read` with a copy of the cached state that is at least as recent as the cache is now. A slow reader then
+    /// blocks neither the cache's updates nor the runtime's workers. Such readers run one at a time, in order of arrival.
+    ///
+    /// # Panics
+    /// The runtime is not multi-threaded.
+    pub async fn read_replica<T>(&self, read: impl FnOnce(&World) -> T) -> T {
+        self.replica.read(&self.world, read).await
     }
 
     /// Whether the ensemble is unreachable, so that the cache may be stale.
@@ -177,10 +195,16 @@ struct CacheUpdater {
     store: Store,
     caches: Arc<[Cache]>,
     world_tx: watch::Sender<World>,
+    replica: Arc<Replica>,
     sync_state_tx: watch::Sender<SyncState>,
 }
 
 impl CacheUpdater {
+    fn apply(&self, world: &mut World, update: Update) {
+        update.apply_to(world);
+        self.replica.queue(update);
+    }
+
     /// Applies the events of one znode cache until all clones of the [`StateCache`] are dropped.
     async fn run(self, cache: Cache, all_read: oneshot::Sender<()>) {
         let (mut events, mut all_read) = (cache.events(), Some(all_read));
@@ -196,15 +220,16 @@ impl CacheUpdater {
                 for event in std::iter::once(first).chain(waiting) {
                     match &event {
                         CacheEvent::Created(node) | CacheEvent::Changed { new: node, .. } => {
-                            apply_cached_node(world, node)
+                            self.apply(world, Update::Set(node.clone()))
                         }
-                        CacheEvent::Deleted(node) => apply_or_log(world, &node.path, None),
+                        CacheEvent::Deleted(node) => self.apply(world, Update::Delete(node.clone())),
                         CacheEvent::Missed(_) => {
                             *world = World::default();
+                            self.replica.invalidate();
                             self.caches
                                 .iter()
                                 .flat_map(Cache::nodes)
-                                .for_each(|node| apply_cached_node(world, &node));
+                                .for_each(|node| Update::Set(node).apply_to(world));
                         }
                         CacheEvent::Suspended => {
                             lost = Some(Instant::now());
@@ -230,14 +255,44 @@ impl CacheUpdater {
                     }
                 }
             });
+            self.replica.free_if_invalid();
         }
     }
 }
 
-fn apply_cached_node(world: &mut World, node: &CachedNode) {
-    // For an ephemeral znode, the relevant data is the id of the session that owns it.
-    let session = node.stat.ephemeral_owner;
-    let number = session.to_string();
-    let data = if session == 0 { &node.data[..] } else { number.as_bytes() };
-    apply_or_log(world, &node.path, Some((data, node.stat.version)));
+#[cfg(test)]
+mod tests {
+    use corral_model::{QuotaTurn, QuotaTurnId, Transaction};
+    use tokio::runtime::Handle;
+    use tokio::time::timeout;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn reader_of_the_replica_sees_earlier_changes_and_does_not_block_later_ones() {
+        let server = zabra_embedded::Server::start().await.unwrap();
+        let patience = Duration::from_secs(30);
+        let store = Store::connect(&server.connect_string(), "/corral", "key", patience).await.unwrap();
+        let zone = ZoneId::from_bytes([1; 16]);
+        store.create_missing_znodes(path::parents(zone)).await.unwrap();
+        let cache = StateCache::start(&store).await.unwrap();
+        let znode = |number| QuotaTurn::path(zone, QuotaTurnId::from_bytes([number; 16]));
+        let create = |number| Transaction::default().create(znode(number), &QuotaTurn {});
+        let commit = async |transaction: Transaction| {
+            store.commit(&transaction).await.unwrap();
+            timeout(patience, cache.until(|world| world.reflects(&transaction))).await.unwrap().unwrap();
+        };
+
+        commit(create(1)).await;
+        let slow_read = |world: &World| {
+            Handle::current().block_on(commit(create(2).delete(znode(1))));
+            world.quota_turns.keys().copied().collect::<Vec<_>>()
+        };
+        assert_eq!(cache.read_replica(slow_read).await, [QuotaTurnId::from_bytes([1; 16])]);
+        assert_eq!(cache.read_replica(World::clone).await, *cache.world());
+
+        cache.replica.invalidate();
+        commit(create(3)).await;
+        assert_eq!(cache.read_replica(|world| world.quota_turns.len()).await, 2);
+    }
 }

@@ -17,6 +17,7 @@ mod networks;
 mod power;
 mod publisher;
 mod queries;
+mod replica;
 mod sealer;
 mod sealing;
 mod stall;

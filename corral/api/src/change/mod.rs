@@ -7,9 +7,9 @@ pub(crate) mod operation;
 pub(crate) mod project;
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use corral_model::{AccountId, DomainId, JobId, LogEntry, Receipt, Transaction, World, path};
+use corral_model::{AccountId, DomainId, JobId, LogEntry, Receipt, Transaction, World, Write, path};
 use corral_planner::quota::{self, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
@@ -19,6 +19,7 @@ use crate::context::api::Api;
 use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
+use crate::share::HOLD_MAX;
 use crate::time::now_ms;
 
 /// Timeout for each step of a write: reaching the ensemble, committing, and seeing the write in the state
@@ -40,6 +41,9 @@ const QUOTA_WAIT: Duration = Duration::from_secs(40);
 /// Maximum number of attempts for a change under a quota, which conflicts with every other such change.
 const QUOTA_ATTEMPTS: u32 = 100;
 
+/// The size in bytes above which a transaction, and not a busy machine, explains a slow planning.
+const LARGE_TRANSACTION: usize = 128 << 10;
+
 /// The error text for an unreachable ensemble.
 pub(crate) const ENSEMBLE_UNREACHABLE: &str =
     "the cluster state cannot be reached; a majority of the hosts that store it must be running";
@@ -59,6 +63,15 @@ enum Planned {
     Limited(Change),
     /// A quota applies, but the state cache lacks an earlier change under it.
     Stale,
+}
+
+/// Returns the size of a transaction's paths and data, in bytes.
+pub(crate) fn transaction_size(transaction: &Transaction) -> usize {
+    let size = |write: &Write| match write {
+        Write::Create { path, data } | Write::Set { path, data, .. } => path.len() + data.len(),
+        other => other.path().len(),
+    };
+    transaction.writes.iter().map(size).sum()
 }
 
 impl Change {
@@ -164,6 +177,7 @@ impl Api {
         let (Change { transaction, answer }, now_ms) = (change, now_ms());
         let written = quota::written_by(&transaction);
         limits::admit(world, &written, acting.caller)?;
+        quota::admit_growth(world, &written, &transaction).map_err(ApiError::over_quota)?;
         let checks = deletion::admit(world, &written)?;
         let claims = match quota::admit(world, &written, now_ms) {
             Ok(claims) => project::admit(world, &written, claims)?.writes,
@@ -206,9 +220,21 @@ impl Api {
             if timeout(WRITE_TIMEOUT, cache.wait_until_connected()).await.is_err() {
                 return Err(ApiError::internal(format_args!("nothing was changed: {ENSEMBLE_UNREACHABLE}")));
             }
-            let planned = {
-                let world = cache.world_and_mark_seen();
-                self.complete(&world, plan(&world)?)?
+            // The replica may be busy for long, so a change does not wait for it while other accounts wait for its lock.
+            let has_lock = quota_turn.is_some() || self.acting.as_ref().is_some_and(|it| it.is_serialized);
+            let planned = if self.share.is_slow() && !has_lock {
+                drop(cache.world_and_mark_seen());
+                self.cache.read_replica(|world| self.complete(world, plan(world)?)).await?
+            } else {
+                let (world, began) = (cache.world_and_mark_seen(), Instant::now());
+                let change = plan(&world);
+                let is_small =
+                    change.as_ref().is_ok_and(|it| transaction_size(&it.transaction) <= LARGE_TRANSACTION);
+                let planned = change.and_then(|change| self.complete(&world, change));
+                if !is_small && began.elapsed() > HOLD_MAX {
+                    self.share.mark_slow();
+                }
+                planned?
             };
             let Change { transaction, answer } = match planned {
                 Planned::Free(change) => change,
@@ -223,6 +249,7 @@ impl Api {
                     continue;
                 }
             };
+            self.share.charge_write(transaction_size(&transaction));
             let is_written = match timeout(WRITE_TIMEOUT, self.store.commit_request(&transaction)).await {
                 Ok(Ok(())) => true,
                 Ok(Err(corral_store::Error::Changed(_))) => {

@@ -18,6 +18,7 @@ use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::parameters::Parameters;
+use crate::share::Lane;
 
 /// An API command.
 pub(crate) struct Command {
@@ -27,6 +28,7 @@ pub(crate) struct Command {
     pub(crate) preparation: Option<Preparation>,
     pub(crate) is_async: bool,
     pub(crate) is_serialized: bool,
+    pub(crate) lane: Lane,
     /// Whether the command changes nothing.
     pub(crate) is_reading: bool,
     /// Whether the response holds a secret or a ticket.
@@ -80,6 +82,11 @@ impl Command {
             preparation: None,
             is_async: false,
             is_serialized: false,
+            lane: match action {
+                Action::Read(_) | Action::EmptyList => Lane::Read,
+                Action::Change(_) => Lane::Change,
+                Action::Wait(_) => Lane::Wait,
+            },
             is_reading: matches!(action, Action::Read(_) | Action::EmptyList),
             is_granting: false,
             role: Role::User,
@@ -158,6 +165,12 @@ impl Command {
     /// parallel requests would keep conflicting until they run out of retries.
     pub(crate) const fn serialized(mut self) -> Self {
         self.is_serialized = true;
+        self
+    }
+
+    /// Declares that an async handler hashes a password, for which the logins of all accounts may have to wait.
+    pub(crate) const fn hashes_password(mut self) -> Self {
+        self.lane = Lane::Change;
         self
     }
 

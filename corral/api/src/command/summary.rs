@@ -48,6 +48,7 @@ pub(crate) fn acting(command: &Command, caller: Caller, parameters: &Parameters)
         command: command.name,
         event: command.event,
         caller,
+        is_serialized: command.is_serialized,
         subject,
         details: details.collect(),
         has_planned: false.into(),

@@ -21,6 +21,8 @@ pub(crate) struct Acting {
     pub(crate) command: &'static str,
     pub(crate) event: EventType,
     pub(crate) caller: Caller,
+    /// Whether the command holds the lock of the serialized commands.
+    pub(crate) is_serialized: bool,
     /// The ID of the resource that the parameters name.
     pub(crate) subject: Option<Uuid>,
     /// The parameters that are safe to show, each as `NAME=VALUE`.

@@ -9,6 +9,7 @@ use tokio::sync::Mutex;
 use crate::auth::throttle::Throttle;
 use crate::context::acting::Acting;
 use crate::monitoring::{Monitoring, RequestCounts, UsageSource};
+use crate::share::{Share, Shares};
 
 /// The CloudStack API, backed by the cluster state. All clones serve the same state.
 #[derive(Clone, Debug)]
@@ -24,6 +25,9 @@ pub struct Api {
     pub(crate) quota_locks: Arc<[Mutex<()>; 32]>,
     /// The command that this clone runs. Its changes get an event and are checked against the quotas.
     pub(crate) acting: Option<Arc<Acting>>,
+    pub(crate) shares: Arc<Shares>,
+    /// The share of the account for which this clone runs a command.
+    pub(crate) share: Share,
     pub(crate) throttle: Arc<Throttle>,
     pub(crate) monitoring: Monitoring,
 }
@@ -38,6 +42,8 @@ impl Api {
             serial: Arc::default(),
             quota_locks: Arc::default(),
             acting: None,
+            shares: Arc::default(),
+            share: Share::default(),
             throttle: Arc::default(),
             monitoring: Monitoring::default(),
         }

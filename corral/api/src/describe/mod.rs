@@ -43,7 +43,7 @@ pub(crate) use self::quorum::quorum;
 pub(crate) use self::quota::quotas;
 pub(crate) use self::recorded::recorded;
 pub(crate) use self::restrictions::restrictions;
-pub(crate) use self::tag::{rule_tags, rule_type, tags};
+pub(crate) use self::tag::{rule_tags, rule_type, tag, tags};
 pub(crate) use self::traffic::traffic;
 pub(crate) use self::traffic_limits::traffic_limits;
 pub(crate) use self::vm::{find_vm, user_data, vm, vm_group_id, vm_in_state};

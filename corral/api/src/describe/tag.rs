@@ -14,15 +14,25 @@ pub(crate) fn tags(
     notes: &Notes,
 ) -> Vec<responses::Tag> {
     let account = account.into();
-    let tag = |(key, value): (&String, &String)| responses::Tag {
+    notes.tags.iter().map(|pair| tag(world, account, (kind, id), notes, pair)).collect()
+}
+
+/// Returns the API representation of one of the tags in `notes`.
+pub(crate) fn tag(
+    world: &World,
+    account: Option<AccountId>,
+    (kind, id): (&'static str, &str),
+    notes: &Notes,
+    (key, value): (&String, &String),
+) -> responses::Tag {
+    responses::Tag {
         key: key.clone(),
         value: value.clone(),
         resourcetype: kind.into(),
         resourceid: id.into(),
         customer: notes.customers.get(key).cloned(),
         owner: account.and_then(|account| owner(world, account)),
-    };
-    notes.tags.iter().map(tag).collect()
+    }
 }
 
 pub(crate) fn rule_tags(world: &World, id: RuleId, rule: &Rule) -> Vec<responses::Tag> {

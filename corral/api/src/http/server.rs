@@ -22,10 +22,10 @@ use crate::dispatch;
 use crate::error::ApiError;
 use crate::http::session::Cookies;
 use crate::http::view;
-use crate::output::answer::Answer;
 use crate::output::response::{ResponseFormat, respond};
 use crate::parameters::{PARAMETERS_MAX, Parameters};
 use crate::resources::TABLES;
+use crate::share::RequestMemory;
 use crate::time::parse_timestamp;
 
 /// The maximum size of a request body in bytes. It is large enough for the maximum cloud-init user data, even
@@ -77,37 +77,40 @@ impl Api {
                 return Err(ApiError::unauthorized());
             }
         }
+        let (id, secret) = {
+            let world = self.cache.world();
+            let is_it = |user: &Versioned<User>| user.keys.as_ref().is_some_and(|keys| keys.api_key == key);
+            let found = world.users.iter().find(|(_, user)| is_it(user));
+            let (&id, user) = found.ok_or_else(ApiError::unauthorized)?;
+            (id, self.secret_key(user))
+        };
+        // The signature of a long request takes too long to verify while the cache is held.
+        let is_valid = secret.is_some_and(|secret| signature::is_valid(pairs, signature, &secret));
         let world = self.cache.world();
-        let is_it = |user: &Versioned<User>| user.keys.as_ref().is_some_and(|keys| keys.api_key == key);
-        let found = world.users.iter().find(|(_, user)| is_it(user));
-        let (&id, user) = found.ok_or_else(ApiError::unauthorized)?;
-        let secret = self.secret_key(user);
-        let is_valid =
-            || secret.as_deref().is_some_and(|secret| signature::is_valid(pairs, signature, secret));
-        self.throttle.check_key(&world, key, source, is_valid)?;
+        self.throttle.check_key(&world, key, source, || is_valid)?;
         Caller::new(&world, id)
     }
 
-    async fn run(
+    fn caller(
         &self,
         command: &str,
         pairs: &[(String, String)],
         parameters: &Parameters,
         cookies: &Cookies,
         source: Source,
-    ) -> Result<Answer, ApiError> {
+    ) -> Result<Caller, ApiError> {
         if command.is_empty() {
             return Err(ApiError::unknown_command(command));
         }
         let session = cookies.caller(&self.cache.world(), parameters)?;
-        let caller = session.map_or_else(|| self.signer(pairs, parameters, source), Ok)?;
-        dispatch::run(self, caller, command, parameters).await
+        session.map_or_else(|| self.signer(pairs, parameters, source), Ok)
     }
 }
 
 async fn answer(
     State(api): State<Api>,
     https: Option<Extension<Https>>,
+    memory: Option<Extension<RequestMemory>>,
     method: Method,
     uri: Uri,
     headers: HeaderMap,
@@ -154,8 +157,15 @@ async fn answer(
             response
         }
         _ => {
-            let mut response =
-                respond(form, &command, api.run(&command, &pairs, &parameters, &cookies, source).await);
+            let caller = api.caller(&command, &pairs, &parameters, &cookies, source);
+            drop(pairs);
+            memory.iter().for_each(|memory| memory.release());
+            let mut response = match caller {
+                Ok(caller) => {
+                    dispatch::run(&api, caller, &command, &parameters, |it| respond(form, &command, it)).await
+                }
+                Err(error) => respond(form, &command, Err(error)),
+            };
             if api.cache.is_disconnected() && response.status().is_success() {
                 response.headers_mut().insert(STALE, HeaderValue::from_static(ENSEMBLE_UNREACHABLE));
             }

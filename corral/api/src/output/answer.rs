@@ -40,9 +40,14 @@ impl Answer {
 
     /// Creates one page of a list. `count` is the total number of rows on all pages.
     pub(crate) fn list(name: &str, count: usize, rows: &[impl Serialize]) -> Self {
+        Self::list_of_values(name, count, rows.iter().map(serialize).collect())
+    }
+
+    /// Like [`list`](Self::list), for rows that are already serialized.
+    pub(crate) fn list_of_values(name: &str, count: usize, rows: Vec<Value>) -> Self {
         let mut answer = if count == 0 { Self::default() } else { Self::named("count", &count) };
         if !rows.is_empty() {
-            answer.0.insert(name.into(), serialize(&rows));
+            answer.0.insert(name.into(), rows.into());
         }
         answer
     }
@@ -80,7 +85,7 @@ impl Answer {
     }
 }
 
-fn serialize(value: &impl Serialize) -> Value {
+pub(crate) fn serialize(value: &impl Serialize) -> Value {
     serde_json::to_value(value).expect("a response should have only string keys")
 }
 

@@ -1,28 +1,44 @@
-//! Filtering and pagination for list commands.
+//! Filtering and pagination for list commands. A row is rendered only if a filter reads it or if it is on the requested
+//! page, and every loop over rows obeys the request's [`TimeLimit`].
 
 use std::borrow::Cow;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
+use std::rc::Rc;
 
 use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
 
 use crate::error::ApiError;
-use crate::output::answer::Answer;
+use crate::output::answer::{Answer, serialize};
 use crate::parameters::Parameters;
 use crate::time::parse_timestamp;
+use crate::time_limit::TimeLimit;
 
 /// Applies the common filters (`id`, `ids`, `name` and `keyword`) and returns the requested page.
-pub(crate) fn filtered(key: &str, mut rows: Vec<Row>, parameters: &Parameters) -> Result<Answer, ApiError> {
+pub(crate) fn filtered(
+    key: &str,
+    mut rows: Vec<Row<'_>>,
+    parameters: &Parameters,
+) -> Result<Answer, ApiError> {
     let page = Page::from_parameters(parameters)?;
     let (id, ids, name) = (parameters.text("id")?, parameters.list("ids"), parameters.text("name")?);
     search(&mut rows, parameters, &["name", "displayname", "displaytext", "state"])?;
-    rows.retain(|row| {
-        let is = |wanted: &str| row.field("id").as_str().is_some_and(|id| id.eq_ignore_ascii_case(wanted));
-        id.is_none_or(is) && (ids.is_empty() || ids.iter().copied().any(is))
-    });
+    if id.is_some() || !ids.is_empty() {
+        keep_if(&mut rows, parameters, |row| {
+            let is =
+                |wanted: &str| row.field("id").as_str().is_some_and(|id| id.eq_ignore_ascii_case(wanted));
+            id.is_none_or(is) && (ids.is_empty() || ids.iter().copied().any(is))
+        });
+    }
+    if let Some(wanted) = name {
+        keep_if(&mut rows, parameters, |row| {
+            is_same_text(row.field("name").as_str().unwrap_or_default(), wanted)
+        });
+    }
     keep_named(&mut rows, name, |row| row.field("name").as_str().unwrap_or_default().into());
     Ok(page.of(key, rows))
 }
@@ -121,22 +137,35 @@ pub(crate) fn field_filter<'a, T: Display>(
     })
 }
 
+/// Keeps the rows that satisfy `is_wanted`.
+pub(crate) fn keep_if(
+    rows: &mut Vec<Row<'_>>,
+    parameters: &Parameters,
+    is_wanted: impl Fn(&Row<'_>) -> bool,
+) {
+    rows.retain(|row| parameters.time_limit().allows_row() && is_wanted(row));
+}
+
 /// Keeps the rows in which one of `fields` contains the `keyword` parameter, ignoring case.
-pub(crate) fn search(rows: &mut Vec<Row>, parameters: &Parameters, fields: &[&str]) -> Result<(), ApiError> {
+pub(crate) fn search(
+    rows: &mut Vec<Row<'_>>,
+    parameters: &Parameters,
+    fields: &[&str],
+) -> Result<(), ApiError> {
     if let Some(keyword) = parameters.text("keyword")?.map(str::to_lowercase) {
         let matches =
             |value: &Value| value.as_str().is_some_and(|text| text.to_lowercase().contains(&keyword));
-        rows.retain(|row| fields.iter().any(|field| matches(row.field(field))));
+        keep_if(rows, parameters, |row| fields.iter().any(|field| matches(row.field(field))));
     }
     Ok(())
 }
 
 /// Filters `rows` by request parameters. For each parameter in `names` that the client sent, keeps only the
 /// rows whose field of the same name equals the parameter's value.
-pub(crate) fn keep(rows: &mut Vec<Row>, parameters: &Parameters, names: &[&str]) -> Result<(), ApiError> {
+pub(crate) fn keep(rows: &mut Vec<Row<'_>>, parameters: &Parameters, names: &[&str]) -> Result<(), ApiError> {
     for name in names {
         if let Some(wanted) = parameters.text(name)? {
-            rows.retain(|row| match row.field(name) {
+            keep_if(rows, parameters, |row| match row.field(name) {
                 Value::String(text) => is_same_text(text, wanted),
                 Value::Bool(flag) => parameters.maybe_flag(name) == Some(*flag),
                 Value::Null => false,
@@ -173,18 +202,52 @@ pub(crate) fn period(parameters: &Parameters) -> Result<RangeInclusive<i64>, Api
         ..=bound("enddate", ["23:59:59.999", "59.999"], i64::MAX)?)
 }
 
-/// A serialized row of a list. Filters read its fields by name, so they see exactly the values that clients see.
-pub(crate) type Row = Answer;
+/// A row of a list, which is rendered when it is first needed. Filters read its fields by name, so they see exactly the
+/// values that clients see.
+pub(crate) struct Row<'a> {
+    render: Cell<Option<Box<dyn FnOnce() -> Answer + 'a>>>,
+    rendered: OnceCell<Answer>,
+}
 
-pub(crate) fn to_rows(items: impl IntoIterator<Item = impl Serialize>) -> Vec<Row> {
-    items.into_iter().map(|item| Row::new(&item)).collect()
+impl Row<'_> {
+    fn render(&self) -> Answer {
+        self.render.take().map(|render| render()).unwrap_or_default()
+    }
+
+    pub(crate) fn field(&self, name: &str) -> &Value {
+        self.rendered.get_or_init(|| self.render()).field(name)
+    }
+
+    fn into_value(mut self) -> Value {
+        self.rendered.take().unwrap_or_else(|| self.render()).into_fields().into()
+    }
+}
+
+/// Returns a row for each item. `describe` converts an item to its response.
+pub(crate) fn to_rows<'a, T: 'a, R: Serialize>(
+    items: impl IntoIterator<Item = T>,
+    describe: impl Fn(T) -> R + 'a,
+) -> Vec<Row<'a>> {
+    let describe = Rc::new(describe);
+    let row = |item: T| {
+        let describe = Rc::clone(&describe);
+        let render: Box<dyn FnOnce() -> Answer + 'a> = Box::new(move || Answer::new(&describe(item)));
+        Row { render: Cell::new(Some(render)), rendered: OnceCell::new() }
+    };
+    items.into_iter().map(row).collect()
+}
+
+/// Like [`to_rows`], for responses that exist already. Use it only for lists that ordinary accounts cannot lengthen.
+pub(crate) fn described_rows<'a, R: Serialize + 'a>(responses: impl IntoIterator<Item = R>) -> Vec<Row<'a>> {
+    to_rows(responses, |response| response)
 }
 
 /// The range of rows that a list command returns, as selected by the `page` and `pagesize` parameters.
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 pub(crate) struct Page {
     first: usize,
     size: usize,
+    time_limit: TimeLimit,
 }
 
 /// The maximum page size, in rows.
@@ -194,12 +257,15 @@ impl Page {
     /// Reads `page` and `pagesize`. The default is the first page.
     pub(crate) fn from_parameters(parameters: &Parameters) -> Result<Self, ApiError> {
         let (page, size) = (parameters.read::<i64>("page")?, parameters.read::<i64>("pagesize")?);
+        let time_limit = parameters.time_limit().clone();
         match (page, size) {
-            (None, None) => Ok(Self { first: 0, size: PAGE_MAX as usize }),
-            (None, Some(-1)) => Ok(Self { first: 0, size: usize::MAX }),
-            (Some(page @ 1..), Some(size @ 1..=PAGE_MAX)) => {
-                Ok(Self { first: (page as usize - 1).saturating_mul(size as usize), size: size as usize })
-            }
+            (None, None) => Ok(Self { first: 0, size: PAGE_MAX as usize, time_limit }),
+            (None, Some(-1)) => Ok(Self { first: 0, size: usize::MAX, time_limit }),
+            (Some(page @ 1..), Some(size @ 1..=PAGE_MAX)) => Ok(Self {
+                first: (page as usize - 1).saturating_mul(size as usize),
+                size: size as usize,
+                time_limit,
+            }),
             (Some(_), Some(_)) => Err(ApiError::parameter(format_args!(
                 "page must be at least 1, and pagesize must be at most {PAGE_MAX}"
             ))),
@@ -208,8 +274,8 @@ impl Page {
     }
 
     /// Builds a list response that contains only those `rows` that fall on this page.
-    pub(crate) fn of(self, key: &str, rows: Vec<impl Serialize>) -> Answer {
-        self.render(key, rows, |row| row)
+    pub(crate) fn of(self, key: &str, rows: Vec<Row<'_>>) -> Answer {
+        Answer::list_of_values(key, rows.len(), self.select(rows).map(Row::into_value).collect())
     }
 
     /// Builds a list response from the items of `matches` that fall on this page. `describe` converts an item
@@ -220,12 +286,17 @@ impl Page {
         matches: Vec<T>,
         describe: impl FnMut(T) -> R,
     ) -> Answer {
-        Answer::list(key, matches.len(), &self.select(matches).map(describe).collect::<Vec<_>>())
+        Answer::list_of_values(
+            key,
+            matches.len(),
+            self.select(matches).map(describe).map(|it| serialize(&it)).collect(),
+        )
     }
 
     /// Returns the items of `matches` that fall on this page.
     pub(crate) fn select<T>(self, matches: Vec<T>) -> impl Iterator<Item = T> {
-        matches.into_iter().skip(self.first).take(self.size)
+        let Self { first, size, time_limit } = self;
+        matches.into_iter().skip(first).take(size).take_while(move |_| time_limit.allows_row())
     }
 }
 
@@ -259,10 +330,44 @@ mod tests {
         Page::from_parameters(&Parameters::new(&pairs))
     }
 
+    /// Lists 100 rows. Returns the answer, and how many rows were rendered.
+    fn list_numbers(query: &str, time_limit: TimeLimit) -> (Value, usize) {
+        let pairs: Vec<_> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+        let rendered = Cell::new(0);
+        let rows = to_rows(0..100, |number: u8| {
+            rendered.set(rendered.get() + 1);
+            json!({ "name": number.to_string() })
+        });
+        let answer = filtered("x", rows, &Parameters::new(&pairs).with_time_limit(time_limit)).unwrap();
+        (answer.into_fields().into(), rendered.get())
+    }
+
+    #[test]
+    fn list_without_a_filter_renders_only_its_page() {
+        let listed = |query| list_numbers(query, TimeLimit::default());
+        assert_eq!(listed("page=4&pagesize=1"), (json!({ "count": 100, "x": [{ "name": "3" }] }), 1));
+        assert_eq!(
+            listed("page=2&pagesize=1&keyword=7"),
+            (json!({ "count": 19, "x": [{ "name": "17" }] }), 100)
+        );
+    }
+
+    #[test]
+    fn long_list_stops_at_its_time_limit() {
+        for (query, is_long) in
+            [("", true), ("keyword=x", true), ("name=x", true), ("page=1&pagesize=5", false)]
+        {
+            let limit = TimeLimit::until(std::time::Instant::now());
+            assert!(list_numbers(query, limit.clone()).1 < 20 && limit.is_exceeded() == is_long, "{query}");
+        }
+    }
+
     #[test]
     fn list_returns_only_the_requested_page_and_rejects_invalid_page_parameters() {
         let listed = |pairs: &[_], count: u8| {
-            Value::Object(page(pairs).unwrap().of("x", (0..count).collect()).into_fields())
+            Value::Object(
+                page(pairs).unwrap().render("x", (0..count).collect(), |number: u8| number).into_fields(),
+            )
         };
         assert_eq!(listed(&[], 0), json!({}));
         assert_eq!(listed(&[], 5), json!({ "count": 5, "x": [0, 1, 2, 3, 4] }));

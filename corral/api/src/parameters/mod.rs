@@ -16,6 +16,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use crate::error::ApiError;
+use crate::time_limit::TimeLimit;
 
 /// The default maximum length of a text parameter, in characters.
 const TEXT_MAX: usize = 255;
@@ -30,6 +31,7 @@ pub(crate) struct Parameters {
     values: BTreeMap<String, RawParameter>,
     /// The scheme and host at which the client reached the API, such as `http://127.0.0.1:8090`.
     origin: String,
+    time_limit: TimeLimit,
 }
 
 #[derive(Clone, Debug)]
@@ -52,12 +54,13 @@ impl Parameters {
                 values.get(&key).is_some_and(|earlier| earlier.is_ambiguous || earlier.value != *value);
             values.insert(key, RawParameter { name: name.clone(), value: value.clone(), is_ambiguous });
         }
-        Self { values, origin: String::new() }
+        Self { values, ..Self::default() }
     }
 
     /// Returns these parameters, with `defaults` for those that are missing or empty.
     pub(crate) fn with_defaults(&self, defaults: &[(String, String)]) -> Self {
-        let mut all = Self { origin: self.origin.clone(), ..Self::new(defaults) };
+        let mut all =
+            Self { origin: self.origin.clone(), time_limit: self.time_limit.clone(), ..Self::new(defaults) };
         all.values.extend(self.values.clone().into_iter().filter(|(_, given)| !given.value.is_empty()));
         all
     }
@@ -70,6 +73,19 @@ impl Parameters {
 
     pub(crate) fn with_origin(self, origin: String) -> Self {
         Self { origin, ..self }
+    }
+
+    pub(crate) fn with_time_limit(self, time_limit: TimeLimit) -> Self {
+        Self { time_limit, ..self }
+    }
+
+    pub(crate) const fn time_limit(&self) -> &TimeLimit {
+        &self.time_limit
+    }
+
+    /// Returns the memory that the names and values use, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        self.values.iter().map(|(key, given)| key.len() + given.name.len() + given.value.len()).sum()
     }
 
     /// Returns the start of the URLs in a response. It is empty if the request did not name a host.

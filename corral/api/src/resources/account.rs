@@ -48,6 +48,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[PAGE])
         .returns::<responses::Account>(),
     Command::wait("createAccount", "Creates an account and its first user", create)
+        .hashes_password()
         .takes(&[
             text("username").required(),
             text("password").required(),
@@ -107,8 +108,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         world.accounts.iter().filter(|(id, it)| it.project.is_none() && owners.include(**id)).collect();
     accounts.sort_by_key(|(id, account)| (account.created_ms, **id));
     let usage = Usage::new(world, now_ms());
-    let rows = accounts.into_iter().map(|(id, account)| describe_account(world, &usage, *id, account));
-    let mut rows = to_rows(rows);
+    let mut rows = to_rows(accounts, |(id, account)| describe_account(world, &usage, *id, account));
     keep(&mut rows, request.parameters, &["accounttype", "state"])?;
     filtered("account", rows, request.parameters)
 }

@@ -99,11 +99,10 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         .collect();
     found.sort_by_key(|it| (it.rule.created_ms, it.id));
     let built_in = BUILT_IN_ACLS.into_iter().filter(|(id, ..)| is_used(*id));
-    let built_in = built_in.map(|(id, name, description)| describe_acl(None, id, name, description));
-    let own = found
-        .iter()
-        .map(|it| describe_acl(Some(&it.network), it.id, &it.action.name, &it.action.description));
-    filtered("networkacllist", to_rows(own.chain(built_in)), parameters)
+    let mut rows =
+        to_rows(found, |it| describe_acl(Some(&it.network), it.id, &it.action.name, &it.action.description));
+    rows.extend(to_rows(built_in, |(id, name, description)| describe_acl(None, id, name, description)));
+    filtered("networkacllist", rows, parameters)
 }
 
 /// Rejects the name of a built-in ACL, because clients look those up by name.

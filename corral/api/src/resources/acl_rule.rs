@@ -128,23 +128,21 @@ fn list_rules(request: &Request<'_>) -> Result<Answer, ApiError> {
         let Some((rule, action)) = rule.and_then(|rule| Some((rule, acl_rule(&rule.action)?))) else {
             continue;
         };
-        let state = if pending.contains(&id.into()) { "Add" } else { ACTIVE }.into();
-        found.push(responses::AclRule {
-            state,
-            ..describe_stored(world, list.action, (id, number), rule, action)
-        });
+        let state = if pending.contains(&id.into()) { "Add" } else { ACTIVE };
+        found.push((state, list.action, (id, number), rule, action));
     }
+    let mut rows = to_rows(found, |(state, list, position, rule, action)| responses::AclRule {
+        state: state.into(),
+        ..describe_stored(world, list, position, rule, action)
+    });
     for (list, name, _) in
         BUILT_IN_ACLS.into_iter().filter(|it| Some(it.0) == wanted && !parameters.is_set("tags"))
     {
         let rules = (1..).zip(Acl::built_in_rules(list).into_iter().flatten());
-        found.extend(
-            rules.map(|(it, rule)| {
-                describe_rule(name, (derived_id(&format!("{list} {it}")).into(), it), &rule)
-            }),
-        );
+        rows.extend(to_rows(rules, move |(it, rule)| {
+            describe_rule(name, (derived_id(&format!("{list} {it}")).into(), it), &rule)
+        }));
     }
-    let mut rows = to_rows(found);
     keep(&mut rows, parameters, &["id", "action", "protocol", "traffictype"])?;
     search(&mut rows, parameters, &["protocol", "cidrlist", "reason"])?;
     Ok(Page::from_parameters(parameters)?.of("networkacl", rows))

@@ -111,7 +111,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
 fn webhooks(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut all: Vec<_> = request.world.webhooks.specs().collect();
     all.sort_unstable_by_key(|&(_, webhook)| &webhook.name);
-    let rows = to_rows(all.into_iter().map(|(id, webhook)| describe_webhook(request.world, id, webhook)));
+    let rows = to_rows(all, |(id, webhook)| describe_webhook(request.world, id, webhook));
     filtered("webhook", rows, request.parameters)
 }
 

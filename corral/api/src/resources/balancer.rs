@@ -231,11 +231,11 @@ fn list_balancers(request: &Request<'_>) -> Result<Answer, ApiError> {
     let member: Option<VmId> = request.parameters.id("virtualmachineid")?;
     let mut found = Found::listed(request, "publicipid", balancer)?;
     found.retain(|(_, found)| member.is_none_or(|vm| found.action.members.contains(&vm)));
-    let mut rows = to_rows(found.into_iter().map(|(state, found)| responses::LoadBalancer {
+    let mut rows = to_rows(found, |(state, found)| responses::LoadBalancer {
         state: state.into(),
         corralreason: problem(request.world, &found),
         ..describe_balancer(request.world, &found.network, found.id, found.rule, found.action)
-    }));
+    });
     keep(&mut rows, request.parameters, &["zoneid"])?;
     filtered("loadbalancerrule", rows, request.parameters)
 }

@@ -49,14 +49,14 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         }
         capacities.sort_by(|a, b| describe::percent_used(b).total_cmp(&describe::percent_used(a)));
     }
-    let mut rows = to_rows(capacities.into_iter().map(|capacity| responses::ZoneCapacity {
+    let mut rows = to_rows(capacities, |capacity| responses::ZoneCapacity {
         capacityallocated: capacity.capacityused,
         capacity,
         zoneid: zoneid.to_string(),
         zonename: zone.name.clone(),
         podid: area.pod.map(|id| id.to_string()),
         clusterid: area.cluster.map(|id| id.to_string()),
-    }));
+    });
     keep(&mut rows, parameters, &["type", "zoneid"])?;
     search(&mut rows, parameters, &["name"])?;
     Ok(Page::from_parameters(parameters)?.of("capacity", rows))

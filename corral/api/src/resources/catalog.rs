@@ -60,12 +60,12 @@ fn os_types(request: &Request<'_>) -> Result<Answer, ApiError> {
         let name = os.name.to_lowercase();
         if is_complete { name == wanted } else { name.contains(&wanted) }
     });
-    let rows = to_rows(found.map(|os| responses::OsType {
+    let rows = to_rows(found, |os| responses::OsType {
         id: os.id.clone(),
         name: os.name.clone(),
         description: os.name.clone(),
         isuserdefined: false,
-    }));
+    });
     filtered("ostype", rows, request.parameters)
 }
 

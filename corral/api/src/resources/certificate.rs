@@ -207,8 +207,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     });
     let mut found: Vec<_> = found.collect();
     found.sort_by_key(|(id, certificate)| (certificate.created_ms, *id));
-    let rows =
-        to_rows(found.into_iter().map(|(id, certificate)| describe_certificate(world, id, certificate)));
+    let rows = to_rows(found, |(id, certificate)| describe_certificate(world, id, certificate));
     filtered("sslcert", rows, parameters)
 }
 

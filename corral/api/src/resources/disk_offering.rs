@@ -222,7 +222,7 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
         let size_mib = offering.size_mib.unwrap_or(u64::MAX);
         (key.unwrap_or(0), offering.is_write_back(), size_mib, offering.created_ms, *id)
     });
-    let mut rows = to_rows(offerings.into_iter().map(|(id, offering)| describe_offering(id, offering)));
+    let mut rows = to_rows(offerings, |(id, offering)| describe_offering(id, offering));
     keep(&mut rows, parameters, &["storagetype"])?;
     match parameters.text("state")? {
         None => rows.retain(|row| row.field("state") == "Active"),

@@ -61,12 +61,12 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut domains: Vec<_> = world.domains.iter().filter(|(id, _)| is_shown(**id)).collect();
     domains.sort_by_key(|(id, domain)| (domain.created_ms, **id));
     let usage = Usage::new(world, now_ms());
-    let mut rows = to_rows(domains.into_iter().map(|(id, domain)| {
+    let mut rows = to_rows(domains, |(id, domain)| {
         let mut row = describe_domain(world, &usage, *id, domain);
         // A domain's usage includes that of other accounts.
         row.quotas.take_if(|_| caller.role == Role::User);
         row
-    }));
+    });
     keep(&mut rows, request.parameters, &["level"])?;
     filtered("domain", rows, request.parameters)
 }

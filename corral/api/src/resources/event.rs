@@ -100,7 +100,10 @@ fn events(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (owners, now_ms) = (request.owners_by(&["id", "startid", "resourceid"])?, now_ms());
     let (page, matches) = (Page::from_parameters(parameters)?, filter(request, now_ms)?);
     let mut rows = find(world, now_ms, |entry| {
-        owners.include(entry.owner) && request.caller.may_read_jobs(world, entry.owner) && matches(entry)
+        owners.include(entry.owner)
+            && request.caller.may_read_jobs(world, entry.owner)
+            && parameters.time_limit().allows_row()
+            && matches(entry)
     });
     // The log is already in order, which a stable sort exploits.
     rows.sort_by_key(|entry| Reverse((entry.at_ms, entry.id)));

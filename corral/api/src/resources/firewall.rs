@@ -107,10 +107,10 @@ fn list_rules<T>(
         return Ok(Answer::default());
     }
     let found = Found::listed(request, "ipaddressid", kind)?.into_iter();
-    let mut rows = to_rows(found.map(|(state, found)| responses::FirewallRule {
+    let mut rows = to_rows(found, |(state, found)| responses::FirewallRule {
         state: state.into(),
         ..answer(request.world, &found.network, found.id, found.rule, found.action)
-    }));
+    });
     keep(&mut rows, request.parameters, &["id"])?;
     search(&mut rows, request.parameters, &["protocol", "cidrlist", "ipaddress"])?;
     Ok(Page::from_parameters(request.parameters)?.of("firewallrule", rows))

@@ -63,13 +63,13 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         groups.retain(|(id, _)| vm.groups.contains(id));
     }
     groups.sort_by_key(|(id, group)| (group.created_ms, **id));
-    let mut rows = to_rows(groups.into_iter().map(|(id, group)| describe::affinity_group(world, *id, group)));
+    let mut rows = to_rows(groups, |(id, group)| describe::affinity_group(world, *id, group));
     keep(&mut rows, request.parameters, &["type"])?;
     filtered("affinitygroup", rows, request.parameters)
 }
 
 fn types(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let mut rows = to_rows(TYPES.map(|(kind, ..)| responses::AffinityGroupType { kind: kind.into() }));
+    let mut rows = to_rows(TYPES, |(kind, ..)| responses::AffinityGroupType { kind: kind.into() });
     search(&mut rows, request.parameters, &["type"])?;
     // Clients expect this exact capitalization.
     Ok(Page::from_parameters(request.parameters)?.of("affinityGroupType", rows))

@@ -73,8 +73,10 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         id.is_none_or(|id| id == check.id)
             && [&check.path, &check.description].iter().any(|text| text.to_lowercase().contains(&keyword))
     });
-    let rows = checks.map(|(found, check)| describe_policies(request.world, found, check)).collect();
-    Ok(Page::from_parameters(parameters)?.of("healthcheckpolicies", rows))
+    let page = Page::from_parameters(parameters)?;
+    Ok(page.render("healthcheckpolicies", checks.collect(), |(found, check)| {
+        describe_policies(request.world, found, check)
+    }))
 }
 
 fn requested_check(request: &Request<'_>) -> Result<HealthCheck, ApiError> {

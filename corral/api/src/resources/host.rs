@@ -194,8 +194,8 @@ fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
         migration::other_hosts(request)?
     } else {
         let (usage, has_id) = (StorageUsage::of(world), id_filter(request.parameters)?);
-        let ids = world.hosts.keys().copied().filter(|&id| has_id(id.into()));
-        to_rows(ids.filter_map(|id| describe::host(world, &usage, id)))
+        let ids = world.hosts.specs().map(|(id, _)| id).filter(|&id| has_id(id.into()));
+        to_rows(ids, move |id| describe::host(world, &usage, id).expect("the host should have a record"))
     };
     keep(
         &mut rows,
@@ -203,12 +203,14 @@ fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
         &["state", "resourcestate", "type", "zoneid", "podid", "clusterid", "managementserverid", "version"],
     )?;
     let has_bmc = request.parameters.maybe_flag("outofbandmanagementenabled");
-    rows.retain(|row| {
-        let bmc = row.field("outofbandmanagement");
-        has_bmc.is_none_or(|wanted| bmc["enabled"] == wanted)
-            && request
-                .parameters
-                .allows("outofbandmanagementpowerstate", bmc["powerstate"].as_str().unwrap_or_default())
-    });
+    if has_bmc.is_some() || request.parameters.has("outofbandmanagementpowerstate") {
+        rows.retain(|row| {
+            let bmc = row.field("outofbandmanagement");
+            has_bmc.is_none_or(|wanted| bmc["enabled"] == wanted)
+                && request
+                    .parameters
+                    .allows("outofbandmanagementpowerstate", bmc["powerstate"].as_str().unwrap_or_default())
+        });
+    }
     filtered("host", rows, request.parameters)
 }

@@ -70,7 +70,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters, owner) = (request.world, request.parameters, request.owner()?);
     let (name, page) = (parameters.text("name")?, Page::from_parameters(parameters)?);
     let wanted = entries(world)?.into_iter().filter(|entry| name.is_none_or(|name| entry.is(name)));
-    let mut rows = to_rows(wanted.map(|entry| {
+    let mut rows = to_rows(wanted, |entry| {
         let template = current(&copies(world, &entry, owner), owner);
         responses::CatalogImage {
             displaytext: entry.description.unwrap_or_else(|| entry.name.clone()),
@@ -86,7 +86,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
             templateid: template.map(|(id, _)| id.to_string()),
             isready: template.is_some_and(|(_, template)| is_ready(template)),
         }
-    }));
+    });
     search(&mut rows, parameters, &["name", "displaytext"])?;
     Ok(page.of("catalogimage", rows))
 }

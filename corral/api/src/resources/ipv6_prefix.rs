@@ -61,7 +61,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
     let mut prefixes: Vec<_> = world.ipv6_prefixes.specs().collect();
     prefixes.sort_by_key(|(_, prefix)| prefix.range);
-    let mut rows = to_rows(prefixes.into_iter().map(|(id, prefix)| describe(world, zone, id, prefix)));
+    let mut rows = to_rows(prefixes, |(id, prefix)| describe(world, zone, id, prefix));
     keep(&mut rows, parameters, &["id", "zoneid"])?;
     search(&mut rows, parameters, &["prefix"])?;
     Ok(Page::from_parameters(parameters)?.of("guestnetworkipv6prefix", rows))

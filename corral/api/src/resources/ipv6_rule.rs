@@ -78,10 +78,10 @@ fn list_rules(request: &Request<'_>) -> Result<Answer, ApiError> {
     let is_egress = is_egress(request.parameters)?;
     let found = Found::listed(request, "ipaddressid", kind)?.into_iter();
     let found = found.filter(|(_, found)| is_egress.is_none_or(|wanted| wanted == found.action.is_egress));
-    let mut rows = to_rows(found.map(|(state, found)| responses::FirewallRule {
+    let mut rows = to_rows(found, |(state, found)| responses::FirewallRule {
         state: state.into(),
         ..describe_rule(request.world, &found.network, found.id, found.rule, found.action)
-    }));
+    });
     keep(&mut rows, request.parameters, &["id"])?;
     search(&mut rows, request.parameters, &["protocol", "cidrlist", "destcidrlist"])?;
     Ok(Page::from_parameters(request.parameters)?.of("firewallrule", rows))

@@ -55,8 +55,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut pairs: Vec<_> =
         request.world.key_pairs.iter().filter(|(_, pair)| owners.include(pair.account)).collect();
     pairs.sort_by_key(|(id, pair)| (pair.created_ms, **id));
-    let rows = pairs.into_iter().map(|(id, pair)| describe_key_pair(request.world, *id, pair, None));
-    let mut rows = to_rows(rows);
+    let mut rows = to_rows(pairs, |(id, pair)| describe_key_pair(request.world, *id, pair, None));
     keep(&mut rows, request.parameters, &["fingerprint"])?;
     filtered("sshkeypair", rows, request.parameters)
 }

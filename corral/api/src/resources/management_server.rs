@@ -12,7 +12,7 @@ use crate::context::request::Request;
 use crate::describe::RELEASE;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, keep, to_rows};
+use crate::output::rows::{described_rows, filtered, keep};
 use crate::parameters::Parameters;
 use crate::time::time;
 
@@ -69,7 +69,7 @@ fn list_with(
         state: "Up".into(),
         version: RELEASE.into(),
     };
-    let mut rows = to_rows([responses::ManagementServerMetrics { server, load }]);
+    let mut rows = described_rows([responses::ManagementServerMetrics { server, load }]);
     keep(&mut rows, request.parameters, &["version"])?;
     filtered("managementserver", rows, request.parameters)
 }

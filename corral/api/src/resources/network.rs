@@ -197,7 +197,7 @@ fn networks(request: &Request<'_>) -> Result<Answer, ApiError> {
             && offering.has_requested_services(parameters, has_overlay(world))
     });
     let describe = |network| describe_network(request, &network, network.spec().map(|spec| &spec.record));
-    let mut rows = to_rows(found.map(describe));
+    let mut rows = to_rows(found, describe);
     if !parameters.allows("type", "all") {
         keep(&mut rows, parameters, &["type"])?;
     }

@@ -361,7 +361,7 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
     found.sort_by_key(|it| {
         (describe::recorded(&it.record.notes, "sortkey").unwrap_or(0), it.record.created_ms)
     });
-    let mut rows = to_rows(found.into_iter().map(|offering| describe_offering(offering, overlay)));
+    let mut rows = to_rows(found, |offering| describe_offering(offering, overlay));
     keep(
         &mut rows,
         parameters,

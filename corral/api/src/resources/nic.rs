@@ -18,7 +18,7 @@ use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, keep, search, to_rows};
+use crate::output::rows::{Page, described_rows, keep, search};
 use crate::parameters::addressing;
 
 /// The maximum number of NICs of one VM.
@@ -53,7 +53,8 @@ fn nics(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (id, _) = request.vm("virtualmachineid")?;
     let nics = request.world.vms.status(id).map(|allocation| describe::nics(request.world, id, allocation));
     let wanted = request.parameters.text("nicid")?;
-    let mut rows = to_rows(nics.into_iter().flatten().filter(|nic| wanted.is_none_or(|id| nic.id == id)));
+    let mut rows =
+        described_rows(nics.into_iter().flatten().filter(|nic| wanted.is_none_or(|id| nic.id == id)));
     keep(&mut rows, request.parameters, &["networkid"])?;
     search(&mut rows, request.parameters, &["ipaddress", "macaddress"])?;
     Ok(Page::from_parameters(request.parameters)?.of("nic", rows))

@@ -24,7 +24,7 @@ use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::fields::{comma_list, labels};
-use crate::output::rows::{filtered, keep, to_rows};
+use crate::output::rows::{described_rows, filtered, keep, to_rows};
 use crate::time::{now_ms, time};
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -203,8 +203,8 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         let key = offering.notes.settings.get("sortkey").and_then(Value::as_i64);
         (key.unwrap_or(0), offering.size.memory_mib, offering.created_ms, **id)
     });
-    let stored = offerings.into_iter().map(|(&id, offering)| describe_offering(world, id, offering));
-    let mut rows = to_rows(stored.chain(custom_if_asked_for(request)?));
+    let mut rows = to_rows(offerings, |(&id, offering)| describe_offering(world, id, offering));
+    rows.extend(described_rows(custom_if_asked_for(request)?));
     keep(&mut rows, parameters, &["storagetype"])?;
     if !parameters.allows("state", "all") {
         keep(&mut rows, parameters, &["state"])?;

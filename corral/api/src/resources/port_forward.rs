@@ -96,10 +96,10 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         return Ok(Answer::default());
     }
     let found = Found::listed(request, "ipaddressid", forward)?.into_iter();
-    let mut rows = to_rows(found.map(|(state, found)| responses::PortForwardingRule {
+    let mut rows = to_rows(found, |(state, found)| responses::PortForwardingRule {
         state: state.into(),
         ..describe_rule(request.world, found.network.id, found.id, found.rule, found.action)
-    }));
+    });
     keep(&mut rows, request.parameters, &["id"])?;
     search(&mut rows, request.parameters, &["protocol", "ipaddress", "virtualmachinename"])?;
     Ok(Page::from_parameters(request.parameters)?.of("portforwardingrule", rows))

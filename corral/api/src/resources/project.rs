@@ -128,7 +128,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut found: Vec<_> = ProjectView::all(world).filter(fits).collect();
     found.sort_by_key(|view| (view.account.created_ms, view.id));
     let usage = Usage::new(world, now_ms());
-    let mut rows = to_rows(found.iter().map(|view| describe_project(world, &usage, view.id, view.account)));
+    let mut rows = to_rows(found.iter(), |view| describe_project(world, &usage, view.id, view.account));
     keep(&mut rows, parameters, &["state", "displaytext"])?;
     filtered("project", rows, parameters)
 }

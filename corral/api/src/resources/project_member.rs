@@ -1,6 +1,6 @@
 //! The members of projects. Corral sends no invitations, and has only CloudStack's two built-in project roles.
 
-use corral_model::{AccountId, DomainId, Project, ProjectMember, ProjectRole, UserId, World};
+use corral_model::{Account, AccountId, DomainId, Project, ProjectMember, ProjectRole, UserId, World};
 use corral_responses as responses;
 
 use super::role::role_number;
@@ -109,8 +109,10 @@ pub(super) fn user_named(
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (view, parameters) = (request.project("projectid")?, request.parameters);
+    let members =
+        view.project.members.iter().filter_map(|it| Some((it, request.world.accounts.get(&it.account)?)));
     let mut rows =
-        to_rows(view.project.members.iter().filter_map(|it| describe_member(request.world, &view, it)));
+        to_rows(members, |(member, account)| describe_member(request.world, &view, member, account));
     keep(&mut rows, parameters, &["account", "userid", "role"])?;
     search(&mut rows, parameters, &["account", "username"])?;
     Ok(Page::from_parameters(parameters)?.of("projectaccount", rows))
@@ -224,9 +226,9 @@ fn describe_member(
     world: &World,
     view: &ProjectView<'_>,
     member: &ProjectMember,
-) -> Option<responses::ProjectAccount> {
-    let account = world.accounts.get(&member.account)?;
-    Some(responses::ProjectAccount {
+    account: &Account,
+) -> responses::ProjectAccount {
+    responses::ProjectAccount {
         projectid: view.id.to_string(),
         project: view.account.name.clone(),
         accountid: member.account.to_string(),
@@ -238,5 +240,5 @@ fn describe_member(
         domainid: account.domain.to_string(),
         domain: domain_name(world, account.domain),
         domainpath: domain_path(world, account.domain),
-    })
+    }
 }

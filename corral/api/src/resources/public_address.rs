@@ -25,7 +25,7 @@ use crate::derived_id::derived_id;
 use crate::describe::{self, PHYSICAL_NETWORK};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, id_filter, keep, search, to_rows};
+use crate::output::rows::{Page, described_rows, id_filter, keep, search, to_rows};
 use crate::parameters::addressing;
 use crate::time::{now_ms, time};
 
@@ -132,10 +132,10 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         })
         .collect();
     found.sort_by_key(|(id, spec)| (spec.created_ms, *id));
-    let mut rows = to_rows(found.into_iter().map(|(id, spec)| describe_address(world, zone, id, spec)));
+    let mut rows = to_rows(found, |(id, spec)| describe_address(world, zone, id, spec));
     let wants_free = parameters.text("state")?.is_some_and(|state| state.eq_ignore_ascii_case("Free"));
     if !parameters.flag("allocatedonly", !wants_free) && tags.matches(&Notes::default()) {
-        rows.extend(to_rows(list_free(request)?));
+        rows.extend(described_rows(list_free(request)?));
     }
     let filters = [
         "id",

@@ -90,8 +90,8 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (parameters, (zone, _)) = (request.parameters, request.zone()?);
     let mut ranges: Vec<_> = request.world.public_ranges.specs().collect();
     ranges.sort_by_key(|(_, range)| range.first);
-    let ipv6 = request.world.ipv6_uplinks.values().map(|range| ipv6_range::describe(zone, range));
-    let mut rows = to_rows(ranges.into_iter().map(|(id, range)| describe_range(zone, id, range)).chain(ipv6));
+    let mut rows = to_rows(ranges, |(id, range)| describe_range(zone, id, range));
+    rows.extend(to_rows(request.world.ipv6_uplinks.values(), |range| ipv6_range::describe(zone, range)));
     keep(&mut rows, parameters, &["id", "zoneid"])?;
     search(&mut rows, parameters, &["cidr", "startip", "endip", "ip6cidr"])?;
     Ok(Page::from_parameters(parameters)?.of("vlaniprange", rows))

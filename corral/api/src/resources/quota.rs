@@ -18,7 +18,8 @@ use crate::time::now_ms;
 const RESOURCE_TYPE: Parameter = number("resourcetype").about(
 "0 VMs, 1 public addresses, 2 volumes, 3 snapshots, 4 templates, 5 projects, 6 networks, 7 VPCs, 8 CPUs, 9 memory, \
      10 primary storage, 11 secondary storage, 12 backups, 13 backup storage, 100 SSH key pairs, 101 affinity groups, \
-     102 users, 103 certificates, 104 volume downloads, 105 pending jobs, 106 accounts or 107 subdomains",
+     102 users, 103 certificates, 104 volume downloads, 105 pending jobs, 106 accounts, 107 subdomains or \
+     108 cluster state",
 );
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -36,7 +37,9 @@ pub(super) const COMMANDS: &[Command] = &[
     Command::change("updateResourceLimit", "Sets a quota of an account, a project or a domain", update)
         .takes(&[
             RESOURCE_TYPE.required(),
-            long("max").narrows().about("The limit, or -1 for none; memory is in MiB and storage in GiB"),
+            long("max").narrows().about(
+                "The limit, or -1 for none; memory and cluster state are in MiB, and storage is in GiB",
+            ),
             flag("corralreset").narrows().about("Whether to restore the default limit"),
         ])
         .shares(&[OWNER])
@@ -114,7 +117,12 @@ fn count(request: &Request<'_>) -> Result<Answer, ApiError> {
     let describe = |kind: ResourceType| responses::ResourceCount {
         scope: scope(world, holder, kind),
         // CloudStack counts storage in bytes here.
-        resourcecount: usage[kind].saturating_mul(if kind.scale() > 1 { 1 << 20 } else { 1 }),
+        resourcecount: usage[kind].saturating_mul(match kind {
+            ResourceType::PrimaryStorage | ResourceType::SecondaryStorage | ResourceType::BackupStorage => {
+                1 << 20
+            }
+            _ => 1,
+        }),
     };
     let rows: Vec<_> = chosen_types(request, holder)?.into_iter().map(describe).collect();
     Ok(Answer::list("resourcecount", rows.len(), &rows))

@@ -151,7 +151,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
     let mut plans: Vec<_> = world.rebalances.specs().collect();
     plans.sort_unstable_by_key(|&(id, plan)| Reverse((plan.created_ms, id)));
-    let mut rows = to_rows(plans.into_iter().map(|(id, plan)| describe_plan(world, id, plan)));
+    let mut rows = to_rows(plans, |(id, plan)| describe_plan(world, id, plan));
     keep(&mut rows, parameters, &["id", "clusterid"])?;
     search(&mut rows, parameters, &["status"])?;
     Ok(Page::from_parameters(parameters)?.of("drsPlan", rows))

@@ -11,7 +11,7 @@ use crate::derived_id::derived_id;
 use crate::describe::{self, PHYSICAL_NETWORK};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{field_filter, filtered, keep, to_rows};
+use crate::output::rows::{described_rows, field_filter, filtered, keep, to_rows};
 use crate::time::time;
 
 pub(super) const COMMANDS: &[Command] = &[
@@ -57,7 +57,11 @@ fn routers(request: &Request<'_>) -> Result<Answer, ApiError> {
             && (has_network(Some(network.id).filter(|_| !is_vpc))
                 || network.tiers(world).iter().any(|tier| has_network(Some(tier.id))))
     });
-    let mut rows = to_rows(networks.filter_map(|network| describe_router(world, &network, is_admin)));
+    let networks =
+        networks.filter(|it| it.gateway().is_some() && it.spec().is_some() && world.zone().is_some());
+    let mut rows = to_rows(networks, |network| {
+        describe_router(world, &network, is_admin).expect("the network should have a gateway")
+    });
     keep(&mut rows, parameters, &["state", "zoneid", "hostid", "podid", "clusterid", "vpcid"])?;
     filtered("router", rows, parameters)
 }
@@ -73,7 +77,7 @@ fn physical_networks(request: &Request<'_>) -> Result<Answer, ApiError> {
         broadcastdomainrange: "ZONE".into(),
         isolationmethods: if zone.networking.overlay { "VXLAN" } else { "" }.into(),
     };
-    let mut rows = to_rows(Some(only).filter(|_| request.caller.role == Role::Admin));
+    let mut rows = described_rows(Some(only).filter(|_| request.caller.role == Role::Admin));
     keep(&mut rows, request.parameters, &["zoneid"])?;
     filtered("physicalnetwork", rows, request.parameters)
 }

@@ -9,7 +9,7 @@ use corral_model::{
 use corral_responses as responses;
 use uuid::Uuid;
 
-use crate::change::Change;
+use crate::change::{Change, transaction_size};
 use crate::command::{Command, OWNERS, PAGE, list, map, text};
 use crate::context::networks::{NetworkView, is_held, security_groups};
 use crate::context::projects::ProjectView;
@@ -18,11 +18,14 @@ use crate::context::volumes::{VolumeRecord, VolumeView};
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, has_tags, keep, search, to_rows};
+use crate::output::rows::{Page, has_tags, is_same_text};
 use crate::parameters::Parameters;
 
 /// The maximum number of tags on one resource.
 const TAGS_MAX: usize = 50;
+
+/// The size in bytes above which the ensemble refuses a transaction.
+const TRANSACTION_MAX: usize = 1 << 20;
 
 pub(super) const COMMANDS: &[Command] = &[
     Command::read("listTags", "Lists tags", tags)
@@ -54,31 +57,46 @@ pub(super) const COMMANDS: &[Command] = &[
 
 fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, owners) = (request.world, request.owners_by(&["resourceid"])?);
-    let vms = world.vms.iter().filter_map(|(id, entry)| Some((id, entry.spec.as_ref()?)));
-    let vms = vms.filter(|(_, vm)| owners.include(vm.account));
-    let vms = vms.map(|(id, vm)| describe::tags(world, vm.account, "UserVm", &id.to_string(), &vm.notes));
-    let templates = world.templates.iter().filter(|(_, template)| owners.include(template.account));
-    let templates = templates.map(|(id, template)| {
-        describe::tags(
-            world,
-            template.account,
-            if template.is_iso { "ISO" } else { "Template" },
-            &id.to_string(),
-            &template.notes,
-        )
-    });
+    let parameters = request.parameters;
+    let [key, value, resourceid, resourcetype, customer] =
+        ["key", "value", "resourceid", "resourcetype", "customer"].map(|name| parameters.text(name));
+    let (key, value, resourceid, resourcetype, customer) =
+        (key?, value?, resourceid?, resourcetype?, customer?);
+    let keyword = parameters.text("keyword")?.map(str::to_lowercase);
+    let fits = |wanted: Option<&str>, text: &str| wanted.is_none_or(|wanted| is_same_text(text, wanted));
+
+    let vms = world.vms.specs().map(|(id, vm)| (Some(vm.account), "UserVm", Uuid::from(id), &vm.notes));
+    let templates = world
+        .templates
+        .specs()
+        .map(|(id, it)| (Some(it.account), if it.is_iso { "ISO" } else { "Template" }, id.into(), &it.notes));
     let projects =
         ProjectView::all(world).map(|it| (Some(it.id), "Project", it.id.into(), &it.project.notes));
-    let others = networking_notes(world)
-        .chain(storage_notes(world))
-        .chain(projects)
-        .filter(|(owner, ..)| owner.is_none_or(|owner| owners.include(owner)));
-    let others =
-        others.map(|(owner, kind, id, notes)| describe::tags(world, owner, kind, &id.to_string(), notes));
-    let mut rows = to_rows(vms.chain(templates).chain(others).flatten());
-    keep(&mut rows, request.parameters, &["key", "value", "resourceid", "resourcetype", "customer"])?;
-    search(&mut rows, request.parameters, &["key", "value"])?;
-    Ok(Page::from_parameters(request.parameters)?.of("tag", rows))
+    let resources =
+        vms.chain(templates).chain(networking_notes(world)).chain(storage_notes(world)).chain(projects);
+    let resources: Vec<_> = resources
+        .filter(|&(owner, kind, id, notes)| {
+            !notes.tags.is_empty()
+                && owner.is_none_or(|owner| owners.include(owner))
+                && fits(resourcetype, kind)
+                && resourceid.is_none_or(|wanted| is_same_text(&id.to_string(), wanted))
+        })
+        .collect();
+    // An account can have far more tags than resources, so the filters read the stored texts and not rendered rows.
+    let tags = resources.iter().flat_map(|resource| resource.3.tags.iter().map(move |tag| (resource, tag)));
+    let found = tags.take_while(|_| parameters.time_limit().allows_row()).filter(|&(resource, tag)| {
+        let mentions =
+            |keyword: &String| [tag.0, tag.1].iter().any(|text| text.to_lowercase().contains(keyword));
+        fits(key, tag.0)
+            && fits(value, tag.1)
+            && (customer.is_none() || resource.3.customers.get(tag.0).is_some_and(|it| fits(customer, it)))
+            && keyword.as_ref().is_none_or(mentions)
+    });
+    Ok(Page::from_parameters(parameters)?.render(
+        "tag",
+        found.collect(),
+        |(&(owner, kind, id, notes), tag)| describe::tag(world, owner, (kind, &id.to_string()), notes, tag),
+    ))
 }
 
 /// Iterates over all networking resources, yielding the owner, resource type, ID and API metadata (such as
@@ -173,6 +191,12 @@ fn change(
     let mut edit = TagEdit { request, change: &change, transaction: Transaction::default() };
     for id in request.parameters.list("resourceids").into_iter().collect::<BTreeSet<_>>() {
         edit.resource(&kind, id)?;
+        // The request could otherwise build a transaction of hundreds of megabytes.
+        if transaction_size(&edit.transaction) > TRANSACTION_MAX {
+            return Err(ApiError::parameter(
+                "the resources and their tags exceed 1 MiB; pass fewer resourceids",
+            ));
+        }
     }
     Change::with_receipt(request, edit.transaction, Answer::success())
 }

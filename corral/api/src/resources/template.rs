@@ -30,7 +30,7 @@ use crate::context::{devices, stored};
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Row, filtered, has_tags, keep};
+use crate::output::rows::{Row, filtered, has_tags, keep, keep_if, to_rows};
 use crate::parameters::checksum;
 use crate::parameters::image_catalog::check_login_user;
 use crate::time::{now_ms, time};
@@ -179,7 +179,11 @@ fn templates(request: &Request<'_>) -> Result<Answer, ApiError> {
 }
 
 /// Returns the templates or the ISOs that `filter` selects, which is the value of the parameter `name`.
-fn rows(request: &Request<'_>, (name, filter): (&str, &str), is_iso: bool) -> Result<Vec<Row>, ApiError> {
+fn rows<'a>(
+    request: &'a Request<'_>,
+    (name, filter): (&str, &str),
+    is_iso: bool,
+) -> Result<Vec<Row<'a>>, ApiError> {
     let (world, caller, parameters) = (request.world, request.caller, request.parameters);
     let filter = filter.to_lowercase();
     if !FILTERS.contains(&filter.as_str()) {
@@ -220,9 +224,9 @@ fn rows(request: &Request<'_>, (name, filter): (&str, &str), is_iso: bool) -> Re
         let key = template.notes.settings.get("sortkey").and_then(Value::as_i64);
         (key.unwrap_or(0), template.created_ms, **id)
     });
-    let rows = templates.into_iter().map(|(&id, template)| {
+    let mut rows = to_rows(templates, move |(&id, template)| {
         let host = template.host.filter(|_| caller.role == Role::Admin);
-        let mut row = Row::new(&responses::Template {
+        let mut row = Answer::new(&responses::Template {
             corralhostid: host.map(|id| id.to_string()),
             corralhost: host.and_then(|id| stored::holder_name(world, id)).map(Into::into),
             ..describe_template(request, id, template)
@@ -233,10 +237,11 @@ fn rows(request: &Request<'_>, (name, filter): (&str, &str), is_iso: bool) -> Re
         }
         row
     });
-    let mut rows: Vec<_> = rows.collect();
     // Terraform polls a new template by its ID with this filter, and takes an empty list for a deletion.
     let is_polled = filter == "executable" && parameters.is_set("id");
-    rows.retain(|row| *row.field("isready") == true || !filter.ends_with("executable") || is_polled);
+    if filter.ends_with("executable") && !is_polled {
+        keep_if(&mut rows, parameters, |row| *row.field("isready") == true);
+    }
     if parameters.text("zoneid")? != Some(ALL_ZONES) {
         keep(&mut rows, parameters, &["zoneid"])?;
     }

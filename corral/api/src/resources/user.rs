@@ -41,6 +41,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .shares(&[PAGE])
         .returns::<responses::User>(),
     Command::wait("createUser", "Creates a user in an account", create)
+        .hashes_password()
         .takes(&[
             text("account").required(),
             text("username").required(),
@@ -56,6 +57,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .event("USER.CREATE", "User")
         .returns::<responses::User>(),
     Command::wait("updateUser", "Changes a user's name, email address or password", update)
+        .hashes_password()
         .takes(&[
             id("id").required(),
             text("username"),
@@ -125,7 +127,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     };
     let mut users: Vec<_> = world.users.iter().filter(|(_, user)| is_shown(user)).collect();
     users.sort_by_key(|(id, user)| (user.created_ms, **id));
-    let mut rows = to_rows(users.into_iter().map(|(id, user)| describe_user(world, *id, user)));
+    let mut rows = to_rows(users, |(id, user)| describe_user(world, *id, user));
     keep(&mut rows, request.parameters, &["id", "state", "accounttype"])?;
     search(
         &mut rows,

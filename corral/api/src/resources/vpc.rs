@@ -20,7 +20,7 @@ use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, id_filter, keep, to_rows};
+use crate::output::rows::{described_rows, filtered, id_filter, keep, to_rows};
 use crate::parameters::addressing;
 use crate::time::{now_ms, time};
 
@@ -133,7 +133,7 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
         created: time(0),
     };
     let mut rows =
-        to_rows(Some(only).filter(|_| has_overlay(request.world) && has_requested_services(request)));
+        described_rows(Some(only).filter(|_| has_overlay(request.world) && has_requested_services(request)));
     keep(&mut rows, request.parameters, &["displaytext", "isdefault", "state"])?;
     filtered("vpcoffering", rows, request.parameters)
 }
@@ -150,7 +150,7 @@ fn vpcs(request: &Request<'_>) -> Result<Answer, ApiError> {
     });
     let mut found: Vec<_> = found.collect();
     found.sort_by_key(|(vpc, spec)| (spec.created_ms, vpc.id));
-    let mut rows = to_rows(found.into_iter().map(|(vpc, spec)| describe_vpc(request, &vpc, spec)));
+    let mut rows = to_rows(found, |(vpc, spec)| describe_vpc(request, &vpc, spec));
     keep(&mut rows, parameters, &["displaytext", "cidr", "state", "vpcofferingid", "zoneid"])?;
     filtered("vpc", rows, parameters)
 }

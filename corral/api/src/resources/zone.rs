@@ -156,7 +156,7 @@ fn zones(request: &Request<'_>) -> Result<Answer, ApiError> {
     let describe = |(&id, zone): (_, &Versioned<Zone>)| {
         describe_zone(id, zone, shows_capacity.then(|| describe::area_capacity(world, Area::default())))
     };
-    let mut rows = to_rows(world.zones.iter().map(describe));
+    let mut rows = to_rows(world.zones.iter(), describe);
     let mut vms = world.vms.values().filter_map(|entry| entry.spec.as_ref());
     if !parameters.flag("available", true) && !vms.any(|vm| vm.account == request.caller.account) {
         rows.clear();

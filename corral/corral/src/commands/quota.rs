@@ -62,13 +62,14 @@ enum Resource {
     PendingJobs = 105,
     Accounts = 106,
     Subdomains = 107,
+    ClusterState = 108,
 }
 
 impl Resource {
     /// Returns the API's unit in MiB, if the resource is a size.
     const fn unit_mib(self) -> Option<u64> {
         match self {
-            Self::Memory => Some(1),
+            Self::Memory | Self::ClusterState => Some(1),
             Self::PrimaryStorage | Self::SecondaryStorage | Self::BackupStorage => Some(1024),
             _ => None,
         }
@@ -91,6 +92,9 @@ impl Resource {
                 match gib * 1024.0 / unit as f64 {
                     amount if amount > f64::from(u32::MAX) => return Err("the limit is too large".into()),
                     amount if amount.fract() == 0.0 => amount as u32,
+                    _ if self == Self::ClusterState => {
+                        return Err("a limit on the cluster state must be a whole number of MiB".into());
+                    }
                     _ if unit == 1 => return Err("a limit on memory must be a whole number of MiB".into()),
                     _ => return Err("a limit on storage must be a whole number of GiB".into()),
                 }
@@ -168,6 +172,7 @@ mod tests {
             (Memory, "64GB", "65536"),
             (Memory, "1.5G", "1536"),
             (Memory, "512 MiB", "512"),
+            (ClusterState, "32M", "32"),
             (PrimaryStorage, "2T", "2048"),
             (PrimaryStorage, "0", "0"),
         ] {

@@ -9,6 +9,8 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
 use crate::cloud::Cloud;
+use crate::full_account::longest_tags;
+use crate::networks::id;
 use crate::user::{User, text, until};
 
 const KIB: usize = 1 << 10;
@@ -91,6 +93,42 @@ fn client_at_connection_limit_is_refused_until_connections_close() {
     assert_error(post(&admin, "/client/v1/command", ""), 503, "--max-connections-per-host");
     drop(open);
     until("a connection is accepted", || (post(&admin, "/client/v1/command", "").0 != 503).then_some(()));
+}
+
+#[test]
+fn requests_beyond_the_share_of_an_account_wait_without_affecting_its_neighbour() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start_with(data.path(), |up| up.args(["--pretend", "--strict"]));
+    let admin = User::admin(&cloud);
+    let [ada, bob] = ["ada", "bob"].map(|name| admin.create_account(name));
+    let group =
+        |user: &User, number| id(&user.send(&format!("createSecurityGroup name=g{number}"))["securitygroup"]);
+    let groups: Vec<_> = (0..12).map(|number| group(&ada, number)).collect();
+    admin.send("updateConfiguration name=api.account.write.rate value=1");
+    // This change uses the account's rate of the next ten minutes.
+    ada.send(&longest_tags("SecurityGroup", &groups.join(",")));
+
+    // Together, these requests exceed the server's memory budget for parsed requests.
+    let padding = "a".repeat(30 * KIB);
+    let body =
+        format!(r#"{{"command":"createSecurityGroup","parameters":{{"name":"late"}},"other":"{padding}"}}"#);
+    let mut waiting: Vec<_> =
+        (0..129).map(|_| send(&ada, "/client/v1/command", &length(body.len()), &body)).collect();
+    let has_response = |stream: &TcpStream| {
+        stream.set_nonblocking(true).unwrap();
+        let has_data = stream.peek(&mut [0]).is_ok();
+        stream.set_nonblocking(false).unwrap();
+        has_data
+    };
+    let refused = until("a request is refused", || waiting.iter().position(has_response));
+    assert_error(response(waiting.remove(refused)), 429, "at most 128 at a time");
+    bob.send(&longest_tags("SecurityGroup", &group(&bob, 0)));
+    assert!(!waiting.iter().any(has_response));
+
+    drop(waiting);
+    let late =
+        until("the queue is free", || ada.call("listSecurityGroups", &[("securitygroupname", "late")]).ok());
+    assert!(late["count"].is_null());
 }
 
 #[test]

@@ -13,7 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::Response;
-use corral_api::BODY_MAX;
+use corral_api::{BODY_MAX, RequestMemory};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 use zabra_net::budget::{Exhausted, Pool};
@@ -108,10 +108,14 @@ async fn limit(
     let _working = peer.working();
     let len = body.len() + head_len;
     let answer = async {
-        let _reservation = match len {
+        let reservation = match len {
             ..=SMALL_REQUEST => None,
             _ => Some(budget.requests.reserve_by(len * PARSED_COST, Instant::now() + WAIT_MAX).await?),
         };
+        let memory = reservation.map(RequestMemory::new);
+        if let Some(memory) = &memory {
+            head.extensions.insert(memory.clone());
+        }
         let response = next.run(Request::from_parts(head, body.clone().into())).await;
         hold(response, &budget.responses).await
     };

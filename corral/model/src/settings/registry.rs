@@ -345,6 +345,8 @@ declare! {
     MAX_ACCOUNT_DOWNLOADS: i64 = default_quota("max.account.downloads", "Account Defaults", "5").needs_format_4();
     /// The default quota of an account or project: the number of unfinished jobs, or -1 for no limit.
     MAX_ACCOUNT_PENDING_JOBS: i64 = default_quota("max.account.pending.jobs", "Account Defaults", "100").needs_format_4();
+    /// The default quota of an account or project: the size of its records in the cluster state in MiB, or -1 for no limit.
+    MAX_ACCOUNT_CLUSTER_STATE: i64 = default_quota("max.account.cluster.state", "Account Defaults", "16").needs_format_4();
     /// The default quota of a project: the number of VMs, or -1 for no limit.
     MAX_PROJECT_USER_VMS: i64 = default_quota("max.project.user.vms", "Project Defaults", "20");
     /// The default quota of a project: the number of virtual CPUs, or -1 for no limit.
@@ -438,6 +440,12 @@ declare! {
     LOGIN_FAILURES_PER_ADDRESS: u64 = Setting::integer("login.failures.per.address", "30", 0, 10_000);
     /// The time after which the full number of failed logins or signatures is allowed again.
     LOGIN_FAILURE_WINDOW: Duration = Setting::seconds("login.failure.window", "300", 1, 3600);
+    /// How much of one CPU core each API server spends on an account's requests, in percent. Further requests wait. 0
+    /// means no limit.
+    API_ACCOUNT_CPU_PERCENT: u64 = Setting::integer("api.account.cpu.percent", "0", 0, 100).when_strict("25").per(TENANTS).needs_format_3();
+    /// How many KiB per second each API server writes to the cluster state for an account. Further changes wait. 0 means
+    /// no limit.
+    API_ACCOUNT_WRITE_RATE: u64 = Setting::integer("api.account.write.rate", "0", 0, 1_000_000).when_strict("128").per(TENANTS).needs_format_3();
 
     // Consoles
 

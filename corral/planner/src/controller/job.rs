@@ -5,18 +5,19 @@ use alloc::vec::Vec;
 
 use corral_model::settings::JOB_EXPIRE_MINUTES;
 use corral_model::{
-    AccountId, Epoch, Failure, Job, JobCommand, JobId, JobOutcome, JobWork, Scope, Transaction, Versioned,
-    World, path,
+    AccountId, Epoch, Failure, Job, JobCommand, JobId, JobOutcome, JobWork, Receipt, Scope, Transaction,
+    Versioned, World, path,
 };
 
 use super::round::Round;
 use super::{event_log, garbage};
+use crate::quota::{Holder, ResourceType};
 
 /// How long a job waits for hosts to apply a change to a network, in milliseconds. This is long enough for a
 /// gateway to fail over.
 const NETWORK_WAIT_MS: i64 = 60_000;
 
-/// How many results of jobs are kept for an account under the strict profile.
+/// How many results of jobs, and how many request IDs, are kept for an account under the strict profile.
 const RESULTS_MAX: usize = 1000;
 
 /// How long every result is kept so that its client can poll for it, in milliseconds.
@@ -126,30 +127,54 @@ pub(super) fn check_gone(round: &Round<'_>, id: JobId) -> Option<Transaction> {
     (!round.world.jobs.contains_key(&id)).then(checks)
 }
 
-/// Returns the time before which the results of each restricted account with too many of them expire early.
-fn early_cutoffs(world: &World, now_ms: i64) -> BTreeMap<AccountId, i64> {
-    let mut times: BTreeMap<AccountId, Vec<i64>> = BTreeMap::new();
-    if world.is_strict() && world.jobs.len() + world.receipts.len() > RESULTS_MAX {
-        let jobs = world.jobs.values().filter_map(|job| Some((job.account, job.outcome.as_ref()?.at_ms)));
-        let receipts = world.receipts.values().filter(|it| !it.has_job).map(|it| (it.account, it.at_ms));
-        jobs.chain(receipts).for_each(|(account, at_ms)| times.entry(account).or_default().push(at_ms));
+/// Returns whether a receipt remembers a request ID. Those are counted apart from results, because one command can have
+/// both.
+fn is_request_id(receipt: &Receipt) -> bool {
+    receipt.has_job && receipt.event.is_none()
+}
+
+/// Returns the time before which the results of a restricted account expire early, if they are too many or too large.
+/// The key is the account, and whether the time applies to its request IDs instead.
+fn early_cutoffs(world: &World, now_ms: i64) -> BTreeMap<(AccountId, bool), i64> {
+    let mut stored: BTreeMap<(AccountId, bool), Vec<(i64, u64)>> = BTreeMap::new();
+    if world.is_strict() {
+        for (id, job) in world.jobs.specs() {
+            let Some(outcome) = &job.outcome else { continue };
+            let bytes = job.stored_len() + world.receipts.get(&id).map_or(0, Versioned::stored_len);
+            stored.entry((job.account, false)).or_default().push((outcome.at_ms, bytes));
+        }
+        for (_, it) in world.receipts.specs().filter(|(id, it)| !it.has_job || !world.jobs.contains_key(id)) {
+            stored.entry((it.account, is_request_id(it))).or_default().push((it.at_ms, it.stored_len()));
+        }
     }
-    let cutoffs = times.into_iter().filter_map(|(account, mut times)| {
-        let surplus = times.len().checked_sub(RESULTS_MAX).filter(|_| world.is_restricted(account))?;
-        Some((account, (*times.select_nth_unstable(surplus).1).min(now_ms - RESULT_KEPT_MIN_MS)))
+    let restricted = stored.into_iter().filter(|((account, _), _)| world.is_restricted(*account));
+    let cutoffs = restricted.filter_map(|(key, mut stored)| {
+        let limit = Holder::Account(key.0).limit(world, ResourceType::ClusterState).unwrap_or(u64::MAX);
+        let mut room = limit.saturating_mul(ResourceType::ClusterState.scale());
+        if stored.len() <= RESULTS_MAX && stored.iter().map(|(_, bytes)| bytes).sum::<u64>() <= room {
+            return None;
+        }
+        stored.sort_unstable_by(|left, right| right.cmp(left));
+        let fitting = stored.iter().take(RESULTS_MAX).map_while(|&(at_ms, bytes)| {
+            room = room.checked_sub(bytes)?;
+            Some(at_ms)
+        });
+        Some((key, fitting.fold(now_ms - RESULT_KEPT_MIN_MS, i64::min)))
     });
     cutoffs.collect()
 }
 
 /// Deletes finished jobs and stored command results that are older than `job.expire.minutes`, or that exceed
-/// [`RESULTS_MAX`].
+/// [`RESULTS_MAX`] or the size of their account's quota of cluster state.
 pub(super) fn plan(round: &mut Round<'_>) {
     let kept_ms = round.world.setting(&JOB_EXPIRE_MINUTES, Scope::Cloud) as i64 * 60_000;
     let (world, zone, cutoff_ms) = (round.world, round.zone, round.now_ms - kept_ms);
     let early = early_cutoffs(world, round.now_ms);
-    let is_surplus = |account, at_ms| early.get(&account).is_some_and(|&early_ms| at_ms < early_ms);
+    let is_surplus = |key, at_ms| early.get(&key).is_some_and(|&early_ms| at_ms < early_ms);
     let is_expired = |job: &Job| {
-        job.outcome.as_ref().is_some_and(|it| it.at_ms < cutoff_ms || is_surplus(job.account, it.at_ms))
+        job.outcome
+            .as_ref()
+            .is_some_and(|it| it.at_ms < cutoff_ms || is_surplus((job.account, false), it.at_ms))
     };
     for (id, job) in world.jobs.specs().filter(|(_, job)| is_expired(job)) {
         if !round.is_excluded(id) {
@@ -158,7 +183,8 @@ pub(super) fn plan(round: &mut Round<'_>) {
         }
     }
     let receipts = world.receipts.specs().filter(|(id, it)| {
-        it.at_ms < cutoff_ms || is_surplus(it.account, it.at_ms) && !world.jobs.contains_key(id)
+        it.at_ms < cutoff_ms
+            || is_surplus((it.account, is_request_id(it)), it.at_ms) && !world.jobs.contains_key(id)
     });
     for (id, _) in receipts {
         if !round.is_excluded(id) {

@@ -1,5 +1,6 @@
 //! The types of resources that quotas limit, and amounts of them.
 
+use alloc::format;
 use alloc::string::{String, ToString as _};
 use core::ops::{AddAssign, Index};
 
@@ -54,11 +55,13 @@ pub enum ResourceType {
     Account,
     /// The domains below a domain.
     Subdomain,
+    /// The size of the records of an account's resources.
+    ClusterState,
 }
 
 impl ResourceType {
     /// All types, in the order of their numbers.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Vm,
         Self::PublicIp,
         Self::Volume,
@@ -81,6 +84,7 @@ impl ResourceType {
         Self::PendingJob,
         Self::Account,
         Self::Subdomain,
+        Self::ClusterState,
     ];
 
     /// Returns whether CloudStack lacks the type.
@@ -117,6 +121,7 @@ impl ResourceType {
             Self::PendingJob => ["pending_job", "pending jobs"],
             Self::Account => ["account", "accounts"],
             Self::Subdomain => ["subdomain", "subdomains"],
+            Self::ClusterState => ["cluster_state", "cluster state"],
         }
     }
 
@@ -130,10 +135,12 @@ impl ResourceType {
         self.words()[1]
     }
 
-    /// Returns the factor from a limit to an amount. Limits on storage are in GiB, and amounts in MiB.
+    /// Returns the factor from a limit to an amount. Limits on storage are in GiB, and amounts in MiB. Limits on the
+    /// cluster state are in MiB, and amounts in bytes.
     pub const fn scale(self) -> u64 {
         match self {
             Self::PrimaryStorage | Self::SecondaryStorage | Self::BackupStorage => 1024,
+            Self::ClusterState => 1 << 20,
             _ => 1,
         }
     }
@@ -144,6 +151,10 @@ impl ResourceType {
             Self::Memory | Self::PrimaryStorage | Self::SecondaryStorage | Self::BackupStorage => {
                 Mib(amount).to_string()
             }
+            Self::ClusterState if amount.is_multiple_of(self.scale()) => {
+                Mib(amount / self.scale()).to_string()
+            }
+            Self::ClusterState => format!("{} KiB", amount.div_ceil(1024)),
             _ => amount.to_string(),
         }
     }
@@ -183,13 +194,14 @@ impl ResourceType {
             Self::Certificate => per_owner(&MAX_ACCOUNT_CERTIFICATES),
             Self::Download => per_owner(&MAX_ACCOUNT_DOWNLOADS),
             Self::PendingJob => per_owner(&MAX_ACCOUNT_PENDING_JOBS),
+            Self::ClusterState => per_owner(&MAX_ACCOUNT_CLUSTER_STATE),
             Self::Account => [None, Some(&MAX_DOMAIN_ACCOUNTS), None],
             Self::Subdomain => [None, Some(&MAX_DOMAIN_SUBDOMAINS), None],
         }
     }
 }
 
-/// An amount of each [`ResourceType`]. Memory and storage are in MiB.
+/// An amount of each [`ResourceType`]. Memory and storage are in MiB, and the cluster state is in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Amounts([u64; ResourceType::ALL.len()]);
 

@@ -3,6 +3,7 @@
 //! Usage is computed from the records, so no counter can drift. [`claim`] returns writes that make concurrent additions
 //! under one limit conflict, and that let the next caller see whether its cache holds the earlier additions.
 
+mod cluster_state;
 mod kinds;
 mod usage;
 
@@ -17,6 +18,7 @@ use corral_model::{
 };
 use uuid::Uuid;
 
+pub use self::cluster_state::admit_growth;
 pub use self::kinds::{Amounts, ResourceType};
 pub use self::usage::{Usage, affected, new_tenants};
 
@@ -216,7 +218,8 @@ pub fn admit(world: &World, written: &World, now_ms: i64) -> Result<Transaction,
             stored.title()
         )));
     }
-    let (before, after) = (Usage::new(world, now_ms), Usage::with(world, written, now_ms));
+    let (before, after) =
+        (Usage::with(world, &World::default(), now_ms), Usage::with(world, written, now_ms));
     let mut claimed = Vec::new();
     for (&account, kinds) in &affected {
         let mut holders = limiting(world, account, kinds);

@@ -1,5 +1,6 @@
 use corral_model::{
-    Job, Snapshot, Vm, VmCommand, VmId, VmSnapshot, VolumeCommand, VolumeId, VolumeSpec, path, settings,
+    Job, Receipt, Snapshot, Vm, VmCommand, VmId, VmSnapshot, VolumeCommand, VolumeId, VolumeSpec, path,
+    settings,
 };
 use serde_json::{Value, json};
 
@@ -298,4 +299,72 @@ fn quota_of_a_project_has_its_own_znode_and_reveals_a_claim_that_the_cache_lacks
     assert!(checks(&world, &claimed.writes[1]), "the cache lacks the marker");
     apply(&mut world, &claimed);
     assert!(checks(&world, &claimed.writes[0]) && !checks(&world, &claimed.writes[1]));
+}
+
+fn admit_size(world: &World, change: &Transaction) -> Result<(), String> {
+    admit_growth(world, &written_by(change), change)
+}
+
+#[test]
+fn account_above_its_quota_of_cluster_state_can_change_and_shrink_records_but_not_grow_them() {
+    let mut world = cloud();
+    apply(&mut world, &vm(10, ADA, 1));
+    let edit = |world: &World, change: fn(&mut Vm)| {
+        let known = world.vms.spec(VM).unwrap();
+        let mut changed = known.record.clone();
+        change(&mut changed);
+        Transaction::default().set(Vm::path(ZONE, VM), known, &changed)
+    };
+    let fill = edit(&world, |vm| _ = vm.notes.tags.insert("large".into(), "a".repeat(1 << 20)));
+    assert_eq!(admit_size(&world, &fill), Ok(()));
+    for holder in [Holder::Domain(COMPANY), Holder::Account(ADA)] {
+        limit(&mut world, holder, ResourceType::ClusterState, 1);
+        let refusal = admit_size(&world, &fill).unwrap_err();
+        assert!(
+            refusal.starts_with(&holder.describe(&world)) && refusal.contains("the limit is 1 MiB"),
+            "{refusal}"
+        );
+    }
+
+    apply(&mut world, &fill);
+    assert!(Usage::new(&world, 0).of(Holder::Domain(COMPANY))[ResourceType::ClusterState] > 1 << 20);
+    let is_admitted = |change| admit_size(&world, &edit(&world, change)).is_ok();
+    assert!(is_admitted(|vm| vm.restart = false) && is_admitted(|vm| vm.notes.tags.clear()));
+    assert!(!is_admitted(|vm| vm.display_name = "a".repeat(3000)));
+    assert!(!is_admitted(|vm| _ = vm.notes.tags.insert("a".into(), "b".into())));
+    assert!(!is_admitted(
+        |vm| _ = vm.notes.root_volume.get_or_insert_default().tags.insert("a".into(), "b".into())
+    ));
+    assert!(admit_size(&world, &vm(11, ADA, 1)).is_err() && admit_size(&world, &vm(11, ADMIN, 1)).is_ok());
+}
+
+#[test]
+fn strict_cloud_keeps_a_bounded_number_and_size_of_results_and_request_ids() {
+    let kept_after_ten_minutes = |receipts: &[(u32, bool, usize)]| {
+        let (mut world, mut number) = (strict_cloud(), 0_u32);
+        for &(count, has_job, len) in receipts {
+            for _ in 0..count {
+                number += 1;
+                let (command, result) = (String::new(), "a".repeat(len).into());
+                let receipt =
+                    Receipt { command, account: ADA, at_ms: number.into(), result, has_job, event: None };
+                let id = Uuid::from_fields(number, 0, 0, &[0; 8]).into();
+                apply(&mut world, &Transaction::default().create(path::receipt(ZONE, id), &receipt));
+            }
+        }
+        limit(&mut world, Holder::Account(ADA), ResourceType::ClusterState, 1);
+        let expire = |world: &mut World, now_ms| {
+            for _ in 0..3 {
+                plan(world, now_ms).iter().for_each(|it| apply(world, it));
+            }
+        };
+        expire(&mut world, 60_000);
+        assert_eq!(world.receipts.len(), number as usize);
+        expire(&mut world, 600_000);
+        assert_eq!(world.receipts.values().map(|it| it.at_ms).max(), Some(number.into()));
+        world.receipts.len()
+    };
+    assert_eq!(kept_after_ten_minutes(&[(1100, true, 0)]), 1000);
+    assert_eq!(kept_after_ten_minutes(&[(1100, false, 0), (1100, true, 0)]), 2000);
+    assert_eq!(kept_after_ten_minutes(&[(15, true, 100_000)]), 10);
 }

@@ -11,7 +11,7 @@ use corral_model::{
 
 use super::kinds::Amounts;
 use super::kinds::ResourceType::{self, *};
-use super::{Holder, lineage};
+use super::{Holder, cluster_state, lineage};
 
 /// How long a successful job still counts, in milliseconds. Its outcome can reach a cache before its effect does.
 const SETTLING_MS: i64 = 60_000;
@@ -23,7 +23,19 @@ pub struct Usage(BTreeMap<QuotaId, Amounts>);
 impl Usage {
     /// Computes the usage, in one pass over the resources.
     pub fn new(world: &World, now_ms: i64) -> Self {
-        Self::with(world, &World::default(), now_ms)
+        let mut usage = Self::with(world, &World::default(), now_ms);
+        for (account, bytes) in cluster_state::sizes(world) {
+            usage.add(world, account, Amounts::new(&[(ClusterState, bytes)]));
+        }
+        usage
+    }
+
+    /// Adds to the usage of an account and of its domains.
+    fn add(&mut self, world: &World, account: AccountId, amounts: Amounts) {
+        let domains = world.accounts.get(&account).into_iter().flat_map(|it| lineage(world, it.domain));
+        for holder in domains.map(Holder::Domain).chain([Holder::Account(account)]) {
+            *self.0.entry(holder.id()).or_default() += amounts;
+        }
     }
 
     /// Returns the usage of an account, or of a domain and its subdomains.
@@ -31,7 +43,8 @@ impl Usage {
         self.0.get(&holder.id()).copied().unwrap_or_default()
     }
 
-    /// Computes the usage that results if the specs in `written` are added to `world` or replace those there.
+    /// Computes the usage that results if the specs in `written` are added to `world` or replace those there. Omits
+    /// [`ClusterState`], which has a check of its own.
     pub(super) fn with(world: &World, written: &World, now_ms: i64) -> Self {
         let pending = Pending::new(world, written, now_ms);
         let mut accounts: BTreeMap<AccountId, Amounts> = BTreeMap::new();
@@ -137,10 +150,7 @@ impl Usage {
         }
         let mut usage = Self::default();
         for (id, amounts) in accounts {
-            let domains = world.accounts.get(&id).into_iter().flat_map(|it| lineage(world, it.domain));
-            for holder in domains.map(Holder::Domain).chain([Holder::Account(id)]) {
-                *usage.0.entry(holder.id()).or_default() += amounts;
-            }
+            usage.add(world, id, amounts);
         }
         // A project counts once for its domain, however many administrators it has.
         for (_, account) in specs(&world.accounts, &written.accounts).filter(|(_, it)| it.project.is_some()) {

@@ -20,15 +20,15 @@ mod usage;
 
 use std::time::Instant;
 
-use axum::Router;
 use axum::body::Bytes;
 use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, HeaderName, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
+use axum::{Extension, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use corral_model::{Role, VmId};
+use corral_model::{Role, VmId, World};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use subtle::ConstantTimeEq as _;
@@ -41,7 +41,9 @@ use crate::context::api::Api;
 use crate::dispatch;
 use crate::error::ApiError;
 use crate::http::session::Cookies;
+use crate::output::answer::Answer;
 use crate::parameters::{PARAMETERS_MAX, Parameters};
+use crate::share::{Lane, RequestMemory};
 use journal::Journal;
 use listing::Listing;
 use measurements::Measurements;
@@ -93,30 +95,30 @@ pub(crate) fn router(api: Api) -> Router {
 }
 
 async fn cloud(State(view): State<View>, headers: HeaderMap) -> Response {
-    view.respond_authenticated(&headers, |view, caller| {
-        let mut cloud = responses::cloud(&view.api.cache.world(), caller, &view.journal);
+    let answer = |world: &World, caller| {
+        let mut cloud = responses::cloud(world, caller, &view.journal);
         if view.api.cache.is_disconnected() {
             cloud.problems.insert(0, problems::ensemble_unreachable());
         }
         Ok(cloud)
-    })
+    };
+    view.respond_authenticated(&headers, answer).await
 }
 
 async fn session(State(view): State<View>, headers: HeaderMap) -> Response {
-    view.respond_authenticated(&headers, |view, caller| Ok(summary::session(&view.api.cache.world(), caller)))
+    view.respond_authenticated(&headers, |world, caller| Ok(summary::session(world, caller))).await
 }
 
 async fn summary(State(view): State<View>, headers: HeaderMap) -> Response {
-    view.respond_authenticated(&headers, |view, caller| {
-        let is_stale = view.api.cache.is_disconnected();
-        Ok(summary::summary(&view.api.cache.world(), caller, &view.journal, is_stale))
-    })
+    let answer = |world: &World, caller| {
+        Ok(summary::summary(world, caller, &view.journal, view.api.cache.is_disconnected()))
+    };
+    view.respond_authenticated(&headers, answer).await
 }
 
 async fn hosts(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
-    view.respond_authenticated(&headers, |view, caller| {
-        lists::hosts(&view.api.cache.world(), caller, &Listing::parse(query.as_deref())?)
-    })
+    let answer = |world: &World, caller| lists::hosts(world, caller, &Listing::parse(query.as_deref())?);
+    view.respond_authenticated(&headers, answer).await
 }
 
 async fn machines(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
@@ -126,32 +128,30 @@ async fn machines(State(view): State<View>, headers: HeaderMap, RawQuery(query):
             Some("cpu" | "memory") => view.measurements.wait(&view.api).await,
             _ => view.measurements.recent(&view.api).unwrap_or_default(),
         };
-        lists::machines(&view.api.cache.world(), caller, &listing, &round)
+        view.read(caller, |world, caller| lists::machines(world, caller, &listing, &round)).await
     };
     respond(answer.await)
 }
 
 async fn machine(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
-    view.respond_authenticated(&headers, |view, caller| {
-        let none = || ApiError {
+    let id = query_parameter(query, "id").parse::<VmId>().ok();
+    let answer = |world: &World, caller| {
+        id.and_then(|id| responses::details(world, caller, id, &view.journal)).ok_or_else(|| ApiError {
             code: 404,
             text: "The VM does not exist, or you do not have permission to see it.".into(),
-        };
-        let id: VmId = query_parameter(query, "id").parse().map_err(|_| none())?;
-        responses::details(&view.api.cache.world(), caller, id, &view.journal).ok_or_else(none)
-    })
+        })
+    };
+    view.respond_authenticated(&headers, answer).await
 }
 
 async fn jobs(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
-    view.respond_authenticated(&headers, |view, caller| {
-        responses::jobs(&view.api.cache.world(), caller, &Listing::parse(query.as_deref())?)
-    })
+    let answer = |world: &World, caller| responses::jobs(world, caller, &Listing::parse(query.as_deref())?);
+    view.respond_authenticated(&headers, answer).await
 }
 
 async fn search(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
-    view.respond_authenticated(&headers, |view, caller| {
-        search::search(&view.api.cache.world(), caller, &Listing::parse(query.as_deref())?)
-    })
+    let answer = |world: &World, caller| search::search(world, caller, &Listing::parse(query.as_deref())?);
+    view.respond_authenticated(&headers, answer).await
 }
 
 async fn usage(State(view): State<View>, headers: HeaderMap) -> Response {
@@ -172,7 +172,12 @@ async fn usage_history(State(view): State<View>, headers: HeaderMap, RawQuery(qu
     respond(answer.await)
 }
 
-async fn command(State(view): State<View>, headers: HeaderMap, body: Bytes) -> Response {
+async fn command(
+    State(view): State<View>,
+    memory: Option<Extension<RequestMemory>>,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Response {
     let answer = async {
         let caller = view.api.authenticate(&headers)?;
         let bad = |error| ApiError { code: 400, text: format!("Invalid request body: {error}.") };
@@ -180,17 +185,18 @@ async fn command(State(view): State<View>, headers: HeaderMap, body: Bytes) -> R
         if parameters.len() > PARAMETERS_MAX {
             return Err(ApiError::too_many_parameters(PARAMETERS_MAX));
         }
-        let pairs: Vec<_> = parameters.into_iter().collect();
-        let answer = dispatch::run(&view.api, caller, &command, &Parameters::new(&pairs)).await?;
-        Ok(CommandAnswer(answer.into_fields()))
+        let parameters = Parameters::new(&parameters.into_iter().collect::<Vec<_>>());
+        memory.iter().for_each(|memory| memory.release());
+        let encode =
+            |answer: Result<Answer, ApiError>| respond(answer.map(|it| CommandAnswer(it.into_fields())));
+        Ok(dispatch::run(&view.api, caller, &command, &parameters, encode).await)
     };
-    respond(answer.await)
+    answer.await.unwrap_or_else(|error| respond::<CommandAnswer>(Err(error)))
 }
 
 async fn ticket(State(view): State<View>, headers: HeaderMap) -> Response {
-    view.respond_authenticated(&headers, |view, caller| {
-        Ok(Ticket { ticket: view.tickets.issue(caller.user, Instant::now()) })
-    })
+    let caller = view.api.authenticate(&headers);
+    respond(caller.map(|caller| Ticket { ticket: view.tickets.issue(caller.user, Instant::now()) }))
 }
 
 async fn enter(State(view): State<View>, body: Bytes) -> Response {
@@ -219,12 +225,27 @@ impl View {
         Err(ApiError { code: 403, text: "Only root administrators can see the usage of hosts.".into() })
     }
 
-    fn respond_authenticated<T: Serialize>(
+    async fn respond_authenticated<T: Serialize>(
         &self,
         headers: &HeaderMap,
-        answer: impl FnOnce(&Self, Caller) -> Result<T, ApiError>,
+        answer: impl Fn(&World, Caller) -> Result<T, ApiError>,
     ) -> Response {
-        respond(self.api.authenticate(headers).and_then(|caller| answer(self, caller)))
+        match self.api.authenticate(headers) {
+            Ok(caller) => respond(self.read(caller, answer).await),
+            Err(error) => respond::<T>(Err(error)),
+        }
+    }
+
+    /// Calls `answer` within the share of the caller's account.
+    async fn read<T>(
+        &self,
+        caller: Caller,
+        answer: impl Fn(&World, Caller) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let share = self.api.shares.of(&self.api.cache.world(), caller);
+        let work = share
+            .read(&self.api.cache, |world, _| caller.confirm(world).and_then(|()| answer(world, caller)));
+        share.run(Lane::Read, 0, work).await?
     }
 }
 

@@ -15,7 +15,7 @@ use crate::command::{Command, PAGE, Parameter, flag, id, text};
 use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, keep, to_rows};
+use crate::output::rows::{described_rows, filtered, keep};
 use crate::time::{now_ms, time};
 
 const ALLOWS_USERS: Parameter = flag("allowuserdrivenbackups").about(
@@ -100,7 +100,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
 
 fn render(request: &Request<'_>, mut all: Vec<responses::BackupOffering>) -> Result<Answer, ApiError> {
     all.sort_by(|left, right| left.name.cmp(&right.name));
-    let mut rows = to_rows(all);
+    let mut rows = described_rows(all);
     keep(&mut rows, request.parameters, &["zoneid"])?;
     filtered("backupoffering", rows, request.parameters)
 }

@@ -22,7 +22,7 @@ use crate::context::api::Api;
 use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, keep, to_rows};
+use crate::output::rows::{described_rows, filtered, keep, to_rows};
 use crate::parameters::Parameters;
 use crate::resources::disk_offering::with_default_disk_offerings;
 use crate::time::now_ms;
@@ -141,13 +141,13 @@ const CHECK_WAIT: Duration = Duration::from_secs(50);
 fn providers(request: &Request<'_>) -> Result<Answer, ApiError> {
     let description = "Encrypted, incremental backups in a directory or in S3".into();
     let provider = responses::BackupProvider { name: PROVIDER.into(), description };
-    filtered("providers", to_rows([provider]), request.parameters)
+    filtered("providers", described_rows([provider]), request.parameters)
 }
 
 fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut all: Vec<_> = request.world.backup_repositories.specs().collect();
     all.sort_unstable_by_key(|(id, repository)| (repository.created_ms, *id));
-    let mut rows = to_rows(all.into_iter().map(|(id, it)| answer::repository(request.world, id, it)));
+    let mut rows = to_rows(all, |(id, it)| answer::repository(request.world, id, it));
     keep(&mut rows, request.parameters, &["zoneid"])?;
     filtered("backuprepository", rows, request.parameters)
 }

@@ -10,7 +10,7 @@ use crate::command::{Command, PAGE, id, text};
 use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, filtered, keep, search, to_rows};
+use crate::output::rows::{Page, described_rows, filtered, keep, search};
 use crate::resources::topology::chosen_area;
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -71,7 +71,8 @@ fn pools(request: &Request<'_>) -> Result<Answer, ApiError> {
             shows_local && host.is_none_or(|host| host == *id) && area.has_host(world, Some(*id))
         }
     });
-    let mut rows = to_rows(describe_pools(world, &StorageUsage::of(world), &shown.collect::<Vec<_>>()));
+    let mut rows =
+        described_rows(describe_pools(world, &StorageUsage::of(world), &shown.collect::<Vec<_>>()));
     rows.retain(|row| parameters.allows("status", row.field("state").as_str().unwrap_or_default()));
     keep(&mut rows, parameters, &["zoneid", "ipaddress", "scope", "path"])?;
     filtered("storagepool", rows, parameters)
@@ -82,7 +83,7 @@ fn destinations(request: &Request<'_>) -> Result<Answer, ApiError> {
     let usage = StorageUsage::of(world);
     let suitable = volume_destinations(world, &usage, volume.id);
     let others = locations(world).filter(|location| volume.location() != Some(*location));
-    let mut rows = to_rows(others.filter_map(|to| {
+    let mut rows = described_rows(others.filter_map(|to| {
         let suitableformigration = suitable.contains(&to);
         Some(responses::StoragePoolForMigration { pool: find_pool(world, &usage, to)?, suitableformigration })
     }));
@@ -93,7 +94,7 @@ fn destinations(request: &Request<'_>) -> Result<Answer, ApiError> {
 fn providers(request: &Request<'_>) -> Result<Answer, ApiError> {
     filtered(
         "dataStoreProvider",
-        to_rows([responses::StorageProvider { name: PROVIDER.into(), kind: "PRIMARY".into() }]),
+        described_rows([responses::StorageProvider { name: PROVIDER.into(), kind: "PRIMARY".into() }]),
         request.parameters,
     )
 }

@@ -16,7 +16,7 @@ use crate::context::request::Request;
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, keep};
+use crate::output::rows::{filtered, keep, keep_if};
 use crate::resources::volume;
 
 pub(in crate::resources) const COMMANDS: &[Command] = &[
@@ -136,7 +136,9 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     let filter = parameters.text("isofilter")?.unwrap_or("selfexecutable");
     let mut rows = super::rows(request, ("isofilter", filter), true)?;
     // As in CloudStack, `isready=false` filters nothing. Ansible sends it with every request.
-    rows.retain(|row| *row.field("isready") == true || !parameters.flag("isready", false));
+    if parameters.flag("isready", false) {
+        keep_if(&mut rows, parameters, |row| *row.field("isready") == true);
+    }
     keep(&mut rows, parameters, &["bootable", "ispublic"])?;
     filtered("iso", rows, parameters)
 }

@@ -14,7 +14,7 @@ use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, id_filter, keep, to_rows};
+use crate::output::rows::{described_rows, filtered, id_filter, keep};
 
 const KIND: &str = "clusters";
 
@@ -99,7 +99,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         let capacity = parameters.flag("showcapacities", false).then(|| describe::area_capacity(world, area));
         answers.push(responses::Cluster { capacity, ..describe_cluster(request, id, &cluster)? });
     }
-    let mut rows = to_rows(answers);
+    let mut rows = described_rows(answers);
     keep(&mut rows, parameters, &["podid", "zoneid", "allocationstate"])?;
     filtered("cluster", rows, parameters)
 }

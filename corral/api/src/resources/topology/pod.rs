@@ -15,7 +15,7 @@ use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{filtered, id_filter, keep, to_rows};
+use crate::output::rows::{described_rows, filtered, id_filter, keep};
 use crate::parameters::Parameters;
 use crate::parameters::addressing;
 
@@ -65,7 +65,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         let capacity = parameters.flag("showcapacities", false).then(|| describe::area_capacity(world, area));
         answers.push(responses::Pod { capacity, ..describe_pod(request, id, &pod)? });
     }
-    let mut rows = to_rows(answers);
+    let mut rows = described_rows(answers);
     keep(&mut rows, parameters, &["zoneid", "allocationstate"])?;
     filtered("pod", rows, parameters)
 }

@@ -15,7 +15,7 @@ use crate::context::volumes::{has_unfinished_job, has_volumes};
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Row, filtered, to_rows};
+use crate::output::rows::{Row, described_rows, filtered};
 use crate::time::now_ms;
 
 pub(crate) const COMMANDS: &[Command] = &[
@@ -99,7 +99,7 @@ fn hosts(request: &Request<'_>) -> Result<Answer, ApiError> {
 
 /// Lists the candidate hosts for migrating the VM given by `virtualmachineid`. Includes every host except the
 /// VM's current one, each marked as suitable or not.
-pub(crate) fn other_hosts(request: &Request<'_>) -> Result<Vec<Row>, ApiError> {
+pub(crate) fn other_hosts<'a>(request: &'a Request<'_>) -> Result<Vec<Row<'a>>, ApiError> {
     let (world, (vm, _)) = (request.world, request.vm("virtualmachineid")?);
     let state = VmState::of(world, vm);
     let place = world.vms.status(vm).filter(|_| state == VmState::Running);
@@ -120,5 +120,5 @@ pub(crate) fn other_hosts(request: &Request<'_>) -> Result<Vec<Row>, ApiError> {
         };
         Some(responses::HostForMigration { host })
     });
-    Ok(to_rows(rows))
+    Ok(described_rows(rows))
 }
