@@ -34,9 +34,10 @@ def issue(name: str, key: str = P256, names: int = 0) -> None:
     request = "req -x509 -nodes -days 90"
     if not FILES.exists():
         FILES.mkdir(mode=0o700)
-        openssl(f"{request} -newkey {P256} -subj /CN=root -keyout root.key -out root.crt")
+        authority = f"{request} -addext keyUsage=critical,keyCertSign,cRLSign"
+        openssl(f"{authority} -newkey {P256} -subj /CN=root -keyout root.key -out root.crt")
         signer = "-CA root.crt -CAkey root.key"
-        openssl(f"{request} -newkey {P256} -subj /CN=middle -keyout middle.key -out middle.crt {signer}")
+        openssl(f"{authority} -newkey {P256} -subj /CN=middle -keyout middle.key -out middle.crt {signer}")
     hosts = ",".join(f"DNS:{host}" for host in (HOST, *(f"name-{number}.{HOST}" for number in range(names))))
     extensions = f"-addext subjectAltName={hosts} -addext basicConstraints=CA:false"
     signer = "-CA middle.crt -CAkey middle.key"
@@ -57,6 +58,8 @@ class Client:
     def __init__(self, rig: Rig, address: str) -> None:
         self.node, self.address = rig.outside, address
         self.context = ssl.create_default_context(cafile=FILES / "root.crt")
+        # This is the default from Python 3.13 on.
+        self.context.verify_flags |= ssl.VERIFY_X509_STRICT
 
     def connect(self) -> ssl.SSLSocket:
         with self.node.connect(self.address, 443, timeout=10) as plain:
