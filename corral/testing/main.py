@@ -55,6 +55,7 @@ MODULES = {
         "copies",
         "drills",
         "durability",
+        "reboots",
         "write_benchmark",
         "benchmark",
         "repositories",

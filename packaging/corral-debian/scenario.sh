@@ -69,6 +69,12 @@ survives apt_install /root/corral.deb
 [[ /proc/$(main_process)/exe -ef /usr/bin/corral ]] || fail "the service still runs the old binary"
 [[ $(corral volume ls) == *kept* && $(cat "$config") == "$settings" ]]
 
+echo "== corral-guests does nothing while the host is not shutting down"
+daemons="$(processes "${DAEMONS[@]}")"
+systemctl is-active corral-guests
+systemctl restart corral-guests
+[[ $(processes "${DAEMONS[@]}") == "$daemons" && $(systemctl show corral --property CPUWeight --value) == 1000 ]]
+
 echo "== a restart of libvirt leaves Corral running, and an upgrade leaves it stopped"
 process="$(main_process)"
 systemctl restart libvirtd

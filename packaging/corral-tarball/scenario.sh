@@ -5,6 +5,7 @@ echo "== the installation"
 # A restrictive umask must not keep QEMU's user out of the data directory.
 (umask 077 && /root/before/install)
 check_new_installation
+[[ $(systemctl show corral --property Wants) != *libvirtd* ]] || fail "the unit would stop libvirt's modular daemons"
 documentation="$(systemctl show corral --property Documentation --value)"
 [[ -f ${documentation#file://} ]]
 if corral doctor >/tmp/findings 2>&1; then fail "corral doctor accepts a host without QEMU"; fi

@@ -62,5 +62,5 @@ check_new_installation() {
   [[ $(stat -c '%U %a' /var/lib/corral) == "root 711" ]] || fail "the data directory has the wrong permissions"
   compgen -G '/usr/share/man/man1/corral-setup.1*' >/dev/null || [[ -s /usr/local/share/man/man1/corral-setup.1 ]] ||
     fail "the man pages are missing"
-  [[ $(systemd-analyze verify corral.service 2>&1) != *corral* ]] || fail "$(systemd-analyze verify corral.service 2>&1)"
+  [[ $(systemd-analyze verify corral{,-guests}.service 2>&1) != *corral* ]] || fail "$(systemd-analyze verify corral{,-guests}.service 2>&1)"
 }

@@ -31,6 +31,7 @@ use crate::drivers::Drivers;
 use crate::error::Error;
 use crate::firmware;
 use crate::guest::{GuestDisk, GuestSpec, Purpose, hardware_setting_paths};
+use crate::host_shutdown::ShutdownFiles;
 use crate::monitor::GuestSource;
 use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
@@ -102,6 +103,7 @@ pub struct Agent {
     probes: Probes,
     paths: Paths,
     switches: SwitchLog,
+    shutdown_files: ShutdownFiles,
     worker: Arc<Worker>,
     /// The value of [`Host::reconnects`] when this agent started.
     reconnects: u32,
@@ -200,6 +202,7 @@ impl Agent {
         Ok(Self {
             paths: Paths::new(store.clone(), zone),
             switches: SwitchLog::open(setup.directory.join("switches.json"))?,
+            shutdown_files: ShutdownFiles::open(&setup.directory),
             setup,
             store,
             cache,
@@ -251,18 +254,23 @@ impl Agent {
         }
     }
 
-    /// Records in the ensemble that the agent is shutting down cleanly. The host's VMs keep running, so the
-    /// controller waits longer before it restarts them elsewhere.
+    /// Records in the ensemble that the agent is shutting down cleanly. The host's VMs keep running, or return with
+    /// their host if `is_host_shutdown` is set. The controller therefore waits longer before it restarts them elsewhere.
     ///
     /// # Errors
     /// The report cannot be written.
-    pub async fn report_shutdown(store: &Store, zone: ZoneId, host: HostId) -> Result<(), Error> {
+    pub async fn report_shutdown(
+        store: &Store,
+        zone: ZoneId,
+        host: HostId,
+        is_host_shutdown: bool,
+    ) -> Result<(), Error> {
         let away_ms =
             SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
         loop {
             let records = store.read([path::report(zone, host)]).await?;
             let Some(report) = records.hosts.status(host) else { return Ok(()) };
-            let away = HostReport { away_ms: Some(away_ms), ..report.record.clone() };
+            let away = HostReport { away_ms: Some(away_ms), is_host_shutdown, ..report.record.clone() };
             match store.commit(&Transaction::default().set(path::report(zone, host), report, &away)).await {
                 // The version check failed because an earlier report from this agent was still in flight.
                 // Read the report again and retry.
@@ -407,6 +415,7 @@ impl Agent {
             self.confinement.follow((plan, &observed), |vm| mirrors.contains_key(&vm), ports).await?;
         let timeout = self.cache.world().setting(&VM_SHUTDOWN_TIMEOUT, Scope::Host(self.setup.id));
         observed.shutdown_timeout_ms = Some(timeout.as_millis() as u64);
+        self.shutdown_files.save_timeout(timeout.as_millis() as u64);
         update_access(&self.cache.world(), self.setup.id, plan, &mut observed);
         Ok(observed)
     }
@@ -418,6 +427,7 @@ impl Agent {
     fn decide(&self, plan: &HostPlan, observed: &ObservedHost) -> (Decision, Vec<(VmId, MirrorAction)>) {
         let mut decision = reconcile(plan, observed, &self.reported);
         decision.report.session = self.store.session().or(self.reported.session);
+        decision.report.stopped_with_host = self.shutdown_files.stopped_in(&decision.report);
         decision.report.low_disk = self.setup.disk_guard.state().host.low;
         decision.report.hardware = self.compute.hardware();
         decision.report.system_users.clone_from(&self.system_users);

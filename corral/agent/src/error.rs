@@ -95,6 +95,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns whether libvirt has not responded in time. It may only be slow.
+    pub const fn is_libvirt_timeout(&self) -> bool {
+        matches!(self, Self::Libvirt(corral_libvirt::Error::Timeout(_)))
+    }
+
     /// Returns the error for a VM, volume or pool record that was deleted from the cluster state while an
     /// action needed it.
     pub(crate) fn records_gone() -> Self {

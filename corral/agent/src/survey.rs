@@ -13,6 +13,9 @@ use crate::xml;
 /// The UDP port on which hosts exchange guest traffic.
 pub const VXLAN_PORT: u16 = network::VXLAN_PORT;
 
+/// The TCP port on which a host serves metadata to the guests in the shared network.
+pub const METADATA_PORT: u16 = network::METADATA_LISTEN_PORT;
+
 /// The versions and capabilities that libvirt reports.
 #[derive(Clone, Debug, Default)]
 pub struct LibvirtSurvey {
@@ -37,7 +40,11 @@ pub async fn libvirt(options: &LibvirtOptions) -> Result<LibvirtSurvey, Error> {
     let parts = |version: u64| [version / 1_000_000, version / 1000 % 1000, version % 1000];
     let version = parts(connection.daemon_version().await?);
     let qemu_version = parts(connection.version().await?);
-    let kvm = connection.domain_capabilities("x86_64", "q35", "kvm").await;
+    let kvm = match connection.domain_capabilities("x86_64", "q35", "kvm").await {
+        // A timeout says nothing about KVM.
+        Err(error @ corral_libvirt::Error::Timeout(_)) => return Err(error.into()),
+        kvm => kvm,
+    };
     let uefi_problem = uefi_problem(&connection, options.kvm && kvm.is_ok()).await;
     let kvm_problem = kvm.err().map(|error| error.to_string());
     let qemu_ids = connection.capabilities().await.ok().and_then(|host| xml::qemu_ids(&host));

@@ -38,6 +38,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         | Command::Setup(_)
         | Command::Completions { .. }
         | Command::ManPages { .. }
+        | Command::HostShutdown { .. }
         | Command::Key
         | Command::Import(_)
         | Command::Top(_)

@@ -51,6 +51,10 @@ fn main() -> ExitCode {
             Ok(())
         }
         Command::ManPages { directory } => manual::write_man_pages(&directory),
+        Command::HostShutdown { libvirt } => {
+            let libvirt = libvirt.or_else(|| config::path_in(installed?, "libvirt"));
+            corral_daemon::shut_down_guests(data, libvirt.as_deref())
+        }
         Command::Key => {
             say!("{}", CloudKey::generate().expose());
             Ok(())

@@ -20,6 +20,9 @@ const UNIT: &str = "corral.service";
 /// How long the service may take to become ready once a majority of the ensemble runs.
 const START_TIMEOUT: Duration = Duration::from_secs(180);
 
+/// The same limit for a host that has joined its cloud. Its remaining steps wait for libvirt, which can be very slow.
+const MEMBER_START_TIMEOUT: Duration = Duration::from_secs(900);
+
 /// How long another host may take to accept a connection.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -213,22 +216,29 @@ fn systemctl(arguments: &[&str]) -> Result<String, Failure> {
     Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }
 
+fn start_timeout(data: &Path) -> Duration {
+    if is_member(data) { MEMBER_START_TIMEOUT } else { START_TIMEOUT }
+}
+
 /// Waits until the service is ready, or until it only lacks founding hosts that have not started yet.
 fn await_service(data: &Path, options: &Up) -> Result<(), Failure> {
     let process = systemctl(&["show", "--property=MainPID", "--value"])?;
     let (own, founders) = (options.hosts.own_address()?, options.hosts.founders()?);
     let is_absent = |server: &&SocketAddr| TcpStream::connect_timeout(server, PROBE_TIMEOUT).is_err();
-    let (started, mut has_majority) = (Instant::now(), founders.is_empty());
+    let (started, mut has_majority, mut is_late) = (Instant::now(), founders.is_empty(), false);
     while api_file::process(data).is_none_or(|ready| ready.to_string() != process) {
         if !Path::new("/proc").join(&process).exists() {
             return Err(Failure::Local(format!("the service has failed to start. {}", log_advice())));
         }
-        if started.elapsed() > START_TIMEOUT {
-            let seconds = START_TIMEOUT.as_secs();
+        if started.elapsed() > start_timeout(data) {
+            let seconds = started.elapsed().as_secs();
             return Err(Failure::Local(format!(
                 "the service is not ready after {seconds} s. {}",
                 log_advice()
             )));
+        }
+        if started.elapsed() > START_TIMEOUT && !std::mem::replace(&mut is_late, true) {
+            say!("The service is still starting. {}", log_advice());
         }
         if !has_majority {
             let absent: Vec<_> = founders.iter().filter(is_absent).collect();

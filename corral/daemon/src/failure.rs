@@ -32,7 +32,7 @@ pub enum Failure {
     /// Neither the data directory nor the environment provides an API endpoint.
     #[error("there is no cloud in {}. To use a cloud in another directory, pass --data DIR or set CORRAL_DATA; for a remote one, set CLOUDSTACK_ENDPOINT, CLOUDSTACK_KEY and CLOUDSTACK_SECRET. Otherwise, start one with `corral up`", .0.display())]
     NoCloud(PathBuf),
-    /// The connection to the ensemble was lost, and a retry may succeed.
+    /// The connection to the ensemble was lost or libvirt was slow, and a retry may succeed.
     #[error("{0}")]
     Interrupted(String),
     /// A problem on the local machine.
@@ -82,6 +82,7 @@ impl From<corral_agent::Error> for Failure {
     fn from(error: corral_agent::Error) -> Self {
         match error {
             corral_agent::Error::Store(error) if error.is_interruption() => error.into(),
+            error if error.is_libvirt_timeout() => Self::Interrupted(error.to_string()),
             error => Self::local(error),
         }
     }

@@ -38,6 +38,7 @@ mod vm_console;
 pub use data_dir::api_file;
 pub use ensemble::{ClusterOptions, HostRole, Recovery};
 pub use failure::{Failure, NOT_HTTP, is_not_http};
+pub use host::shutdown::shut_down_guests;
 pub use http::web_console;
 pub use options::Up;
 pub use tls::https;

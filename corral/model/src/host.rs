@@ -198,6 +198,13 @@ pub struct HostReport {
     /// running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away_ms: Option<i64>,
+    /// Whether the agent was stopped because its host was shutting down. The VMs do not keep running then.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_host_shutdown: bool,
+    /// The VMs whose reported instances were stopped by a shutdown of the host. Their ending is [`Ending::Lost`], which
+    /// earlier versions can decode.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped_with_host: BTreeSet<VmId>,
     /// The ID of the ZooKeeper session in which the agent wrote this report. `None` in reports from earlier
     /// versions of Corral.
     #[serde(default, skip_serializing_if = "Option::is_none")]

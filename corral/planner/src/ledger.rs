@@ -28,12 +28,45 @@ pub fn capacity(world: &World, host: HostId) -> Resources {
     facts.map(|facts| Allowance::of(world, Scope::Host(host)).capacity(facts)).unwrap_or_default()
 }
 
+/// Returns the number of virtual CPUs of the VMs to which a host has allocated CPU time.
+pub fn allocated_cpus(world: &World, host: HostId) -> u64 {
+    let plan = world.hosts.get(&host).and_then(|entry| entry.plan.as_deref());
+    let guests = plan.into_iter().flat_map(|plan| &plan.guests).filter(|(_, guest)| guest.granted.mhz > 0);
+    guests.filter_map(|(&vm, _)| Some(u64::from(world.vms.spec(vm)?.size.cpus))).sum()
+}
+
+/// The memory that a host keeps for itself.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryReserve {
+    /// The fixed part, in MiB.
+    pub mib: u64,
+    /// The part that grows with the host, as a percentage of its memory.
+    pub percent: u64,
+}
+
+impl MemoryReserve {
+    /// The reserve of a new cloud. The fixed part covers the system, Corral and its voter. The percentage covers page
+    /// tables, gateways and backups, which grow with the VMs.
+    pub const RECOMMENDED: Self = Self { mib: 1024, percent: 3 };
+
+    pub(crate) fn of(world: &World, scope: Scope) -> Self {
+        Self {
+            mib: world.setting(&settings::HOST_RESERVED_MEM_MB, scope),
+            percent: world.setting(&settings::HOST_RESERVED_MEM_PERCENT, scope),
+        }
+    }
+
+    pub(crate) const fn total_mib(self, facts: &Facts) -> u64 {
+        self.mib.saturating_add(facts.memory_mib.saturating_mul(self.percent) / 100)
+    }
+}
+
 /// The settings that turn a host's hardware into capacity.
 #[derive(Clone, Copy)]
 struct Allowance {
     cpu: Hundredths,
     memory: Hundredths,
-    reserved_mib: u64,
+    reserve: MemoryReserve,
 }
 
 impl Allowance {
@@ -41,14 +74,14 @@ impl Allowance {
         Self {
             cpu: world.setting(&settings::CPU_OVERPROVISIONING_FACTOR, scope),
             memory: world.setting(&settings::MEM_OVERPROVISIONING_FACTOR, scope),
-            reserved_mib: world.setting(&settings::HOST_RESERVED_MEM_MB, scope),
+            reserve: MemoryReserve::of(world, scope),
         }
     }
 
     fn capacity(self, facts: &Facts) -> Resources {
         Resources {
             mhz: self.cpu.times(u64::from(facts.cpus) * u64::from(facts.mhz)),
-            memory_mib: self.memory.times(facts.memory_mib.saturating_sub(self.reserved_mib)),
+            memory_mib: self.memory.times(facts.memory_mib.saturating_sub(self.reserve.total_mib(facts))),
             disk_mib: facts.disk_mib,
         }
     }

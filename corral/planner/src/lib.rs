@@ -46,7 +46,7 @@ pub mod switches;
 mod time_zone;
 mod usage;
 
-pub use ledger::capacity;
+pub use ledger::{MemoryReserve, allocated_cpus, capacity};
 pub use mib::Mib;
 pub use schedule::{Refusals, overhead_mib};
 pub use usage::{StorageUsage, storage_capacity_mib, storage_size_mib};

@@ -10,8 +10,11 @@ impl fmt::Display for Mib {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.0 / 1024, self.0 % 1024) {
             (0, mib) => write!(f, "{mib} MiB"),
-            (gib, 0) => write!(f, "{gib} GiB"),
-            (gib, mib) => write!(f, "{gib}.{:03} GiB", mib * 1000 / 1024),
+            // Rounding down keeps the free space in a refusal below the whole GiB that was asked for.
+            (gib, mib) => match mib * 10 / 1024 {
+                0 => write!(f, "{gib} GiB"),
+                tenths => write!(f, "{gib}.{tenths} GiB"),
+            },
         }
     }
 }
@@ -24,7 +27,7 @@ mod tests {
 
     #[test]
     fn size_is_shown_in_the_largest_unit_that_fits() {
-        let shown = [0, 1023, 51_200, 1536].map(|mib| Mib(mib).to_string());
-        assert_eq!(shown, ["0 MiB", "1023 MiB", "50 GiB", "1.500 GiB"]);
+        let shown = [0, 1023, 51_200, 1536, 258_019].map(|mib| Mib(mib).to_string());
+        assert_eq!(shown, ["0 MiB", "1023 MiB", "50 GiB", "1.5 GiB", "251.9 GiB"]);
     }
 }

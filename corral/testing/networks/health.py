@@ -64,6 +64,21 @@ def lost_nat_is_reported(rig: Rig) -> None:
 
 
 @scenario
+def lost_filter_rules(rig: Rig) -> None:
+    """A filter table with drop policies and without libvirt's chains appears in every report."""
+    web = rig.deploy("web", rig.h2)
+    rig.outside.serve(80, address=SERVER)
+    web.reach(SERVER, 80)
+    rig.h2.run("sh", "-c", r"printf '*filter\n:FORWARD DROP [0:0]\nCOMMIT\n' | iptables-restore")
+    await_reports(rig, "rules for corral0 are missing", "nat-lost", "guests", "web", "h2")
+    assert not web.ask(SERVER, 80), "control: the firewall should drop the guest's packets"
+    for direction in ("-i", "-o"):
+        rig.h2.run("iptables", "-I", "FORWARD", direction, "corral0", "-j", "ACCEPT")
+    await_ready(rig, "guests")
+    web.reach(SERVER, 80)
+
+
+@scenario
 def dead_uplink(rig: Rig) -> None:
     """A gateway leaves a host whose uplink has no carrier. If all uplinks are dead, it stays and says so."""
     network, public = prepare_failover(rig)

@@ -62,7 +62,7 @@ pub(crate) use self::driver::NetworkDriver;
 pub use self::facts::detect_network_facts;
 pub use self::firewall::GuestFirewall;
 pub use self::gateway::statistics::{BalancerStatistics, ConnectionCounters, MemberStatistics};
-pub(crate) use self::names::VXLAN_PORT;
+pub(crate) use self::names::{METADATA_LISTEN_PORT, VXLAN_PORT};
 pub use self::socket::run_socket_helper;
 pub(crate) use self::ssh::connect_to_ssh;
 pub use self::subnets::read_host_addresses;

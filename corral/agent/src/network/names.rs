@@ -24,7 +24,7 @@ pub(super) const TO_SSH: u8 = 8;
 
 /// The port to which both are redirected. It is privileged, so that no other user can answer guests while the agent
 /// is down.
-pub(super) const METADATA_LISTEN_PORT: u16 = 290;
+pub(crate) const METADATA_LISTEN_PORT: u16 = 290;
 
 /// The name of the bridge device in a network's namespace.
 pub(super) const BRIDGE: &str = "br0";

@@ -1,7 +1,8 @@
 //! Keeps the shared network connected to the outside.
 //!
 //! libvirt installs its NAT rules only when it starts, and a reload of the host's firewall deletes them. While they
-//! are missing, a table of Corral's takes their place.
+//! are missing, a table of Corral's takes their place. libvirt's filter rules cannot be replaced in that way, because a
+//! packet that one table accepts can still be dropped by another. Their loss is only reported.
 
 use std::time::Duration;
 
@@ -19,6 +20,8 @@ use crate::xml::NETWORK;
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 const TABLE: &str = "ip corral_nat";
+
+const RESTART_LIBVIRT: &str = "restart libvirtd or virtnetworkd";
 
 /// Checks and repairs NAT periodically, and publishes the reason if it does not work. Without `libvirt`, the guests
 /// are network namespaces.
@@ -96,12 +99,20 @@ async fn repair(range: Cidr) -> Option<String> {
                     }
                     Err(error) => {
                         return Some(format!(
-                            "libvirt's NAT rules are missing and could not be replaced ({error}); restart libvirtd"
+                            "libvirt's NAT rules are missing and could not be replaced ({error}); {RESTART_LIBVIRT}"
                         ));
                     }
                 }
             }
             _ => {}
+        }
+        if legacy_tables.lines().any(|table| table == "filter") {
+            listing += &program::run("iptables-legacy-save", &["-t", "filter"], "").await.unwrap_or_default();
+        }
+        if let Some(traffic) = blocked_traffic(&listing, range) {
+            return Some(format!(
+                "the host's firewall drops {traffic} by default, and libvirt's rules for {NETWORK} are missing; {RESTART_LIBVIRT}"
+            ));
         }
     }
     let forwarding = std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward").ok()?;
@@ -165,9 +176,67 @@ fn masquerading(listing: &str, range: Cidr) -> Masquerading {
     found
 }
 
+/// Names the guests' traffic that a chain drops by default, and for which no rule makes an exception. Reads the output
+/// of `nft list ruleset` and `iptables-save`. An administrator's rule for the bridge or the range counts like libvirt's.
+fn blocked_traffic(listing: &str, range: Cidr) -> Option<&'static str> {
+    let (mut is_relevant, range) = (true, range.to_string());
+    let (mut drops_input, mut drops_forward, mut allows_dns, mut allows_all) = (false, false, false, false);
+    for line in listing.lines() {
+        let line = line.to_lowercase();
+        let words: Vec<_> = line.split([' ', '\t', '"', ',', ';']).filter(|word| !word.is_empty()).collect();
+        match words[..] {
+            ["table", family, name, ..] => {
+                is_relevant = matches!(family, "ip" | "inet") && !name.starts_with("corral")
+            }
+            ["*filter"] => is_relevant = true,
+            _ if !is_relevant => {}
+            [":input", "drop", ..] | ["type", "filter", "hook", "input", .., "policy", "drop"] => {
+                drops_input = true
+            }
+            [":forward", "drop", ..] | ["type", "filter", "hook", "forward", .., "policy", "drop"] => {
+                drops_forward = true;
+            }
+            _ => {
+                let has = |wanted: &[&str]| words.iter().any(|word| wanted.contains(word));
+                if has(&[NETWORK, "corral*", "corral+", range.as_str()]) && has(&["accept", "jump", "goto"]) {
+                    allows_all |= !has(&["dport", "--dport", "sport", "--sport"]);
+                    allows_dns |= has(&["53"]);
+                }
+            }
+        }
+    }
+    match (drops_input && !allows_dns && !allows_all, drops_forward && !allows_all) {
+        (_, true) => Some("forwarded packets"),
+        (true, false) => Some("DNS queries"),
+        (false, false) => None,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn drop_policy_is_reported_only_without_rules_for_the_guests() {
+        let nft = |table: &str, hook: &str, rule: &str| {
+            let chain = format!("type filter hook {hook} priority filter; policy drop;");
+            format!("table {table} {{\n\tchain c {{\n\t\t{chain}\n\t\t{rule}\n\t}}\n}}\n")
+        };
+        let legacy =
+            |rule: &str| format!("{}*filter\n:FORWARD DROP [0:0]\n{rule}\n", nft("ip6 f", "input", ""));
+        for (listing, blocked) in [
+            (nft("ip filter", "forward", r#"iifname "docker0" accept"#), Some("forwarded packets")),
+            (nft("ip filter", "forward", r#"iifname "corral0" ip saddr 10.77.0.0/24 counter accept"#), None),
+            (nft("inet filter", "input", r#"iifname "corral0" tcp dport 290 accept"#), Some("DNS queries")),
+            (nft("inet filter", "input", r#"iifname "corral0" udp dport { 53, 67 } accept"#), None),
+            (nft("inet corral_8091", "input", ""), None),
+            (nft("ip6 filter", "forward", ""), None),
+            (legacy(""), Some("forwarded packets")),
+            (legacy("-A LIBVIRT_FWO -s 10.77.0.0/24 -i corral0 -j ACCEPT"), None),
+        ] {
+            assert_eq!(blocked_traffic(&listing, "10.77.0.0/24".parse().unwrap()), blocked, "{listing}");
+        }
+    }
 
     #[test]
     fn nat_rules_of_libvirt_are_recognized_in_each_firewall_backend() {

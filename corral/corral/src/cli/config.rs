@@ -29,9 +29,15 @@ pub(crate) fn installed() -> Option<&'static Path> {
 pub(crate) fn default_data(command: &Command, installed: Option<&Path>) -> PathBuf {
     // `corral down` in the wrong directory must not stop all VMs of the service.
     let is_client = !matches!(command, Command::Up(_) | Command::Doctor { .. } | Command::Down { .. });
-    let settings = installed.filter(|_| is_client).and_then(|file| read(file).ok());
-    let data = settings.as_ref().and_then(|settings| settings.get("data"));
-    data.map_or(LOCAL_DATA, |entry| &entry.value).into()
+    installed
+        .filter(|_| is_client)
+        .and_then(|file| path_in(file, "data"))
+        .unwrap_or_else(|| LOCAL_DATA.into())
+}
+
+/// Returns the path that a configuration file gives for one option, even if other options are invalid.
+pub(crate) fn path_in(file: &Path, option: &str) -> Option<PathBuf> {
+    read(file).ok()?.get(option).map(|entry| PathBuf::from(&entry.value))
 }
 
 /// Parses the command line and the file that its `--config` names. `corral doctor` without any option of
@@ -176,6 +182,19 @@ mod tests {
     fn command_of_another_program_gets_a_hint_only_at_the_top_level() {
         assert!(parsed("--data d exec web ls", "").unwrap_err().contains("`corral ssh VM COMMAND`"));
         assert!(!parsed("volume exec web", "").unwrap_err().contains("corral ssh"));
+    }
+
+    #[test]
+    fn common_mistakes_get_a_tip() {
+        for (words, tip) in [
+            ("rename web shop", "updateVirtualMachine"),
+            ("run ubuntu web2", "--name web2"),
+            ("--data d console web", "`corral attach web`"),
+        ] {
+            let error = parsed(words, "").unwrap_err();
+            assert!(error.contains(tip) && !error.contains("remove"), "{error}");
+        }
+        assert!(!parsed("run ubuntu --nonsense", "").unwrap_err().contains("--name --nonsense"));
     }
 
     #[test]

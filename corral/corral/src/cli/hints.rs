@@ -3,22 +3,49 @@
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 
-const HINTS: [(&[&str], &str); 7] = [
+const HINTS: [(&[&str], &str); 8] = [
     (&["exec"], "`corral ssh VM COMMAND` runs a command in a VM"),
     (&["shell", "login"], "`corral ssh VM` opens a shell in a VM, and `corral attach VM` its serial console"),
     (&["create", "launch", "deploy"], "`corral run IMAGE` creates a VM and starts it"),
     (&["restore"], "`corral backup restore VM` restores a backup, and `corral snapshot revert` a snapshot"),
     (&["kill"], "`corral stop --force VM` powers a VM off"),
+    (
+        &["rename"],
+        "`corral api updateVirtualMachine id=ID name=NAME` renames a VM, and `corral show VM` prints the ID",
+    ),
     (&["status"], "`corral ls` lists the VMs, `corral hosts` the hosts, and `corral alerts` the problems"),
     (&["vm", "vms"], "the commands for VMs have no prefix, as in `corral ls` and `corral show VM`"),
 ];
 
-/// Adds a hint to the error for an unknown command at the top level of `command`.
+/// Returns a hint for a word that follows a command which has no use for it.
+fn for_extra_word(
+    error: &clap::Error,
+    command: &clap::Command,
+    words: &[std::ffi::OsString],
+) -> Option<String> {
+    let ContextValue::String(word) = error.get(ContextKind::InvalidArg)? else { return None };
+    if error.kind() != ErrorKind::UnknownArgument || word.starts_with('-') {
+        return None;
+    }
+    match words.iter().skip(1).find_map(|word| command.find_subcommand(word))?.get_name() {
+        "run" => Some(format!("to name the VM, pass `--name {word}`")),
+        "console" => Some(format!(
+            "`corral console` opens the web console. `corral attach {word}` opens a VM's serial console, and `corral vnc {word}` its screen"
+        )),
+        _ => None,
+    }
+}
+
+/// Adds a hint to the error for an unknown command at the top level of `command`, or for a word too many.
 pub(super) fn with_hint(
     mut error: clap::Error,
     command: &clap::Command,
     words: &[std::ffi::OsString],
 ) -> clap::Error {
+    if let Some(hint) = for_extra_word(&error, command, words) {
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![StyledStr::from(hint)]));
+        return error;
+    }
     let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand) else { return error };
     let mut before = words.iter().skip(1).take_while(|word| **word != **typed);
     let is_nested = before.any(|word| command.find_subcommand(word).is_some());

@@ -275,6 +275,13 @@ pub(crate) enum Command {
     /// Writes the man pages into a directory, for packaging
     #[command(hide = true)]
     ManPages { directory: PathBuf },
+    /// Shuts down this host's VMs if the host is shutting down, for corral-guests.service
+    #[command(hide = true)]
+    HostShutdown {
+        /// The socket of libvirt's daemon (default: as for the service)
+        #[arg(long, value_name = "FILE")]
+        libvirt: Option<PathBuf>,
+    },
 }
 
 #[derive(Debug, Subcommand)]

@@ -9,10 +9,13 @@ use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use corral_agent::{Tunnel, detect_network_facts};
+use corral_model::settings::{HOST_RESERVED_MEM_MB, HOST_RESERVED_MEM_PERCENT};
 use corral_model::{
     AccessState, Account, AccountId, ApiKeys, Cloud, Domain, DomainId, Offering, OfferingId, Placement,
-    Purpose, Role, Size, Transaction, User, UserId, Zone, ZoneId, ZoneNetworking, path,
+    Purpose, Resource as _, Role, Scope, SettingValues, Size, Transaction, User, UserId, Zone, ZoneId,
+    ZoneNetworking, path,
 };
+use corral_planner::MemoryReserve;
 use corral_store::{Sealer, StateCache, Store};
 use uuid::Uuid;
 
@@ -73,9 +76,10 @@ pub(crate) async fn first_networking(
 pub(crate) async fn bootstrap(
     store: &Store,
     cache: &StateCache,
-    network: Option<Network>,
+    options: &Up,
     networking: impl Future<Output = Result<ZoneNetworking, Failure>>,
 ) -> Result<(), Failure> {
+    let network = options.network;
     if let Some((_, zone)) = cache.world().zone()
         && network.is_some_and(|asked| asked != Network { first: zone.network, prefix: zone.prefix })
     {
@@ -135,9 +139,19 @@ pub(crate) async fn bootstrap(
             .create(path::offering(id), &offering)
     });
     let records = corral_api::with_default_disk_offerings(records, zone, created_ms);
+    let records = if choose_first(options)?.is_real() { with_memory_reserve(records, zone) } else { records };
     // Create the cloud record last, so that a cloud is visible only once it is complete.
     store.commit(&records.create(path::CLOUD.into(), &Cloud { layout: Cloud::LAYOUT, zone })).await?;
     Ok(cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?)
+}
+
+/// Stores the recommended reserve. It is not the default, because that would take capacity from an upgraded cloud.
+fn with_memory_reserve(records: Transaction, zone: ZoneId) -> Transaction {
+    let MemoryReserve { mib, percent } = MemoryReserve::RECOMMENDED;
+    let values = [(HOST_RESERVED_MEM_MB, mib), (HOST_RESERVED_MEM_PERCENT, percent)]
+        .map(|(setting, value)| (setting.definition.name.to_owned(), value.to_string()));
+    let values = SettingValues { scope: Scope::Cloud, values: values.into() };
+    records.create(SettingValues::path(zone, Scope::Cloud.id()), &values)
 }
 
 /// Adds the root domain and the `admin` account and user. The user has API keys but no password.

@@ -3,6 +3,7 @@
 //! `probe` collects the `facts`, and `verdicts` turns them into findings without any I/O.
 
 mod facts;
+mod firewall;
 mod probe;
 #[cfg(test)]
 mod tests;
@@ -18,6 +19,9 @@ use crate::failure::Failure;
 use crate::options::Up;
 use crate::output::aligned;
 use crate::say;
+
+/// How many of libvirt's timeouts, of a minute each, `corral setup` waits for. A new daemon first probes each QEMU.
+const SETUP_TIMEOUTS: u32 = 15;
 
 /// A notice about the security of the running cloud. It is never an error, because it does not keep this host from
 /// starting.
@@ -35,7 +39,7 @@ pub struct CloudNotice {
 
 /// Prints the findings about this host and the `notices`, and fails if a finding is an error.
 pub fn run(data: &Path, options: &Up, json: bool, notices: Vec<CloudNotice>) -> Result<(), Failure> {
-    let mut findings = examine(data, options)?;
+    let mut findings = examine(data, options, 0)?;
     findings.extend(notices.into_iter().map(|CloudNotice { check, is_warning, summary, advice }| Finding {
         // The process ends after this command.
         check: check.leak(),
@@ -54,9 +58,9 @@ pub fn run(data: &Path, options: &Up, json: bool, notices: Vec<CloudNotice>) -> 
     conclude(&findings)
 }
 
-/// Like [`run`], but prints only warnings and errors.
+/// Like [`run`], but waits for a slow libvirt, and prints only warnings and errors.
 pub fn require_ready(data: &Path, options: &Up) -> Result<(), Failure> {
-    let mut findings = examine(data, options)?;
+    let mut findings = examine(data, options, SETUP_TIMEOUTS)?;
     findings.retain(|finding| matches!(finding.status, Status::Warning | Status::Error));
     if !findings.is_empty() {
         say!("{}", to_table(&findings));
@@ -77,11 +81,11 @@ pub(crate) async fn problems_at_start(
     findings.into_iter().filter(matters).map(|it| (it.summary, it.advice.unwrap_or_default())).collect()
 }
 
-fn examine(data: &Path, options: &Up) -> Result<Vec<Finding>, Failure> {
+fn examine(data: &Path, options: &Up, timeouts: u32) -> Result<Vec<Finding>, Failure> {
     let data = std::path::absolute(data).map_err(Failure::file("find", data))?;
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::local)?;
-    Ok(verdicts::judge(&runtime.block_on(probe::collect(&data, options))))
+    Ok(verdicts::judge(&runtime.block_on(probe::collect(&data, options, timeouts))))
 }
 
 fn conclude(findings: &[Finding]) -> Result<(), Failure> {
@@ -100,7 +104,8 @@ fn to_table(findings: &[Finding]) -> String {
     let mut rows = Vec::new();
     for Finding { check, status, summary, advice } in findings {
         rows.push(vec![status.name().to_owned(), (*check).to_owned(), summary.clone()]);
-        rows.extend(advice.iter().map(|advice| vec![String::new(), String::new(), advice.clone()]));
+        let lines = advice.iter().flat_map(|advice| advice.lines());
+        rows.extend(lines.map(|line| vec![String::new(), String::new(), line.to_owned()]));
     }
     aligned(&rows)
 }

@@ -23,11 +23,13 @@ use super::verdicts::{GATEWAY_DAEMONS, GATEWAY_DIRECTORY};
 use crate::bootstrap::hello;
 use crate::data_dir::{has_cloud, is_simulated};
 use crate::ensemble::HostRole;
+use crate::failure::Failure;
 use crate::files::{is_exposed, is_utf16};
 use crate::host::encryption::needs_tunnel;
 use crate::host::hypervisor::{self, MissingDependency, libvirt_failure, replacement_advice};
 use crate::host::qemu_access::Barrier;
 use crate::options::Up;
+use crate::output::print_notice;
 use crate::tls::keys::CloudKey;
 use crate::vm_console::channel;
 
@@ -39,12 +41,12 @@ const TMPFS: u64 = 0x0102_1994;
 /// How long a program may delay the start of `corral up`.
 const START_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Runs the probes that `options` make relevant. `data` must be absolute.
-pub(super) async fn collect(data: &Path, options: &Up) -> Facts {
+/// Runs the probes that `options` make relevant. `data` must be absolute. libvirt may time out `timeouts` times.
+pub(super) async fn collect(data: &Path, options: &Up, timeouts: u32) -> Facts {
     let address = options.hosts.own_address().map_err(|failure| failure.to_string());
     let own = address.clone().ok().flatten();
     let is_real = !options.pretend && options.test_node.is_none();
-    let real = if is_real { Some(real_host(options, own).await) } else { None };
+    let real = if is_real { Some(real_host(options, own, timeouts).await) } else { None };
     let simulation = if is_real {
         is_simulated(data).then(|| Simulation::Kept(replacement_advice(data, options)))
     } else {
@@ -111,8 +113,22 @@ fn must_encrypt(options: &Up, own: Option<SocketAddr>) -> bool {
     options.hosts.require_encryption || needs_tunnel(own) && !options.hosts.no_encryption
 }
 
-async fn real_host(options: &Up, own: Option<SocketAddr>) -> RealHost {
-    let socket = options.libvirt.clone().unwrap_or_else(|| hypervisor::SOCKET.into());
+/// Repeats `step` up to `repeats` times while it is interrupted.
+pub(super) async fn patiently<T>(
+    repeats: u32,
+    step: impl AsyncFn() -> Result<T, Failure>,
+) -> Result<T, Failure> {
+    for _ in 0..repeats {
+        match step().await {
+            Err(Failure::Interrupted(reason)) => print_notice(format_args!("{reason}. Waiting for it")),
+            done => return done,
+        }
+    }
+    step().await
+}
+
+async fn real_host(options: &Up, own: Option<SocketAddr>, timeouts: u32) -> RealHost {
+    let socket = hypervisor::socket(options.libvirt.as_deref());
     let runs_vms = options.hosts.has_role(HostRole::Agent);
     let mut qemu = programs(&["qemu-img"]).await;
     let libvirt = match hypervisor::missing(&socket) {
@@ -124,10 +140,13 @@ async fn real_host(options: &Up, own: Option<SocketAddr>) -> RealHost {
             Libvirt::Unusable(missing.explain().replace(hypervisor::SOCKET, &socket.to_string_lossy()))
         }
         None if !runs_vms => Libvirt::NotAsked,
-        None => match survey::libvirt(&LibvirtOptions { socket, kvm: options.kvm, test_node: None }).await {
-            Ok(survey) => Libvirt::Answered(survey),
-            Err(error) => Libvirt::Unusable(libvirt_failure(error).to_string()),
-        },
+        None => {
+            let how = LibvirtOptions { socket, kvm: options.kvm, test_node: None };
+            match patiently(timeouts, async || survey::libvirt(&how).await.map_err(libvirt_failure)).await {
+                Ok(survey) => Libvirt::Answered(survey),
+                Err(failure) => Libvirt::Unusable(failure.to_string()),
+            }
+        }
     };
     let network = detect_network_facts().await;
     let cpu = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();

@@ -218,6 +218,38 @@ fn firewall_that_drops_by_default_is_reported_with_the_traffic_to_allow() {
 }
 
 #[test]
+fn firewall_advice_names_the_metadata_port_and_has_commands_for_ufw_and_firewalld() {
+    let chains = |table: &'static str, name: &'static str| {
+        let input =
+            json!({ "family": "ip", "table": table, "name": "INPUT", "hook": "input", "policy": "drop" });
+        let listing =
+            json!({ "nftables": [{ "chain": input }, { "chain": { "table": table, "name": name } }] });
+        move |it: &mut Facts| it.firewall = Ok(listing)
+    };
+    for (table, name, advice) in [
+        ("filter", "other", "TCP 290 (metadata) from the interface corral0"),
+        ("filter", "ufw-user-input", "  sudo ufw allow in on corral0 to any port 53,290 proto tcp\n"),
+        ("filter", "ufw-user-input", "  sudo ufw allow from SUBNET to any port 8094 proto tcp\n"),
+        ("firewalld", "other", "--zone=libvirt --add-port=290/tcp\n"),
+        ("firewalld", "other", "address=SUBNET port port=8097 protocol=udp accept"),
+    ] {
+        check(chains(table, name), "warning firewall", advice);
+    }
+}
+
+#[tokio::test]
+async fn slow_libvirt_is_asked_again_a_limited_number_of_times() {
+    for (repeats, is_answered) in [(1, false), (2, true)] {
+        let calls = std::cell::Cell::new(0);
+        let step = async || match calls.replace(calls.get() + 1) {
+            ..2 => Err(crate::Failure::Interrupted("slow".into())),
+            _ => Ok(()),
+        };
+        assert_eq!(super::probe::patiently(repeats, step).await.is_ok(), is_answered);
+    }
+}
+
+#[test]
 fn apparmor_is_reported_only_for_profiles_that_are_in_the_way() {
     let host = |profiles: &str, adapted: &[&'static str], data: &'static str| {
         let apparmor = AppArmor::Enabled { profiles: profiles.into(), adapted: adapted.into() };

@@ -2,12 +2,14 @@
 
 use std::io::ErrorKind;
 
+use corral_agent::survey::METADATA_PORT;
 use serde_json::Value;
 
 use super::facts::{
     AppArmor, Clock, ClosedPath, DataDirectory, Facts, KeyFile, KeyState, Libvirt, Port, Programs, Purpose,
     RealHost, Simulation, Version,
 };
+use super::firewall::Manager;
 use crate::host::hypervisor::STAYS_SIMULATED;
 
 /// The oldest versions that Corral is tested with, which are those of Debian 12.
@@ -259,7 +261,7 @@ fn kvm(host: &RealHost) -> Verdict {
             "the CPU offers no virtualization; enable VT-x or AMD-V in the firmware, or nested virtualization if this host is a VM".into()
         }
         Libvirt::Answered(survey) => match &survey.kvm_problem {
-            Some(problem) => format!("{problem}; give QEMU's user access to /dev/kvm, and restart libvirtd"),
+            Some(problem) => format!("{problem}; give QEMU's user access to /dev/kvm, and restart libvirtd or virtqemud"),
             None if host.wants_kvm => return ok("libvirt offers KVM"),
             None => "libvirt offers KVM; pass --kvm, or set kvm=true".to_owned(),
         },
@@ -414,7 +416,8 @@ fn ports(ports: &[Port], data: &DataDirectory) -> Verdict {
 }
 
 fn firewall(chains: &Result<Value, String>, ports: &[Port], has_vms: bool) -> Verdict {
-    let incoming = list(ports.iter().filter(|port| !port.address.ip().is_loopback()));
+    let open: Vec<_> = ports.iter().filter(|port| !port.address.ip().is_loopback()).collect();
+    let incoming = list(open.iter().copied());
     if incoming.is_empty() && !has_vms {
         return ok("Corral uses only the loopback interface");
     }
@@ -425,10 +428,11 @@ fn firewall(chains: &Result<Value, String>, ports: &[Port], has_vms: bool) -> Ve
             return Status::Skipped.because(summary, format!("install nftables, and {USE_SUDO}"));
         }
     };
-    let (mut names, mut needs) = (Vec::new(), Vec::new());
+    let (mut names, mut needs, mut manager) = (Vec::new(), Vec::new(), None);
     for chain in chains {
         let [family, table, name, hook, policy] = ["family", "table", "name", "hook", "policy"]
             .map(|field| chain[field].as_str().unwrap_or_default());
+        manager = manager.or(Manager::of(table, name));
         // firewalld's chains have the policy `accept`, and end with a rule that rejects.
         let is_closed = policy == "drop" || table == "firewalld" && name.starts_with("filter_");
         let is_relevant = hook == "input" || hook == "forward" && has_vms;
@@ -443,16 +447,15 @@ fn firewall(chains: &Result<Value, String>, ports: &[Port], has_vms: bool) -> Ve
     }
     let allow = [
         (needs.contains(&"input") && !incoming.is_empty()).then(|| format!("incoming {incoming}")),
-        (needs.contains(&"input") && has_vms).then(|| "DHCP and DNS from the interface corral0".to_owned()),
+        (needs.contains(&"input") && has_vms)
+            .then(|| format!("DHCP, DNS and TCP {METADATA_PORT} (metadata) from the interface corral0")),
         needs.contains(&"forward").then(|| "forwarding from and to corral0".to_owned()),
     ];
-    Status::Warning.because(
-        format!("these chains drop traffic that no rule accepts: {}", names.join(", ")),
-        format!(
-            "make sure that the firewall allows {}",
-            allow.into_iter().flatten().collect::<Vec<_>>().join("; ")
-        ),
-    )
+    let allow: Vec<_> = allow.into_iter().flatten().collect();
+    let mut advice = vec![format!("make sure that the firewall allows {}", allow.join("; "))];
+    advice.extend(manager.into_iter().flat_map(|manager| manager.commands(&open, has_vms)));
+    let summary = format!("these chains drop traffic that no rule accepts: {}", names.join(", "));
+    Status::Warning.because(summary, advice.join("\n"))
 }
 
 fn data(data: &DataDirectory, has_vms: bool) -> Verdict {

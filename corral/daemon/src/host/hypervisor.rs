@@ -1,6 +1,6 @@
 //! Chooses the hypervisor: QEMU through libvirt, or a simulation.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use corral_agent::{LibvirtOptions, has_namespace_guests};
 use corral_model::{HostId, Hypervisor, ZoneId, path};
@@ -12,6 +12,21 @@ use crate::output::shell_word;
 
 /// The default socket of libvirt's daemon.
 pub(crate) const SOCKET: &str = "/run/libvirt/libvirt-sock";
+
+/// Returns the socket to use for the option `--libvirt`. The packaged configuration names the default socket, so that
+/// value also stands for the socket of the modular daemon.
+pub(crate) fn socket(option: Option<&Path>) -> PathBuf {
+    match option {
+        Some(named) if named != Path::new(SOCKET) => named.into(),
+        _ => monolithic_or_modular(SOCKET.as_ref()),
+    }
+}
+
+/// `virtqemud` passes the calls about networks, filters and secrets on to the other modular daemons.
+fn monolithic_or_modular(monolithic: &Path) -> PathBuf {
+    let modular = monolithic.with_file_name("virtqemud-sock");
+    if !monolithic.exists() && modular.exists() { modular } else { monolithic.into() }
+}
 
 /// The hypervisor that runs this cloud's VMs.
 #[derive(Clone, Debug)]
@@ -89,13 +104,13 @@ pub(crate) async fn choose(
     host: HostId,
     is_used: bool,
 ) -> Result<HypervisorChoice, Failure> {
-    let socket = options.libvirt.as_deref().unwrap_or(SOCKET.as_ref());
-    decide(options, existing_hypervisor(store, zone, host, is_used).await?, missing(socket))
+    let kept = existing_hypervisor(store, zone, host, is_used).await?;
+    decide(options, kept, missing(&socket(options.libvirt.as_deref())))
 }
 
 /// Chooses the hypervisor for the first host of a new cloud.
 pub(crate) fn choose_first(options: &Up) -> Result<HypervisorChoice, Failure> {
-    decide(options, None, missing(options.libvirt.as_deref().unwrap_or(SOCKET.as_ref())))
+    decide(options, None, missing(&socket(options.libvirt.as_deref())))
 }
 
 /// Returns the kind of hypervisor that the cloud already uses, if any. Real and simulated VMs cannot be mixed
@@ -123,7 +138,7 @@ fn decide(
     missing: Option<MissingDependency>,
 ) -> Result<HypervisorChoice, Failure> {
     let asks_for_qemu = options.kvm || options.libvirt.is_some();
-    let socket = options.libvirt.clone().unwrap_or_else(|| SOCKET.into());
+    let socket = socket(options.libvirt.as_deref());
     let test_node =
         options.test_node.as_ref().map(|file| file.canonicalize().map_err(Failure::file("find", file)));
     let libvirt = LibvirtOptions { socket, kvm: options.kvm, test_node: test_node.transpose()? };
@@ -161,6 +176,9 @@ pub(crate) fn missing(socket: &Path) -> Option<MissingDependency> {
 /// Converts a libvirt error, adding advice on how to fix it.
 pub(crate) fn libvirt_failure(error: corral_agent::Error) -> Failure {
     let text = error.to_string();
+    if error.is_libvirt_timeout() {
+        return Failure::Interrupted(text);
+    }
     if matches!(error, corral_agent::Error::Network(_)) {
         return Failure::Local(text);
     }
@@ -181,13 +199,13 @@ fn install_line(os_release: &str) -> &'static str {
     if is("debian") || is("ubuntu") {
         "sudo apt install qemu-system-x86 qemu-utils libvirt-daemon-system && sudo systemctl start libvirtd"
     } else if is("fedora") || is("rhel") {
-        "sudo dnf install qemu-kvm qemu-img libvirt && sudo systemctl start libvirtd"
+        "sudo dnf install qemu-kvm qemu-img libvirt && sudo systemctl enable --now virt{qemu,network,nwfilter,secret}d.socket"
     } else if is("arch") {
-        "sudo pacman -S qemu-base libvirt dnsmasq && sudo systemctl start libvirtd"
+        "sudo pacman -S qemu-base libvirt dnsmasq && sudo systemctl enable --now libvirtd"
     } else if is("suse") {
-        "sudo zypper install qemu-x86 qemu-tools libvirt && sudo systemctl start libvirtd"
+        "sudo zypper install qemu-x86 qemu-tools libvirt && sudo systemctl enable --now virt{qemu,network,nwfilter,secret}d.socket"
     } else {
-        "install QEMU, qemu-img and libvirt, and start libvirtd"
+        "install QEMU, qemu-img and libvirt, and enable libvirtd or libvirt's modular daemons"
     }
 }
 
@@ -227,6 +245,20 @@ mod tests {
         assert!(matches!(decide(&default_options(), None, None), Ok(HypervisorChoice::Qemu(_))));
         assert!(decide(&pretend, Some(Hypervisor::Qemu), None).is_err());
         assert!(decide(&Up { kvm: true, ..default_options() }, Some(Hypervisor::Pretended), None).is_err());
+    }
+
+    #[test]
+    fn modular_daemon_is_used_if_the_monolithic_one_has_no_socket() {
+        let directory = tempfile::tempdir().unwrap();
+        let [monolithic, modular] =
+            ["libvirt-sock", "virtqemud-sock"].map(|name| directory.path().join(name));
+        assert_eq!(monolithic_or_modular(&monolithic), monolithic);
+        std::fs::write(&modular, "").unwrap();
+        assert_eq!(monolithic_or_modular(&monolithic), modular);
+        assert_eq!(socket(Some(&monolithic)), monolithic, "a socket that the operator has named stays");
+        std::fs::write(&monolithic, "").unwrap();
+        assert_eq!(monolithic_or_modular(&monolithic), monolithic);
+        assert!(!install_line("ID=fedora").contains("libvirtd"));
     }
 
     #[test]

@@ -3,4 +3,5 @@
 pub(crate) mod encryption;
 pub(crate) mod hypervisor;
 pub(crate) mod qemu_access;
+pub(crate) mod shutdown;
 pub(crate) mod this_host;

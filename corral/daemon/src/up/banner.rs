@@ -89,7 +89,7 @@ const fn acceleration(uses_kvm: bool, has_kvm: Option<bool>) -> &'static str {
 fn print_problems(checkup: &Checkup) {
     for (problem, advice) in &checkup.problems {
         say!("  WARNING   {problem}");
-        say!("            {advice}");
+        advice.lines().for_each(|line| say!("            {line}"));
     }
 }
 

@@ -20,8 +20,8 @@ use crate::tls::keys::CloudKey;
 /// How long to wait before repeating a step of the start that was interrupted.
 const START_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Runs a step of the start again whenever it loses its connection to the ensemble. Leader elections are likely
-/// while hosts start.
+/// Runs a step of the start again whenever it loses its connection to the ensemble, or libvirt is slow. Leader
+/// elections are likely while hosts start.
 pub(super) async fn persist<T>(mut step: impl AsyncFnMut() -> Result<T, Failure>) -> Result<T, Failure> {
     loop {
         match step().await {
@@ -116,7 +116,7 @@ async fn bootstrap_once(
     if store.exists(path::CLOUD).await? {
         cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?;
     }
-    bootstrap(store, cache, options.network, first_networking(options, address)).await?;
+    bootstrap(store, cache, options, first_networking(options, address)).await?;
     // Switching here would skip the checks of the other hosts, and the preview.
     if options.strict && !cache.world().is_strict() {
         return Err(Failure::Local(

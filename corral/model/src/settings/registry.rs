@@ -79,8 +79,13 @@ declare! {
         .per(CLUSTERS_AND_HOSTS)
         .needs_format_3()
         .in_record(|world| Some(Hundredths(world.zone()?.1.placement.memory_percent).to_string()));
-    /// The memory that a host keeps for itself, in MiB.
+    /// The memory that a host keeps for itself, in MiB. A new cloud with real VMs sets it to 1024.
     HOST_RESERVED_MEM_MB: u64 = Setting::integer("host.reserved.mem.mb", "256", 0, 1 << 24)
+        .per(CLUSTERS_AND_HOSTS)
+        .needs_format_3();
+    /// The percentage of its memory that a host keeps for itself, in addition to host.reserved.mem.mb. A new cloud with
+    /// real VMs sets it to 3.
+    HOST_RESERVED_MEM_PERCENT: u64 = Setting::integer("host.reserved.mem.percent", "0", 0, 90)
         .per(CLUSTERS_AND_HOSTS)
         .needs_format_3();
     /// Whether running VMs are live-migrated from busy hosts to idle ones.

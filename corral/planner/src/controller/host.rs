@@ -30,6 +30,11 @@ pub(super) fn is_away(round: &Round<'_>, host: HostId) -> bool {
         && !round.world.is_known_off(host)
 }
 
+/// Whether a host is absent because it was shut down in order, together with its VMs.
+pub(super) fn is_shut_down(world: &World, host: HostId) -> bool {
+    !is_alive(world, host) && world.hosts.status(host).is_some_and(|report| report.is_host_shutdown)
+}
+
 /// If a host's agent has shut down cleanly, returns the time from which the host may count as lost.
 fn shutdown_deadline_ms(world: &World, host: HostId) -> Option<i64> {
     let away_ms = world.hosts.status(host)?.away_ms?;

@@ -94,6 +94,7 @@ pub use network::network_obstacle;
 pub use round::Decision;
 use round::Round;
 pub use storage::{progress, volume_destinations, volume_obstacle};
+pub use vm::{FailoverObstacle, failover_obstacle};
 pub use vm::{Impairment, Proposal, check_resize, impairment, propose_rebalance};
 pub use vm::{check_migration_with_volumes, destinations, destinations_with_volumes, obstacle};
 pub use volume_checks::{check_needs, check_volume_command};

@@ -285,8 +285,26 @@ fn emulation_is_reported_if_another_host_uses_kvm() {
         &Transaction::default()
             .overwrite(path::facts(ZONE, host), &Facts { hypervisor: Hypervisor::Kvm, ..facts }),
     );
-    assert_eq!(watched.kinds(), ["software-emulation"]);
-    assert!(watched.active()[0].summary.starts_with("Host h1 "));
+    assert!(watched.summary("software-emulation").unwrap().starts_with("Host h1 "));
+}
+
+#[test]
+fn small_memory_reserve_is_reported_until_the_operator_sets_a_percentage() {
+    let mut watched = Watched::with_vms(1, 0, 0);
+    let host = watched.host(0);
+    let facts = watched.cloud.world().hosts[&host].facts.clone().unwrap().record;
+    let facts = Facts { hypervisor: Hypervisor::Kvm, memory_mib: 100_000, ..facts };
+    watched.commit(&Transaction::default().overwrite(path::facts(ZONE, host), &facts));
+    let room = |watched: &Watched| corral_planner::capacity(watched.cloud.world(), host).memory_mib;
+    assert_eq!(room(&watched), 100_000 - 256);
+    assert_eq!(watched.kinds(), ["memory-reserve-low"]);
+    crate::settings::set(&mut watched.cloud, &settings::HOST_RESERVED_MEM_MB, Scope::Cloud, "1024");
+    assert_eq!(watched.kinds(), ["memory-reserve-low"]);
+    for (percent, reserved_mib) in [("3", 4024), ("0", 1024)] {
+        crate::settings::set(&mut watched.cloud, &settings::HOST_RESERVED_MEM_PERCENT, Scope::Cloud, percent);
+        assert_eq!(room(&watched), 100_000 - reserved_mib);
+        assert!(watched.kinds().is_empty());
+    }
 }
 
 #[test]

@@ -60,7 +60,7 @@ const NETWORKS: [Group; 29] = [
     ("limits/gateways", "limits", "defaults gateway_rates daemons"),
     ("ssh", "ssh", "networks tiers clients host_key"),
     ("vpcs", "vpcs", "acls public_addresses tiers_come_and_go strict failover"),
-    ("health", "health", "nat_is_restored lost_nat_is_reported dead_uplink silent_router"),
+    ("health", "health", "nat_is_restored lost_nat_is_reported lost_filter_rules dead_uplink silent_router"),
     (
         "paths/gateways",
         "paths",
@@ -94,7 +94,7 @@ const HISTORIES: [Group; 4] = [
     ("careless/majority", "careless", "majority"),
 ];
 
-const STORAGE: [Group; 13] = [
+const STORAGE: [Group; 14] = [
     ("volumes/attach", "volumes", "attach_and_grow_local attach_and_grow_nbd attach_and_grow_ceph"),
     ("volumes/snapshots", "volumes", "snapshots_local snapshots_nbd snapshots_ceph"),
     (
@@ -109,6 +109,7 @@ const STORAGE: [Group; 13] = [
     ("volumes/full", "volumes", "full_ceph full_file_system"),
     ("volumes/storage-host", "volumes", "storage_host_killed storage_host_reset storage_path_broken"),
     ("durability", "durability", "storage_host_crashes direct_io no_delay pivot_to_local_file"),
+    ("reboots", "reboots", "one_host storage_host slow_libvirt"),
     ("faults/control", "faults", "control"),
     ("confinement/users", "confinement", "neighbours refusals killed_relays"),
     ("confinement/limits", "confinement", "limits rates backups"),

@@ -180,7 +180,10 @@ impl Import {
 
     /// Runs a `qemu-img convert` that writes `next`, and makes that file the image.
     async fn finish(&self, mut command: Command, next: Temporary, limits: Limits) -> Result<(), ImportError> {
-        let output = command.output().await.map_err(spawn_failure)?;
+        let pipe = std::process::Stdio::piped;
+        let child = command.stdout(pipe()).stderr(pipe()).spawn().map_err(spawn_failure)?;
+        crate::priority::lower(child.id()).await;
+        let output = child.wait_with_output().await?;
         limits.check("qemu-img", &output)?;
         if !has_succeeded(output.status, &output.stderr) {
             let message = String::from_utf8_lossy(&output.stderr);

@@ -52,6 +52,7 @@ pub(super) async fn unpack(
         finish(program, child, limits).await?;
     }
     let (child, output) = spawn(program, extract, packed, limits)?;
+    crate::priority::lower(child.id()).await;
     write_sparse(output, to, limits, |_| {}).await?;
     finish(program, child, limits).await
 }

@@ -122,7 +122,9 @@ impl QemuImg {
             drop(signal(SignalKind::interrupt())?);
         }
         let child = command.env(orphans::VARIABLE, &self.mark).kill_on_drop(true).spawn()?;
-        Ok(Running(Some((child, guard))))
+        let mut running = Running(Some((child, guard)));
+        crate::priority::lower(running.child().id()).await;
+        Ok(running)
     }
 
     /// Returns an image's virtual size in bytes. A VM may be using the image.

@@ -8,10 +8,11 @@ use corral_model::{
     HostEntry, HostId, Hypervisor, PoolId, Scope, TargetState, VmAllocation, World, settings,
 };
 
-use super::kinds::{HOST_DOWN, NO_FAILOVER_CAPACITY, SOFTWARE_EMULATION, STRAY_GUEST};
+use super::kinds::{HOST_DOWN, MEMORY_RESERVE_LOW, NO_FAILOVER_CAPACITY, SOFTWARE_EMULATION, STRAY_GUEST};
 use super::scan::{Scan, counted, listed};
 use super::storage;
 use crate::controller::host;
+use crate::ledger::MemoryReserve;
 use crate::reserve::Reserve;
 
 /// Iterates over the VMs that should be running on a host.
@@ -121,4 +122,33 @@ pub(super) fn spare_capacity(scan: &mut Scan<'_>) {
         _ => "Add a host or stop some VMs. Until then, Corral refuses to start further VMs.",
     };
     scan.found(&NO_FAILOVER_CAPACITY, zone, summary, advice);
+}
+
+/// Recommends a larger reserve to a cloud that an earlier release has created. Any stored percentage is the operator's
+/// decision, and ends the alert.
+pub(super) fn memory_reserve(scan: &mut Scan<'_>) {
+    let (world, recommended) = (scan.world, MemoryReserve::RECOMMENDED);
+    let is_low = |id: HostId, entry: &HostEntry| {
+        let scope = Scope::Host(id);
+        entry.facts.as_deref().is_some_and(|facts| {
+            facts.hypervisor == Hypervisor::Kvm
+                && world.setting_text(&settings::HOST_RESERVED_MEM_PERCENT.definition, scope).1.is_none()
+                && MemoryReserve::of(world, scope).total_mib(facts) < recommended.total_mib(facts)
+        })
+    };
+    let low = world.hosts.iter().filter(|&(&id, entry)| is_low(id, entry));
+    let names: Vec<_> = low.map(|(&id, _)| host::name(world, id)).collect();
+    if names.is_empty() {
+        return;
+    }
+    let summary = format!(
+        "Too little memory is reserved for the system on {} ({}). On a full host, the kernel may kill a VM.",
+        counted(names.len(), "host"),
+        listed(names.iter().map(String::as_str))
+    );
+    let advice = format!(
+        "Run `corral set host.reserved.mem.mb {}` and `corral set host.reserved.mem.percent {}`. Running VMs stay, but fewer VMs fit on each host. To keep the current reserve, set the percentage to 0.",
+        recommended.mib, recommended.percent
+    );
+    scan.found(&MEMORY_RESERVE_LOW, scan.round.zone, summary, advice);
 }

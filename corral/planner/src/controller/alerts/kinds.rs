@@ -41,6 +41,7 @@ pub(super) const POWER_FENCING: Kind = kind("power-fencing", 30, Critical, 30, 3
 pub(super) const BMC_FAILING: Kind = kind("bmc-failing", 29, Warning, 60, 30);
 pub(super) const NO_ROOM_FOR_RESTART: Kind = kind("no-room-for-restart", 30, Critical, 15, 30);
 pub(super) const NO_FAILOVER_CAPACITY: Kind = kind("no-failover-capacity", 0, Warning, 60, 60);
+pub(super) const MEMORY_RESERVE_LOW: Kind = kind("memory-reserve-low", 0, Warning, 60, 5);
 pub(super) const STATE_WENT_BACK: Kind = kind("state-went-back", 14, Warning, 0, 0);
 pub(super) const STRAY_GUEST: Kind = kind("stray-guest", 7, Warning, 30, 30);
 pub(super) const SOFTWARE_EMULATION: Kind = kind("software-emulation", 7, Warning, 30, 30);
@@ -91,6 +92,7 @@ pub const KINDS: &[&Kind] = &[
     &BMC_FAILING,
     &NO_ROOM_FOR_RESTART,
     &NO_FAILOVER_CAPACITY,
+    &MEMORY_RESERVE_LOW,
     &STATE_WENT_BACK,
     &STRAY_GUEST,
     &SOFTWARE_EMULATION,

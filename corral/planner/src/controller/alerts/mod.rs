@@ -41,6 +41,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     hosts::strays,
     hosts::emulation,
     hosts::spare_capacity,
+    hosts::memory_reserve,
     power::problems,
     storage::storage_hosts,
     storage::broken_paths,

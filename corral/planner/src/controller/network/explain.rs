@@ -27,9 +27,7 @@ fn is_shared(world: &World, network: NetworkId) -> bool {
 pub(in crate::controller) fn nat_problem(world: &World, host: HostId) -> Option<String> {
     let report = world.hosts.get(&host).filter(|entry| entry.alive)?.report.as_ref()?;
     let (problem, name) = (report.network.nat_problem.as_ref()?, host::name(world, host));
-    Some(format!(
-        "The shared network has no NAT on host {name}, so its VMs there cannot reach the outside: {problem}."
-    ))
+    Some(format!("The shared network's VMs on host {name} cannot reach the outside: {problem}."))
 }
 
 /// Explains why a network's running gateway cannot reach the router on the uplink.

@@ -159,7 +159,8 @@ impl NetworkPlanner<'_, '_> {
         let (world, mut stays) = (self.world, None);
         let current = current.and_then(|host| Some((host, world.hosts.get(&host)?)));
         if let Some((host, entry)) = current {
-            let away_ms = entry.report.as_ref().and_then(|report| report.away_ms);
+            // A gateway does not outlive its host, so waiting would only prolong the outage.
+            let away_ms = entry.report.as_ref().filter(|it| !it.is_host_shutdown).and_then(|it| it.away_ms);
             let is_present =
                 entry.alive || away_ms.is_some_and(|since| self.round.is_before(since + AWAY_GRACE_MS));
             // Incomplete records mean that the cache is still catching up.

@@ -3,7 +3,7 @@
 
 use corral_model::{PoolProbe, TargetState, VmId, VmState, World};
 
-use crate::controller::{network, volume};
+use crate::controller::{host, network, volume};
 use crate::health;
 
 /// The beginning of a host's report on a VM that is paused by a disk error.
@@ -42,6 +42,12 @@ pub fn impairment(world: &World, vm: VmId) -> Option<(Impairment, &str)> {
         return None;
     }
     let host = allocation.host?;
+    if host::is_shut_down(world, host) {
+        return Some((
+            Impairment::Unknown,
+            "The VM's host was shut down or is rebooting. The VM will start again.",
+        ));
+    }
     let Some(entry) = world.hosts.get(&host).filter(|entry| entry.alive) else {
         return Some((Impairment::Unknown, "The VM's host is unreachable."));
     };

@@ -6,7 +6,7 @@ use alloc::string::String;
 
 use corral_model::settings::{FAILOVER_DELAY, FAILOVER_SHUTDOWN_DELAY};
 use corral_model::{
-    HostId, MigrationState, PoolProbe, Scope, TargetState, VmId, VmState, VolumeLocation, World,
+    HostId, MigrationState, PoolId, PoolProbe, Scope, TargetState, VmId, VmState, VolumeLocation, World,
 };
 
 use super::live_move::missing_witness;
@@ -141,6 +141,18 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
         return Some(format!(
             "Host {name} was lost while a volume was moving to {pool}, which is unreachable too. The VM restarts when either returns and shows which disk is current. To start it on the old disk, stop it by force and start it."
         ));
+    }
+    if host::is_shut_down(world, host) {
+        let returns =
+            format!("Host {name} was shut down or is rebooting. The VM starts again when the host returns");
+        let is_own = |pool: PoolId| pool.as_bytes() == host.as_bytes();
+        if allocation.is_tied_to_host() || allocation.pools().any(is_own) {
+            return Some(format!("{returns}."));
+        }
+        if !host::is_lost(planner.round, host) {
+            let seconds = world.setting(&FAILOVER_SHUTDOWN_DELAY, Scope::Host(host)).as_secs();
+            return Some(format!("{returns}, or on another host {seconds} seconds after the shutdown."));
+        }
     }
     if let Err(reason) = planner.check_open_disks(deployed) {
         return Some(format!(

@@ -10,6 +10,7 @@ use corral_model::{
     VmState, VolumeLocation, VolumeState, WriteGrant, path,
 };
 
+use super::host_shutdown::HOST_SHUT_DOWN;
 use super::planner::{DeployedVm, VmPlanner, has_ended};
 use super::recovery::OUTDATED;
 use crate::controller::volume::PooledVolume;
@@ -164,7 +165,7 @@ impl VmPlanner<'_, '_> {
     }
 
     fn fail_over(&mut self, vm: DeployedVm<'_>, lost: HostId) {
-        if vm.spec.restart {
+        if vm.spec.restart || self.is_stopped_with_host(vm) {
             return self.restart_anywhere(vm);
         }
         let name = host::name(self.world, lost);
@@ -183,7 +184,9 @@ impl VmPlanner<'_, '_> {
         let Ok(host) = self.find_host(vm, None, None) else { return };
         let epoch = self.next_epoch(vm.id, vm.allocation.epoch, vm.allocation.pool);
         let mut allocation = VmAllocation { host: Some(host), epoch, remark: None, ..vm.copy_allocation() };
-        if vm.allocation.host.is_some_and(|old| host::is_lost(self.round, old)) {
+        if self.is_stopped_with_host(vm) {
+            allocation.history = self.history_with(vm, EventKind::Restarted, HOST_SHUT_DOWN);
+        } else if vm.allocation.host.is_some_and(|old| host::is_lost(self.round, old)) {
             allocation.history = self.history_with(vm, EventKind::Restarted, "its host was lost");
         } else if self
             .world

@@ -54,6 +54,9 @@ impl VmPlanner<'_, '_> {
             return;
         }
         match (vm.allocation.wanted, &guest.state) {
+            (TargetState::Running, GuestState::Off(Ending::Lost)) if self.is_stopped_with_host(vm) => {
+                self.start_after_host_shutdown(vm, host);
+            }
             (TargetState::Running, GuestState::Off(Ending::Lost)) if vm.spec.restart => {
                 self.retry_start(vm, CRASHED);
             }

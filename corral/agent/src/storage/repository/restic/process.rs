@@ -248,6 +248,14 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn program_runs_at_a_lower_priority() {
+        let wanted = (rustix::process::getpriority_process(None).unwrap() + 10).min(19);
+        let script = format!(r#"until [ "$(nice)" = {wanted} ]; do sleep 0.5; done"#);
+        let outcome = shell(&script, Output::Text, Duration::from_secs(30)).await;
+        assert!(matches!(outcome.end, End::Exited(it) if it.success()), "{outcome:?}");
+    }
+
+    #[tokio::test]
     async fn status_lines_without_progress_count_as_a_stall() {
         let (progress, silence) = (Progress::default(), Duration::from_secs(1));
         let script = r#"i=0; while :; do i=$((i+1))

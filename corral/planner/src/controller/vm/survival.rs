@@ -1,0 +1,67 @@
+//! Predicts whether a VM would fail over if its host failed now.
+//!
+//! Lists of VMs ask this for each row, so it does not simulate a placement. The alert `no-failover-capacity` covers a
+//! lack of room.
+
+use alloc::format;
+use alloc::string::String;
+
+use corral_model::{HostEntry, HostId, Vm, VmAllocation, World};
+
+use crate::controller::host;
+use crate::power::is_needed_for_quorum;
+
+/// The reason why a VM would not restart on another host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailoverObstacle {
+    /// The VM has no high availability.
+    Disabled,
+    /// A disk is local to this host.
+    LocalDisk(HostId),
+    /// The VM runs on the storage host that holds one of its disks.
+    OwnStorageHost(HostId),
+    /// The ensemble would lose its quorum together with this host.
+    Quorum(HostId),
+    /// No other host is up, accepts VMs and has the VM's host tags.
+    NoOtherHost,
+}
+
+impl FailoverObstacle {
+    /// Returns the reason as a clause about the VM. It names a host only if `names_hosts` is set.
+    pub fn describe(self, world: &World, names_hosts: bool) -> String {
+        let name = |host| if names_hosts { host::name(world, host) } else { "its host".into() };
+        match self {
+            Self::Disabled => "high availability is turned off".into(),
+            Self::LocalDisk(host) => format!("its disk is on {}", name(host)),
+            Self::OwnStorageHost(host) => format!("its storage pool is on {}", name(host)),
+            Self::Quorum(host) => format!("the cloud has no quorum without {}", name(host)),
+            Self::NoOtherHost => "no other host is available for it".into(),
+        }
+    }
+}
+
+/// Returns the reason why a VM would not fail over from `host`, which is its current or last host.
+pub fn failover_obstacle(
+    world: &World,
+    vm: &Vm,
+    allocation: &VmAllocation,
+    host: HostId,
+) -> Option<FailoverObstacle> {
+    let is_substitute = |(&id, entry): (&HostId, &HostEntry)| {
+        let other = entry.host.as_deref().filter(|_| id != host && entry.alive);
+        other.is_some_and(|it| !it.maintenance && !world.is_disabled(it) && vm.labels.is_subset(&it.labels))
+    };
+    if !vm.restart {
+        Some(FailoverObstacle::Disabled)
+    } else if allocation.is_tied_to_host() {
+        Some(FailoverObstacle::LocalDisk(host))
+    } else if allocation.pools().any(|pool| pool.as_bytes() == host.as_bytes()) {
+        Some(FailoverObstacle::OwnStorageHost(host))
+    } else if is_needed_for_quorum(world, host) {
+        Some(FailoverObstacle::Quorum(host))
+    } else if world.hosts.iter().any(is_substitute) {
+        None
+    } else {
+        Some(FailoverObstacle::NoOtherHost)
+    }
+}

@@ -1,0 +1,52 @@
+//! The prediction of a VM's failover.
+
+use corral_model::{HostId, Member, PoolId, Resource as _, Transaction, VmId};
+use corral_planner::controller::{FailoverObstacle, failover_obstacle};
+
+use crate::cloud::{Cloud, ZONE};
+use crate::disks::Rules;
+use crate::reserve::deploy;
+
+fn host_of(cloud: &Cloud, vm: VmId) -> HostId {
+    cloud.world().vms.status(vm).unwrap().host.unwrap()
+}
+
+fn predicted(cloud: &Cloud, vm: VmId) -> Option<FailoverObstacle> {
+    let world = cloud.world();
+    failover_obstacle(world, world.vms.spec(vm).unwrap(), world.vms.status(vm).unwrap(), host_of(cloud, vm))
+}
+
+#[test]
+fn prediction_matches_the_result_of_a_host_failure() {
+    for (hosts, pools, has_ha, reason) in [
+        (2, 1, true, None),
+        (2, 1, false, Some("high availability is turned off")),
+        (2, 0, true, Some("its disk is on its host")),
+        (1, 1, true, Some("no other host is available for it")),
+    ] {
+        let mut cloud = Cloud::with_pools(1, hosts, pools, Rules::ALL);
+        let (vm, _) = deploy(&mut cloud, 200, has_ha);
+        assert_eq!(predicted(&cloud, vm).map(|it| it.describe(cloud.world(), false)).as_deref(), reason);
+        let (host, number) = (host_of(&cloud, vm), cloud.hosts_of(vm)[0]);
+        cloud.partition_host(number);
+        cloud.hosts.get_mut(&host).unwrap().fail();
+        cloud.run_for(20);
+        assert_eq!(cloud.hosts_of(vm).is_empty(), reason.is_some(), "{reason:?}");
+    }
+}
+
+#[test]
+fn vm_cannot_fail_over_from_the_only_voter_or_from_its_storage_host() {
+    let mut cloud = Cloud::with_pools(1, 2, 1, Rules::ALL);
+    let (vm, _) = deploy(&mut cloud, 200, true);
+    let (host, address) = (host_of(&cloud, vm), ([10, 0, 0, 1], 8091).into());
+    let member = Member { address: Some(address), ensemble: [address].into(), ..Member::default() };
+    cloud.ensemble.commit(&Transaction::default().create(Member::path(ZONE, host), &member)).unwrap();
+    assert_eq!(predicted(&cloud, vm), Some(FailoverObstacle::Quorum(host)));
+
+    let world = cloud.world();
+    let mut allocation = world.vms.status(vm).unwrap().record.clone();
+    allocation.pool = Some(PoolId::from_bytes(*host.as_bytes()));
+    let found = failover_obstacle(world, world.vms.spec(vm).unwrap(), &allocation, host);
+    assert_eq!(found, Some(FailoverObstacle::OwnStorageHost(host)));
+}
