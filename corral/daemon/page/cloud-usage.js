@@ -41,16 +41,16 @@ function inBackground(load, maxAge) {
 export const currentUsage = () => inBackground(() => get("usage"), 5000);
 
 /** @param {Row} hosts The summary's totals. @param {Row | undefined} usage @returns {import("./widgets.js").Figure[]} */
-export function usageFigures({ up, room, allocated }, usage) {
+export function usageFigures({ up, room, allocated, cpus, allocatedCpus }, usage) {
   const measured = usage?.measuredHosts ? usage : undefined;
   const gap = measured && measured.measuredHosts < up ? ` on ${count(measured.measuredHosts)} of ${counted(up, "host")}` : "";
-  /** @type {(share: number | undefined, amount: string | undefined, field: string) => Omit<import("./widgets.js").Figure, "label">} */
-  const figure = (share, amount, field) => ({
-    value: percent(share), share, detail: [amount && [amount, gap, h("br")], `${percent(room[field] ? allocated[field] / room[field] : 0)} allocated`],
+  /** @type {(share: number | undefined, amount: string | undefined, allocation: string) => Omit<import("./widgets.js").Figure, "label">} */
+  const figure = (share, amount, allocation) => ({
+    value: percent(share), share, detail: [amount && [amount, gap, h("br")], `${allocation} allocated`],
   });
   return [
-    { label: "CPU usage", icon: "cpu", ...figure(measured && measured.busyCpus / measured.cpus, measured && `of ${counted(measured.cpus, "CPU")}`, "mhz") },
-    { label: "Memory usage", icon: "memory", ...figure(measured && measured.usedMemoryMib / measured.memoryMib, measured && `of ${mib(measured.memoryMib)}`, "memoryMib") },
+    { label: "CPU usage", icon: "cpu", ...figure(measured && measured.busyCpus / measured.cpus, measured && `of ${counted(measured.cpus, "CPU")}`, `${count(allocatedCpus)} of ${counted(cpus, "CPU")}`) },
+    { label: "Memory usage", icon: "memory", ...figure(measured && measured.usedMemoryMib / measured.memoryMib, measured && `of ${mib(measured.memoryMib)}`, percent(room.memoryMib ? allocated.memoryMib / room.memoryMib : 0)) },
   ];
 }
 

@@ -46,11 +46,12 @@ function quotaFigures(owner) {
  * @param {Row | undefined} usage
  * @param {Row | undefined} quorum
  */
-function totals({ machines, hosts, openJobs, isStale }, account, usage, quorum) {
+function totals({ machines, unknownMachines, hosts, openJobs, isStale }, account, usage, quorum) {
   /** @type {{state: string, count: number}[]} */
   const states = machines;
   const others = states.filter(({ state }) => state !== "Running").map((each) => `${count(each.count)} ${each.state.toLowerCase()}`);
-  const running = states.find(({ state }) => state === "Running")?.count ?? 0;
+  if (unknownMachines > 0) others.unshift(`${count(unknownMachines)} unknown`);
+  const running = (states.find(({ state }) => state === "Running")?.count ?? 0) - unknownMachines;
   const vms = { label: "Running VMs", icon: "vm", href: "#/machines", value: count(running), detail: isStale ? "as last known" : others.join(", ") || "none stopped" };
   const jobs = { label: "Jobs in progress", icon: "jobs", href: "#/jobs", value: count(openJobs) };
   if (!hosts) return figures([vms, ...account ? quotaFigures(account) : [], jobs]);

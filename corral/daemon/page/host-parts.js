@@ -3,7 +3,7 @@
 import { actionMenu, confirmed, deletion, immediate, withForm } from "./actions.js";
 import { connection } from "./commands.js";
 import { h } from "./dom.js";
-import { count, counted, percent } from "./format.js";
+import { count, counted } from "./format.js";
 import { space, stateOf, toneOf } from "./labels.js";
 import { isVoter } from "./voters.js";
 import { emptyState, meter, tile, tiles } from "./widgets.js";
@@ -54,8 +54,8 @@ export function hostActions({ host, isDisabled }, quorum) {
   ];
 }
 
-/** @param {Row} host @param {string} [suffix] */
-export const cpuMeter = ({ room, allocated }, suffix = "") => (room?.mhz ? meter(allocated.mhz / room.mhz, percent(allocated.mhz / room.mhz) + suffix) : "–");
+/** CPUs are usually overcommitted, so a full bar is no warning. @param {Row} host */
+export const cpuMeter = ({ cpus, allocatedCpus }) => (cpus ? meter(allocatedCpus / cpus, `${count(allocatedCpus)} of ${counted(cpus, "CPU")}`, "accent") : "–");
 
 /** @param {Row} host */
 export const memoryMeter = ({ room, allocated }) => space(allocated.memoryMib, room?.memoryMib);
@@ -73,7 +73,7 @@ function hostTile(entry, quorum) {
   },
   host.presence === "silent"
     ? h("p", { class: "hint" }, "The host is not responding.")
-    : h("dl", { class: "allocation" }, h("dt", null, "CPU"), h("dd", null, cpuMeter(host, " allocated")), h("dt", null, "Memory"), h("dd", null, memoryMeter(host))),
+    : h("dl", { class: "allocation" }, h("dt", null, "CPU"), h("dd", null, cpuMeter(host)), h("dt", null, "Memory"), h("dd", null, memoryMeter(host))),
   guests.length === 0 ? null : h("ul", { class: "guests", "aria-label": `VMs on ${host.name}` }, guests.map(guest),
     more > 0 ? h("li", { key: "more" }, h("a", { href: `#/hosts/${host.id}/machines` }, `${count(more)} more`)) : null));
 }

@@ -120,7 +120,7 @@ function hostSummary(id) {
         details,
         card({ title: "Allocated to VMs" },
           facts([["CPU", cpuMeter(host)], ["Memory", memoryMeter(host)], ["Local disk", space(record.disksizeallocated / 2 ** 20 || 0, host.room?.diskMib)]]),
-          h("p", { class: "hint" }, "Capacity includes the overprovisioning factors."))),
+          h("p", { class: "hint" }, "A host can allocate more virtual CPUs than it has. Its memory includes the overprovisioning factor."))),
     ];
   };
 }

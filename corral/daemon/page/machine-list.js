@@ -54,6 +54,7 @@ export function machineList({ host, state = "" }) {
       { title: "CPU", kind: "number", value: (vm) => vm.usage?.cpuShare, cell: (vm) => percent(vm.usage?.cpuShare) },
       { title: "Memory", kind: "number", value: (vm) => vm.usage?.residentMib, cell: (vm) => (vm.usage?.residentMib ? mib(vm.usage.residentMib) : "–") },
       ...me.isAdministrator && !host ? [{ title: "Host", value: (/** @type {Row} */ vm) => vm.host, cell: hostLink }] : [],
+      { title: "HA", cell: (vm) => (vm.noFailover ? h("span", { title: `No failover: ${vm.noFailover}` }, "No") : vm.starts > 0 ? "Yes" : "–") },
       ...ownerColumn(),
       { title: "Created", kind: "nowrap", value: (vm) => vm.created, cell: (vm) => timeAgo(vm.created) },
       actionColumn(rowActions),

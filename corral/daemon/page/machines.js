@@ -71,7 +71,7 @@ function summary(id) {
           record.securitygroup?.length ? ["Security groups", names(record.securitygroup)] : null,
           record.corralrestrictions?.length ? ["Network restrictions", record.corralrestrictions.join(" ")] : null,
           record.affinitygroup?.length ? ["Affinity groups", names(record.affinitygroup)] : null,
-          ["High availability", record.haenable ? "On" : "Off"],
+          ["High availability", !record.haenable ? "Off" : vm.noFailover ? `No: ${vm.noFailover}` : "On"],
           ["Owner", ownerLabel(record)],
           ["Created", moment(vm.created)],
           ["ID", h("span", { class: "mono" }, id)],

@@ -62,6 +62,9 @@ pub struct Host {
     /// The host's CPU. VMs without a named CPU model migrate only between hosts with the same value.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralcpu: Option<String>,
+    /// The number of virtual CPUs of the host's VMs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralcpusallocated: Option<u64>,
     /// The only management server has the zone's ID.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub managementserverid: Option<String>,

@@ -41,6 +41,9 @@ pub struct VirtualMachine {
     #[schemars(extend("cloudstackType" = "date"))]
     pub created: String,
     pub haenable: bool,
+    /// The reason why the VM would not restart on another host if its host failed. Omitted if it would, or has never run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralnofailover: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub zoneid: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -9,7 +9,8 @@ import { asAdministrator } from "./user.mjs";
 /** @param {any} user @param {any} cloud */
 export async function overview(user, cloud) {
   const figure = (/** @type {string} */ label) => user.main.locator(".figure").filter({ hasText: label });
-  for (const label of ["CPU usage", "Memory usage"]) await figure(label).filter({ hasText: /\d %of \d.*\d % allocated/ }).waitFor();
+  await figure("CPU usage").filter({ hasText: /\d %of \d.*\d of \d+ CPUs allocated/ }).waitFor();
+  await figure("Memory usage").filter({ hasText: /\d %of \d.*\d % allocated/ }).waitFor();
   for (const title of ["CPU", "Memory"]) await user.main.getByRole("figure").filter({ hasText: title }).locator("path[d*=L]").first().waitFor({ state: "attached" });
   const storage = user.main.getByRole("list", { name: "Storage" }).getByRole("listitem");
   assert.equal(await storage.filter({ hasText: /Storage host Up.* used.* allocated/ }).count(), 2);

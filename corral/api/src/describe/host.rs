@@ -64,6 +64,7 @@ pub(crate) fn host_with_record(
         hostha: host_ha(world, id),
         corralreason: host_obstacle(world, id),
         corralcpu: facts.and_then(|facts| Some(facts.hardware.as_ref()?.cpu.clone())),
+        corralcpusallocated: Some(corral_planner::allocated_cpus(world, id)),
         managementserverid: zone.map(|(id, _)| id.to_string()),
         version: RELEASE.into(),
         suitableformigration: None,

@@ -1,7 +1,7 @@
 //! The representation of a VM in API responses.
 
 use corral_model::{DiskController, NicModel, Role, VirtualDevices, Vm, VmAllocation, VmId, VmState, World};
-use corral_planner::controller::impairment;
+use corral_planner::controller::{failover_obstacle, impairment};
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -72,6 +72,9 @@ pub(crate) fn vm_in_state(
         corralhostkeyfingerprint,
         created: time(vm.created_ms),
         haenable: vm.restart,
+        corralnofailover: allocation
+            .and_then(|it| failover_obstacle(world, vm, it, it.host?))
+            .map(|obstacle| obstacle.describe(world, is_admin)),
         zoneid: zone.map(|(id, _)| id.to_string()),
         zonename: zone.map(|(_, zone)| zone.name.clone()),
         hostid: host.map(|id| id.to_string()),

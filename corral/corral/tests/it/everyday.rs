@@ -80,15 +80,15 @@ fn tables_have_plain_words_on_a_terminal_and_the_released_form_in_a_pipe() {
             "ls",
             "name state ipaddress host serviceoffering template\n\
              web-10 Running 10.77.0.2 HOST small hello\nweb-9 Running 10.77.0.3 HOST small hello\n",
-            "name state address host size image\n\
-             web-9 Running 10.77.0.3 HOST small hello\nweb-10 Running 10.77.0.2 HOST small hello\n\
+            "name state address host size image ha\n\
+             web-9 Running 10.77.0.3 HOST 1 CPU, 512 MiB hello no\nweb-10 Running 10.77.0.2 HOST 1 CPU, 512 MiB hello no\n\
              corral: this cloud's VMs are simulated",
         ),
         (
             "hosts",
             "name state resourcestate ipaddress capabilities\nHOST Up Enabled 127.0.0.1 pretended\n",
             "name state address vms cpus allocated memory allocated hypervisor voter\n\
-             HOST Up 127.0.0.1 2 0.8% of 64 1 GiB of 256 GiB simulated yes\n",
+             HOST Up 127.0.0.1 2 2 of 64 CPUs 1 GiB of 256 GiB simulated yes\n",
         ),
         (
             "net ls",
@@ -106,6 +106,7 @@ fn tables_have_plain_words_on_a_terminal_and_the_released_form_in_a_pipe() {
         assert!(screen.starts_with(&plain.replace("HOST", &host)), "{screen}");
     }
     assert_eq!(on_terminal(data.path(), "ls --json", "").1, cloud.line_ok("ls --json"));
+    assert!(squeezed(&cloud.line_ok("show web-9")).contains(&format!("\nha no: its disk is on {host}\n")));
     assert!(cloud.line_ok("top").contains("/512M"));
     assert!(on_terminal(data.path(), "top --once", "").1.contains("/512 MiB"));
 }

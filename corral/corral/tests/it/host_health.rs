@@ -188,8 +188,15 @@ fn vm_on_a_dead_host_is_not_reported_as_running() {
     let why = printed_by(&ann, &["why", "web"]);
     assert!(why.starts_with("web is running.\n  It is simulated") && !why.contains("Host"), "{why}");
 
+    let totals = || {
+        let summary: Value = serde_json::from_str(&http_limits::get(&admin, "/client/v1/summary").1).unwrap();
+        json!([summary["unknownMachines"], summary["hosts"]["allocatedCpus"], summary["hosts"]["cpus"]])
+    };
+    assert_eq!(totals(), json!([0, 1, 64]));
+
     assert!(host.end("TERM"));
     until("the host is gone", || (admin.ok("listHosts", &[])["host"][0]["state"] != "Up").then_some(()));
+    assert_eq!(totals(), json!([1, 0, 0]));
     let unknown = "The state of web is unknown.";
     let why = printed_by(&ann, &["why", "web"]);
     assert!(why.starts_with(&format!("{unknown}\n  The VM's host is unreachable.\n")), "{why}");

@@ -68,6 +68,14 @@ fn hosts(world: &World, found: &mut Vec<Problem>) {
         if now_ms() - away_ms > delay.as_millis() as i64 {
             continue;
         }
+        if entry.report.as_ref().is_some_and(|report| report.is_host_shutdown) {
+            found.push(problem(
+                Severity::Notice,
+                format!("Host {} was shut down or is rebooting.", host_name(world, id)),
+                "Its VMs start again when it returns. After failover.shutdown.delay (five minutes by default), those whose disks are in a storage pool start on other hosts.",
+            ));
+            continue;
+        }
         let guests = entry.plan.iter().flat_map(|plan| plan.guests.values());
         let running = guests.filter(|guest| matches!(guest.wish, DesiredState::Run { .. })).count();
         found.push(problem(

@@ -8,7 +8,8 @@ use corral_model::{
     AccountId, DesiredState, GuestState, HostEntry, HostId, Hypervisor, Job as JobRecord, JobId, PoolEntry,
     Resources, TargetState, Versioned, Vm, VmAllocation, VmCommand, VmId, VmState, World,
 };
-use corral_planner::controller::{PoolState, impairment, pool_state};
+use corral_planner::allocated_cpus;
+use corral_planner::controller::{PoolState, failover_obstacle, impairment, pool_state};
 
 use super::journal::Journal;
 use super::listing::{Listing, ROWS_MAX};
@@ -174,6 +175,8 @@ pub(super) fn host(world: &World, names: &HostNames, id: HostId, entry: &HostEnt
         room: room(world, id, entry).map(Amount::from),
         asked: sizes.fold(Resources::default(), |sum, size| sum + size).into(),
         allocated: plan.map(|plan| plan.granted()).unwrap_or_default().into(),
+        cpus: facts.map(|facts| facts.cpus),
+        allocated_cpus: allocated_cpus(world, id),
     })
 }
 
@@ -204,6 +207,9 @@ pub(super) fn machine(world: &World, caller: Caller, names: &HostNames, id: VmId
         host: host.map(|host| names.get(host).map_or_else(|| host.to_string(), str::to_owned)),
         host_id: host.map(|host| host.to_string()),
         storage_host: pool.map(|pool| pool.name.clone()),
+        no_failover: place
+            .and_then(|place| failover_obstacle(world, vm, place, place.host?))
+            .map(|obstacle| obstacle.describe(world, is_administrator)),
         address: place.map(|place| place.lease.0.to_string()),
         cpus: vm.size.cpus,
         asked: vm.size.running().into(),
@@ -230,7 +236,9 @@ fn explain_state(world: &World, caller: Caller, id: VmId, place: &VmAllocation) 
         GuestState::Failed(reason) => Some(hide_host_names(world, caller.role, reason.trim_end_matches('.'))),
         _ => None,
     });
-    if matches!(place.wanted, TargetState::Running) {
+    let is_shut_down =
+        is_host_silent && host.and_then(|it| it.report.as_ref()).is_some_and(|it| it.is_host_shutdown);
+    if matches!(place.wanted, TargetState::Running) && !is_shut_down {
         if let Some(pool) = silent_pool {
             let name = if caller.role == corral_model::Role::Admin {
                 format!(" {}", pool.name)

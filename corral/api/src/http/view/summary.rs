@@ -1,8 +1,10 @@
 //! The data for the console's page header: the logged-in user, and the cloud's health and totals.
 
-use corral_model::{Hypervisor, Resources, Role, World};
+use corral_model::{Hypervisor, Resources, Role, VmId, VmState, World};
+use corral_planner::allocated_cpus;
 
 use super::journal::Journal;
+use super::lookup::visible;
 use super::problems::{ensemble_unreachable, problems};
 use super::responses::{moves, room, state_counts, vm_jobs};
 use super::types::{HostTotals, Session, Summary};
@@ -41,10 +43,16 @@ pub(super) fn summary(world: &World, caller: Caller, journal: &Journal, is_stale
         problems,
         problem_count,
         machines: state_counts(world, caller),
+        unknown_machines: visible(world, caller).filter(|&(id, _)| is_unknown(world, id)).count(),
         hosts: (caller.role == Role::Admin).then(|| host_totals(world)),
         open_jobs: vm_jobs(world, caller).filter(|(_, job)| job.outcome.is_none()).count(),
         moves: moves(world, caller, journal),
     }
+}
+
+fn is_unknown(world: &World, vm: VmId) -> bool {
+    let host = world.vms.status(vm).and_then(|allocation| world.hosts.get(&allocation.host?));
+    host.is_some_and(|host| !host.alive) && VmState::of(world, vm) == VmState::Running
 }
 
 fn is_simulated(world: &World) -> bool {
@@ -61,6 +69,8 @@ fn host_totals(world: &World) -> HostTotals {
         totals.maintenance += usize::from(host.maintenance);
         if entry.alive {
             totals.up += 1;
+            totals.cpus += entry.facts.as_ref().map_or(0, |facts| u64::from(facts.cpus));
+            totals.allocated_cpus += allocated_cpus(world, id);
             capacity += room(world, id, entry).unwrap_or_default();
             allocated += entry.plan.as_ref().map(|plan| plan.granted()).unwrap_or_default();
         }

@@ -75,6 +75,8 @@ pub(crate) struct Summary {
     pub(crate) problem_count: usize,
     /// The number of VMs in each state.
     pub(crate) machines: Vec<StateCount>,
+    /// The number of VMs in the state `Running` whose hosts are unreachable, so that they may not be running.
+    pub(crate) unknown_machines: usize,
     /// The totals of the hosts. Visible only to administrators.
     pub(crate) hosts: Option<HostTotals>,
     /// The number of jobs on VMs that are queued or in progress.
@@ -98,6 +100,10 @@ pub(crate) struct HostTotals {
     pub(crate) room: Amount,
     /// The capacity that those hosts have allocated.
     pub(crate) allocated: Amount,
+    /// The number of CPUs of those hosts.
+    pub(crate) cpus: u64,
+    /// The number of virtual CPUs of the VMs on those hosts.
+    pub(crate) allocated_cpus: u64,
 }
 
 /// A list of hosts.
@@ -214,6 +220,10 @@ pub(crate) struct Host {
     /// The allocated capacity: the requested resources, plus those still held by VMs that are stopped or
     /// moving away.
     pub(crate) allocated: Amount,
+    /// The number of CPUs.
+    pub(crate) cpus: Option<u32>,
+    /// The number of virtual CPUs of the host's VMs.
+    pub(crate) allocated_cpus: u64,
 }
 
 /// A storage pool.
@@ -266,6 +276,8 @@ pub(crate) struct Machine {
     /// The storage pool that holds the VM's disk, or null if the disk is local to its host. Visible only to
     /// administrators.
     pub(crate) storage_host: Option<String>,
+    /// The reason why the VM would not restart on another host if its host failed. Null if it would, or has never run.
+    pub(crate) no_failover: Option<String>,
     /// The VM's IP address.
     pub(crate) address: Option<String>,
     /// The number of virtual CPUs.

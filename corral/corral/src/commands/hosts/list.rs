@@ -7,7 +7,7 @@ use zabra_cli::escape::one_field;
 use super::{topology, voters};
 use crate::client::Client;
 use crate::commands::settings::{encryption_status, profile};
-use crate::output::{self, plain_value, print_notice, say, table};
+use crate::output::{self, counted, plain_value, print_notice, say, table};
 use crate::size;
 
 /// Prints the hosts. The table is followed by the pools, the problems that hosts report, and the other current alerts.
@@ -74,8 +74,7 @@ fn state(host: &Host) -> String {
 }
 
 fn cpus(host: &Host) -> Option<String> {
-    let percent: f64 = host.cpuallocated.as_deref()?.trim_end_matches('%').parse().ok()?;
-    Some(format!("{percent:.1}% of {}", host.cpunumber?))
+    Some(format!("{} of {}", host.corralcpusallocated?, counted(host.cpunumber? as usize, "CPU")))
 }
 
 fn memory(host: &Host) -> Option<String> {

@@ -4,21 +4,25 @@ use corral_daemon::Failure;
 use corral_responses::VirtualMachine;
 use zabra_cli::escape::one_field;
 
+use super::show::{cpus_and_memory, would_fail_over};
 use super::status::{headline, is_simulated};
 use crate::client::Client;
 use crate::output::{self, Cell as _, print_notice, table};
 
 pub(crate) fn run(client: &Client, all: bool, json: bool) -> Result<(), Failure> {
     let machines = client.list_owned::<VirtualMachine>(all, &[])?;
+    let is_terminal = output::is_terminal();
+    let size =
+        |vm: &VirtualMachine| if is_terminal { cpus_and_memory(vm) } else { vm.serviceofferingname.text() };
     table!(machines, json, |vm| {
         "name" => vm.name, "state" => vm.state, "ipaddress" => vm.ipaddress, "host" => vm.hostname,
-        "serviceoffering" => vm.serviceofferingname, "template" => vm.templatename,
+        "serviceoffering" => size(vm), "template" => vm.templatename, "ha" if is_terminal => would_fail_over(vm),
         "account" if all => vm.owner, "id" if all => vm.id,
     });
     for vm in machines.iter().filter(|vm| !json && vm.corralhealth.is_some()) {
         print_notice(format_args!("{} {}", headline(&one_field(&vm.name), vm), vm.corralreason.text()));
     }
-    if let Some(first) = machines.first().filter(|_| !json && output::is_terminal())
+    if let Some(first) = machines.first().filter(|_| !json && is_terminal)
         && client.get::<VirtualMachine>(&first.id).is_ok_and(|vm| is_simulated(&vm))
     {
         print_notice(format_args!("this cloud's VMs are simulated, and run no guests"));

@@ -8,7 +8,7 @@ use crate::client::lookup::find_machine;
 use crate::client::{Client, Row, shell_word, wording};
 use crate::commands::network::limits;
 use crate::commands::storage::schedule::describe_backups;
-use crate::output::{Cell as _, aligned, plain_time, plain_value, print_json, say};
+use crate::output::{Cell as _, aligned, counted, plain_time, plain_value, print_json, say};
 use crate::size;
 
 pub(crate) fn run(client: &Client, name: &str, json: bool) -> Result<(), Failure> {
@@ -56,7 +56,7 @@ pub(crate) fn run(client: &Client, name: &str, json: bool) -> Result<(), Failure
     add("iso in drive 2", Vec::from_iter(vm.corralsecondisoname.clone()));
     add("firmware", vec![vm.boottype.to_uppercase()]);
     add("devices", Vec::from_iter(super::devices::describe(&vm)));
-    add("ha", vec![plain_value("ha", &vm.haenable.text())]);
+    add("ha", vec![high_availability(&vm)]);
     add("addresses", nics.collect());
     add("network limits", limits::of_nics(&vm).collect());
     add("security groups", vm.securitygroup.iter().map(|group| group.name.clone()).collect());
@@ -82,6 +82,16 @@ pub(super) fn volumes_of(client: &Client, vm: &VirtualMachine) -> Result<Vec<Row
     client.list_owned(true, &[("virtualmachineid", &vm.id)])
 }
 
+/// Returns whether a VM would fail over. A server of an earlier release reports only the VM's flag.
+pub(super) fn would_fail_over(vm: &VirtualMachine) -> bool {
+    vm.haenable && vm.corralnofailover.is_none()
+}
+
+fn high_availability(vm: &VirtualMachine) -> String {
+    let reason = vm.corralnofailover.as_ref().filter(|_| vm.haenable);
+    reason.map_or_else(|| plain_value("ha", &vm.haenable.text()), |reason| format!("no: {reason}"))
+}
+
 fn state(vm: &VirtualMachine) -> String {
     let notes: Vec<_> =
         vm.corralhealth.as_deref().into_iter().chain(is_simulated(vm).then_some("simulated")).collect();
@@ -91,8 +101,11 @@ fn state(vm: &VirtualMachine) -> String {
 
 /// Formats a VM's size, such as `medium (2 CPUs, 2 GiB)`.
 pub(super) fn describe_size(vm: &VirtualMachine) -> String {
-    let (cpus, memory) = (vm.cpunumber, size::show(u64::from(vm.memory) << 20));
-    format!("{} ({cpus} CPU{}, {memory})", vm.serviceofferingname.text(), if cpus == 1 { "" } else { "s" })
+    format!("{} ({})", vm.serviceofferingname.text(), cpus_and_memory(vm))
+}
+
+pub(super) fn cpus_and_memory(vm: &VirtualMachine) -> String {
+    format!("{}, {}", counted(vm.cpunumber as usize, "CPU"), size::show(u64::from(vm.memory) << 20))
 }
 
 fn describe_backup(backup: &Backup) -> String {

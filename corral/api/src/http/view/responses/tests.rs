@@ -58,3 +58,11 @@ fn only_a_root_administrator_sees_the_host_named_in_a_failed_start() {
         assert_eq!(details_for(&world, role).machine.why, Some(expected));
     }
 }
+
+#[test]
+fn only_a_root_administrator_sees_the_host_that_prevents_a_failover() {
+    let world = world_with((path::report(ID.into(), ID.into()), json!(HostReport::default())));
+    for (role, reason) in [(Role::User, "its disk is on its host"), (Role::Admin, "its disk is on h1")] {
+        assert_eq!(details_for(&world, role).machine.no_failover.as_deref(), Some(reason));
+    }
+}
