@@ -137,6 +137,7 @@ impl Agent {
         facts.storage = Some(StorageFacts {
             has_cd_drives: true,
             keeps_serials: true,
+            uses_export_tokens: true,
             directory_id: directory_id(&setup.directory),
             has_repository_checks: true,
             ceph_problem,
@@ -365,7 +366,7 @@ impl Agent {
             path::settings(zone, Scope::Cloud),
             path::vm(zone, vm),
         ]);
-        paths.extend(disks.iter().filter_map(|it| Some(path::pool(zone, it.disk.location.pool()?))));
+        paths.extend(disks.iter().flat_map(|attached| self.storage.pool_paths(zone, attached)));
         let data_disks = disks.iter().filter(|it| it.device != ROOT_DEVICE);
         paths.extend(data_disks.map(|it| VolumeSpec::path(zone, it.volume)));
         let mut paths = BTreeSet::from_iter(paths);
@@ -529,7 +530,7 @@ impl Agent {
     async fn act_on_mirror(&mut self, plan: &HostPlan, vm: VmId, action: MirrorAction) -> Result<(), Error> {
         let target = match &action {
             MirrorAction::Work(saved) if saved.phase == MirrorPhase::Copying => {
-                let pool = saved.mirror.to.disk.location.pool().map(|pool| path::pool(self.setup.zone, pool));
+                let pool = self.storage.pool_paths(self.setup.zone, &saved.mirror.to);
                 let disk = self.storage.guest_disk(saved.mirror.to, &self.store.read(pool).await?);
                 let guest = Instance { vm, epoch: saved.instance };
                 Some(async { self.confinement.admit_disk(guest, disk?).await }.await)

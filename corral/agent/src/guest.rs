@@ -175,9 +175,10 @@ pub(crate) struct GuestDisk {
     pub(crate) backend: DiskBackend,
     pub(crate) serial: DiskSerial,
     pub(crate) rates: DiskRates,
-    /// The images below a confined VM's file, which other VMs share. With `None`, libvirt finds the images and makes
-    /// QEMU's user their owner.
+    /// The images below a file, the nearest first. With `None`, libvirt reads the headers to find them.
     pub(crate) backing: Option<Vec<PathBuf>>,
+    /// Whether libvirt must not make QEMU's user the owner of those images, because VMs with other users share them.
+    pub(crate) shares_backing: bool,
     /// The address at which a confined VM reaches an NBD export.
     pub(crate) relay: Option<SocketAddr>,
 }
@@ -190,6 +191,7 @@ impl GuestDisk {
             serial: DiskSerial::of(attached.volume),
             rates: DiskRates::default(),
             backing: None,
+            shares_backing: false,
             relay: None,
         }
     }
@@ -208,10 +210,15 @@ impl GuestDisk {
 pub(crate) enum DiskBackend {
     /// A qcow2 file on this host.
     File(PathBuf),
-    /// A storage host's NBD export at `address`. `name` includes the epoch and the host that may write.
+    /// A storage host's NBD export at `address`. `name` includes the epoch, the host that may write, and the token.
     Nbd { address: SocketAddr, name: String },
     /// An RBD image in a Ceph pool.
     Rbd { pool: PoolId, access: CephAccess, image: String },
+}
+
+/// Removes the secret from the name of a volume's export, which has the form `DISK@EPOCH.HOST[.TOKEN]`.
+pub(crate) fn without_token(name: &str) -> &str {
+    name.match_indices('.').nth(1).map_or(name, |(end, _)| &name[..end])
 }
 
 /// The prefix of every image name that [`rbd_image`] returns.

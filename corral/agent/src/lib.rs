@@ -32,6 +32,7 @@ mod guest;
 pub mod host_shutdown;
 mod live_disks;
 mod monitor;
+mod nbd_proxy;
 mod network;
 mod presence;
 mod priority;
@@ -58,6 +59,7 @@ pub use error::Error;
 #[doc(hidden)]
 pub use fuzz::{fuzz_domain_xml, fuzz_log_cursor, fuzz_nbd, fuzz_network_output, fuzz_uefi};
 pub use monitor::{GuestSource, Monitor};
+pub use nbd_proxy::run_nbd_proxy;
 pub use network::{
     BalancerStatistics, ConnectionCounters, GuestFirewall, MemberStatistics, NetworkTask, Tunnel,
     detect_network_facts, read_host_addresses, remove_unused_network, run_announcement_helper,

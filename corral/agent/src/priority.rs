@@ -20,7 +20,17 @@ const DEFAULT_WEIGHT: u32 = 100;
 
 /// Lowers the priority of a child that has just been started. Its later threads and children inherit that priority.
 pub(crate) async fn lower(process: Option<u32>) {
-    let Some(process) = process else { return };
+    let mut pending = Vec::from_iter(process);
+    while let Some(process) = pending.pop() {
+        lower_one(process).await;
+        // A sandbox may have started its program already.
+        let children = std::fs::read_to_string(format!("/proc/{process}/task/{process}/children"));
+        pending
+            .extend(children.unwrap_or_default().split_whitespace().filter_map(|id| id.parse::<u32>().ok()));
+    }
+}
+
+async fn lower_one(process: u32) {
     let nice = getpriority_process(None).unwrap_or(0) + NICE_INCREMENT;
     // Each thread has its own nice value. A thread that has already exited needs none.
     for thread in std::fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten() {

@@ -1,7 +1,8 @@
-//! Keeps a confined VM from reaching other files through the header of a qcow2 file.
+//! Keeps a VM from reaching other files through the header of a qcow2 file.
 //!
-//! QEMU's user may write to the whole file, and libvirt and `qemu-img` open the files that a header names as root. Before
-//! a confined VM gets a file, the name of its backing file is therefore pinned in an attribute that only root can change.
+//! QEMU's user may write to the whole file, so Corral tells libvirt and QEMU's programs which backing file to open. That is
+//! always one of the host's images. Before a confined VM gets a file, the name of its backing file is also pinned in an
+//! attribute that only root can change.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -28,27 +29,56 @@ const EXTERNAL_DATA_FILE: u64 = 1 << 2;
 
 /// Pins the backing file of `file`, and returns it. Fails if it differs from the one that was pinned before.
 pub(crate) fn pin(file: &Path) -> Result<Option<PathBuf>, Error> {
-    let name = match checked(file)? {
-        Some(pinned) => pinned,
-        None => {
-            let name = read(file)?;
-            setxattr(file, ATTRIBUTE, &name, XattrFlags::CREATE)
-                .map_err(|error| Error::file("setting an extended attribute of", file)(error.into()))?;
-            name
-        }
-    };
-    Ok((!name.is_empty()).then(|| OsStr::from_bytes(&name).into()))
+    if let Some(pinned) = checked(file)? {
+        return image(file, &pinned);
+    }
+    let name = read(file)?;
+    let image = image(file, &name)?;
+    setxattr(file, ATTRIBUTE, &name, XattrFlags::CREATE)
+        .map_err(|error| Error::file("setting an extended attribute of", file)(error.into()))?;
+    Ok(image)
 }
 
-/// Returns the value for QEMU's option `backing` that overrides the header of `file`, or `None` if the file is not pinned.
-/// A running VM can change the header just after it was checked.
-pub(crate) fn backing_option(file: &Path) -> Result<Option<Value>, Error> {
-    Ok(checked(file)?.map(|name| {
-        if name.is_empty() {
-            return Value::Null;
-        }
-        json!({ "driver": "qcow2", "file": { "driver": "file", "filename": String::from_utf8_lossy(&name) } })
+/// Returns the image on which `file` is based. Fails if the header names any other file.
+pub(crate) fn backing(file: &Path) -> Result<Option<PathBuf>, Error> {
+    image(file, &checked(file)?.map_or_else(|| read(file), Ok)?)
+}
+
+/// Returns the value for QEMU's option `backing` that overrides the header of `file`. A VM can change the header just after
+/// it was checked.
+pub(crate) fn backing_option(file: &Path) -> Result<Value, Error> {
+    Ok(backing(file)?.map_or(Value::Null, |image| {
+        json!({ "driver": "qcow2", "backing": null, "file": { "driver": "file", "filename": image.to_string_lossy() } })
     }))
+}
+
+/// Returns Corral's own path of the image that the header of `disk` calls `name`. The name itself could lead through a
+/// symbolic link that changes later.
+fn image(disk: &Path, name: &[u8]) -> Result<Option<PathBuf>, Error> {
+    if name.is_empty() {
+        return Ok(None);
+    }
+    let named = disk.parent().unwrap_or(disk).join(OsStr::from_bytes(name));
+    let holds_disks = |directory: &&Path| directory.ends_with("disks") || directory.ends_with("volumes");
+    let images = disk.ancestors().find(holds_disks).map(|directory| directory.with_file_name("images"));
+    if let Some(own) = images.zip(named.file_name()).map(|(images, name)| images.join(name)) {
+        if named == own && !own.exists() {
+            return Err(Error::Storage(format!(
+                "the image {} of {} is missing",
+                own.display(),
+                disk.display()
+            )));
+        }
+        if named.canonicalize().is_ok_and(|it| it.is_file() && own.canonicalize().is_ok_and(|own| own == it))
+        {
+            return Ok(Some(own));
+        }
+    }
+    Err(Error::Confinement(format!(
+        "the header of {} names a file that is not one of Corral's images. If you chose that backing file, make the disk \
+         standalone with `qemu-img rebase`. Otherwise the VM's QEMU may have been compromised; restore the volume",
+        disk.display()
+    )))
 }
 
 /// Fails if `file` was pinned, and its header now names other files.

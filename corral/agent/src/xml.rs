@@ -24,7 +24,7 @@ pub(crate) use self::consoles::{has_console, without_consoles};
 pub(crate) use self::dac::{qemu_ids, system_user};
 pub(crate) use self::disks::{
     CopyState, DiskKind, DomainDisk, attached_disk, ceph_secret, copy_destination, copy_state, disk_target,
-    domain_disks, hot_plugged_disk, write_limits,
+    domain_disks, hot_plugged_disk, without_tokens, write_limits,
 };
 use self::element::{Element, element, pci_address};
 pub(crate) use self::hardware::{cpu_models, guest_hardware, machine_types};
@@ -511,6 +511,7 @@ mod tests {
                 guest.system_user = Some(70_000);
                 guest.disks[0].relay = Some(([127, 129, 17, 112], 40_000).into());
                 guest.disks[1].backing = Some(vec!["/base".into()]);
+                guest.disks[1].shares_backing = true;
                 guest.disks[2].rates.iops_write =
                     corral_model::DiskRate { rate: 5, burst: 9, burst_seconds: 0 };
             }

@@ -26,6 +26,7 @@ fn main() -> ExitCode {
     if let Some(code) = corral_agent::run_socket_helper()
         .or_else(corral_agent::run_announcement_helper)
         .or_else(corral_agent::run_hold_watchdog)
+        .or_else(corral_agent::run_nbd_proxy)
     {
         return code;
     }

@@ -189,6 +189,9 @@ pub struct StorageFacts {
     /// Whether the host gives disks the serial numbers in [`Vm::serials`](crate::Vm::serials).
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keeps_serials: bool,
+    /// Whether the host opens the exports of storage hosts with [their tokens](crate::PoolReport::tokens).
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub uses_export_tokens: bool,
     /// The identity of the host's data directory, which a copy of the directory does not share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory_id: Option<DirectoryId>,

@@ -146,6 +146,13 @@ pub struct PoolReport {
     /// Whether the agent records which exports have a write cache. `false` in reports from earlier versions of Corral.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub writes_through: bool,
+    /// The secret token that a client must append to the name of an export, by that name. Only the per-host reports have
+    /// tokens. An export without one needs none.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub tokens: BTreeMap<String, String>,
+    /// Whether the storage daemon dates from an earlier release, and reveals the tokens to every client.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub lists_exports: bool,
 }
 
 impl PoolReport {

@@ -89,7 +89,7 @@ scenario = registrar(StrictRig)
 
 def relays(host: Host) -> list[int]:
     processes = run("ip", "netns", "pids", host.name).split()
-    return [int(it) for it in processes if run("cat", f"/proc/{it}/comm", check=False) == "qemu-nbd\n"]
+    return [int(it) for it in processes if "--nbd-proxy\0driver=nbd" in run("cat", f"/proc/{it}/cmdline", check=False)]
 
 
 def is_clean(host: Host) -> bool:
@@ -119,6 +119,10 @@ def export_of(vm: Vm) -> tuple[str, str]:
     pattern = r"protocol='nbd' name='([^']+)'[^>]*>\s*<host name='([^']+)' port='(\d+)'"
     ((name, address, port),) = re.findall(pattern, vm.host.virsh("dumpxml", vm.domain))
     return f"nbd://{address}:{port}/{name}", f"nbd://{vm.rig.storage.address}:8094/{name}"
+
+
+def command_lines() -> str:
+    return run("sh", "-c", "cat /proc/[0-9]*/cmdline", check=False)
 
 
 def reach(rig: StrictRig, vm: Vm, other: Vm) -> set[str]:
@@ -191,12 +195,17 @@ def neighbours(rig: StrictRig) -> None:
     print("   a relay outlives the agent; the agent restores a killed relay and a flushed firewall")
     with ada.unharmed():
         rig.h1.kill()
+        rig.h1.nft("delete table inet corral_qemu")
         assert opens(ada, export_of(ada)[0])
+        assert not any(opens(ada, url) for url in export_of(bob)), "an export should not depend on the firewall"
+        listed = rig.h1.run("qemu-nbd", "--list", "--bind", rig.storage.address, "--port", "8094")
+        assert "exports available: 0" in listed, listed
+        assert not re.search(r"@\d+\.[-0-9a-f]{36}\.[0-9a-f]{32}", command_lines()), "a process shows a token"
         for relay in relays(rig.h1):
             end_process(relay, signal.SIGKILL)
-        rig.h1.nft("delete table inet corral_qemu")
         rig.h1.start()
-        until(lambda: opens(ada, export_of(ada)[0]) and not opens(ada, export_of(bob)[1]), "the agent repairs both")
+        until(lambda: opens(ada, export_of(ada)[0]), "the agent restarts the relay")
+        until(lambda: "corral_qemu" in rig.h1.run("nft", "list", "tables"), "the agent restores the firewall")
         rig.await_hosts(rig.hosts)
         # QEMU notices a closed connection only when a request fails, and a guest would repeat that request.
         for vm in vms:
@@ -257,6 +266,15 @@ def refusals(rig: StrictRig) -> None:
     rig.refuses("names a file", "start", "db")
     rig.refuses("names a file", "snapshot", "create", "db", "copy")
     rig.refuses("names a file", "volume", "move", "db", "h2")
+
+    print("   under `trusted` too, libvirt and QEMU's programs do not follow such a header")
+    rig.set_profile("trusted")
+    rig.deploy("web", "local", rig.h1)
+    rig.corral("stop", "web")
+    run("qemu-img", "rebase", "-u", "-F", "raw", "-b", str(other), str(rig.disk("web")))
+    rig.refuses("names a file", "start", "web")
+    rig.refuses("names a file", "snapshot", "create", "web", "copy")
+    rig.set_profile("strict")
 
 
 def rates_of(vm: Vm, volume: str) -> dict[str, int]:

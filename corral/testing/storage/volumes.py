@@ -454,6 +454,7 @@ def storage_host_reset(rig: Rig) -> None:
     """The storage host loses a connection without closing it while a request is in flight. The VM continues."""
     vm, server = rig.deploy("db", "nbd", rig.h1), rig.server
     daemon = int((server.data / "exports.pid").read_text())
+    gate = int(server.run("ss", "-Hltnp", "sport", "=", ":8094").partition("pid=")[2].partition(",")[0])
 
     def connections(host: Host, side: str) -> list[str]:
         return host.run("ss", "-Htno", "state", "established", side, "=", ":8094").splitlines()
@@ -463,10 +464,10 @@ def storage_host_reset(rig: Rig) -> None:
         return has_request and not any("timer:(on" in line for line in connections(rig.h1, "dport"))
 
     with vm.unharmed():
-        send_signal([daemon], signal.SIGSTOP)
+        send_signal([gate], signal.SIGSTOP)
         until(is_waiting, "the storage host's kernel has acknowledged a request")
         with server.unplugged():
-            send_signal([daemon], signal.SIGKILL)
+            send_signal([gate, daemon], signal.SIGKILL)
             until(lambda: not connections(server, "sport"), "the storage host has forgotten the connection")
             # Otherwise the reset that the kernel has queued would be delivered after all.
             server.ip("neighbour flush all")

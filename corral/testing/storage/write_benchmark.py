@@ -1,5 +1,6 @@
 """Measures writes to a storage host. The figures are printed and never asserted, because they depend on the machine."""
 
+import json
 import re
 import statistics
 from typing import NamedTuple
@@ -48,7 +49,8 @@ def corral_export(rig: Rig, name: str, *options: str) -> str:
     rig.corral("volume", "create", name, "100G", "--offering", name, "--attach", "idle")
     disk = rig.volume(name)["path"]
     (export,) = (it["id"] for it in rig.storage.daemon_monitor("query-block-exports") if disk in it["id"])
-    return f"nbd://{rig.storage.address}:{CORRAL_PORT}/{disk}@{export.partition('.')[2]}"
+    ((_, token),) = json.loads((rig.storage.data / "promises.json").read_text())["tokens"][disk]
+    return f"nbd://{rig.storage.address}:{CORRAL_PORT}/{disk}@{export.partition('.')[2]}.{token}"
 
 
 def start_plain_daemon(rig: Rig) -> int:

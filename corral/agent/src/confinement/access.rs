@@ -46,22 +46,6 @@ pub(super) fn revoke(data: &Path, user: u32) -> Result<(), Error> {
     Ok(())
 }
 
-/// Fails unless `image`, which the header of `disk` names as its backing file, is among the host's images.
-pub(super) fn check_is_image(data: &Path, disk: &Path, image: &Path) -> Result<(), Error> {
-    let images = data.join("images");
-    let images = images.canonicalize().map_err(Error::file("resolving", &images))?;
-    let resolved = image.canonicalize().map_err(Error::file("resolving", image))?;
-    if image.is_absolute() && resolved.parent() == Some(&images) {
-        return Ok(());
-    }
-    Err(Error::Confinement(format!(
-        "the disk {} is based on {}, which is not in {}; make the disk standalone with `qemu-img rebase`",
-        disk.display(),
-        image.display(),
-        images.display()
-    )))
-}
-
 pub(super) fn is_open_to_others(file: &Path) -> bool {
     file.metadata().is_ok_and(|about| about.mode() & 0o006 != 0)
 }

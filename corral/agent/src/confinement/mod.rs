@@ -109,7 +109,7 @@ impl Confinement {
         }
         guest.cd.drives.iter().flatten().try_for_each(|iso| allow_reading(iso, user))?;
         let instance = guest.instance();
-        guest.disks.iter_mut().try_for_each(|disk| self.provide(&mut record, instance, disk))
+        guest.disks.iter_mut().try_for_each(|disk| Self::provide(&mut record, instance, disk))
     }
 
     /// Prepares the host for the guest of a restore test, and returns its user if the profile is strict.
@@ -142,17 +142,12 @@ impl Confinement {
     pub(crate) async fn admit_disk(&self, guest: Instance, mut disk: GuestDisk) -> Result<GuestDisk, Error> {
         if self.is_real {
             let (mut record, _lock) = self.open().await?;
-            self.provide(&mut record, guest, &mut disk)?;
+            Self::provide(&mut record, guest, &mut disk)?;
         }
         Ok(disk)
     }
 
-    fn provide(
-        &self,
-        record: &mut Saved<Record>,
-        guest: Instance,
-        disk: &mut GuestDisk,
-    ) -> Result<(), Error> {
+    fn provide(record: &mut Saved<Record>, guest: Instance, disk: &mut GuestDisk) -> Result<(), Error> {
         let Some(confined) = record.guests.get(&guest.vm).filter(|it| it.epoch == guest.epoch) else {
             return Ok(());
         };
@@ -161,17 +156,17 @@ impl Confinement {
             DiskBackend::File(file) => {
                 let image = qcow2_header::pin(file)?;
                 if let Some(image) = &image {
-                    access::check_is_image(&self.directory, file, image)?;
                     allow_reading(image, user)?;
                 }
-                disk.backing = Some(Vec::from_iter(image));
+                (disk.backing, disk.shares_backing) = (Some(Vec::from_iter(image)), true);
             }
             DiskBackend::Nbd { address, name } => {
                 let relay = match confined.relays.get(&id) {
                     Some(known) if known.serves(*address, name) => known.clone(),
                     known => {
                         known.into_iter().for_each(Relay::stop);
-                        let new = Relay::start(*address, name, (loopback_address(Some(user)), 0).into())?;
+                        let new =
+                            Relay::start(user, *address, name, (loopback_address(Some(user)), 0).into())?;
                         set_relay(record, guest.vm, id, Some(&new)).inspect_err(|_| new.stop())?;
                         new
                     }
@@ -224,7 +219,7 @@ impl Confinement {
                 } else if is_due && !relay.is_running() {
                     let saved =
                         |new: Relay| set_relay(&mut record, vm, disk, Some(&new)).inspect_err(|_| new.stop());
-                    results.push(relay.restart().and_then(saved));
+                    results.push(relay.restart(confined.user).and_then(saved));
                 }
             }
         }

@@ -35,7 +35,8 @@ pub(crate) struct TestGuest<'a> {
     pub(crate) host: HostId,
     /// The records that decide the virtual hardware of the host's VMs.
     pub(crate) settings: &'a World,
-    pub(crate) disks: Vec<(&'a SavedVolume, PathBuf)>,
+    /// Each volume with its file, and the files below that one, the nearest first.
+    pub(crate) disks: Vec<(&'a SavedVolume, PathBuf, Vec<PathBuf>)>,
     pub(crate) firmware: Option<Firmware>,
     pub(crate) files: GuestFiles,
     pub(crate) system_user: Option<u32>,
@@ -49,12 +50,17 @@ impl TestGuest<'_> {
     }
 
     fn spec(&self) -> GuestSpec {
-        let disk = |(volume, file): &(&SavedVolume, PathBuf)| {
+        let disk = |(volume, file, backing): &(&SavedVolume, PathBuf, Vec<PathBuf>)| {
             let SavedVolume { id, device, size_mib, .. } = **volume;
             let disk = Disk { id: volume.disk, location: VolumeLocation::Host(self.host) };
             let attached = AttachedDisk { volume: id, device, disk, size_mib, epoch: Epoch::default() };
             let plain = GuestDisk::new(attached, DiskBackend::File(file.clone()));
-            GuestDisk { serial: volume.guest_serial(), rates: self.rates, ..plain }
+            GuestDisk {
+                serial: volume.guest_serial(),
+                rates: self.rates,
+                backing: Some(backing.clone()),
+                ..plain
+            }
         };
         // The lease only gives the NIC a new MAC address, as a restore under another name does.
         let nic = |(saved, number): (&SavedNic, u8)| GuestNic {
@@ -213,7 +219,10 @@ mod tests {
             vm: &vm,
             host: HostId::from_bytes([8; 16]),
             settings: &World::default(),
-            disks: volumes.iter().map(|volume| (volume, format!("/{}", volume.file.name).into())).collect(),
+            disks: volumes
+                .iter()
+                .map(|volume| (volume, format!("/{}", volume.file.name).into(), Vec::new()))
+                .collect(),
             firmware: None,
             system_user: Some(70_000),
             rates: DiskRates::default(),

@@ -56,7 +56,7 @@ fn install_advice(programs: &[&str], has_dnf: bool) -> String {
         ("wg", _) => "wireguard-tools",
         ("modprobe", _) => "kmod",
         ("tee", _) => "coreutils",
-        ("prlimit", _) => "util-linux",
+        ("prlimit" | "unshare" | "setpriv" | "mount", _) => "util-linux",
         ("xz", false) => "xz-utils",
         ("ebtables" | "iptables-restore", false) => "iptables",
         ("ebtables" | "iptables-restore", true) => "iptables-nft",

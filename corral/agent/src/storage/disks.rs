@@ -8,17 +8,17 @@ mod private;
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::fs::{DirBuilder, File, Permissions};
+use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::pin::pin;
-use std::process::Stdio;
 use std::str::FromStr;
 use std::time::Duration;
 
 use corral_model::{CaptureId, DiskId, Epoch, Restoration, Seed, SnapshotId, TaskId, TemplateId, VmId};
 use corral_store::HostKey;
 use parking_lot::Mutex;
-use tokio::process::Command;
+use serde_json::json;
 use tokio::time::timeout;
 
 pub(super) use self::isos::stored_format;
@@ -26,7 +26,7 @@ pub(super) use self::marks::CREATED_ROOTS;
 pub(super) use self::private::{replace, restrict};
 use crate::error::Error;
 use crate::storage::export_names::image_name;
-use crate::storage::qemu_exit::has_succeeded;
+use crate::storage::sandbox::{Access, Sandbox};
 use crate::storage::seed;
 
 /// How long an image copy from another host may make no progress before it is abandoned.
@@ -240,9 +240,8 @@ impl Disks {
             next.as_ref(),
             size.as_ref(),
         ];
-        qemu_img(&args).await?;
+        sandbox_with_new(&next)?.run(args).await?;
         let commit = || {
-            restrict(&next)?;
             File::open(&next)?.sync_all()?;
             self.with_image(template, || std::fs::rename(&next, &disk))?;
             File::open(self.directory.join(self.disks))?.sync_all()
@@ -308,7 +307,13 @@ impl Disks {
     ) -> Result<(), Error> {
         let image = if is_iso { self.iso(template) } else { self.image(template) };
         let next = image.with_extension("next");
-        let from = format!("nbd://{address}/{}", image_name(template));
+        let address: SocketAddr = address.parse().map_err(|_| {
+            Error::Image(format!("cannot copy an image from {address:?}, which is not an address and port"))
+        })?;
+        let server = json!({ "type": "inet", "host": address.ip(), "port": address.port().to_string() });
+        let export = json!({ "driver": "nbd", "server": server, "export": image_name(template) });
+        let mut sandbox = sandbox_with_new(&next)?;
+        let from = sandbox.name(&json!({ "driver": "raw", "file": export }), Access::Read)?;
         let args: [&OsStr; 7] = [
             "convert".as_ref(),
             "-f".as_ref(),
@@ -318,9 +323,7 @@ impl Disks {
             from.as_ref(),
             next.as_ref(),
         ];
-        // A program that has outlived an earlier process may still be writing to a file with this name.
-        let _ = std::fs::remove_file(&next);
-        let copied = with_stall_timeout(&next, COPY_STALL_TIMEOUT, qemu_img(&args)).await;
+        let copied = with_stall_timeout(&next, COPY_STALL_TIMEOUT, sandbox.run(args)).await;
         copied.inspect_err(|_| drop(std::fs::remove_file(&next)))?;
         // Without the sync, a power failure could leave an incomplete image under the final name.
         let settled = async {
@@ -448,15 +451,14 @@ async fn with_stall_timeout<T>(
     }
 }
 
-/// Runs `qemu-img` and returns what it prints.
-async fn qemu_img(args: &[&OsStr]) -> Result<Vec<u8>, Error> {
-    let failed = |reason| Error::Program { program: "qemu-img", reason };
-    let run = Command::new("qemu-img").args(args).stdin(Stdio::null()).kill_on_drop(true).output();
-    let output = run.await.map_err(|error| failed(error.to_string()))?;
-    if !has_succeeded(output.status, &output.stderr) {
-        return Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
-    }
-    Ok(output.stdout)
+/// Creates an empty private file, and returns a sandbox in which `qemu-img` can write it.
+fn sandbox_with_new(file: &Path) -> Result<Sandbox, Error> {
+    // A program that has outlived an earlier process may still be writing to a file with this name.
+    let _ = std::fs::remove_file(file);
+    File::create_new(file).and_then(|_| restrict(file)).map_err(Error::file("creating", file))?;
+    let mut sandbox = Sandbox::default();
+    sandbox.file(file, Access::Write)?;
+    Ok(sandbox)
 }
 
 #[cfg(test)]

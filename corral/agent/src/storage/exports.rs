@@ -3,6 +3,7 @@
 
 mod bitmaps;
 mod copies;
+mod gate;
 mod stray;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +27,7 @@ use tokio::time::{Instant, sleep};
 
 pub(crate) use self::copies::{BackupJob, BackupState, Offer, Owner};
 use crate::error::Error;
-use crate::storage::export_names::{image_name, volume_name};
+use crate::storage::export_names::{image_name, volume_name, with_token};
 use crate::storage::qmp::{EXPORT_DELETED, Qmp};
 use crate::storage::sockets::send_without_delay;
 
@@ -69,6 +70,12 @@ struct Daemon {
     qmp: Option<Qmp>,
     /// Whether `qmp` is the only way to reach the daemon.
     is_private: bool,
+    /// Whether a new daemon gets a gate.
+    wants_gate: bool,
+    /// The process ID of the connected daemon, if it should have a gate but listens on the port itself.
+    without_gate: Option<Pid>,
+    /// The images that were last shared.
+    images: Vec<(TemplateId, PathBuf)>,
 }
 
 impl Exports {
@@ -78,16 +85,27 @@ impl Exports {
     }
 
     /// Creates exports that are served at `address`. The daemon is started on demand and has its control
-    /// socket in `directory`.
-    pub fn at(address: SocketAddr, directory: &Path) -> Self {
-        let daemon = Daemon { directory: directory.into(), address, qmp: None, is_private: false };
-        Self(Arc::new(Mutex::new(ExportBackend::Daemon(daemon))))
+    /// socket in `directory`. The executable must call [`run_nbd_proxy`](crate::run_nbd_proxy).
+    pub fn behind_gate(address: SocketAddr, directory: &Path) -> Self {
+        Self::of(Daemon { wants_gate: true, ..Daemon::new(address, directory) })
+    }
+
+    /// Like [`behind_gate`](Self::behind_gate), for a test executable, which cannot run a gate.
+    #[cfg(test)]
+    pub(crate) fn at(address: SocketAddr, directory: &Path) -> Self {
+        Self::of(Daemon::new(address, directory))
     }
 
     /// Takes over the connection to a daemon that runs only backups and has no control socket.
     pub(super) fn private(qmp: Qmp) -> Self {
-        let address = SocketAddr::from(([0; 4], 0));
-        let daemon = Daemon { directory: PathBuf::new(), address, qmp: Some(qmp), is_private: true };
+        Self::of(Daemon {
+            qmp: Some(qmp),
+            is_private: true,
+            ..Daemon::new(([0; 4], 0).into(), Path::new(""))
+        })
+    }
+
+    fn of(daemon: Daemon) -> Self {
         Self(Arc::new(Mutex::new(ExportBackend::Daemon(daemon))))
     }
 
@@ -130,16 +148,19 @@ impl Exports {
         match &mut *self.0.lock().await {
             ExportBackend::Simulated(open) => Ok(open.clone()),
             ExportBackend::Daemon(daemon) => {
+                if daemon.end_if_idle_without_gate().await? {
+                    daemon.share_images(daemon.images.clone()).await?;
+                }
                 Ok(daemon.ids().await?.iter().filter_map(|id| parse_export_id(id)).collect())
             }
         }
     }
 
-    /// Exports a volume over NBD, writable only by the host and VM epoch named in `grant`.
+    /// Exports a volume over NBD, writable only by the host and VM epoch named in `grant`, and only with `token`.
     pub(crate) async fn open(
         &self,
         volume: DiskId,
-        grant: WriteGrant,
+        (grant, token): (WriteGrant, Option<&str>),
         disk: &Path,
         mode: CacheMode,
     ) -> Result<(), Error> {
@@ -149,8 +170,8 @@ impl Exports {
                 Ok(())
             }
             ExportBackend::Daemon(daemon) => {
-                let export =
-                    Export { id: id(volume, grant), name: volume_name(volume, grant), writes: Some(mode) };
+                let name = with_token(&volume_name(volume, grant), token);
+                let export = Export { id: id(volume, grant), name, writes: Some(mode) };
                 // A backup admits no new writer, and a VM's start must not wait for a snapshot.
                 daemon.cancel_backup(volume).await?;
                 daemon.export(volume.as_bytes(), disk, export).await
@@ -222,6 +243,11 @@ struct Export {
 }
 
 impl Daemon {
+    fn new(address: SocketAddr, directory: &Path) -> Self {
+        let (qmp, is_private, wants_gate, without_gate, images) = Default::default();
+        Self { directory: directory.into(), address, qmp, is_private, wants_gate, without_gate, images }
+    }
+
     fn socket(&self) -> PathBuf {
         self.directory.join(SOCKET_FILE)
     }
@@ -272,9 +298,11 @@ impl Daemon {
             self.check_address()?;
             let pid = stream.peer_cred().ok().and_then(|peer| Pid::from_raw(peer.pid()?));
             self.qmp = Some(Qmp::negotiate(stream).await?);
+            self.without_gate = pid.filter(|&pid| self.wants_gate && gate::has_own_port(pid));
             if let Some(Err(error)) = pid.map(send_without_delay) {
                 tracing::debug!(%error, "cannot set TCP_NODELAY on the sockets of qemu-storage-daemon");
             }
+            self.keep_gate()?;
         }
         Ok(self.qmp.as_mut().expect("the QMP connection should have just been opened"))
     }
@@ -304,9 +332,14 @@ impl Daemon {
         let file = self.address_file();
         std::fs::write(&file, self.address.to_string()).map_err(Error::file("writing", file))?;
         let failed = |reason| Error::Program { program: "qemu-storage-daemon", reason };
-        let (host, port) = (self.address.ip(), self.address.port());
-        let server = format!("addr.type=inet,addr.host={host},addr.port={port},max-connections=0");
-        let socket = self.socket().to_string_lossy().replace(',', ",,");
+        let escaped = |path: PathBuf| path.to_string_lossy().replace(',', ",,");
+        let listener = if self.wants_gate {
+            self.await_port().await?;
+            format!("unix,addr.path={}", escaped(self.nbd_socket()))
+        } else {
+            format!("inet,addr.host={},addr.port={}", self.address.ip(), self.address.port())
+        };
+        let (server, socket) = (format!("addr.type={listener},max-connections=0"), escaped(self.socket()));
         let mut daemon = Command::new("qemu-storage-daemon");
         daemon.arg("--daemonize").arg("--pidfile").arg(self.directory.join(PID_FILE));
         daemon.args(["--nbd-server", &server]);
@@ -323,14 +356,18 @@ impl Daemon {
 
     async fn ids(&mut self) -> Result<BTreeSet<String>, Error> {
         let exports = self.run("query-block-exports", json!({})).await?;
+        self.keep_gate()?;
         let ids = exports.as_array().into_iter().flatten().filter_map(|export| export["id"].as_str());
         Ok(ids.map(str::to_owned).collect())
     }
 
     async fn share_images(&mut self, images: Vec<(TemplateId, PathBuf)>) -> Result<(), Error> {
+        self.images.clone_from(&images);
         if images.is_empty() && !self.is_running().await {
             return Ok(());
         }
+        self.connected().await?;
+        self.end_if_idle_without_gate().await?;
         let ids = self.ids().await?;
         let shared: BTreeSet<TemplateId> =
             ids.iter().filter_map(|id| id.strip_prefix("image-")?.parse().ok()).collect();
@@ -382,12 +419,14 @@ impl Daemon {
     ) -> Result<String, Error> {
         let (node, exists) = self.node(id).await?;
         if !exists {
-            crate::qcow2_header::check(file)?;
             let format = super::disks::stored_format(file);
             (options["driver"], options["filename"]) = (json!("file"), json!(file));
-            let disk = json!({
+            let mut disk = json!({
                 "driver": format, "node-name": node, "file": options, "discard": "unmap", "read-only": !is_writable,
             });
+            if format == "qcow2" {
+                disk["backing"] = crate::qcow2_header::backing_option(file)?;
+            }
             self.run("blockdev-add", disk).await?;
         }
         Ok(node)
@@ -538,10 +577,10 @@ mod tests {
         assert!(create.unwrap().success());
         let address = SocketAddr::from(([127, 0, 0, 1], zabra_testkit::free_port().unwrap()));
         let exports = Exports::at(address, directory.path());
-        exports.open(VOLUME, grant(1), &disk, CacheMode::WriteThrough).await.unwrap();
+        exports.open(VOLUME, (grant(1), None), &disk, CacheMode::WriteThrough).await.unwrap();
         assert!(export_exists(address, &volume_name(VOLUME, grant(1))).await);
         exports.close(VOLUME, grant(1)).await.unwrap();
-        exports.open(VOLUME, grant(2), &disk, CacheMode::WriteBack).await.unwrap();
+        exports.open(VOLUME, (grant(2), None), &disk, CacheMode::WriteBack).await.unwrap();
         assert!(!export_exists(address, &volume_name(VOLUME, grant(1))).await);
         assert!(export_exists(address, &volume_name(VOLUME, grant(2))).await);
         // A new process finds the exports that this one left open.

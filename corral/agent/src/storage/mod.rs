@@ -19,15 +19,16 @@ pub(crate) mod nvram;
 mod own_disks;
 mod paths;
 mod pool;
-mod qemu_exit;
 mod qmp;
 mod reconciler;
 mod repository;
 mod reserve;
+mod sandbox;
 mod seed;
 mod sockets;
 mod switches;
 pub(crate) mod tasks;
+mod tokens;
 mod work;
 
 pub use capture::run_hold_watchdog;

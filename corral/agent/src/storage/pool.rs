@@ -29,6 +29,7 @@ use crate::storage::images::Images;
 use crate::storage::reserve::Reserve;
 use crate::storage::switches::SwitchLog;
 use crate::storage::tasks::{StorageTasks, Worker, WorkerSetup};
+use crate::storage::tokens::Tokens;
 
 /// How often an idle agent checks that its exports still exist.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -66,6 +67,8 @@ struct StoredGrants {
     /// For each volume, the epoch from which on all its exports have had no write cache.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     write_through: BTreeMap<DiskId, Epoch>,
+    #[serde(default, skip_serializing_if = "Tokens::is_empty")]
+    tokens: Tokens,
 }
 
 impl StoredGrants {
@@ -91,6 +94,8 @@ pub struct PoolAgent {
     grants: Saved<StoredGrants>,
     /// The exports that were open at the last observation.
     open: BTreeSet<(DiskId, WriteGrant)>,
+    /// The hosts in the current actions that can open an export with a token. Earlier releases cannot.
+    token_users: BTreeSet<HostId>,
     reserve: Reserve,
     failures: BTreeMap<DiskId, (WriteGrant, String)>,
     restored: BTreeMap<DiskId, Restored>,
@@ -165,6 +170,7 @@ impl PoolAgent {
             worker,
             grants: promises,
             open: BTreeSet::new(),
+            token_users: BTreeSet::new(),
             failures,
             restored: reported.restored.clone(),
             reported,
@@ -211,14 +217,37 @@ impl PoolAgent {
             let report = PoolReport { session, tasks, writes_through: true, ..decision.report };
             let report = PoolReport { switches: self.switches.current.clone(), ..report };
             let Shortage { low: low_disk, holds_guests } = self.setup.disk_guard.state().pool;
-            let report = PoolReport { low_disk, holds_guests, ..report };
+            let report = PoolReport {
+                low_disk,
+                holds_guests,
+                lists_exports: self.exports.lacks_gate().await,
+                ..report
+            };
             if report != self.reported.record {
                 self.report(report).await?;
             }
+            self.token_users = self.find_token_users(&decision.actions).await?;
             if !self.carry_out(&plan, decision.actions).await {
                 self.wait().await?;
             }
         }
+    }
+
+    async fn find_token_users(&self, actions: &[(DiskId, PoolAction)]) -> Result<BTreeSet<HostId>, Error> {
+        let writer = |(_, action): &(DiskId, PoolAction)| match action {
+            PoolAction::Grant(grant) | PoolAction::OpenStandby(grant) => grant.host,
+            _ => None,
+        };
+        let mut hosts: BTreeSet<_> = actions.iter().filter_map(writer).collect();
+        let paths: Vec<_> = hosts.iter().map(|&host| path::facts(self.setup.zone, host)).collect();
+        let records = self.store.read(paths).await?;
+        let features = |host: &HostId| records.hosts.get(host)?.facts.as_ref()?.storage.as_ref();
+        hosts.retain(|host| features(host).is_some_and(|it| it.uses_export_tokens));
+        Ok(hosts)
+    }
+
+    fn needs_token(&self, grant: WriteGrant) -> bool {
+        grant.host.is_some_and(|host| self.token_users.contains(&host))
     }
 
     /// Performs the volume actions that can run now. Returns whether anything changed, in which case the
@@ -278,11 +307,17 @@ impl PoolAgent {
     fn save_grants(&mut self, new: BTreeMap<DiskId, WriteGrant>) -> Result<(), Error> {
         let unopened =
             new.iter().filter(|&(&id, grant)| grant.host.is_some() && !self.is_open_since(id, grant.epoch));
-        let unopened: Vec<_> = unopened.map(|(&id, grant)| (id, grant.epoch)).collect();
+        let unopened: Vec<_> = unopened.map(|(&id, &grant)| (id, grant, self.needs_token(grant))).collect();
         self.change_grants(|grants| {
             grants.volumes.extend(&new);
-            for &(id, epoch) in &unopened {
-                grants.write_through.entry(id).or_insert(epoch);
+            for (&id, &grant) in &new {
+                grants.tokens.expire(id, Some(grant));
+            }
+            for &(id, grant, needs_token) in &unopened {
+                grants.write_through.entry(id).or_insert(grant.epoch);
+                if needs_token {
+                    grants.tokens.issue(id, grant);
+                }
             }
         })
     }
@@ -338,6 +373,9 @@ impl PoolAgent {
     async fn report(&mut self, report: PoolReport) -> Result<(), Error> {
         let (zone, id) = (self.setup.zone, self.setup.id);
         let mut changed = report.excerpts();
+        for (&host, excerpt) in &mut changed {
+            excerpt.tokens = self.grants.tokens.of(host, excerpt.volumes.keys().copied());
+        }
         for host in self.reported.excerpts().into_keys() {
             changed.entry(host).or_default();
         }
@@ -367,7 +405,7 @@ impl PoolAgent {
         } else {
             CacheMode::WriteThrough
         };
-        self.exports.open(id, grant, &self.volumes.disk(id), mode).await
+        self.exports.open(id, (grant, self.grants.tokens.get(id, grant)), &self.volumes.disk(id), mode).await
     }
 
     async fn act(&mut self, plan: &PoolPlan, volume_id: DiskId, act: PoolAction) -> Result<(), Error> {
@@ -387,14 +425,19 @@ impl PoolAgent {
             PoolAction::Close(promise) => self.exports.close(volume_id, promise).await,
             PoolAction::Open(promise) => self.export(plan, volume_id, promise).await,
             PoolAction::OpenStandby(promise) => {
+                let needs_token = self.needs_token(promise);
                 self.change_grants(|grants| {
-                    _ = grants.write_through.entry(volume_id).or_insert(promise.epoch)
+                    grants.write_through.entry(volume_id).or_insert(promise.epoch);
+                    if needs_token {
+                        grants.tokens.issue(volume_id, promise);
+                    }
                 })?;
                 self.export(plan, volume_id, promise).await
             }
             PoolAction::Erase => self.volumes.erase(volume_id),
             PoolAction::Forget => self.grants.change(|promises| {
                 promises.write_through.remove(&volume_id);
+                promises.tokens.expire(volume_id, None);
                 let promise = promises.volumes.remove(&volume_id);
                 promises.forgotten =
                     promises.forgotten.max(promise.map_or(Epoch(0), |promise| promise.epoch));

@@ -1,17 +1,18 @@
 //! The storage reconciler, which provides the root volume, seed disk and serial log of each VM on this host.
 
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use corral_model::{
     AttachedDisk, Disk, DiskId, Epoch, HostId, HostPlan, HostReport, Instance, Restoration, Restored,
-    TemplateId, Vm, VmId, World, WriteGrant, ZoneId,
+    TemplateId, Vm, VmId, World, WriteGrant, ZoneId, path,
 };
 use corral_planner::host::ObservedHost;
 use corral_store::{HostKey, Store};
 
 use super::disks::Disks;
-use super::export_names::volume_name;
+use super::export_names::{volume_name, with_token};
 use super::images::Images;
 use super::nvram::Nvram;
 use super::own_disks::LocalDisks;
@@ -102,8 +103,13 @@ impl StorageReconciler {
         Ok(())
     }
 
-    /// Returns how a VM on this host reaches an existing disk. For a disk in a storage pool, `records` must
-    /// contain that pool's record. A local disk counts as used from now on.
+    /// Returns the paths of the records that [`guest_disk`](Self::guest_disk) needs.
+    pub(crate) fn pool_paths(&self, zone: ZoneId, attached: &AttachedDisk) -> Vec<String> {
+        let paths = |pool| vec![path::pool(zone, pool), path::excerpt(zone, self.host, pool)];
+        attached.disk.location.pool().map(paths).unwrap_or_default()
+    }
+
+    /// Returns how a VM on this host reaches an existing disk. A local disk counts as used from now on.
     pub(crate) fn guest_disk(&self, attached: AttachedDisk, records: &World) -> Result<GuestDisk, Error> {
         let Disk { id, location } = attached.disk;
         let Some(pool) = location.pool() else {
@@ -115,15 +121,22 @@ impl StorageReconciler {
             if id != DiskId::root_of(attached.volume.vm_if_root()) {
                 self.disks.mark_used(id);
             }
-            qcow2_header::check(&file)?;
-            return Ok(GuestDisk::new(attached, DiskBackend::File(file)));
+            let backing = match self.disks.is_real().then(|| qcow2_header::backing(&file)) {
+                // Without root and ACLs, only the hypervisor may have access to the file.
+                Some(Err(Error::File { source, .. })) if source.kind() == ErrorKind::PermissionDenied => None,
+                backing => backing.transpose()?.map(Vec::from_iter),
+            };
+            return Ok(GuestDisk { backing, ..GuestDisk::new(attached, DiskBackend::File(file)) });
         };
         let record = records.pools.spec(pool).ok_or_else(Error::records_gone)?;
         if let Some(access) = &record.ceph {
             return Ok(GuestDisk::on_ceph(attached, pool, self.images.sealer().opened(access)?));
         }
         let address = record.address.parse().map_err(|_| Error::records_gone())?;
-        Ok(GuestDisk::new(attached, DiskBackend::Nbd { address, name: self.export_name(id, attached.epoch) }))
+        let name = self.export_name(id, attached.epoch);
+        let token = records.pools.status(pool).and_then(|report| report.tokens.get(&name));
+        let name = with_token(&name, token.map(String::as_str));
+        Ok(GuestDisk::new(attached, DiskBackend::Nbd { address, name }))
     }
 
     /// Writes the seed disk and prepares the serial log of a VM that runs under QEMU.

@@ -7,19 +7,13 @@
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
 use std::{fs, io};
 
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
-/// The time without traffic before a keepalive is sent, and between two keepalives.
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
-
-/// The highest number of unanswered keepalives that Linux allows. Only a reset should end a connection, because a host
-/// that is merely cut off may still carry out the connection's requests.
-const KEEPALIVE_COUNT: u32 = 127;
+use crate::nbd_proxy;
 
 /// Returns the processes whose names start with `qemu`.
 pub(super) fn qemu_processes() -> impl Iterator<Item = Pid> {
@@ -33,6 +27,11 @@ pub(super) fn qemu_processes() -> impl Iterator<Item = Pid> {
 pub(super) fn connections(pid: Pid) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
     let with_peer = |socket: TcpStream| socket.peer_addr().ok().map(|peer| (socket, peer));
     Ok(sockets(pid)?.into_iter().filter_map(with_peer).collect())
+}
+
+/// Returns whether a process has a connected socket of any kind. This needs the right to trace the process.
+pub(super) fn has_peers(pid: Pid) -> io::Result<bool> {
+    Ok(sockets(pid)?.iter().any(|socket| rustix::net::getpeername(socket).is_ok()))
 }
 
 /// Turns off Nagle's algorithm for a process's TCP sockets. New connections inherit this from their listener.
@@ -68,10 +67,7 @@ pub(super) fn keep_alive(servers: &BTreeSet<SocketAddr>) -> io::Result<()> {
     let change = |pid| {
         for (socket, _) in connections(pid)?.iter().filter(|(_, peer)| servers.contains(peer)) {
             if !sockopt::socket_keepalive(socket)? {
-                sockopt::set_tcp_keepidle(socket, KEEPALIVE_INTERVAL)?;
-                sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;
-                sockopt::set_tcp_keepcnt(socket, KEEPALIVE_COUNT)?;
-                sockopt::set_socket_keepalive(socket, true)?;
+                nbd_proxy::keep_alive(socket)?;
             }
         }
         io::Result::Ok(())

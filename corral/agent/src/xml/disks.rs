@@ -10,7 +10,7 @@ use corral_model::{
 use super::dac::shared_file;
 use super::element::{Element, element, pci_address};
 use crate::error::Error;
-use crate::guest::{DiskBackend, GuestDisk, RBD_PREFIX};
+use crate::guest::{DiskBackend, GuestDisk, RBD_PREFIX, without_token};
 
 /// The PCI buses of the data disks, one for each device number. They follow the buses of the NICs.
 pub(super) const BUSES: RangeInclusive<u8> = 15..=14 + MAX_DEVICE;
@@ -73,17 +73,22 @@ pub(super) fn sata_controllers(
     })
 }
 
-/// Like [`storage`], with the disk's backing images and I/O limits.
+/// Like [`storage`], with the disk's I/O limits.
 fn limited_storage(disk: &GuestDisk) -> Element {
-    let backing = disk.backing.as_ref().map(|images| {
+    storage(disk).children(iotune(disk.rates))
+}
+
+fn backing_store(disk: &GuestDisk) -> Option<Element> {
+    disk.backing.as_ref().map(|images| {
         // An empty element ends the chain, and keeps libvirt from reading the headers.
         images.iter().rfold(element("backingStore"), |below, image| {
-            let source = element("source").attr("file", image.display()).child(shared_file());
+            let source = element("source")
+                .attr("file", image.display())
+                .children(disk.shares_backing.then(shared_file));
             let format = element("format").attr("type", "qcow2");
             element("backingStore").attr("type", "file").children([format, source, below])
         })
-    });
-    storage(disk).children(backing).children(iotune(disk.rates))
+    })
 }
 
 fn iotune(rates: DiskRates) -> Option<Element> {
@@ -102,7 +107,7 @@ fn iotune(rates: DiskRates) -> Option<Element> {
     (!rates.is_empty()).then(|| element("iotune").children(limits))
 }
 
-/// Returns a `disk` element that has only a driver and a source.
+/// Returns a `disk` element that has only a driver, a source and the backing images.
 fn storage(disk: &GuestDisk) -> Element {
     let (backend, driver) = (&disk.backend, element("driver").attr("name", "qemu"));
     let driver = match backend {
@@ -115,7 +120,9 @@ fn storage(disk: &GuestDisk) -> Element {
     let (kind, source) = match backend {
         DiskBackend::File(file) => ("file", element("source").attr("file", file.display())),
         DiskBackend::Nbd { address, name } => {
-            let address = disk.relay.unwrap_or(*address);
+            // Every user can read QEMU's command line, so a relay keeps the token to itself.
+            let (address, name) =
+                disk.relay.map_or((*address, name.as_str()), |it| (it, without_token(name)));
             let host = element("host").attr("name", address.ip()).attr("port", address.port());
             ("network", element("source").attr("protocol", "nbd").attr("name", name).child(host))
         }
@@ -132,7 +139,11 @@ fn storage(disk: &GuestDisk) -> Element {
             ("network", source.children(hosts).child(auth))
         }
     };
-    element("disk").attr("type", kind).attr("device", "disk").children([driver, source])
+    element("disk")
+        .attr("type", kind)
+        .attr("device", "disk")
+        .children([driver, source])
+        .children(backing_store(disk))
 }
 
 fn target(name: &str, bus: &str) -> Element {
@@ -243,6 +254,19 @@ fn all(domain: &Element) -> impl Iterator<Item = &Element> {
 /// Returns the root and data disks in the XML of a VM's domain.
 pub(crate) fn domain_disks(description: &str, vm: VmId) -> Result<Vec<DomainDisk>, Error> {
     Ok(all(&parse(description)?).filter_map(|disk| DomainDisk::read(disk, vm)).collect())
+}
+
+/// Removes the tokens of exports from a domain's XML. The destination of a migration has its own, and release `e200f0f`
+/// looks for the name without one.
+pub(crate) fn without_tokens(description: &str) -> Result<String, Error> {
+    let mut domain = parse(description)?;
+    let sources = all(&domain).flat_map(|disk| disk.find("source"));
+    let exports = sources.filter(|source| source.attribute("protocol") == Some("nbd"));
+    let names: Vec<String> = exports.filter_map(|source| source.attribute("name").map(Into::into)).collect();
+    for name in &names {
+        domain.replace_attribute("name", name, without_token(name));
+    }
+    Ok(domain.to_string())
 }
 
 /// Returns the XML with which a disk is detached, or `None` if the domain does not have the disk.

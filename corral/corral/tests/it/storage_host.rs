@@ -278,3 +278,104 @@ fn daemon_of_a_replaced_data_directory_is_ended_once_it_has_no_clients() {
     fs::remove_file(aside.0.join("exports.pid")).unwrap();
     assert!(Guest::open(&host.url(grant(2))).run("read -P 1 0 512").contains("read 512/512"));
 }
+
+impl StorageHost {
+    /// Publishes the facts of the host in the grants, as its agent would.
+    fn announce(&self, uses_export_tokens: bool) {
+        let facts = json!({
+            "address": "127.0.0.1", "hypervisor": "qemu", "version": "", "cpus": 1, "mhz": 1, "memory_mib": 1, "disk_mib": 1,
+            "storage": { "uses_export_tokens": uses_export_tokens },
+        });
+        self.with_store(async |store, zone, _| {
+            let host = grant(0).host.unwrap();
+            let path = path::facts(zone, host);
+            store.create_missing_znodes([path::host(zone, host), path.clone()].into_iter()).await.unwrap();
+            store.commit(&Transaction::default().overwrite(path, &facts)).await.unwrap();
+        });
+    }
+
+    /// Waits for the token of a grant, and returns the URL with it.
+    fn secret_url(&self, promise: WriteGrant) -> String {
+        let token = until("the storage host has published a token", || {
+            self.with_store(async |store, zone, pool| {
+                let records = store.read([path::excerpt(zone, promise.host?, pool)]).await.unwrap();
+                records.pools.status(pool)?.tokens.get(&format!("{DISK}@{promise}")).cloned()
+            })
+        });
+        let url = format!("{}.{token}", self.url(promise));
+        until("the disk is exported", || opens(&url).then_some(()));
+        url
+    }
+
+    fn lists_exports(&self) -> bool {
+        let mut list = Command::new("qemu-nbd");
+        let output = list.args(["--list", "-b", "127.0.0.1", "-p", &(self.port + 3).to_string()]).output();
+        String::from_utf8_lossy(&output.unwrap().stdout).contains(&DISK.to_string())
+    }
+}
+
+fn opens(url: &str) -> bool {
+    Command::new("qemu-img").args(["info", url]).output().unwrap().status.success()
+}
+
+#[test]
+#[ignore = "needs qemu-img, qemu-io, qemu-nbd and qemu-storage-daemon"]
+fn export_needs_its_token_from_the_next_start_on_an_upgraded_host() {
+    let host = StorageHost::new();
+    let cloud = host.start();
+    host.announce(false);
+    host.request(grant(1));
+    host.await_export(grant(1));
+    // The running VM reconnects with the name that it has.
+    host.announce(true);
+    host.kill_daemon();
+    host.await_export(grant(1));
+
+    host.request(grant(2));
+    let url = host.secret_url(grant(2));
+    assert!(!host.is_exported(grant(2)) && !host.lists_exports());
+    host.request_with(json!({ "promise": grant(2), "beside": grant(3) }));
+    let arrived = host.secret_url(grant(3));
+    assert!(!host.is_exported(grant(3)) && url[url.len() - 32..] != arrived[arrived.len() - 32..]);
+    host.request(grant(3));
+    until("the first token has expired", || (!opens(&url)).then_some(()));
+    host.kill_daemon();
+    assert_eq!(host.secret_url(grant(3)), arrived);
+
+    let mut guest = Guest::open(&arrived);
+    assert!(guest.run("write -P 1 0 512").contains("wrote"));
+    assert!(cloud.end("TERM"));
+    assert!(guest.run("write -P 2 0 8M").contains("wrote"));
+    assert!(Guest::open(&arrived).run("read -P 2 0 8M").contains("read 8388608/"));
+}
+
+#[test]
+#[ignore = "needs qemu-img, qemu-io, qemu-nbd and qemu-storage-daemon"]
+fn daemon_of_an_earlier_release_serves_its_guests_and_is_replaced_once_it_is_idle() {
+    let host = StorageHost::new();
+    let (data, promise) = (host.data().display().to_string(), grant(1));
+    let stored = json!({ "volumes": { DISK.to_string(): promise }, "forgotten": 0 });
+    fs::write(host.data().join("promises.json"), stored.to_string()).unwrap();
+    let (node, writer) = (format!("n{}", &DISK.to_string().replace('-', "")[..30]), promise.host.unwrap());
+    let arguments = format!(
+        "--daemonize --pidfile {data}/exports.pid --nbd-server addr.type=inet,addr.host=127.0.0.1,addr.port={} \
+         --chardev socket,id=control,path={data}/exports.sock,server=on,wait=off --monitor chardev=control \
+         --blockdev driver=qcow2,node-name={node},file.driver=file,file.filename={data}/volumes/{DISK}.qcow2 \
+         --export type=nbd,id=v{DISK}.1.{writer},node-name={node},name={DISK}@{promise},writable=on",
+        host.port + 3
+    );
+    assert!(Command::new("qemu-storage-daemon").args(arguments.split(' ')).status().unwrap().success());
+    let mut guest = Guest::open(&host.url(promise));
+    let _cloud = host.start();
+    host.announce(true);
+    host.request(promise);
+    until("the export is reported", || host.report().filter(|it| it.state == VolumeState::Open));
+    assert!(guest.run("write -f -P 1 0 512").contains("wrote") && host.lists_exports());
+
+    drop(guest);
+    host.request(WriteGrant { host: None, ..promise });
+    until("the export is closed", || host.report().filter(|it| it.state == VolumeState::Closed));
+    host.request(grant(2));
+    assert!(Guest::open(&host.secret_url(grant(2))).run("read -P 1 0 512").contains("read 512/512"));
+    assert!(!host.lists_exports());
+}

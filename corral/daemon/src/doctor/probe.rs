@@ -84,7 +84,7 @@ pub(super) async fn collect_at_start(
         // Without root, installing these programs would not help.
         gateway: installed(if is_root { &GATEWAY_PROGRAMS } else { &[] }),
         storage_daemon: installed(&["qemu-storage-daemon"]),
-        importer: installed(&["prlimit"]),
+        importer: installed(&["prlimit", "unshare", "setpriv", "mount"]),
         apparmor: apparmor(),
         ..RealHost::default()
     });
@@ -169,7 +169,7 @@ async fn real_host(options: &Up, own: Option<SocketAddr>, timeouts: u32) -> Real
         tunnel: programs(&["wg"]).await,
         tunnel_problem: Tunnel::problem().await,
         storage_daemon: programs(&["qemu-storage-daemon"]).await,
-        importer: programs(&["prlimit"]).await,
+        importer: programs(&["prlimit", "unshare", "setpriv", "mount"]).await,
         unpackers: programs(&["gzip", "bzip2", "xz", "zstd", "unzip", "tar"]).await,
         ipmitool: programs(&["ipmitool"]).await,
         novnc: crate::http::novnc::directory(),

@@ -89,7 +89,7 @@ impl<'a> ThisHost<'a> {
         let parts = options.hosts.clone();
         let disks = address.map(|address| SocketAddr::new(address.ip(), address.port() + 3));
         let exports = match disks {
-            Some(disks) if hypervisor.is_real() => Exports::at(disks, data),
+            Some(disks) if hypervisor.is_real() => Exports::behind_gate(disks, data),
             _ => Exports::simulated(),
         };
         Ok(Self {

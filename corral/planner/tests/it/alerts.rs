@@ -341,6 +341,39 @@ fn warning_about_a_working_ceph_pool_is_reported_until_it_ends() {
 }
 
 #[test]
+fn pools_that_do_not_separate_accounts_are_reported_in_a_strict_cloud() {
+    let mut watched = Watched::with_vms(1, 2, 100);
+    let (vm, other) = (watched.vm(), corral_model::AccountId::from_bytes([0x77; 16]));
+    let set_strict = |watched: &mut Watched, strict| {
+        let mut zone = watched.cloud.world().zones[&ZONE].record.clone();
+        zone.networking.strict = strict;
+        watched.commit(&Transaction::default().overwrite(path::zone(ZONE), &zone));
+    };
+    let pool = watched.change_pool(|_| {});
+    let mut report = watched.cloud.world().pools.status(pool).unwrap().record.clone();
+    report.lists_exports = true;
+    watched.commit(&Transaction::default().overwrite(path::pool_report(ZONE, pool), &report));
+    for strict in [false, true] {
+        set_strict(&mut watched, strict);
+        assert_eq!(watched.summary("exports-open").is_some(), strict);
+    }
+
+    let access = serde_json::from_str(r#"{"monitors": [], "pool": "rbd", "user": "a", "key": "a"}"#).unwrap();
+    watched.change_pool(|pool| pool.ceph = Some(access));
+    assert_eq!(watched.summary("ceph-pool-shared"), None);
+    let account = serde_json::json!({ "name": "bob", "domain": other, "role": "user", "standing": "enabled", "created_ms": 0 });
+    let mut spec = watched.cloud.world().vms.spec(vm).unwrap().record.clone();
+    spec.account = other;
+    watched.commit(
+        &Transaction::default().create(path::account(other), &account).overwrite(path::vm(ZONE, vm), &spec),
+    );
+    let summary = watched.summary("ceph-pool-shared").unwrap();
+    assert!(summary.contains("of 2 accounts") && summary.contains("bob"), "{summary}");
+    set_strict(&mut watched, false);
+    assert_eq!(watched.summary("ceph-pool-shared"), None);
+}
+
+#[test]
 fn local_storage_is_reported_while_it_is_nearly_full() {
     let mut watched = Watched::new(Cloud::with_pools(1, 1, 0, Rules::ALL));
     crate::reserve::deploy(&mut watched.cloud, 200, false);

@@ -200,7 +200,7 @@ pub(super) async fn settle(
     for (chosen, guest) in [(used, guest), (unused, None)] {
         for group in split(site, &chosen, |(disk, _)| disk) {
             let disks: Vec<_> = group.iter().map(|(disk, _)| *disk).collect();
-            Source::open(site, &disks, guest).await?.remove_marks(site, &group).await?;
+            Source::open(site, &disks, guest, 0).await?.remove_marks(site, &group).await?;
         }
     }
     Ok(())

@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use corral_model::{BackupId, DiskId};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::process::{ChildStdout, Command};
+use tokio::process::ChildStdout;
 use tokio::time::timeout;
 
 use super::part::Marks;
 use crate::error::Error;
 use crate::storage::ceph::{CephPool, Change};
+use crate::storage::sandbox::{Access, Program, Sandbox};
 use crate::storage::work::progress::Progress;
 use crate::storage::work::qemu_img::{Input, MIB, QemuImg};
 
@@ -85,9 +86,11 @@ async fn copy_on_read(
     changes: Vec<Change>,
     progress: &Progress,
 ) -> Result<(), Error> {
-    let mut command = Command::new("qemu-io");
+    let mut sandbox = Sandbox::default();
+    let name = sandbox.name(&overlay.0, Access::Write)?;
+    let mut command = sandbox.command(Program::Io).await;
     // The caller checks and syncs the file.
-    command.args(["--copy-on-read", "--cache=unsafe", &format!("json:{}", overlay.0)]).env("LC_ALL", "C");
+    command.args(["--copy-on-read", "--cache=unsafe", &name]);
     command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
     let mut running = qemu.spawn(&mut command).await.map_err(failed)?;
     let child = running.child();
@@ -172,6 +175,7 @@ mod tests {
         let (file, qemu) =
             (directory.path().join("target"), QemuImg { mark: String::new(), children: Default::default() });
         for (mut overlay, succeeds) in [(Input::qcow2(&file), true), (losing_tables(&file), false)] {
+            std::fs::write(&file, "").unwrap();
             qemu.create(&file, 1, None).await.unwrap();
             overlay.0["backing"] = filled(&directory.path().join("source")).0;
             let changes = vec![Change { bytes: 0..CLUSTER, is_hole: false }];
@@ -187,6 +191,7 @@ mod tests {
         let (file, qemu) =
             (directory.path().join("target"), QemuImg { mark: String::new(), children: Default::default() });
         for (sector, succeeds) in [(4096, true), (128, false)] {
+            std::fs::write(&file, "").unwrap();
             qemu.create(&file, 4, None).await.unwrap();
             let Input(mut overlay) = Input::qcow2(&file);
             let fault = json!([{ "event": "read_aio", "sector": sector }]);

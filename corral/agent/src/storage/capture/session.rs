@@ -177,7 +177,7 @@ impl Driver {
         let mut copies = Copies::new();
         for members in split(site, &capture.disks, |captured| captured.disk) {
             let disks: Vec<_> = members.iter().map(|captured| captured.disk).collect();
-            let source = Source::open(site, &disks, capture.guest).await?;
+            let source = Source::open(site, &disks, capture.guest, disks.len()).await?;
             let group = Group { source, disks, parts: Vec::new() };
             // This comes first, because a failure removes the snapshots of all groups that have been added.
             group.check_no_snapshots(site, capture).await?;

@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use corral_model::{Capture, CapturedDisk, Disk, DiskId, Instance, Original};
-use tokio::process::Command;
+use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::part::{Marks, Part, bitmap_name, snapshot_name};
@@ -20,7 +20,9 @@ use crate::live_disks::LiveGuest;
 use crate::storage::ceph::CephPool;
 use crate::storage::exports::{BackupJob, BackupState, Exports};
 use crate::storage::qmp::Qmp;
+use crate::storage::sandbox::{Access, Program, Sandbox};
 use crate::storage::work::files::existing;
+use crate::storage::work::partial::Partial;
 use crate::storage::work::progress::Progress;
 use crate::storage::work::qemu_img::{Input, MIB, Running, incomplete_copy};
 
@@ -40,6 +42,8 @@ pub(super) enum Source {
     /// Files that `qemu-storage-daemon` opens: those of a storage host, or those of a stopped VM in a private daemon.
     Daemon {
         server: Exports,
+        /// The empty files for the copies. A private daemon sees only the files that existed when it started.
+        targets: Mutex<Vec<Partial>>,
         _process: Option<Running>,
     },
     /// Files that a running VM has open.
@@ -58,8 +62,13 @@ pub(super) fn split<T: Copy>(site: &Site, items: &[T], disk: impl Fn(T) -> Disk)
 }
 
 impl Source {
-    /// Returns the source for one of the groups of [`split`].
-    pub(super) async fn open(site: &Site, disks: &[Disk], guest: Option<Instance>) -> Result<Self, Error> {
+    /// Returns the source for one of the groups of [`split`]. `copies` is the number of disks that will be staged.
+    pub(super) async fn open(
+        site: &Site,
+        disks: &[Disk],
+        guest: Option<Instance>,
+        copies: usize,
+    ) -> Result<Self, Error> {
         if !site.disks.is_real() {
             return Ok(Self::Simulated);
         }
@@ -71,24 +80,32 @@ impl Source {
             return Ok(Self::Ceph(site.pool(disk).await?, guest));
         }
         match (&site.server, guest) {
-            (Some(server), _) => Ok(Self::Daemon { server: server.clone(), _process: None }),
+            (Some(server), _) => {
+                Ok(Self::Daemon { server: server.clone(), targets: Mutex::default(), _process: None })
+            }
             (None, Some(guest)) => Ok(Self::Guest(guest)),
             (None, None) => {
+                let mut sandbox = Sandbox::default();
                 for &disk in disks {
-                    site.files().settled(Original::Disk(disk)).await?;
+                    let file = site.files().settled(Original::Disk(disk)).await?;
+                    sandbox.image(&Input::qcow2(&file).0, Access::Write)?;
                 }
-                Self::private_daemon(site).await
+                Self::private_daemon(site, sandbox, copies).await
             }
         }
     }
 
     /// Starts a daemon that only this process can reach, and that ends with the source. Unlike `qemu-img`, the daemon
     /// can copy the clusters that a bitmap marks.
-    async fn private_daemon(site: &Site) -> Result<Self, Error> {
+    async fn private_daemon(site: &Site, mut sandbox: Sandbox, copies: usize) -> Result<Self, Error> {
+        let targets = (0..copies).map(|_| site.files().partial()).collect::<Result<Vec<_>, _>>()?;
+        for target in &targets {
+            sandbox.file(target.path(), Access::Write)?;
+        }
         let start = async {
             let (own, other) = UnixStream::pair()?;
             own.set_nonblocking(true)?;
-            let mut command = Command::new("qemu-storage-daemon");
+            let mut command = sandbox.command(Program::StorageDaemon).await;
             command.args(["--chardev", "socket,id=control,fd=0", "--monitor", "chardev=control"]);
             command.stdin(OwnedFd::from(other)).stdout(Stdio::null()).stderr(Stdio::null());
             Ok((site.qemu.spawn(&mut command).await?, tokio::net::UnixStream::from_std(own)?))
@@ -98,7 +115,8 @@ impl Source {
             reason: error.to_string(),
         };
         let (process, stream) = start.await.map_err(failed)?;
-        Ok(Self::Daemon { server: Exports::private(Qmp::negotiate(stream).await?), _process: Some(process) })
+        let server = Exports::private(Qmp::negotiate(stream).await?);
+        Ok(Self::Daemon { server, targets: targets.into(), _process: Some(process) })
     }
 
     /// Prepares the copy of a disk, and decides whether it is an increment.
@@ -106,9 +124,10 @@ impl Source {
         let (disk, files) = (captured.disk.id, site.files());
         let (file, bitmap) = (site.disks.disk(disk), captured.parent.map(bitmap_name));
         let (size_mib, target, changed) = match self {
-            Self::Daemon { server, .. } => {
+            Self::Daemon { server, targets, .. } => {
                 let size_mib = files.size_mib(&existing(file.clone())?).await?;
-                let target = files.blank(size_mib).await?;
+                let target = targets.lock().pop().map_or_else(|| files.partial(), Ok)?;
+                site.qemu.create(target.path(), size_mib, None).await?;
                 server.prepare_backup(disk, &file, target.path()).await?;
                 let changed = match bitmap.clone() {
                     Some(bitmap) => server.changed_bytes(disk, &file, bitmap).await?,

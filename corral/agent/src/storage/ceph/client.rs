@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::output::{self, Blocklist};
 use crate::error::Error;
+use crate::storage::sandbox::Sandbox;
 
 /// The time limit of a short command. Ceph takes about 30 s to give up on a hung OSD.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(45);
@@ -290,13 +291,8 @@ pub(crate) async fn ceph_problem() -> Option<String> {
     }
     // With the driver, qemu-img complains about missing options instead. Its help lists drivers that are not
     // installed, too.
-    let mut command = Command::new("qemu-img");
-    command
-        .args(["info", "--image-opts", "driver=rbd"])
-        .env("LC_ALL", "C")
-        .stdin(Stdio::null())
-        .kill_on_drop(true);
-    let output = timeout(TIMEOUT, command.output()).await.ok()?.ok()?;
+    let sandbox = Sandbox::default();
+    let output = timeout(TIMEOUT, sandbox.output(["info", "--image-opts", "driver=rbd"])).await.ok()?.ok()?;
     let lacks_driver = String::from_utf8_lossy(&output.stderr).contains("Unknown driver");
     lacks_driver.then(|| format!("QEMU has no driver for Ceph; {INSTALL_ADVICE}"))
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use corral_model::TemplateId;
 
-use super::{Disks, qemu_img};
+use super::{Disks, sandbox_with_new};
 use crate::error::Error;
 
 const EXTENSION: &str = "iso";
@@ -39,7 +39,7 @@ impl Disks {
         let next = image.with_extension("next");
         let args: [&OsStr; 5] =
             ["create".as_ref(), "-q".as_ref(), "-fqcow2".as_ref(), next.as_ref(), "1M".as_ref()];
-        qemu_img(&args).await?;
+        sandbox_with_new(&next)?.run(args).await?;
         let commit = || {
             std::fs::File::open(&next)?.sync_all()?;
             std::fs::rename(&next, &image)?;

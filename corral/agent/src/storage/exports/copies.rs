@@ -4,15 +4,21 @@
 //! The name of each block node, export and job encodes the id of its task or disk. The daemon outlives Corral,
 //! so the next process can tell from these names what has been left behind.
 
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::process::Stdio;
 use std::time::Duration;
 
 use corral_model::{DiskId, SharedExport, TaskId};
 use serde_json::{Value, json};
+use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep};
 
 use super::{Daemon, Exports, decode_id, encode_id};
 use crate::error::Error;
+use crate::storage::sandbox::{self, Access, Program, Sandbox};
 
 /// How long a cancelled backup job may take to end.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -82,18 +88,22 @@ impl Exports {
         file: &Path,
         offer: Offer,
     ) -> Result<Option<SharedExport>, Error> {
-        crate::qcow2_header::check(file)?;
         let (node, name) = (owner.node(task), format!("task-{task}"));
         let driver = if offer == Offer::File { "raw" } else { "qcow2" };
-        let options = json!({
-            "driver": driver, "node-name": node, "read-only": true,
-            "file": { "driver": "file", "filename": file.to_string_lossy() },
-        });
+        let mut options =
+            json!({ "driver": driver, "file": { "driver": "file", "filename": file.to_string_lossy() } });
+        let mut sandbox = Sandbox::default();
+        options = sandbox.image(&options, Access::Read)?;
         self.with_daemon(move |daemon| {
             Box::pin(async move {
                 if !daemon.ids().await?.contains(&node) {
                     if !daemon.has_node(&node).await? {
-                        daemon.run("blockdev-add", options).await?;
+                        // A VM's QEMU has written the qcow2 metadata of a host's disk, but never that of a storage host's.
+                        if (owner, offer) == (Owner::Host, Offer::Contents) {
+                            daemon.add_confined(&node, &sandbox, &options).await?;
+                        } else {
+                            daemon.add_read_only(&node, options).await?;
+                        }
                     }
                     let export = json!({ "type": "nbd", "id": node, "node-name": node, "name": name });
                     daemon.run("block-export-add", export).await?;
@@ -114,7 +124,7 @@ impl Exports {
         let (job, file) = (backup_name(disk), file.to_owned());
         // A sync of the whole copy would block the daemon, and with it all VMs. The task syncs the file instead.
         let target = json!({
-            "driver": "qcow2", "node-name": job, "cache": { "no-flush": true },
+            "driver": "qcow2", "node-name": job, "backing": null, "cache": { "no-flush": true },
             "file": { "driver": "file", "filename": target.to_string_lossy() },
         });
         self.with_daemon(move |daemon| {
@@ -195,6 +205,45 @@ impl Exports {
 }
 
 impl Daemon {
+    async fn add_read_only(&mut self, node: &str, mut options: Value) -> Result<(), Error> {
+        (options["node-name"], options["read-only"]) = (node.into(), true.into());
+        self.run("blockdev-add", options).await.map(drop)
+    }
+
+    /// Adds a node that reads an image through a `qemu-nbd` in the sandbox. That program exits when the node is closed.
+    async fn add_confined(&mut self, node: &str, sandbox: &Sandbox, image: &Value) -> Result<(), Error> {
+        let mut command = sandbox.command(Program::Nbd).await;
+        command.args(["--read-only", &format!("json:{image}")]).stdout(Stdio::null()).stderr(Stdio::null());
+        // Like the daemon, the program outlives Corral.
+        command.kill_on_drop(false).process_group(0);
+        let socket = self.directory.join("share.nbd");
+        let listen = || {
+            let _ = std::fs::remove_file(&socket);
+            let listener = UnixListener::bind(&socket)?;
+            listener.set_nonblocking(true)?;
+            // Unlike tokio's listener, its stream can wait for a connection without accepting it.
+            Ok((UnixStream::from_std(OwnedFd::from(listener).into())?, std::path::absolute(&socket)?))
+        };
+        let (listener, path) = listen().map_err(Error::file("listening on", &socket))?;
+        let options =
+            json!({ "driver": "nbd", "server": { "type": "unix", "path": path.to_string_lossy() } });
+        let mut add = pin!(self.add_read_only(node, options));
+        // The program starts only once the daemon has connected. Otherwise it could wait for a client forever.
+        let failure = tokio::select! {
+            added = &mut add => Some(added),
+            _ = listener.readable() => None,
+        };
+        let _ = std::fs::remove_file(&socket);
+        if let Some(failure) = failure {
+            return failure;
+        }
+        let child = listener.into_std().and_then(|listener| command.stdin(OwnedFd::from(listener)).spawn());
+        drop(command);
+        let added = add.await;
+        let mut child = child.map_err(sandbox::spawn_failure)?;
+        added.inspect_err(|_| sandbox::kill(&mut child))
+    }
+
     async fn withdraw(&mut self, node: String) -> Result<(), Error> {
         if self.ids().await?.contains(&node) {
             self.close(&node, &node).await

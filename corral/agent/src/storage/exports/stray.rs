@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::EXIT_TIMEOUT;
 use crate::error::Error;
-use crate::storage::sockets::{connections, qemu_processes};
+use crate::storage::sockets::{has_peers, qemu_processes};
 
 /// Ends the daemon that was started with `pid_file`, and returns whether there was one. Fails if the daemon has clients.
 pub(super) async fn end(pid_file: &Path) -> Result<bool, Error> {
@@ -24,9 +24,9 @@ pub(super) async fn end(pid_file: &Path) -> Result<bool, Error> {
         ),
     };
     // A guest must not find its disk replaced by the one in the new directory.
-    match connections(pid) {
-        Ok(clients) if clients.is_empty() => {}
-        Ok(_) => return Err(refuse("has clients")),
+    match has_peers(pid) {
+        Ok(false) => {}
+        Ok(true) => return Err(refuse("has clients")),
         Err(error) => return Err(refuse(&format!("its clients cannot be listed ({error})"))),
     }
     tracing::warn!(pid = number, "ending the unused qemu-storage-daemon of an earlier data directory");

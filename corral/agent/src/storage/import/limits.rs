@@ -46,13 +46,21 @@ impl Limits {
         Self { length: u64::MAX, space }
     }
 
+    /// Returns these limits as options of `prlimit`.
+    pub(super) fn options(self) -> Vec<String> {
+        vec![
+            format!("--fsize={}", self.length.min(self.space)),
+            format!("--data={MEMORY_BYTES_MAX}"),
+            format!("--cpu={CPU_SECONDS_MAX}"),
+        ]
+    }
+
     /// Builds a command for `program`. The process is killed if it exceeds these limits, or if the future
     /// that waits for it is dropped.
     pub(crate) fn command(self, program: &str) -> Command {
         let mut command = Command::new("prlimit");
-        command.arg(format!("--fsize={}", self.length.min(self.space)));
-        command.args([format!("--data={MEMORY_BYTES_MAX}"), format!("--cpu={CPU_SECONDS_MAX}")]);
-        command.args(["--core=0", "--", program]).env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
+        command.args(self.options()).args(["--core=0", "--", program]);
+        command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
         command
     }
 

@@ -1,7 +1,7 @@
 //! Converts a user-supplied disk image file into the qcow2 image of a template.
 //!
 //! The content decides how the file is read, not its name or its declared format. The file is untrusted: Corral inspects it
-//! before `qemu-img` does, and every program that reads it runs with [`Limits`].
+//! before `qemu-img` does so in its sandbox, and every program that reads it runs with [`Limits`].
 
 mod checksum;
 mod content;
@@ -13,7 +13,6 @@ mod problem;
 mod qcow2;
 mod queue;
 mod raw;
-mod sandbox;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -21,25 +20,21 @@ mod unpack;
 mod vhdx;
 mod vmdk;
 
-use std::ffi::OsString;
 use std::fs::File;
 use std::io::{Seek as _, SeekFrom};
-use std::os::unix::ffi::OsStringExt;
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
 use corral_model::FileExtent;
 use inspect::{Inspected, inspect};
 pub(crate) use limits::Limits;
-use limits::spawn_failure;
 pub(crate) use problem::ImportError;
 pub(crate) use queue::{Lane, Queue};
-
-use tokio::process::Command;
+use serde_json::{Value, json};
 
 use crate::error::Error;
 use crate::storage::disks::stored_format;
-use crate::storage::qemu_exit::has_succeeded;
+use crate::storage::sandbox::{Access, Program, Sandbox, check_exit, is_own_failure};
 
 /// The extensions of the temporary files for each level of unpacking an imported image. Two levels are enough
 /// for a compressed tar archive.
@@ -129,9 +124,6 @@ impl Import {
                 )
                 .await;
             match inspected.map_err(std::io::Error::other)?? {
-                Inspected::Disk { format: format @ ("vmdk" | "vhdx"), bytes } => {
-                    return self.convert_in_sandbox(current, format).await.map(|()| bytes);
-                }
                 Inspected::Disk { format, bytes } => {
                     return self.convert(whole(current, format)?).await.map(|()| bytes);
                 }
@@ -151,45 +143,27 @@ impl Import {
         }
     }
 
-    /// `input` holds the arguments that tell `qemu-img convert` what to read.
-    async fn convert(&self, input: Vec<OsString>) -> Result<(), ImportError> {
+    /// Converts the block device with the options `input`, and makes the result the image.
+    async fn convert(&self, input: Value) -> Result<(), ImportError> {
         let (next, limits) = self.temporary("next")?;
-        let mut command = limits.command("qemu-img");
-        command.args(["convert", "-O", stored_format(&self.image)]).args(input).arg(next.path());
-        self.finish(command, next, limits).await
-    }
-
-    async fn convert_in_sandbox(&self, file: &Path, format: &str) -> Result<(), ImportError> {
-        let (next, limits) = self.temporary("next")?;
-        let (input, output) = (std::path::absolute(file)?, std::path::absolute(next.path())?);
-        let Some(mut command) = sandbox::qemu_img(limits, &input, &output).await else {
-            drop(next);
-            return self.convert(whole(file, format)?).await;
-        };
-        command.args([
-            "convert",
-            "-O",
-            stored_format(&self.image),
-            "-f",
-            format,
-            sandbox::INPUT,
-            sandbox::OUTPUT,
-        ]);
-        self.finish(command, next, limits).await
-    }
-
-    /// Runs a `qemu-img convert` that writes `next`, and makes that file the image.
-    async fn finish(&self, mut command: Command, next: Temporary, limits: Limits) -> Result<(), ImportError> {
+        let (mut sandbox, target) = (Sandbox::default(), std::path::absolute(next.path())?);
+        sandbox.limits = limits.options();
+        let source = sandbox.file(&target, Access::Write).and_then(|it| it.name(&input, Access::Read));
+        let source = source.map_err(std::io::Error::other)?;
+        let mut command = sandbox.command(Program::Img).await;
+        command.args(["convert", "-O", stored_format(&self.image), &source]).arg(target);
         let pipe = std::process::Stdio::piped;
-        let child = command.stdout(pipe()).stderr(pipe()).spawn().map_err(spawn_failure)?;
+        let child = command.stdout(pipe()).stderr(pipe()).spawn().map_err(limits::spawn_failure)?;
         crate::priority::lower(child.id()).await;
         let output = child.wait_with_output().await?;
-        limits.check("qemu-img", &output)?;
-        if !has_succeeded(output.status, &output.stderr) {
+        limits.check(Program::Img.name(), &output)?;
+        if let Err(error) = check_exit(output.status, &output.stderr) {
             let message = String::from_utf8_lossy(&output.stderr);
             tracing::warn!(image = %self.image.display(), status = %output.status, ?message, "qemu-img convert failed");
             // qemu-img has no exit codes for these causes.
-            return Err(if message.contains("Is another process using the image") {
+            return Err(if is_own_failure(&error) {
+                std::io::Error::other(error).into()
+            } else if message.contains("Is another process using the image") {
                 ImportError::InUse
             } else if message.contains("log that needs to be replayed") {
                 ImportError::UncleanVhdx
@@ -205,21 +179,24 @@ impl Import {
     }
 }
 
-/// Returns the `qemu-img` arguments that read all of `file`.
-fn whole(file: &Path, format: &str) -> std::io::Result<Vec<OsString>> {
-    // Pass an absolute path, so that `qemu-img` cannot mistake the file name for an option or a protocol prefix.
-    Ok(vec!["-f".into(), format.into(), std::path::absolute(file)?.into()])
+/// Returns the options of a block device that reads all of `file`, and no backing file.
+fn whole(file: &Path, format: &str) -> std::io::Result<Value> {
+    let file = file.canonicalize()?;
+    let driver = if file.metadata()?.file_type().is_block_device() { "host_device" } else { "file" };
+    let mut options =
+        json!({ "driver": format, "file": { "driver": driver, "filename": file.to_string_lossy() } });
+    if matches!(format, "qcow2" | "vmdk") {
+        options["backing"] = Value::Null;
+    }
+    Ok(options)
 }
 
-/// Returns the `qemu-img` arguments that read the first `bytes` of `file` as a raw disk. QEMU's own VHD driver may
+/// Returns the options of a block device that reads the first `bytes` of `file` as a raw disk. QEMU's own VHD driver may
 /// take the size from the footer's geometry, which can cut off the end of the disk.
-fn raw_prefix(file: &Path, bytes: u64) -> std::io::Result<Vec<OsString>> {
-    let mut options = format!("driver=raw,size={bytes},file.driver=file,file.filename=").into_bytes();
-    for byte in std::path::absolute(file)?.into_os_string().into_vec() {
-        // In a list of options, a comma is written twice.
-        options.extend(std::iter::repeat_n(byte, if byte == b',' { 2 } else { 1 }));
-    }
-    Ok(vec!["--image-opts".into(), OsString::from_vec(options)])
+fn raw_prefix(file: &Path, bytes: u64) -> std::io::Result<Value> {
+    let mut options = whole(file, "raw")?;
+    options["size"] = bytes.into();
+    Ok(options)
 }
 
 /// Fails unless `file` is a complete qcow2 image that refers to no other file. Returns its virtual size in bytes.

@@ -155,8 +155,8 @@ async fn sandbox_hides_the_extent_that_a_vmdk_descriptor_names() {
         .sh(r#"printf 'CID=1\nparentCID=ffffffff\ncreateType="vmfs"\nRW 8192 VMFS "%s"\n' "$PWD/disk.raw" >x
         qemu-img compare -f vmdk -F raw x disk.raw; qemu-img convert -O vmdk disk.raw whole"#);
     let import = Import { image: folder.0.path().join("images/image.qcow2"), is_admin: true };
-    import.convert_in_sandbox(&folder.0.path().join("whole"), "vmdk").await.unwrap();
-    let converted = import.convert_in_sandbox(&folder.0.path().join("x"), "vmdk").await;
+    import.convert(whole(&folder.0.path().join("whole"), "vmdk").unwrap()).await.unwrap();
+    let converted = import.convert(whole(&folder.0.path().join("x"), "vmdk").unwrap()).await;
     assert!(matches!(converted, Err(ImportError::Convert)), "{converted:?}");
 }
 
@@ -173,7 +173,7 @@ async fn sandbox_refuses_an_image_that_qemu_has_open() {
     // The prompt appears once the image is open.
     writer.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
     let import = Import { image: folder.0.path().join("images/image.qcow2"), is_admin: true };
-    let converted = import.convert_in_sandbox(&file, "vmdk").await;
+    let converted = import.convert(whole(&file, "vmdk").unwrap()).await;
     writer.wait().unwrap();
     assert!(matches!(converted, Err(ImportError::InUse)), "{converted:?}");
 }

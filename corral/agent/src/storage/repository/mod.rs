@@ -57,10 +57,10 @@ pub(super) async fn fetch(work: &Work<'_>, volume: &BackedUpVolume) -> Result<Pa
     let downloads = work.progress.part(0, 70);
     let (chain, _) =
         download(&Work { progress: &downloads, files: work.files.clone(), ..*work }, volume).await?;
-    let top = chain.last().expect("a chain should have a file");
+    let top = Input::chain(chain.iter().map(Partial::path));
     // Even a full backup is copied, so that the disk's metadata comes from this host's QEMU.
     let flat = work.files.partial()?;
-    work.files.copy(&Input::qcow2(top.path()), &flat, 0, &work.progress.part(70, 100)).await?;
+    work.files.copy(&top, &flat, 0, &work.progress.part(70, 100)).await?;
     for file in &chain {
         tokio::fs::remove_file(file.path()).await.map_err(Error::file("removing", file.path()))?;
     }

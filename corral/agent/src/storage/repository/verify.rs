@@ -15,6 +15,7 @@ use crate::firmware::{self, Firmware};
 use crate::guest::{GuestFiles, hardware_setting_paths, nvram_file};
 use crate::live_disks::TestGuest;
 use crate::storage::disks::restrict;
+use crate::storage::sandbox;
 use crate::storage::seed;
 use crate::storage::work::Work;
 use crate::storage::work::partial::Partial;
@@ -37,13 +38,14 @@ pub(super) async fn verify(
     let (mut done, mut disks) = (0, Vec::new());
     for chain in &chains {
         let progress = chain::share(&downloads, done, chain::bytes(chain), total);
-        let mut partials = reader.download(&work.files, chain, &progress).await?;
+        let partials = reader.download(&work.files, chain, &progress).await?;
         done += chain::bytes(chain);
         for (partial, (of, saved)) in partials.iter().zip(chain).filter(|_| work.files.disks.is_real()) {
             if let Err(error) = work.files.qemu.check(partial.path()).await {
                 // A program that could not start or was killed has found nothing.
                 let text = format!("checking {} of backup {of} failed: {error}", saved.file.name);
-                let has_run = !["(os error", "signal: "].iter().any(|sign| text.contains(sign));
+                let has_run = !sandbox::is_own_failure(&error)
+                    && !["(os error", "signal: "].iter().any(|sign| text.contains(sign));
                 return Err(if has_run {
                     Problem::damaged(text).in_volume(saved)
                 } else {
@@ -51,7 +53,7 @@ pub(super) async fn verify(
                 });
             }
         }
-        disks.extend(partials.pop());
+        disks.push(partials);
     }
     if let Some(file) = &manifest.user_data {
         session.read(&reader.catalog, (backup, file)).await?;
@@ -90,7 +92,7 @@ pub(super) async fn uefi_variables(
 async fn boot_copy(
     work: &Work<'_>,
     manifest: &Manifest,
-    disks: &[Partial],
+    disks: &[Vec<Partial>],
     variables: Option<Vec<u8>>,
     boot: &BootTest,
 ) -> Result<String, Problem> {
@@ -116,7 +118,15 @@ async fn boot_copy(
         vm,
         host,
         settings: &settings,
-        disks: manifest.volumes.iter().zip(disks).map(|(volume, it)| (volume, it.path().into())).collect(),
+        disks: manifest
+            .volumes
+            .iter()
+            .zip(disks)
+            .filter_map(|(volume, chain)| {
+                let mut files = chain.iter().rev().map(|file| file.path().to_owned());
+                Some((volume, files.next()?, files.collect()))
+            })
+            .collect(),
         firmware,
         files: GuestFiles { seed: seed.path().into(), log: seed.path().with_extension("log") },
     };

@@ -20,7 +20,7 @@ use zabra_system::process::ignores_signal;
 use super::orphans;
 use super::progress::Progress;
 use crate::error::Error;
-use crate::storage::qemu_exit::has_succeeded;
+use crate::storage::sandbox::{self, Access, Program, Sandbox};
 
 /// The number of bytes in a MiB.
 pub(crate) const MIB: u64 = 1 << 20;
@@ -40,9 +40,18 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) struct Input(pub(crate) Value);
 
 impl Input {
-    /// Describes a qcow2 file that Corral has written.
+    /// Describes a qcow2 file that is standalone or based on one of the host's images.
     pub(crate) fn qcow2(file: &Path) -> Self {
         Self(json!({ "driver": "qcow2", "file": { "driver": "file", "filename": file.to_string_lossy() } }))
+    }
+
+    /// Describes qcow2 files of which each is based on the previous one, whatever their headers say.
+    pub(in crate::storage) fn chain<'a>(files: impl IntoIterator<Item = &'a Path>) -> Self {
+        Self(files.into_iter().fold(Value::Null, |below, file| {
+            let Self(mut image) = Self::qcow2(file);
+            image["backing"] = below;
+            image
+        }))
     }
 
     /// Describes another host's NBD export. The data is read as raw, so a guest cannot disguise its disk as an
@@ -62,12 +71,19 @@ impl Input {
         self.0["driver"].as_str().unwrap_or("raw")
     }
 
-    /// Returns the argument for `qemu-img`. Fails if a VM has made the image refer to other files.
-    fn name(&self) -> Result<String, Error> {
-        if let Some(file) = self.0["file"]["filename"].as_str() {
-            crate::qcow2_header::check(file.as_ref())?;
+    /// Returns a sandbox with this image, and the argument that names the image.
+    fn confined(&self, access: Access) -> Result<(Sandbox, String), Error> {
+        let mut sandbox = Sandbox::default();
+        sandbox.name(&self.0, access).map(|name| (sandbox, name))
+    }
+
+    /// Like [`confined`](Self::confined), for a command that reads only the image's own metadata.
+    fn without_backing(&self) -> Result<(Sandbox, String), Error> {
+        let mut image = self.clone();
+        if self.driver() == "qcow2" {
+            image.0["backing"] = Value::Null;
         }
-        Ok(format!("json:{}", self.0))
+        image.confined(Access::Read)
     }
 }
 
@@ -95,7 +111,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         if let Some(((mut child, guard), runtime)) = self.0.take().zip(Handle::try_current().ok()) {
-            let _ = child.start_kill();
+            sandbox::kill(&mut child);
             runtime.spawn(async move {
                 let _ = child.wait().await;
                 drop(guard);
@@ -129,28 +145,27 @@ impl QemuImg {
 
     /// Returns an image's virtual size in bytes. A VM may be using the image.
     pub(crate) async fn size(&self, image: &Input) -> Result<u64, Error> {
-        let arguments = ["info", "-U", "--output=json", "-f", image.driver(), &image.name()?];
-        let info = self.run(arguments, Some(OPEN_TIMEOUT), None).await?;
+        let (sandbox, name) = image.without_backing()?;
+        let arguments = ["info", "-U", "--output=json", "-f", image.driver(), &name];
+        let info = self.run(&sandbox, arguments, Some(OPEN_TIMEOUT), None).await?;
         let size = serde_json::from_slice::<Value>(&info).ok().and_then(|info| info["virtual-size"].as_u64());
         size.ok_or_else(|| failed("`qemu-img info` printed no size".into()))
     }
 
     /// Returns the size in bytes of a standalone copy of a qcow2 file. A VM may be using the file.
     pub(in crate::storage) async fn measure(&self, file: &Path) -> Result<u64, Error> {
-        let mut image = Input::qcow2(file);
-        if let Some(backing) = crate::qcow2_header::backing_option(file)? {
-            image.0["backing"] = backing;
-        }
-        let arguments = ["measure", "-U", "--output=json", "-f", "qcow2", "-O", "qcow2", &image.name()?];
-        let sizes =
-            serde_json::from_slice::<Value>(&self.run(arguments, None, None).await?).unwrap_or_default();
+        let (sandbox, name) = Input::qcow2(file).confined(Access::Read)?;
+        let arguments = ["measure", "-U", "--output=json", "-f", "qcow2", "-O", "qcow2", &name];
+        let sizes = self.run(&sandbox, arguments, None, None).await?;
+        let sizes = serde_json::from_slice::<Value>(&sizes).unwrap_or_default();
         sizes["required"].as_u64().ok_or_else(|| failed("`qemu-img measure` printed no size".into()))
     }
 
     /// Returns the names of the dirty bitmaps that a qcow2 file had when it was last closed.
     pub(in crate::storage) async fn bitmaps(&self, file: &Path) -> Result<Vec<String>, Error> {
-        let arguments = ["info", "-U", "--output=json", "-f", "qcow2", &Input::qcow2(file).name()?];
-        let info = self.run(arguments, Some(OPEN_TIMEOUT), None).await?;
+        let (sandbox, name) = Input::qcow2(file).without_backing()?;
+        let arguments = ["info", "-U", "--output=json", "-f", "qcow2", &name];
+        let info = self.run(&sandbox, arguments, Some(OPEN_TIMEOUT), None).await?;
         let info = serde_json::from_slice::<Value>(&info).unwrap_or_default();
         let bitmaps = info["format-specific"]["data"]["bitmaps"].as_array().into_iter().flatten();
         Ok(bitmaps.filter_map(|bitmap| bitmap["name"].as_str().map(Into::into)).collect())
@@ -164,12 +179,13 @@ impl QemuImg {
         // a qcow2 file is checked and synced afterwards.
         let cache: &[&str] = if to.driver() == "qcow2" { &["-t", "unsafe"] } else { &["-t", "none", "-W"] };
         let options = ["convert", "-p", "-n", "--target-is-zero", "-f", from.driver(), "-O", to.driver()];
-        let names = [from.name()?, to.name()?];
+        let (mut sandbox, source) = from.confined(Access::Read)?;
+        let names = [source, sandbox.name(&to.0, Access::Write)?];
         let arguments = options.iter().chain(cache).copied().chain(names.iter().map(String::as_str));
-        self.run(arguments, Some(silence), Some(progress)).await.map(drop)
+        self.run(&sandbox, arguments, Some(silence), Some(progress)).await.map(drop)
     }
 
-    /// Formats a file as an empty qcow2 image, or as an overlay of the qcow2 image `backing`.
+    /// Formats an existing file as an empty qcow2 image, or as an overlay of the qcow2 image `backing`.
     pub(in crate::storage) async fn create(
         &self,
         file: &Path,
@@ -183,43 +199,50 @@ impl QemuImg {
         }
         let size = format!("{size_mib}M");
         arguments.extend([file.as_os_str(), size.as_ref()]);
-        self.run(arguments, None, None).await.map(drop)
+        self.run(Sandbox::default().file(file, Access::Write)?, arguments, None, None).await.map(drop)
     }
 
     /// Grows a qcow2 file. `qemu-img` refuses to shrink it, and to change a file that a VM has open.
     pub(in crate::storage) async fn grow(&self, file: &Path, size_mib: u64) -> Result<(), Error> {
-        let arguments = ["resize", "-q", "-f", "qcow2", &Input::qcow2(file).name()?, &format!("{size_mib}M")];
-        self.run(arguments, None, None).await.map(drop)
+        let (sandbox, name) = Input::qcow2(file).confined(Access::Write)?;
+        let arguments = ["resize", "-q", "-f", "qcow2", &name, &format!("{size_mib}M")];
+        self.run(&sandbox, arguments, None, None).await.map(drop)
     }
 
     /// Names `backing` as the backing file of a qcow2 file, without changing any data.
     pub(in crate::storage) async fn rebase(&self, file: &Path, backing: &Path) -> Result<(), Error> {
         let options = ["rebase", "-u", "-f", "qcow2", "-F", "qcow2", "-b"].map(OsStr::new);
-        self.run(options.into_iter().chain([backing.as_os_str(), file.as_os_str()]), None, None)
-            .await
-            .map(drop)
+        let arguments = options.into_iter().chain([backing.as_os_str(), file.as_os_str()]);
+        self.run(Sandbox::default().file(file, Access::Write)?, arguments, None, None).await.map(drop)
     }
 
     /// Returns whether a process has a qcow2 file open for writing. A missing or damaged file has no writer.
     pub(in crate::storage) async fn has_writer(&self, file: &Path) -> bool {
-        let Ok(name) = Input::qcow2(file).name() else { return false };
-        let opened = self.run(["info", "-f", "qcow2", &name], None, None).await;
+        let Ok((sandbox, name)) = Input::qcow2(file).without_backing() else { return false };
+        let Err(error) = self.run(&sandbox, ["info", "-f", "qcow2", &name], None, None).await else {
+            return false;
+        };
+        if sandbox::is_own_failure(&error) {
+            tracing::warn!(%error, file = %file.display(), "cannot tell whether a disk is in use");
+            return true;
+        }
         // On a file system without ACLs, only the hypervisor has access to the file while the VM runs.
         let signs = ["Failed to get shared \"write\" lock", "Permission denied"];
-        opened.is_err_and(|error| signs.iter().any(|sign| error.to_string().contains(sign)))
+        signs.iter().any(|sign| error.to_string().contains(sign))
     }
 
     /// Fails unless the metadata of a qcow2 file is consistent.
     pub(in crate::storage) async fn check(&self, file: &Path) -> Result<(), Error> {
-        self.run(["check", "-q", "-f", "qcow2", &Input::qcow2(file).name()?], None, None).await.map(drop)
+        let (sandbox, name) = Input::qcow2(file).without_backing()?;
+        self.run(&sandbox, ["check", "-q", "-f", "qcow2", &name], None, None).await.map(drop)
     }
 
     /// Like [`check`](Self::check), but also fails if the file has data beyond its last used cluster, as it does if QEMU
     /// could not write its tables. Only for new copies, because a discard leaves such data too.
     pub(in crate::storage) async fn check_copy(&self, file: &Path) -> Result<(), Error> {
-        let arguments = ["check", "--output=json", "-f", "qcow2", &Input::qcow2(file).name()?];
-        let report =
-            serde_json::from_slice::<Value>(&self.run(arguments, None, None).await?).unwrap_or_default();
+        let (sandbox, name) = Input::qcow2(file).without_backing()?;
+        let report = self.run(&sandbox, ["check", "--output=json", "-f", "qcow2", &name], None, None).await?;
+        let report = serde_json::from_slice::<Value>(&report).unwrap_or_default();
         let end = report["image-end-offset"]
             .as_u64()
             .ok_or_else(|| failed("`qemu-img check` printed no size".into()))?;
@@ -231,12 +254,10 @@ impl QemuImg {
 
     /// Returns the number of bytes for which a qcow2 file has data or explicit zeros.
     pub(in crate::storage) async fn defined_bytes(&self, file: &Path) -> Result<u64, Error> {
-        let mut image = Input::qcow2(file);
-        image.0["backing"] = Value::Null;
-        let mut command = Command::new("qemu-img");
-        command.args(["map", "--output=json", "-f", "qcow2", &image.name()?]);
-        let mut process =
-            self.spawn(command.stdin(Stdio::null()).stdout(Stdio::piped())).await.map_err(io_failure)?;
+        let (sandbox, name) = Input::qcow2(file).without_backing()?;
+        let mut command = sandbox.command(Program::Img).await;
+        command.args(["map", "--output=json", "-f", "qcow2", &name]).stdout(Stdio::piped());
+        let mut process = self.spawn(&mut command).await.map_err(sandbox::spawn_failure)?;
         let stdout = process.child().stdout.take().expect("the output should be a pipe");
         // A fragmented disk has millions of extents, which the program prints one per line.
         let (mut lines, mut bytes) = (BufReader::new(stdout).lines(), 0);
@@ -256,16 +277,16 @@ impl QemuImg {
 
     /// Runs the program and returns its output, or passes the output to `progress`. Fails if the program prints
     /// nothing for the duration `silence`.
-    pub(in crate::storage) async fn run(
+    async fn run(
         &self,
+        sandbox: &Sandbox,
         arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
         silence: Option<Duration>,
         progress: Option<&Progress>,
     ) -> Result<Vec<u8>, Error> {
-        let mut command = Command::new("qemu-img");
-        command.args(arguments).env("LC_ALL", "C");
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut running = self.spawn(&mut command).await.map_err(io_failure)?;
+        let mut command = sandbox.command(Program::Img).await;
+        command.args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut running = self.spawn(&mut command).await.map_err(sandbox::spawn_failure)?;
         let child = running.child();
         let (stdout, mut stderr) =
             child.stdout.take().zip(child.stderr.take()).expect("both should be piped");
@@ -293,25 +314,13 @@ impl QemuImg {
         };
         let (output, message) = tokio::try_join!(output, message)?;
         let status = child.wait().await.map_err(io_failure)?;
-        if has_succeeded(status, &message) {
-            return Ok(output);
-        }
-        let message = String::from_utf8_lossy(&message);
-        tracing::debug!(%status, %message, "qemu-img failed");
-        Err(failed(summary(&message).unwrap_or_else(|| status.to_string())))
+        sandbox::check_exit(status, &message).map(|()| output)
     }
 }
 
 /// Parses a progress line such as `    (12.50/100%)`.
 fn percent(line: &[u8]) -> Option<u64> {
     str::from_utf8(line).ok()?.trim().strip_prefix('(')?.split_once('.')?.0.parse().ok()
-}
-
-/// Returns the first error that `qemu-img` printed, without the long description of the image.
-fn summary(message: &str) -> Option<String> {
-    let own = message.lines().find_map(|line| line.strip_prefix("qemu-img: "));
-    let line = own.or_else(|| message.lines().next())?;
-    Some(line.split_once("}': ").map_or(line, |(_, reason)| reason).to_owned())
 }
 
 fn failed(reason: String) -> Error {
@@ -356,6 +365,7 @@ pub(in crate::storage) mod tests {
         let (source, file) = (filled(&directory.path().join("source")), directory.path().join("target"));
         let qemu = QemuImg { mark: String::new(), children: Children::default() };
         for (target, is_complete) in [(Input::qcow2(&file), true), (losing_tables(&file), false)] {
+            std::fs::write(&file, "").unwrap();
             qemu.create(&file, 1, None).await.unwrap();
             assert_eq!(qemu.copy(&source, &target, &Progress::default()).await.is_ok(), is_complete);
             assert_eq!(qemu.check_copy(&file).await.is_ok(), is_complete);
@@ -363,12 +373,9 @@ pub(in crate::storage) mod tests {
     }
 
     #[test]
-    fn progress_and_errors_are_read_from_the_output_of_qemu_img() {
+    fn progress_is_read_from_the_output_of_qemu_img() {
         assert_eq!(percent(b"    (12.50/100%)\r"), Some(12));
         assert_eq!(percent(b"\n"), None);
-        let message = "qemu-img: Could not open 'json:{\"file\":{}}': Connection refused\nIs it running?\n";
-        assert_eq!(summary(message).unwrap(), "Connection refused");
-        assert_eq!(summary(""), None);
     }
 
     #[test]

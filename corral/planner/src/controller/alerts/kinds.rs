@@ -30,6 +30,8 @@ pub(super) const STORAGE_HOST_UNREACHABLE: Kind = kind("storage-host-unreachable
 pub(super) const CEPH_POOL_DOWN: Kind = kind("ceph-pool-down", 12, Critical, 30, 60);
 pub(super) const CEPH_UNREACHABLE: Kind = kind("ceph-unreachable", 12, Warning, 60, 60);
 pub(super) const CEPH_WARNING: Kind = kind("ceph-warning", 12, Warning, 30, 60);
+pub(super) const CEPH_POOL_SHARED: Kind = kind("ceph-pool-shared", 12, Warning, 30, 30);
+pub(super) const EXPORTS_OPEN: Kind = kind("exports-open", 12, Warning, 30, 30);
 pub(super) const DISK_CONFLICT: Kind = kind("disk-conflict", 12, Critical, 5, 5);
 pub(super) const POOL_FILLING: Kind = kind("pool-filling", 3, Warning, 0, 0);
 pub(super) const LOCAL_STORAGE_FILLING: Kind = kind("local-storage-filling", 25, Warning, 0, 0);
@@ -81,6 +83,8 @@ pub const KINDS: &[&Kind] = &[
     &CEPH_POOL_DOWN,
     &CEPH_UNREACHABLE,
     &CEPH_WARNING,
+    &CEPH_POOL_SHARED,
+    &EXPORTS_OPEN,
     &DISK_CONFLICT,
     &POOL_FILLING,
     &LOCAL_STORAGE_FILLING,

@@ -46,6 +46,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     storage::storage_hosts,
     storage::broken_paths,
     storage::ceph,
+    storage::isolation,
     storage::disk_conflicts,
     storage::space,
     vms::stranded,

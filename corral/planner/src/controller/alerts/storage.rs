@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 use corral_model::{PoolId, PoolProbe, Scope, TargetState, VmId, VolumeLocation, settings};
 
 use super::kinds::{
-    CEPH_POOL_DOWN, CEPH_UNREACHABLE, CEPH_WARNING, DISK_CONFLICT, LOCAL_STORAGE_FILLING, POOL_FILLING,
-    STORAGE_HOST_DOWN, STORAGE_HOST_UNREACHABLE,
+    CEPH_POOL_DOWN, CEPH_POOL_SHARED, CEPH_UNREACHABLE, CEPH_WARNING, DISK_CONFLICT, EXPORTS_OPEN,
+    LOCAL_STORAGE_FILLING, POOL_FILLING, STORAGE_HOST_DOWN, STORAGE_HOST_UNREACHABLE,
 };
 use super::scan::{Scan, clause, counted, listed};
 use crate::controller::paths;
@@ -123,6 +123,48 @@ fn ceph_details(scan: &mut Scan<'_>, id: PoolId, name: &str) {
             id,
             format!("Ceph pool {name} needs attention."),
             format!("{}.", clause(warning)),
+        );
+    }
+}
+
+/// Detects the pools of a strict cloud in which a compromised QEMU could reach the disks of other accounts.
+pub(super) fn isolation(scan: &mut Scan<'_>) {
+    let world = scan.world;
+    if !world.is_strict() {
+        return;
+    }
+    let mut owners: BTreeMap<PoolId, BTreeSet<_>> = BTreeMap::new();
+    for (id, pool) in world.pools.specs() {
+        if pool.ceph.is_some() {
+            owners.insert(id, BTreeSet::new());
+        } else if world.pools.status(id).is_some_and(|report| report.lists_exports) {
+            scan.found(
+                &EXPORTS_OPEN,
+                id,
+                format!(
+                    "The disks on storage host {} need no authentication, because an earlier release started its storage daemon.",
+                    pool.name
+                ),
+                "Stop the VMs that use it, move their volumes away, or reboot it. Corral replaces the daemon as soon as it is idle.",
+            );
+        }
+    }
+    if owners.is_empty() {
+        return;
+    }
+    for volume in world.volumes() {
+        if let Some(accounts) = volume.disk.and_then(|disk| owners.get_mut(&disk.location.pool()?)) {
+            accounts.insert(volume.account);
+        }
+    }
+    for (id, accounts) in owners.into_iter().filter(|(_, accounts)| accounts.len() > 1) {
+        let Some(pool) = world.pools.spec(id) else { continue };
+        let names = listed(accounts.iter().filter_map(|id| Some(world.accounts.get(id)?.name.as_str())));
+        scan.found(
+            &CEPH_POOL_SHARED,
+            id,
+            format!("Ceph pool {} holds the volumes of {} ({names}).", pool.name, counted(accounts.len(), "account")),
+            "A guest that takes over its QEMU can read and write the whole pool. Give each account a Ceph pool with its own key, or move the volumes to a storage host.",
         );
     }
 }

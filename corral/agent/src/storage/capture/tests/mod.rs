@@ -34,7 +34,7 @@ async fn increments_of_an_exported_disk_restore_each_cut() {
     let (disk, grant) =
         (bench.overlay(), WriteGrant { epoch: Epoch(1), host: Some(HostId::from_bytes(unique())) });
     let file = bench.site.disks.disk(disk.id);
-    server.open(disk.id, grant, &file, CacheMode::WriteThrough).await.unwrap();
+    server.open(disk.id, (grant, None), &file, CacheMode::WriteThrough).await.unwrap();
     let url = format!("nbd://{address}/{}", volume_name(disk.id, grant));
     bench.check_backups(disk, None, true, async |command| qemu_io(&url, command)).await;
 
@@ -80,7 +80,7 @@ async fn increment_that_lost_its_zeroed_clusters_is_rejected() {
 
     // QEMU keeps the replaced file open, so its writes are lost without an error.
     let target = bench.site.disks.partial_disks().read_dir().unwrap().next().unwrap().unwrap().path();
-    std::fs::remove_file(&target).unwrap();
+    std::fs::remove_file(&target).and_then(|()| std::fs::write(&target, "")).unwrap();
     bench.site.qemu.create(&target, DISK_MIB, None).await.unwrap();
     let error = match bench.run(CaptureTask::Cut(increment.clone())).await {
         Ok(_) => bench.run(CaptureTask::Copy(increment)).await.unwrap_err(),

@@ -26,11 +26,12 @@ pub(super) const ZONE: ZoneId = ZoneId::from_bytes([0xee; 16]);
 /// The environment variable that makes a test's process run an agent instead of the test.
 pub(super) const AGENT_VARIABLE: &str = "CORRAL_TEST_AGENT";
 
-/// Stands in for `qemu-img`. It slows copies down while the file `slow` exists. The file `countdown` holds the
-/// number of calls until it kills the agent, and then continues as an orphan.
+/// Stands in for `prlimit`, with which each sandbox starts. It slows copies down while the file `slow` exists. The file `countdown` holds the
+/// number of calls of `qemu-img` until it kills the agent, and then continues as an orphan.
 const WRAPPER: &str = r#"#!/bin/sh
 here=$(dirname "$0")
 PATH=${PATH#*:}
+case "$*" in */qemu-img\ *) ;; *) exec prlimit "$@" ;; esac
 [ -e "$here/slow" ] && is_slow=1
 if [ -e "$here/countdown" ]; then
     left=$(($(cat "$here/countdown") - 1))
@@ -40,11 +41,12 @@ if [ -e "$here/countdown" ]; then
         is_slow=1
     fi
 fi
-if [ "$1" = convert ] && [ -n "$is_slow" ]; then
+for argument; do
     shift
-    exec qemu-img convert -r 1M "$@"
-fi
-exec qemu-img "$@"
+    set -- "$@" "$argument"
+    [ "$argument" = convert ] && [ -n "$is_slow" ] && set -- "$@" -r 1M
+done
+exec prlimit "$@"
 "#;
 
 /// Returns an id that this process has not used yet. All ids differ only in their last byte.
@@ -116,7 +118,7 @@ impl Rig {
 
     fn site(&self, location: VolumeLocation) -> Site {
         let home = tempfile::tempdir().unwrap();
-        let (data, wrapper) = (home.path().join("data"), home.path().join("qemu-img"));
+        let (data, wrapper) = (home.path().join("data"), home.path().join("prlimit"));
         std::fs::create_dir(&data).unwrap();
         std::fs::write(&wrapper, WRAPPER).unwrap();
         std::fs::set_permissions(&wrapper, std::fs::Permissions::from_mode(0o755)).unwrap();
