@@ -70,5 +70,6 @@ pub use serial_log::{LogChunk, LogCursor};
 pub use storage::{
     Disks, Exports, ExtractReader, Images, PoolAgent, PoolSetup, StorageTasks, run_hold_watchdog,
 };
+pub use storage::{KEY_PREFIX, KEYS_DIRECTORY, NEXT_KEY_FILE};
 #[doc(hidden)]
 pub use storage::{fuzz_ceph_output, fuzz_checksum_file, fuzz_image, fuzz_manifest};

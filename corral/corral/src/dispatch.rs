@@ -39,7 +39,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         | Command::Completions { .. }
         | Command::ManPages { .. }
         | Command::HostShutdown { .. }
-        | Command::Key
+        | Command::Key { .. }
         | Command::Import(_)
         | Command::Top(_)
         | Command::Voters(_)

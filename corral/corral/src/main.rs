@@ -12,11 +12,11 @@ mod size;
 
 use std::process::ExitCode;
 
-use corral_daemon::{CloudKey, Failure, doctor};
+use corral_daemon::{Failure, doctor};
 
 use crate::cli::{Command, config, manual};
 use crate::client::Client;
-use crate::commands::hosts::voters;
+use crate::commands::hosts::{key, voters};
 use crate::commands::monitoring::top;
 use crate::commands::settings::profile;
 use crate::commands::{down, import, mirror};
@@ -56,10 +56,7 @@ fn main() -> ExitCode {
             let libvirt = libvirt.or_else(|| config::path_in(installed?, "libvirt"));
             corral_daemon::shut_down_guests(data, libvirt.as_deref())
         }
-        Command::Key => {
-            say!("{}", CloudKey::generate().expose());
-            Ok(())
-        }
+        Command::Key { command } => key::run(data, command),
         Command::Mirror(arguments) => client().and_then(|client| mirror::run(client, &arguments)),
         Command::Top(options) => client().and_then(|client| top::run(client, &options)),
         Command::Import(arguments) => import::run(client, &arguments),

@@ -10,6 +10,7 @@
 //! | `data_dir` | The daemon's own files in the data directory |
 //! | `http` | The HTTP server, the API's listener, the port for other hosts, downloads and the web console |
 //! | `ensemble` | Runs or connects to the ensemble that stores the cluster state |
+//! | `rotation` | Replaces the cloud's key |
 //! | `vm_console` | Relays the consoles of VMs |
 //! | `metrics` | The Prometheus endpoint and the usage of other hosts |
 //! | `controller` | The controller's tasks, with its drivers for webhooks and BMCs |
@@ -31,6 +32,7 @@ mod http;
 pub mod metrics;
 mod options;
 pub mod output;
+pub mod rotation;
 mod tls;
 mod up;
 mod vm_console;

@@ -77,6 +77,9 @@ pub struct Member {
     /// Whether the process knows [`Balancer::is_http`](crate::Balancer::is_http). Earlier releases do not.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_http_balancers: bool,
+    /// Whether the process can replace the cloud's key. Earlier releases cannot.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub rotates_key: bool,
     /// The latest format version that the process supports. 0 if it supports only versions up to 3.
     #[serde(default)]
     pub layout: u32,

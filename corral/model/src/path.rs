@@ -14,6 +14,7 @@
 //! /catalog/domains/ID/project:NAME           reserves a project's name; holds the id
 //! /catalog/accounts|users/ID/project.ID      marks a member of a project
 //! /settings/…                                a copy of the settings as plain text, for other programs
+//! /rotation/…                                the hosts that have the cloud's next key
 //! /ZONE/leader/…                             the controllers' election
 //! /ZONE/controllers/ZONE                     ControllerStatus
 //! /ZONE/alerter/…                            the election of the process that raises and sends alerts

@@ -19,6 +19,9 @@ const SEALED_PREFIX: &str = "sealed:1:";
 pub struct Secret(String);
 
 impl Secret {
+    /// The start of every sealed secret.
+    pub const PREFIX: &str = SEALED_PREFIX;
+
     /// Wraps a stored value, which is either sealed or plain text.
     pub const fn from_stored(stored: String) -> Self {
         Self(stored)

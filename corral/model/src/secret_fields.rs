@@ -2,14 +2,18 @@
 
 use serde_json::Value;
 
+use crate::alert::Webhook;
 use crate::backup::BackupRepository;
 use crate::catalog::Template;
 use crate::ceph::{CephAccess, CephKey};
+use crate::certificate::Certificate;
 use crate::disk::Upload;
 use crate::identity::{Session, User};
 use crate::job::{Job, Receipt};
 use crate::pool::Pool;
+use crate::power::Bmc;
 use crate::secret::{Purpose, Secret};
+use crate::settings;
 use crate::snapshot::{DownloadToken, Extract};
 use crate::vm::Vm;
 use crate::world::World;
@@ -28,6 +32,29 @@ impl Purpose {
     pub const CEPH_KEY: Self = Self::new("Ceph key");
     /// The random part of a download URL.
     pub const DOWNLOAD_TOKEN: Self = Self::new("download token");
+    /// The private SSH host key of a VM.
+    pub const HOST_KEY: Self = Self::new("SSH host key");
+    /// The first answer to a request that has a request ID.
+    pub const REPEATABLE_ANSWER: Self = Self::new("repeatable answer");
+
+    /// Returns the purposes of all stored secrets. A secret with another purpose is lost when the cloud's key changes.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let fixed = [
+            Self::USER_DATA,
+            Self::HOST_KEY,
+            Self::SECRET_KEY,
+            Self::IMAGE_URL,
+            Self::CEPH_KEY,
+            Self::DOWNLOAD_TOKEN,
+            Self::REPEATABLE_ANSWER,
+            BackupRepository::PURPOSE,
+            Bmc::PASSWORD,
+            Certificate::KEY,
+            Webhook::KEY,
+            Webhook::URL,
+        ];
+        fixed.into_iter().chain(settings::ALL.iter().filter(|it| it.is_secret).map(|it| Self::new(it.name)))
+    }
 }
 
 /// A record that can hold one secret.

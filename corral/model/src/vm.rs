@@ -138,6 +138,9 @@ pub struct Seed {
     /// Present once the SSH keys have been reset. Requires version 3 of the cluster state format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_reset: Option<KeyReset>,
+    /// The private SSH host key, if the VM is older than the cloud's key. Otherwise it derives from that key.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_key: Option<Secret>,
 }
 
 /// The resets of a VM's SSH keys. The guest may not have booted since any of them.
@@ -163,9 +166,9 @@ impl Seed {
         reset.count = reset.count.wrapping_add(1);
     }
 
-    /// Whether the cloud-init data contains neither SSH keys nor user data.
-    pub const fn is_empty(&self) -> bool {
-        self.keys.is_empty() && self.user_data.is_none() && self.key_reset.is_none()
+    /// Whether the cloud-init data contains no SSH key, host key or user data.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
     }
 }
 

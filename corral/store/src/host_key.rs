@@ -1,11 +1,12 @@
-//! The SSH host key that Corral gives to a VM. Any host derives it from the cloud's key, so it is never stored.
+//! The SSH host key that Corral gives to a VM. Any host derives it from the cloud's key, so it is stored only
+//! when that key is replaced.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use corral_model::VmId;
+use corral_model::{Purpose, Secret, VmId};
 use ring::signature::{Ed25519KeyPair, KeyPair as _};
 
-use crate::sealer::Sealer;
+use crate::sealer::{OpenError, Sealer};
 
 const ALGORITHM: &str = "ssh-ed25519";
 
@@ -21,7 +22,24 @@ pub struct HostKey {
 impl HostKey {
     /// Derives the key of a VM. The label must never change, because guests keep the key of their first boot.
     pub fn of(sealer: &Sealer, vm: VmId) -> Self {
-        let seed = sealer.derive_key(&format!("SSH host key of {vm}"));
+        Self::from_seed(sealer.derive_key(&format!("SSH host key of {vm}")))
+    }
+
+    /// Returns the key that the VM's record stores, or else the derived one.
+    ///
+    /// # Errors
+    /// The stored key is damaged.
+    pub fn stored_or_derived(sealer: &Sealer, vm: VmId, stored: Option<&Secret>) -> Result<Self, OpenError> {
+        let Some(stored) = stored else { return Ok(Self::of(sealer, vm)) };
+        let seed = STANDARD.decode(sealer.open(Purpose::HOST_KEY, stored)?).ok();
+        seed.and_then(|seed| seed.try_into().ok()).map(Self::from_seed).ok_or(OpenError(Purpose::HOST_KEY))
+    }
+
+    pub(crate) fn sealed(&self, sealer: &Sealer) -> Secret {
+        sealer.seal(Purpose::HOST_KEY, &STANDARD.encode(self.seed))
+    }
+
+    fn from_seed(seed: [u8; 32]) -> Self {
         let pair = Ed25519KeyPair::from_seed_unchecked(&seed).expect("any 32 bytes should be a valid seed");
         Self { seed, public: pair.public_key().as_ref().to_vec() }
     }
@@ -72,5 +90,13 @@ mod tests {
         );
         assert_ne!(line("key", 1), line("key", 2));
         assert_ne!(line("key", 1), line("other", 1));
+    }
+
+    #[test]
+    fn stored_host_key_outlives_the_cloud_key_from_which_it_was_derived() {
+        let (vm, new) = (VmId::from_bytes([1; 16]), Sealer::new("new"));
+        let before = HostKey::of(&Sealer::new("old"), vm);
+        let after = HostKey::stored_or_derived(&new, vm, Some(&before.sealed(&new))).unwrap();
+        assert_eq!(after.private_file(), before.private_file());
     }
 }

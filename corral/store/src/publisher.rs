@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use corral_model::settings::SETTINGS_READER_PASSWORD;
 use corral_model::{Purpose, Scope, Secret, Transaction, path};
 use corral_planner::published::{self, Tree};
-use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use tokio::time::sleep;
 use zabra_client::{Acl, Client, Perms};
 use zabra_recipes::lock::{Lock as _, Mutex};
 
 use crate::cache::StateCache;
+use crate::login::digest_hash;
 use crate::store::{Error, Store, send};
 
 /// The lock that elects the process that publishes. The controller's lock would not do, because a host with an
@@ -76,9 +74,7 @@ fn reader_acl(store: &Store, stored: &str) -> Option<Acl> {
     let opened = store.sealer().open(purpose, &Secret::from_stored(stored.into()));
     let password =
         opened.inspect_err(|error| tracing::warn!(%error, "outside clients cannot read the settings"));
-    let login = format!("{READER}:{}", password.ok().filter(|password| !password.is_empty())?);
-    // ZooKeeper's digest scheme prescribes SHA-1.
-    let hash = STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, login.as_bytes()));
+    let hash = digest_hash(READER, &password.ok().filter(|password| !password.is_empty())?);
     Some(Acl::new(Perms::READ, "digest", &format!("{READER}:{hash}")))
 }
 

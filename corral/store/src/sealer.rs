@@ -21,7 +21,7 @@ const SALT_LEN: usize = 24;
     "the stored {} cannot be decrypted, because it is damaged or was sealed with another cloud's key; set it again",
     .0.name()
 )]
-pub struct OpenError(Purpose);
+pub struct OpenError(pub(crate) Purpose);
 
 /// Seals and opens [`Secret`]s with keys that are derived from the cloud's key.
 #[derive(Clone)]
@@ -35,13 +35,41 @@ impl Sealer {
 
     /// Seals `text`. Each call returns a different value.
     pub fn seal(&self, purpose: Purpose, text: &str) -> Secret {
+        debug_assert!(
+            cfg!(test) || Purpose::all().any(|it| it == purpose),
+            "add {purpose:?} to Purpose::all"
+        );
         let salt = ring::rand::generate(&SystemRandom::new());
         let salt: [u8; SALT_LEN] = salt.expect("the system should provide random numbers").expose();
-        let (key, nonce) = self.cipher(purpose, &salt);
+        self.seal_with(&salt, purpose, text)
+    }
+
+    /// Replaces the secrets in `text` that one of the `earlier` sealers has sealed. Returns `None` if there are none.
+    pub(crate) fn resealed(&self, text: &str, earlier: &[Self]) -> Option<String> {
+        let (start, secrets) = text.split_once(Secret::PREFIX)?;
+        let mut result = String::from(start);
+        for part in secrets.split(Secret::PREFIX) {
+            let end = part.find(|it: char| !it.is_ascii_alphanumeric() && !"+/".contains(it));
+            let (ciphertext, rest) = part.split_at(end.unwrap_or(part.len()));
+            let reseal = |purpose| {
+                let plain = earlier.iter().find_map(|sealer| sealer.decrypt(purpose, ciphertext))?;
+                // Planners compare the copies of a secret, so equal ciphertexts must stay equal.
+                let salt = self.expand(&[b"reseal ", ciphertext.as_bytes()]);
+                Some(self.seal_with(&salt[..SALT_LEN], purpose, &plain))
+            };
+            let secret =
+                Purpose::all().find_map(reseal).unwrap_or_else(|| Secret::from_ciphertext(ciphertext));
+            result.extend([secret.as_stored(), rest]);
+        }
+        (result != text).then_some(result)
+    }
+
+    fn seal_with(&self, salt: &[u8], purpose: Purpose, text: &str) -> Secret {
+        let (key, nonce) = self.cipher(purpose, salt);
         let mut data = text.as_bytes().to_vec();
         key.seal_in_place_append_tag(nonce, Aad::empty(), &mut data)
             .expect("a secret should be shorter than the cipher's limit of 256 GiB");
-        Secret::from_ciphertext(&STANDARD_NO_PAD.encode([&salt[..], &data].concat()))
+        Secret::from_ciphertext(&STANDARD_NO_PAD.encode([salt, &data].concat()))
     }
 
     /// Returns the text of a secret, whether it is stored sealed or in plain text.
@@ -136,6 +164,22 @@ mod tests {
             assert_eq!(sealer.open(PASSWORD, &secret).as_deref(), Ok(text));
             assert!(sealer.open(Purpose::new("user data"), &secret).is_err());
             assert!(Sealer::new("other").open(PASSWORD, &secret).is_err());
+        }
+    }
+
+    #[test]
+    fn resealing_changes_only_the_secrets_of_earlier_keys_and_keeps_copies_equal() {
+        let (earlier, new) = ([Sealer::new("first"), Sealer::new("second")], Sealer::new("new"));
+        for purpose in Purpose::all() {
+            let (old, kept) = (earlier[1].seal(purpose, "hunter2"), new.seal(purpose, "kept"));
+            let text = ["é", old.as_stored(), kept.as_stored(), "sealed:1:", old.as_stored()].join("\"");
+            let text = new.resealed(&text, &earlier).unwrap();
+            let parts: Vec<_> = text.split('"').collect();
+            assert_eq!(parts, ["é", parts[1], kept.as_stored(), "sealed:1:", parts[1]]);
+            let secret = Secret::from_stored(parts[1].into());
+            assert_eq!(new.open(purpose, &secret).as_deref(), Ok("hunter2"));
+            assert!(earlier[1].open(purpose, &secret).is_err());
+            assert_eq!(new.resealed(&text, &earlier), None);
         }
     }
 

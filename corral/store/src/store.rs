@@ -11,6 +11,7 @@ use zabra_recipes::Loss;
 use zabra_recipes::lock::{Lock as _, Mutex};
 
 use crate::generation::{Generation, PoolRights};
+use crate::login::{USER, host_acl, login};
 use crate::sealer::Sealer;
 use crate::statistics::ControllerStatistics;
 
@@ -82,6 +83,8 @@ impl Error {
 pub struct Store {
     client: Client,
     sealer: Sealer,
+    /// The ACL entry for this store's key.
+    own_acl: Arc<Acl>,
     /// The same session, without the chroot.
     top: Client,
     root: Arc<str>,
@@ -117,7 +120,7 @@ impl Store {
         root: &str,
         secret: &str,
     ) -> Result<Self, Error> {
-        let client = client.auth("digest", format!("corral:{secret}")).connect(servers).await?;
+        let client = client.auth("digest", login(USER, secret)).connect(servers).await?;
         // The ancestors of `root` may be shared with other applications.
         let above = root.match_indices('/').skip(1).map(|(end, _)| &root[..end]);
         for path in above {
@@ -134,10 +137,28 @@ impl Store {
             client,
             root: root.into(),
             sealer: Sealer::new(secret),
+            own_acl: host_acl(secret).into(),
             controller: Arc::default(),
             directory: None,
             generation: None,
         })
+    }
+
+    /// Leaves this process's client certificate out of the ACLs of new znodes, if the root's ACL has none, as after a
+    /// rotation of the key. A removed host may have a certificate with the same subject.
+    ///
+    /// # Errors
+    /// The ensemble cannot be reached.
+    pub async fn without_certificate_acls(self) -> Result<Self, Error> {
+        let only_own = [self.own_acl().clone()];
+        if self.client.acl("/").await?.0 != only_own {
+            return Ok(self);
+        }
+        Ok(Self { client: self.client.with_acl(only_own), ..self })
+    }
+
+    pub(crate) fn own_acl(&self) -> &Acl {
+        &self.own_acl
     }
 
     /// Records the data directory of the ensemble's only server, which errors then name.

@@ -440,6 +440,9 @@ impl Images {
         if !metadata.is_file() && !metadata.file_type().is_block_device() {
             return Err(Error::Image(format!("{} is not a regular file", path.display())));
         }
+        if download.is_none() {
+            super::host_secrets::check_import(self.disks.directory(), &path)?;
+        }
         if let Some(checksum) = checksum {
             verify_checksum(&path, checksum).await?;
         }

@@ -151,7 +151,7 @@ impl StorageReconciler {
         self.disks.write_seed(
             id,
             &vm.name,
-            (&sealer.opened(vm)?.seed, &HostKey::of(sealer, id)),
+            (&sealer.opened(vm)?.seed, &HostKey::stored_or_derived(sealer, id, vm.seed.host_key.as_ref())?),
             vm.uefi,
             dual_stack,
         )?;

@@ -145,7 +145,7 @@ mod tests {
         let seed = Seed {
             keys: vec![key],
             user_data: Some(Secret::from_stored("I2Nsb3VkLWNvbmZpZwo=".into())),
-            key_reset: None,
+            ..Seed::default()
         };
         let mut disk = Cursor::new(
             disk(

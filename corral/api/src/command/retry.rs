@@ -29,7 +29,7 @@ pub(super) const PARAMETER: &str = "corralrequestid";
 pub(super) const TRANSPORT: [&str; 7] =
     ["_", "apikey", "expires", "response", "sessionkey", "signature", "signatureversion"];
 
-const PURPOSE: Purpose = Purpose::new("repeatable answer");
+const PURPOSE: Purpose = Purpose::REPEATABLE_ANSWER;
 
 /// The result in the receipt. It is sealed, because a request or its answer may contain a secret.
 #[derive(Serialize, Deserialize)]

@@ -20,7 +20,9 @@ pub(crate) fn supports_ssh(host: &HostEntry) -> bool {
 /// on a host of an earlier release.
 pub(crate) fn host_key_setting(request: &Request<'_>, vm: VmId) -> Option<(String, Value)> {
     let mut hosts = request.world.hosts.values().filter(|host| host.alive && host.facts.is_some());
-    hosts.all(supports_ssh).then(|| (KEY.into(), HostKey::of(request.sealer, vm).public_line().into()))
+    let stored = request.world.vms.spec(vm).and_then(|known| known.seed.host_key.as_ref());
+    let key = HostKey::stored_or_derived(request.sealer, vm, stored).ok()?;
+    hosts.all(supports_ssh).then(|| (KEY.into(), key.public_line().into()))
 }
 
 /// Records that a new VM keeps the host keys that its disk already has.

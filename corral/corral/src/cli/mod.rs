@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 use corral_daemon::Up;
 
-use crate::commands::hosts::{power, rebalance, topology, voters};
+use crate::commands::hosts::{key, power, rebalance, topology, voters};
 use crate::commands::identity::{self, account, domain, user};
 use crate::commands::keys::ssh_key;
 use crate::commands::monitoring::{alerts, events, metrics, top};
@@ -267,7 +267,10 @@ pub(crate) enum Command {
     /// Prints a one-time login URL for the web console, valid for five minutes
     Console,
     /// Generates a secret for a cloud with several hosts: corral key > corral.key
-    Key,
+    Key {
+        #[command(subcommand)]
+        command: Option<key::Command>,
+    },
     /// Prints the environment variables for other API clients: eval "$(corral env)"
     Env,
     /// Prints a shell completion script: corral completions bash > ~/.local/share/bash-completion/completions/corral

@@ -45,6 +45,7 @@ mod released;
 mod replicas;
 mod restored_state;
 mod retries;
+mod rotation;
 mod secrets;
 mod settings;
 mod sharing;

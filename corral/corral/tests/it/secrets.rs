@@ -37,7 +37,7 @@ fn finish(cloud: &Cloud, words: &[&str]) -> (String, Value) {
 }
 
 /// The secrets that every release can store, and the parameters with which they are read back.
-struct Stored {
+pub(crate) struct Stored {
     secrets: Vec<String>,
     url: String,
     vm: String,
@@ -45,7 +45,7 @@ struct Stored {
 }
 
 impl Stored {
-    fn create(cloud: &Cloud) -> Self {
+    pub(crate) fn create(cloud: &Cloud) -> Self {
         let id = |command, key: &str| text(&cloud.api(&[command])[key][0]["id"]);
         let zone = format!("zoneid={}", id("listZones", "zone"));
         let url = format!("http://user:{URL_PASSWORD}@127.0.0.1:{}/a.qcow2", free_ports(1).unwrap().start);
@@ -79,7 +79,7 @@ impl Stored {
         Self { secrets, url, vm, job }
     }
 
-    fn assert_readable(&self, cloud: &Cloud) {
+    pub(crate) fn assert_readable(&self, cloud: &Cloud) {
         let data = cloud.api(&["getVirtualMachineUserData", &format!("virtualmachineid={}", self.vm)]);
         assert_eq!(data["virtualmachineuserdata"]["userdata"], USER_DATA);
         let result = cloud.api(&["queryAsyncJobResult", &self.job]);
@@ -109,7 +109,7 @@ fn files(directory: &Path) -> String {
 }
 
 /// Returns the data of all znodes.
-async fn znodes(store: &Store) -> String {
+pub(crate) async fn znodes(store: &Store) -> String {
     let (client, mut level, mut all) = (store.client(), vec![String::from("/")], String::new());
     while !level.is_empty() {
         let read = |path: String| (client.get(&path).send(), client.children(&path).send(), path);

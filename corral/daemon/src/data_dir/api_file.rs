@@ -114,7 +114,7 @@ fn read(data: &Path) -> Result<Value, Failure> {
 
 /// Returns whether `corral up` holds the lock of the data directory. Taking the lock to test it could make a starting
 /// process fail, so this reads the kernel's list of locks.
-fn is_locked(data: &Path) -> bool {
+pub(crate) fn is_locked(data: &Path) -> bool {
     let Ok(lock) = std::fs::metadata(data.join("lock")) else { return false };
     let locks = std::fs::read_to_string("/proc/locks").unwrap_or_default();
     locks.lines().any(|line| line.contains(" FLOCK ") && line.contains(&format!(":{} ", lock.ino())))

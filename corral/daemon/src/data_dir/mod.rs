@@ -1,6 +1,7 @@
 //! The daemon's own files in the data directory: its lock, the host's ID, the cloud's key and `api.json`.
 
 pub mod api_file;
+pub(crate) mod keyring;
 
 use std::fs::{self, File};
 use std::io::ErrorKind;

@@ -1,6 +1,7 @@
 //! Starts or connects to the ensemble that stores the cluster state: an embedded standalone server, servers
 //! on several hosts, or an external ensemble.
 
+mod access;
 mod addresses;
 pub(crate) mod commitment;
 mod embedded;
@@ -28,11 +29,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corral_model::{EncryptionStage, Quorum, Resource as _, Roster, Transaction, VoterFacts, ZoneId};
-use corral_store::{StateCache, Store, manage_voters};
+use corral_model::{EncryptionStage, Quorum, Resource as _, Roster, Transaction, VoterFacts, ZoneId, path};
+use corral_store::{StateCache, StateKey, Store, manage_voters};
 use tokio::time::{sleep, timeout};
-use zabra_client::{Client, Tls, TlsOptions};
+use zabra_client::{Client, ClientBuilder, Tls, TlsOptions};
 
+use self::access::{Access, wrong_key};
 use self::addresses::{
     address_towards, all_addresses, comma_separated, first_server, is_loopback, own_number, resolve_host,
     resolve_listed,
@@ -40,11 +42,12 @@ use self::addresses::{
 use self::commitment::Commitment;
 use self::embedded::{Embedded, load_known};
 pub use self::options::{ClusterOptions, HostRole};
-use self::peers::Peers;
+use self::peers::{Answer, PATIENT, Peers};
 use self::records::Records;
 pub use self::recovery::Recovery;
 use self::server::{DISK_RESERVE_BYTES, Members, Server, TlsMode};
 use self::transport::{EnsembleFiles, Transport, renew_reader_certificate};
+use crate::data_dir::keyring::Keyring;
 use crate::failure::Failure;
 use crate::files::make_private;
 use crate::http::host_port::HostPort;
@@ -71,8 +74,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 
 /// How often a host reads the ensemble's configuration while the record of the voters does not change.
 const ROSTER_INTERVAL: Duration = Duration::from_secs(60);
-
-const WRONG_KEY: &str = "access to the cluster state was denied because the state was created with another key; pass the same --key file as on the other hosts";
 
 /// The connection settings for the ensemble that stores the cluster state, and this host's server if it runs
 /// one.
@@ -180,28 +181,55 @@ impl Ensemble {
                 Kind::External(Some(tls), servers) => (client.dial(tls.clone()), servers.clone()),
                 Kind::Embedded(embedded) => {
                     embedded.settle().await?;
-                    let (client, servers) = (client.dial(embedded.gate()), embedded.connect_string());
-                    let connected = tokio::select! {
-                        connected = Store::connect_with(client, &servers, &self.root, key.expose()) => connected,
+                    let servers = embedded.connect_string();
+                    let access = self.access(client.dial(embedded.gate()), &servers);
+                    let store = tokio::select! {
+                        opened = access.open(&self.data, key) => opened?,
                         () = embedded.until_voters_have_moved() => {
                             return Err(Failure::Interrupted("the voters have changed".into()));
                         }
                     };
-                    let store = connected.map_err(|error| connect_failure(error, key))?;
                     let store = store.with_generation(embedded.witness.generation.clone());
                     return Ok(embedded.store.get_or_init(|| store).clone());
                 }
             };
-            let connected = Store::connect_with(client, &servers, &self.root, key.expose()).await;
-            let store = connected.map_err(|error| connect_failure(error, key))?;
+            let store = self.access(client, &servers).open(&self.data, key).await?;
             let is_standalone = matches!(self.kind, Kind::Standalone(_));
             Ok(if is_standalone { store.stored_in(&self.data.join("records")) } else { store })
         };
+        // During a rotation, the other voters may take longer than this host to switch to the new key.
+        let is_switching = Keyring::of(&self.data).is_switching_to(key);
         tokio::select! {
             connected = connect => connected,
-            () = self.until_key_is_refused() => Err(wrong_key(key)),
+            () = self.until_key_is_refused(), if !is_switching => Err(wrong_key(&self.data, key)),
             Err(failure) = self.adapt_to_plaintext_servers() => Err(failure),
             never = self.explain_waiting() => match never {},
+        }
+    }
+
+    fn access<'a>(&'a self, client: ClientBuilder, servers: &'a str) -> Access<'a> {
+        Access { client, servers, root: &self.root, is_external: matches!(self.kind, Kind::External(..)) }
+    }
+
+    /// Returns whether another host has proved that the cloud has switched to the key `next`.
+    pub(crate) async fn has_switched_to(&self, next: &CloudKey) -> Result<bool, Failure> {
+        match &self.kind {
+            Kind::Embedded(embedded) => {
+                let files = EnsembleFiles::write(Keyring::of(&self.data).directory(), next)?;
+                let peers = Peers::new(Transport::new(&files)?, next);
+                let answers = peers.probe(&embedded.candidates(), PATIENT).await;
+                Ok(answers.iter().any(|(_, answer)| *answer != Answer::Silent))
+            }
+            Kind::External(tls, servers) if !self.is_external_plaintext() => {
+                let client = tls.iter().fold(Client::builder(), |client, tls| client.dial(tls.clone()));
+                let Ok(Some((store, state))) = self.access(client, servers).connect(next).await else {
+                    return Ok(false);
+                };
+                let has_cloud = store.exists(path::CLOUD).await.unwrap_or(false);
+                let _ = store.close().await;
+                Ok(has_cloud && matches!(state, StateKey::Own | StateKey::Converting))
+            }
+            Kind::External(..) | Kind::Standalone(_) => Ok(false),
         }
     }
 
@@ -516,18 +544,4 @@ fn external_tls(hosts: &ClusterOptions) -> Result<Option<Tls>, Failure> {
     Tls::new(options).map(Some).map_err(|error| {
         Failure::Local(format!("cannot use --ensemble-ca or --ensemble-cert: {}", Failure::local(error)))
     })
-}
-
-/// Converts an error from connecting to the ensemble into a `Failure`. If access was denied, the message
-/// advises passing the same `--key` file as on the other hosts.
-fn connect_failure(error: corral_store::Error, key: &CloudKey) -> Failure {
-    if error.is_denied() {
-        return wrong_key(key);
-    }
-    error.into()
-}
-
-fn wrong_key(key: &CloudKey) -> Failure {
-    let hint = ". This host's key file begins with a byte-order mark, which counts as part of the key";
-    Failure::Local(format!("{WRONG_KEY}{}", if key.has_byte_order_mark() { hint } else { "" }))
 }

@@ -290,6 +290,7 @@ impl Context<'_> {
             keeps_uefi: true,
             keeps_macs: true,
             has_http_balancers: true,
+            rotates_key: true,
             layout: corral_model::Cloud::LAYOUT,
             session: self.store.session(),
             network,

@@ -321,6 +321,10 @@ impl<'a> ThisHost<'a> {
             // The ensemble may be electing a leader, for example during a rolling restart.
             while let Err(error) = Agent::report_shutdown(&self.store, self.zone_id, self.id, with_host).await
             {
+                // The cloud has switched to a new key without this host.
+                if matches!(&error, corral_agent::Error::Store(error) if error.is_denied()) {
+                    return;
+                }
                 tracing::debug!(%error, "failed to record this host's shutdown in the cluster state; retrying");
                 sleep(SHUTDOWN_NOTICE_RETRY).await;
             }

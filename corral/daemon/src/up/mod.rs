@@ -7,7 +7,9 @@ mod logging;
 mod process;
 mod signal;
 
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::Command;
 
 use corral_agent::DiskGuard;
 use tokio::time::timeout;
@@ -16,25 +18,52 @@ use self::banner::print_exit_message;
 use self::logging::Log;
 use self::process::Process;
 use self::signal::ShutdownSignal;
+use crate::data_dir::keyring::Keyring;
 use crate::data_dir::{self, api_file};
 use crate::failure::Failure;
 use crate::host::this_host::{SHUTDOWN_TIMEOUT, ThisHost, host_name};
 use crate::http::listen::Listening;
 use crate::options::Up;
+use crate::rotation::{Joined, Rotation};
+
+/// The end of a run without a failure.
+enum Outcome {
+    Stopped,
+    /// The key file has a new key.
+    MustRestart,
+}
 
 /// Runs the cloud until SIGINT or SIGTERM.
 pub fn run(data: &Path, options: &Up) -> Result<(), Failure> {
     let log = Log::start();
     let runtime = tokio::runtime::Runtime::new().map_err(Failure::local)?;
-    runtime.block_on(serve(data, options, &log))
+    match runtime.block_on(serve(data, options, &log))? {
+        Outcome::Stopped => Ok(()),
+        Outcome::MustRestart => {
+            runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+            Err(restart())
+        }
+    }
 }
 
-async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
+/// Replaces this process with a new one, which keeps no connection and no credential of the old key. It has the same
+/// process ID, so a service manager notices nothing. Returns only after a failure.
+fn restart() -> Failure {
+    // An upgrade may have replaced the file.
+    let program =
+        std::env::current_exe().ok().filter(|it| it.exists()).unwrap_or_else(|| "/proc/self/exe".into());
+    let mut arguments = std::env::args_os();
+    let error = Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
+    Failure::Local(format!("cannot restart with the cloud's new key: {error}. Start Corral again"))
+}
+
+async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure> {
     let (data, hosts) = (&data_dir::prepare(data)?, &options.hosts);
     let listener = options.listen.bind(options.port).await?;
     let bound = listener.local_addr().map_err(Failure::local)?;
     let _held = data_dir::lock(data)?;
     let key = &join::load_key(data, options)?;
+    let rotation = Rotation::new(data, key, hosts.key.as_deref());
 
     // The guard comes first, because on a full disk the ensemble's server needs the space that the guard releases.
     let disk_guard = DiskGuard::start(data, hosts.ensemble.is_none() && hosts.join.is_empty());
@@ -44,6 +73,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         Listening::prepare(&options.listen, bound, (own.map(|own| own.ip()), host_name), data, key)?;
     let serve_cloud = async {
         let (store, cache) = join::connect(&ensemble, hosts, key).await?;
+        Keyring::of(data).finish(key)?;
         join::ensure_cloud(&store, &cache, options, own).await?;
         // Save this before the host's id. A data directory with only an id is taken for that of an earlier release.
         join::commit_to_encryption(&ensemble, &cache, hosts)?;
@@ -57,23 +87,39 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<(), Failure> {
         let checkup = async { Ok(checkup::run(data, options, &host.hypervisor).await) };
         let (components, checkup) = tokio::try_join!(process.start(), checkup)?;
         api_file::write(data, &listening.access, &cache.world(), store.sealer())?;
-        let ending = ShutdownSignal::listen()?;
+        let ending = ShutdownSignal::listen(rotation.switched())?;
+        rotation.attach(Joined { store: store.clone(), cache, id: host.id, sees_cloud: hosts.sees_cloud() });
         process.announce(&components, &listening.access, &checkup);
-        let registration = process.run(components, listener, listening, ending).await?;
+        let registration = tokio::select! {
+            registration = process.run(components, listener, listening, ending.clone()) => registration?,
+            never = rotation.watch_state_key(&store) => match never {},
+        };
 
         // The host stays present until it has announced its shutdown, or the controller would restart its VMs elsewhere.
         host.shut_down().await;
+        rotation.await_other_hosts().await;
         drop(registration);
         // Close the ensemble session, so that the next start does not have to wait for it to expire.
         let _ = timeout(SHUTDOWN_TIMEOUT, store.close()).await;
-        Ok::<_, Failure>(host)
+        Ok::<_, Failure>((host, ending))
     };
-    let host = tokio::select! {
-        host = serve_cloud => host?,
-        failure = ensemble.watch(key) => return Err(failure),
+    let ended = tokio::select! {
+        ended = serve_cloud => ended.map(Some),
+        failure = ensemble.watch(key) => Err(failure),
+        () = rotation.run(&ensemble) => Ok(None),
     };
+    if ended.is_err() {
+        // The cloud may have refused this host's key, because it has switched to the new one.
+        rotation.follow(&ensemble).await;
+    }
+    let ended = if rotation.has_switched() { ended.ok().flatten() } else { ended? };
     ensemble.stop().await;
-    api_file::forget_process(data)?;
-    print_exit_message(&host.hypervisor);
-    Ok(())
+    match ended {
+        Some((host, ending)) if ending.was_received() || !rotation.has_switched() => {
+            api_file::forget_process(data)?;
+            print_exit_message(&host.hypervisor);
+            Ok(Outcome::Stopped)
+        }
+        _ => Ok(Outcome::MustRestart),
+    }
 }

@@ -189,7 +189,7 @@ const VMS: [Group; 33] = [
 pub(super) const RIG: &str = "corral/testing/run";
 
 pub(super) fn pieces() -> Vec<Piece> {
-    [tests(), networks(), vms(), histories(), storage(), backups(), clouds()].concat()
+    [tests(), networks(), vms(), histories(), rotation(), storage(), backups(), clouds()].concat()
 }
 
 fn tests() -> Vec<Piece> {
@@ -291,6 +291,21 @@ fn histories() -> Vec<Piece> {
     let disks = scenarios(&template, "histories/disks", "storage.split.shared_disks");
     let copies = scenarios(&template, "histories/copies", "storage.copies.shared_disks");
     [grouped(&template, "histories/", "voters", &HISTORIES), vec![mixed, disks, copies]].concat()
+}
+
+fn rotation() -> Vec<Piece> {
+    let template = script_template().programs(&["nft", "wg", "wireguard-go"]);
+    let groups = [
+        ("kills/all", "rotation", "all_hosts_killed"),
+        ("kills/some", "rotation", "some_hosts_killed"),
+        ("absences", "rotation", "sleeping_hosts earlier_state"),
+    ];
+    let mut mixed = scenarios(&template, "rotation/mixed", "voters.rotation.earlier_release")
+        .build(Build::Earlier { release: "0cf569a2", name: "corral" });
+    mixed.command.insert_str(0, "env CORRAL_OLD_BIN={built}/0cf569a2/corral ");
+    let removed = scenarios(&template, "rotation/removed-host", "networks.rotation.removed_host");
+    let disks = scenarios(&template, "rotation/disks", "storage.rotation.running_vm");
+    [grouped(&template, "rotation/", "voters", &groups), vec![mixed, removed, disks]].concat()
 }
 
 fn storage() -> Vec<Piece> {

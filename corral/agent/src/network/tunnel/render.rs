@@ -127,9 +127,15 @@ impl Layout {
                 _ => None,
             })
             .collect();
+        let mut removals = Vec::new();
         for Remote { public_key, address, .. } in remotes {
             let allowed = format!("{}/{}", address.ip(), if address.is_ipv4() { 32 } else { 128 });
-            if present.remove(&**public_key) != Some((preshared_key, &allowed)) {
+            let before = present.remove(&**public_key);
+            // A peer's session would outlive its preshared key by up to three minutes.
+            if before.is_some_and(|(preshared, _)| preshared != preshared_key) {
+                removals.push(public_key.clone());
+            }
+            if before != Some((preshared_key, &allowed)) {
                 let endpoint = SocketAddr::new(address.ip(), wireguard_port(*address));
                 write!(
                     additions,
@@ -139,7 +145,8 @@ impl Layout {
                 .expect("writing to a String should not fail");
             }
         }
-        Changes { removals: present.into_keys().map(str::to_owned).collect(), additions }
+        removals.extend(present.into_keys().map(str::to_owned));
+        Changes { removals, additions }
     }
 
     /// Returns the `ip` commands that configure the interface and its route. No traffic takes the route until
@@ -259,7 +266,7 @@ mod tests {
             row(5, "shared")
         );
         let Changes { removals, additions } = layout().changes(&dump, "private", "shared", &remotes);
-        assert_eq!(removals, [key(5)]);
+        assert_eq!(removals, [key(3), key(5)]);
         assert_eq!([2, 3, 4].map(|number| additions.contains(&key(number))), [false, true, true]);
         assert!(!additions.contains("[Interface]"));
     }

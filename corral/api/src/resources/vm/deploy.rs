@@ -94,7 +94,7 @@ pub(super) fn new_vm(
         labels: chosen.labels,
         groups: groups(request, account)?,
         created_ms: now_ms(),
-        seed: Seed { keys: keys(request, account)?, user_data: user_data::read(request)?, key_reset: None },
+        seed: Seed { keys: keys(request, account)?, user_data: user_data::read(request)?, ..Seed::default() },
         notes: Notes {
             group: parameters.text("group")?.map(Into::into),
             tags: tags.unwrap_or_default(),

@@ -1,5 +1,6 @@
 //! The commands for the power, the grouping and the load of hosts.
 
+pub(crate) mod key;
 pub(crate) mod list;
 pub(crate) mod power;
 pub(crate) mod rebalance;
