@@ -55,6 +55,9 @@ const OPTIONS_WITH_NAME: [u32; 4] = [6, OPTION_GO, 9, 10];
 const OPTIONS_WITHOUT_NAME: [u32; 3] = [2, 8, 11];
 
 const REPLY_ACK: u32 = 1;
+const REPLY_INFO: u32 = 3;
+/// The start of the data of a `REPLY_INFO` that holds the export's name.
+const INFO_NAME: [u8; 2] = [0, 1];
 const REPLY_IS_ERROR: u32 = 1 << 31;
 const REPLY_UNSUPPORTED: u32 = REPLY_IS_ERROR | 1;
 
@@ -199,8 +202,16 @@ fn negotiate(
         }
         loop {
             let (start, kind) = (read::<12>(&mut server)?, read::<4>(&mut server)?);
-            client.write_all(&[&start[..], &kind, &with_length(&read_data(&mut server)?)].concat())?;
-            match u32::from_be_bytes(kind) {
+            let (number, mut data) = (u32::from_be_bytes(kind), read_data(&mut server)?);
+            // The server repeats the name, and with it the token, on request and in its errors.
+            if export.is_some() && number == REPLY_INFO && data.starts_with(&INFO_NAME) {
+                continue;
+            }
+            if export.is_some() && number & REPLY_IS_ERROR != 0 {
+                data.clear();
+            }
+            client.write_all(&[&start[..], &kind, &with_length(&data)].concat())?;
+            match number {
                 REPLY_ACK if option == OPTION_GO => return Ok(()),
                 kind if kind == REPLY_ACK || kind & REPLY_IS_ERROR != 0 => break,
                 _ => {}
@@ -279,6 +290,21 @@ mod tests {
             assert_eq!(forwarded(&[option(number, &[0, 0, 0, 9, 1])], Some("own")), b"");
         }
         assert_eq!(forwarded(&[option(1, b"other")], Some("own")), option(1, b"own"));
+    }
+
+    #[test]
+    fn relay_does_not_repeat_its_token() {
+        let ((mut client, client_side), (mut server, server_side)) =
+            (UnixStream::pair().unwrap(), UnixStream::pair().unwrap());
+        let reply = |kind: u32, data: &[u8]| [&[0; 12][..], &kind.to_be_bytes(), &with_length(data)].concat();
+        let replies = [reply(REPLY_INFO, b"\0\x01token"), reply(REPLY_IS_ERROR | 6, b"no export token")];
+        server.write_all(&[vec![0; 18], replies.concat()].concat()).unwrap();
+        client.write_all(&[vec![0; 4], option(OPTION_GO, &with_length(b""))].concat()).unwrap();
+        client.shutdown(std::net::Shutdown::Write).unwrap();
+        negotiate(client_side, server_side, Some("token")).unwrap_err();
+        let mut received = Vec::new();
+        client.read_to_end(&mut received).unwrap();
+        assert_eq!(received[18..], reply(REPLY_IS_ERROR | 6, b""));
     }
 
     #[test]

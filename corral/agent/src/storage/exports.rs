@@ -41,6 +41,9 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const SOCKET_FILE: &str = "exports.sock";
 const PID_FILE: &str = "exports.pid";
 
+/// The file with the random value from which the tokens of the tasks' exports follow.
+const SECRET_FILE: &str = "exports.secret";
+
 /// The moment at which the daemon makes a guest's writes durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CacheMode {
@@ -331,6 +334,13 @@ impl Daemon {
     async fn start(&self) -> Result<(), Error> {
         let file = self.address_file();
         std::fs::write(&file, self.address.to_string()).map_err(Error::file("writing", file))?;
+        let secret = self.directory.join(SECRET_FILE);
+        if !secret.exists() {
+            // A full file system must not keep the daemon from serving its disks.
+            if let Err(error) = super::disks::replace(&secret, &uuid::Uuid::new_v4().as_bytes()[..]) {
+                tracing::warn!(%error, "cannot write {}, so shared disks get no tokens", secret.display());
+            }
+        }
         let failed = |reason| Error::Program { program: "qemu-storage-daemon", reason };
         let escaped = |path: PathBuf| path.to_string_lossy().replace(',', ",,");
         let listener = if self.wants_gate {

@@ -12,6 +12,7 @@ use std::ffi::OsStr;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Component, Path, PathBuf};
 use std::process::{ExitStatus, Output, Stdio};
+use std::sync::Once;
 
 use rustix::process::{Pid, Signal, geteuid, kill_process};
 use serde_json::Value;
@@ -156,7 +157,14 @@ impl Sandbox {
     /// Returns the command that runs `program` in the sandbox. Dropping its child kills the program.
     pub(super) async fn command(&self, program: Program) -> Command {
         static ISOLATION: OnceCell<Isolation> = OnceCell::const_new();
-        self.command_with(program, *ISOLATION.get_or_init(detect).await)
+        // A failure is not remembered, because it may pass.
+        let isolation = ISOLATION.get_or_try_init(detect).await.copied().unwrap_or_else(|reason| {
+            static WARNING: Once = Once::new();
+            let advice = "run Corral as root with CAP_SYS_ADMIN, or allow user namespaces";
+            WARNING.call_once(|| tracing::warn!(reason, "qemu-img runs without a sandbox; {advice}"));
+            Isolation::Unavailable
+        });
+        self.command_with(program, isolation)
     }
 
     fn command_with(&self, program: Program, isolation: Isolation) -> Command {
@@ -263,7 +271,7 @@ impl Sandbox {
 }
 
 /// Root never falls back to a weaker isolation, so that a passing failure cannot turn the sandbox off.
-async fn detect() -> Isolation {
+async fn detect() -> Result<Isolation, String> {
     const CAP_SYS_ADMIN: u64 = 1 << 21;
     let read = |name| std::fs::read_to_string(Path::new("/proc/self").join(name)).unwrap_or_default();
     let status = read("status");
@@ -272,16 +280,14 @@ async fn detect() -> Isolation {
     let maps = [read("uid_map"), read("gid_map")];
     let user = USERS.into_iter().find(|&id| maps.iter().all(|map| is_mapped(map, id)));
     if let Some(id) = user.filter(|_| geteuid().is_root() && capabilities & CAP_SYS_ADMIN != 0) {
-        return Isolation::User(id);
+        return Ok(Isolation::User(id));
     }
     let mut trial = Sandbox::default().command_with(Program::Img, Isolation::UserNamespace);
-    let reason = match trial.arg("--version").output().await {
-        Ok(trial) if trial.status.success() => return Isolation::UserNamespace,
-        Ok(trial) => String::from_utf8_lossy(&trial.stderr).trim().to_owned(),
-        Err(error) => error.to_string(),
-    };
-    tracing::warn!(reason, "qemu-img runs without a sandbox; run Corral as root, or allow user namespaces");
-    Isolation::Unavailable
+    match trial.arg("--version").output().await {
+        Ok(trial) if trial.status.success() => Ok(Isolation::UserNamespace),
+        Ok(trial) => Err(String::from_utf8_lossy(&trial.stderr).trim().to_owned()),
+        Err(error) => Err(error.to_string()),
+    }
 }
 
 /// Returns whether a map of a user namespace has `id`. A kernel without user namespaces has no maps.
@@ -325,7 +331,8 @@ fn check_has_run(status: ExitStatus, stderr: &[u8]) -> Result<(), Error> {
         return Ok(());
     }
     let reason = text.lines().next().map_or_else(|| status.to_string(), Into::into);
-    Err(Error::Program { program: NAME, reason })
+    let advice = if status.code() == Some(125) { "; allow Corral to mount file systems" } else { "" };
+    Err(Error::Program { program: NAME, reason: format!("{reason}{advice}") })
 }
 
 /// Fails unless a run of `qemu-img` has succeeded. The program exits with 0 even if it could not write a qcow2 file's tables

@@ -11,12 +11,15 @@ use std::pin::pin;
 use std::process::Stdio;
 use std::time::Duration;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use corral_model::{DiskId, SharedExport, TaskId};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 use tokio::net::UnixStream;
 use tokio::time::{Instant, sleep};
 
-use super::{Daemon, Exports, decode_id, encode_id};
+use super::{Daemon, Exports, SECRET_FILE, decode_id, encode_id};
 use crate::error::Error;
 use crate::storage::sandbox::{self, Access, Program, Sandbox};
 
@@ -88,7 +91,7 @@ impl Exports {
         file: &Path,
         offer: Offer,
     ) -> Result<Option<SharedExport>, Error> {
-        let (node, name) = (owner.node(task), format!("task-{task}"));
+        let node = owner.node(task);
         let driver = if offer == Offer::File { "raw" } else { "qcow2" };
         let mut options =
             json!({ "driver": driver, "file": { "driver": "file", "filename": file.to_string_lossy() } });
@@ -96,7 +99,9 @@ impl Exports {
         options = sandbox.image(&options, Access::Read)?;
         self.with_daemon(move |daemon| {
             Box::pin(async move {
-                if !daemon.ids().await?.contains(&node) {
+                let is_exported = daemon.ids().await?.contains(&node);
+                let name = daemon.task_export_name(task)?;
+                if !is_exported {
                     if !daemon.has_node(&node).await? {
                         // A VM's QEMU has written the qcow2 metadata of a host's disk, but never that of a storage host's.
                         if (owner, offer) == (Owner::Host, Offer::Contents) {
@@ -205,6 +210,18 @@ impl Exports {
 }
 
 impl Daemon {
+    /// Returns the name of a task's export. Its token stays the same after a restart, because other records hold the name.
+    fn task_export_name(&self, task: TaskId) -> Result<String, Error> {
+        let (file, name) = (self.directory.join(SECRET_FILE), format!("task-{task}"));
+        let secret = match std::fs::read(&file) {
+            // An earlier release has started the daemon, and may have exported the task.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(name),
+            secret => secret.map_err(Error::file("reading", file))?,
+        };
+        let digest = Sha256::digest([&secret[..], task.as_bytes()].concat());
+        Ok(format!("{name}.{}", URL_SAFE_NO_PAD.encode(&digest[..18])))
+    }
+
     async fn add_read_only(&mut self, node: &str, mut options: Value) -> Result<(), Error> {
         (options["node-name"], options["read-only"]) = (node.into(), true.into());
         self.run("blockdev-add", options).await.map(drop)

@@ -52,7 +52,7 @@ impl Host {
 #[tokio::test]
 #[ignore = "needs qemu-img, qemu-io, and root or user namespaces"]
 async fn header_that_changes_after_its_validation_neither_leaks_nor_writes_a_host_file() {
-    for isolation in [detect().await, Isolation::UserNamespace] {
+    for isolation in [detect().await.unwrap(), Isolation::UserNamespace] {
         for is_data_file in [false, true] {
             let (host, mut sandbox) = (Host::new().await, Sandbox::default());
             let copy = host.directory.path().join("copy");

@@ -164,6 +164,8 @@ async fn other_hosts_copy_shared_disks_templates_and_extracts() {
         let url = format!("nbd://{}/{}", export.address, export.name);
         let write = Command::new("qemu-io").args(["-f", "raw", "-c", "write 0 1k", &url]).output().unwrap();
         assert!(!write.status.success(), "a shared disk is read-only");
+        let guessed = format!("nbd://{}/task-{share}", export.address);
+        assert!(!Command::new("qemu-img").args(["info", &guessed]).output().unwrap().status.success());
         let source = DiskSource::Shared(export);
         to.run(Task::Create { disk: copy, size_mib: 0, source: source.clone() }).await.unwrap();
         assert_is_copy(&to.file(copy.id), 16);
