@@ -130,10 +130,11 @@ fn only_the_sandbox_starts_qemus_programs() {
         paths.flat_map(|path| if path.is_dir() { sources(&path) } else { vec![path] }).collect()
     }
     // The first has the definitions, and the second starts the daemon that serves a storage host's own files. The others
-    // only check that the programs are installed.
+    // only look for the programs or their processes.
     let allowed = [
         ("agent/src/storage/sandbox.rs", 4),
         ("agent/src/storage/exports.rs", 1),
+        ("agent/src/storage/exports/stray.rs", 1),
         ("agent/src/network/program.rs", 5),
         ("agent/src/storage/ceph/client.rs", 1),
         ("daemon/src/doctor/probe.rs", 5),
