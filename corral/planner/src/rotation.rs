@@ -39,11 +39,35 @@ pub fn refusal(world: &World, without: &[String]) -> Option<String> {
     })
 }
 
+/// Returns a refusal if an entry of `without` does not name exactly one host.
+pub fn unclear_name(world: &World, without: &[String]) -> Option<String> {
+    let participants = participants(world);
+    without.iter().find_map(|given| {
+        let named = participants.iter().filter(|(_, name)| **name == given.as_str());
+        let ids: Vec<_> = named.map(|(id, _)| id.to_string()).collect();
+        if ids.len() > 1 {
+            return Some(format!(
+                "several hosts are named {given}; pass one of these IDs: {}",
+                ids.join(", ")
+            ));
+        }
+        let members = world.members.specs().map(|(id, member)| (id, member.name.as_str()));
+        let mut all = participants.iter().map(|(id, name)| (*id, *name)).chain(members);
+        let is_known = all.any(|(id, name)| name == given.as_str() || id.to_string() == *given);
+        (!is_known).then(|| format!("there is no host {given}; correct --without"))
+    })
+}
+
 /// Describes the hosts for which the switch to the new key must wait. `ready` has the hosts that hold that key.
 pub fn obstacles(world: &World, ready: &BTreeSet<HostId>, without: &[String]) -> Vec<String> {
-    let describe = |(id, name): (HostId, &str)| match can_rotate(world, id) {
-        true => format!("{name} does not have the new key yet"),
-        false => format!("{name} is offline"),
+    let names: Vec<_> = participants(world).into_values().collect();
+    let describe = |(id, name): (HostId, &str)| {
+        let is_shared = names.iter().filter(|other| **other == name).count() > 1;
+        let name = if is_shared { format!("{name} ({id})") } else { name.to_string() };
+        match can_rotate(world, id) {
+            true => format!("{name} does not have the new key yet, or was given another one"),
+            false => format!("{name} is offline"),
+        }
     };
     let mut found: Vec<_> =
         included(world, without).filter(|(id, _)| !ready.contains(id)).map(describe).collect();
@@ -101,7 +125,7 @@ pub fn exposed_secrets(world: &World) -> Vec<String> {
         ),
         ("keys of Ceph pools", ceph.map(|(_, pool)| pool.name.clone()).collect()),
         (
-            "passwords and S3 keys of backup repositories",
+            "S3 keys and, even after a change of the password, all contents of backup repositories",
             world.backup_repositories.specs().map(|(_, it)| it.name.clone()).collect(),
         ),
         (
@@ -213,7 +237,10 @@ mod tests {
         let mut world = cloud(true);
         assert!(obstacles(&world, &[1, 2, 3].map(id).into(), &[]).is_empty());
         let ready = [1, 2].map(id).into();
-        assert_eq!(obstacles(&world, &ready, &[]), ["h3 does not have the new key yet"]);
+        assert_eq!(
+            obstacles(&world, &ready, &[]),
+            ["h3 does not have the new key yet, or was given another one"]
+        );
         world.apply_znode(&path::member_alive(ZONE, id(3)), None).unwrap();
         assert_eq!(obstacles(&world, &ready, &[]), ["h3 is offline"]);
         assert_eq!(stragglers(&world, &[]), ["h3"]);
@@ -222,6 +249,15 @@ mod tests {
                 obstacles(&world, &ready, &without).is_empty() && stragglers(&world, &without).is_empty()
             );
         }
+    }
+
+    #[test]
+    fn host_to_leave_out_must_be_named_unambiguously() {
+        let mut world = cloud(true);
+        report(&mut world, 3, |it| it.name = "h2".into());
+        assert_eq!(unclear_name(&world, &["h1".into(), id(3).to_string()]), None);
+        assert!(unclear_name(&world, &["h2".into()]).unwrap().contains(&id(3).to_string()));
+        assert!(unclear_name(&world, &["h9".into()]).unwrap().contains("no host h9"));
     }
 
     #[test]

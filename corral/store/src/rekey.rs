@@ -6,9 +6,9 @@
 
 use std::fmt::Write as _;
 
-use corral_model::{ApiKeys, Purpose, Transaction, World, path};
+use corral_model::{ApiKeys, Extract, HasSecret as _, Purpose, Resource as _, Transaction, World, path};
 use corral_planner::rotation::is_root_administrator;
-use futures_util::future::try_join_all;
+use futures_util::future::{join_all, try_join_all};
 use zabra_client::{Acl, Client, ClientBuilder, Perms};
 use zabra_recipes::lock::{Lock as _, Mutex};
 
@@ -147,19 +147,32 @@ impl Conversion<'_> {
         self.client.set_acl(path::CLOUD, self.converted(cloud_acl).into_iter().chain([mark])).await?;
         self.convert_built_in().await?;
         let (mut world, mut pending) = (World::default(), vec![String::from("/")]);
+        let mut denied = None;
         while !pending.is_empty() {
             let paths = pending.split_off(pending.len().saturating_sub(PARALLEL_MAX));
-            for node in try_join_all(paths.into_iter().map(|path| self.convert_node(path))).await? {
+            for node in join_all(paths.into_iter().map(|path| self.convert_node(path))).await {
+                let node = match node {
+                    // The other znodes must not stay open to the earlier key meanwhile.
+                    Err(error) if error.is_denied() => {
+                        denied = Some(error);
+                        continue;
+                    }
+                    node => node?,
+                };
                 let Some(Node { path, data, version, children }) = node else { continue };
                 let children = children.iter().map(|child| format!("{}/{child}", path.trim_end_matches('/')));
                 pending.extend(children.filter(|child| *child != self.lock));
                 if path == path::CLOUD
                     || path.starts_with("/catalog/")
-                    || path.split('/').nth(2) == Some("vms")
+                    || matches!(path.split('/').nth(2), Some("vms" | "extracts"))
                 {
                     apply_or_log(&mut world, &path, Some((&data, version)));
                 }
             }
+        }
+        if let Some(error) = denied {
+            tracing::error!(%error, "cannot convert a znode; reset its ACL or delete it as the ensemble's super user");
+            return Err(error);
         }
         for changes in record_changes(&world, &Sealer::new(owner), &self.sealer).chunks(PARALLEL_MAX) {
             try_join_all(changes.iter().map(|change| send(self.client.transaction(), change))).await?;
@@ -245,8 +258,8 @@ fn state_key(acl: &[Acl], own: &Acl) -> StateKey {
     }
 }
 
-/// Returns the transactions that keep the SSH host keys of VMs, end all login sessions, and replace the API keys of root
-/// administrators.
+/// Returns the transactions that keep the SSH host keys of VMs, end all login sessions, and replace the download tokens
+/// and the API keys of root administrators.
 fn record_changes(world: &World, owner: &Sealer, sealer: &Sealer) -> Vec<Transaction> {
     let Some((zone, _)) = world.zone() else { return Vec::new() };
     let vms = world.vms.specs().filter(|(_, known)| known.seed.host_key.is_none()).map(|(id, known)| {
@@ -265,7 +278,13 @@ fn record_changes(world: &World, owner: &Sealer, sealer: &Sealer) -> Vec<Transac
         }
         (user != known.record).then(|| Transaction::default().set(path::user(id), known, &user))
     });
-    vms.chain(users).collect()
+    let extracts = world.extracts.specs().map(|(id, known)| {
+        let (mut extract, token) =
+            (known.record.clone(), hex(&sealer.derive_key(&format!("download token of {id}"))));
+        extract.replace_secret(sealer.seal(Purpose::DOWNLOAD_TOKEN, &token));
+        Transaction::default().set(Extract::path(zone, id), known, &extract)
+    });
+    vms.chain(users).chain(extracts).collect()
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -342,6 +361,7 @@ mod tests {
             assert!(first.run(Client::builder()).await.unwrap_err().is_denied());
             let new = Store::connect(servers, "/corral", "new", TIMEOUT).await.unwrap();
             assert_eq!(new.state_key().await.unwrap(), StateKey::Converting);
+            assert!(old.client().get("/a/b").await.unwrap_err().is_no_auth());
 
             new.client().delete("/a/c").await.unwrap();
             assert!(rekey(servers, key, if key == "new" { &["old"] } else { &["old", "new"] }).await);

@@ -39,11 +39,12 @@ pub(super) fn check_import(data: &Path, file: &Path) -> Result<(), Error> {
     if is_key || real.starts_with("/proc") || PRIVATE.iter().any(is_private) {
         return refuse("it may contain the cloud's key or this host's credentials");
     }
-    // The kernel refuses exclusive access to a device that holds a mounted file system, also indirectly.
+    // The kernel refuses exclusive access to a device that holds a mounted file system, also indirectly. The check
+    // applies outside a rotation too, because a copy that is already running would include a key that arrives later.
     let is_device = real.metadata().is_ok_and(|about| about.file_type().is_block_device());
     let exclusive =
         || rustix::fs::open(&real, OFlags::RDONLY | OFlags::EXCL | OFlags::CLOEXEC, Mode::empty());
-    if is_device && keys.exists() && exclusive().is_err_and(|error| error == Errno::BUSY) {
+    if is_device && exclusive().is_err_and(|error| error == Errno::BUSY) {
         return refuse("the host uses this device, so it may contain the cloud's key. Unmount it first");
     }
     Ok(())

@@ -89,7 +89,7 @@ fn unencrypted_cloud_and_unsuitable_keys_are_refused() {
     let cloud = Cloud::start_with(&data, |up| up.args(["--pretend", "--no-encryption"]));
     let refusal = |file: &Path| cloud.run_err(&["key", "rotate", file.to_str().unwrap(), "--yes"]);
     assert!(refusal(Path::new(&new)).contains("not encrypted"));
-    assert!(refusal(&data.join("corral.key")).contains("already uses this key"));
+    assert!(refusal(&data.join("corral.key")).contains("this is the current key"));
     assert!(refusal(&data.join("host.id")).contains("`corral key` has generated"));
     assert!(!data.join("keys").exists());
 }

@@ -25,6 +25,8 @@ pub(super) struct Access<'a> {
     pub(super) servers: &'a str,
     pub(super) root: &'a str,
     pub(super) is_external: bool,
+    /// The login of an embedded ensemble's super user, whom no ACL can keep from converting a znode.
+    pub(super) super_login: Option<&'a str>,
 }
 
 impl Access<'_> {
@@ -52,7 +54,9 @@ impl Access<'_> {
             };
             let (servers, root, has_own_ca) = (self.servers, self.root, !self.is_external);
             let rekey = Rekey { servers, root, key: key.expose(), earlier: &earlier, has_own_ca };
-            if !earlier.is_empty() && !is_converted && rekey.run(self.client.clone()).await? {
+            let client =
+                self.super_login.iter().fold(self.client.clone(), |it, login| it.auth("digest", *login));
+            if !earlier.is_empty() && !is_converted && rekey.run(client).await? {
                 is_converted = true;
                 continue;
             }

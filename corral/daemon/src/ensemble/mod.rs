@@ -208,7 +208,14 @@ impl Ensemble {
     }
 
     fn access<'a>(&'a self, client: ClientBuilder, servers: &'a str) -> Access<'a> {
-        Access { client, servers, root: &self.root, is_external: matches!(self.kind, Kind::External(..)) }
+        let super_login = self.embedded().map(|embedded| embedded.peers.login.as_str());
+        Access {
+            client,
+            servers,
+            root: &self.root,
+            is_external: matches!(self.kind, Kind::External(..)),
+            super_login,
+        }
     }
 
     /// Returns whether another host has proved that the cloud has switched to the key `next`.

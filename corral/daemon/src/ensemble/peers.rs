@@ -45,7 +45,7 @@ pub(super) enum Answer {
 pub(crate) struct Peers {
     pub(super) transport: Transport,
     /// The login of the ensemble's super user, who alone may change the voters.
-    login: String,
+    pub(super) login: String,
 }
 
 impl Peers {

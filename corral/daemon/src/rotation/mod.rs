@@ -16,7 +16,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use corral_model::{EncryptionStage, HostId};
-use corral_planner::rotation::{exposed_secrets, is_root_administrator, obstacles, refusal, stragglers};
+use corral_planner::rotation::{
+    exposed_secrets, is_root_administrator, obstacles, refusal, stragglers, unclear_name,
+};
 use corral_store::{StateCache, StateKey, Store};
 use rustix::fs::{Access, access};
 use tokio::net::UnixListener;
@@ -232,7 +234,12 @@ impl<'a> Rotation<'a> {
     async fn answer(&self, ensemble: &Ensemble, request: &Request) -> Result<Progress, Failure> {
         let next = parse_key(&request.key)?;
         let is_current = next.expose() == self.key.expose();
-        if self.has_switched() || self.keyring.is_switching_to(self.key) {
+        // A host can be interrupted in one rotation, and then miss the next.
+        let is_overtaken = async || {
+            !is_current
+                && matches!(timeout(PROBE_TIMEOUT, ensemble.has_switched_to(&next)).await, Ok(Ok(true)))
+        };
+        if self.has_switched() || self.keyring.is_switching_to(self.key) && !is_overtaken().await {
             return match self.keyring.next().is_none_or(|staged| staged.expose() == next.expose()) {
                 true => Ok(Progress::Switching),
                 false => Err(Failure::Refused(
@@ -244,11 +251,14 @@ impl<'a> Rotation<'a> {
         }
         if is_current && self.keyring.earlier()?.iter().all(|key| key == self.key.expose()) {
             return Err(Failure::Refused(
-                "this host already uses this key, and has had no other. Generate a new key with `corral key`"
-                    .into(),
+                "this is the current key. Generate a new key with `corral key`".into(),
             ));
         }
         let cache = timeout(ANSWER_TIMEOUT, self.whole_state()).await.ok().flatten();
+        if let Some(reason) = cache.as_ref().and_then(|cache| unclear_name(&cache.world(), &request.without))
+        {
+            return Err(Failure::Refused(reason));
+        }
         if is_current {
             return Ok(cache.map_or(Progress::Switching, |cache| outcome(&cache, &request.without)));
         }
@@ -265,6 +275,13 @@ impl<'a> Rotation<'a> {
         };
         let board = Board { store: &joined.store, next: &next };
         let decide = async {
+            if joined.store.state_key().await? != StateKey::Own {
+                return Err(Failure::Refused(format!(
+                    "the ACL of the znode {}/cloud does not name the cloud's key, so Corral could not convert the cluster \
+                     state. Restore that ACL",
+                    joined.store.root()
+                )));
+            }
             let ready = board.ready_hosts().await?;
             let obstacles = obstacles(&cache.world(), &ready, &request.without);
             if !request.is_confirmed || !obstacles.is_empty() {

@@ -23,7 +23,7 @@ const STRAGGLER_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const CHECKLIST: &str = "\
-All hosts have the new key. Before you switch to it:
+The cloud is ready for the new key. Before you switch to it:
   - Store the new key apart from your backups. Keep the old key for the backups that you already have.
   - Give the new CA to the clients of the API.
 The switch restarts Corral on all hosts. VMs keep running, but their disks and networks may pause for a few seconds.
@@ -67,7 +67,9 @@ pub(crate) fn run(data: &Path, command: Option<Command>) -> Result<(), Failure> 
             say!("So far, {text}.");
             return Ok(());
         }
-        say!("{CHECKLIST}");
+        if !yes {
+            say!("{CHECKLIST}");
+        }
         if !(yes || can_ask() && confirm("Do you want to switch to the new key?")?) {
             say!("The cloud still uses the old key. To switch, run the command again with --yes.");
             return Ok(());
