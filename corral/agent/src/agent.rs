@@ -31,10 +31,11 @@ use crate::drivers::Drivers;
 use crate::error::Error;
 use crate::firmware;
 use crate::guest::{GuestDisk, GuestSpec, Purpose, hardware_setting_paths};
-use crate::host_shutdown::ShutdownFiles;
+use crate::host_shutdown::StoppedWithHost;
 use crate::monitor::GuestSource;
 use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
+use crate::shutdown_timeout::{self, SavedTimeout};
 use crate::storage::ceph::{CephFence, CephPools, ProbeSetup, Probes, ceph_problem};
 use crate::storage::tasks::{Worker, WorkerSetup};
 use crate::storage::{CdChanger, Images, Paths, StorageReconciler, StorageTasks, SwitchLog, restic_problem};
@@ -103,7 +104,8 @@ pub struct Agent {
     probes: Probes,
     paths: Paths,
     switches: SwitchLog,
-    shutdown_files: ShutdownFiles,
+    stopped_with_host: StoppedWithHost,
+    shutdown_timeout: SavedTimeout,
     worker: Arc<Worker>,
     /// The value of [`Host::reconnects`] when this agent started.
     reconnects: u32,
@@ -203,7 +205,8 @@ impl Agent {
         Ok(Self {
             paths: Paths::new(store.clone(), zone),
             switches: SwitchLog::open(setup.directory.join("switches.json"))?,
-            shutdown_files: ShutdownFiles::open(&setup.directory),
+            stopped_with_host: StoppedWithHost::read(&setup.directory),
+            shutdown_timeout: SavedTimeout::open(&setup.directory, shutdown_timeout::OF_HOST),
             setup,
             store,
             cache,
@@ -416,7 +419,7 @@ impl Agent {
             self.confinement.follow((plan, &observed), |vm| mirrors.contains_key(&vm), ports).await?;
         let timeout = self.cache.world().setting(&VM_SHUTDOWN_TIMEOUT, Scope::Host(self.setup.id));
         observed.shutdown_timeout_ms = Some(timeout.as_millis() as u64);
-        self.shutdown_files.save_timeout(timeout.as_millis() as u64);
+        self.shutdown_timeout.set(timeout);
         update_access(&self.cache.world(), self.setup.id, plan, &mut observed);
         Ok(observed)
     }
@@ -428,7 +431,7 @@ impl Agent {
     fn decide(&self, plan: &HostPlan, observed: &ObservedHost) -> (Decision, Vec<(VmId, MirrorAction)>) {
         let mut decision = reconcile(plan, observed, &self.reported);
         decision.report.session = self.store.session().or(self.reported.session);
-        decision.report.stopped_with_host = self.shutdown_files.stopped_in(&decision.report);
+        decision.report.stopped_with_host = self.stopped_with_host.among(&decision.report);
         decision.report.low_disk = self.setup.disk_guard.state().host.low;
         decision.report.hardware = self.compute.hardware();
         decision.report.system_users.clone_from(&self.system_users);

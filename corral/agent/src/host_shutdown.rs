@@ -1,7 +1,7 @@
 //! Stops the VMs and the storage daemon of a host that is shutting down.
 //!
 //! systemd runs this step after Corral has exited. It needs only libvirt and the data directory, because the ensemble
-//! may be shutting down too. The agent and this step exchange two files.
+//! may be shutting down too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use corral_libvirt::{Domain, Refusal};
 use corral_model::{Epoch, GuestState, HostReport, VmId};
-use corral_planner::host::SHUTDOWN_TIMEOUT_MS;
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -19,14 +18,16 @@ use crate::connection::LibvirtOptions;
 use crate::error::Error;
 use crate::network::program;
 use crate::saved::Saved;
+use crate::shutdown_timeout::{OF_HOST, OF_POOL, SavedTimeout};
 use crate::storage::Exports;
 use crate::xml;
 
 /// The instances that a shutdown of the host has stopped.
 const STOPPED_FILE: &str = "stopped-with-host.json";
 
-/// The host's `vm.shutdown.timeout` in milliseconds, unless that has its default.
-const TIMEOUT_FILE: &str = "shutdown-timeout.json";
+/// How much later than this host another host may begin to stop its guests. Without a quorum, Corral first tries for a
+/// session timeout to record its shutdown.
+const OTHER_HOSTS_LAG: Duration = Duration::from_secs(30);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -46,12 +47,12 @@ pub async fn is_in_progress() -> Result<bool, Error> {
 /// Shuts down all of Corral's VMs at once, and then the storage daemon. Powers off a VM whose guest does not shut down in
 /// time. Passes a line about each VM to `log`, and returns the steps that have failed.
 pub async fn run(directory: &Path, libvirt: &LibvirtOptions, log: impl Fn(String)) -> Vec<Error> {
-    let saved = Saved::<Option<u64>>::open(directory.join(TIMEOUT_FILE));
-    let limit = Duration::from_millis(saved.ok().and_then(|it| *it).unwrap_or(SHUTDOWN_TIMEOUT_MS));
+    let [limit, others_limit] = [OF_HOST, OF_POOL].map(|name| SavedTimeout::open(directory, name).get());
     let (mut errors, log) = (Vec::new(), &log);
     let domains = own_domains(libvirt).await.map_err(|error| errors.push(error)).unwrap_or_default();
     errors.extend(record(directory, &domains).err());
-    let deadline = Instant::now() + limit;
+    let (deadline, others_deadline) =
+        (Instant::now() + limit, Instant::now() + others_limit + OTHER_HOSTS_LAG);
     let stops = domains.iter().map(|domain| async move {
         if timeout_at(deadline, shut_down(libvirt, domain)).await.is_ok() {
             log(format!("{} has shut down", domain.name));
@@ -63,7 +64,7 @@ pub async fn run(directory: &Path, libvirt: &LibvirtOptions, log: impl Fn(String
     errors.extend(join_all(stops).await.into_iter().filter_map(Result::err));
 
     // If the whole cloud is shutting down, the guests on other hosts still have to write to their disks here.
-    if timeout_at(deadline, await_no_clients(directory)).await.is_err() {
+    if timeout_at(others_deadline, await_no_clients(directory)).await.is_err() {
         log("other hosts still use disks on this host; their VMs stall until this host returns".into());
     }
     let hung = || Error::Program { program: "qemu-storage-daemon", reason: "it does not respond".into() };
@@ -143,33 +144,22 @@ fn has_clients(table: &str, port: u16) -> bool {
     })
 }
 
-/// The agent's side of the two files. A damaged file or a full disk must not stop the agent.
+/// The instances that the last shutdown of this host has stopped.
 #[derive(Debug)]
-pub(crate) struct ShutdownFiles {
-    stopped: BTreeMap<VmId, Epoch>,
-    timeout_ms: Option<Saved<Option<u64>>>,
-}
+pub(crate) struct StoppedWithHost(BTreeMap<VmId, Epoch>);
 
-impl ShutdownFiles {
-    pub(crate) fn open(directory: &Path) -> Self {
-        let warn = |error: &Error| tracing::warn!(%error, "ignoring a file about the host's shutdown; delete the file");
-        let stopped = Saved::<BTreeMap<VmId, Epoch>>::open(directory.join(STOPPED_FILE)).inspect_err(warn);
-        Self {
-            stopped: stopped.map(|saved| (*saved).clone()).unwrap_or_default(),
-            timeout_ms: Saved::open(directory.join(TIMEOUT_FILE)).inspect_err(warn).ok(),
-        }
-    }
-
-    pub(crate) fn save_timeout(&mut self, ms: u64) {
-        let value = (ms != SHUTDOWN_TIMEOUT_MS).then_some(ms);
-        if let Some(Err(error)) = self.timeout_ms.as_mut().map(|saved| saved.change(|it| *it = value)) {
-            tracing::debug!(%error, "failed to save vm.shutdown.timeout; retrying later");
-        }
+impl StoppedWithHost {
+    /// A damaged file does not stop the agent.
+    pub(crate) fn read(directory: &Path) -> Self {
+        let saved = Saved::<BTreeMap<VmId, Epoch>>::open(directory.join(STOPPED_FILE));
+        let saved = saved
+            .inspect_err(|error| tracing::warn!(%error, "ignoring a list of stopped VMs; delete the file"));
+        Self(saved.map(|saved| (*saved).clone()).unwrap_or_default())
     }
 
     /// Returns the VMs in `report` whose instances were stopped by a shutdown of the host.
-    pub(crate) fn stopped_in(&self, report: &HostReport) -> BTreeSet<VmId> {
-        let stopped = self.stopped.iter().filter(|&(vm, &epoch)| {
+    pub(crate) fn among(&self, report: &HostReport) -> BTreeSet<VmId> {
+        let stopped = self.0.iter().filter(|&(vm, &epoch)| {
             report
                 .guests
                 .get(vm)
@@ -195,7 +185,7 @@ mod tests {
             record(path, domains).unwrap();
             let guest = GuestReport { epoch: Epoch(epoch), state: GuestState::Off(Ending::Lost) };
             let report = HostReport { guests: [(vm, guest)].into(), ..HostReport::default() };
-            ShutdownFiles::open(path).stopped_in(&report).contains(&vm)
+            StoppedWithHost::read(path).among(&report).contains(&vm)
         };
         assert!(!is_reported(1, &[]));
         assert!(is_reported(1, &[xml::domain_of(vm)]));

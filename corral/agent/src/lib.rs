@@ -39,6 +39,7 @@ mod priority;
 mod qcow2_header;
 mod saved;
 mod serial_log;
+mod shutdown_timeout;
 mod ssh_relay;
 mod storage;
 pub mod survey;

@@ -2,8 +2,10 @@
 
 use alloc::format;
 use alloc::string::{String, ToString as _};
+use core::time::Duration;
 
-use corral_model::{Facts, HostEntry, PoolId, PoolProbe, VolumeLocation, World};
+use corral_model::settings::{FAILOVER_SHUTDOWN_DELAY, VM_SHUTDOWN_TIMEOUT};
+use corral_model::{Facts, HostEntry, HostId, PoolId, PoolProbe, Scope, VolumeLocation, World};
 
 /// The health of a storage pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,4 +110,16 @@ pub(crate) fn outage(world: &World, location: VolumeLocation) -> Option<String> 
         VolumeLocation::Host(_) => "is unreachable".into(),
     };
     Some(format!("{}, which {clause}", describe(world, location)))
+}
+
+/// Returns how long the VMs of a host whose agent has stopped cleanly wait for it. If the host is shutting down, its
+/// guests first get their time to shut down.
+pub(crate) fn shutdown_delay(world: &World, host: HostId) -> Duration {
+    let is_host_shutdown = world.hosts.status(host).is_some_and(|report| report.is_host_shutdown);
+    let guests = if is_host_shutdown {
+        world.setting(&VM_SHUTDOWN_TIMEOUT, Scope::Host(host))
+    } else {
+        Duration::ZERO
+    };
+    guests + world.setting(&FAILOVER_SHUTDOWN_DELAY, Scope::Host(host))
 }

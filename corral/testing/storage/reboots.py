@@ -48,11 +48,17 @@ def boot(host: Host) -> None:
     host.start()
 
 
+def set_timeout(rig: Rig, seconds: int) -> None:
+    rig.corral("set", "vm.shutdown.timeout", str(seconds))
+    files = [rig.h1.data / "shutdown-timeout.json", rig.storage.data / "pool-shutdown-timeout.json"]
+    until(lambda: all(it.exists() and it.read_text() == f"{seconds}000" for it in files), "the hosts save the timeout")
+
+
 @scenario
 def one_host(rig: RebootRig) -> None:
     """Guests on each kind of storage shut down while another one hangs, and all return without high availability."""
     assert rig.corral("set", "host.reserved.mem.percent", "--show").strip() == "3", "a new cloud reserves memory"
-    rig.corral("set", "vm.shutdown.timeout", "20")
+    set_timeout(rig, 20)
     hung = rig.deploy("hung", "local", rig.h1)
     vms = [hung, *(rig.deploy(f"on-{kind}", kind, rig.h1) for kind in KINDS)]
     for vm in vms:
@@ -80,18 +86,15 @@ def one_host(rig: RebootRig) -> None:
 @scenario
 def storage_host(rig: RebootRig) -> None:
     """A guest survives a reboot of its storage host, and shuts down cleanly if both hosts go down together."""
-    rig.corral("set", "vm.shutdown.timeout", "60")
     vm = rig.deploy("web", "nbd", rig.h1)
     rig.api("updateVirtualMachine", id=vm.id, haenable=False)
-    # A host without the role `agent` waits for a minute, which is too long for a test.
-    limit = rig.storage.data / "shutdown-timeout.json"
-    limit.write_text("2000")
+    set_timeout(rig, 2)
     with vm.unharmed():
         assert "other hosts still use disks" in output_of(begin_shutdown(rig.storage))
         assert not rig.storage.storage_daemon()
         boot(rig.storage)
         rig.start_corral()
-    limit.unlink()
+    set_timeout(rig, 120)
 
     # The storage host is the only voter, so h1 shuts down without an ensemble.
     waiting = begin_shutdown(rig.storage)

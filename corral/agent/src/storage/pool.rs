@@ -7,8 +7,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use corral_model::settings::VM_SHUTDOWN_TIMEOUT;
 use corral_model::{
-    DiskId, Epoch, HostId, Pool, PoolId, PoolPlan, PoolReport, PoolSettings, Restoration, Restored,
+    DiskId, Epoch, HostId, Pool, PoolId, PoolPlan, PoolReport, PoolSettings, Restoration, Restored, Scope,
     Transaction, Versioned, VolumeLocation, World, WriteGrant, ZoneId, path,
 };
 use corral_planner::pool::{ObservedPool, PoolAction, admit};
@@ -21,6 +22,7 @@ use crate::disk_guard::{DiskGuard, Shortage};
 use crate::error::Error;
 use crate::presence::Presence;
 use crate::saved::Saved;
+use crate::shutdown_timeout::{OF_POOL, SavedTimeout};
 use crate::storage::ceph::CephPools;
 use crate::storage::disks::Disks;
 use crate::storage::exports::{CacheMode, Exports};
@@ -191,8 +193,11 @@ impl PoolAgent {
         }
         let tasks = self.plan().tasks;
         self.setup.tasks.recover(&self.worker, &tasks, &self.reported.tasks).await;
+        let mut shutdown_timeout = SavedTimeout::open(&self.setup.directory, OF_POOL);
         loop {
             self.alive.check()?;
+            let timeout = self.cache.world().setting(&VM_SHUTDOWN_TIMEOUT, Scope::Cloud);
+            shutdown_timeout.set(timeout);
             if !self.setup.is_simulated && !self.volumes.is_full() {
                 self.reserve.fill();
             }

@@ -6,6 +6,7 @@ use alloc::string::{String, ToString as _};
 use corral_model::{HostId, Scope, World, settings};
 
 use super::round::Round;
+use crate::health;
 
 /// Whether a host's agent has a session.
 pub(super) fn is_alive(world: &World, host: HostId) -> bool {
@@ -38,14 +39,17 @@ pub(super) fn is_shut_down(world: &World, host: HostId) -> bool {
 /// If a host's agent has shut down cleanly, returns the time from which the host may count as lost.
 fn shutdown_deadline_ms(world: &World, host: HostId) -> Option<i64> {
     let away_ms = world.hosts.status(host)?.away_ms?;
-    let delay = world.setting(&settings::FAILOVER_SHUTDOWN_DELAY, Scope::Host(host));
-    Some(away_ms.saturating_add(delay.as_millis() as i64 + 1))
+    Some(away_ms.saturating_add(health::shutdown_delay(world, host).as_millis() as i64 + 1))
 }
 
 /// Marks the hosts whose `failover.delay` has not passed, and schedules a round for the end of each delay.
 pub(super) fn await_absent(round: &mut Round<'_>, absent_since_ms: &BTreeMap<HostId, i64>) {
     for (&host, &since_ms) in absent_since_ms {
-        let delay = round.world.setting(&settings::FAILOVER_DELAY, Scope::Host(host));
+        let mut delay = round.world.setting(&settings::FAILOVER_DELAY, Scope::Host(host));
+        if is_shut_down(round.world, host) {
+            // After a shutdown of the whole cloud, the host may only be booting more slowly than the controller's.
+            delay = delay.max(health::shutdown_delay(round.world, host));
+        }
         if !delay.is_zero() && round.is_before(since_ms + delay.as_millis() as i64)
             || shutdown_deadline_ms(round.world, host).is_some_and(|deadline_ms| round.is_before(deadline_ms))
         {

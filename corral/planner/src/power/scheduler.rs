@@ -148,9 +148,13 @@ impl Scheduler {
 /// Returns how long a host must be silent before it is powered off. It includes the wait before the host's VMs fail over.
 fn patience_ms(world: &World, host: HostId) -> i64 {
     let is_away = world.hosts.status(host).is_some_and(|report| report.away_ms.is_some());
-    let failover = if is_away { &settings::FAILOVER_SHUTDOWN_DELAY } else { &settings::FAILOVER_DELAY };
     let scope = Scope::Host(host);
-    millis(world.setting(failover, scope) + world.setting(&settings::HOST_HA_FENCE_DELAY, scope))
+    let failover = if is_away {
+        crate::health::shutdown_delay(world, host)
+    } else {
+        world.setting(&settings::FAILOVER_DELAY, scope)
+    };
+    millis(failover + world.setting(&settings::HOST_HA_FENCE_DELAY, scope))
 }
 
 fn probe_interval_ms(world: &World, host: HostId) -> i64 {

@@ -60,9 +60,16 @@ fn pooled_vm_starts_elsewhere_if_its_host_stays_off() {
     cloud.run_for(10);
     assert!(cloud.hosts_of(vm).is_empty());
     let why = obstacle(cloud.world(), vm, cloud.now_ms).unwrap();
-    assert!(why.contains("was shut down or is rebooting") && why.contains("300 seconds"), "{why}");
+    assert!(why.contains("was shut down or is rebooting") && why.contains("360 seconds"), "{why}");
 
-    cloud.advance_time(301_000);
+    let at = |seconds: i64| cloud.now_ms + seconds * 1000;
+    assert!(controller::plan(cloud.world(), at(330)).is_empty(), "the guests' timeout comes first");
+    let mut exclusions = controller::Exclusions::default();
+    exclusions.note_absent_hosts(cloud.world(), at(1000));
+    let plan = controller::plan_without(cloud.world(), at(1100), &exclusions);
+    assert!(plan.transactions.is_empty(), "a controller that has just booted waits for the host");
+
+    cloud.advance_time(361_000);
     cloud.run_for(20);
     assert_restarted(&cloud, vm);
     assert_eq!(cloud.hosts_of(vm), [1 - number]);

@@ -150,7 +150,7 @@ fn lifecycle_obstacle(world: &World, vm: VmId, now_ms: i64) -> Option<String> {
             return Some(format!("{returns}."));
         }
         if !host::is_lost(planner.round, host) {
-            let seconds = world.setting(&FAILOVER_SHUTDOWN_DELAY, Scope::Host(host)).as_secs();
+            let seconds = health::shutdown_delay(world, host).as_secs();
             return Some(format!("{returns}, or on another host {seconds} seconds after the shutdown."));
         }
     }
