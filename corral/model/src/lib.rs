@@ -73,6 +73,7 @@ mod rebalance;
 mod record;
 mod resource;
 mod restoration;
+mod revision_cache;
 mod rule;
 mod scope;
 mod secondary_address;
@@ -184,6 +185,7 @@ pub use rebalance::{Rebalance, RebalanceStep, StepState};
 pub use record::{Record, Versioned, Znode};
 pub use resource::{Directory, Entry, Managed, NoStatus, Resource, Table};
 pub use restoration::{Restoration, Restored};
+pub use revision_cache::RevisionCache;
 pub use rule::{
     Algorithm, Balancer, BalancerProtocol, EgressRule, FirewallRule, ForwardRule, GroupRule, HealthCheck,
     Ipv6Rule, Remote, Rule, RuleAction, SecurityGroup,

@@ -30,6 +30,7 @@ use crate::notes::Notes;
 use crate::public_address::PublicAllocation;
 use crate::record::{Record, Versioned, Znode};
 use crate::resource::{Directory, Entry, Resource, plain_resource, update, version_of};
+use crate::revision_cache::RevisionCache;
 use crate::rule::{Rule, RuleAction, SecurityGroup};
 use crate::target::JobCommand;
 use crate::vpc::{Acl, AclRule, NetworkRole, Vpc};
@@ -303,6 +304,8 @@ pub struct NetworkEntry {
     pub rules: BTreeMap<RuleId, Versioned<Rule>>,
     /// The security groups. Only the zone's shared network has any.
     pub groups: BTreeMap<SecurityGroupId, Versioned<SecurityGroup>>,
+    /// The latest result of [`gateway_revision`](Self::gateway_revision).
+    pub revision_cache: RevisionCache,
 }
 
 impl NetworkEntry {
@@ -344,11 +347,15 @@ impl NetworkEntry {
     /// Returns a hash of the network's public addresses and rules. A gateway reports this hash to show which
     /// configuration it has applied.
     pub fn gateway_revision(&self) -> u64 {
-        let rules = self.rules.iter().map(|(id, rule)| (id, &rule.action));
+        let with_rules = || self.hash_with(&self.rules.iter().map(|(id, rule)| (id, &rule.action)).collect());
+        self.revision_cache.get_or_compute(self.hash_with(&BTreeMap::new()), with_rules)
+    }
+
+    fn hash_with(&self, rules: &BTreeMap<&RuleId, &RuleAction>) -> u64 {
         let inputs = (
             self.spec.as_ref().map(|spec| (&spec.domain, spec.egress_allowed)),
             self.status.as_ref().map(|status| (&status.addresses, status.address_changes)),
-            rules.collect::<BTreeMap<_, _>>(),
+            rules,
         );
         let mut bytes = serde_json::to_vec(&inputs).unwrap_or_default();
         // Earlier releases must compute the same hash for a network without IPv6.
@@ -450,7 +457,10 @@ impl Entry<NetworkSpec, NetworkAllocation> for NetworkEntry {
                         None => entry.log_slots.remove(&slot),
                     };
                 }
-                Some(Some(Child::Rule(id))) => apply_to_map::<_, Rule>(&mut entry.rules, id, znode)?,
+                Some(Some(Child::Rule(id))) => {
+                    entry.revision_cache = RevisionCache::default();
+                    apply_to_map::<_, Rule>(&mut entry.rules, id, znode)?;
+                }
                 Some(Some(Child::Group(id))) => {
                     apply_to_map::<_, SecurityGroup>(&mut entry.groups, id, znode)?
                 }

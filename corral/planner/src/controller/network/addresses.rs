@@ -9,7 +9,7 @@ use corral_model::{
     PublicAddressId, PublicAllocation, PublicRange, Resource as _, Transaction, path,
 };
 
-use super::planner::{NetworkPlanner, Request, StoredNetwork};
+use super::planner::{NetworkPlanner, Request, StoredNetwork, current_report};
 use crate::controller::nic;
 use crate::machines::machines;
 
@@ -169,7 +169,7 @@ impl NetworkPlanner<'_, '_> {
     pub(super) fn gateway_has_dropped(&self, network: &StoredNetwork<'_>, address: PublicAddressId) -> bool {
         network.entry.status.as_ref().is_some_and(|allocation| {
             let has_reported =
-                || self.current_report(network.id).is_some_and(|it| !it.addresses.contains(&address));
+                || current_report(self.world, network.id).is_some_and(|it| !it.addresses.contains(&address));
             !allocation.addresses.contains_key(&address) && (allocation.gateway.is_none() || has_reported())
         })
     }

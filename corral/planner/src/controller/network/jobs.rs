@@ -11,7 +11,7 @@ use corral_model::{
 
 use super::cleanup::users;
 use super::explain::network_obstacle;
-use super::planner::{NetworkJob, NetworkPlanner, Request, StoredNetwork};
+use super::planner::{NetworkJob, NetworkPlanner, Request, StoredNetwork, current_report};
 use crate::controller::host;
 
 enum Progress {
@@ -97,7 +97,7 @@ impl NetworkPlanner<'_, '_> {
             }
             NetworkCommand::Apply | NetworkCommand::Associate(_) | NetworkCommand::Restart => {
                 if allocation.gateway.is_some() {
-                    done_if(self.current_report(network.id).is_some_and(|report| !report.silenced))
+                    done_if(current_report(self.world, network.id).is_some_and(|report| !report.silenced))
                 } else if network.id == self.round.shared_network() && allocation.addresses.is_empty() {
                     Progress::Done
                 } else {
@@ -110,7 +110,7 @@ impl NetworkPlanner<'_, '_> {
     /// Returns the failure of a job whose load balancer the gateway cannot run. Only the receipt names the load balancer.
     fn balancer_failure(&self, network: NetworkId, job: &NetworkJob<'_>) -> Option<Failure> {
         let rule = self.world.receipts.get(&job.id)?.event.as_ref()?.resource.into();
-        let reason = self.current_report(network)?.failed_balancers.get(&rule)?;
+        let reason = current_report(self.world, network)?.failed_balancers.get(&rule)?;
         let text = format!("the change is stored, but the load balancer has a problem: {reason}");
         Some(Failure { kind: FailureKind::Refused, text })
     }

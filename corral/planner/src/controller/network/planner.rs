@@ -2,7 +2,6 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use core::cell::RefCell;
 use core::net::Ipv4Addr;
 
 use corral_model::{
@@ -71,16 +70,9 @@ pub(super) struct NetworkPlanner<'r, 'w> {
     pub(super) reallocated: BTreeSet<NetworkId>,
     /// The addresses of the cloud's own machines. Computed on first use.
     machines: Option<BTreeMap<Ipv4Addr, Machine<'w>>>,
-    /// The results of [`current_report`], which hashes all rules of a network. Each waiting job needs it.
-    current_reports: RefCell<BTreeMap<NetworkId, Option<&'w GatewayReport>>>,
 }
 
 impl<'r, 'w> NetworkPlanner<'r, 'w> {
-    pub(super) fn current_report(&self, network: NetworkId) -> Option<&'w GatewayReport> {
-        let mut known = self.current_reports.borrow_mut();
-        *known.entry(network).or_insert_with(|| current_report(self.world, network))
-    }
-
     pub(super) fn new(round: &'r mut Round<'w>) -> Self {
         let world = round.world;
         let (mut reported_epochs, mut refused_epochs) = (BTreeMap::new(), BTreeMap::new());
@@ -109,7 +101,6 @@ impl<'r, 'w> NetworkPlanner<'r, 'w> {
             taken_on_uplink,
             reallocated: BTreeSet::new(),
             machines: None,
-            current_reports: RefCell::default(),
         }
     }
 

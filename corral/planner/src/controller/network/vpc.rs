@@ -11,7 +11,7 @@ use corral_model::{
     ZoneId,
 };
 
-use super::planner::{NetworkPlanner, StoredNetwork, has_nics};
+use super::planner::{NetworkPlanner, StoredNetwork, current_report, has_nics};
 use crate::controller::host;
 
 /// Iterates over the tiers that a VPC's record lists.
@@ -125,7 +125,7 @@ impl<'w> NetworkPlanner<'_, 'w> {
         let allocation = self.world.nets.status(vpc).filter(|_| !self.reallocated.contains(&vpc))?;
         let is_free = allocation.previous_gateways.is_empty()
             && !allocation.tiers.contains(&network.id)
-            && (allocation.gateway.is_none() || self.current_report(vpc).is_some());
+            && (allocation.gateway.is_none() || current_report(self.world, vpc).is_some());
         is_free
             .then(|| Transaction::default().check(NetworkSpec::status_path(self.round.zone, vpc), allocation))
     }
