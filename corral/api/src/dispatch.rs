@@ -21,7 +21,6 @@ use crate::output::redaction::redact;
 use crate::parameters::Parameters;
 use crate::resources::TABLES;
 use crate::time::now_ms;
-use crate::time_limit::TimeLimit;
 
 const LIST_APIS: &[Command] = &[Command::read("listApis", "Lists the available commands", apis)
     .takes(&[text("name")])
@@ -41,12 +40,13 @@ pub(crate) fn available(caller: Caller) -> impl Iterator<Item = &'static Command
 }
 
 /// Runs a command within the share of the caller's account. `encode` builds the response, which can take as long as the
-/// command.
+/// command. `authenticate` runs when the command gets its turn, because the credentials may have been revoked meanwhile.
 pub(crate) async fn run<R>(
     api: &Api,
     caller: Caller,
     name: &str,
     parameters: &Parameters,
+    authenticate: impl Fn() -> Result<Caller, ApiError>,
     encode: impl Fn(Result<Answer, ApiError>) -> R,
 ) -> R {
     let Some(command) = available(caller).find(|command| command.name == name) else {
@@ -61,6 +61,9 @@ pub(crate) async fn run<R>(
                 "nothing was changed: {ENSEMBLE_UNREACHABLE}"
             ))));
         }
+        if authenticate() != Ok(caller) {
+            return encode(Err(ApiError::unauthorized()));
+        }
         let answer = execute(api, caller, command, parameters).await;
         api.share.compute(|| encode(answer))
     };
@@ -74,18 +77,12 @@ async fn execute(
     command: &Command,
     parameters: &Parameters,
 ) -> Result<Answer, ApiError> {
-    caller.confirm(&api.cache.world())?;
     command::check(command, parameters, &api.cache.world(), caller)?;
     let may_change = matches!(command.action, Action::Change(_) | Action::Wait(_));
     let acting = may_change.then(|| Arc::new(summary::acting(command, caller, parameters)));
     let api = &Api { acting: acting.clone(), ..api.clone() };
     let mut answer = match command.action {
-        Action::Read(read) => {
-            let attempt = |world: &World, limit: TimeLimit| {
-                read(&Request::new(api, world, caller, &parameters.clone().with_time_limit(limit)))
-            };
-            api.share.read(&api.cache, attempt).await
-        }
+        Action::Read(read) => api.read(caller, parameters, read).await,
         Action::Change(plan) => {
             let prepared = match command.preparation {
                 Some(prepare) => &prepare(parameters).await?,

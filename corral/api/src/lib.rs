@@ -19,6 +19,7 @@ mod dispatch;
 mod error;
 mod fuzz;
 mod http;
+mod list_limit;
 mod monitoring;
 mod output;
 mod parameters;
@@ -27,7 +28,6 @@ mod reference;
 mod resources;
 mod share;
 mod time;
-mod time_limit;
 #[cfg(test)]
 mod widening;
 

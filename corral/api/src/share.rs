@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use corral_model::settings::{API_ACCOUNT_CPU_PERCENT, API_ACCOUNT_WRITE_RATE};
 use corral_model::{AccountId, Role, Scope, World};
+use corral_planner::quota::{Holder, ResourceType};
 use corral_store::StateCache;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::block_in_place;
@@ -17,13 +18,17 @@ use tokio::time::sleep;
 
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
-use crate::time_limit::TimeLimit;
+use crate::list_limit::ListLimit;
 
 /// How many requests of one account a strict cloud accepts at once. Each occupies one of the server's 200 connections.
 const PLACES: usize = 128;
 
 /// A request takes one more of the [`PLACES`] for each multiple of this size in bytes, which bounds the queues' memory.
 const PLACE_BYTES: usize = 128 << 10;
+
+/// The size in bytes up to which an account with a quota of cluster state gets a list, unless twice that quota is more.
+/// It leaves half of the server's memory for responses to the other accounts.
+const RESPONSE_MAX: usize = 32 << 20;
 
 /// How far ahead an account may spend its CPU time.
 const CPU_CREDIT: Duration = Duration::from_secs(20);
@@ -80,9 +85,13 @@ impl Shares {
         if all.len() > 2 * world.accounts.len() {
             all.retain(|id, _| *id == caller.account || world.accounts.contains_key(id));
         }
+        let quota_mib = Holder::Account(caller.account).limit(world, ResourceType::ClusterState);
         Share {
             queues: Some(all.entry(caller.account).or_insert_with(|| Arc::new(Queues::new())).clone()),
             has_places: world.is_strict(),
+            response_max: quota_mib.map(|mib| {
+                usize::try_from(mib).unwrap_or(usize::MAX).saturating_mul(2 << 20).max(RESPONSE_MAX)
+            }),
             cpu_percent: world.setting(&API_ACCOUNT_CPU_PERCENT, scope),
             write_rate_kib: world.setting(&API_ACCOUNT_WRITE_RATE, scope),
         }
@@ -94,6 +103,7 @@ struct Queues {
     places: Semaphore,
     /// The turns of each [`Lane`], which are granted in order of arrival.
     turns: [Semaphore; 3],
+    replica: Semaphore,
     cpu: Debt,
     writes: Debt,
     slow_until: Mutex<Instant>,
@@ -105,6 +115,7 @@ impl Queues {
         Self {
             places: Semaphore::new(PLACES),
             turns: [1, 2, 1].map(Semaphore::new),
+            replica: Semaphore::new(1),
             cpu: Debt(now.into()),
             writes: Debt(now.into()),
             slow_until: now.into(),
@@ -133,6 +144,8 @@ impl Debt {
 pub(crate) struct Share {
     queues: Option<Arc<Queues>>,
     has_places: bool,
+    /// The most bytes that a list may have.
+    response_max: Option<usize>,
     cpu_percent: u64,
     write_rate_kib: u64,
 }
@@ -160,7 +173,7 @@ impl Share {
         let mut work = pin!(work);
         let metered = poll_fn(|context| {
             let began = Instant::now();
-            let polled = work.as_mut().poll(context);
+            let polled = self.compute(|| work.as_mut().poll(context));
             if let Some(cost) = (began.elapsed().min(CHARGE_MAX) * 100).checked_div(self.cpu_percent as u32) {
                 queues.cpu.charge(cost, began);
             }
@@ -197,18 +210,37 @@ impl Share {
     }
 
     /// Calls `read` with the state cache. If it exceeds its time limit, calls it again with the cache's replica.
-    pub(crate) async fn read<T>(&self, cache: &StateCache, read: impl Fn(&World, TimeLimit) -> T) -> T {
+    pub(crate) async fn read<T>(
+        &self,
+        cache: &StateCache,
+        read: impl Fn(&World, ListLimit) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let attempt = |world: &World, ends: Option<Instant>| {
+            let limit = ListLimit::new(ends, self.response_max);
+            let answer = read(world, limit.clone());
+            if limit.is_too_large() {
+                return Some(Err(ApiError::parameter(
+                    "the list is too large; pass page and a smaller pagesize",
+                )));
+            }
+            (!limit.is_late()).then_some(answer)
+        };
         if !self.is_slow() {
             let world = cache.world();
-            let limit = self.queues.as_ref().map(|_| TimeLimit::until(Instant::now() + HOLD_MAX));
-            let limit = limit.unwrap_or_default();
-            let answer = read(&world, limit.clone());
-            if !limit.is_exceeded() {
+            if let Some(answer) = attempt(&world, self.queues.as_ref().map(|_| Instant::now() + HOLD_MAX)) {
                 return answer;
             }
             self.mark_slow();
         }
-        cache.read_replica(|world| read(world, TimeLimit::default())).await
+        // Commands that wait can be many, and must not all queue ahead of the other slow accounts.
+        let _turn = match &self.queues {
+            Some(queues) => queues.replica.acquire().await.ok(),
+            None => None,
+        };
+        cache
+            .read_replica(|world| attempt(world, None))
+            .await
+            .expect("a list without a time limit should finish")
     }
 
     /// Calls `compute`. For a slow account, another thread takes over the runtime's tasks meanwhile.

@@ -34,11 +34,6 @@ impl Caller {
         })
     }
 
-    /// Fails if the user has been disabled or has got another role since the request was authenticated.
-    pub(crate) fn confirm(self, world: &World) -> Result<(), ApiError> {
-        if Self::new(world, self.user)? == self { Ok(()) } else { Err(ApiError::unauthorized()) }
-    }
-
     /// Returns whether the caller may view and change the resources of an account or a project.
     pub(crate) fn may_use(&self, world: &World, owner: AccountId) -> bool {
         self.may_administer(world, owner) || self.project_role(world, owner).is_some()

@@ -4,16 +4,33 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha1::Sha1;
+use tokio::sync::Semaphore;
+use tokio::task::block_in_place;
 
 /// The sets of punctuation characters that different clients do not percent-encode when they sign a request.
 /// Letters, digits and `. - _` are never encoded.
 const UNESCAPED_SETS: [&str; 4] = ["*", "~*", "~[]*", "~"];
 
+/// The size of parameters in bytes above which a signature is verified off the runtime's workers.
+const SHORT_MAX: usize = 4096;
+
+/// Lets the signatures of long requests occupy only one CPU. Their sender is unknown, so no account's share bounds them.
+static LONG_PERMIT: Semaphore = Semaphore::const_new(1);
+
+/// Like [`is_valid`], but does not block the runtime.
+pub(crate) async fn verify(parameters: &[(String, String)], signature: &str, secret_key: &str) -> bool {
+    if parameters.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() <= SHORT_MAX {
+        return is_valid(parameters, signature, secret_key);
+    }
+    let _turn = LONG_PERMIT.acquire().await;
+    block_in_place(|| is_valid(parameters, signature, secret_key))
+}
+
 /// Returns whether `signature` matches these request parameters and secret key. Clients differ in how they
 /// encode the signed string, so every known variant is tried.
 ///
 /// Every variant signs all parameters, so accepting several does not weaken the check.
-pub(crate) fn is_valid(parameters: &[(String, String)], signature: &str, secret_key: &str) -> bool {
+fn is_valid(parameters: &[(String, String)], signature: &str, secret_key: &str) -> bool {
     let Ok(signature) = STANDARD.decode(signature.trim()) else { return false };
     let signed: Vec<_> =
         parameters.iter().filter(|(name, _)| !name.eq_ignore_ascii_case("signature")).collect();
@@ -67,7 +84,8 @@ pub(crate) fn encode(text: &str, bare: &str) -> String {
         {
             encoded.push(character);
         } else {
-            encoded.push_str(&format!("%{byte:02X}"));
+            let digit = |half: u8| char::from(b"0123456789ABCDEF"[usize::from(half)]);
+            encoded.extend(['%', digit(byte >> 4), digit(byte & 15)]);
         }
         encoded
     })
@@ -111,6 +129,20 @@ mod tests {
         }
         assert!(is_valid(&sent, &sign(&sent, "secret"), "secret"));
         assert!(!is_valid(&sent, "no base64", "secret"));
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn long_signature_waits_for_the_permit_and_short_one_does_not() {
+        use std::task::{Context, Poll, Waker};
+
+        let [short, long] = [1, 5000].map(|len| pairs(&[("a", &"%".repeat(len))]));
+        let [of_short, of_long] = [&short, &long].map(|sent| sign(sent, "secret"));
+        let permit = LONG_PERMIT.acquire().await.unwrap();
+        let mut waiting = Box::pin(verify(&long, &of_long, "secret"));
+        assert_eq!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())), Poll::Pending);
+        assert!(verify(&short, &of_short, "secret").await);
+        drop(permit);
+        assert!(waiting.await && !verify(&long, &of_short, "secret").await);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use crate::auth::caller::{Caller, is_within};
 use crate::context::acting::Label;
 use crate::context::api::Api;
 use crate::error::ApiError;
+use crate::list_limit::ListLimit;
 use crate::output::rows::is_same_text;
 use crate::parameters::Parameters;
 
@@ -29,6 +30,21 @@ pub(crate) struct Request<'a> {
     pub(crate) caller: Caller,
     pub(crate) parameters: &'a Parameters,
     pub(crate) label: Label,
+}
+
+impl Api {
+    /// Runs a handler that only reads, within the limits that the account's share sets for lists.
+    pub(crate) async fn read<T>(
+        &self,
+        caller: Caller,
+        parameters: &Parameters,
+        handler: impl Fn(&Request<'_>) -> Result<T, ApiError>,
+    ) -> Result<T, ApiError> {
+        let attempt = |world: &World, limit: ListLimit| {
+            handler(&Request::new(self, world, caller, &parameters.clone().with_list_limit(limit)))
+        };
+        self.share.read(&self.cache, attempt).await
+    }
 }
 
 impl<'a> Request<'a> {

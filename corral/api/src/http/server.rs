@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, Uri, header};
 use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
-use corral_model::{Purpose, User, Versioned};
+use corral_model::{Purpose, User, UserId, Versioned};
 use jiff::Timestamp;
 use tracing::warn;
 
@@ -61,7 +61,7 @@ impl Api {
     }
 
     /// Verifies the request's signature and returns the user who signed it.
-    fn signer(
+    async fn signer(
         &self,
         pairs: &[(String, String)],
         parameters: &Parameters,
@@ -85,25 +85,51 @@ impl Api {
             (id, self.secret_key(user))
         };
         // The signature of a long request takes too long to verify while the cache is held.
-        let is_valid = secret.is_some_and(|secret| signature::is_valid(pairs, signature, &secret));
+        let is_valid = match secret {
+            Some(secret) => signature::verify(pairs, signature, &secret).await,
+            None => false,
+        };
         let world = self.cache.world();
         self.throttle.check_key(&world, key, source, || is_valid)?;
         Caller::new(&world, id)
     }
 
-    fn caller(
+    /// Returns the caller, and whether the request has a session.
+    async fn caller(
         &self,
         command: &str,
         pairs: &[(String, String)],
         parameters: &Parameters,
         cookies: &Cookies,
         source: Source,
-    ) -> Result<Caller, ApiError> {
+    ) -> Result<(Caller, bool), ApiError> {
         if command.is_empty() {
             return Err(ApiError::unknown_command(command));
         }
         let session = cookies.caller(&self.cache.world(), parameters)?;
-        session.map_or_else(|| self.signer(pairs, parameters, source), Ok)
+        match session {
+            Some(caller) => Ok((caller, true)),
+            None => Ok((self.signer(pairs, parameters, source).await?, false)),
+        }
+    }
+
+    /// Repeats [`caller`](Self::caller) for a request of `user`, without verifying the signature again.
+    fn caller_again(
+        &self,
+        user: UserId,
+        session: Option<&Cookies>,
+        parameters: &Parameters,
+    ) -> Result<Caller, ApiError> {
+        let world = self.cache.world();
+        if let Some(cookies) = session {
+            return cookies.caller(&world, parameters)?.ok_or_else(ApiError::unauthorized);
+        }
+        let key = world.users.get(&user).and_then(|user| Some(user.keys.as_ref()?.api_key.as_str()));
+        if key == parameters.text("apikey")? {
+            Caller::new(&world, user)
+        } else {
+            Err(ApiError::unauthorized())
+        }
     }
 }
 
@@ -157,12 +183,17 @@ async fn answer(
             response
         }
         _ => {
-            let caller = api.caller(&command, &pairs, &parameters, &cookies, source);
+            let caller = api.caller(&command, &pairs, &parameters, &cookies, source).await;
             drop(pairs);
             memory.iter().for_each(|memory| memory.release());
             let mut response = match caller {
-                Ok(caller) => {
-                    dispatch::run(&api, caller, &command, &parameters, |it| respond(form, &command, it)).await
+                Ok((caller, has_session)) => {
+                    let again =
+                        || api.caller_again(caller.user, has_session.then_some(&cookies), &parameters);
+                    dispatch::run(&api, caller, &command, &parameters, again, |it| {
+                        respond(form, &command, it)
+                    })
+                    .await
                 }
                 Err(error) => respond(form, &command, Err(error)),
             };

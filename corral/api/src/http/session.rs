@@ -10,10 +10,11 @@ use corral_model::{
 };
 use corral_responses as responses;
 use corral_store::{hash_session, hash_token};
-use tokio::sync::{Mutex, Semaphore};
+use tokio::sync::Mutex;
 use tracing::warn;
 
 use crate::auth::caller::Caller;
+use crate::auth::login_queue::LoginQueue;
 use crate::auth::password;
 use crate::auth::throttle::{Limits, Source};
 use crate::change::Change;
@@ -29,10 +30,7 @@ use crate::time::now_ms;
 /// The maximum number of sessions per user. A new login evicts the oldest.
 const SESSIONS_MAX: usize = 20;
 
-/// The maximum number of concurrent logins. Passwords are verified one at a time, so without a limit queued
-/// logins could occupy all of the server's connections.
-const LOGINS_MAX: usize = 32;
-static LOGINS: Semaphore = Semaphore::const_new(LOGINS_MAX);
+static LOGINS: LoginQueue = LoginQueue::new();
 
 /// The lock under which a login is counted and its password is verified. Without it, concurrent logins with the right
 /// password would count as failures against each other.
@@ -150,10 +148,8 @@ impl Api {
         };
         // A throttled client must not take a place in the queue.
         attempt.check(Instant::now())?;
-        let _place = LOGINS.try_acquire().map_err(|_| ApiError {
-            code: 429,
-            text: format!("{LOGINS_MAX} other logins are waiting; try again in a few seconds"),
-        })?;
+        let account = user(&self.cache.world(), parameters)?.map(|(_, user)| user.account.to_string());
+        let _place = LOGINS.enter(account.unwrap_or_else(|| format!("unknown {name}")))?;
         let turn = VERIFYING.lock().await;
         attempt.begin(Instant::now())?;
         let Some((id, hash)) = self.verify_password(parameters, password).await? else {

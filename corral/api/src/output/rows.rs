@@ -1,9 +1,8 @@
 //! Filtering and pagination for list commands. A row is rendered only if a filter reads it or if it is on the requested
-//! page, and every loop over rows obeys the request's [`TimeLimit`].
+//! page, and every loop over rows obeys the request's [`ListLimit`].
 
 use std::borrow::Cow;
-use std::cell::{Cell, OnceCell};
-use std::collections::BTreeMap;
+use std::cell::OnceCell;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -13,10 +12,10 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use crate::error::ApiError;
+use crate::list_limit::ListLimit;
 use crate::output::answer::{Answer, serialize};
 use crate::parameters::Parameters;
 use crate::time::parse_timestamp;
-use crate::time_limit::TimeLimit;
 
 /// Applies the common filters (`id`, `ids`, `name` and `keyword`) and returns the requested page.
 pub(crate) fn filtered(
@@ -46,13 +45,6 @@ pub(crate) fn filtered(
 /// Compares two texts as CloudStack's database does, ignoring case.
 pub(crate) fn is_same_text(one: &str, other: &str) -> bool {
     one.chars().flat_map(char::to_lowercase).eq(other.chars().flat_map(char::to_lowercase))
-}
-
-/// Returns whether `tags` include all of `wanted`, ignoring case.
-pub(crate) fn has_tags(tags: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
-    wanted
-        .iter()
-        .all(|wanted| tags.iter().any(|tag| is_same_text(tag.0, wanted.0) && is_same_text(tag.1, wanted.1)))
 }
 
 /// Keeps the items named `wanted`. Case is ignored unless an item has exactly that name. Corral allows names that differ
@@ -143,7 +135,7 @@ pub(crate) fn keep_if(
     parameters: &Parameters,
     is_wanted: impl Fn(&Row<'_>) -> bool,
 ) {
-    rows.retain(|row| parameters.time_limit().allows_row() && is_wanted(row));
+    rows.retain(|row| parameters.list_limit().allows_row() && is_wanted(row));
 }
 
 /// Keeps the rows in which one of `fields` contains the `keyword` parameter, ignoring case.
@@ -205,40 +197,42 @@ pub(crate) fn period(parameters: &Parameters) -> Result<RangeInclusive<i64>, Api
 /// A row of a list, which is rendered when it is first needed. Filters read its fields by name, so they see exactly the
 /// values that clients see.
 pub(crate) struct Row<'a> {
-    render: Cell<Option<Box<dyn FnOnce() -> Answer + 'a>>>,
-    rendered: OnceCell<Answer>,
+    render: Box<dyn Fn() -> Answer + 'a>,
+    /// The fields other than lists, such as tags. Those would take far more memory, and no filter reads them.
+    filtered_fields: OnceCell<Answer>,
 }
 
 impl Row<'_> {
-    fn render(&self) -> Answer {
-        self.render.take().map(|render| render()).unwrap_or_default()
-    }
-
     pub(crate) fn field(&self, name: &str) -> &Value {
-        self.rendered.get_or_init(|| self.render()).field(name)
-    }
-
-    fn into_value(mut self) -> Value {
-        self.rendered.take().unwrap_or_else(|| self.render()).into_fields().into()
+        let render = || {
+            let mut row = (self.render)();
+            row.fields_mut().retain(|_, value| !value.is_array());
+            row
+        };
+        self.filtered_fields.get_or_init(render).field(name)
     }
 }
 
 /// Returns a row for each item. `describe` converts an item to its response.
-pub(crate) fn to_rows<'a, T: 'a, R: Serialize>(
+pub(crate) fn to_rows<'a, T: Clone + 'a, R: Serialize>(
     items: impl IntoIterator<Item = T>,
     describe: impl Fn(T) -> R + 'a,
 ) -> Vec<Row<'a>> {
     let describe = Rc::new(describe);
     let row = |item: T| {
         let describe = Rc::clone(&describe);
-        let render: Box<dyn FnOnce() -> Answer + 'a> = Box::new(move || Answer::new(&describe(item)));
-        Row { render: Cell::new(Some(render)), rendered: OnceCell::new() }
+        Row {
+            render: Box::new(move || Answer::new(&describe(item.clone()))),
+            filtered_fields: OnceCell::new(),
+        }
     };
     items.into_iter().map(row).collect()
 }
 
 /// Like [`to_rows`], for responses that exist already. Use it only for lists that ordinary accounts cannot lengthen.
-pub(crate) fn described_rows<'a, R: Serialize + 'a>(responses: impl IntoIterator<Item = R>) -> Vec<Row<'a>> {
+pub(crate) fn described_rows<'a, R: Serialize + Clone + 'a>(
+    responses: impl IntoIterator<Item = R>,
+) -> Vec<Row<'a>> {
     to_rows(responses, |response| response)
 }
 
@@ -247,7 +241,7 @@ pub(crate) fn described_rows<'a, R: Serialize + 'a>(responses: impl IntoIterator
 pub(crate) struct Page {
     first: usize,
     size: usize,
-    time_limit: TimeLimit,
+    list_limit: ListLimit,
 }
 
 /// The maximum page size, in rows.
@@ -257,14 +251,14 @@ impl Page {
     /// Reads `page` and `pagesize`. The default is the first page.
     pub(crate) fn from_parameters(parameters: &Parameters) -> Result<Self, ApiError> {
         let (page, size) = (parameters.read::<i64>("page")?, parameters.read::<i64>("pagesize")?);
-        let time_limit = parameters.time_limit().clone();
+        let list_limit = parameters.list_limit().clone();
         match (page, size) {
-            (None, None) => Ok(Self { first: 0, size: PAGE_MAX as usize, time_limit }),
-            (None, Some(-1)) => Ok(Self { first: 0, size: usize::MAX, time_limit }),
+            (None, None) => Ok(Self { first: 0, size: PAGE_MAX as usize, list_limit }),
+            (None, Some(-1)) => Ok(Self { first: 0, size: usize::MAX, list_limit }),
             (Some(page @ 1..), Some(size @ 1..=PAGE_MAX)) => Ok(Self {
                 first: (page as usize - 1).saturating_mul(size as usize),
                 size: size as usize,
-                time_limit,
+                list_limit,
             }),
             (Some(_), Some(_)) => Err(ApiError::parameter(format_args!(
                 "page must be at least 1, and pagesize must be at most {PAGE_MAX}"
@@ -275,7 +269,7 @@ impl Page {
 
     /// Builds a list response that contains only those `rows` that fall on this page.
     pub(crate) fn of(self, key: &str, rows: Vec<Row<'_>>) -> Answer {
-        Answer::list_of_values(key, rows.len(), self.select(rows).map(Row::into_value).collect())
+        self.list(key, rows, |row| (row.render)().into_fields().into())
     }
 
     /// Builds a list response from the items of `matches` that fall on this page. `describe` converts an item
@@ -284,24 +278,28 @@ impl Page {
         self,
         key: &str,
         matches: Vec<T>,
-        describe: impl FnMut(T) -> R,
+        mut describe: impl FnMut(T) -> R,
     ) -> Answer {
-        Answer::list_of_values(
-            key,
-            matches.len(),
-            self.select(matches).map(describe).map(|it| serialize(&it)).collect(),
-        )
+        self.list(key, matches, |item| serialize(&describe(item)))
+    }
+
+    fn list<T>(self, key: &str, matches: Vec<T>, render: impl FnMut(T) -> Value) -> Answer {
+        let (count, limit) = (matches.len(), self.list_limit.clone());
+        let rows = self.select(matches).map(render).inspect(|row| limit.add(row));
+        Answer::list_of_values(key, count, rows.collect())
     }
 
     /// Returns the items of `matches` that fall on this page.
     pub(crate) fn select<T>(self, matches: Vec<T>) -> impl Iterator<Item = T> {
-        let Self { first, size, time_limit } = self;
-        matches.into_iter().skip(first).take(size).take_while(move |_| time_limit.allows_row())
+        let Self { first, size, list_limit } = self;
+        matches.into_iter().skip(first).take(size).take_while(move |_| list_limit.allows_row())
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+
     use serde_json::json;
 
     use super::*;
@@ -331,25 +329,40 @@ mod tests {
     }
 
     /// Lists 100 rows. Returns the answer, and how many rows were rendered.
-    fn list_numbers(query: &str, time_limit: TimeLimit) -> (Value, usize) {
+    fn list_numbers(query: &str, list_limit: ListLimit) -> (Value, usize) {
         let pairs: Vec<_> = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         let rendered = Cell::new(0);
         let rows = to_rows(0..100, |number: u8| {
             rendered.set(rendered.get() + 1);
             json!({ "name": number.to_string() })
         });
-        let answer = filtered("x", rows, &Parameters::new(&pairs).with_time_limit(time_limit)).unwrap();
+        let answer = filtered("x", rows, &Parameters::new(&pairs).with_list_limit(list_limit)).unwrap();
         (answer.into_fields().into(), rendered.get())
     }
 
     #[test]
     fn list_without_a_filter_renders_only_its_page() {
-        let listed = |query| list_numbers(query, TimeLimit::default());
+        let listed = |query| list_numbers(query, ListLimit::default());
         assert_eq!(listed("page=4&pagesize=1"), (json!({ "count": 100, "x": [{ "name": "3" }] }), 1));
         assert_eq!(
             listed("page=2&pagesize=1&keyword=7"),
-            (json!({ "count": 19, "x": [{ "name": "17" }] }), 100)
+            (json!({ "count": 19, "x": [{ "name": "17" }] }), 101)
         );
+    }
+
+    #[test]
+    fn only_the_rows_of_the_page_count_towards_the_size_limit() {
+        for (query, rendered, is_large) in [("", 8, true), ("keyword=7&page=1&pagesize=1", 101, false)] {
+            let limit = ListLimit::new(None, Some(100));
+            assert_eq!((list_numbers(query, limit.clone()).1, limit.is_too_large()), (rendered, is_large));
+        }
+    }
+
+    #[test]
+    fn filtered_row_does_not_keep_its_tags() {
+        let rows = described_rows([json!({ "name": "a", "tags": [1] })]);
+        assert!(*rows[0].field("name") == "a" && rows[0].field("tags").is_null());
+        assert_eq!(page(&[]).unwrap().of("x", rows).field("x")[0]["tags"], json!([1]));
     }
 
     #[test]
@@ -357,8 +370,8 @@ mod tests {
         for (query, is_long) in
             [("", true), ("keyword=x", true), ("name=x", true), ("page=1&pagesize=5", false)]
         {
-            let limit = TimeLimit::until(std::time::Instant::now());
-            assert!(list_numbers(query, limit.clone()).1 < 20 && limit.is_exceeded() == is_long, "{query}");
+            let limit = ListLimit::new(Some(std::time::Instant::now()), None);
+            assert!(list_numbers(query, limit.clone()).1 < 20 && limit.is_late() == is_long, "{query}");
         }
     }
 

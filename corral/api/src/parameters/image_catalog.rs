@@ -19,7 +19,7 @@ struct Catalog {
 }
 
 /// An image that users can add by its name.
-#[derive(Debug, Deserialize)]
+#[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Entry {
     pub(crate) name: String,

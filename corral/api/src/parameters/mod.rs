@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use crate::error::ApiError;
-use crate::time_limit::TimeLimit;
+use crate::list_limit::ListLimit;
 
 /// The default maximum length of a text parameter, in characters.
 const TEXT_MAX: usize = 255;
@@ -31,7 +31,7 @@ pub(crate) struct Parameters {
     values: BTreeMap<String, RawParameter>,
     /// The scheme and host at which the client reached the API, such as `http://127.0.0.1:8090`.
     origin: String,
-    time_limit: TimeLimit,
+    list_limit: ListLimit,
 }
 
 #[derive(Clone, Debug)]
@@ -60,7 +60,7 @@ impl Parameters {
     /// Returns these parameters, with `defaults` for those that are missing or empty.
     pub(crate) fn with_defaults(&self, defaults: &[(String, String)]) -> Self {
         let mut all =
-            Self { origin: self.origin.clone(), time_limit: self.time_limit.clone(), ..Self::new(defaults) };
+            Self { origin: self.origin.clone(), list_limit: self.list_limit.clone(), ..Self::new(defaults) };
         all.values.extend(self.values.clone().into_iter().filter(|(_, given)| !given.value.is_empty()));
         all
     }
@@ -75,12 +75,12 @@ impl Parameters {
         Self { origin, ..self }
     }
 
-    pub(crate) fn with_time_limit(self, time_limit: TimeLimit) -> Self {
-        Self { time_limit, ..self }
+    pub(crate) fn with_list_limit(self, list_limit: ListLimit) -> Self {
+        Self { list_limit, ..self }
     }
 
-    pub(crate) const fn time_limit(&self) -> &TimeLimit {
-        &self.time_limit
+    pub(crate) const fn list_limit(&self) -> &ListLimit {
+        &self.list_limit
     }
 
     /// Returns the memory that the names and values use, in bytes.

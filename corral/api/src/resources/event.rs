@@ -102,7 +102,7 @@ fn events(request: &Request<'_>) -> Result<Answer, ApiError> {
     let mut rows = find(world, now_ms, |entry| {
         owners.include(entry.owner)
             && request.caller.may_read_jobs(world, entry.owner)
-            && parameters.time_limit().allows_row()
+            && parameters.list_limit().allows_row()
             && matches(entry)
     });
     // The log is already in order, which a stable sort exploits.

@@ -98,7 +98,7 @@ fn list_egress(request: &Request<'_>) -> Result<Answer, ApiError> {
     list_rules(request, egress, describe_egress)
 }
 
-fn list_rules<T>(
+fn list_rules<T: Clone>(
     request: &Request<'_>,
     kind: fn(&RuleAction) -> Option<&T>,
     answer: fn(&World, &NetworkView<'_>, RuleId, &Rule, &T) -> responses::FirewallRule,

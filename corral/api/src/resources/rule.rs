@@ -357,6 +357,7 @@ pub(super) fn public_ip(world: &World, id: PublicAddressId) -> Option<Ipv4Addr> 
 
 /// The result of looking up a gateway rule: the rule, its network, and its kind-specific parameters of type
 /// `T`.
+#[derive(Clone)]
 pub(super) struct Found<'a, T> {
     pub(super) id: RuleId,
     pub(super) network: NetworkView<'a>,

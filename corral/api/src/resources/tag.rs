@@ -17,8 +17,9 @@ use crate::context::request::Request;
 use crate::context::volumes::{VolumeRecord, VolumeView};
 use crate::describe;
 use crate::error::ApiError;
+use crate::list_limit::ListLimit;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, has_tags, is_same_text};
+use crate::output::rows::{Page, is_same_text};
 use crate::parameters::Parameters;
 
 /// The maximum number of tags on one resource.
@@ -84,7 +85,7 @@ fn tags(request: &Request<'_>) -> Result<Answer, ApiError> {
         .collect();
     // An account can have far more tags than resources, so the filters read the stored texts and not rendered rows.
     let tags = resources.iter().flat_map(|resource| resource.3.tags.iter().map(move |tag| (resource, tag)));
-    let found = tags.take_while(|_| parameters.time_limit().allows_row()).filter(|&(resource, tag)| {
+    let found = tags.take_while(|_| parameters.list_limit().allows_row()).filter(|&(resource, tag)| {
         let mentions =
             |keyword: &String| [tag.0, tag.1].iter().any(|text| text.to_lowercase().contains(keyword));
         fits(key, tag.0)
@@ -339,14 +340,43 @@ impl TagEdit<'_> {
 }
 
 /// The `tags` parameter of a list command.
-pub(super) struct TagFilter(BTreeMap<String, String>);
+pub(super) struct TagFilter {
+    /// The keys and values in lower case.
+    wanted: BTreeSet<[String; 2]>,
+    limit: ListLimit,
+}
 
 impl TagFilter {
     pub(super) fn new(parameters: &Parameters) -> Result<Self, ApiError> {
-        parameters.pairs("tags").map(Self)
+        Ok(Self { wanted: in_lower_case(&parameters.pairs("tags")?), limit: parameters.list_limit().clone() })
     }
 
+    /// Returns whether a resource has all wanted tags, ignoring case.
     pub(super) fn matches(&self, notes: &Notes) -> bool {
-        has_tags(&notes.tags, &self.0)
+        self.wanted.is_empty()
+            || self.wanted.len() <= notes.tags.len()
+                && self.limit.allows_row()
+                && self.wanted.is_subset(&in_lower_case(&notes.tags))
+    }
+}
+
+fn in_lower_case(tags: &BTreeMap<String, String>) -> BTreeSet<[String; 2]> {
+    let lower = |text: &String| text.chars().flat_map(char::to_lowercase).collect::<String>();
+    tags.iter().map(|(key, value)| [lower(key), lower(value)]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tag_filter_ignores_case_and_stops_at_the_time_limit() {
+        let pairs =
+            [("tags[0].ab", "C"), ("tags[1].AB", "c")].map(|(name, value)| (name.into(), value.into()));
+        let limit = ListLimit::new(Some(std::time::Instant::now()), None);
+        let filter = TagFilter::new(&Parameters::new(&pairs).with_list_limit(limit.clone())).unwrap();
+        let notes = |value: &str| Notes { tags: [("aB".into(), value.into())].into(), ..Notes::default() };
+        assert!(filter.matches(&notes("c")) && !filter.matches(&notes("d")));
+        assert!(!(0..100).all(|_| filter.matches(&notes("c"))) && limit.is_late());
     }
 }

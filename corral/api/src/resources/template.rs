@@ -30,7 +30,7 @@ use crate::context::{devices, stored};
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Row, filtered, has_tags, keep, keep_if, to_rows};
+use crate::output::rows::{Row, filtered, keep, keep_if, to_rows};
 use crate::parameters::checksum;
 use crate::parameters::image_catalog::check_login_user;
 use crate::time::{now_ms, time};
@@ -218,8 +218,8 @@ fn rows<'a>(
         }
     };
     let mut templates: Vec<_> = world.templates.iter().filter(|(_, template)| fits(template)).collect();
-    let tags = parameters.pairs("tags")?;
-    templates.retain(|(_, template)| template.is_iso == is_iso && has_tags(&template.notes.tags, &tags));
+    let tags = super::tag::TagFilter::new(parameters)?;
+    templates.retain(|(_, template)| template.is_iso == is_iso && tags.matches(&template.notes));
     templates.sort_by_key(|(id, template)| {
         let key = template.notes.settings.get("sortkey").and_then(Value::as_i64);
         (key.unwrap_or(0), template.created_ms, **id)

@@ -26,7 +26,13 @@ fn send<'a>(share: &'a Share, lane: Lane, count: usize, started: &'a Cell<usize>
 }
 
 fn limited(cpu_percent: u64, write_rate_kib: u64) -> Share {
-    Share { queues: Some(Arc::new(Queues::new())), has_places: true, cpu_percent, write_rate_kib }
+    Share {
+        queues: Some(Arc::new(Queues::new())),
+        has_places: true,
+        response_max: None,
+        cpu_percent,
+        write_rate_kib,
+    }
 }
 
 #[test]

@@ -125,10 +125,16 @@ fn requests_beyond_the_share_of_an_account_wait_without_affecting_its_neighbour(
     bob.send(&longest_tags("SecurityGroup", &group(&bob, 0)));
     assert!(!waiting.iter().any(has_response));
 
+    // A request that gets its turn after its key was replaced is refused.
+    waiting.truncate(100);
+    let user = id(&until("the queue has room", || ada.call("listUsers", &[]).ok())["user"][0]);
+    admin.send("updateConfiguration name=api.account.write.rate value=0");
+    let revoked = send(&ada, "/client/v1/command", &length(body.len()), &body);
+    assert_eq!(admin.count("listSecurityGroups account=ada securitygroupname=late"), 0);
+    admin.send(&format!("registerUserKeys id={user}"));
     drop(waiting);
-    let late =
-        until("the queue is free", || ada.call("listSecurityGroups", &[("securitygroupname", "late")]).ok());
-    assert!(late["count"].is_null());
+    assert_eq!(response(revoked).0, 401);
+    assert_eq!(admin.count("listSecurityGroups account=ada securitygroupname=late"), 0);
 }
 
 #[test]

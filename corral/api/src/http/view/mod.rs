@@ -128,7 +128,7 @@ async fn machines(State(view): State<View>, headers: HeaderMap, RawQuery(query):
             Some("cpu" | "memory") => view.measurements.wait(&view.api).await,
             _ => view.measurements.recent(&view.api).unwrap_or_default(),
         };
-        view.read(caller, |world, caller| lists::machines(world, caller, &listing, &round)).await
+        view.read(&headers, caller, |world, caller| lists::machines(world, caller, &listing, &round)).await
     };
     respond(answer.await)
 }
@@ -189,7 +189,15 @@ async fn command(
         memory.iter().for_each(|memory| memory.release());
         let encode =
             |answer: Result<Answer, ApiError>| respond(answer.map(|it| CommandAnswer(it.into_fields())));
-        Ok(dispatch::run(&view.api, caller, &command, &parameters, encode).await)
+        Ok(dispatch::run(
+            &view.api,
+            caller,
+            &command,
+            &parameters,
+            || view.api.authenticate(&headers),
+            encode,
+        )
+        .await)
     };
     answer.await.unwrap_or_else(|error| respond::<CommandAnswer>(Err(error)))
 }
@@ -231,7 +239,7 @@ impl View {
         answer: impl Fn(&World, Caller) -> Result<T, ApiError>,
     ) -> Response {
         match self.api.authenticate(headers) {
-            Ok(caller) => respond(self.read(caller, answer).await),
+            Ok(caller) => respond(self.read(headers, caller, answer).await),
             Err(error) => respond::<T>(Err(error)),
         }
     }
@@ -239,12 +247,16 @@ impl View {
     /// Calls `answer` within the share of the caller's account.
     async fn read<T>(
         &self,
+        headers: &HeaderMap,
         caller: Caller,
         answer: impl Fn(&World, Caller) -> Result<T, ApiError>,
     ) -> Result<T, ApiError> {
         let share = self.api.shares.of(&self.api.cache.world(), caller);
-        let work = share
-            .read(&self.api.cache, |world, _| caller.confirm(world).and_then(|()| answer(world, caller)));
+        let work = async {
+            // The credentials may have been revoked while the request waited.
+            let caller = self.api.authenticate(headers)?;
+            share.read(&self.api.cache, |world, _| answer(world, caller)).await
+        };
         share.run(Lane::Read, 0, work).await?
     }
 }

@@ -63,14 +63,14 @@ fn pools<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
 
 fn volumes<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let (listed, homes) = {
-            let world = api.cache.world();
-            let listed = Listed::by(VOLUMES, "volume", &Request::new(api, &world, caller, parameters))?;
+        let list = |request: &Request<'_>| {
+            let listed = Listed::<responses::Volume>::by(VOLUMES, "volume", request)?;
             let vms = listed.rows.iter().filter_map(|volume| Some(attachment(volume)?.0));
             let homes: BTreeMap<_, _> =
-                vms.filter_map(|vm| Some((vm, measuring_host(&world, vm)?))).collect();
-            (listed, homes)
+                vms.filter_map(|vm| Some((vm, measuring_host(request.world, vm)?))).collect();
+            Ok((listed, homes))
         };
+        let (listed, homes) = api.read(caller, parameters, list).await?;
         let usages = api.monitoring.current(homes.values().copied().collect()).await;
         Ok(listed.extended(|volume: responses::Volume| {
             let disk = attachment(&volume).and_then(|(vm, device)| {

@@ -1,7 +1,5 @@
 //! Lists of VMs, and their filters.
 
-use std::collections::BTreeMap;
-
 use corral_model::{
     Area, BackupOfferingId, GroupId, HostId, Hypervisor, NetworkId, OfferingId, PoolId, Role, TemplateId, Vm,
     VmId, VmState, World, ZoneId,
@@ -15,8 +13,9 @@ use crate::context::request::Request;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
-use crate::output::rows::{Page, has_tags, is_same_text, keep_named};
+use crate::output::rows::{Page, is_same_text, keep_named};
 use crate::parameters::Parameters;
+use crate::resources::tag::TagFilter;
 use crate::resources::topology::area_filter;
 use crate::time::now_ms;
 
@@ -104,7 +103,7 @@ struct Filter<'a> {
     key: Option<&'a str>,
     /// The user who deployed the VM.
     user: Option<&'a str>,
-    tags: BTreeMap<String, String>,
+    tags: TagFilter,
     restart: Option<bool>,
     network: Option<&'a str>,
     vpc: Option<NetworkId>,
@@ -136,7 +135,7 @@ impl<'a> Filter<'a> {
             group: parameters.id("affinitygroupid")?,
             key: parameters.text("keypair")?,
             user: parameters.text("userid")?,
-            tags: parameters.pairs("tags")?,
+            tags: TagFilter::new(parameters)?,
         })
     }
 
@@ -188,7 +187,7 @@ impl<'a> Filter<'a> {
                     .and_then(|known| known.as_str())
                     .is_some_and(|known| known.eq_ignore_ascii_case(user))
             })
-            && has_tags(&vm.notes.tags, &self.tags)
+            && self.tags.matches(&vm.notes)
     }
 }
 

@@ -29,14 +29,13 @@ const HOST_TIMEOUT: Duration = Duration::from_secs(3);
 
 fn metrics<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerFuture<'a> {
     Box::pin(async move {
-        let (count, vms, zone, homes) = {
-            let world = api.cache.world();
-            let request = Request::new(api, &world, caller, parameters);
-            let (count, vms) = list::page(&request)?;
-            let homes = vms.iter().filter_map(|&(id, _)| Some((id, measuring_host(&world, id)?)));
+        let list = |request: &Request<'_>| {
+            let (count, vms) = list::page(request)?;
+            let homes = vms.iter().filter_map(|&(id, _)| Some((id, measuring_host(request.world, id)?)));
             let homes: BTreeMap<_, _> = homes.collect();
-            (count, vms, request.zone()?.0, homes)
+            Ok((count, vms, request.zone()?.0, homes))
         };
+        let (count, vms, zone, homes) = api.read(caller, parameters, list).await?;
         let current = api.monitoring.current(homes.values().copied().collect()).await;
         // A host of an earlier release has no metrics port, and a firewall may block that of another host.
         let mut silent = homes.clone();
