@@ -44,6 +44,7 @@ MODULES = {
         "limits",
         "benchmark",
         "neighbours",
+        "api_benchmark",
     ],
     "storage": [
         "volumes",

@@ -35,16 +35,20 @@ class Client:
         api = json.loads((data / "api.json").read_text())
         self.host, self.url, self.key, self.secret = host, urlsplit(api["endpoint"]), api["key"], api["secret"]
 
-    def send(self, command: str, **parameters: object) -> Json:
-        """Sends a command and returns the response, without waiting for its job."""
+    def signed(self, command: str, **parameters: object) -> str:
+        """Returns the path and the signed query of a command."""
         fields = {"command": command, "apikey": self.key, "response": "json", **parameters}
         texts = {name: str(value).lower() if isinstance(value, bool) else str(value) for name, value in fields.items()}
         query = "&".join(f"{name}={quote(value, safe='*')}" for name, value in sorted(texts.items()))
         signature = base64.b64encode(hmac.digest(self.secret.encode(), query.lower().encode(), "sha1"))
+        return f"{self.url.path}?{query}&signature={quote(signature, safe='')}"
+
+    def send(self, command: str, **parameters: object) -> Json:
+        """Sends a command and returns the response, without waiting for its job."""
         connection = http.client.HTTPConnection(self.url.netloc)
         connection.sock = self.host.connect("127.0.0.1", self.url.port or 80, timeout=60)
         try:
-            connection.request("GET", f"{self.url.path}?{query}&signature={quote(signature, safe='')}")
+            connection.request("GET", self.signed(command, **parameters))
             (response,) = json.load(connection.getresponse()).values()
         finally:
             connection.close()
@@ -54,11 +58,15 @@ class Client:
 
     def console(self, route: str) -> str:
         """Returns the JSON text from which the web console renders a page."""
+        return self.get(f"/client/v1/{route}")
+
+    def get(self, path: str) -> str:
+        """Returns the text of a route that accepts the API keys in the Authorization header."""
         keys = base64.b64encode(f"{self.key}:{self.secret}".encode()).decode()
         connection = http.client.HTTPConnection(self.url.netloc)
         connection.sock = self.host.connect("127.0.0.1", self.url.port or 80, timeout=60)
         try:
-            connection.request("GET", f"/client/v1/{route}", headers={"Authorization": f"Basic {keys}"})
+            connection.request("GET", path, headers={"Authorization": f"Basic {keys}"})
             return connection.getresponse().read().decode()
         finally:
             connection.close()

@@ -265,7 +265,8 @@ fn networks() -> Vec<Piece> {
     let mut upgrade = scenarios(&template, "network/upgrade", upgrades)
         .build(Build::Earlier { release: "2d030332", name: "corral" });
     upgrade.command.insert_str(0, "env CORRAL_OLD_BIN={built}/2d030332/corral ");
-    [grouped(&template, "network/", "networks", &NETWORKS), vec![upgrade]].concat()
+    let benchmark = scenarios(&template, "api-benchmark", "networks.api_benchmark.full_neighbour");
+    [grouped(&template, "network/", "networks", &NETWORKS), vec![upgrade, benchmark]].concat()
 }
 
 fn vms() -> Vec<Piece> {
