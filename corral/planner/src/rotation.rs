@@ -218,7 +218,8 @@ mod tests {
     fn rotation_needs_encryption_and_upgraded_hosts() {
         assert_eq!(refusal(&cloud(false), &[]).as_deref(), Some(UNENCRYPTED));
         assert_eq!(refusal(&cloud(true), &[]), None);
-        let changes: [(fn(&mut Member), &str); 3] = [
+        type Change = fn(&mut Member);
+        let changes: [(Change, &str); 3] = [
             (|it| it.rotates_key = false, "earlier release: h2"),
             // After a rollback, the record is left from the later release.
             (|it| it.session = Some(7), "earlier release: h2"),
