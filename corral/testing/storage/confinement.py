@@ -273,7 +273,7 @@ def refusals(rig: StrictRig) -> None:
     rig.corral("stop", "web")
     run("qemu-img", "rebase", "-u", "-F", "raw", "-b", str(other), str(rig.disk("web")))
     rig.refuses("names a file", "start", "web")
-    rig.refuses("names a file", "snapshot", "create", "web", "copy")
+    rig.refuses("names a file", "snapshot", "create", "web", "web-copy")
     rig.set_profile("strict")
 
 
