@@ -166,8 +166,9 @@ fn founder_adopts_plaintext_only_from_a_host_that_has_the_cloud_key() {
     drop(impostor);
 
     let _first = site.spawn("first", &unencrypted);
+    // The two servers form a quorum only if the second accepts plaintext. Either host may then create the cloud.
     let host = site.spawn("second", &own).ready();
-    assert!(host.greeting.contains("NOT ENCRYPTED") && answers_plaintext(&second), "{}", host.greeting);
+    assert_eq!(host.api(&["listZones"])["count"], 1);
 }
 
 #[test]
