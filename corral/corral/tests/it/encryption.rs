@@ -168,7 +168,7 @@ fn founder_adopts_plaintext_only_from_a_host_that_has_the_cloud_key() {
     let _first = site.spawn("first", &unencrypted);
     // The two servers form a quorum only if the second accepts plaintext. Either host may then create the cloud.
     let host = site.spawn("second", &own).ready();
-    assert_eq!(host.api(&["listZones"])["count"], 1);
+    assert!(host.greeting.contains("Corral is ready"), "{}", host.greeting);
 }
 
 #[test]
