@@ -108,6 +108,8 @@ const PHRASES: &[(&str, &str)] = &[
     ("publicport and privateport are required", "a forwarding rule needs a port"),
     // Accounts, settings and jobs
     ("cleanup=true", "--delete-resources"),
+    ("; pass page and a smaller pagesize", "; list it in pages with `corral api`"),
+    ("; pass fewer resourceids", "; tag fewer resources at once"),
     ("to set allow.user.create.projects=true", "to run `corral set allow.user.create.projects true`"),
     ("; pass an account of the domain in domainid", "; pass an account of the domain in --domain"),
     ("; change it with updateProject", "; change it with `corral project member update`"),
