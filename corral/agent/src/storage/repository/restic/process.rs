@@ -250,7 +250,9 @@ mod tests {
     #[tokio::test]
     async fn program_runs_at_a_lower_priority() {
         let wanted = (rustix::process::getpriority_process(None).unwrap() + 10).min(19);
-        let script = format!(r#"until [ "$(nice)" = {wanted} ]; do sleep 0.5; done"#);
+        // The 19th field is the nice value. The tests must not need the program `nice`.
+        let read = "read -r stat < /proc/$$/stat; set -- $stat";
+        let script = format!("until {read}; [ ${{19}} = {wanted} ]; do sleep 0.5; done");
         let outcome = shell(&script, Output::Text, Duration::from_secs(30)).await;
         assert!(matches!(outcome.end, End::Exited(it) if it.success()), "{outcome:?}");
     }
