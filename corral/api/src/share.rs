@@ -26,8 +26,8 @@ const PLACES: usize = 128;
 /// A request takes one more of the [`PLACES`] for each multiple of this size in bytes, which bounds the queues' memory.
 const PLACE_BYTES: usize = 128 << 10;
 
-/// The size in bytes up to which an account with a quota of cluster state gets a list, unless twice that quota is more.
-/// It leaves half of the server's memory for responses to the other accounts.
+/// The maximum size in bytes of a list response for an account with a quota of cluster state, unless twice that quota
+/// is more. The server has 64 MiB for all responses, so one account cannot use them up with a single list.
 const RESPONSE_MAX: usize = 32 << 20;
 
 /// How far ahead an account may spend its CPU time.
