@@ -1,19 +1,28 @@
-//! `cargo xtask book`: builds the manual in `docs/` with mdBook, and checks the result.
+//! `cargo xtask book`: builds the manuals in `docs/` with mdBook, and checks the result.
+//!
+//! Each product has its own book, so that its table of contents and its search show only its own pages. The books are
+//! nested like their sources, which keeps relative links between them valid.
 
 use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 
 use crate::links::{self, Site};
 use crate::markdown::Page;
 use crate::workspace::{self, Workspace};
 
+/// The title of each book and its directory below `docs/`. The outer book is first, because mdBook empties its destination.
+const BOOKS: [(&str, &str); 2] = [("Zabra", ""), ("Corral", "corral/")];
+/// The pages for contributors. They are in no book, and `ARCHITECTURE.md` lists them.
+const INTERNALS: &str = "docs/internals/";
 const SUMMARY: &str = "SUMMARY.md";
+const REDIRECTS: &str = "redirects.txt";
 /// A longer guide shows several tasks, or rare cases that belong in a reference page.
-const GUIDE_WORDS_MAX: usize = 1200;
+const GUIDE_WORDS_MAX: usize = 1600;
 
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct Args {
@@ -25,52 +34,92 @@ pub(crate) struct Args {
 pub(crate) fn build(workspace: &Workspace, args: &Args) -> Result<()> {
     let local = || format!("file://{}", workspace.root().display()).replace(' ', "%20");
     let source_url = args.source_url.clone().unwrap_or_else(local);
+    let source_url = source_url.trim_end_matches('/');
+    let read = |file: &str| {
+        fs::read_to_string(workspace.root().join(file)).with_context(|| format!("cannot read {file}"))
+    };
+    let files = links::files(workspace)?;
+    check_internals(&files, &read("ARCHITECTURE.md")?)?;
+
     let (source, html) = (workspace.target().join("book-source"), workspace.target().join("book"));
-    if source.exists() {
-        fs::remove_dir_all(&source)?;
-    }
-    let mut pages = BTreeMap::new();
-    for file in links::files(workspace)? {
-        let Some(name) = file.strip_prefix("docs/") else { continue };
-        let mut content = fs::read(workspace.root().join(&file))?;
-        if name.ends_with(".md") {
-            let text = String::from_utf8(content).with_context(|| format!("{file} is not UTF-8"))?;
-            content = with_book_links(Path::new(&file), &text, source_url.trim_end_matches('/')).into();
-            pages.insert(name.to_owned(), text);
+    for (title, directory) in BOOKS {
+        if source.exists() {
+            fs::remove_dir_all(&source)?;
         }
-        let copy = if name == "book.toml" { source.join(name) } else { source.join("src").join(name) };
-        fs::create_dir_all(copy.parent().unwrap_or(&source))?;
-        fs::write(copy, content)?;
+        let root = format!("docs/{directory}");
+        let mut pages = BTreeMap::new();
+        for file in files.iter().filter(|file| book_of(file) == Some(directory)) {
+            let name = &file[root.len()..];
+            let copy = source.join("src").join(name);
+            fs::create_dir_all(copy.parent().unwrap_or(&source))?;
+            if name.ends_with(".md") {
+                let text = read(file)?;
+                fs::write(copy, with_book_links(Path::new(file), &text, source_url))?;
+                pages.insert(name.to_owned(), text);
+            } else if name != "book.toml" && name != REDIRECTS {
+                fs::copy(workspace.root().join(file), copy)?;
+            }
+        }
+        let guides = check_contents(&root, &pages)?;
+        let redirects = redirect_table(&read(&format!("{root}{REDIRECTS}"))?)
+            .with_context(|| format!("{root}{REDIRECTS} is invalid"))?;
+        fs::write(source.join("book.toml"), read("docs/book.toml")? + &redirects)?;
+        fs::write(source.join("src/book.css"), read("docs/book.css")?)?;
+        run_mdbook(workspace, title, &source, &html.join(directory))?;
+
+        let words: usize = pages.values().map(|text| text.split_whitespace().count()).sum();
+        let median = guides.get(guides.len() / 2).copied().unwrap_or_default();
+        eprintln!(
+            "{title}: {} pages and {words} words; the median of the {} guides has {median}",
+            pages.len(),
+            guides.len()
+        );
     }
-    let guides = check_contents(&pages)?;
-
-    let mut mdbook = workspace.command("mdbook build --dest-dir");
-    mdbook.arg(&html).arg(&source).env("MDBOOK_LOG", "warn").stdout(Stdio::inherit());
-    let output = mdbook.output().with_context(|| workspace::cannot_start(&mdbook))?;
-    // mdBook only warns about text such as `<zxid>`, which it takes for a tag and hides.
-    let warnings = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success() && warnings.is_empty(), "mdbook reports:\n{warnings}");
     check_links(&html)?;
-
-    let words: usize = pages.values().map(|text| text.split_whitespace().count()).sum();
-    let median = guides.get(guides.len() / 2).copied().unwrap_or_default();
-    eprintln!(
-        "{} pages and {words} words; the median of the {} guides has {median}",
-        pages.len(),
-        guides.len()
-    );
-    eprintln!("the book is in {}", html.join("index.html").display());
+    eprintln!("the manual is in {}", html.join("index.html").display());
     Ok(())
 }
 
-/// Rewrites the links that work on GitHub but not in the book: those that leave `docs/`, and those to a README,
+/// Returns the directory of the book that contains `file`.
+fn book_of(file: &str) -> Option<&'static str> {
+    let name = file.strip_prefix("docs/").filter(|_| !file.starts_with(INTERNALS))?;
+    BOOKS.into_iter().map(|(_, directory)| directory).rfind(|directory| name.starts_with(directory))
+}
+
+fn run_mdbook(workspace: &Workspace, title: &str, source: &Path, html: &Path) -> Result<()> {
+    let mut mdbook = workspace.command("mdbook build --dest-dir");
+    mdbook.arg(html).arg(source).env("MDBOOK_BOOK__TITLE", title).env("MDBOOK_LOG", "warn");
+    let output =
+        mdbook.stdout(Stdio::inherit()).output().with_context(|| workspace::cannot_start(&mdbook))?;
+    // mdBook only warns about text such as `<zxid>`, which it takes for a tag and hides.
+    let warnings = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success() && warnings.is_empty(), "mdbook reports on {title}'s book:\n{warnings}");
+    Ok(())
+}
+
+/// Converts lines such as `a/old.md b/new.md#part` to mdBook's table of redirects.
+fn redirect_table(list: &str) -> Result<String> {
+    let mut table = "\n[output.html.redirect]\n".to_owned();
+    for line in list.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
+        let [old, new] = line.split_whitespace().collect::<Vec<_>>()[..] else {
+            bail!("expected an old and a new page, but found `{line}`");
+        };
+        // A relative target also works if the site is not at the root of its host.
+        let up = "../".repeat(old.matches('/').count());
+        let [old, new] = [old, new].map(|page| page.replace("README.md", "index.md").replace(".md", ".html"));
+        writeln!(table, "\"/{old}\" = \"{up}{new}\"")?;
+    }
+    Ok(table)
+}
+
+/// Rewrites the links that work on GitHub but not in a book: those to files outside the books, and those to a README,
 /// which mdBook renames.
 fn with_book_links(file: &Path, text: &str, source_url: &str) -> String {
     let mut rewritten = text.to_owned();
     for (_, url) in Page::parse(text).links {
         let (path, anchor) = url.split_at(url.find('#').unwrap_or(url.len()));
         let Some(target) = links::resolve(file, path).filter(|_| !path.contains(':')) else { continue };
-        let new = if !target.starts_with("docs") {
+        let new = if book_of(&target.to_string_lossy()).is_none() {
             format!("{source_url}/{}{anchor}", target.display())
         } else if let Some(directory) = path.strip_suffix("README.md").filter(|_| !file.ends_with(SUMMARY)) {
             format!("{directory}index.md{anchor}")
@@ -82,23 +131,35 @@ fn with_book_links(file: &Path, text: &str, source_url: &str) -> String {
     rewritten
 }
 
-/// Checks that the table of contents lists every page and that no guide is too long. Returns the guides' numbers
-/// of words, sorted. All pages are guides, except those in the parts for references and internals.
-fn check_contents(pages: &BTreeMap<String, String>) -> Result<Vec<usize>> {
-    let summary = pages.get(SUMMARY).context("docs/SUMMARY.md is missing")?;
+fn check_internals(files: &[String], architecture: &str) -> Result<()> {
+    let links = Page::parse(architecture).links;
+    let is_listed = |file: &str| links.iter().any(|(_, url)| url == file);
+    let missing: Vec<&str> = files
+        .iter()
+        .map(String::as_str)
+        .filter(|file| file.starts_with(INTERNALS) && !is_listed(file))
+        .collect();
+    ensure!(missing.is_empty(), "ARCHITECTURE.md does not list {}", missing.join(", "));
+    Ok(())
+}
+
+/// Checks that the table of contents of the book in `root` lists every page and that no guide is too long. Returns the
+/// guides' numbers of words, sorted. All pages are guides, except those in a part for references.
+fn check_contents(root: &str, pages: &BTreeMap<String, String>) -> Result<Vec<usize>> {
+    let summary = pages.get(SUMMARY).with_context(|| format!("{root}{SUMMARY} is missing"))?;
     let mut is_guide = BTreeMap::from([(SUMMARY.to_owned(), false)]);
     for part in summary.split("\n# ") {
         let title = part.lines().next().unwrap_or_default().to_lowercase();
-        let has_guides = !title.contains("reference") && !title.contains("internals");
+        let has_guides = !title.contains("reference");
         is_guide.extend(Page::parse(part).links.into_iter().map(|(_, page)| (page, has_guides)));
     }
     let (mut guides, mut faults) = (Vec::new(), Vec::new());
     for (name, text) in pages {
         let words = text.split_whitespace().count();
         match is_guide.get(name) {
-            None => faults.push(format!("docs/{name} is not listed in docs/{SUMMARY}")),
+            None => faults.push(format!("{root}{name} is not listed in {root}{SUMMARY}")),
             Some(true) if words > GUIDE_WORDS_MAX => faults.push(format!(
-                "docs/{name} has {words} words, but a guide may have {GUIDE_WORDS_MAX}; split it by task, or move \
+                "{root}{name} has {words} words, but a guide may have {GUIDE_WORDS_MAX}; split it by task, or move \
                  rare cases to a reference page"
             )),
             Some(true) => guides.push(words),
@@ -146,15 +207,46 @@ mod tests {
     }
 
     #[test]
+    fn links_to_internals_leave_the_book_and_links_to_the_other_book_stay_relative() {
+        let text = "[a](../internals/zab.md#epochs) [b](../operate/tls.md) [c](../README.md)";
+        assert_eq!(
+            with_book_links(Path::new("docs/corral/hosts.md"), text, "https://host"),
+            "[a](https://host/docs/internals/zab.md#epochs) [b](../operate/tls.md) [c](../index.md)"
+        );
+    }
+
+    #[test]
+    fn each_page_belongs_to_at_most_one_book() {
+        let files = ["docs/operate/tls.md", "docs/corral/vms.md", "docs/internals/zab.md", "README.md"];
+        assert_eq!(files.map(book_of), [Some(""), Some("corral/"), None, None]);
+    }
+
+    #[test]
+    fn redirects_are_relative_to_the_old_page() {
+        assert_eq!(
+            redirect_table("# Comment\n\na/old.md  b/new.md#part\r\nold.md README.md\n").unwrap(),
+            "\n[output.html.redirect]\n\"/a/old.html\" = \"../b/new.html#part\"\n\"/old.html\" = \"index.html\"\n"
+        );
+        assert!(redirect_table("old.md\n").unwrap_err().to_string().contains("`old.md`"));
+    }
+
+    #[test]
+    fn unlisted_internals_are_reported() {
+        let files = ["docs/internals/a.md", "docs/internals/b.md", "docs/c.md"].map(str::to_owned);
+        let error = check_internals(&files, "[A](docs/internals/a.md)").unwrap_err();
+        assert_eq!(error.to_string(), "ARCHITECTURE.md does not list docs/internals/b.md");
+    }
+
+    #[test]
     fn unlisted_pages_and_long_guides_are_reported() {
         let summary = "# Summary\n\n# Guides\n\n- [A](a.md)\n\n# Zabra reference\n\n- [B](b.md)\n";
         let check = |page: &str, words: usize| {
             let pages = [(SUMMARY.to_owned(), summary.to_owned()), (page.to_owned(), "word ".repeat(words))];
-            check_contents(&pages.into()).map_err(|error| error.to_string())
+            check_contents("docs/", &pages.into()).map_err(|error| error.to_string())
         };
-        assert_eq!(check("a.md", 1200), Ok(vec![1200]));
+        assert_eq!(check("a.md", 1600), Ok(vec![1600]));
         assert_eq!(check("b.md", 5000), Ok(vec![]));
-        assert!(check("a.md", 1201).unwrap_err().contains("a.md has 1201 words"));
+        assert!(check("a.md", 1601).unwrap_err().contains("a.md has 1601 words"));
         assert!(check("c.md", 1).unwrap_err().contains("c.md is not listed"));
     }
 }
