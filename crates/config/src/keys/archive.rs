@@ -85,7 +85,7 @@ pub(super) static KEYS: &[Key] = &[
     Key::new("archive.endEncryption", Bool(|d, on| d.config.archive.ends_encryption = on))
         .strict()
         .default("false")
-        .about("Allows a server without `archive.recipients` to write clear text to an [encrypted archive](../operate/encrypt-archive.md)."),
+        .about("Allows a server without `archive.recipients` to write clear text to an [encrypted archive](../operate/archive.md#encrypt-the-archive)."),
     Key::new("archive.signingKeyFile", Path(|d, path| d.config.archive.signing_key_file = Some(path)))
         .strict()
         .default("generated in dataDir")
@@ -105,7 +105,7 @@ pub(super) static KEYS: &[Key] = &[
         .strict()
         .default("6h")
         .unit("duration, at most 12h")
-        .about("The time between two [checks](../operate/monitor-archive.md#automatic-verification) that the archive can be restored."),
+        .about("The time between two [checks](../operate/verify-archive.md#automatic-verification) that the archive can be restored."),
     Key::new("archive.keepLogBytes", Long(|d, n| d.config.archive.kept_log_bytes_max = n.unsigned_abs()))
         .strict()
         .bound(Bound::Min(0))

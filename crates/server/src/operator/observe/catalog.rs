@@ -124,7 +124,7 @@ declare! {
         VOTER_NEVER_JOINED = "voter_never_joined";
     }
     /// These metrics exist only while [continuous archiving](../operate/archive.md) is on. [Monitor the
-    /// archive](../operate/monitor-archive.md#automatic-verification) explains the verification.
+    /// archive](../operate/verify-archive.md#automatic-verification) explains the verification.
     "Archive" {
         /// The age of the oldest transaction that is not known to be archived. A follower checks the archive every few
         /// seconds, so its value is higher than the leader's.
