@@ -525,7 +525,7 @@ fn simulated_vm_migrates_with_local_disks_and_its_volumes_move_while_it_runs() {
     assert_eq!(first(&["listVirtualMachines", "state=Running"], "virtualmachine", "hostid"), hosts.id("a"));
 }
 
-/// Follows the steps in `docs/corral/retire-storage-host.md`, in a cloud that has no other pool.
+/// Follows the steps in `docs/corral/storage.md#retire-a-storage-host`, in a cloud that has no other pool.
 #[test]
 #[ignore = "takes over 10 s, because each simulated copy takes 1.5 s"]
 fn storage_host_is_retired_without_losing_a_snapshot_or_an_image() {

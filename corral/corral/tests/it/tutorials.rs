@@ -80,7 +80,7 @@ fn commands_in_the_backup_docs_print_the_documented_output() {
 #[test]
 #[ignore = "needs CloudStack's clients"]
 fn python_examples_in_the_use_cases_print_the_documented_output() {
-    let page = include_str!("../../../../docs/use-cases.md");
+    let page = include_str!("../../../../docs/corral/examples.md");
     let (root, python) = (clients::root(), clients::installed("python"));
     let zabra = zabra_embedded::blocking::Server::start().unwrap();
     // kazoo and cs are installed in different virtual environments.

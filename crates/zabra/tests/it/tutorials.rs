@@ -214,7 +214,9 @@ fn an_ensemble_is_restored_and_recovered_as_documented() {
 #[test]
 #[ignore = "needs the corral binary"]
 fn a_corral_cloud_is_backed_up_and_restored_as_documented() {
-    let [backup, restore] = section_blocks(BACKUP, "Back up a Corral cloud");
+    let page = include_str!("../../../../docs/corral/restore-state.md");
+    let [backup] = section_blocks(page, "Get a backup");
+    let [restore] = section_blocks(page, "Restore the backup");
     let beside = || fs::canonicalize(crate::zabra_bin()).unwrap().with_file_name("corral");
     let corral = env::var_os("CORRAL_BIN").map_or_else(beside, Into::into);
     let output = run_backup_page(
