@@ -4,6 +4,7 @@ mod files;
 mod split;
 
 use std::ffi::OsString;
+use std::path::Path;
 
 /// A `-Dname=value` flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +67,15 @@ pub struct Flags {
     problems: Vec<FlagProblem>,
 }
 
+/// The variables whose flags Java applies before those on its command line.
+const READ_BEFORE: [&str; 2] = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS"];
+
+/// The variable whose flags Java applies last.
+const READ_AFTER: &str = "_JAVA_OPTIONS";
+
+/// The source of the flags that a running JVM has on its command line.
+pub const JAVA_COMMAND_LINE: &str = "Java's command line";
+
 /// The variable that sets the JMX port in `zkServer.sh`.
 const JMX_PORT: &str = "JMXPORT";
 
@@ -118,23 +128,19 @@ impl Flags {
     /// Reads flags in the order in which Java applies them: `JAVA_TOOL_OPTIONS`, `JDK_JAVA_OPTIONS`, the
     /// start script's variables named in `command_line`, and `_JAVA_OPTIONS`.
     fn read(command_line: &[&'static str], variable: impl Fn(&str) -> Option<OsString>) -> Self {
-        let (mut flags, mut unsupported, mut problems) = (Vec::new(), Vec::new(), Vec::new());
+        let mut all = Self::default();
         if let Some(port) = variable(JMX_PORT).filter(|port| !port.is_empty()) {
-            unsupported.push(UnsupportedJvmFeature {
-                variable: JMX_PORT,
-                word: port.to_string_lossy().into_owned(),
-            });
+            let word = port.to_string_lossy().into_owned();
+            all.unsupported_features.push(UnsupportedJvmFeature { variable: JMX_PORT, word });
         }
         if variable(AUTOCREATE_DISABLE).is_some_and(|value| !value.is_empty()) {
-            flags.push(Flag {
+            all.flags.push(Flag {
                 variable: AUTOCREATE_DISABLE,
                 name: "zookeeper.datadir.autocreate".to_owned(),
                 value: "false".to_owned(),
             });
         }
-        for name in
-            [&["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS"][..], command_line, &["_JAVA_OPTIONS"]].concat()
-        {
+        for name in [&READ_BEFORE[..], command_line, &[READ_AFTER]].concat() {
             let Some(value) = variable(name) else { continue };
             let text = value.to_string_lossy();
             let words = if command_line.contains(&name) {
@@ -142,26 +148,47 @@ impl Flags {
             } else {
                 split::java_variable(&text)
             };
-            let words =
-                words.and_then(|words| words.into_iter().map(files::expand).collect::<Result<Vec<_>, _>>());
-            let words = words.unwrap_or_else(|text| {
-                problems.push(FlagProblem { variable: name, text });
-                Vec::new()
-            });
-            for word in words.into_iter().flatten() {
-                if ["-javaagent:", "-agentlib:", "-agentpath:"].iter().any(|agent| word.starts_with(agent)) {
-                    unsupported.push(UnsupportedJvmFeature { variable: name, word });
-                } else if let Some(property) = word.strip_prefix("-D") {
-                    let (property, value) = property.split_once('=').unwrap_or((property, ""));
-                    if property == JMX_PORT_PROPERTY {
-                        unsupported.push(UnsupportedJvmFeature { variable: name, word: word.clone() });
-                    }
-                    let value = unquoted_switch(value).to_owned();
-                    flags.push(Flag { variable: name, name: property.to_owned(), value });
+            all.add(name, words, Path::new(""));
+        }
+        all
+    }
+
+    /// Reads the flags of a running JVM from the `options` before its main class, and from the variables that Java
+    /// itself reads. Flag files are relative to the JVM's working `directory`.
+    pub fn of_java_process(
+        options: Vec<String>,
+        variable: impl Fn(&str) -> Option<OsString>,
+        directory: &Path,
+    ) -> Self {
+        let words = |name| split::java_variable(&variable(name).unwrap_or_default().to_string_lossy());
+        let mut all = Self::default();
+        for name in READ_BEFORE {
+            all.add(name, words(name), directory);
+        }
+        all.add(JAVA_COMMAND_LINE, Ok(options), directory);
+        all.add(READ_AFTER, words(READ_AFTER), directory);
+        all
+    }
+
+    fn add(&mut self, variable: &'static str, words: Result<Vec<String>, String>, directory: &Path) {
+        let expand = |word| files::expand(word, directory);
+        let words = words.and_then(|words| words.into_iter().map(expand).collect::<Result<Vec<_>, _>>());
+        let words = words.unwrap_or_else(|text| {
+            self.problems.push(FlagProblem { variable, text });
+            Vec::new()
+        });
+        for word in words.into_iter().flatten() {
+            if ["-javaagent:", "-agentlib:", "-agentpath:"].iter().any(|agent| word.starts_with(agent)) {
+                self.unsupported_features.push(UnsupportedJvmFeature { variable, word });
+            } else if let Some(property) = word.strip_prefix("-D") {
+                let (property, value) = property.split_once('=').unwrap_or((property, ""));
+                if property == JMX_PORT_PROPERTY {
+                    self.unsupported_features.push(UnsupportedJvmFeature { variable, word: word.clone() });
                 }
+                let value = unquoted_switch(value).to_owned();
+                self.flags.push(Flag { variable, name: property.to_owned(), value });
             }
         }
-        Self { flags, unsupported_features: unsupported, problems }
     }
 
     /// Returns an error for each environment variable whose JVM flags could not be parsed. None of the flags
@@ -252,6 +279,16 @@ mod tests {
         });
         let order: Vec<_> = flags.iter().map(|flag| flag.variable).collect();
         assert_eq!(order, VARIABLES);
+    }
+
+    #[test]
+    fn flags_of_a_running_jvm_come_from_its_command_line_and_not_from_script_variables() {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("more"), "-Dfile=1").unwrap();
+        let options = ["java", "-Dline=a b", "@more"].map(str::to_owned).to_vec();
+        let flags = Flags::of_java_process(options, |name| Some(format!("-D{name}").into()), dir.path());
+        let names: Vec<_> = flags.iter().map(|flag| &flag.name).collect();
+        assert_eq!(names, ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "line", "file", "_JAVA_OPTIONS"]);
     }
 
     #[test]

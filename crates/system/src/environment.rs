@@ -59,7 +59,7 @@ pub fn user_name() -> &'static str {
 }
 
 /// Finds the user name for `uid` in `/etc/passwd` content (`name:password:uid:…` lines).
-fn name_in(accounts: &str, uid: u32) -> Option<String> {
+pub(crate) fn name_in(accounts: &str, uid: u32) -> Option<String> {
     accounts.lines().find_map(|line| {
         let mut fields = line.split(':');
         let name = fields.next()?;

@@ -6,6 +6,7 @@ pub mod cgroup;
 mod clock;
 mod dir_lock;
 pub mod environment;
+pub mod launch;
 pub mod process;
 pub mod processes;
 pub mod version;

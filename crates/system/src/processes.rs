@@ -30,7 +30,7 @@ pub struct ServerProcess {
     pub is_zookeeper: bool,
     /// The positional arguments: either a configuration file, or a port, a data directory and optional
     /// settings.
-    arguments: Vec<PathBuf>,
+    pub arguments: Vec<PathBuf>,
 }
 
 impl ServerProcess {
@@ -39,6 +39,25 @@ impl ServerProcess {
         let words = command_line(pid)?;
         let (is_zookeeper, arguments) = server_arguments(&words)?;
         Some(Self { pid, is_zookeeper, arguments })
+    }
+
+    /// Returns all servers on this host, without wrappers such as `sudo` that have a server's command line too.
+    pub fn all() -> Vec<Self> {
+        pids().filter_map(Self::find).filter(|server| !server.is_zookeeper || is_java(server.pid)).collect()
+    }
+
+    /// Returns whether the root directory, the configuration file and the data directories of this server are the
+    /// files that the current process finds under the same paths.
+    pub fn shares_files(&self) -> bool {
+        let mut paths = self.data_dirs();
+        paths.push(PathBuf::from("/"));
+        if let [file] = &*self.arguments {
+            paths.push(file.clone());
+        }
+        paths.iter().filter(|path| path.is_absolute()).all(|path| {
+            let theirs = self.path_via_proc(path);
+            !theirs.exists() || is_same(&theirs, path)
+        })
     }
 
     /// Returns whether the server process was started with the configuration file `config`, or uses a data
@@ -54,12 +73,15 @@ impl ServerProcess {
     /// Returns whether this server process keeps its snapshots or logs in `dir`, which is a `version-2`
     /// directory.
     fn uses(&self, dir: &Path) -> bool {
-        let own = match &*self.arguments {
+        self.data_dirs().iter().any(|own| is_same(&self.path_via_proc(own).join(VERSION_DIR), dir))
+    }
+
+    fn data_dirs(&self) -> Vec<PathBuf> {
+        match &*self.arguments {
             [file] => data_dirs_in(&self.path_via_proc(file)),
             [_, data_dir, ..] => vec![data_dir.clone()],
             [] => Vec::new(),
-        };
-        own.iter().any(|own| is_same(&self.path_via_proc(own).join(VERSION_DIR), dir))
+        }
     }
 
     /// Translates a path as the server process sees it into a path under `/proc` that the current process can
@@ -88,7 +110,7 @@ impl fmt::Display for ServerProcess {
 /// directories, so this inspects the command lines of running processes.
 pub(crate) fn zookeeper_server_on(dirs: &DataDirs) -> Option<ServerProcess> {
     pids()
-        .filter(|pid| fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"java")))
+        .filter(|&pid| is_java(pid))
         .filter_map(ServerProcess::find)
         .find(|server| server.is_zookeeper && (server.uses(&dirs.snapshots) || server.uses(&dirs.logs)))
 }
@@ -138,6 +160,10 @@ fn listening_sockets(table: &str, port: u16) -> Vec<&str> {
         fields.next().is_some_and(|local| local.ends_with(&end)) && fields.nth(1) == Some(LISTENING)
     };
     table.lines().filter(|line| of_line(line)).filter_map(|line| line.split_whitespace().nth(9)).collect()
+}
+
+fn is_java(pid: u32) -> bool {
+    fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"java"))
 }
 
 fn pids() -> impl Iterator<Item = u32> {

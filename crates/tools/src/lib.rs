@@ -24,6 +24,7 @@ pub mod history;
 mod http;
 pub mod kubernetes;
 mod large_node;
+pub mod migrate;
 mod progress;
 pub mod reload;
 mod remote;

@@ -24,6 +24,7 @@ use zabra_tools::data::DataCommand;
 use zabra_tools::digest::DigestArguments;
 use zabra_tools::ensemble::EnsembleCommand;
 use zabra_tools::history::HistoryArguments;
+use zabra_tools::migrate::MigrateCommand;
 use zabra_tools::reload::ReloadArguments;
 use zabra_tools::restore::RestoreArguments;
 use zabra_tools::status::StatusArguments;
@@ -106,6 +107,9 @@ pub(crate) enum Command {
     /// Run a local ensemble, or change the membership of any running ensemble
     #[command(subcommand)]
     Ensemble(EnsembleCommand),
+    /// Check, rehearse and verify a migration from ZooKeeper
+    #[command(subcommand)]
+    Migrate(MigrateCommand),
     /// Slow down clients, or cap their connections, watches and ephemeral znodes
     #[command(subcommand)]
     Limit(LimitCommand),

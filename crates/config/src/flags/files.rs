@@ -1,26 +1,28 @@
 //! Files that contain more JVM flags: `@FILE` and `-XX:VMOptionsFile=FILE`.
 
 use std::fs;
+use std::path::Path;
 
 use zabra_types::text::TextFile;
 
 use super::split;
 
 /// If `word` is `@FILE` or `-XX:VMOptionsFile=FILE`, returns the JVM flags in that file. Otherwise returns
-/// `word` unchanged.
-pub(super) fn expand(word: String) -> Result<Vec<String>, String> {
+/// `word` unchanged. A relative path refers to `directory`.
+pub(super) fn expand(word: String, directory: &Path) -> Result<Vec<String>, String> {
     match word.strip_prefix('@') {
         Some(path) => {
-            let words = read(path, argument_file)?.into_iter().map(expand_options_file);
+            let words = read(&directory.join(path), argument_file)?;
+            let words = words.into_iter().map(|word| expand_options_file(word, directory));
             Ok(words.collect::<Result<Vec<_>, _>>()?.concat())
         }
-        None => expand_options_file(word),
+        None => expand_options_file(word, directory),
     }
 }
 
-fn expand_options_file(word: String) -> Result<Vec<String>, String> {
+fn expand_options_file(word: String, directory: &Path) -> Result<Vec<String>, String> {
     let Some(path) = word.strip_prefix(OPTIONS_FILE) else { return Ok(vec![word]) };
-    read(path, |text| {
+    read(&directory.join(path), |text| {
         let words = split::java_variable(text)?;
         if words.iter().any(|word| word.starts_with(OPTIONS_FILE)) {
             Err(NESTED.to_owned())
@@ -33,7 +35,7 @@ fn expand_options_file(word: String) -> Result<Vec<String>, String> {
 const OPTIONS_FILE: &str = "-XX:VMOptionsFile=";
 const NESTED: &str = "this file of JVM flags includes another flag file, which Java does not allow; list both files in the environment variable instead";
 
-fn read(path: &str, parse: impl Fn(&str) -> Result<Vec<String>, String>) -> Result<Vec<String>, String> {
+fn read(path: &Path, parse: impl Fn(&str) -> Result<Vec<String>, String>) -> Result<Vec<String>, String> {
     let words = || {
         // The flags are read more than once, and a pipe would be empty the second time.
         if !fs::metadata(path).map_err(|error| error.to_string())?.is_file() {
@@ -43,7 +45,7 @@ fn read(path: &str, parse: impl Fn(&str) -> Result<Vec<String>, String>) -> Resu
         let words = parse(&TextFile::new(&bytes).map_err(|error| error.to_string())?.text())?;
         if words.iter().any(|word| word.starts_with('@')) { Err(NESTED.to_owned()) } else { Ok(words) }
     };
-    words().map_err(|why| format!("cannot read flags from {path}: {why}"))
+    words().map_err(|why| format!("cannot read flags from {}: {why}", path.display()))
 }
 
 /// Splits an argument file as the `java` launcher does.

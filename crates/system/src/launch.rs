@@ -1,0 +1,103 @@
+//! How another process was started, read from `/proc`.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs;
+use std::io;
+use std::os::unix::ffi::OsStringExt;
+use std::path::PathBuf;
+
+use crate::environment::name_in;
+
+/// A process's command line, environment, working directory and user. The first two may contain secrets, so this
+/// type does not implement `Debug`.
+#[derive(Clone, Default)]
+pub struct Launch {
+    /// The command line, starting with the program.
+    pub words: Vec<OsString>,
+    /// The environment that the process started with.
+    pub environment: BTreeMap<String, OsString>,
+    /// The current working directory.
+    pub directory: PathBuf,
+    /// The effective user id.
+    pub uid: u32,
+    /// The effective group id.
+    pub gid: u32,
+    /// The supplementary group ids.
+    pub groups: Vec<u32>,
+    /// The user's name, if `/etc/passwd` has it.
+    pub user: Option<String>,
+}
+
+impl Launch {
+    /// Reads the launch of the process `pid`.
+    ///
+    /// # Errors
+    /// Fails if the process has ended, or if it belongs to another user and the caller is not root.
+    pub fn of(pid: u32) -> io::Result<Self> {
+        let file = |name: &str| format!("/proc/{pid}/{name}");
+        let status = String::from_utf8_lossy(&fs::read(file("status"))?).into_owned();
+        let effective = |key| ids(&status, key).get(1).copied().ok_or(io::ErrorKind::InvalidData);
+        let uid = effective("Uid:")?;
+        Ok(Self {
+            words: strings(&fs::read(file("cmdline"))?)
+                .map(|word| OsString::from_vec(word.to_vec()))
+                .collect(),
+            environment: variables(&fs::read(file("environ"))?),
+            directory: fs::read_link(file("cwd"))?,
+            uid,
+            gid: effective("Gid:")?,
+            groups: ids(&status, "Groups:"),
+            user: fs::read_to_string("/etc/passwd").ok().and_then(|accounts| name_in(&accounts, uid)),
+        })
+    }
+
+    /// Returns the value of an environment variable, unless it is unset or empty.
+    pub fn variable(&self, name: &str) -> Option<String> {
+        let value = self.environment.get(name).filter(|value| !value.is_empty())?;
+        Some(value.to_string_lossy().into_owned())
+    }
+}
+
+fn strings(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    bytes.strip_suffix(&[0]).unwrap_or(bytes).split(|&byte| byte == 0)
+}
+
+fn variables(bytes: &[u8]) -> BTreeMap<String, OsString> {
+    let variable = |entry: &[u8]| {
+        let at = entry.iter().position(|&byte| byte == b'=')?;
+        Some((
+            String::from_utf8_lossy(&entry[..at]).into_owned(),
+            OsString::from_vec(entry[at + 1..].to_vec()),
+        ))
+    };
+    strings(bytes).filter_map(variable).collect()
+}
+
+/// Returns the numbers in the line of `/proc/PID/status` that starts with `key`.
+fn ids(status: &str, key: &str) -> Vec<u32> {
+    let line = status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
+    line.split_whitespace().filter_map(|id| id.parse().ok()).collect()
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use std::os::unix::fs::MetadataExt as _;
+
+    use super::*;
+
+    #[test]
+    fn launch_of_this_process_matches_its_own_view() {
+        let launch = Launch::of(std::process::id()).unwrap();
+        assert_eq!(launch.words, std::env::args_os().collect::<Vec<_>>());
+        assert_eq!(launch.directory, std::env::current_dir().unwrap());
+        assert_eq!(launch.variable("PATH"), std::env::var("PATH").ok());
+        assert_eq!(launch.uid, fs::metadata("/proc/self").unwrap().uid());
+    }
+
+    #[test]
+    fn value_of_a_variable_may_contain_an_equals_sign() {
+        let found = variables(b"A=-Db=c\0junk\0B=\0");
+        assert_eq!(Vec::from_iter(found), [("A".into(), "-Db=c".into()), ("B".into(), OsString::new())]);
+    }
+}
