@@ -45,6 +45,7 @@ make_uefi_image() {
 
 # Starts libvirtd in the background, and virtlogd unless it still runs. Their files are below DIRECTORY, and so are
 # libvirtd.pid and virtlogd.pid. The group nogroup may use the socket, as the group libvirt may on Debian.
+# If LIBVIRT_CPU_GROUP is the directory of a control group, libvirt uses the cpu controller below that group.
 # Usage: spawn_libvirt NETWORK-NAMESPACE DIRECTORY HOST-NAME
 spawn_libvirt() {
     local namespace=$1 directory=$2 name=$3
@@ -55,9 +56,26 @@ spawn_libvirt() {
         "host_uuid = \"00000000-0000-4000-8000-$(md5sum <<<"$name" | cut -c1-12)\"" >"$directory/etc/libvirtd.conf"
     # Control groups and AppArmor profiles would be created outside the test's namespaces, and libvirt cannot move the mount
     # on /dev/kvm below into a namespace of its own.
-    printf '%s\n' 'security_driver = "none"' 'cgroup_controllers = []' 'namespaces = []' >"$directory/etc/qemu.conf"
-    ip netns exec "$namespace" unshare -m -u bash -e -s "$directory" "$name" >"$directory/libvirtd.out" 2>&1 <<'SCRIPT' &
+    local controllers='' hierarchy='' namespaces=(-m -u)
+    if [[ -n ${LIBVIRT_CPU_GROUP:-} ]]; then
+        namespaces+=(--cgroup)
+        controllers='"cpu"'
+        hierarchy=$(awk -F: '$2 ~ /(^|,)cpu(,|$)/ { print $2 }' /proc/self/cgroup)
+        echo $$ >"$LIBVIRT_CPU_GROUP/cgroup.procs"
+    fi
+    printf '%s\n' 'security_driver = "none"' "cgroup_controllers = [$controllers]" 'namespaces = []' >"$directory/etc/qemu.conf"
+    ip netns exec "$namespace" unshare "${namespaces[@]}" bash -e -s "$directory" "$name" "$hierarchy" >"$directory/libvirtd.out" 2>&1 <<'SCRIPT' &
 hostname "$2.invalid"
+# In the new namespace, the test's group is the root of the hierarchy. Only cgroup v1 names its hierarchies.
+if [[ -n $3 ]]; then
+    mount -t tmpfs cgroups /sys/fs/cgroup
+    mkdir /sys/fs/cgroup/cpu
+    mount -t cgroup -o "$3" cgroup /sys/fs/cgroup/cpu
+elif [[ -n ${LIBVIRT_CPU_GROUP:-} ]]; then
+    mount -t cgroup2 cgroup /sys/fs/cgroup
+    mkdir /sys/fs/cgroup/libvirtd
+    until echo +cpu >/sys/fs/cgroup/cgroup.subtree_control; do echo $$ >/sys/fs/cgroup/libvirtd/cgroup.procs; sleep 0.1; done
+fi
 for pair in etc:/etc lib:/var/lib run:/run log:/var/log cache:/var/cache; do
     mkdir -p "${pair#*:}/libvirt"
     mount --bind "$1/${pair%%:*}" "${pair#*:}/libvirt"

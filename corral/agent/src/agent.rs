@@ -138,6 +138,7 @@ impl Agent {
         let uefi_layouts = Some(firmware::installed(is_real).into_iter().map(|it| it.layout).collect());
         facts.storage = Some(StorageFacts {
             has_cd_drives: true,
+            has_hardware_profiles: true,
             keeps_serials: true,
             uses_export_tokens: true,
             directory_id: directory_id(&setup.directory),
@@ -600,6 +601,7 @@ impl Agent {
             purposes,
             firmware,
             cd: self.cd.prepare(vm, spec, epoch).await?,
+            profile: spec.hardware_profile,
             ..GuestSpec::bare(
                 instance,
                 &spec.name,

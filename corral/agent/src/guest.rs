@@ -9,8 +9,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corral_model::{
     AttachedDisk, CephAccess, Cluster, ClusterId, DiskId, DiskRates, DiskSerial, Epoch, GuestHardware,
-    HostId, Instance, Lease, NetworkId, NicId, PoolId, Resource as _, Scope, Secret, Seed, Size, TemplateId,
-    VirtualDevices, VmId, World, ZoneId, path,
+    HardwareProfile, HostId, Instance, Lease, NetworkId, NicId, PoolId, Resource as _, Scope, Secret, Seed,
+    Size, TemplateId, VirtualDevices, VmId, World, ZoneId, path,
 };
 use corral_planner::hardware;
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,8 @@ pub(crate) struct GuestSpec {
     /// The firmware of a VM that starts with UEFI. A migrating VM keeps the one that it has.
     pub(crate) firmware: Option<Firmware>,
     pub(crate) hardware: GuestHardware,
+    /// The profile of a VM that starts. A migrating VM keeps the hardware that it has.
+    pub(crate) profile: HardwareProfile,
     /// Whether the VM gets a channel for the QEMU guest agent. A migrating VM keeps the devices that it has.
     pub(crate) has_agent_channel: bool,
     pub(crate) cd: GuestCd,
@@ -68,6 +70,7 @@ impl GuestSpec {
             uefi,
             firmware: None,
             hardware: hardware::configured(records, host),
+            profile: HardwareProfile::Legacy,
             has_agent_channel: records.cloud.as_ref().is_some_and(|cloud| cloud.has_backups()),
             cd: GuestCd::empty(true),
             devices,
@@ -179,6 +182,8 @@ pub(crate) struct GuestDisk {
     pub(crate) backing: Option<Vec<PathBuf>>,
     /// Whether libvirt must not make QEMU's user the owner of those images, because VMs with other users share them.
     pub(crate) shares_backing: bool,
+    /// Whether QEMU bypasses the host's page cache for a file.
+    pub(crate) is_direct: bool,
     /// The address at which a confined VM reaches an NBD export.
     pub(crate) relay: Option<SocketAddr>,
 }
@@ -192,6 +197,7 @@ impl GuestDisk {
             rates: DiskRates::default(),
             backing: None,
             shares_backing: false,
+            is_direct: false,
             relay: None,
         }
     }

@@ -22,6 +22,7 @@ mod compute;
 mod confinement;
 mod connection;
 mod consoles;
+mod cpu_shares;
 mod disk_fence;
 mod disk_guard;
 mod drivers;

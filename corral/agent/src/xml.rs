@@ -9,6 +9,7 @@ mod disks;
 mod element;
 mod hardware;
 mod nics;
+mod profile;
 
 use std::path::Path;
 
@@ -27,7 +28,7 @@ pub(crate) use self::disks::{
     domain_disks, hot_plugged_disk, without_tokens, write_limits,
 };
 use self::element::{Element, element, pci_address};
-pub(crate) use self::hardware::{cpu_models, guest_hardware, machine_types};
+pub(crate) use self::hardware::{cpu_features, cpu_models, guest_hardware, host_cpu, machine_types};
 pub(crate) use self::nics::nic_changes;
 use crate::error::Error;
 use crate::firmware::Firmware;
@@ -115,6 +116,9 @@ pub(crate) fn domain(
         .child(element("on_reboot").text("restart"))
         .child(element("on_crash").text("destroy"))
         .child(devices);
+    if is_pc {
+        profile::apply(&mut domain, guest.profile, guest.size.cpus, hypervisor == Hypervisor::Kvm);
+    }
     dac::confine(&mut domain, guest.system_user);
     domain.to_string()
 }
@@ -205,6 +209,7 @@ pub(crate) fn for_destination(
         }
     }
     dac::remove_labels(&mut domain);
+    hardware::remove_cpu_shares(&mut domain);
     consoles::add(&mut domain, &new.log);
     disks::replace_sources(&mut domain, guest.vm, &guest.disks)?;
     cd::replace_media(&mut domain, &guest.cd)?;
@@ -344,12 +349,12 @@ pub(crate) fn has_forward_mode(description: &str, mode: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use corral_model::{
-        AttachedDisk, CephAccess, CephKey, Disk, DiskController, DiskId, GuestHardware, Monitor, PoolId,
-        Size, VirtualDevices, VolumeId, VolumeLocation,
+        AttachedDisk, CephAccess, CephKey, Disk, DiskController, DiskId, GuestHardware, HardwareProfile,
+        Monitor, PoolId, Size, VirtualDevices, VolumeId, VolumeLocation,
     };
 
     use super::*;
-    use crate::guest::{DiskBackend, GuestDisk};
+    use crate::guest::{DiskBackend, GuestDisk, GuestNic};
 
     const VM: VmId = VmId::from_bytes([2; 16]);
     const POOL: PoolId = PoolId::from_bytes([0xcc; 16]);
@@ -393,6 +398,7 @@ mod tests {
             devices: VirtualDevices::default(),
             firmware: Some(Firmware { code: "/code.fd".into(), template: "/vars.fd".into() }),
             hardware: GuestHardware::default(),
+            profile: HardwareProfile::Legacy,
             has_agent_channel: true,
             system_user: None,
             cd: crate::guest::GuestCd {
@@ -406,6 +412,80 @@ mod tests {
         let HostSpecifics { seed, log, .. } = specifics(epoch);
         let files = GuestFiles { seed: seed.into(), log: log.into() };
         domain(&sample_guest(epoch), ZONE, Hypervisor::Qemu, &files, is_filtered)
+    }
+
+    fn domain_with_kvm(guest: &GuestSpec) -> String {
+        let HostSpecifics { seed, log, .. } = specifics(guest.epoch.0 as u8);
+        domain(guest, ZONE, Hypervisor::Kvm, &GuestFiles { seed: seed.into(), log: log.into() }, true)
+    }
+
+    fn with_profile(epoch: u8, profile: HardwareProfile) -> GuestSpec {
+        let guest = sample_guest(epoch);
+        GuestSpec { profile, size: Size { cpus: 12, ..guest.size }, ..guest }
+    }
+
+    #[test]
+    fn each_profile_has_only_its_own_hardware() {
+        use HardwareProfile::{Legacy, Standard, Windows};
+        let all =
+            [Legacy, Standard, Windows].map(|it| domain_with_kvm(&with_profile(7, it)).replace('"', "'"));
+        for (text, expected) in [
+            ("<topology sockets='1' cores='12' threads='1'/>", [false, true, true]),
+            ("<iothreads>1<", [false, true, true]),
+            (" iothread='1'", [false, true, true]),
+            ("<driver queues='8'/>", [false, true, true]),
+            ("freePageReporting='on'", [false, true, true]),
+            ("<timer name='hpet' present='no'/>", [false, true, true]),
+            ("<clock offset='utc'>", [false, true, false]),
+            ("<clock offset='localtime'>", [false, false, true]),
+            ("<stimer state='on'/>", [false, false, true]),
+            ("hypervclock", [false, false, true]),
+        ] {
+            assert_eq!(all.each_ref().map(|xml| xml.contains(text)), expected, "{text}");
+        }
+        let files = GuestFiles { seed: "/seed".into(), log: "/log".into() };
+        assert!(!domain(&with_profile(7, Windows), ZONE, Hypervisor::Qemu, &files, true).contains("hyperv"));
+        let devices = VirtualDevices { disks: DiskController::Sata, nics: NicModel::E1000 };
+        let emulated = domain_with_kvm(&GuestSpec { devices, ..with_profile(7, Windows) });
+        assert!(!emulated.contains("queues"), "{emulated}");
+        assert_eq!(emulated.matches(" iothread=").count(), 1, "only the seed disk is a virtio disk");
+    }
+
+    #[test]
+    fn migration_and_hot_plug_follow_the_running_domain_and_not_the_record() {
+        use HardwareProfile::{Legacy, Windows};
+        for (running, recorded) in [(Legacy, Windows), (Windows, Legacy)] {
+            let shares = "<cputune><shares>20000</shares></cputune><devices>";
+            let xml = domain_with_kvm(&with_profile(7, running)).replace("<devices>", shares);
+            let (offered, guest) =
+                (without_consoles(&xml, &specifics(7).log).unwrap(), with_profile(8, recorded));
+            assert!(!offered.contains("shares"), "{offered}");
+            let arrived = for_destination(&offered, &specifics(7), &specifics(8), true, &guest).unwrap();
+            let sorted = |xml: &str| {
+                let mut tags: Vec<_> = xml.split('<').map(String::from).collect();
+                tags.sort();
+                tags
+            };
+            assert_eq!(sorted(&arrived), sorted(&domain_with_kvm(&with_profile(8, running))));
+            let disk = hot_plugged_disk(&xml, &guest.disks[1]).unwrap();
+            let (id, network) = (corral_model::NicId::from_bytes([3; 16]), [3; 16]);
+            let network = corral_model::NetworkId::from_bytes(network);
+            let nic = GuestNic { id, network, is_shared: false, lease: LEASE, mtu: 1500, mac: None };
+            let nic = nic_changes(&xml, &[nic]).unwrap().attach.concat();
+            assert_eq!([disk.contains("iothread"), nic.contains("queues=\"8\"")], [running == Windows; 2]);
+        }
+    }
+
+    #[test]
+    fn local_disk_lists_its_image_and_bypasses_the_page_cache_if_it_can() {
+        let mut guest = sample_guest(7);
+        assert!(!domain_with_kvm(&guest).contains(r#"type="qcow2" cache"#));
+        (guest.disks[1].backing, guest.disks[1].is_direct) = (Some(vec!["/base".into()]), true);
+        let xml = domain_with_kvm(&guest).replace('"', "'");
+        for expected in ["type='qcow2' cache='none'", "<source file='/base'/><backingStore/></backingStore>"]
+        {
+            assert!(xml.contains(expected), "{expected} in {xml}");
+        }
     }
 
     #[test]
@@ -457,7 +537,7 @@ mod tests {
             "<target dev='vda' bus='sata'/>",
             "controller='0' bus='0' target='0' unit='2'/><boot order='1'/>",
             "controller='2' bus='0' target='0' unit='4'/>",
-            "<target dev='vdb' bus='virtio'/><readonly/>",
+            "<backingStore/><target dev='vdb' bus='virtio'/><readonly/>",
             "<controller type='sata' index='1'><address type='pci' domain='0' bus='15' ",
             "<controller type='sata' index='2'><address type='pci' domain='0' bus='16' ",
             "<model type='e1000'/><address type='pci' domain='0' bus='1' ",

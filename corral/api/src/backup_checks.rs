@@ -62,6 +62,9 @@ fn invalid_values_in_a_manifest_are_refused() {
 fn vm_from_a_backup_keeps_its_devices() {
     let devices = json!({ "disks": "sata", "nics": "e1000" });
     assert_eq!(json!(create_vm("", "/vm/devices", &devices).unwrap().devices), devices);
+    for (saved, expected) in [(json!("windows"), "windows"), (Value::Null, "legacy")] {
+        assert_eq!(create_vm("", "/vm/hardware_profile", &saved).unwrap().hardware_profile.name(), expected);
+    }
 }
 
 #[test]

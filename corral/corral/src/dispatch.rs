@@ -59,6 +59,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
             lifecycle::switch(client, "rebootVirtualMachine", &machines, force)?
         }
         Command::Devices(arguments) => vm::devices::run(client, &arguments)?,
+        Command::Hardware(arguments) => vm::hardware::run(client, &arguments)?,
         Command::Resize(arguments) => resize::run(client, &arguments)?,
         Command::Move { machine, host, with_disks } => {
             lifecycle::migrate(client, &machine, host.as_deref(), with_disks)?

@@ -20,6 +20,7 @@ mod block;
 mod checkpoint;
 mod connection;
 mod console;
+mod cpu;
 mod domain;
 mod error;
 mod events;

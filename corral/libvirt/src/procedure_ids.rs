@@ -19,6 +19,7 @@ pub(crate) const NETWORK_CREATE_XML: i32 = 40;
 pub(crate) const NETWORK_DESTROY: i32 = 42;
 pub(crate) const NETWORK_GET_XML_DESC: i32 = 43;
 pub(crate) const NETWORK_LOOKUP_BY_NAME: i32 = 46;
+pub(crate) const DOMAIN_SET_SCHEDULER_PARAMETERS: i32 = 58;
 pub(crate) const SUPPORTS_FEATURE: i32 = 60;
 pub(crate) const AUTH_LIST: i32 = 66;
 pub(crate) const AUTH_POLKIT: i32 = 70;
@@ -63,3 +64,4 @@ pub(crate) const DOMAIN_BACKUP_BEGIN: i32 = 421;
 
 /// A procedure of the RPC program for QEMU, which has its own numbers.
 pub(crate) const QEMU_MONITOR_COMMAND: i32 = 1;
+pub(crate) const BASELINE_HYPERVISOR_CPU: i32 = 394;

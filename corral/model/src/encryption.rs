@@ -71,6 +71,9 @@ pub struct Member {
     /// Whether the process knows the [`UefiStore`](crate::UefiStore) of a VM. Earlier releases do not.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keeps_uefi: bool,
+    /// Whether the process knows the [`HardwareProfile`](crate::HardwareProfile) of a VM. Earlier releases do not.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub has_hardware_profiles: bool,
     /// Whether the process knows the [`MacAddress`](crate::MacAddress) of a NIC. Earlier releases do not.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keeps_macs: bool,

@@ -1,4 +1,4 @@
-//! The CPUs and machine types that hosts offer and VMs use. They decide where a VM can migrate.
+//! The CPUs, machine types and hardware profiles that hosts offer and VMs use. They decide where a VM can run.
 
 use alloc::collections::BTreeSet;
 use alloc::string::String;
@@ -11,6 +11,9 @@ use serde::{Deserialize, Serialize};
 pub struct HardwareFacts {
     /// The vendor, family, model, stepping and microcode version of the host's CPU.
     pub cpu: String,
+    /// The features of the host's CPU that a guest can get, with libvirt's names. Empty if they are unknown.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub cpu_features: BTreeSet<String>,
     /// The named CPU models that the host can run, such as `Skylake-Server`.
     pub cpu_models: BTreeSet<String>,
     /// The versions of the Q35 machine type that the host's QEMU has, such as `pc-q35-7.2`.
@@ -29,4 +32,43 @@ pub struct GuestHardware {
     /// Whether the CPU lacks the features for nested virtualization, even if the host has them.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub hides_nesting: bool,
+}
+
+/// The CPU topology, timers and device options of a VM.
+///
+/// The hardware that a profile gives to a guest must never change. A later revision needs a new field in the VM's
+/// record, because this version could not decode another variant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HardwareProfile {
+    /// libvirt's defaults, which earlier releases give to every VM.
+    #[default]
+    Legacy,
+    /// The profile of new VMs.
+    Standard,
+    /// [`Standard`](Self::Standard) with Hyper-V enlightenments and a clock in local time.
+    Windows,
+}
+
+impl HardwareProfile {
+    /// Returns the name in the API and on the command line.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Legacy => "legacy",
+            Self::Standard => "standard",
+            Self::Windows => "windows",
+        }
+    }
+
+    /// The inverse of [`name`](Self::name), in any letter case.
+    pub fn named(name: &str) -> Option<Self> {
+        [Self::Legacy, Self::Standard, Self::Windows]
+            .into_iter()
+            .find(|it| it.name().eq_ignore_ascii_case(name))
+    }
+
+    /// Returns whether earlier releases give a VM the same hardware.
+    pub const fn is_legacy(&self) -> bool {
+        matches!(self, Self::Legacy)
+    }
 }

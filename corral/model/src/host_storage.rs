@@ -179,6 +179,9 @@ pub struct StorageFacts {
     /// Whether the host gives CD drives to its VMs. Earlier versions of Corral do not.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_cd_drives: bool,
+    /// Whether the host gives VMs their [`HardwareProfile`](crate::HardwareProfile). Earlier versions of Corral do not.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub has_hardware_profiles: bool,
     /// The layouts of the variable stores that the host's UEFI firmware can use. `None` if the host runs an earlier
     /// release, which does not keep UEFI variables.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -5,6 +5,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::disk_serial::DiskSerial;
+use crate::hardware::HardwareProfile;
 use crate::id::{JobId, TemplateId, VolumeId};
 use crate::virtual_devices::VirtualDevices;
 
@@ -31,6 +32,9 @@ pub struct KeptSystem {
     pub template: TemplateId,
     /// The disk controller and the NIC model.
     pub devices: VirtualDevices,
+    /// The hardware profile, or `None` if an earlier release wrote the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardware_profile: Option<HardwareProfile>,
     /// The serial number of each attached volume.
     pub serials: BTreeMap<VolumeId, DiskSerial>,
 }

@@ -132,7 +132,7 @@ pub use encryption::{EncryptionStage, Member, MemberEntry, MetricsAddress, Tunne
 pub use event_log::{Actor, LogEntry, LoggedResource};
 pub use failure::{Failure, FailureKind};
 pub use fencing::{Epoch, WriteGrant};
-pub use hardware::{GuestHardware, HardwareFacts};
+pub use hardware::{GuestHardware, HardwareFacts, HardwareProfile};
 pub use history::{Event, EventKind, History};
 pub use host::{
     Assignment, DesiredState, Ending, Facts, GuestReport, GuestState, Host, HostEntry, HostPlan, HostReport,

@@ -7,6 +7,7 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::disk::{Disk, SharedExport};
+use crate::hardware::HardwareProfile;
 use crate::id::{
     AccountId, DiskOfferingId, HostId, JobId, SnapshotId, SnapshotPolicyId, TaskId, TemplateId, VmId,
     VmSnapshotId, VolumeId,
@@ -233,6 +234,9 @@ pub struct VmSnapshot {
     /// Tags and other data that only the API uses.
     #[serde(default, skip_serializing_if = "Notes::is_empty")]
     pub notes: Notes,
+    /// The VM's hardware profile at that time, or `None` if an earlier release wrote the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardware_profile: Option<HardwareProfile>,
 }
 
 /// The controller's record of a VM snapshot.

@@ -12,6 +12,7 @@ use crate::disk::AttachedDisk;
 use crate::disk_rates::DiskRates;
 use crate::disk_serial::DiskSerial;
 use crate::fencing::Epoch;
+use crate::hardware::HardwareProfile;
 use crate::history::History;
 use crate::host_network::AllocatedNic;
 use crate::id::{
@@ -89,6 +90,9 @@ pub struct Vm {
     /// The emulated disk controller and NICs. They change only while the VM is stopped.
     #[serde(default, skip_serializing_if = "VirtualDevices::is_default")]
     pub devices: VirtualDevices,
+    /// The hardware profile. It changes only while the VM is stopped.
+    #[serde(default, skip_serializing_if = "HardwareProfile::is_legacy")]
+    pub hardware_profile: HardwareProfile,
     /// The backup from which a new VM gets its disks. The VM cannot start until the controller has restored all of
     /// them and cleared this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -1,18 +1,23 @@
-//! Decides whether a host has the CPU and the machine type that a VM needs.
+//! Decides whether a host has the CPU, the machine type and the hardware profile that a VM needs.
 
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::settings::{Definition, GUEST_CPU_MODEL, GUEST_MACHINE_TYPE};
-use corral_model::{Facts, GuestHardware, HardwareFacts, HostId, Hypervisor, Scope, VmId, World};
+use corral_model::{Facts, GuestHardware, HardwareFacts, HostId, Hypervisor, Scope, Vm, VmId, World};
+
+use crate::encryption::connected;
 
 /// The reason why a host's hardware does not suit a VM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mismatch {
+    Profile,
     CpuModel,
     MachineType,
     NoKvm,
+    IncompatibleCpu,
     OtherCpu,
     OlderQemu,
 }
@@ -21,9 +26,17 @@ impl Mismatch {
     /// Returns the phrase that follows "1 host", and the one that follows "2 hosts".
     pub(crate) const fn description(self) -> (&'static str, &'static str) {
         match self {
+            Self::Profile => (
+                "runs an earlier version of Corral, which lacks the VM's hardware profile",
+                "run an earlier version of Corral, which lacks the VM's hardware profile",
+            ),
             Self::CpuModel => ("lacks the VM's CPU model", "lack the VM's CPU model"),
             Self::MachineType => ("lacks the VM's machine type", "lack the VM's machine type"),
             Self::NoKvm => ("does not use KVM", "do not use KVM"),
+            Self::IncompatibleCpu => (
+                "lacks CPU features that the guest may use (see guest.cpu.model)",
+                "lack CPU features that the guest may use (see guest.cpu.model)",
+            ),
             Self::OtherCpu => (
                 "has a different CPU or microcode (see guest.cpu.model)",
                 "have a different CPU or microcode (see guest.cpu.model)",
@@ -56,6 +69,33 @@ pub(crate) fn check_offered(guest: &GuestHardware, host: &Facts) -> Result<(), M
         return Err(Mismatch::MachineType);
     }
     Ok(())
+}
+
+fn has_profiles(host: &Facts) -> bool {
+    host.storage.as_ref().is_some_and(|storage| storage.has_hardware_profiles)
+}
+
+/// Returns whether `host` would start the VM with other hardware than its profile describes.
+pub(crate) fn ignores_profile(host: &Facts, vm: &Vm) -> bool {
+    !vm.hardware_profile.is_legacy() && !has_profiles(host)
+}
+
+/// Like [`ignores_profile`], for a restart that does not search for a host.
+pub(crate) fn lacks_profile(world: &World, vm: &Vm, host: HostId) -> bool {
+    let facts = world.hosts.get(&host).and_then(|entry| entry.facts.as_ref());
+    facts.is_some_and(|facts| ignores_profile(facts, vm))
+}
+
+/// Returns the names of the hosts whose release does not know hardware profiles. They include the connected hosts
+/// without VMs, because an earlier controller would place a VM on any host.
+pub fn hosts_without_profiles(world: &World) -> Vec<&str> {
+    let is_earlier = |id: &HostId| {
+        world.hosts.get(id).and_then(|entry| entry.facts.as_ref()).is_some_and(|facts| !has_profiles(facts))
+    };
+    let hosts = world.hosts.specs().filter(|(id, _)| is_earlier(id)).map(|(id, it)| (id, it.name.as_str()));
+    let members = connected(world).filter(|(_, member)| !member.has_hardware_profiles);
+    let all: BTreeMap<_, _> = members.map(|(id, it)| (id, it.name.as_str())).chain(hosts).collect();
+    all.into_values().collect()
 }
 
 /// Refuses a CPU model or machine type that a host in `scope` lacks, because no VM could start on that host.
@@ -102,29 +142,35 @@ impl<'a> Migrant<'a> {
         Some(Self { guest, source: &entry.facts.as_ref()?.record })
     }
 
-    /// Checks that the VM can continue on `host`. If an operator `is_choosing` the host, only a migration that
-    /// is certain to fail is refused.
+    /// Checks that the VM can continue on `host`. If an operator `is_choosing` the host, only a host that is known to be
+    /// incompatible is refused. Otherwise the host must be known to be compatible.
     pub(crate) fn check(self, host: &Facts, is_choosing: bool) -> Result<(), Mismatch> {
         self.guest.map_or(Ok(()), |guest| check_offered(guest, host))?;
-        if is_choosing {
-            return Ok(());
-        }
         let has_kvm = self.source.hypervisor == Hypervisor::Kvm;
         if has_kvm && host.hypervisor != Hypervisor::Kvm {
             return Err(Mismatch::NoKvm);
         }
         let has_named_cpu = self.guest.is_some_and(|guest| guest.cpu_model.is_some());
-        let cpus = self.source.hardware.as_ref().zip(host.hardware.as_ref());
-        if has_kvm && !has_named_cpu && cpus.is_some_and(|(source, host)| source.cpu != host.cpu) {
-            return Err(Mismatch::OtherCpu);
+        if has_kvm
+            && !has_named_cpu
+            && let Some((source, host)) = self.source.hardware.as_ref().zip(host.hardware.as_ref())
+            && source.cpu != host.cpu
+        {
+            if lacks_features(host, source, self.guest.is_some_and(|guest| guest.hides_nesting)) {
+                return Err(Mismatch::IncompatibleCpu);
+            }
+            if !is_choosing {
+                return Err(Mismatch::OtherCpu);
+            }
         }
         // Without a named model, the guest has every CPU feature that the source's QEMU knows. Without the
         // machine type, the newest one of that QEMU must be assumed.
-        let machine = self.guest.and_then(|guest| guest.machine_type.as_deref()).filter(|_| has_named_cpu);
-        let needed = match machine {
+        let machine = self.guest.and_then(|guest| guest.machine_type.as_deref());
+        let assumed = qemu_release(self.source).filter(|_| !is_choosing);
+        let needed = match machine.filter(|_| has_named_cpu || is_choosing) {
             Some(_) if host.hardware.is_some() => None,
-            Some(machine) => machine.strip_prefix("pc-q35-").and_then(release).or(qemu_release(self.source)),
-            None => qemu_release(self.source),
+            Some(machine) => machine.strip_prefix("pc-q35-").and_then(release).or(assumed),
+            None => assumed,
         };
         match needed.zip(qemu_release(host)) {
             Some((needed, present)) if present < needed => Err(Mismatch::OlderQemu),
@@ -136,6 +182,22 @@ impl<'a> Migrant<'a> {
     pub(crate) const fn is_unverified(self, host: &Facts) -> bool {
         self.source.hardware.is_some() && host.hardware.is_none()
     }
+}
+
+/// Returns whether the CPU of `host` is known to lack something that a guest can get on `source`. A guest sees the features
+/// of its current host, also if it has booted on another one.
+fn lacks_features(host: &HardwareFacts, source: &HardwareFacts, hides_nesting: bool) -> bool {
+    let share = |end: &str| {
+        let [ours, theirs] = [host, source].map(|it| it.cpu.split_once(end).map(|(start, _)| start));
+        ours.zip(theirs).map(|(ours, theirs)| ours == theirs)
+    };
+    // An operator must be able to empty a host during a rollout of microcode, which adds flags for mitigations.
+    if share(" stepping ") == Some(true) {
+        return false;
+    }
+    let is_hidden = |name: &str| hides_nesting && (name.starts_with("vmx") || name.starts_with("svm"));
+    let mut missing = source.cpu_features.difference(&host.cpu_features);
+    share(" family ") == Some(false) || !host.cpu_features.is_empty() && missing.any(|name| !is_hidden(name))
 }
 
 fn qemu_release(host: &Facts) -> Option<(u32, u32)> {
@@ -157,6 +219,7 @@ mod tests {
         let machines = ["7.2", "10.0"].into_iter().filter(|it| release(it) <= release(version));
         let hardware = cpu.map(|cpu| HardwareFacts {
             cpu: cpu.into(),
+            cpu_features: [].into(),
             cpu_models: ["Nehalem".into()].into(),
             machine_types: machines.map(|it| format!("pc-q35-{it}")).collect(),
         });
@@ -190,14 +253,14 @@ mod tests {
             (guest(None, "7.2"), &a7, &a7, Ok(()), Ok(())),
             (guest(None, "7.2"), &a7, &a10, Ok(()), Ok(())),
             (guest(None, "7.2"), &a7, &b7, Err(OtherCpu), Ok(())),
-            (guest(None, "7.2"), &a7, &emulating, Err(NoKvm), Ok(())),
+            (guest(None, "7.2"), &a7, &emulating, Err(NoKvm), Err(NoKvm)),
             (guest(None, "7.2"), &emulating, &a7, Ok(()), Ok(())),
             (guest(None, "7.2"), &a10, &a7, Err(OlderQemu), Ok(())),
             (guest(None, "10.0"), &a10, &a7, Err(MachineType), Err(MachineType)),
             (guest(Some("Nehalem"), "7.2"), &a10, &b7, Ok(()), Ok(())),
             (guest(Some("EPYC"), "7.2"), &a7, &b7, Err(CpuModel), Err(CpuModel)),
             (guest(Some("Nehalem"), "7.2"), &a10, &earlier7, Ok(()), Ok(())),
-            (guest(Some("Nehalem"), "10.0"), &a10, &earlier7, Err(OlderQemu), Ok(())),
+            (guest(Some("Nehalem"), "10.0"), &a10, &earlier7, Err(OlderQemu), Err(OlderQemu)),
             (guest(None, "7.2"), &a7, &earlier7, Ok(()), Ok(())),
             (None, &earlier7, &b7, Ok(()), Ok(())),
             (None, &earlier7, &earlier10, Ok(()), Ok(())),
@@ -206,6 +269,35 @@ mod tests {
             let migrant = Migrant { guest: guest.as_ref(), source };
             let results = [false, true].map(|is_choosing| migrant.check(host, is_choosing));
             assert_eq!(results, [automatic, chosen], "{migrant:?} to {host:?}");
+        }
+    }
+
+    #[test]
+    fn chosen_destination_needs_the_vendor_and_all_features_of_the_source() {
+        let with = |cpu, features: &[&str]| {
+            let mut facts = host("7.2.15", Some(cpu));
+            facts.hardware.as_mut().unwrap().cpu_features = features.iter().map(|&it| it.into()).collect();
+            facts
+        };
+        let source = with("Intel family 6 model 85 stepping 7 microcode 2", &["avx", "avx512f", "vmx"]);
+        let named = GuestHardware { cpu_model: Some("Nehalem".into()), ..GuestHardware::default() };
+        let unnested = GuestHardware { hides_nesting: true, ..GuestHardware::default() };
+        for (host, is_compatible) in [
+            (with("Intel family 6 model 106", &["avx", "avx512f", "sha-ni"]), true),
+            (with("Intel family 6 model 63", &["avx"]), false),
+            (with("AMD family 25 model 17", &["avx", "avx512f"]), false),
+            (with("Intel family 6 model 85 stepping 7 microcode 1", &["avx"]), true),
+            // An earlier release reports no features.
+            (with("Intel family 6 model 106", &[]), true),
+            (with("AMD family 25 model 17", &[]), false),
+        ] {
+            let check = |guest| Migrant { guest, source: &source }.check(&host, true);
+            assert_eq!(
+                check(Some(&unnested)).err(),
+                (!is_compatible).then_some(Mismatch::IncompatibleCpu),
+                "{host:?}"
+            );
+            assert_eq!(check(Some(&named)), Ok(()), "{host:?}");
         }
     }
 }

@@ -391,6 +391,9 @@ impl HostSearch<'_> {
     }
 
     fn check_hardware(&self, id: HostId, facts: &Facts, policy: &Policy<'_>) -> Result<(), Mismatch> {
+        if hardware::ignores_profile(facts, self.vm) {
+            return Err(Mismatch::Profile);
+        }
         match policy.migrant {
             Some(migrant) => migrant.check(facts, self.only.is_some()),
             None if policy.has_fixed_hardware => {

@@ -106,6 +106,9 @@ pub struct VirtualMachine {
     pub tags: Vec<Tag>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub details: Option<VmDetails>,
+    /// The hardware profile: `standard`, `windows` or `legacy`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralhardware: Option<String>,
     pub boottype: String,
     /// Omitted for UEFI, which has only one mode. Terraform would otherwise replace a VM whose configuration
     /// does not spell `boot_mode` exactly as the response does.

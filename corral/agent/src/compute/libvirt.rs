@@ -14,7 +14,7 @@ use crate::connection::LibvirtOptions;
 use crate::error::Error;
 use crate::guest::{GuestFiles, GuestNic, GuestSpec};
 use crate::turns::PAUSES;
-use crate::{firmware, xml};
+use crate::{cpu_shares, firmware, xml};
 
 /// Runs the VMs of one zone as transient libvirt domains.
 #[derive(Debug)]
@@ -106,9 +106,19 @@ impl Libvirt {
         let cpu = cpu_signature(&std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default());
         Some(HardwareFacts {
             cpu,
+            cpu_features: self.cpu_features(kind, &domain).await.unwrap_or_default(),
             cpu_models: xml::cpu_models(&domain),
             machine_types: xml::machine_types(&host),
         })
+    }
+
+    /// Returns the features that a guest gets with the host's CPU. `capabilities` are libvirt's domain capabilities.
+    async fn cpu_features(&self, kind: &str, capabilities: &str) -> Option<BTreeSet<String>> {
+        let cpu = xml::host_cpu(capabilities)?;
+        let expanded = self.connection.expand_cpu("x86_64", "q35", kind, &cpu).await;
+        let expanded = expanded
+            .inspect_err(|error| tracing::warn!(%error, "failed to read the CPU features of this host"));
+        Some(xml::cpu_features(&expanded.ok()?))
     }
 
     pub(super) fn hardware_of(&self, vm: VmId, epoch: Epoch) -> Option<GuestHardware> {
@@ -240,9 +250,14 @@ impl Libvirt {
         let description = self.description(guest, files);
         let connection = self.connection_for_call();
         let (epochs, epoch) = (Arc::clone(&self.epochs), guest.epoch);
+        let (size, is_real) = (guest.size, self.options.is_real());
         Box::pin(async move {
-            let domain = connection.await?.create(&description).await?;
+            let connection = connection.await?;
+            let domain = connection.create(&description).await?;
             epochs.lock().insert(domain.id, Some(epoch));
+            if is_real {
+                cpu_shares::apply(&connection, &domain, size).await;
+            }
             Ok(())
         })
     }

@@ -14,7 +14,7 @@ use super::LiveDisks;
 use crate::error::Error;
 use crate::firmware::Firmware;
 use crate::guest::{DiskBackend, GuestDisk, GuestFiles, GuestNic, GuestSpec};
-use crate::xml;
+use crate::{cpu_shares, xml};
 
 /// The text that shows a boot if the test names none.
 const LOGIN_PROMPT: &str = "login:";
@@ -77,6 +77,7 @@ impl TestGuest<'_> {
             nics: vm.nics.iter().zip(1..=u8::MAX).map(nic).collect(),
             firmware: self.firmware.clone(),
             system_user: self.system_user,
+            profile: vm.hardware_profile.unwrap_or_default(),
             ..GuestSpec::bare(instance, &vm.name, (vm.size, vm.uefi, vm.devices), self.settings, self.host)
         };
         // Only a strict cloud has system users, and its backups can hold the code of any account.
@@ -96,6 +97,7 @@ impl LiveDisks {
         let description = xml::test_domain(&guest.spec(), self.zone, self.options.hypervisor(), &guest.files);
         let libvirt = self.options.connect().await?;
         let domain = libvirt.create_paused_for_connection(&description).await?;
+        cpu_shares::apply(&libvirt, &domain, guest.vm.size).await;
         let console = ConsoleConnection::open(&self.options.socket, &self.options.uri()).await?;
         let (mut output, _input) = console.serial(&domain).await?;
         libvirt.resume(&domain).await?;

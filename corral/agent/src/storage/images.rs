@@ -343,6 +343,14 @@ impl Images {
         };
         // Simulated VMs never read their image.
         let disk_mib = if self.is_real { import.run(&file.path).await?.div_ceil(1024 * 1024) } else { 1024 };
+        if self.is_real && !template.is_iso {
+            match import.needs_uefi().await {
+                Ok(needs_uefi) => status.set_needs_uefi(needs_uefi),
+                Err(error) => {
+                    tracing::warn!(%error, template = %id, "cannot read an image's partition table to choose its firmware")
+                }
+            }
+        }
         Ok(TemplateState::Ready { disk_mib, file_bytes: file.bytes })
     }
 

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use corral_model::{Download, Template, TemplateId, TemplateState, Transaction, Versioned, World, path};
 use parking_lot::Mutex;
+use serde_json::json;
 
 /// The minimum interval between two writes of a download's progress. Every host reads each write.
 pub(super) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -16,12 +17,18 @@ const STEP_BYTES: u64 = 16 << 20;
 pub(super) struct ImportStatus {
     progress: Mutex<Option<(u64, u64)>>,
     checksum: Mutex<Option<String>>,
+    needs_uefi: Mutex<bool>,
     written: Mutex<Instant>,
 }
 
 impl Default for ImportStatus {
     fn default() -> Self {
-        Self { progress: Mutex::default(), checksum: Mutex::default(), written: Mutex::new(Instant::now()) }
+        Self {
+            progress: Mutex::default(),
+            checksum: Mutex::default(),
+            needs_uefi: Mutex::default(),
+            written: Mutex::new(Instant::now()),
+        }
     }
 }
 
@@ -33,6 +40,10 @@ impl ImportStatus {
     /// Records the checksum that the image was verified against.
     pub(super) fn set_checksum(&self, checksum: String) {
         *self.checksum.lock() = Some(checksum);
+    }
+
+    pub(super) fn set_needs_uefi(&self, needs_uefi: bool) {
+        *self.needs_uefi.lock() = needs_uefi;
     }
 
     /// Returns whether the progress should be written now: at most once for each percent, and once in each interval.
@@ -61,6 +72,10 @@ impl ImportStatus {
         updated.download.progress = self.progress.lock().filter(|_| updated.state == TemplateState::Fetching);
         if matches!(updated.state, TemplateState::Ready { .. }) {
             updated.checksum = self.checksum.lock().clone().or(updated.checksum);
+            // The API stores the detail `UEFI` in the same way, and needs the same format version for it.
+            if *self.needs_uefi.lock() && world.cloud.as_ref().is_some_and(|cloud| cloud.has_volumes()) {
+                updated.notes.settings.entry("details".into()).or_insert_with(|| json!({ "UEFI": "LEGACY" }));
+            }
             if let Download { replaces: Some(earlier_id), catalog_name: Some(name), .. } = &known.download {
                 (updated.name, updated.download.replaces) = (name.clone(), None);
                 if let Some(earlier) = world.templates.get(earlier_id).filter(|earlier| earlier.name == *name)

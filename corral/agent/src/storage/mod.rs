@@ -5,6 +5,7 @@ mod capture;
 mod cd;
 pub(crate) mod ceph;
 mod checksum_file;
+mod direct_io;
 mod disks;
 mod download;
 mod export_names;

@@ -11,6 +11,7 @@ use corral_model::{
 use corral_planner::host::ObservedHost;
 use corral_store::{HostKey, Store};
 
+use super::direct_io::suits_direct_io;
 use super::disks::Disks;
 use super::export_names::{volume_name, with_token};
 use super::images::Images;
@@ -126,7 +127,11 @@ impl StorageReconciler {
                 Some(Err(Error::File { source, .. })) if source.kind() == ErrorKind::PermissionDenied => None,
                 backing => backing.transpose()?.map(Vec::from_iter),
             };
-            return Ok(GuestDisk { backing, ..GuestDisk::new(attached, DiskBackend::File(file)) });
+            // libvirt gives the whole chain one cache mode.
+            let is_direct = backing
+                .as_ref()
+                .is_some_and(|images| images.iter().chain([&file]).all(|it| suits_direct_io(it)));
+            return Ok(GuestDisk { backing, is_direct, ..GuestDisk::new(attached, DiskBackend::File(file)) });
         };
         let record = records.pools.spec(pool).ok_or_else(Error::records_gone)?;
         if let Some(access) = &record.ceph {

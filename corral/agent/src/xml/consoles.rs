@@ -9,6 +9,7 @@ use std::fmt::Display;
 use corral_model::ConsoleKind;
 
 use super::element::{Element, element};
+use super::hardware::remove_cpu_shares;
 
 /// Returns a serial port that users reach through libvirt, and whose output is also appended to `log`.
 pub(super) fn serial_port(log: impl Display) -> Element {
@@ -56,6 +57,7 @@ pub(crate) fn without_consoles(description: &str, log: &str) -> Option<String> {
         .child(element("source").attr("path", log).attr("append", "on"))
         .child(element("target").attr("port", 0));
     replace(&mut domain, &serial, false);
+    remove_cpu_shares(&mut domain);
     // The earlier release searches the text for attributes with libvirt's quotes: double in the metadata, and single
     // in the devices. Quotes within values are escaped.
     let text = domain.to_string();

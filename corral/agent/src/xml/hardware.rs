@@ -39,6 +39,29 @@ pub(crate) fn guest_hardware(description: &str) -> GuestHardware {
     GuestHardware { cpu_model: model.map(Into::into), machine_type: machine.map(Into::into), hides_nesting }
 }
 
+/// Removes the CPU shares of a migrating domain. Their scale depends on the host, and libvirt refuses them on a host
+/// without the `cpu` controller. The destination sets its own.
+pub(super) fn remove_cpu_shares(domain: &mut Element) {
+    domain.remove("cputune", |_| true);
+}
+
+/// Returns the XML of the CPU that libvirt's domain capabilities describe as the host's.
+pub(crate) fn host_cpu(capabilities: &str) -> Option<String> {
+    let root = Element::parse(capabilities)?;
+    let mut modes = root.find("cpu").flat_map(|cpu| cpu.find("mode"));
+    let mode =
+        modes.find(|it| it.attribute("name") == Some("host-model") && it.find("model").next().is_some())?;
+    let parts = ["model", "vendor", "feature"].into_iter().flat_map(|name| mode.find(name).cloned());
+    Some(element("cpu").children(parts).to_string())
+}
+
+/// Returns the enabled features in the XML of a CPU.
+pub(crate) fn cpu_features(description: &str) -> BTreeSet<String> {
+    let Some(cpu) = Element::parse(description) else { return BTreeSet::new() };
+    let enabled = cpu.find("feature").filter(|it| it.attribute("policy") == Some("require"));
+    enabled.filter_map(|it| it.attribute("name")).map(Into::into).collect()
+}
+
 /// Returns the CPU models that libvirt's domain capabilities list as usable.
 pub(crate) fn cpu_models(capabilities: &str) -> BTreeSet<String> {
     let Some(root) = Element::parse(capabilities) else { return BTreeSet::new() };
@@ -64,6 +87,15 @@ pub(crate) fn machine_types(capabilities: &str) -> BTreeSet<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn disabled_features_of_the_host_are_not_offered() {
+        let domain = "<domainCapabilities><cpu><mode name='maximum'/><mode name='host-model'><model>EPYC</model>\
+                      <feature policy='require' name='avx'/><feature policy='disable' name='svm'/></mode></cpu>\
+                      </domainCapabilities>";
+        assert_eq!(cpu_features(&host_cpu(domain).unwrap()), ["avx".to_owned()].into());
+        assert_eq!(host_cpu(&domain.replace("<model>EPYC</model>", "")), None);
+    }
 
     #[test]
     fn only_usable_cpu_models_and_versioned_q35_machine_types_are_offered() {

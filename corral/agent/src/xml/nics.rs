@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use corral_model::NicModel;
 
 use super::element::{Element, element, pci_address};
+use super::profile::nic_queues;
 use crate::error::Error;
 use crate::guest::{GuestNic, TAP_PREFIX};
 
@@ -109,7 +110,11 @@ pub(crate) fn nic_changes(description: &str, nics: &[GuestNic]) -> Result<NicCha
     Ok(NicChanges {
         detach: obsolete.map(Element::to_string).collect(),
         attach: missing
-            .map(|nic| interface(nic, model.unwrap_or_default(), free.next()).to_string())
+            .map(|nic| {
+                interface(nic, model.unwrap_or_default(), free.next())
+                    .children(nic_queues(&domain))
+                    .to_string()
+            })
             .collect(),
     })
 }

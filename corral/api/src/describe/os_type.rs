@@ -1,4 +1,4 @@
-//! The OS types of templates and VMs. They are only labels: Corral gives every guest the same virtual hardware.
+//! The OS types of templates and VMs. They are labels, except that a Windows type selects a new VM's hardware profile.
 
 use std::sync::LazyLock;
 

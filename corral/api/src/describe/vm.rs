@@ -117,6 +117,7 @@ pub(crate) fn vm_in_state(
         affinitygroup: groups.collect(),
         tags: tags(world, vm.account, "UserVm", &id.to_string(), &vm.notes),
         details: details(remark, vm.devices),
+        corralhardware: Some(vm.hardware_profile.name().into()),
         boottype: if vm.uefi { "Uefi" } else { "Bios" }.into(),
         bootmode: (!vm.uefi).then_some("legacy").map(Into::into),
         deleteprotection: recorded(&vm.notes, "deleteprotection").unwrap_or(false),

@@ -26,7 +26,7 @@ use crate::command::{
 };
 use crate::context::image_source::{CONVERTED_FORMATS, image_format, image_url};
 use crate::context::request::Request;
-use crate::context::{devices, stored};
+use crate::context::{devices, hardware_profile, stored};
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
@@ -357,6 +357,8 @@ fn copy_of(
     }
     let of_parent = || parent.map(|parent| devices::of_template(world, parent)).unwrap_or_default();
     devices::store(&mut notes, vm.map_or_else(of_parent, |vm| vm.devices));
+    let parent_notes = parent.and_then(|id| world.templates.get(&id)).map(|it| &it.notes);
+    hardware_profile::inherit(&mut notes, vm.map(|vm| vm.hardware_profile), parent_notes);
     store_details(request, &mut notes)?;
     let inherited =
         || vm.map(|vm| OsType::of_vm(world, vm)).or_else(|| Some(OsType::of_template(world, parent?)));

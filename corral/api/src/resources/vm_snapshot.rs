@@ -119,6 +119,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         account: known.account,
         vm,
         freeze: request.wants_freeze()?,
+        hardware_profile: Some(known.hardware_profile),
         created_ms,
         notes: Notes::default(),
     };

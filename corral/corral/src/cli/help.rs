@@ -19,6 +19,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
             "reboot",
             "resize",
             "devices",
+            "hardware",
             "move",
             "rm",
             "why",

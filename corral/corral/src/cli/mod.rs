@@ -18,7 +18,7 @@ use crate::commands::monitoring::{alerts, events, metrics, top};
 use crate::commands::network::{acl, address, balancer, certificate, group, net, rule, vpc};
 use crate::commands::settings::set;
 use crate::commands::storage::{iso, pool, snapshot, undo, volume};
-use crate::commands::vm::{devices, lifecycle, resize, run};
+use crate::commands::vm::{devices, hardware, lifecycle, resize, run};
 use crate::commands::vm_console::{attach, ssh, vnc};
 use crate::commands::{backup, import, mirror, offering, quota};
 use crate::input::parse_name;
@@ -108,6 +108,8 @@ pub(crate) enum Command {
     Resize(resize::Arguments),
     /// Shows the disk controller and the NIC model of a VM, or changes those of a stopped VM
     Devices(devices::Arguments),
+    /// Shows the hardware profile of a VM, or changes that of a stopped VM
+    Hardware(hardware::Arguments),
     /// Live-migrates a running VM to another host
     #[command(alias = "migrate")]
     Move {

@@ -19,6 +19,7 @@ mod downloads;
 mod encryption;
 mod everyday;
 mod full_account;
+mod hardware_profiles;
 mod host_health;
 mod hosts;
 mod http_limits;

@@ -40,7 +40,7 @@ const WITHOUT_EFFECT: &[&str] = &[
     "automigrate",
     "dynamicscalingenabled",
     "shrinkok",
-    // Corral stores no external details to clean up, treats all OS types alike, and has no system templates.
+    // Corral stores no external details to clean up, keeps the OS type of existing VMs, and has no system templates.
     "cleanupexternaldetails",
     "deleteTemplate.issystem",
     "forceupdateostype",

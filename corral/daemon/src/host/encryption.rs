@@ -288,6 +288,7 @@ impl Context<'_> {
             plaintext_ensemble: self.ensemble.is_external_plaintext(),
             metrics: self.metrics,
             keeps_uefi: true,
+            has_hardware_profiles: true,
             keeps_macs: true,
             has_http_balancers: true,
             rotates_key: true,

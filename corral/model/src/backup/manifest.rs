@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::capacity::Size;
 use crate::disk_serial::DiskSerial;
+use crate::hardware::HardwareProfile;
 use crate::id::{
     AccountId, BackupId, BackupScheduleId, DiskId, DiskOfferingId, NetworkId, OfferingId, TemplateId, VmId,
     VolumeId, ZoneId,
@@ -127,6 +128,9 @@ pub struct SavedVm {
     /// The emulated disk controller and NICs.
     #[serde(default)]
     pub devices: VirtualDevices,
+    /// The hardware profile, or `None` if an earlier release wrote the record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hardware_profile: Option<HardwareProfile>,
     /// The NICs, the default NIC first.
     pub nics: Vec<SavedNic>,
     /// The names of the VM's security groups.

@@ -493,5 +493,10 @@ impl<'r, 'w> Operation<'r, 'w> {
 fn system_of(world: &World, id: VmId) -> Option<KeptSystem> {
     let (vm, allocation) = (world.vms.spec(id)?, world.vms.status(id)?);
     let serials = allocation.all_disks(id, vm).into_iter().map(|it| (it.volume, vm.disk_serial(it.volume)));
-    Some(KeptSystem { template: vm.template, devices: vm.devices, serials: serials.collect() })
+    Some(KeptSystem {
+        template: vm.template,
+        devices: vm.devices,
+        hardware_profile: Some(vm.hardware_profile),
+        serials: serials.collect(),
+    })
 }

@@ -630,6 +630,17 @@ fn resource_that_is_set_aside_is_named_and_does_not_count_as_a_stall() {
 }
 
 #[test]
+fn earlier_release_raises_an_alert_once_a_vm_has_a_hardware_profile() {
+    let mut watched = Watched::with_vms(1, 1, 100);
+    assert_eq!(watched.summary("hardware-profile-unsupported"), None);
+    let mut vm = watched.cloud.world().vms.spec(watched.vm()).unwrap().record.clone();
+    vm.hardware_profile = corral_model::HardwareProfile::Standard;
+    let change = Transaction::default().overwrite(path::vm(ZONE, watched.vm()), &vm);
+    watched.commit(&change);
+    assert!(watched.summary("hardware-profile-unsupported").unwrap().ends_with("profile of 1 VM (vm-1)."));
+}
+
+#[test]
 fn strict_cloud_hides_nesting_from_new_vms_and_names_the_existing_ones() {
     let mut watched = Watched::with_vms(1, 1, 100);
     let (old, host) = (watched.vm(), watched.host(0));

@@ -183,6 +183,7 @@ impl Cloud {
             uefi: false,
             cd: corral_model::CdDrives::default(),
             devices: corral_model::VirtualDevices::default(),
+            hardware_profile: corral_model::HardwareProfile::Legacy,
             network_rate: None,
             restoring_from: None,
             serials: [].into(),

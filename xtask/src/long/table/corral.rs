@@ -150,11 +150,13 @@ const SWEEPS: [(&str, &str, &[&str]); 8] = [
     ("restore", "crash-restic", &["1.."]),
 ];
 
-const VMS: [Group; 33] = [
+const VMS: [Group; 35] = [
     ("hosts/founders", "voters", "founders"),
     ("first-steps/root", "first_steps", "as_root"),
     ("first-steps/user", "first_steps", "advice as_user"),
     ("imports", "imports", "ova"),
+    ("hardware/profiles", "profiles", "variants"),
+    ("hardware/host", "host_settings", "shares disks without_direct_io"),
     ("catalog", "catalog", "downloads custom_size"),
     ("guest/boot", "guest", "hello grub firmware hardware"),
     ("guest/crashes", "guest", "crashes hang"),
@@ -281,7 +283,10 @@ fn vms() -> Vec<Piece> {
         "backups/restore-tests",
         "vms.restore_tests.boot vms.restore_tests.uefi vms.restore_tests.state",
     );
-    [grouped(&template, "", "vms", &VMS), vec![screen, mixed, restore_tests]].concat()
+    let mut upgrade = scenarios(&template, "hardware/upgrade", "vms.profiles.upgrade")
+        .build(Build::Earlier { release: "0cf569a2", name: "corral" });
+    upgrade.command.insert_str(0, "env CORRAL_OLD_BIN={built}/0cf569a2/corral ");
+    [grouped(&template, "", "vms", &VMS), vec![screen, mixed, restore_tests, upgrade]].concat()
 }
 
 fn histories() -> Vec<Piece> {

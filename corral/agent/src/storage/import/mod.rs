@@ -6,6 +6,7 @@
 mod checksum;
 mod content;
 mod extent;
+mod firmware;
 mod inspect;
 mod iso;
 mod limits;
@@ -85,6 +86,22 @@ impl Import {
     /// Like [`run`](Self::run), but also accepts a bare file system.
     pub(crate) async fn run_for_data_volume(&self, file: &Path) -> Result<u64, ImportError> {
         self.import(file, true).await
+    }
+
+    /// Returns whether only UEFI can boot the finished image.
+    pub(crate) async fn needs_uefi(&self) -> Result<bool, ImportError> {
+        let (head, limits) = self.temporary("head")?;
+        let (mut sandbox, target) = (Sandbox::default(), std::path::absolute(head.path())?);
+        sandbox.limits = limits.options();
+        let input = whole(&self.image, "qcow2")?;
+        let source = sandbox.file(&target, Access::Write).and_then(|it| it.name(&input, Access::Read));
+        let source = source.map_err(std::io::Error::other)?;
+        let mut command = sandbox.command(Program::Img).await;
+        command.args(["dd", "-f", "qcow2", "-O", "raw", "count=1", &format!("bs={}", firmware::HEAD_BYTES)]);
+        command.args([format!("if={source}"), format!("of={}", target.display())]);
+        let output = command.output().await.map_err(limits::spawn_failure)?;
+        check_exit(output.status, &output.stderr).map_err(std::io::Error::other)?;
+        Ok(firmware::needs_uefi(&std::fs::read(head.path())?))
     }
 
     /// Converts `file` as a raw disk, whatever it holds, and returns its size in bytes.
@@ -219,6 +236,7 @@ pub(crate) async fn verify_checksum(file: &Path, expected: &str) -> Result<(), E
 pub fn fuzz_image(bytes: &[u8]) {
     let _ = inspect(std::io::Cursor::new(bytes));
     let _ = crate::qcow2_header::backing_name(bytes);
+    let _ = firmware::needs_uefi(bytes);
     // The tables of a VHDX follow 192 KiB that Corral does not read.
     let _ =
         inspect(std::io::Cursor::new([&b"vhdxfile".repeat(24 * 1024), bytes, &vec![0; 128 * 1024]].concat()));

@@ -13,7 +13,7 @@ use uuid::Uuid;
 use super::volumes::add_data_volume;
 use crate::change::Change;
 use crate::context::request::Request;
-use crate::context::{devices, user_data};
+use crate::context::{devices, hardware_profile, user_data};
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
@@ -75,12 +75,15 @@ pub(super) fn new_vm(
     let tags = copied.map(|template| template.notes.tags.clone());
     let (nics, mut checks) = nic::for_deployment(request, account, id)?;
     let security_groups = security_group::for_vm(request, account, &mut checks)?;
+    let image_notes = request.world.templates.get(&chosen.template).map(|template| &template.notes);
+    let os = OsType::of_template(request.world, chosen.template);
     let vm = Vm {
         storage: chosen.storage,
         disk_rates: request.world.offerings.get(&chosen.offering).map(|it| it.disk_rates).unwrap_or_default(),
         uefi: boots_with_uefi(request, chosen.template)?,
         cd: corral_model::CdDrives::default(),
         devices: devices::requested(request, devices::of_template(request.world, chosen.template))?,
+        hardware_profile: hardware_profile::for_new_vm(request, image_notes, &os.name)?,
         restoring_from: None,
         serials: [].into(),
         display_name: parameters.text("displayname")?.unwrap_or(&name).to_owned(),
@@ -213,10 +216,15 @@ fn choose(request: &Request<'_>, account: AccountId) -> Result<DeployOptions, Ap
     if !world.zones.contains_key(&zone) {
         return Err(ApiError::no_such("zoneid", zone));
     }
-    let asked_gib = root_disk_gib(parameters, &[custom_size::KEYS, devices::KEYS].concat())?;
+    let asked_gib = root_disk_gib(parameters, &detail_keys())?;
     let offered = &offered(request, offering, account)?;
     let disk_mib = disk_mib(request, account, template, asked_gib, usual_disk_mib(world, offered, template))?;
     Ok(DeployOptions::new(world, template, (offering, offered), disk_mib))
+}
+
+/// Returns the keys of `details` that describe a new VM.
+pub(super) fn detail_keys() -> Vec<&'static str> {
+    [&custom_size::KEYS[..], &devices::KEYS, &[hardware_profile::KEY]].concat()
 }
 
 /// Like [`choose`], for a VM whose root volume of `disk_mib` does not come from a template.

@@ -124,6 +124,7 @@ fn create(given: &Request<'_>) -> Result<Change, ApiError> {
     let options = deploy::choose_without_template(request, account, root_mib(parameters, manifest)?)?;
     let (id, mut vm, mut checks) = deploy::new_vm(request, account, options)?;
     (vm.restoring_from, vm.uefi, vm.devices) = (Some(backup_id), saved.uefi, saved.devices);
+    vm.hardware_profile = saved.hardware_profile.unwrap_or_default();
     if !given.parameters.is_set("serviceofferingid") {
         vm.restart = saved.restart;
     }

@@ -11,9 +11,9 @@ use super::deploy;
 use crate::change::Change;
 use crate::command::{Command, OWNER, flag, id, list, long, map, text};
 use crate::context::image_source::image_url;
+use crate::context::kept_macs;
 use crate::context::request::Request;
 use crate::context::volumes::VolumeView;
-use crate::context::{devices, kept_macs};
 use crate::describe;
 use crate::error::ApiError;
 use crate::parameters::checksum;
@@ -73,7 +73,7 @@ const FEATURE: &str = "imports of VMs";
 fn create_vm(request: &Request<'_>) -> Result<Change, ApiError> {
     request.require_backups(FEATURE)?;
     request.check_zone()?;
-    custom_size::check_detail_keys(request.parameters, &[custom_size::KEYS, devices::KEYS].concat())?;
+    custom_size::check_detail_keys(request.parameters, &deploy::detail_keys())?;
     let account = request.owner()?;
     // The root volume grows to the size of its image.
     let (id, mut vm, checks) =

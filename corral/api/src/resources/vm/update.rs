@@ -12,7 +12,7 @@ use super::deploy;
 use crate::change::Change;
 use crate::command::{Command, Fixed, Ignored, Parameter, Unsupported, flag, id, list, map, text};
 use crate::context::request::Request;
-use crate::context::{devices, user_data};
+use crate::context::{devices, hardware_profile, user_data};
 use crate::describe::{self, OsType};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
@@ -32,7 +32,7 @@ pub(crate) const COMMANDS: &[Command] = &[
             list("securitygroupids"),
             list("securitygroupnames"),
             map("details").about(
-                "For a stopped VM: details[0].rootDiskController (virtio or sata) and details[0].nicAdapter (virtio, e1000e or e1000)",
+                "For a stopped VM: details[0].rootDiskController (virtio or sata), details[0].nicAdapter (virtio, e1000e or e1000) and details[0].hardwareProfile (standard, windows or legacy)",
             ),
             flag("cleanupdetails").about("Whether to remove all details"),
         ])
@@ -97,9 +97,10 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         vm.seed.user_data = user_data::read(request)?;
     }
     vm.restart = parameters.flag("haenable", vm.restart);
-    custom_size::check_detail_keys(parameters, &devices::KEYS)?;
+    custom_size::check_detail_keys(parameters, &[&devices::KEYS[..], &[hardware_profile::KEY]].concat())?;
     let kept = if parameters.flag("cleanupdetails", false) { VirtualDevices::default() } else { vm.devices };
     vm.devices = devices::requested(request, kept)?;
+    vm.hardware_profile = hardware_profile::requested(request)?.unwrap_or(vm.hardware_profile);
     recorded::store(&mut vm.notes, RECORDED, parameters)?;
     let (mut checks, (zone, _)) = (Transaction::default(), request.zone()?);
     if parameters.has("securitygroupids") || parameters.has("securitygroupnames") {
@@ -112,7 +113,8 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     let Some(name) = name else {
         // Connections that are already open would bypass the new security groups.
-        let may_run = vm.security_groups == known.security_groups && vm.devices == known.devices;
+        let may_run = vm.security_groups == known.security_groups
+            && (vm.devices, vm.hardware_profile) == (known.devices, known.hardware_profile);
         let replace = if may_run { replace } else { replace_stopped };
         checks.writes.extend(replace(request, id, known, &vm)?.writes);
         return Ok(Change { transaction: checks, answer: answer(request, id, &vm) });

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use corral_daemon::Failure;
+use corral_model::HardwareProfile;
 use corral_responses::{QueuedJob, VirtualMachine};
 use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 use serde::de::IgnoredAny;
@@ -16,7 +17,7 @@ use crate::client::lookup::{require_root_admin, zone};
 use crate::client::{Client, Row, poll};
 use crate::commands::network::net;
 use crate::commands::storage::volume;
-use crate::commands::vm::devices;
+use crate::commands::vm::{devices, hardware};
 use crate::output::{Cell as _, print_notice};
 use crate::progress;
 
@@ -69,11 +70,15 @@ pub(super) fn run(client: &Client, plan: &Plan, networks: &[String]) -> Result<R
     parameters.extend(nics.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     parameters.extend((!macs.is_empty()).then_some(("macaddresses", &*macs)));
     parameters.extend(devices::parameters(plan.devices));
+    parameters.extend(plan.requires_hardware.then(|| hardware::parameter(plan.hardware)));
 
     let is_interrupted = catch_signals().map_err(Failure::local)?;
     let job = client.start("createVirtualMachineForImport", &parameters)?;
     let mut import = Import { client, plan, is_interrupted, vm: job.id.text(), volumes: Vec::new() };
-    let imported = client.result::<IgnoredAny>(&job).and_then(|_| import.add_disks(&zone));
+    let imported = client
+        .result::<IgnoredAny>(&job)
+        .and_then(|_| import.choose_hardware())
+        .and_then(|()| import.add_disks(&zone));
     if imported.is_err() {
         import.undo();
     }
@@ -106,6 +111,25 @@ fn catch_signals() -> std::io::Result<Arc<AtomicBool>> {
 }
 
 impl Import<'_> {
+    /// Gives the VM the planned profile, unless the cloud's choice shows that it has none but `legacy`.
+    fn choose_hardware(&self) -> Result<(), Failure> {
+        let vm = self.client.get::<VirtualMachine>(&self.vm)?;
+        let given = vm.corralhardware.as_deref().and_then(HardwareProfile::named).unwrap_or_default();
+        if given == self.plan.hardware {
+            return Ok(());
+        }
+        if given.is_legacy() {
+            print_notice(format_args!(
+                "the VM gets the hardware profile legacy, because the cloud is not fully upgraded. Afterwards, run: corral hardware {} {}",
+                self.plan.name,
+                self.plan.hardware.name()
+            ));
+            return Ok(());
+        }
+        let parameters = [("id", &*self.vm), hardware::parameter(self.plan.hardware)];
+        self.client.call_for::<VirtualMachine>("updateVirtualMachine", &parameters).map(drop)
+    }
+
     fn add_disks(&mut self, zone: &str) -> Result<(), Failure> {
         for (index, (disk, (title, source))) in self.plan.disks.iter().zip(self.plan.sources()).enumerate() {
             let name = (index > 0).then(|| self.plan.volume_name(index));

@@ -3,14 +3,15 @@
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
-use corral_model::{DiskController, MacAddress, NicModel, VirtualDevices};
+use corral_model::{DiskController, HardwareProfile, MacAddress, NicModel, VirtualDevices};
 use serde_json::{Value, json};
 use zabra_cli::escape::one_field;
 
 use super::files::Directory;
-use super::formats::definition::Definition;
+use super::formats::definition::{Definition, HYPER_V, LOCAL_TIME};
 use super::package::{Data, Package};
 use crate::commands::vm::devices::DeviceOptions;
+use crate::commands::vm::hardware;
 use crate::commands::vm::sizing::Sizing;
 use crate::output::{aligned, say};
 use crate::size;
@@ -49,6 +50,9 @@ pub(crate) struct Arguments {
     firmware: Option<Firmware>,
     #[command(flatten)]
     devices: DeviceOptions,
+    /// The VM's hardware profile: standard, windows or legacy (default: windows if the file says so, or else standard)
+    #[arg(long, value_name = "PROFILE", value_parser = hardware::parse)]
+    hardware: Option<HardwareProfile>,
     /// Imports a disk even if a snapshot or linked clone next to it holds later changes, which are left out
     #[arg(long)]
     pub(super) ignore_snapshots: bool,
@@ -71,6 +75,9 @@ pub(super) struct Plan {
     pub(super) sizing: Sizing,
     pub(super) uefi: bool,
     pub(super) devices: VirtualDevices,
+    pub(super) hardware: HardwareProfile,
+    /// Whether the user chose `hardware`. Otherwise the import also works in a cloud that lacks that profile.
+    pub(super) requires_hardware: bool,
     /// The disks, the root disk first.
     pub(super) disks: Vec<Data>,
     /// The MAC addresses of the first NICs.
@@ -122,8 +129,17 @@ impl Plan {
             lost.extend(disk_changes(&vm, devices.disks));
             lost.extend(nic_changes(&vm, devices.nics, &networks, &macs));
         }
-        lost.extend(vm.lost);
-        Ok(Self { name, sizing, uefi, devices, disks, macs, networks, lost })
+        let usual = if vm.is_windows { HardwareProfile::Windows } else { HardwareProfile::Standard };
+        let (hardware, requires_hardware) =
+            (arguments.hardware.unwrap_or(usual), arguments.hardware.is_some());
+        let is_windows = hardware == HardwareProfile::Windows;
+        if is_windows && !is_bare_disk && !vm.lost.iter().any(|it| it == LOCAL_TIME) {
+            lost.push("the clock in UTC; the VM's clock runs in the host's local time".into());
+        }
+        lost.extend(
+            vm.lost.into_iter().filter(|it| !is_windows || ![LOCAL_TIME, HYPER_V].contains(&it.as_str())),
+        );
+        Ok(Self { name, sizing, uefi, devices, hardware, requires_hardware, disks, macs, networks, lost })
     }
 
     /// Returns the name of the data volume with this position among the disks.
@@ -151,6 +167,7 @@ impl Plan {
             ("name", self.name.clone()),
             ("size", self.sizing.to_string()),
             ("firmware", self.firmware().into()),
+            ("hardware", self.hardware.name().into()),
             ("disk controller", self.devices.disks.name().into()),
             ("nic model", self.devices.nics.name().into()),
             ("networks", self.networks.join(", ")),
@@ -184,6 +201,7 @@ impl Plan {
             "cpus": self.sizing.cpus,
             "memory": self.sizing.memory,
             "firmware": self.firmware(),
+            "hardware": self.hardware.name(),
             "diskcontroller": self.devices.disks.name(),
             "nicmodel": self.devices.nics.name(),
             "networks": self.networks,

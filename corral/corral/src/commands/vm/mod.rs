@@ -1,6 +1,7 @@
 //! The commands for VMs.
 
 pub(crate) mod devices;
+pub(crate) mod hardware;
 pub(crate) mod lifecycle;
 pub(crate) mod list;
 pub(crate) mod resize;

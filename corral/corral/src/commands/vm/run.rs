@@ -9,10 +9,12 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::{ArgGroup, Args};
 use corral_daemon::Failure;
+use corral_model::HardwareProfile;
 use corral_model::USER_DATA_MAX;
 use corral_responses::{AffinityGroup, QueuedJob, SecurityGroup, VirtualMachine};
 
 use super::devices::DeviceOptions;
+use super::hardware;
 use super::sizing::Sizing;
 use crate::client::lookup::zone;
 use crate::client::{Client, Row};
@@ -61,6 +63,9 @@ pub(crate) struct Arguments {
     uefi: bool,
     #[command(flatten)]
     devices: DeviceOptions,
+    /// The VM's hardware profile: standard, windows or legacy (default: standard, or windows for an image with such an OS type)
+    #[arg(long, value_name = "PROFILE", value_parser = hardware::parse)]
+    hardware: Option<HardwareProfile>,
     /// Creates this many VMs, named NAME-1, NAME-2 and so on
     #[arg(long, value_name = "N", requires = "name", value_parser = clap::value_parser!(u16).range(1..=1000))]
     count: Option<u16>,
@@ -115,6 +120,7 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     chosen.extend(disk.as_deref().map(|gib| ("rootdisksize", gib)));
     chosen.extend([("boottype", "UEFI"), ("bootmode", "LEGACY")].into_iter().filter(|_| *uefi));
     chosen.extend(arguments.devices.parameters());
+    chosen.extend(arguments.hardware.map(hardware::parameter));
     chosen.extend(spread.as_deref().map(|id| ("affinitygroupids", id)));
     if let Some(names) = numbered {
         return follow_up(client, arguments, &deploy_all(client, &chosen, &names, *json)?, &given_keys);

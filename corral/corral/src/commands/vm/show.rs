@@ -55,6 +55,7 @@ pub(crate) fn run(client: &Client, name: &str, json: bool) -> Result<(), Failure
     add("iso", Vec::from_iter(vm.isoname.clone()));
     add("iso in drive 2", Vec::from_iter(vm.corralsecondisoname.clone()));
     add("firmware", vec![vm.boottype.to_uppercase()]);
+    add("hardware", Vec::from_iter(vm.corralhardware.clone()));
     add("devices", Vec::from_iter(super::devices::describe(&vm)));
     add("ha", vec![high_availability(&vm)]);
     add("addresses", nics.collect());

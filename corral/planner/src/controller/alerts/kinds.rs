@@ -48,6 +48,8 @@ pub(super) const STATE_WENT_BACK: Kind = kind("state-went-back", 14, Warning, 0,
 pub(super) const STRAY_GUEST: Kind = kind("stray-guest", 7, Warning, 30, 30);
 pub(super) const SOFTWARE_EMULATION: Kind = kind("software-emulation", 7, Warning, 30, 30);
 pub(super) const NESTED_VIRTUALIZATION: Kind = kind("nested-virtualization", 8, Warning, 30, 30);
+pub(super) const HARDWARE_PROFILE_UNSUPPORTED: Kind =
+    kind("hardware-profile-unsupported", 7, Warning, 30, 30);
 pub(super) const NO_GATEWAY: Kind = kind("no-gateway", 9, Critical, 30, 30);
 pub(super) const HOST_NETWORK: Kind = kind("host-network", 11, Critical, 30, 60);
 pub(super) const ADDRESSES_LOW: Kind = kind("addresses-low", 24, Warning, 0, 0);
@@ -101,6 +103,7 @@ pub const KINDS: &[&Kind] = &[
     &STRAY_GUEST,
     &SOFTWARE_EMULATION,
     &NESTED_VIRTUALIZATION,
+    &HARDWARE_PROFILE_UNSUPPORTED,
     &NO_GATEWAY,
     &HOST_NETWORK,
     &ADDRESSES_LOW,

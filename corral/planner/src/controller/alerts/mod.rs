@@ -53,6 +53,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     vms::failing,
     vms::restored_state,
     vms::nesting,
+    vms::unsupported_profiles,
     networks::gateways,
     networks::host_troubles,
     networks::addresses,

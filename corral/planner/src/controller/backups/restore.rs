@@ -129,6 +129,8 @@ pub(in crate::controller) fn restore_vm(op: &mut Operation<'_, '_>, id: BackupId
     }
     if let Some(draft) = &mut op.draft {
         serials::restore(world, draft, &restored);
+        // This also applies to a new VM, whose record may come from an earlier API server.
+        draft.spec.hardware_profile = manifest.vm.hardware_profile.unwrap_or(draft.spec.hardware_profile);
     }
     if let Some(draft) = &mut op.draft
         && draft.spec.restoring_from.take().is_none()

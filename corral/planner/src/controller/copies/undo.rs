@@ -87,6 +87,7 @@ pub(in crate::controller) fn undo(op: &mut Operation<'_, '_>, disks: &BTreeSet<D
         }
         if let Some((draft, system)) = op.draft.as_mut().zip(old.kept.system.as_ref()) {
             (draft.spec.template, draft.spec.devices) = (system.template, system.devices);
+            draft.spec.hardware_profile = system.hardware_profile.unwrap_or(draft.spec.hardware_profile);
             serials::undo(draft, &system.serials);
         }
     }

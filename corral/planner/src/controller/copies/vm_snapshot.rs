@@ -134,6 +134,11 @@ pub(in crate::controller) fn revert_vm(op: &mut Operation<'_, '_>, id: VmSnapsho
     for (volume, new) in copies {
         op.switch_disk(volume, new.disk, new.size_mib, None);
     }
+    if let Some((draft, profile)) =
+        op.draft.as_mut().zip(world.vm_snapshots.spec(id).and_then(|it| it.hardware_profile))
+    {
+        draft.spec.hardware_profile = profile;
+    }
     Ok(())
 }
 

@@ -70,7 +70,8 @@ impl Cloud {
             let facts = json!({
                 "address": "127.0.0.1", "hypervisor": "qemu", "version": "7", "cpus": 8, "mhz": 1000,
                 "memory_mib": 8000, "disk_mib": CAPACITY_MIB, "exports": "127.0.0.1:1",
-                "storage": {"ceph_problem": (number == 2).then_some("install ceph-common"), "keeps_serials": true},
+                "storage": {"ceph_problem": (number == 2).then_some("install ceph-common"), "keeps_serials": true,
+                    "has_hardware_profiles": true},
             });
             all = all
                 .create(path::host(ZONE, id), &json!({"name": format!("h{number}")}))
@@ -287,6 +288,7 @@ impl Cloud {
         let id = VmSnapshotId::from_bytes(self.new_id());
         let spec = json!({
             "name": "whole", "account": ACCOUNT, "vm": vm, "created_ms": self.now_ms, "freeze": self.freezes_snapshots,
+            "hardware_profile": self.world().vms.spec(vm).map(|it| it.hardware_profile),
         });
         let created = Transaction::default().create(VmSnapshot::path(ZONE, id), &spec);
         (id, self.submit_with(created, VolumeId::root_of(vm), &VolumeCommand::SnapshotVm(id)))

@@ -8,6 +8,7 @@ mod backups;
 mod captures;
 mod cloud;
 mod faults;
+mod hardware_profiles;
 mod policies;
 mod quotas;
 mod repeated_snapshots;

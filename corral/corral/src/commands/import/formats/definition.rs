@@ -55,7 +55,9 @@ pub(crate) struct Nic {
 
 pub(super) const SECURE_BOOT: &str = "Secure Boot";
 pub(super) const TPM: &str = "the TPM; a disk that it unlocks needs its recovery key";
-pub(super) const LOCAL_TIME: &str = "the clock in local time; the VM's clock runs in UTC";
+pub(super) const TOPOLOGY: &str = "the CPU topology; the VM has one socket, with a core for each CPU";
+pub(crate) const HYPER_V: &str = "the Hyper-V enlightenments";
+pub(crate) const LOCAL_TIME: &str = "the clock in local time; the VM's clock runs in UTC";
 pub(super) const KERNEL: &str = "the kernel on the host; the boot disk needs a boot loader";
 pub(super) const NETWORK_BOOT: &str = "booting from the network; the VM boots from its root volume";
 

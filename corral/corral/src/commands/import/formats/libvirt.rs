@@ -1,7 +1,8 @@
 //! The XML of a libvirt domain, as `virsh dumpxml` and `virt-v2v -o local` write it.
 
 use super::definition::{
-    Content, Definition, Disk, KERNEL, LOCAL_TIME, NETWORK_BOOT, Nic, Reference, SECURE_BOOT, TPM,
+    Content, Definition, Disk, HYPER_V, KERNEL, LOCAL_TIME, NETWORK_BOOT, Nic, Reference, SECURE_BOOT,
+    TOPOLOGY, TPM,
 };
 use super::units;
 use super::xml::{Element, is_listed};
@@ -59,7 +60,7 @@ pub(super) fn parse(domain: &Element) -> Result<Definition, String> {
     vm.is_windows =
         has_hyperv || systems.iter().any(|os| os.attribute("id").is_some_and(|id| id.contains("microsoft")));
     if has_hyperv {
-        vm.lose("the Hyper-V enlightenments");
+        vm.lose(HYPER_V);
     }
     if domain.child_attribute("clock", "offset").is_some_and(|offset| offset != "utc") {
         vm.lose(LOCAL_TIME);
@@ -85,11 +86,11 @@ fn read_size(domain: &Element, vm: &mut Definition) -> Result<(), String> {
         if let Some(model) = cpu.child_text("model") {
             vm.lose(format!("the CPU model {model}"));
         }
-        if ["cores", "threads"]
+        if ["sockets", "threads"]
             .iter()
             .any(|name| cpu.child_attribute("topology", name).is_some_and(|it| it != "1"))
         {
-            vm.lose("the CPU topology; each CPU is a socket");
+            vm.lose(TOPOLOGY);
         }
         if cpu.child("numa").is_some() {
             vm.lose("the NUMA nodes");

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::definition::{
-    Content, Definition, Disk, LOCAL_TIME, NETWORK_BOOT, Nic, Reference, SECURE_BOOT, TPM, check_disk_count,
+    Content, Definition, Disk, LOCAL_TIME, NETWORK_BOOT, Nic, Reference, SECURE_BOOT, TOPOLOGY, TPM,
+    check_disk_count,
 };
 use super::xml::{Element, is_listed};
 use super::{ovirt, units, virtualbox};
@@ -129,8 +130,8 @@ fn read_item<'a>(item: &'a Element, vm: &mut Definition, disks: &mut Vec<&'a Ele
         "3" => {
             ovirt::read_cpus(item, vm);
             vm.cpus = quantity.map(units::count).transpose()?.or(vm.cpus);
-            if item.child_text("CoresPerSocket").is_some_and(|cores| cores != "1") {
-                vm.lose("the CPU topology; each CPU is a socket");
+            if item.child_text("CoresPerSocket").is_some_and(|cores| units::count(cores).ok() != vm.cpus) {
+                vm.lose(TOPOLOGY);
             }
         }
         "4" => {

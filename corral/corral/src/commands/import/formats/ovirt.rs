@@ -1,6 +1,6 @@
 //! The elements that oVirt and its derivatives add to an OVF descriptor.
 
-use super::definition::{Definition, KERNEL, NETWORK_BOOT, SECURE_BOOT, TPM};
+use super::definition::{Definition, KERNEL, NETWORK_BOOT, SECURE_BOOT, TOPOLOGY, TPM};
 use super::units;
 use super::xml::Element;
 
@@ -52,8 +52,8 @@ pub(super) fn read_cpus(item: &Element, vm: &mut Definition) {
     let per_socket =
         count("cpu_per_socket").unwrap_or(1).saturating_mul(count("threads_per_cpu").unwrap_or(1));
     vm.cpus = Some(sockets.saturating_mul(per_socket));
-    if per_socket > 1 {
-        vm.lose("the CPU topology; each CPU is a socket");
+    if sockets > 1 || count("threads_per_cpu").is_some_and(|threads| threads > 1) {
+        vm.lose(TOPOLOGY);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::definition::{
-    Content, Definition, Disk, LOCAL_TIME, NETWORK_BOOT, Nic, Reference, SECURE_BOOT, TPM,
+    Content, Definition, Disk, LOCAL_TIME, NETWORK_BOOT, Nic, Reference, SECURE_BOOT, TOPOLOGY, TPM,
 };
 use super::units;
 
@@ -123,8 +123,8 @@ fn read_machine(settings: &Settings<'_>, vm: &mut Definition) -> Result<(), Stri
     let (sockets, cores) =
         (units::count(get("sockets").unwrap_or("1"))?, units::count(get("cores").unwrap_or("1"))?);
     vm.cpus = Some(get("vcpus").map_or(Ok(sockets.saturating_mul(cores)), units::count)?);
-    if cores > 1 {
-        vm.lose("the CPU topology; each CPU is a socket");
+    if sockets > 1 {
+        vm.lose(TOPOLOGY);
     }
     let memory = options(get("memory").unwrap_or("512"), "current");
     vm.memory_mib = Some(units::memory_mib(memory.get("current").unwrap_or(&""), "MiB")?);

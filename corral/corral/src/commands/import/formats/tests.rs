@@ -71,7 +71,7 @@ fn ovirt_ovf_yields_its_firmware_and_boot_disk() {
     let vm = parse(OVIRT).unwrap();
     assert_eq!(hardware(&vm), ("wiki", 3, 256, true, DiskController::Virtio, NicModel::Virtio));
     assert_eq!(vm.nics[0].mac.as_deref(), Some("56:6f:00:00:00:01"));
-    assert_loses(&vm, &[]);
+    assert_loses(&vm, &["topology"]);
     for text in
         [OVIRT.into(), OVIRT.replace("<BootOrder>1", "<BootOrder>0"), OVIRT.replace(r#"ovf:boot="true""#, "")]
     {
@@ -207,7 +207,6 @@ fn proxmox_configuration_yields_its_current_state() {
         &[
             "description",
             "snapshot before",
-            "topology",
             "local time",
             "cipassword",
             "Secure Boot",
@@ -215,6 +214,7 @@ fn proxmox_configuration_yields_its_current_state() {
             "vm-100-disk-2",
         ],
     );
+    assert!(parse(&PROXMOX.replace("sockets: 1", "sockets: 2")).unwrap().lost.concat().contains("topology"));
     assert_eq!(parse(&PROXMOX.replace("win11", "l26")).unwrap().controller(), DiskController::Virtio);
 }
 

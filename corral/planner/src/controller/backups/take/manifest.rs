@@ -123,6 +123,7 @@ fn describe_vm(world: &World, zone: ZoneId, id: VmId, vm: &Vm) -> SavedVm {
         restart: vm.restart,
         uefi: vm.uefi,
         devices: vm.devices,
+        hardware_profile: Some(vm.hardware_profile),
         nics: world.nics_of(id).map(nic).collect(),
         security_groups,
         keys: vm.seed.keys.clone(),

@@ -1,0 +1,80 @@
+//! The elements that a hardware profile adds to libvirt's defaults. The manual's hardware reference has the reason for each.
+//!
+//! A running domain's XML decides about devices that are added or migrated later, because the VM's record may have another
+//! profile than the domain was started with.
+
+use corral_model::HardwareProfile;
+
+use super::element::{Element, element};
+
+/// Each queue of a NIC costs the host a thread and two file descriptors.
+const NIC_QUEUES_MAX: u32 = 8;
+
+/// The enlightenments that every KVM host has, whatever its CPU, and that do not prevent a migration.
+const ENLIGHTENMENTS: [&str; 7] = ["relaxed", "vapic", "vpindex", "runtime", "synic", "stimer", "ipi"];
+
+/// Gives a new domain the hardware of `profile`.
+pub(super) fn apply(domain: &mut Element, profile: HardwareProfile, cpus: u32, has_kvm: bool) {
+    if profile.is_legacy() {
+        return;
+    }
+    let is_windows = profile == HardwareProfile::Windows;
+    // KVM implements the enlightenments, and QEMU refuses to start with them under emulation.
+    let is_enlightened = is_windows && has_kvm;
+    for cpu in domain.find_mut("cpu") {
+        cpu.push(element("topology").attr("sockets", 1).attr("cores", cpus).attr("threads", 1));
+    }
+    for features in domain.find_mut("features").filter(|_| is_enlightened) {
+        features.push(hyper_v());
+    }
+    let reference_clock = is_enlightened.then(|| timer("hypervclock").attr("present", "yes"));
+    domain.push(clock(is_windows).children(reference_clock));
+    domain.push(element("iothreads").text(1));
+    for devices in domain.find_mut("devices") {
+        devices.find_mut("disk").for_each(use_io_thread);
+        for interface in devices.find_mut("interface").filter(|it| cpus > 1 && is_virtio(it, "model", "type"))
+        {
+            interface.push(element("driver").attr("queues", cpus.min(NIC_QUEUES_MAX)));
+        }
+        devices.push(element("memballoon").attr("model", "virtio").attr("freePageReporting", "on"));
+    }
+}
+
+fn is_virtio(device: &Element, child: &str, attribute: &str) -> bool {
+    device.find(child).any(|it| it.attribute(attribute) == Some("virtio"))
+}
+
+fn hyper_v() -> Element {
+    let on = |name| element(name).attr("state", "on");
+    element("hyperv").children(ENLIGHTENMENTS.map(on)).child(on("spinlocks").attr("retries", 8191))
+}
+
+fn timer(name: &str) -> Element {
+    element("timer").attr("name", name)
+}
+
+fn clock(is_windows: bool) -> Element {
+    element("clock")
+        .attr("offset", if is_windows { "localtime" } else { "utc" })
+        .child(timer("rtc").attr("tickpolicy", "catchup"))
+        .child(timer("pit").attr("tickpolicy", "delay"))
+        .child(timer("hpet").attr("present", "no"))
+}
+
+pub(super) fn has_io_thread(domain: &Element) -> bool {
+    domain.find("iothreads").next().is_some()
+}
+
+/// Lets the domain's I/O thread serve a disk. QEMU's SATA controller cannot use one.
+pub(super) fn use_io_thread(disk: &mut Element) {
+    if is_virtio(disk, "target", "bus") {
+        disk.find_mut("driver").for_each(|driver| *driver = driver.clone().attr("iothread", 1));
+    }
+}
+
+/// Returns the `driver` element that gives another NIC as many queues as those of a running domain.
+pub(super) fn nic_queues(domain: &Element) -> Option<Element> {
+    let interfaces = domain.find("devices").flat_map(|devices| devices.find("interface"));
+    let queues = interfaces.flat_map(|it| it.find("driver")).find_map(|driver| driver.attribute("queues"))?;
+    Some(element("driver").attr("queues", queues))
+}

@@ -1,0 +1,68 @@
+//! The choice of hardware profiles, in a simulated cloud.
+
+use std::fs;
+
+use corral_model::path;
+use serde_json::Value;
+
+use crate::cloud::Cloud;
+use crate::hosts::JoinedCloud;
+use crate::user::{User, text, until};
+
+fn profile(cloud: &Cloud, vm: &str) -> String {
+    cloud.run_ok(&["hardware", vm]).split_whitespace().last().unwrap().into()
+}
+
+#[test]
+fn profile_follows_the_guest_os_and_changes_only_while_the_vm_is_stopped() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let admin = User::admin(&cloud);
+    let types = admin.ok("listOsTypes", &[("description", "Windows Server 2025")]);
+    admin.register(data.path(), "server", &[("ostypeid", text(&types["ostype"][0]["id"]))]);
+    cloud.line_ok("run server --name dc --size tiny");
+    cloud.line_ok("run hello --name web");
+    cloud.line_ok("run hello --name old --hardware legacy");
+    assert_eq!(["dc", "web", "old"].map(|vm| profile(&cloud, vm)), ["windows", "standard", "legacy"]);
+
+    assert!(cloud.line_err("hardware old windows").contains("stop it first"));
+    cloud.line_ok("stop old");
+    let vm = admin.ok("listVirtualMachines", &[("name", "old")])["virtualmachine"][0].clone();
+    let this = ("id", text(&vm["id"]));
+    let (_, error) =
+        admin.call("updateVirtualMachine", &[this, ("details[0].hardwareProfile", "x")]).unwrap_err();
+    assert!(error.contains("use standard, windows or legacy"), "{error}");
+    cloud.line_ok("hardware old windows");
+    admin.ok("updateVirtualMachine", &[this, ("cleanupdetails", "true")]);
+    cloud.line_ok("resize old --size small");
+    assert_eq!(profile(&cloud, "old"), "windows");
+
+    let file = data.path().join("1.conf");
+    fs::write(&file, "name: files\nostype: win11\nmemory: 128\nsata0: local:vm-1-disk-0\n").unwrap();
+    fs::write(data.path().join("vm-1-disk-0"), [0; 512]).unwrap();
+    let report = cloud.run_ok(&["import", file.to_str().unwrap()]);
+    assert!(!report.contains("local time"), "{report}");
+    assert_eq!(profile(&cloud, "files"), "windows");
+}
+
+#[test]
+fn new_vms_are_legacy_while_a_host_runs_an_earlier_release() {
+    let hosts = JoinedCloud::new();
+    let (cloud, _a) = (hosts.start("records", "api,controller,storage"), hosts.start("a", "agent"));
+    cloud.line_ok("run hello --name web");
+    cloud.line_ok("stop web");
+    let zone = text(&cloud.api(&["listZones"])["zone"][0]["id"]).parse().unwrap();
+    hosts.edit_cluster_state(async |store| {
+        let path = path::facts(zone, hosts.id("a").parse().unwrap());
+        let mut facts: Value = serde_json::from_slice(&store.client().get(&path).await.unwrap().0).unwrap();
+        facts["storage"]["has_hardware_profiles"] = false.into();
+        store.client().set(&path, facts.to_string()).await.unwrap();
+    });
+    until("the API has the facts", || {
+        (!cloud.run(&["hardware", "web", "standard"]).status.success()).then_some(())
+    });
+    assert!(cloud.line_err("run hello --hardware windows").contains("upgrade or remove these hosts"));
+    assert!(cloud.line_err("start web").contains("lacks the VM's hardware profile"));
+    cloud.line_ok("run hello --name db");
+    assert_eq!(["web", "db"].map(|vm| profile(&cloud, vm)), ["standard", "legacy"]);
+}

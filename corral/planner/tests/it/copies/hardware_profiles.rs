@@ -1,0 +1,71 @@
+//! The hardware profile in backups and VM snapshots, and on hosts that run an earlier release.
+
+use corral_model::HardwareProfile::{self, Legacy, Standard, Windows};
+use corral_model::{Transaction, Vm, VmCommand, VmId, VolumeCommand, VolumeId, path};
+
+use super::backups::{cloud_with, restore};
+use super::cloud::{Cloud, HOSTS};
+use super::{KINDS, START, STOP};
+use crate::cloud::ZONE;
+
+fn set_profile(cloud: &mut Cloud, vm: VmId, hardware_profile: HardwareProfile) {
+    let spec = Vm { hardware_profile, ..cloud.world().vms.spec(vm).unwrap().record.clone() };
+    cloud.commit(&Transaction::default().overwrite(path::vm(ZONE, vm), &spec));
+}
+
+fn profile(cloud: &Cloud, vm: VmId) -> HardwareProfile {
+    cloud.world().vms.spec(vm).unwrap().hardware_profile
+}
+
+#[test]
+fn profile_comes_back_with_a_backup_a_vm_snapshot_and_an_undo() {
+    let (mut cloud, vm) = cloud_with(&[KINDS[1]]);
+    set_profile(&mut cloud, vm, Windows);
+    let backup = cloud.back_up(vm);
+    cloud.run(vm, &STOP);
+    set_profile(&mut cloud, vm, Legacy);
+    let (snapshot, job) = cloud.snapshot_vm(vm);
+    cloud.complete(job);
+    set_profile(&mut cloud, vm, Standard);
+
+    let job = restore(&mut cloud, vm, backup);
+    cloud.complete(job);
+    assert_eq!(profile(&cloud, vm), Windows);
+    let job = cloud.undo().unwrap();
+    cloud.complete(job);
+    assert_eq!(profile(&cloud, vm), Standard);
+    cloud.run(VolumeId::root_of(vm), &VolumeCommand::RevertVm(snapshot));
+    assert_eq!(profile(&cloud, vm), Legacy);
+
+    // This record has no profile, like one from an earlier API server.
+    let (copy, job) = cloud.restore_as_new_vm(backup, KINDS[1], false);
+    cloud.complete(job);
+    assert_eq!(profile(&cloud, copy), Windows);
+}
+
+#[test]
+fn vm_with_a_profile_neither_starts_on_an_earlier_host_nor_migrates_to_one() {
+    for location in [KINDS[0], KINDS[1]] {
+        let (mut cloud, vm) = cloud_with(&[location]);
+        set_profile(&mut cloud, vm, Standard);
+        for host in HOSTS {
+            let mut facts = cloud.world().hosts[&host].facts.as_ref().unwrap().record.clone();
+            facts.storage.as_mut().unwrap().has_hardware_profiles = false;
+            cloud.commit(&Transaction::default().overwrite(path::facts(ZONE, host), &facts));
+        }
+        let assert_refused = |cloud: &mut Cloud, command: VmCommand| {
+            let job = cloud.submit(vm, &command);
+            cloud.settle();
+            let text = cloud.failure(job).unwrap().text;
+            assert!(text.contains("lacks the VM's hardware profile"), "{command:?}: {text}");
+        };
+        if location.pool().is_some() {
+            assert_refused(&mut cloud, VmCommand::Migrate { host: Some(HOSTS[1]) });
+        }
+        assert_refused(&mut cloud, VmCommand::Reboot { forced: false });
+        cloud.run(vm, &STOP);
+        assert_refused(&mut cloud, START);
+        set_profile(&mut cloud, vm, Legacy);
+        cloud.run(vm, &START);
+    }
+}
