@@ -24,6 +24,7 @@ from rig.scenarios import SCENARIOS, Cloud, Options, select
 from storage import steps
 
 MODULES = {
+    "booted": ["single", "pair"],
     "networks": [
         "guests",
         "gateways",
@@ -45,6 +46,7 @@ MODULES = {
         "benchmark",
         "neighbours",
         "api_benchmark",
+        "throughput",
     ],
     "storage": [
         "volumes",

@@ -39,7 +39,37 @@ def install_wireguard() -> None:
     libvirt_function("install_missing", "wg wireguard-go", "wireguard-tools", "wireguard-go")
 
 
-class Host(Node):
+class BaseHost(Node):
+    """A host on which `corral` commands run: a network namespace or a booted machine."""
+
+    def corral_command(self, *arguments: str) -> list[str]:
+        raise NotImplementedError
+
+    def attempt(self, *arguments: str, stdin: str = "", timeout: float = 300) -> subprocess.CompletedProcess[str]:
+        """Runs a `corral` command, which may fail."""
+        command = self.corral_command(*arguments)
+        return subprocess.run(command, input=stdin, capture_output=True, errors="replace", timeout=timeout)
+
+    def corral(self, *arguments: str, stdin: str = "", check: bool = True, timeout: float = 300) -> str:
+        """Runs a `corral` command, and returns its standard output."""
+        done = self.attempt(*arguments, stdin=stdin, timeout=timeout)
+        if check and done.returncode != 0:
+            raise RefusedError(f"corral {' '.join(arguments)}: {done.stdout}{done.stderr}")
+        return done.stdout
+
+    def prints(self, text: str, *arguments: str) -> bool:
+        """Returns whether a `corral` command succeeds, and prints `text`."""
+        done = self.attempt(*arguments)
+        return done.returncode == 0 and text in done.stdout
+
+    def refuses(self, reason: str, *arguments: str, timeout: float = 300) -> None:
+        """Checks that a `corral` command fails, with `reason` in its message."""
+        done = self.attempt(*arguments, timeout=timeout)
+        output = done.stdout + done.stderr
+        assert done.returncode != 0 and reason in output, f"corral {' '.join(arguments)} should fail: {output}"
+
+
+class Host(BaseHost):
     """The host at 10.99.0.`number`."""
 
     def __init__(self, name: str, number: int, wire: Node, work: Path) -> None:
@@ -115,29 +145,6 @@ class Host(Node):
 
     def corral_command(self, *arguments: str) -> list[str]:
         return self.command("env", f"CORRAL_DATA={self.data}", *self.program, *arguments)
-
-    def attempt(self, *arguments: str, stdin: str = "", timeout: float = 300) -> subprocess.CompletedProcess[str]:
-        """Runs a `corral` command, which may fail."""
-        command = self.corral_command(*arguments)
-        return subprocess.run(command, input=stdin, capture_output=True, errors="replace", timeout=timeout)
-
-    def corral(self, *arguments: str, stdin: str = "", check: bool = True, timeout: float = 300) -> str:
-        """Runs a `corral` command, and returns its standard output."""
-        done = self.attempt(*arguments, stdin=stdin, timeout=timeout)
-        if check and done.returncode != 0:
-            raise RefusedError(f"corral {' '.join(arguments)}: {done.stdout}{done.stderr}")
-        return done.stdout
-
-    def prints(self, text: str, *arguments: str) -> bool:
-        """Returns whether a `corral` command succeeds, and prints `text`."""
-        done = self.attempt(*arguments)
-        return done.returncode == 0 and text in done.stdout
-
-    def refuses(self, reason: str, *arguments: str, timeout: float = 300) -> None:
-        """Checks that a `corral` command fails, with `reason` in its message."""
-        done = self.attempt(*arguments, timeout=timeout)
-        output = done.stdout + done.stderr
-        assert done.returncode != 0 and reason in output, f"corral {' '.join(arguments)} should fail: {output}"
 
     def start_libvirt(self, *, wait: bool = True) -> None:
         self.has_libvirt = True

@@ -18,9 +18,9 @@ CLONE_NEWNET = 0x40000000
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 
-def run(*command: str, stdin: str = "", check: bool = True) -> str:
+def run(*command: str, stdin: str = "", check: bool = True, timeout: float = 120) -> str:
     """Runs a program and returns its output."""
-    done = subprocess.run(command, input=stdin, capture_output=True, errors="replace", timeout=120)
+    done = subprocess.run(command, input=stdin, capture_output=True, errors="replace", timeout=timeout)
     if check and done.returncode != 0:
         raise RuntimeError(f"{' '.join(command)} failed: {done.stderr}{done.stdout}")
     return done.stdout

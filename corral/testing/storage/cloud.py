@@ -40,6 +40,14 @@ ACKNOWLEDGEMENT = re.compile(rb"([0-9a-f]{20})?=([0-9A-F]{8}):([0-9A-F]{8})\n")
 HERE = Path(__file__).resolve().parent
 
 
+def build_guest(image: Path) -> None:
+    """Assembles guest.s into a raw disk image."""
+    code = str(image.with_suffix(".o"))
+    run("as", "--32", "-o", code, str(HERE / "guest.s"))
+    run("ld", "-m", "elf_i386", "-Ttext", "0x7c00", "--oformat", "binary", "-o", str(image), code)
+    os.truncate(image, oracle.JOURNAL_BYTES)
+
+
 class Host(rig.host.Host):
     """A host on which wrappers record and disturb the calls of restic and of Ceph's programs."""
 
@@ -238,7 +246,7 @@ class Rig(Cloud):
         ceph = spawn(self.ceph.start, "up", CEPH_ADDRESS, str(self.ceph.osds))
         for host in self.hosts:
             host.start_libvirt(wait=False)
-        self._build_image()
+        build_guest(self.image)
         (self.work / "key").write_text(secrets.token_hex(32))
         (self.work / "key").chmod(0o600)
         profile = ["--strict"] if self.options.strict else []
@@ -282,12 +290,6 @@ class Rig(Cloud):
         self.answers.clear()
         self.start_corral()
         self._add_storage()
-
-    def _build_image(self) -> None:
-        code = str(self.work / "guest.o")
-        run("as", "--32", "-o", code, str(HERE / "guest.s"))
-        run("ld", "-m", "elf_i386", "-Ttext", "0x7c00", "--oformat", "binary", "-o", str(self.image), code)
-        os.truncate(self.image, oracle.JOURNAL_BYTES)
 
     def _add_storage(self) -> None:
         (pool,) = until(lambda: self.api("listStoragePools"), "the storage host joins")

@@ -188,10 +188,19 @@ const VMS: [Group; 35] = [
     ("moves/control", "moves", "control host_full"),
 ];
 
+const BOOTED: [Group; 3] = [
+    ("reboot", "single", "reboot"),
+    ("power-cut", "single", "power_cut"),
+    ("firewall", "single", "firewall"),
+];
+
+/// The scenarios that also run with Debian 13's HAProxy, nftables, libvirt and QEMU.
+const ON_DEBIAN_13: &str = "networks.gateways.balancers networks.tls.replacement vms.hosts.live";
+
 pub(super) const RIG: &str = "corral/testing/run";
 
 pub(super) fn pieces() -> Vec<Piece> {
-    [tests(), networks(), vms(), histories(), rotation(), storage(), backups(), clouds()].concat()
+    [tests(), networks(), vms(), histories(), rotation(), storage(), backups(), booted(), clouds()].concat()
 }
 
 fn tests() -> Vec<Piece> {
@@ -359,6 +368,17 @@ fn backups() -> Vec<Piece> {
         }
     }
     pieces
+}
+
+fn booted() -> Vec<Piece> {
+    let template = script_template();
+    let mut upgrade = scenarios(&template, "booted/upgrade", "booted.pair.upgrade")
+        .build(Build::Earlier { release: "0cf569a2", name: "corral" });
+    upgrade.command.insert_str(0, "env CORRAL_OLD_BIN={built}/0cf569a2/corral ");
+    let newer_programs = template
+        .run("corral/debian-13", format!("corral/testing/debian-13 {ON_DEBIAN_13}"))
+        .prepare(format!("corral/testing/debian-13 --install {ON_DEBIAN_13}"));
+    [grouped(&template, "booted/", "booted", &BOOTED), vec![upgrade, newer_programs]].concat()
 }
 
 fn clouds() -> Vec<Piece> {

@@ -1,0 +1,1 @@
+"""Scenarios on hosts that boot Debian 13 under QEMU, with systemd, cgroup v2, AppArmor and KVM."""
