@@ -28,6 +28,11 @@ pub(crate) fn release(workspace: &Workspace) -> Result<PathBuf> {
     copy_binary(workspace, &build(workspace, "--release -p zabra")?, "release", "zabra")
 }
 
+/// Builds `corral` with the `sim` profile, which compiles faster than `release`. Returns the location of the binary.
+pub(crate) fn optimized_corral(workspace: &Workspace) -> Result<PathBuf> {
+    copy_binary(workspace, &build(workspace, "--profile sim -p corral --bin corral")?, "sim", "corral")
+}
+
 /// Builds `zabra` or `corral` with the same command as `packaging/build`, and returns the location of the binary.
 pub(crate) fn dist(workspace: &Workspace, name: &str) -> Result<PathBuf> {
     copy_binary(workspace, &build(workspace, &format!("--profile dist -p {name}"))?, "dist", name)

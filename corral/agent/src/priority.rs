@@ -56,8 +56,10 @@ fn group_for_tasks(root: &Path, own: &str) -> Option<PathBuf> {
 async fn admit(group: &Path, process: u32) -> io::Result<()> {
     tokio::fs::create_dir_all(group).await?;
     tokio::fs::write(group.join("cpu.weight"), WEIGHT).await?;
-    // The kernel may lack I/O weights.
-    let _ = tokio::fs::write(group.join("io.weight"), WEIGHT).await;
+    // The `io.cost` controller and the BFQ scheduler each have their own file, and the kernel may lack both.
+    for name in ["io.weight", "io.bfq.weight"] {
+        let _ = tokio::fs::write(group.join(name), WEIGHT).await;
+    }
     tokio::fs::write(group.join("cgroup.procs"), process.to_string()).await
 }
 
@@ -77,6 +79,7 @@ mod tests {
         std::fs::write(service.join("cpu.weight"), "1000\n").unwrap();
         admit(&group_for_tasks(root.path(), own).unwrap(), 7).await.unwrap();
         let read = |name| std::fs::read_to_string(root.path().join(GROUP).join(name)).unwrap();
-        assert_eq!(["cpu.weight", "io.weight", "cgroup.procs"].map(read), ["20", "20", "7"]);
+        assert_eq!(["cpu.weight", "io.weight", "io.bfq.weight"].map(read), ["20"; 3]);
+        assert_eq!(read("cgroup.procs"), "7");
     }
 }

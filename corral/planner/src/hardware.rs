@@ -154,12 +154,11 @@ impl<'a> Migrant<'a> {
         if has_kvm
             && !has_named_cpu
             && let Some((source, host)) = self.source.hardware.as_ref().zip(host.hardware.as_ref())
-            && source.cpu != host.cpu
         {
             if lacks_features(host, source, self.guest.is_some_and(|guest| guest.hides_nesting)) {
                 return Err(Mismatch::IncompatibleCpu);
             }
-            if !is_choosing {
+            if !is_choosing && source.cpu != host.cpu {
                 return Err(Mismatch::OtherCpu);
             }
         }
@@ -184,6 +183,9 @@ impl<'a> Migrant<'a> {
     }
 }
 
+/// Nested virtualization and TSX, which a kernel's settings can turn off on one of two equal CPUs.
+const OPTIONAL_FEATURES: [&str; 4] = ["vmx", "svm", "hle", "rtm"];
+
 /// Returns whether the CPU of `host` is known to lack something that a guest can get on `source`. A guest sees the features
 /// of its current host, also if it has booted on another one.
 fn lacks_features(host: &HardwareFacts, source: &HardwareFacts, hides_nesting: bool) -> bool {
@@ -191,13 +193,21 @@ fn lacks_features(host: &HardwareFacts, source: &HardwareFacts, hides_nesting: b
         let [ours, theirs] = [host, source].map(|it| it.cpu.split_once(end).map(|(start, _)| start));
         ours.zip(theirs).map(|(ours, theirs)| ours == theirs)
     };
-    // An operator must be able to empty a host during a rollout of microcode, which adds flags for mitigations.
-    if share(" stepping ") == Some(true) {
-        return false;
-    }
-    let is_hidden = |name: &str| hides_nesting && (name.starts_with("vmx") || name.starts_with("svm"));
+    let is_same_chip = host.cpu == source.cpu || share(" stepping ") == Some(true);
+    // Older versions of libvirt do not name the capabilities of VMX.
+    let names_capabilities = host.cpu_features.iter().any(|name| name.starts_with("vmx-"));
+    let matters = |name: &String| {
+        let is_hidden = hides_nesting && (name.starts_with("vmx") || name.starts_with("svm"));
+        // A host must be emptied during a rollout of microcode or of a kernel, which add flags for mitigations.
+        let is_comparable = if is_same_chip {
+            OPTIONAL_FEATURES.contains(&name.as_str())
+        } else {
+            names_capabilities || !name.starts_with("vmx-")
+        };
+        is_comparable && !is_hidden
+    };
     let mut missing = source.cpu_features.difference(&host.cpu_features);
-    share(" family ") == Some(false) || !host.cpu_features.is_empty() && missing.any(|name| !is_hidden(name))
+    share(" family ") == Some(false) || !host.cpu_features.is_empty() && missing.any(matters)
 }
 
 fn qemu_release(host: &Facts) -> Option<(u32, u32)> {
@@ -298,6 +308,18 @@ mod tests {
                 "{host:?}"
             );
             assert_eq!(check(Some(&named)), Ok(()), "{host:?}");
+        }
+        let chip = "Intel family 6 model 85 stepping 7 microcode 2";
+        let source = with(chip, &["gds-no", "rtm", "vmx", "vmx-ept"]);
+        for (host, is_choosing, is_compatible) in [
+            (with(chip, &["rtm", "vmx"]), false, true),
+            (with(chip, &["gds-no", "rtm"]), false, false),
+            (with(chip, &["gds-no", "vmx", "vmx-ept"]), true, false),
+            (with("Intel family 6 model 106", &["gds-no", "rtm", "vmx"]), true, true),
+            (with("Intel family 6 model 106", &["gds-no", "rtm", "vmx", "vmx-vpid"]), true, false),
+        ] {
+            let checked = Migrant { guest: None, source: &source }.check(&host, is_choosing);
+            assert_eq!(checked.err(), (!is_compatible).then_some(Mismatch::IncompatibleCpu), "{host:?}");
         }
     }
 }

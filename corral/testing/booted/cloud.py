@@ -113,6 +113,8 @@ class Rig(Cloud):
         packages = ["corral", *(FURTHER_PACKAGES[name] for name in names if name in FURTHER_PACKAGES)]
         subprocess.run([HERE / "packages", files, *packages], check=True)
         build_guest(files / "guest.img")
+        # No guest reads this disc, so it needs only the signature of ISO 9660.
+        (files / "disc.iso").write_bytes((bytes(32768) + b"\x01CD001").ljust(65536, b"\0"))
         run("mkfs.ext4", "-q", "-O", "^has_journal", "-d", str(files), str(assets / "files.img"), "1G")
 
     def __init__(self, options: Options) -> None:
@@ -173,8 +175,8 @@ class Rig(Cloud):
         self.h1.corral("image", "add", "guest", "/mnt/guest.img", timeout=PATIENCE_S)
         self.corral("size", "add", "least", "--cpus", "1", "--memory", "32M", *options)
 
-    def deploy(self, name: str, size: str = "least") -> Vm:
-        self.corral("run", "guest", "--name", name, "--size", size)
+    def deploy(self, name: str, *options: str, size: str = "least") -> Vm:
+        self.corral("run", "guest", "--name", name, "--size", size, *options)
         return Vm(self, name)
 
     def check(self) -> None:

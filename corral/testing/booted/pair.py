@@ -109,6 +109,7 @@ def upgrade(rig: PairRig) -> None:
         rig.control.program = current
         rig.control.start()
         rig.await_hosts()
+        eventually(lambda: vm.cpu_weight(old) != 100, "the running VM gets its CPU weight")
         assert (vm.await_writes(old), vm.process(old)) == (boot, process), "the upgrade has restarted the VM"
     with rig.step("migrate"):
         rig.corral("move", "web", new.name)

@@ -28,10 +28,12 @@ def reboot(rig: Rig) -> None:
     with rig.step("start two VMs"):
         rig.add_guest("--mhz", "500", "--no-ha")
         rig.corral("size", "add", "faster", "--cpus", "1", "--memory", "32M", "--mhz", "2000")
-        vms = [rig.deploy("slow"), rig.deploy("fast", "faster")]
+        vms = [rig.deploy("slow"), rig.deploy("fast", "--hardware", "windows", size="faster")]
         for vm in vms:
             vm.await_writes(host)
             vm.check_confinement(host)
+        # Only KVM has the enlightenments.
+        assert b"hv-stimer=on" in host.read(f"/proc/{vms[1].process(host)}/cmdline")
         slow, fast = weights = [vm.cpu_weight(host) for vm in vms]
         assert fast == 4 * slow, weights
         assert host.shell("cat /sys/fs/cgroup/system.slice/corral.service/cpu.weight") == "1000"
@@ -61,6 +63,8 @@ def power_cut(rig: Rig) -> None:
     with rig.step("start a VM"):
         rig.add_guest()
         vm = rig.deploy("web")
+        rig.corral("iso", "add", "disc", "/mnt/disc.iso")
+        rig.corral("iso", "attach", "disc", "web")
         vm.await_writes(host)
         vm.check_confinement(host)
     with rig.step("cut the power"):

@@ -72,16 +72,26 @@ benchmark = registrar(Rig, is_bare=True, is_default=False)
 
 @scenario
 def shares(rig: Rig) -> None:
-    """The kernel's weight of a VM with four CPUs is four times that of a VM with one."""
+    """The kernel's weight of a VM with four CPUs is four times that of a VM with one, also if Corral finds it running."""
+
+    def weight(name: str) -> int:
+        found = re.search(r"cpu_shares *: (\d+)", rig.host.virsh("schedinfo", f"corral-{rig.id(name)}"))
+        assert found
+        return int(found[1])
+
+    def await_proportion() -> None:
+        until(lambda: weight("four") // weight("one") == 4, "the weights are four to one")
+
     with rig.with_cpu_controller():
-        weights = []
-        for name, cpus in (("one", 1), ("four", 4)):
-            rig.run_busy(name, cpus)
-            found = re.search(r"cpu_shares *: (\d+)", rig.host.virsh("schedinfo", f"corral-{rig.id(name)}"))
-            assert found
-            weights.append(int(found[1]))
+        rig.run_busy("one", 1)
+        rig.run_busy("four", 4)
+        await_proportion()
+        rig.host.virsh("schedinfo", f"corral-{rig.id('one')}", "--live", "cpu_shares=1000")
+        rig.host.stop()
+        rig.host.start()
+        await_proportion()
+        for name in ("one", "four"):
             rig.corral("stop", "--force", name)
-        assert weights[1] // weights[0] == 4, weights
 
 
 @scenario

@@ -62,6 +62,8 @@ pub(super) enum Build {
     Release,
     /// Sets `ZABRA_BIN` to a build with the `dist` profile.
     DistZabra,
+    /// Sets `CORRAL_BIN` to a build with the `sim` profile, for hosts whose CPU is emulated.
+    OptimizedCorral,
     /// Builds `{built}/dist/corral`.
     DistCorral,
     /// Builds `{built}/RELEASE/NAME` from the Git history.

@@ -74,6 +74,7 @@ fn run(workspace: &Workspace, supervisor: &Supervisor, build: &Build) -> Result<
         Build::Debug => product::debug(workspace).map(drop),
         Build::Release => product::release(workspace).map(drop),
         Build::DistZabra => product::dist(workspace, "zabra").map(drop),
+        Build::OptimizedCorral => product::optimized_corral(workspace).map(drop),
         Build::DistCorral => product::dist(workspace, "corral").map(drop),
         Build::OptimizedZabra { release } => product::earlier_optimized(workspace, release).map(drop),
         Build::Earlier { release, name } => product::earlier(workspace, release, name).map(drop),
@@ -95,6 +96,9 @@ fn environment(workspace: Workspace, build: &Build) -> Workspace {
         }
         Build::Release => with_zabra("release"),
         Build::DistZabra => with_zabra("dist"),
+        Build::OptimizedCorral => {
+            workspace.with_env("CORRAL_BIN", product::path(&workspace, "sim", "corral"))
+        }
         Build::DistCorral | Build::Earlier { .. } | Build::OptimizedZabra { .. } | Build::Command(_) => {
             workspace
         }

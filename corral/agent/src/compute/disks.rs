@@ -19,12 +19,11 @@ use super::hot_plug::HotPlug;
 use super::libvirt::Libvirt;
 use super::types::{RunningGuest, Work};
 use super::writers::{Stage, Writer, Writers};
-use crate::cpu_shares;
 use crate::disk_fence::{Pending, Purpose};
 use crate::error::Error;
 use crate::guest::{GuestDisk, GuestFiles, GuestSpec};
 use crate::saved::Saved;
-use crate::xml::{DiskKind, DomainDisk, domain_of};
+use crate::xml::{DiskKind, DomainDisk};
 
 /// How long a guest may take to release a disk before the detach is reported as failed.
 const DETACH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -320,13 +319,9 @@ impl GuestDiskState {
         let (claim, plug) = (self.claim(guest), self.hot_plug(libvirt, guest.instance()));
         let (description, disks) = (libvirt.description(guest, files), guest.disks.clone());
         let turns = Arc::clone(&self.turns);
-        let (domain, size) = (domain_of(guest.vm), guest.size);
         Box::pin(async move {
             claim.await?;
-            let plug = plug.await?;
-            plug.start(&description, &disks, &turns).await?;
-            cpu_shares::apply(&plug.libvirt, &domain, size).await;
-            Ok(())
+            plug.await?.start(&description, &disks, &turns).await
         })
     }
 

@@ -14,7 +14,7 @@ use crate::connection::LibvirtOptions;
 use crate::error::Error;
 use crate::guest::{GuestFiles, GuestNic, GuestSpec};
 use crate::turns::PAUSES;
-use crate::{cpu_shares, firmware, xml};
+use crate::{firmware, xml};
 
 /// Runs the VMs of one zone as transient libvirt domains.
 #[derive(Debug)]
@@ -250,14 +250,9 @@ impl Libvirt {
         let description = self.description(guest, files);
         let connection = self.connection_for_call();
         let (epochs, epoch) = (Arc::clone(&self.epochs), guest.epoch);
-        let (size, is_real) = (guest.size, self.options.is_real());
         Box::pin(async move {
-            let connection = connection.await?;
-            let domain = connection.create(&description).await?;
+            let domain = connection.await?.create(&description).await?;
             epochs.lock().insert(domain.id, Some(epoch));
-            if is_real {
-                cpu_shares::apply(&connection, &domain, size).await;
-            }
             Ok(())
         })
     }

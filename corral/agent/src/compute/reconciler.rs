@@ -28,6 +28,7 @@ use super::transfer::{LocalDisks, Transfer};
 use super::transfers::{FinishedTransfer, TransferSide, TransferTasks, Transfers};
 use super::types::{Call, GuestEnd, RunningGuest, Work};
 use super::writers::Writers;
+use crate::cpu_shares::CpuShares;
 use crate::disk_fence::DiskFence;
 use crate::error::Error;
 use crate::guest::{GuestDisk, GuestFiles, GuestNic, GuestSpec, HostSpecifics};
@@ -61,6 +62,7 @@ pub(crate) struct ComputeReconciler {
     disks: GuestDiskState,
     calls: Calls,
     held: Held,
+    cpu_shares: CpuShares,
     transfers: Transfers,
     /// For each VM that is migrating away with its local disks, the copied share of the data.
     sent_percent: watch::Receiver<BTreeMap<VmId, u8>>,
@@ -114,6 +116,7 @@ impl ComputeReconciler {
             disks: GuestDiskState::open(host, directory, writers)?,
             calls: Calls::default(),
             held: Held::open(directory)?,
+            cpu_shares: CpuShares::default(),
             transfers,
             sent_percent,
             set_sent_percent,
@@ -166,6 +169,12 @@ impl ComputeReconciler {
         let mut attached = self.disks.observe(&self.driver, plan, &running, &busy).await?;
         self.tidy_disks(plan, &running, &busy)?;
         let mut busy = self.calls.busy();
+        if let Some(libvirt) = self.driver.qemu() {
+            // libvirt locks a domain that is starting or migrating.
+            let transfers = self.transfers.in_progress();
+            let idle = running.iter().filter(|(vm, _)| !busy.contains(*vm) && !transfers.contains_key(*vm));
+            self.cpu_shares.follow(&libvirt.options, plan, idle.map(|(&vm, guest)| (vm, guest.epoch)));
+        }
         for (vm, disk) in self.disks.closing() {
             attached.attaching.entry(vm).or_default().insert(disk);
             busy.extend((!running.contains_key(&vm)).then_some(vm));

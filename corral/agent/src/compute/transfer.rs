@@ -32,7 +32,7 @@ use crate::error::Error;
 use crate::guest::{GuestSpec, HostSpecifics, loopback_address};
 use crate::turns::{FREEZES, PAUSES};
 use crate::wiring::Wiring;
-use crate::{cpu_shares, xml};
+use crate::xml;
 
 /// How long each host in a live migration waits for the other host to begin. The VM keeps running in the
 /// meantime.
@@ -260,9 +260,7 @@ impl Transfer {
             }
         };
         let finished = libvirt.finish_migration(&xml::name(self.vm), &Cookie(sent)).await?;
-        self.post_final_message(&finished.0).await?;
-        cpu_shares::apply(libvirt, &xml::domain_of(self.vm), guest.size).await;
-        Ok(())
+        self.post_final_message(&finished.0).await
     }
 
     /// Like [`send`](Self::send), for a simulated VM that has no memory.

@@ -97,7 +97,7 @@ impl LiveDisks {
         let description = xml::test_domain(&guest.spec(), self.zone, self.options.hypervisor(), &guest.files);
         let libvirt = self.options.connect().await?;
         let domain = libvirt.create_paused_for_connection(&description).await?;
-        cpu_shares::apply(&libvirt, &domain, guest.vm.size).await;
+        cpu_shares::apply(&libvirt, &domain, guest.vm.size.running().mhz).await;
         let console = ConsoleConnection::open(&self.options.socket, &self.options.uri()).await?;
         let (mut output, _input) = console.serial(&domain).await?;
         libvirt.resume(&domain).await?;

@@ -44,6 +44,8 @@ fn drive(target: &str, medium: Option<&Path>) -> Element {
         // Without an explicit format, the content of an ISO could pass for a qcow2 image that names a host's file.
         .child(element("driver").attr("name", "qemu").attr("type", "raw"))
         .children(medium.map(|file| element("source").attr("file", file.display())))
+        // AppArmor's helper would otherwise try to read the file.
+        .children(medium.map(|_| element("backingStore")))
         .child(element("target").attr("dev", target).attr("bus", "sata"))
         .child(element("readonly"))
 }

@@ -371,11 +371,11 @@ fn backups() -> Vec<Piece> {
 }
 
 fn booted() -> Vec<Piece> {
-    let template = script_template();
+    let template = script_template().build(Build::OptimizedCorral);
     let mut upgrade = scenarios(&template, "booted/upgrade", "booted.pair.upgrade")
         .build(Build::Earlier { release: "0cf569a2", name: "corral" });
     upgrade.command.insert_str(0, "env CORRAL_OLD_BIN={built}/0cf569a2/corral ");
-    let newer_programs = template
+    let newer_programs = script_template()
         .run("corral/debian-13", format!("corral/testing/debian-13 {ON_DEBIAN_13}"))
         .prepare(format!("corral/testing/debian-13 --install {ON_DEBIAN_13}"));
     [grouped(&template, "booted/", "booted", &BOOTED), vec![upgrade, newer_programs]].concat()
