@@ -1,6 +1,7 @@
 //! The `digest` scheme, whose identities are a user name and a hash of `user:password`.
 
 use alloc::borrow::ToOwned;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use base64::Engine;
@@ -29,20 +30,51 @@ pub enum DigestAlgorithm {
     Sha512_224,
     /// SHA-512/256.
     Sha512_256,
+    /// SHA3-224.
+    Sha3_224,
+    /// SHA3-256.
+    Sha3_256,
+    /// SHA3-384.
+    Sha3_384,
+    /// SHA3-512.
+    Sha3_512,
+    /// MD5.
+    Md5,
 }
+
+/// Each algorithm with its name and its aliases in the JDK. An object identifier may also have the prefix `OID.`.
+const NAMES: [(DigestAlgorithm, &str, &[&str]); 12] = [
+    (DigestAlgorithm::Sha1, "SHA1", &["SHA", "SHA-1", "1.3.14.3.2.26"]),
+    (DigestAlgorithm::Sha224, "SHA-224", &["SHA224", "2.16.840.1.101.3.4.2.4"]),
+    (DigestAlgorithm::Sha256, "SHA-256", &["SHA256", "2.16.840.1.101.3.4.2.1"]),
+    (DigestAlgorithm::Sha384, "SHA-384", &["SHA384", "2.16.840.1.101.3.4.2.2"]),
+    (DigestAlgorithm::Sha512, "SHA-512", &["SHA512", "2.16.840.1.101.3.4.2.3"]),
+    (DigestAlgorithm::Sha512_224, "SHA-512/224", &["SHA512/224", "2.16.840.1.101.3.4.2.5"]),
+    (DigestAlgorithm::Sha512_256, "SHA-512/256", &["SHA512/256", "2.16.840.1.101.3.4.2.6"]),
+    (DigestAlgorithm::Sha3_224, "SHA3-224", &["2.16.840.1.101.3.4.2.7"]),
+    (DigestAlgorithm::Sha3_256, "SHA3-256", &["2.16.840.1.101.3.4.2.8"]),
+    (DigestAlgorithm::Sha3_384, "SHA3-384", &["2.16.840.1.101.3.4.2.9"]),
+    (DigestAlgorithm::Sha3_512, "SHA3-512", &["2.16.840.1.101.3.4.2.10"]),
+    (DigestAlgorithm::Md5, "MD5", &[]),
+];
 
 /// The error for an unsupported digest algorithm name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UnknownAlgorithm(pub String);
 
+impl UnknownAlgorithm {
+    /// Lists the supported names. It recommends none, because stored ACLs match only their own algorithm.
+    pub fn advice() -> String {
+        format!(
+            "the name must be that of the algorithm that made the existing digest ACLs, and one of {}",
+            NAMES.map(|(_, name, _)| name).join(", ")
+        )
+    }
+}
+
 impl fmt::Display for UnknownAlgorithm {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{:?} is not a supported digest algorithm; use one of SHA-1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224 and \
-             SHA-512/256",
-            self.0
-        )
+        write!(f, "{:?} is not a supported digest algorithm; {}", self.0, Self::advice())
     }
 }
 
@@ -53,20 +85,24 @@ impl FromStr for DigestAlgorithm {
 
     /// Parses a Java algorithm name, ignoring case.
     fn from_str(name: &str) -> Result<Self, Self::Err> {
-        Ok(match name.to_ascii_uppercase().as_str() {
-            "SHA" | "SHA1" | "SHA-1" => Self::Sha1,
-            "SHA-224" | "SHA224" => Self::Sha224,
-            "SHA-256" | "SHA256" => Self::Sha256,
-            "SHA-384" | "SHA384" => Self::Sha384,
-            "SHA-512" | "SHA512" => Self::Sha512,
-            "SHA-512/224" | "SHA512/224" => Self::Sha512_224,
-            "SHA-512/256" | "SHA512/256" => Self::Sha512_256,
-            _ => return Err(UnknownAlgorithm(name.to_owned())),
-        })
+        let upper = name.to_ascii_uppercase();
+        let alias = upper.strip_prefix("OID.").filter(|oid| oid.contains('.')).unwrap_or(&upper);
+        let found = NAMES.iter().find(|(_, name, aliases)| *name == alias || aliases.contains(&alias));
+        found.map(|(algorithm, ..)| *algorithm).ok_or_else(|| UnknownAlgorithm(name.to_owned()))
     }
 }
 
 impl DigestAlgorithm {
+    /// Returns the algorithm's name in Java.
+    pub fn name(self) -> &'static str {
+        NAMES.iter().find(|(algorithm, ..)| *algorithm == self).map_or("", |(_, name, _)| name)
+    }
+
+    /// Returns the length of the base64 hash in an identity.
+    pub fn hash_text_len(self) -> usize {
+        self.hash(&[]).len().div_ceil(3) * 4
+    }
+
     /// Returns the identity for `user:password`: the text before the first colon, a colon, and the base64
     /// hash of the whole string (`DigestAuthenticationProvider.generateDigest`).
     pub fn identity(self, user_and_password: &str) -> String {
@@ -87,6 +123,11 @@ impl DigestAlgorithm {
             Self::Sha512 => sha2::Sha512::digest(bytes).to_vec(),
             Self::Sha512_224 => sha2::Sha512_224::digest(bytes).to_vec(),
             Self::Sha512_256 => sha2::Sha512_256::digest(bytes).to_vec(),
+            Self::Sha3_224 => sha3::Sha3_224::digest(bytes).to_vec(),
+            Self::Sha3_256 => sha3::Sha3_256::digest(bytes).to_vec(),
+            Self::Sha3_384 => sha3::Sha3_384::digest(bytes).to_vec(),
+            Self::Sha3_512 => sha3::Sha3_512::digest(bytes).to_vec(),
+            Self::Md5 => md5::Md5::digest(bytes).to_vec(),
         }
     }
 }
@@ -125,14 +166,18 @@ mod tests {
     }
 
     #[test]
-    fn digest_algorithms_are_parsed_from_their_java_names() {
-        let sha256: DigestAlgorithm = "sha-256".parse().unwrap();
-        // echo -n u:p | sha256sum | xxd -r -p | base64
-        assert_eq!(sha256.identity("u:p"), "u:/Y8xRBngpX5duYn15uUqIRaIaCviy5TEwSk419hCwuA=");
-        for name in ["SHA", "SHA1", "sha-1"] {
-            assert_eq!(name.parse(), Ok(DigestAlgorithm::Sha1));
+    fn every_name_in_the_jdk_except_md2_gives_the_same_identity_as_in_java() {
+        let recorded = include_str!("../testdata/jdk_digests.txt");
+        for line in recorded.lines().filter(|line| !line.starts_with('#') && !line.starts_with("MD2 ")) {
+            let (name, identity) = line.split_once(' ').unwrap();
+            let algorithm: DigestAlgorithm = name.to_ascii_lowercase().parse().unwrap();
+            assert_eq!(algorithm.identity("u:p"), identity, "{name}");
+            assert_eq!(algorithm.hash_text_len(), identity.len() - "u:".len(), "{name}");
+            assert_eq!(algorithm.name().parse(), Ok(algorithm));
         }
-        assert_eq!("MD5".parse::<DigestAlgorithm>(), Err(UnknownAlgorithm("MD5".to_owned())));
+        for name in ["MD2", "SHA3", "SHA3256", "OID.SHA1", "OID.", ""] {
+            assert_eq!(name.parse::<DigestAlgorithm>(), Err(UnknownAlgorithm(name.to_owned())));
+        }
     }
 
     #[test]

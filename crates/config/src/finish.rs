@@ -7,8 +7,8 @@ use super::draft::{Draft, millis};
 use super::keys::reload::SUPER_DIGEST;
 use super::report::NoticeKind;
 use super::settings::{
-    AuthProvider, ConnectionThrottle, DigestAlgorithm, Endpoint, EnforcedAuth, FourLetterWords, Host,
-    LargeRequests, MetricsProvider, ProviderClass, Sessions, Storage,
+    AuthProvider, ConnectionThrottle, Endpoint, EnforcedAuth, FourLetterWords, Host, LargeRequests,
+    MetricsProvider, ProviderClass, Sessions, Storage,
 };
 use super::suggest;
 
@@ -317,12 +317,7 @@ impl Draft {
     fn check_super_digest(&mut self) {
         let digest = &self.config.access.digest;
         let Some(list) = digest.super_digest.as_ref().map(|list| list.expose()) else { return };
-        let hash_len = match digest.algorithm {
-            DigestAlgorithm::Sha1 => 28,
-            DigestAlgorithm::Sha256 => 44,
-            DigestAlgorithm::Sha384 => 64,
-            DigestAlgorithm::Sha512 => 88,
-        };
+        let hash_len = digest.algorithm.hash_text_len();
         let is_id = |id: &str| {
             let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte);
             id.trim()

@@ -1,7 +1,7 @@
 //! The settings that must be equal on all members, because they decide which transactions a leader creates or
 //! how a member reads them.
 
-use crate::{Config, DigestAlgorithm};
+use crate::Config;
 
 /// The path at which a server answers `getData` with its [`Config::shared_settings`], one `key=value` on each line.
 /// No znode exists there.
@@ -11,12 +11,6 @@ impl Config {
     /// Returns the keys and values of the settings that must be equal on all members. A key comes after the keys that
     /// its default depends on.
     pub fn shared_settings(&self) -> Vec<(&'static str, String)> {
-        let algorithm = match self.access.digest.algorithm {
-            DigestAlgorithm::Sha1 => "SHA1",
-            DigestAlgorithm::Sha256 => "SHA-256",
-            DigestAlgorithm::Sha384 => "SHA-384",
-            DigestAlgorithm::Sha512 => "SHA-512",
-        };
         let never_used_max = self.tree.containers.never_used_max.unwrap_or_default();
         vec![
             ("extendedTypesEnabled", self.tree.extended_types.to_string()),
@@ -29,7 +23,7 @@ impl Config {
             ("jute.maxbuffer.extrasize", self.requests.extra_size.to_string()),
             ("multiAddress.enabled", self.quorum.multi_address.enabled.to_string()),
             ("DigestAuthenticationProvider.enabled", self.access.digest.enabled.to_string()),
-            ("DigestAuthenticationProvider.digestAlg", algorithm.to_owned()),
+            ("DigestAuthenticationProvider.digestAlg", self.access.digest.algorithm.name().to_owned()),
             ("skipACL", if self.access.skip_acl { "yes" } else { "no" }.to_owned()),
         ]
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use zabra_auth::{AuthOptions, DigestAlgorithm, Providers, SaslOptions, X509Options};
+use zabra_auth::{AuthOptions, Providers, SaslOptions, X509Options};
 use zabra_config::{self as config, Config, Failover, Mode, ProviderClass, SnapshotCompression};
 use zabra_node::{
     AdmissionWeights, ConnectionThrottle, NodeOptions, ReaperOptions, ServingOptions, ThrottleOptions,
@@ -139,12 +139,7 @@ pub(crate) fn providers(config: &Config) -> Providers {
     let has = |class: ProviderClass| config.access.providers.iter().any(|provider| provider.class == class);
     Providers::new(AuthOptions {
         digest_enabled: digest.enabled,
-        digest_algorithm: match digest.algorithm {
-            config::DigestAlgorithm::Sha1 => DigestAlgorithm::Sha1,
-            config::DigestAlgorithm::Sha256 => DigestAlgorithm::Sha256,
-            config::DigestAlgorithm::Sha384 => DigestAlgorithm::Sha384,
-            config::DigestAlgorithm::Sha512 => DigestAlgorithm::Sha512,
-        },
+        digest_algorithm: digest.algorithm,
         super_digest: digest.super_digest.as_ref().map(|secret| secret.expose().to_owned()),
         ensemble: has(ProviderClass::Ensemble).then(|| config.access.ensemble_names.clone()),
         sasl: SaslOptions {

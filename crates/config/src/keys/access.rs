@@ -2,10 +2,12 @@
 
 use std::path::PathBuf;
 
+use zabra_auth::UnknownAlgorithm;
+
 use super::Parse::{Bool, Family, List, Long, Only, Special, Text};
 use super::{InvalidValue, Key, KeySupport, java};
 use crate::draft::{Draft, millis};
-use crate::settings::{AuthProvider, DigestAlgorithm, ProviderClass, Secret};
+use crate::settings::{AuthProvider, ProviderClass, Secret};
 
 fn auth_provider(draft: &mut Draft, suffix: &str, class: &str) -> Result<(), InvalidValue> {
     let provider = AuthProvider { suffix: suffix.to_owned(), class: ProviderClass::new(class) };
@@ -19,18 +21,9 @@ fn super_user(draft: &mut Draft, _: &str, id: &str) -> Result<(), InvalidValue> 
 }
 
 fn digest_algorithm(draft: &mut Draft, name: &str) -> Result<(), InvalidValue> {
-    draft.config.access.digest.algorithm = match name.to_ascii_uppercase().as_str() {
-        "SHA" | "SHA1" | "SHA-1" => DigestAlgorithm::Sha1,
-        "SHA-256" | "SHA256" => DigestAlgorithm::Sha256,
-        "SHA-384" | "SHA384" => DigestAlgorithm::Sha384,
-        "SHA-512" | "SHA512" => DigestAlgorithm::Sha512,
-        _ => {
-            return Err(InvalidValue {
-                expected: "expected SHA1, SHA-256, SHA-384 or SHA-512".to_owned(),
-                words: vec!["SHA1", "SHA-256", "SHA-384", "SHA-512"],
-            });
-        }
-    };
+    // No similar name is suggested, because another algorithm would lock every user out.
+    draft.config.access.digest.algorithm =
+        name.parse().map_err(|_| InvalidValue::expected(UnknownAlgorithm::advice()))?;
     Ok(())
 }
 
@@ -45,8 +38,8 @@ pub(super) static KEYS: &[Key] = &[
     Key::new("DigestAuthenticationProvider.digestAlg", Special(digest_algorithm))
         .strict()
         .default("SHA1")
-        .unit("SHA1, SHA-256, SHA-384, SHA-512")
-        .about("The hash algorithm for digest ids."),
+        .unit("algorithm")
+        .about("The hash algorithm for digest ids, under any of its names in the JDK: SHA1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, SHA-512/256, SHA3-224, SHA3-256, SHA3-384, SHA3-512 or MD5. After a change, no login matches the existing digest ACLs."),
     Key::new(
         "DigestAuthenticationProvider.superDigest",
         Text(|d, id| d.config.access.digest.super_digest = Some(Secret::new(id.to_owned()))),

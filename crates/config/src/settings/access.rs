@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use zabra_auth::DigestAlgorithm;
+
 use zabra_tls::Secret;
 use zabra_types::Identity;
 
@@ -118,19 +120,6 @@ impl Default for DigestAuth {
     fn default() -> Self {
         Self { enabled: true, algorithm: DigestAlgorithm::Sha1, super_digest: None }
     }
-}
-
-/// A hash algorithm for `digest` ids.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DigestAlgorithm {
-    /// `SHA1` or `SHA-1`.
-    Sha1,
-    /// `SHA-256`.
-    Sha256,
-    /// `SHA-384`.
-    Sha384,
-    /// `SHA-512`.
-    Sha512,
 }
 
 /// Super users for schemes other than `digest`.

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use zabra_config::{Config, DigestAlgorithm, Host, Loaded, NoticeKind, SnapshotCompression};
+use zabra_config::{Config, Host, Loaded, NoticeKind, SnapshotCompression};
 
 use super::{flags, read_with};
 
@@ -63,7 +63,7 @@ fn settings(config: &Config) -> Settings {
     let rows: Vec<(&str, String)> = vec![
         ("4lw.isro", config.four_letter_words.allows("isro").to_string()),
         ("4lw.ruok", config.four_letter_words.allows("ruok").to_string()),
-        ("DigestAuthenticationProvider.digestAlg", digest_algorithm(access.digest.algorithm).to_owned()),
+        ("DigestAuthenticationProvider.digestAlg", access.digest.algorithm.name().replace('-', "")),
         ("DigestAuthenticationProvider.enabled", access.digest.enabled.to_string()),
         ("admin.enableServer", admin.enabled.to_string()),
         // Zabra stores a disabled idle timeout as a duration above `i32::MAX` ms. Report it as 0, like
@@ -136,15 +136,6 @@ fn settings(config: &Config) -> Settings {
         ("txnLogSizeLimitInKb", number(storage.log_size_max)),
     ];
     rows.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
-}
-
-fn digest_algorithm(algorithm: DigestAlgorithm) -> &'static str {
-    match algorithm {
-        DigestAlgorithm::Sha1 => "SHA1",
-        DigestAlgorithm::Sha256 => "SHA256",
-        DigestAlgorithm::Sha384 => "SHA384",
-        DigestAlgorithm::Sha512 => "SHA512",
-    }
 }
 
 fn compression(method: SnapshotCompression) -> &'static str {

@@ -39,8 +39,9 @@ fn invalid_values_are_reported_with_line_key_and_value() {
         ),
         (
             "DigestAuthenticationProvider.digestAlg=SHA-265",
-            "zoo.cfg:3: DigestAuthenticationProvider.digestAlg=SHA-265: expected SHA1, SHA-256, SHA-384 or SHA-512; \
-             did you mean SHA-256?",
+            "zoo.cfg:3: DigestAuthenticationProvider.digestAlg=SHA-265: the name must be that of the algorithm \
+             that made the existing digest ACLs, and one of SHA1, SHA-224, SHA-256, SHA-384, SHA-512, SHA-512/224, \
+             SHA-512/256, SHA3-224, SHA3-256, SHA3-384, SHA3-512, MD5",
         ),
         ("ssl.clientAuth=needed", "zoo.cfg:3: ssl.clientAuth=needed: expected none or want or need"),
         ("admin.commandURL=c", "zoo.cfg:3: admin.commandURL=c: expected a path that begins with /"),

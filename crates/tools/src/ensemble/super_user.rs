@@ -4,7 +4,6 @@ use std::fs;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
 
-use zabra_auth::DigestAlgorithm;
 use zabra_cli::credentials::CredentialArguments;
 use zabra_cli::local_ensemble::LOGIN_FILE;
 use zabra_config::properties::escape;
@@ -35,12 +34,7 @@ pub(super) fn lacks_digest(config: &Config) -> bool {
 
 /// Returns the `zoo.cfg` line that makes `user:password` the super user.
 pub(super) fn line(config: &Config, user_and_password: &str) -> String {
-    let algorithm = match config.access.digest.algorithm {
-        config::DigestAlgorithm::Sha1 => DigestAlgorithm::Sha1,
-        config::DigestAlgorithm::Sha256 => DigestAlgorithm::Sha256,
-        config::DigestAlgorithm::Sha384 => DigestAlgorithm::Sha384,
-        config::DigestAlgorithm::Sha512 => DigestAlgorithm::Sha512,
-    };
+    let algorithm = config.access.digest.algorithm;
     format!("DigestAuthenticationProvider.superDigest={}\n", escape(&algorithm.identity(user_and_password)))
 }
 

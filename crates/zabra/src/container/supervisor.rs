@@ -8,9 +8,8 @@ use std::pin::Pin;
 use std::time::{Duration, Instant, SystemTime};
 
 use tokio::time::sleep;
-use zabra_auth::DigestAlgorithm;
 use zabra_cli::exit::Failure;
-use zabra_config::{self as config, Config, Mode, Secret};
+use zabra_config::{Config, Mode, Secret};
 use zabra_server::{Founding, Server};
 
 use super::configuration::{StatefulSetMember, Variables};
@@ -172,13 +171,7 @@ fn add_super_user(config: &mut Config, super_user: &str, voice: StartupOutput) {
         voice.info("ZABRA_AUTH grants no permissions, because DigestAuthenticationProvider.enabled is false");
         return;
     }
-    let algorithm = match digest.algorithm {
-        config::DigestAlgorithm::Sha1 => DigestAlgorithm::Sha1,
-        config::DigestAlgorithm::Sha256 => DigestAlgorithm::Sha256,
-        config::DigestAlgorithm::Sha384 => DigestAlgorithm::Sha384,
-        config::DigestAlgorithm::Sha512 => DigestAlgorithm::Sha512,
-    };
-    let identity = algorithm.identity(super_user);
+    let identity = digest.algorithm.identity(super_user);
     let configured = digest.super_digest.as_ref().map_or("", |digests| digests.expose());
     let others = configured.split(',').filter(|other| !other.is_empty() && *other != identity);
     let all = others.chain([identity.as_str()]).collect::<Vec<_>>().join(",");

@@ -58,6 +58,10 @@ fn digest_alg_setting_selects_hash_algorithm_for_digest_ids() {
             "DigestAuthenticationProvider.digestAlg=SHA-256\n",
             "ben:PSGk+8S26vw56RDChMsNKLJIJd3NZMZZtIz37wLW7Vk=",
         ),
+        (
+            "DigestAuthenticationProvider.digestAlg=SHA3-256\n",
+            "ben:BXyI1SPzqUHocQNwPVbAgCXz7VIEsjJZT5B8I/Au28s=",
+        ),
     ] {
         let server = TestServer::start(lines);
         let mut zk = server.client();
