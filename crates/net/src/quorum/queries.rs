@@ -26,7 +26,7 @@ use crate::Directory;
 use crate::sasl::QuorumLogin;
 use crate::transport::Stream;
 
-/// The first bytes of a query connection. ZooKeeper reads them as an unknown protocol version and disconnects.
+/// The first bytes of a query connection. ZooKeeper 3.5 and later disconnect, as for an unknown version.
 pub(super) const MAGIC: [u8; 8] = *b"\xffZABRAQ1";
 /// The first byte of the frame that opens a connection for queries. A token follows.
 const OPEN: u8 = 1;
@@ -43,6 +43,8 @@ const UNKNOWN_PURPOSE: &str = "unknown kind of connection";
 
 /// The timeout for a query, including the time to connect.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long a member may delay its greeting before it is checked for being ZooKeeper 3.4.
+const GREETING_PATIENCE: Duration = Duration::from_millis(500);
 /// How long the asking side reuses an idle connection. The other side closes it after twice this time.
 const IDLE_MAX: Duration = Duration::from_secs(15);
 /// The maximum number of idle connections to each member.
@@ -197,8 +199,9 @@ impl Queries {
     /// Asks the first of the election ports `targets` that answers whether it belongs to the member `to`.
     pub(super) async fn identify(&self, to: ServerId, targets: Vec<Target>) -> Result<Identity, QueryError> {
         let host = targets.first().map(|target| target.host.to_string()).unwrap_or_default();
-        let stream = dial::connect_to(targets, &self.dial).await.map_err(describe)?;
-        match self.greet(stream, to, IDENTIFY, &[&to.get().to_be_bytes(), host.as_bytes()].concat()).await {
+        let channel = self.greet(|| dial::connect_to(targets.clone(), &self.dial)).await;
+        let body = [&to.get().to_be_bytes(), host.as_bytes()].concat();
+        match async { self.introduce(channel?, to, IDENTIFY, &body).await }.await {
             Ok(_) => Ok(Identity::Confirmed),
             Err(QueryError::Refused(why)) if why == OTHER_ID => Ok(Identity::OtherId),
             Err(QueryError::Refused(why)) if why == OTHER_NAME => Ok(Identity::OtherName),
@@ -214,25 +217,38 @@ impl Queries {
         if self.members.is_wildcard_observer(to) {
             return Err(QueryError::Refused(format!("no election address is known for server {to}")));
         }
-        let stream = dial::connect(&self.members.endpoints(to), &self.dial).await.map_err(describe)?;
-        self.greet(stream, to, purpose, token).await
+        let endpoints = self.members.endpoints(to);
+        let channel = self.greet(|| dial::connect(&endpoints, &self.dial)).await?;
+        self.introduce(channel, to, purpose, token).await
     }
 
-    /// Sends the first frame, and returns the connection if the member accepts it.
-    async fn greet(
+    /// Connects, and exchanges [`MAGIC`] with the other side.
+    async fn greet<F>(&self, connect: impl Fn() -> F) -> Result<Channel, QueryError>
+    where
+        F: Future<Output = Result<Stream, DialError>>,
+    {
+        let hello = [MAGIC, self.id.get().to_be_bytes()].concat();
+        let mut channel = Channel::open(connect().await.map_err(describe)?, &hello).await?;
+        if let Ok(greeted) = timeout(GREETING_PATIENCE, channel.expect_magic()).await {
+            return greeted.map(|()| channel);
+        }
+        // ZooKeeper 3.4 waits for more bytes, and accepts no election connection meanwhile. Unlike a frozen server,
+        // it disconnects at the end of the stream. More bytes would not do: a negative length ends 3.4.6's listener.
+        channel.stream.shutdown().await?;
+        channel.expect_magic().await?;
+        // The member is a Zabra server that was only slow.
+        let mut channel = Channel::open(connect().await.map_err(describe)?, &hello).await?;
+        channel.expect_magic().await.map(|()| channel)
+    }
+
+    /// Logs in and sends the first frame. Returns the connection if the member accepts it.
+    async fn introduce(
         &self,
-        stream: Stream,
+        mut channel: Channel,
         to: ServerId,
         purpose: u8,
         body: &[u8],
     ) -> Result<Channel, QueryError> {
-        let mut channel = Channel { stream, received: BytesMut::new() };
-        channel.stream.write_all(&[MAGIC, self.id.get().to_be_bytes()].concat()).await?;
-        match channel.take(MAGIC.len()).await {
-            Ok(greeting) if greeting == MAGIC[..] => {}
-            Err(error) if !is_disconnect(&error) => return Err(error.into()),
-            _ => return Err(QueryError::Unsupported),
-        }
         if let Some(login) = &self.login {
             let host = self.members.principal_host(to);
             let logged_in = login.log_in(&mut channel.stream, &mut channel.received, host).await;
@@ -349,6 +365,19 @@ struct Channel {
 }
 
 impl Channel {
+    async fn open(mut stream: Stream, hello: &[u8]) -> io::Result<Self> {
+        stream.write_all(hello).await?;
+        Ok(Self { stream, received: BytesMut::new() })
+    }
+
+    async fn expect_magic(&mut self) -> Result<(), QueryError> {
+        match self.take(MAGIC.len()).await {
+            Ok(greeting) if greeting == MAGIC[..] => Ok(()),
+            Err(error) if !is_disconnect(&error) => Err(error.into()),
+            _ => Err(QueryError::Unsupported),
+        }
+    }
+
     async fn send(&mut self, frame: &[u8]) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(4 + frame.len());
         bytes.put_u32(u32::try_from(frame.len()).map_err(io::Error::other)?);

@@ -77,3 +77,28 @@ async fn member_that_disconnects_is_told_apart_from_one_that_is_down() {
     let down = QueryError::Unreachable("connection refused".to_owned());
     assert_eq!(one.ask(ServerId::new(3), b"").await, Err(down));
 }
+
+#[tokio::test]
+async fn member_that_waits_for_more_bytes_like_zookeeper_3_4_is_not_down() {
+    let older = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let one = queries(1, &[(2, older.local_addr().unwrap().port())]);
+    tokio::spawn(async move { older.accept().await.unwrap().0.read_exact(&mut [0; 20]).await.unwrap_err() });
+    assert_eq!(one.ask(ServerId::new(2), b"").await, Err(QueryError::Unsupported));
+}
+
+#[tokio::test]
+async fn member_that_greets_late_is_called_again() {
+    let slow = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let one = queries(1, &[(2, slow.local_addr().unwrap().port())]);
+    let member = async {
+        let (mut first, _) = slow.accept().await.unwrap();
+        first.read_to_end(&mut Vec::new()).await.unwrap();
+        first.write_all(&MAGIC).await.unwrap();
+        let (mut second, _) = slow.accept().await.unwrap();
+        // The greeting, an empty refusal, and the response.
+        second.write_all(&[&MAGIC[..], &[0; 4], &[0, 0, 0, 1, 7]].concat()).await.unwrap();
+        second
+    };
+    let (response, _open) = tokio::join!(one.ask(ServerId::new(2), b""), member);
+    assert_eq!(response.unwrap(), [7][..]);
+}
