@@ -50,7 +50,7 @@ pub fn scrub_files(
     mut pace: impl FnMut(usize) -> bool,
 ) -> Result<(), ScrubError> {
     let Some(snapshot) = list_snapshots(&**disk, &dirs.snapshots)?.pop() else { return Ok(()) };
-    verify_snapshot(&**disk, &snapshot.path, limit, &mut pace)?;
+    verify_snapshot(&**disk, &snapshot.path, &mut pace)?;
     if flushed <= snapshot.zxid || flushed.counter() == 0 {
         return Ok(());
     }

@@ -41,6 +41,7 @@ use zabra_zab::{CloseReason, Input, LinkId};
 
 pub use self::batch::Batch;
 use self::queue::{Item, Queue};
+use self::receive::Sender;
 use super::listen::{Port, PortOptions};
 use super::locate::Locator;
 use super::{Fail, HandleInputs};
@@ -63,7 +64,7 @@ pub struct LinkOptions {
     pub port: PortOptions,
     /// The quorum addresses of the other members.
     pub members: Directory,
-    /// The size limit for a field in a packet.
+    /// The size limit for a field in a packet on an incoming connection. Packets from the leader have no limit.
     pub field_limit: FieldLimit,
     /// The maximum number of open quorum connections. Further incoming connections are closed.
     pub links_max: usize,
@@ -513,9 +514,14 @@ impl Inner {
         queue.open(Arc::clone(&write));
         let writer = self.runtime.spawn(send::run(Arc::clone(self), id, Arc::clone(&queue), write));
         let reader = self.runtime.spawn(async move {
+            let sender = match first {
+                Input::Connected(_) => Sender::Leader,
+                Input::AcceptedObserver(_) => Sender::ObserverOfFollower,
+                _ => Sender::Learner,
+            };
             inner.handle_input(first);
             let ended = tokio::select! {
-                ended = receive::run(&inner, id, read, ahead, &received, &queue) => ended,
+                ended = receive::run(&inner, id, sender, read, ahead, &received, &queue) => ended,
                 ended = queue.ended() => ended,
             };
             inner.ended(id, &ended);

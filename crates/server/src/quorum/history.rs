@@ -7,7 +7,7 @@ use std::sync::{Arc, Weak};
 use tracing::warn;
 use zabra_net::Suspension;
 use zabra_net::quorum::links::HistoryStore;
-use zabra_proto::normalize_txn;
+use zabra_proto::{FieldLimit, normalize_txn};
 use zabra_storage::{
     LogQuery, LogReader, StorageError, find_in_log, log_size_limit, receive_database, send_database,
 };
@@ -113,8 +113,10 @@ impl HistoryStore for ServerHistory {
 
     fn read_snapshot(&self, zxid: Zxid, input: &mut dyn BufRead) -> Result<(Tree, Suspension), String> {
         let core = self.core()?;
-        let mut tree = receive_database(input, zxid, options::tree(&core.config), core.rules.field_limit())
-            .map_err(|(offset, problem)| format!("at byte {offset}: {problem}"))?;
+        // The leader's jute.maxbuffer may be larger than this server's.
+        let mut tree =
+            receive_database(input, zxid, options::tree(&core.config), FieldLimit(i32::MAX as usize))
+                .map_err(|(offset, problem)| format!("at byte {offset}: {problem}"))?;
         // The snapshot is fuzzy: the leader kept applying transactions while sending it.
         tree.mark_fuzzy();
         let suspension = core.storage.snapshot_suspensions.begin();

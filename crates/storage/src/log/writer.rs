@@ -194,7 +194,8 @@ impl TxnLog {
         }
         if payload.len() > self.options.payload_len_max.0 {
             warn!(
-                "transaction {zxid} has {len} bytes; ZooKeeper cannot read it with the current jute.maxbuffer"
+                "transaction {zxid} has {len} bytes, which exceeds this server's jute.maxbuffer; it is stored, but \
+                 ZooKeeper could not read it with that limit. Give all members the same jute.maxbuffer"
             );
         }
         if self.batch.is_empty() {

@@ -189,13 +189,14 @@ pub fn open_snapshot(disk: &dyn Disk, path: &Path) -> Result<Box<dyn Read>, Stor
 pub(crate) fn verify_snapshot(
     disk: &dyn Disk,
     path: &Path,
-    limit: FieldLimit,
     mut pace: impl FnMut(usize) -> bool,
 ) -> Result<(), LoadSnapshotError> {
     let file = disk.open(path).io_context(DiskOperation::Open, path)?;
     // Check the disk rather than the page cache.
     file.drop_cache(0, file.size().io_context(DiskOperation::Read, path)?);
     let compression = Compression::of_name(&path.file_name().unwrap_or_default().to_string_lossy());
+    // A znode above this server's jute.maxbuffer is not damage: recovery reads it too.
+    let limit = FieldLimit(RECORD_LEN_MAX);
     let mut source = RecordSource::new(decompress(compression, FileSource::new(file)), limit);
     let mut verify = || {
         read_header(&mut source)?;

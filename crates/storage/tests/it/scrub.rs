@@ -18,3 +18,10 @@ fn obsolete_logs_are_not_read_and_must_not_be_needed() {
     files.put(&logs[0].path, b"this is not a transaction log");
     assert_eq!([0, 1].map(passes_without), [false, true]);
 }
+
+#[test]
+fn data_above_the_size_limit_is_not_damage() {
+    let (files, _) = server_at(&[1, 2, 3, 4], &[1], &[2]);
+    let disk: Arc<dyn Disk> = Arc::new(files);
+    scrub_files(&disk, &recover_options().dirs, &[], zxid(4), FieldLimit(3), |_| true).unwrap();
+}

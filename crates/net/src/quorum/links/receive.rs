@@ -1,5 +1,6 @@
 //! The reading side of a quorum connection between a leader and a learner.
 
+use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -8,10 +9,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc::{channel, error::SendError};
 use tokio::time::sleep;
-use tracing::debug;
+use tracing::{debug, warn};
 use zabra_proto::{
-    DecodeError, PacketDecoder, PacketKind, PacketRun, QuorumPacket, ReceivedPacket, TxnCompatibility,
-    normalize_txn,
+    DecodeError, FieldLimit, PacketDecoder, PacketKind, PacketRun, QuorumPacket, ReceivedPacket,
+    TxnCompatibility, normalize_txn,
 };
 use zabra_types::Zxid;
 use zabra_zab::{Input, LinkId};
@@ -32,17 +33,38 @@ const PACKET_LEN_TYPICAL: usize = 128;
 const BACKLOG_CHECK_LEN: usize = 1 << 20;
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+/// The offset of the body's length in a packet.
+const BODY_LEN_OFFSET: usize = 12;
+/// The length of the session, xid and opcode at the start of a REQUEST packet's body.
+const REQUEST_HEAD_LEN: usize = 16;
+
+/// The role of the other end of a connection, which decides how much data it may make this server buffer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Sender {
+    /// The member that this server has connected to: the leader, or a follower that serves observers.
+    Leader,
+    /// Any host that has connected to the quorum port.
+    Learner,
+    /// Any host that has connected to `observerMasterPort`.
+    ObserverOfFollower,
+}
+
 /// Passes received packets to the Zab state machine until the connection ends. `bytes` holds data that was
 /// already received.
 pub(super) async fn run(
     inner: &Arc<Inner>,
     link: LinkId,
+    sender: Sender,
     mut stream: ReadHalf,
     mut bytes: BytesMut,
     received: &AtomicU64,
     queue: &Queue,
 ) -> LinkError {
-    let mut decoder = PacketDecoder::new(inner.options.field_limit);
+    // A quorum can commit the leader's transactions without this server, so refusing one would only keep this server
+    // out of the ensemble. The buffer grows with the data that arrives, not with the announced length.
+    let limit =
+        if sender == Sender::Leader { FieldLimit(i32::MAX as usize) } else { inner.options.field_limit };
+    let mut decoder = PacketDecoder::new(limit);
     let mut unchecked = 0;
     let mut last_progress = Instant::now();
     loop {
@@ -57,6 +79,9 @@ pub(super) async fn run(
         }
         match cut {
             Ok(None) => {}
+            Ok(Some(_)) if sender != Sender::Leader => {
+                return LinkError::Snapshot("the sender is not this server's leader".to_owned());
+            }
             Ok(Some(zxid)) => {
                 let first = std::mem::take(&mut bytes).freeze();
                 match receive_snapshot(inner, link, zxid, &mut stream, first).await {
@@ -65,7 +90,22 @@ pub(super) async fn run(
                 }
                 continue;
             }
-            Err(ended) => return ended,
+            Err(ended) => {
+                // An observer's request is not shortened, because a ZooKeeper leader mishandles malformed requests.
+                let Some(len) = oversized_request_len(&bytes, limit).filter(|_| sender == Sender::Learner)
+                else {
+                    return ended;
+                };
+                if let Err(error) = discard_request_record(inner, link, &mut stream, &mut bytes, len).await {
+                    return error.into();
+                }
+                warn!(
+                    bytes = len,
+                    "rejecting a request that another member forwarded, because it exceeds this server's \
+                     jute.maxbuffer; give all members the same jute.maxbuffer"
+                );
+                continue;
+            }
         }
         if unchecked >= BACKLOG_CHECK_LEN {
             unchecked = 0;
@@ -80,6 +120,46 @@ pub(super) async fn run(
             Ok(0) => return LinkError::Closed,
             Ok(len) => unchecked += len,
             Err(error) => return error.into(),
+        }
+    }
+}
+
+/// Returns the length of the first packet's body, if the packet is a REQUEST and the body exceeds `limit`.
+fn oversized_request_len(bytes: &[u8], limit: FieldLimit) -> Option<usize> {
+    let kind = PacketKind::from_code(i32::from_be_bytes(*bytes.first_chunk()?));
+    let len = usize::try_from(i32::from_be_bytes(*bytes.get(BODY_LEN_OFFSET..)?.first_chunk()?)).ok()?;
+    (kind == Some(PacketKind::Request) && len > limit.0 && limit.0 >= REQUEST_HEAD_LEN).then_some(len)
+}
+
+/// Removes the client's record from the REQUEST at the start of `bytes`, whose body has `len` bytes, without
+/// buffering the record. The leader answers the remaining request with `MarshallingError`. Closing the connection
+/// instead would disconnect all of the learner's clients.
+async fn discard_request_record(
+    inner: &Inner,
+    link: LinkId,
+    stream: &mut ReadHalf,
+    bytes: &mut BytesMut,
+    len: usize,
+) -> io::Result<()> {
+    const BODY_OFFSET: usize = BODY_LEN_OFFSET + 4;
+    const KEPT: usize = BODY_OFFSET + REQUEST_HEAD_LEN;
+    let mut left = len - REQUEST_HEAD_LEN;
+    let mut last_progress = Instant::now();
+    loop {
+        if bytes.len() > KEPT {
+            let discarded = left.min(bytes.len() - KEPT);
+            bytes.copy_within(KEPT + discarded.., KEPT);
+            bytes.truncate(bytes.len() - discarded);
+            left -= discarded;
+        }
+        if left == 0 {
+            bytes[BODY_LEN_OFFSET..BODY_OFFSET].copy_from_slice(&(REQUEST_HEAD_LEN as u32).to_be_bytes());
+            return Ok(());
+        }
+        report_progress(inner, link, &mut last_progress);
+        bytes.reserve(READ_CHUNK);
+        if stream.read_buf(bytes).await? == 0 {
+            return Err(io::ErrorKind::UnexpectedEof.into());
         }
     }
 }

@@ -2,13 +2,14 @@ use std::io::{BufRead, Write};
 
 use bytes::Bytes;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 use zabra_config::Host;
 use zabra_proto::{
-    AclList, CreateTxn, LearnerInfo, PROTOCOL_VERSION, PROTOCOL_VERSION_SNAPSHOT_REPLACES_LOG, PacketKind,
-    QuorumPacket, SubTxn, Txn, TxnHeader, TxnType, decode_txn, encode_txn,
+    AclList, CreateTxn, ForwardedRequest, LearnerInfo, PROTOCOL_VERSION,
+    PROTOCOL_VERSION_SNAPSHOT_REPLACES_LOG, PacketKind, QuorumPacket, SubTxn, Txn, TxnHeader, TxnType,
+    decode_txn, encode_txn,
 };
 use zabra_storage::{SharedTree, receive_database, send_database};
 use zabra_tree::TreeOptions;
@@ -234,6 +235,16 @@ async fn pair(leader: TestHistory) -> (Server, LinkId, Server, LinkId) {
     (leader, theirs, learner, ours)
 }
 
+/// Returns a learner, the leader's end of its connection as a plain socket, and the connection's id.
+async fn learner_of_socket(change: impl FnOnce(&mut LinkOptions)) -> (Server, TcpStream, LinkId) {
+    let leader = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut learner = start_with(TestHistory::new(0), leader.local_addr().unwrap().port(), change);
+    learner.links.connect(LinkId(7), id(1));
+    let (stream, _) = leader.accept().await.unwrap();
+    assert_eq!(learner.next_input().await, Input::Connected(LinkId(7)));
+    (learner, stream, LinkId(7))
+}
+
 fn ping(n: i64) -> QuorumPacket {
     QuorumPacket::bare(PacketKind::Ping, zxid(n))
 }
@@ -283,7 +294,8 @@ async fn quorum_packets_are_delivered_in_order_in_both_directions() {
     for n in 0..1000 {
         assert_eq!(leader.packet().await, ping(n));
     }
-    let big = QuorumPacket::with_data(PacketKind::Proposal, zxid(5), txn(5, 99_000));
+    // The learner's size limit does not apply to its leader.
+    let big = QuorumPacket::with_data(PacketKind::Proposal, zxid(5), txn(5, 300_000));
     leader.links.send(theirs, &big);
     leader.links.flush();
     assert_eq!(learner.packet().await, big);
@@ -440,9 +452,7 @@ async fn backlogged_log_delays_receiving() {
 
 #[tokio::test]
 async fn snapshot_is_reassembled_from_small_writes() {
-    let mut learner = start(TestHistory::new(0), 0, 1 << 20);
-    let mut stream = learner.connect().await;
-    let link = learner.accepted().await;
+    let (mut learner, mut stream, link) = learner_of_socket(|_| ()).await;
     let mut bytes = bytes_of(&QuorumPacket::bare(PacketKind::Snap, zxid(3)));
     TestHistory::new(3).write_snapshot(&mut bytes).unwrap();
     ping(1).encode(&mut bytes);
@@ -470,10 +480,8 @@ async fn partly_received_packet_is_reported_as_progress() {
 
 #[tokio::test]
 async fn snapshot_download_reports_progress() {
-    let mut learner =
-        start_with(TestHistory::new(0), 0, |options| options.progress_interval = Duration::ZERO);
-    let mut stream = learner.connect().await;
-    let link = learner.accepted().await;
+    let (mut learner, mut stream, link) =
+        learner_of_socket(|options| options.progress_interval = Duration::ZERO).await;
     let mut bytes = bytes_of(&QuorumPacket::bare(PacketKind::Snap, zxid(3)));
     TestHistory::new(3).write_snapshot(&mut bytes).unwrap();
     let (most, last) = bytes.split_at(bytes.len() - 1);
@@ -502,26 +510,56 @@ async fn unreachable_server_is_reported_as_not_connected() {
 }
 
 #[tokio::test]
+async fn invalid_or_incomplete_snapshot_closes_the_connection() {
+    for (database, ends) in [(&[0xff; 16][..], false), (&[0, 0, 0, 1, 0, 0], true)] {
+        let (mut learner, mut stream, link) = learner_of_socket(|_| ()).await;
+        let snap = QuorumPacket::bare(PacketKind::Snap, zxid(1));
+        stream.write_all(&[&bytes_of(&snap)[..], database].concat()).await.unwrap();
+        if ends {
+            stream.shutdown().await.unwrap();
+        }
+        assert_eq!(learner.packet().await, snap);
+        assert_eq!(learner.next_input().await, Input::Closed(link));
+    }
+}
+
+#[tokio::test]
+async fn request_above_the_size_limit_arrives_without_its_record() {
+    let mut leader = start(TestHistory::new(0), 0, 1 << 20);
+    let mut stream = leader.connect().await;
+    leader.accepted().await;
+    let request = |body: &[u8]| {
+        let request =
+            ForwardedRequest { session: SessionId::from_raw(9), cxid: Xid::from_raw(4), op: 5, body };
+        request.to_packet(Some(Arc::from([])))
+    };
+    // The first write ends before, within and after the part of the request that is kept.
+    for (len, first_write) in [(100_000, 5), (100_000, 16), (100_000, 32), (100_000, 33), (3_000_000, 70_000)]
+    {
+        let bytes = [bytes_of(&request(&vec![7; len])), bytes_of(&ping(1))].concat();
+        for part in [&bytes[..first_write], &bytes[first_write..]] {
+            stream.write_all(part).await.unwrap();
+            tokio::task::yield_now().await;
+        }
+        assert_eq!(leader.packet().await, request(&[]));
+        assert_eq!(leader.packet().await, ping(1));
+    }
+}
+
+#[tokio::test]
 async fn invalid_input_closes_only_the_offending_quorum_connection() {
     let mut leader = start(TestHistory::new(0), 0, 1 << 20);
     let mut good = leader.connect().await;
     let good_link = leader.accepted().await;
     let oversized = [&bytes_of(&ping(1))[..12], &[0, 1, 0x86, 0xa1]].concat();
-    let no_database = [bytes_of(&QuorumPacket::bare(PacketKind::Snap, zxid(1))), vec![0xff; 16]].concat();
-    let half_a_database =
-        [bytes_of(&QuorumPacket::bare(PacketKind::Snap, zxid(1))), vec![0, 0, 0, 1, 0, 0]].concat();
-    for (nonsense, valid_packets, ends) in [
-        (&b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"[..], 0, false),
-        (&oversized, 0, false),
-        (&no_database, 1, false),
-        (&half_a_database, 1, true),
-    ] {
+    let mut snapshot = bytes_of(&QuorumPacket::bare(PacketKind::Snap, zxid(1)));
+    TestHistory::new(1).write_snapshot(&mut snapshot).unwrap();
+    for (nonsense, valid_packets) in
+        [(&b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"[..], 0), (&oversized, 0), (&snapshot, 1)]
+    {
         let mut stream = leader.connect().await;
         let link = leader.accepted().await;
         stream.write_all(nonsense).await.unwrap();
-        if ends {
-            stream.shutdown().await.unwrap();
-        }
         for _ in 0..valid_packets {
             leader.packet().await;
         }

@@ -7,6 +7,7 @@ mod reconfig;
 mod repair;
 mod restore;
 mod sessions;
+mod size_limits;
 
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
