@@ -254,7 +254,7 @@ impl ProblemList {
             self.add(
                 Severity::Notice,
                 format!("The servers run different versions: {}.", versions.join(", ")),
-                "Servers with different versions can work together. Finish the upgrade when you can.",
+                "This is normal during an upgrade or a migration. Finish it when you can.",
             );
         }
     }

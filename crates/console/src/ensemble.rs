@@ -11,9 +11,9 @@ use bytes::Bytes;
 use tokio::sync::Mutex;
 use zabra_admin_api::peers::{Answer, Question, Report};
 use zabra_admin_api::problems::{problems, problems_of_server};
-use zabra_admin_api::{Election, Ensemble, Member, MemberState, Resolution, Role};
+use zabra_admin_api::{Election, Ensemble, Member, MemberState, Problem, Resolution, Role, Severity};
 use zabra_config::Endpoint;
-use zabra_probe::{NEEDS_TLS, ProbeResult, REFUSED, SrvrFields};
+use zabra_probe::{NEEDS_TLS, ProbeResult, REFUSED, Release, SrvrFields};
 use zabra_server::inspect::{Inspector, KnownMember};
 
 use crate::fallback::{Probe, is_zookeeper};
@@ -125,12 +125,21 @@ async fn collect_status(
     let is_known = !members.iter().any(|member| member.votes && member.state == MemberState::Unknown);
     let serves = |id| members.iter().any(|member| member.id == id && has_leader(member));
     let may_fail = inspector.may_fail(serves).filter(|_| is_known);
-    let problems = problems(&server, &members, may_fail, &inspector.history(Resolution::Fine, 0).samples);
+    let mut problems = problems(&server, &members, may_fail, &inspector.history(Resolution::Fine, 0).samples);
+    problems.extend(members.iter().filter_map(release_problem));
+    problems.sort_by_key(|problem| problem.severity);
     let health = health(&server, &members, &problems, may_fail, inspector.leaderless_since());
     let accounts =
         sightings.iter().flat_map(|(id, seen)| seen.elections.iter().map(|election| (*id, election)));
     let elections = merge_elections(accounts.collect());
     Ensemble { server, problems, members, may_fail, role_changes, health, elections }
+}
+
+/// Returns a warning if a member runs a release of ZooKeeper that must not be restarted one server at a time.
+fn release_problem(member: &Member) -> Option<Problem> {
+    let (what, advice) = Release::of(member.version.as_deref()?)?.warning()?;
+    let what = format!("Server {} {what}", member.id);
+    Some(Problem { severity: Severity::Warning, what, advice: advice.to_owned() })
 }
 
 fn member(known: &KnownMember, reply: &Reply) -> Member {
@@ -266,6 +275,15 @@ mod tests {
         assert_eq!(cache_ttl(&[own.clone(), silent]), CACHE_TTL);
         let zookeeper = Member { version: Some("3.9.5-1234, built on 2025-01-01".to_owned()), ..own.clone() };
         assert_eq!(cache_ttl(&[own, zookeeper]), CACHE_TTL_WITH_ZOOKEEPER);
+    }
+
+    #[test]
+    fn member_that_runs_zookeeper_3_9_3_gets_a_warning() {
+        let running =
+            |version: &str| Member { version: Some(version.to_owned()), ..member(2, "follower", "0x1") };
+        let warning = release_problem(&running("3.9.3-c26634f3, built on 2024-10-17")).unwrap();
+        assert!(warning.what.starts_with("Server 2 runs ZooKeeper 3.9.3"), "{}", warning.what);
+        assert!(release_problem(&running("3.9.5-1234, built on 2025-01-01")).is_none());
     }
 
     #[test]

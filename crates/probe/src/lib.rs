@@ -1,5 +1,7 @@
 //! Queries a server's status with the four-letter word `srvr`, as `zkServer.sh status` does.
 
+mod release;
+
 use std::fmt;
 use std::io;
 use std::sync::Arc;
@@ -9,6 +11,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use zabra_client::{ConnectString, Dial, Host, Stream};
+
+pub use self::release::Release;
 
 /// The timeout for connecting to a server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -22,7 +26,7 @@ pub const NEEDS_TLS: &str = "the server uses TLS on this port; add --secure";
 /// The error message for a connection attempt that times out.
 const CONNECT_TIMED_OUT: &str = "timed out";
 
-/// The error message for a refused connection. Scripts match it in the output of `zabra status --json`.
+/// The error message for a refused connection. Scripts match it in the output of `zabra status`.
 pub const REFUSED: &str = "nobody listens";
 
 /// The start of the operating system's message for a host on the local network that is off.
@@ -128,9 +132,9 @@ impl fmt::Display for ProbeResult {
     }
 }
 
-/// Returns a server's state as tables show it. `state` is a formatted [`ProbeResult`], which JSON output has unchanged.
-pub fn table_state(state: &str) -> String {
-    if state == REFUSED { "down" } else { state }.to_owned()
+/// Returns a server's state as tables show it. `state` is a formatted [`ProbeResult`], which scripts get unchanged.
+pub fn table_state(state: &str, is_terminal: bool) -> String {
+    if is_terminal && state == REFUSED { "down" } else { state }.to_owned()
 }
 
 /// Sends `srvr` to the server at `address` (`host:port`).

@@ -1,6 +1,7 @@
 //! `zabra status http://HOST:PORT`: shows the status of a whole ensemble, as reported by the HTTP admin API
 //! of one of its servers.
 
+use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -49,7 +50,7 @@ pub(crate) async fn status(
         let text = serde_json::to_string(&ensemble);
         return print(&text.map_err(|error| Failure::new(Code::Unexpected, error.to_string()))?);
     }
-    print(table(&ensemble.members).trim_end())?;
+    print(table(&ensemble.members, io::stdout().is_terminal()).trim_end())?;
     for problem in &ensemble.problems {
         print_stderr(&format!("{} {}", problem.what, problem.advice));
     }
@@ -66,25 +67,17 @@ pub(crate) async fn status(
     }
 }
 
-fn table(members: &[Member]) -> String {
-    let head = [
-        "server",
-        "client address",
-        "zxid",
-        "behind",
-        "nodes",
-        "connections",
-        "outstanding",
-        "avg latency ms",
-        "sync ms",
-        "version",
-        "mode",
-    ];
+/// Formats the table. Scripts select its columns by number, so only a terminal gets the version.
+fn table(members: &[Member], is_terminal: bool) -> String {
+    let first = ["server", "client address", "zxid", "behind", "nodes", "connections", "outstanding"];
+    let last: &[&str] =
+        if is_terminal { &["avg latency ms", "sync ms", "version"] } else { &["latency ms", "sync ms"] };
+    let head: Vec<_> = [&first[..], last, &["mode"]].concat().into_iter().map(str::to_owned).collect();
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
     let time = |time: Option<f64>| time.map_or_else(|| "-".to_owned(), |time| format!("{time:.2}"));
     let text = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
     let rows = members.iter().map(|member| {
-        [
+        let mut row = vec![
             member.id.to_string(),
             text(&member.address),
             text(&member.last_zxid),
@@ -94,15 +87,16 @@ fn table(members: &[Member]) -> String {
             number(member.outstanding),
             time(member.latency_ms),
             time(member.sync_ms),
-            text(&member.version.as_deref().map(health::product)),
-            match member.role {
-                Some(role) => role.word().to_owned(),
-                None if member.state == MemberState::Down => "down".to_owned(),
-                None => text(&member.silent_because),
-            },
-        ]
+        ];
+        row.extend(is_terminal.then(|| text(&member.version.as_deref().map(health::product))));
+        row.push(match member.role {
+            Some(role) => role.word().to_owned(),
+            None if is_terminal && member.state == MemberState::Down => "down".to_owned(),
+            None => text(&member.silent_because),
+        });
+        row
     });
-    aligned(&[head.map(str::to_owned)].into_iter().chain(rows).collect::<Vec<_>>())
+    aligned(&[head].into_iter().chain(rows).collect::<Vec<_>>())
 }
 
 impl AdminServer {

@@ -16,6 +16,8 @@ mod transfer;
 mod up;
 
 pub(crate) use discover::read_members;
+use std::io::IsTerminal as _;
+
 pub use discover::{members_at, only_member_here};
 pub use join::{
     JoinArguments, JoinLocation, Joining, came_by_joining, choose_line, is_joining,
@@ -110,7 +112,7 @@ async fn status(arguments: &EnsembleStatusArguments) -> Result<(), Failure> {
     print(&if arguments.json {
         report::json(&layout, &rows).to_string()
     } else {
-        report::table(&layout, &rows)
+        report::table(&layout, &rows, std::io::stdout().is_terminal())
     })?;
     if let Some(quorum) = Quorum::from_answers(&voters) {
         print_stderr(&quorum.summary());

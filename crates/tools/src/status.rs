@@ -14,7 +14,7 @@ use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::table::aligned;
 use zabra_cli::target::Target;
 use zabra_client::Dial;
-use zabra_probe::{self as probe, ProbeResult};
+use zabra_probe::{self as probe, ProbeResult, Release};
 use zabra_types::{Members, PeerAddress, ServerId};
 
 use crate::ensemble::read_members;
@@ -92,11 +92,14 @@ pub fn run(arguments: &StatusArguments) -> Result<(), Failure> {
         }
         (answers, quorum, reports)
     });
-    let problems: Vec<_> = reports.iter().map(health::problems).collect();
+    let mut problems: Vec<_> = reports.iter().map(health::problems).collect();
+    for (problems, answer) in problems.iter_mut().zip(&answers) {
+        problems.extend(release_problem(answer));
+    }
     print(&if arguments.json {
         json_of(&servers, &answers, &problems).to_string()
     } else {
-        table(&servers, &answers).trim_end().to_owned()
+        table(&servers, &answers, io::stdout().is_terminal()).trim_end().to_owned()
     })?;
     if let Some(summary) = omission.clone().or(quorum.map(|quorum| quorum.summary())) {
         print_stderr(&summary);
@@ -268,33 +271,31 @@ async fn members_of(arguments: &StatusArguments, address: &str) -> Option<Member
         .ok()?
 }
 
-fn table(servers: &[String], answers: &[ProbeResult]) -> String {
-    let head = [
-        "server",
-        "zxid",
-        "nodes",
-        "connections",
-        "outstanding",
-        "latency ms (min/avg/max)",
-        "version",
-        "mode",
-    ]
-    .map(str::to_owned);
-    let body = servers.iter().zip(answers).map(|(server, answer)| {
+/// Formats the table. Scripts select its columns by number, so only a terminal gets the version.
+fn table(servers: &[String], answers: &[ProbeResult], is_terminal: bool) -> String {
+    let last: &[&str] = if is_terminal { &["latency ms (min/avg/max)", "version"] } else { &["latency ms"] };
+    let head = [&["server", "zxid", "nodes", "connections", "outstanding"][..], last, &["mode"]].concat();
+    let mut rows = vec![head.into_iter().map(str::to_owned).collect::<Vec<_>>()];
+    for (server, answer) in servers.iter().zip(answers) {
         let facts = answer.srvr_fields().cloned().unwrap_or_default();
-        let filled = |text: String| if text.is_empty() { "-".to_owned() } else { text };
-        [
-            server.clone(),
-            filled(facts.zxid),
-            filled(facts.nodes),
-            filled(facts.connections),
-            filled(facts.outstanding),
-            filled(rounded(&facts.latency)),
-            filled(health::product(&facts.version)),
-            probe::table_state(&answer.to_string()),
-        ]
-    });
-    aligned(&[head].into_iter().chain(body).collect::<Vec<_>>())
+        let mut row = vec![server.clone(), facts.zxid, facts.nodes, facts.connections, facts.outstanding];
+        if is_terminal {
+            row.extend([rounded(&facts.latency), health::product(&facts.version)]);
+        } else {
+            row.push(facts.latency);
+        }
+        row.iter_mut().filter(|cell| cell.is_empty()).for_each(|cell| cell.push('-'));
+        row.push(probe::table_state(&answer.to_string(), is_terminal));
+        rows.push(row);
+    }
+    aligned(&rows)
+}
+
+/// Returns a warning if a member runs a release of ZooKeeper that must not be restarted one server at a time.
+fn release_problem(answer: &ProbeResult) -> Option<String> {
+    let facts = answer.srvr_fields().filter(|_| answer.is_member())?;
+    let (what, advice) = Release::of(&facts.version)?.warning()?;
+    Some(format!("This server {what} {advice}"))
 }
 
 /// Rounds the average in `min/avg/max` to one decimal place.
@@ -353,6 +354,15 @@ mod tests {
     }
 
     #[test]
+    fn zookeeper_3_9_3_gets_a_warning_only_as_a_member() {
+        let problem = |mode: &str, version: &str| {
+            release_problem(&probe::parse_srvr(&format!("Zookeeper version: {version}\nMode: {mode}\n")))
+        };
+        assert!(problem("follower", "3.9.3-c26634f3").unwrap().contains("ZOOKEEPER-4925"));
+        assert_eq!((problem("standalone", "3.9.3-c26634f3"), problem("leader", "3.9.4-1234")), (None, None));
+    }
+
+    #[test]
     fn status_table_has_one_row_per_server() {
         let facts = SrvrFields {
             mode: "leader".to_owned(),
@@ -366,7 +376,13 @@ mod tests {
         let servers = ["a:2181".to_owned(), "b:2181".to_owned()];
         let answers = [ProbeResult::Serving(facts), ProbeResult::Unreachable("nobody listens".to_owned())];
         assert_eq!(
-            table(&servers, &answers),
+            table(&servers, &answers, false),
+            "server  zxid         nodes  connections  outstanding  latency ms   mode\n\
+             a:2181  0x100000007  9      2            0            0/0.6667/12  leader\n\
+             b:2181  -            -      -            -            -            nobody listens\n"
+        );
+        assert_eq!(
+            table(&servers, &answers, true),
             "server  zxid         nodes  connections  outstanding  latency ms (min/avg/max)  version          mode\n\
              a:2181  0x100000007  9      2            0            0/0.7/12                  ZooKeeper 3.9.5  leader\n\
              b:2181  -            -      -            -            -                         -                down\n"

@@ -135,7 +135,7 @@ pub(crate) enum Command {
     ConnectionCheck(ConnectionCheckArguments),
     /// Like connection-check, but always use TLS
     TlsCheck(ConnectionCheckArguments),
-    /// Inspect, verify, truncate and purge snapshots and transaction logs
+    /// Inspect, compare, truncate and purge snapshots and transaction logs
     #[command(subcommand)]
     Data(DataCommand),
     /// Inspect and verify a continuous archive, and create proofs and keys

@@ -8,6 +8,8 @@ mod plan;
 mod rolling;
 mod view;
 
+use std::io::IsTerminal as _;
+
 use serde_json::{Value, json};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{print, print_stderr};
@@ -52,7 +54,7 @@ pub(super) async fn change(wish: &MembershipCommand) -> Result<(), Failure> {
         print_stderr("the membership is already as requested: nothing to do");
         view
     } else {
-        print_stderr(&view.table());
+        print_stderr(&view.table(std::io::stderr().is_terminal()));
         print_stderr(&format_steps(&steps));
         print_stderr(&format!("afterwards: {}", view.with_goal_applied(&goal).quorum_summary()));
         if let Some(warning) = ensemble.archive_warning(&view, &goal).await {
@@ -69,7 +71,7 @@ pub(super) async fn change(wish: &MembershipCommand) -> Result<(), Failure> {
         if view.state.next(&goal) != Ok(None) {
             let text = format!(
                 "the change was applied, but another client immediately reverted it:\n{}",
-                view.table()
+                view.table(std::io::stderr().is_terminal())
             );
             return Err(Failure::new(Code::Unexpected, text));
         }
@@ -170,7 +172,7 @@ fn goal_of(wish: &MembershipCommand, view: &EnsembleView) -> Result<Goal, Failur
 }
 
 fn show(view: &EnsembleView, as_json: bool, json: Value) -> Result<(), Failure> {
-    print(&if as_json { json.to_string() } else { view.table() })?;
+    print(&if as_json { json.to_string() } else { view.table(std::io::stdout().is_terminal()) })?;
     print_stderr(&view.quorum_summary());
     Ok(())
 }

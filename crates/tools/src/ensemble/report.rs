@@ -37,11 +37,16 @@ pub(super) fn serves(layout: &Layout, rows: &[StatusRow]) -> bool {
 }
 
 /// Formats the status table, followed by the console URL and the connect string.
-pub(super) fn table(layout: &Layout, rows: &[StatusRow]) -> String {
+pub(super) fn table(layout: &Layout, rows: &[StatusRow], is_terminal: bool) -> String {
     let head = ["server", "clients", "pid", "mode"].map(str::to_owned);
     let body = rows.iter().map(|row| {
         let pid = row.pid.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
-        [row.member.id.to_string(), row.member.address(), pid, zabra_probe::table_state(&row.state)]
+        [
+            row.member.id.to_string(),
+            row.member.address(),
+            pid,
+            zabra_probe::table_state(&row.state, is_terminal),
+        ]
     });
     let lines = aligned(&[head].into_iter().chain(body).collect::<Vec<_>>());
     // Any server's console shows the whole ensemble.
@@ -128,7 +133,7 @@ mod tests {
     fn table_and_json_output_show_the_same_status() {
         let (layout, rows) = ensemble(&["leader", "looking", "gone"]);
         assert_eq!(
-            table(&layout, &rows),
+            table(&layout, &rows, true),
             "server  clients         pid  mode\n\
              1       127.0.0.1:2181  70   leader\n\
              2       127.0.0.1:2182  70   not serving\n\

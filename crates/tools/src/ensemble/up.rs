@@ -1,5 +1,6 @@
 //! `zabra ensemble up`: creates a local ensemble and runs it until interrupted.
 
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -108,7 +109,7 @@ async fn watch(mut layout: Layout, servers: &mut [Server], json: bool) -> Result
             print(&if json {
                 report::json(&layout, &rows).to_string()
             } else {
-                report::table(&layout, &rows)
+                report::table(&layout, &rows, std::io::stdout().is_terminal())
             })?;
         }
         let serves = report::serves(&layout, &rows);

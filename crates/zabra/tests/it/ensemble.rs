@@ -181,7 +181,7 @@ fn five_servers_survive_two_failures_and_a_restart() {
     assert!(left.iter().all(|pid| !Path::new(&format!("/proc/{pid}")).exists()), "{left:?}");
     let status = zabra(&["ensemble", "status", "--dir"]).arg(&dir).output().unwrap();
     assert_eq!(status.status.code(), Some(1));
-    assert_eq!(stdout(&status).matches("  down\n").count(), 6);
+    assert_eq!(stdout(&status).matches("  nobody listens\n").count(), 6);
 
     let up = Up::start(&dir, &[]);
     let again = up.wait_for(|state| count(state, "follower") == 4 && count(state, "observer") == 1);
@@ -360,13 +360,16 @@ fn status_finds_the_other_members_from_one_address() {
     let leader = with_mode("leader")["clients"].as_str().unwrap().replace("127.0.0.1", "localhost");
     let status = |options: &[&str]| zabra(&["status", &leader]).args(options).output().unwrap();
     let all = status(&["--all"]);
-    assert_eq!(stdout(&all).matches(concat!("  Zabra ", env!("CARGO_PKG_VERSION"))).count(), 3, "{all:?}");
+    let table = stdout(&all);
+    let mut seventh: Vec<_> = table.lines().skip(1).map(|row| row.split_whitespace().nth(6)).collect();
+    seventh.sort_unstable();
+    assert_eq!(seventh, ["follower", "follower", "leader"].map(Some), "{all:?}");
     assert!(all.status.success() && stderr(&all).contains("3 of 3 voters are up"), "{all:?}");
 
     kill("KILL", with_mode("follower")["pid"].as_u64().unwrap());
     up.wait_for(|state| pids(state).len() == 2);
     let all = status(&["--all"]);
-    assert!(all.status.code() == Some(1) && stdout(&all).contains("  down\n"), "{all:?}");
+    assert!(all.status.code() == Some(1) && stdout(&all).contains("  nobody listens\n"), "{all:?}");
     let one = status(&[]);
     assert!(one.status.success() && stdout(&one).lines().count() == 2, "{one:?}");
     up.stop();

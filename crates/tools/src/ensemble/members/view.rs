@@ -471,7 +471,7 @@ impl EnsembleView {
     }
 
     /// Formats the members as a table.
-    pub(crate) fn table(&self) -> String {
+    pub(crate) fn table(&self, is_terminal: bool) -> String {
         let head = ["server", "address", "role", "clients", "state"].map(str::to_owned);
         let rows = self.state.members.servers.values().map(|server| {
             let addresses: Vec<_> = server.addresses.iter().map(ToString::to_string).collect();
@@ -481,7 +481,7 @@ impl EnsembleView {
                 addresses.join(" "),
                 role,
                 self.client_address(id),
-                probe::table_state(&self.state(id)),
+                probe::table_state(&self.state(id), is_terminal),
             ]
         });
         aligned(&[head].into_iter().chain(rows).collect::<Vec<_>>()).trim_end().to_owned()
@@ -557,7 +557,7 @@ mod tests {
             members.servers.clone().into_iter().zip(told).map(|((id, server), told)| (id, (server, told)));
         let view = EnsembleView::new(members.clone(), answers.collect());
         assert_eq!(
-            view.table(),
+            view.table(true),
             "server  address         role         clients        state\n\
              1       zoo1:2888:3888  participant  zoo1:2181      leader\n\
              2       zoo2:2888:3888  participant  10.0.0.2:2182  down\n\

@@ -1,0 +1,79 @@
+//! The releases of Apache ZooKeeper, and which of them can share an ensemble with Zabra.
+
+use std::fmt;
+
+/// A release of Apache ZooKeeper, as its major, minor and patch number.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Release(pub u32, pub u32, pub u32);
+
+impl Release {
+    /// Parses the version in a `srvr` response. Returns `None` for Zabra and for unknown text.
+    pub fn of(version: &str) -> Option<Self> {
+        let numbers = version.trim_start().split(|c: char| !c.is_ascii_digit() && c != '.').next()?;
+        let mut numbers = numbers.split('.').map(|number| number.parse().ok());
+        let release = Self(numbers.next()??, numbers.next()??, numbers.next()??);
+        (!version.contains("-zabra-")).then_some(release)
+    }
+
+    /// Returns why an ensemble of this release must be stopped to migrate it, or `None` if its servers can be
+    /// replaced one at a time.
+    pub fn stop_reason(self) -> Option<&'static str> {
+        if self < Self(3, 4, 6) {
+            Some("it cannot take part in an election with newer servers (ZOOKEEPER-1633)")
+        } else if self == Self(3, 9, 3) {
+            Some("it can lose writes during a rolling restart (ZOOKEEPER-4925)")
+        } else {
+            None
+        }
+    }
+
+    /// Returns a warning about a member that runs this release, and the advice that goes with it.
+    pub fn warning(self) -> Option<(String, &'static str)> {
+        let what = format!("runs ZooKeeper {self}, and {}.", self.stop_reason()?);
+        Some((
+            what,
+            "To replace or upgrade this release, stop all members before you start any of them again.",
+        ))
+    }
+}
+
+impl fmt::Display for Release {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}.{}.{}", self.0, self.1, self.2)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn release_is_read_from_the_versions_of_zookeeper_only() {
+        for (version, release) in [
+            (
+                "3.4.14-4c25d480e66aadd371de8bd2fd8da255ac140bcf, built on 03/06/2019 16:18 GMT",
+                Some(Release(3, 4, 14)),
+            ),
+            ("3.6.3--6401e4ad2087061bc6b9f80dec2d69f2e3c8660a, built on 04/08/2021", Some(Release(3, 6, 3))),
+            ("3.5.3-beta-8ce24f9e", Some(Release(3, 5, 3))),
+            ("3.8.1.7.2.18.0-641, built on 2024-01-01", Some(Release(3, 8, 1))),
+            ("3.9.5-zabra-0.1.0, built on 2026-01-01", None),
+            ("v24.3.1-stable", None),
+            ("3.9", None),
+            ("3.9.99999999999", None),
+            ("", None),
+        ] {
+            assert_eq!(Release::of(version), release, "{version}");
+        }
+    }
+
+    #[test]
+    fn only_3_9_3_and_releases_before_3_4_6_need_a_stop() {
+        let releases =
+            [Release(3, 4, 5), Release(3, 4, 6), Release(3, 9, 2), Release(3, 9, 3), Release(3, 9, 4)];
+        assert_eq!(
+            releases.map(|release| release.stop_reason().is_some()),
+            [true, false, false, true, false]
+        );
+    }
+}
