@@ -19,6 +19,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
 
     // `@file` and `-XX:VMOptionsFile` would read a file that the fuzzer has chosen.
     let text = text.replace(['@', 'X'], "");
+    zabra_config::flags::shell::flags_in(&text);
     for variable in ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "SERVER_JVMFLAGS"] {
         Flags::from_variables(|name| (name == variable).then(|| text.as_str().into()));
     }

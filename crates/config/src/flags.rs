@@ -1,6 +1,7 @@
 //! The JVM `-D` flags that operators pass to ZooKeeper through its start scripts.
 
 mod files;
+pub mod shell;
 mod split;
 
 use std::ffi::OsString;
@@ -167,6 +168,15 @@ impl Flags {
         }
         all.add(JAVA_COMMAND_LINE, Ok(options), directory);
         all.add(READ_AFTER, words(READ_AFTER), directory);
+        all
+    }
+
+    /// Reads the flags in one variable that a start script expands on Java's command line.
+    pub(crate) fn of_script_variable(variable: &'static str, text: &str) -> Self {
+        let mut all = Self::default();
+        for word in split::script_variable(text) {
+            all.add(variable, Ok(vec![word]), Path::new(""));
+        }
         all
     }
 

@@ -33,6 +33,7 @@ mod shared;
 mod size;
 mod suggest;
 pub mod text;
+mod unread;
 mod value_error;
 
 pub use address::resolve_endpoint;
@@ -43,7 +44,7 @@ pub use identity::{JOINING, is_same_host, is_same_server_address, resolve};
 pub use keys::is_secret;
 pub use keys::reload::ReloadClass;
 pub use load::Loaded;
-pub use read::EffectiveSource;
+pub use read::{EffectiveSource, is_java_only, restricts_access, setting_of_flag};
 pub use redact::without_pasted_keys;
 pub use reference::reference;
 pub use reload::{Change, ReloadScope, Reloaded};
@@ -51,3 +52,4 @@ pub use report::{ConfigError, Notice, NoticeKind, Place, Problem, Refusal, Subje
 pub use settings::*;
 pub use shared::SHARED_SETTINGS_PATH;
 pub use size::parse_size;
+pub use unread::{ENV_FILES, IGNORED_FLAGS, UnreadFlag, UnreadFlags};

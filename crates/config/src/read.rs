@@ -464,6 +464,25 @@ fn find_flag(name: &str) -> KeyLookup {
     }
 }
 
+/// Returns the name of the setting that the system property `flag` changes, if it matters to Zabra.
+pub fn setting_of_flag(flag: &str) -> Option<String> {
+    match find_flag(flag) {
+        KeyLookup::Effective(_, name, _) if !is_java_only(flag) => Some(name),
+        _ => None,
+    }
+}
+
+/// Returns whether the system property `flag` is a setting that has no effect in Zabra.
+pub fn is_java_only(flag: &str) -> bool {
+    matches!(find_flag(flag), KeyLookup::Effective(key, ..) if matches!(key.class, KeySupport::JavaOnly(_)))
+        && !restricts_access(flag)
+}
+
+/// Returns whether a server may be more open without the system property `flag`.
+pub fn restricts_access(flag: &str) -> bool {
+    matches!(find_flag(flag), KeyLookup::Effective(key, ..) if key.restricts_access())
+}
+
 /// Returns the system property that a setting corresponds to in ZooKeeper.
 fn property_name(given: &SuppliedSetting) -> Option<String> {
     match given.key.reach {

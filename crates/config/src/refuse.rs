@@ -3,6 +3,13 @@
 use super::report::Refusal;
 use super::settings::{BusyPort, ClientAuth, Config, Endpoint, Host, Mode, ProviderClass};
 
+/// The values of `serverCnxnFactory` that select one of ZooKeeper's own network layers.
+const BUILT_IN_FACTORIES: [&str; 3] = [
+    "",
+    "org.apache.zookeeper.server.NIOServerCnxnFactory",
+    "org.apache.zookeeper.server.NettyServerCnxnFactory",
+];
+
 impl Config {
     /// Returns the reasons why the server must refuse to start, if there are any.
     pub fn refusals(&self) -> Vec<Refusal> {
@@ -27,6 +34,23 @@ impl Config {
             "ssl.authProvider",
             "names a provider whose Java class Zabra cannot use to check client certificates; without that check, any certificate from a trusted CA would be accepted",
         );
+        let factory = self.supplied.get("serverCnxnFactory").map(|class| class.expose());
+        refuse(
+            factory.is_some_and(|class| !BUILT_IN_FACTORIES.contains(&class)),
+            "serverCnxnFactory",
+            "names a Java class that Zabra cannot load and that may add TLS or access checks to the client port; configure these with the ssl.* and enforce.auth.* settings, and remove this setting",
+        );
+        let quorum_tls = ensemble && (self.quorum.tls || self.quorum.port_unification)
+            || self.admin.enabled && (self.admin.force_https || self.admin.port_unification);
+        for (key, is_used) in
+            [("ssl.context.supplier.class", client_tls), ("ssl.quorum.context.supplier.class", quorum_tls)]
+        {
+            refuse(
+                is_used && self.supplied.get(key).is_some_and(|class| !class.expose().is_empty()),
+                key,
+                "names a Java class that Zabra cannot load and that decides which certificates are trusted; configure a key store and a trust store, and remove this setting",
+            );
+        }
         if let Some(enforced) = &self.access.enforced {
             for scheme in &enforced.schemes {
                 if !matches!(scheme.as_str(), "digest" | "ip" | "sasl" | "x509") {

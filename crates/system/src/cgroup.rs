@@ -11,7 +11,18 @@ const UNLIMITED_MIN: u64 = 1 << 62;
 /// In version 2, `memory.high` is a limit too. Above it, the kernel throttles a process that has nothing to reclaim
 /// until it no longer answers.
 pub fn memory_limit() -> Option<u64> {
-    lowest_limit(|path| fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned()))
+    lowest_limit(read_text)
+}
+
+/// Like [`memory_limit`], for the process whose `/proc/PID/cgroup` has the text `groups`.
+pub fn memory_limit_of(groups: &str) -> Option<u64> {
+    lowest_limit(|path| {
+        if path == Path::new("/proc/self/cgroup") { Some(groups.to_owned()) } else { read_text(path) }
+    })
+}
+
+fn read_text(path: &Path) -> Option<String> {
+    fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {

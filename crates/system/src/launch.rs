@@ -27,6 +27,12 @@ pub struct Launch {
     pub groups: Vec<u32>,
     /// The user's name, if `/etc/passwd` has it.
     pub user: Option<String>,
+    /// The file mode creation mask.
+    pub umask: Option<u32>,
+    /// The text of `/proc/PID/cgroup`.
+    pub cgroups: String,
+    /// The command line of the parent process, or nothing if that cannot be read.
+    pub parent: Vec<OsString>,
 }
 
 impl Launch {
@@ -39,10 +45,14 @@ impl Launch {
         let status = String::from_utf8_lossy(&fs::read(file("status"))?).into_owned();
         let effective = |key| ids(&status, key).get(1).copied().ok_or(io::ErrorKind::InvalidData);
         let uid = effective("Uid:")?;
+        let parent =
+            ids(&status, "PPid:").first().and_then(|pid| fs::read(format!("/proc/{pid}/cmdline")).ok());
+        let umask = status.lines().find_map(|line| line.strip_prefix("Umask:"));
         Ok(Self {
-            words: strings(&fs::read(file("cmdline"))?)
-                .map(|word| OsString::from_vec(word.to_vec()))
-                .collect(),
+            umask: umask.and_then(|mask| u32::from_str_radix(mask.trim(), 8).ok()),
+            cgroups: fs::read_to_string(file("cgroup")).unwrap_or_default(),
+            parent: parent.as_deref().map(words).unwrap_or_default(),
+            words: words(&fs::read(file("cmdline"))?),
             environment: variables(&fs::read(file("environ"))?),
             directory: fs::read_link(file("cwd"))?,
             uid,
@@ -61,6 +71,10 @@ impl Launch {
 
 fn strings(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     bytes.strip_suffix(&[0]).unwrap_or(bytes).split(|&byte| byte == 0)
+}
+
+fn words(bytes: &[u8]) -> Vec<OsString> {
+    strings(bytes).map(|word| OsString::from_vec(word.to_vec())).collect()
 }
 
 fn variables(bytes: &[u8]) -> BTreeMap<String, OsString> {

@@ -61,13 +61,27 @@ impl ServerProcess {
     }
 
     /// Returns whether the server process was started with the configuration file `config`, or uses a data
-    /// directory specified in that file.
+    /// directory specified in that file. `config` may also be the data directory itself.
     pub fn runs_with(&self, config: &Path) -> bool {
         let is_same_file = match &*self.arguments {
             [file] => file == config || is_same(&self.path_via_proc(file), config),
             _ => false,
         };
-        is_same_file || data_dirs_in(config).iter().any(|dir| self.uses(&dir.join(VERSION_DIR)))
+        is_same_file
+            || self.uses(&config.join(VERSION_DIR))
+            || data_dirs_in(config).iter().any(|dir| self.uses(&dir.join(VERSION_DIR)))
+    }
+
+    /// Like [`Self::runs_with`], but also true if the server belongs to another user and cannot be inspected.
+    pub fn may_run_with(&self, config: &Path) -> bool {
+        self.runs_with(config)
+            || fs::read_link(format!("/proc/{}/cwd", self.pid))
+                .is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+    }
+
+    /// Returns whether the server listens on a TCP port.
+    pub fn listens_on(&self, port: u16) -> bool {
+        has_one_of(self.pid, &sockets_on(port))
     }
 
     /// Returns whether this server process keeps its snapshots or logs in `dir`, which is a `version-2`
@@ -130,26 +144,25 @@ pub fn bind_hint(error: &io::Error, port: u16) -> String {
 
 /// Describes the process that listens on a TCP port.
 fn listener_on(port: u16) -> Option<String> {
-    let tables =
-        ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
-    let sockets: Vec<String> = tables
-        .iter()
-        .flat_map(|table| listening_sockets(table, port))
-        .map(|inode| format!("socket:[{inode}]"))
-        .collect();
-    let has_one = |pid: &u32| {
-        fs::read_dir(format!("/proc/{pid}/fd")).is_ok_and(|files| {
-            files.flatten().any(|file| {
-                fs::read_link(file.path())
-                    .is_ok_and(|to| sockets.iter().any(|socket| to.as_os_str() == socket.as_str()))
-            })
-        })
-    };
-    let pid = if sockets.is_empty() { None } else { pids().find(has_one) }?;
+    let sockets = sockets_on(port);
+    let pid = if sockets.is_empty() { None } else { pids().find(|&pid| has_one_of(pid, &sockets)) }?;
     Some(match ServerProcess::find(pid) {
         Some(server) => server.to_string(),
         None => format!("process {pid} ({})", format_command_line(&command_line(pid).unwrap_or_default())),
     })
+}
+
+/// Returns the sockets that listen on `port`, as the targets of the links in `/proc/PID/fd`.
+fn sockets_on(port: u16) -> Vec<PathBuf> {
+    let tables =
+        ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
+    let inodes = tables.iter().flat_map(|table| listening_sockets(table, port));
+    inodes.map(|inode| format!("socket:[{inode}]").into()).collect()
+}
+
+fn has_one_of(pid: u32, sockets: &[PathBuf]) -> bool {
+    let mut files = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
+    files.any(|file| fs::read_link(file.path()).is_ok_and(|to| sockets.contains(&to)))
 }
 
 /// Returns the inodes of the sockets that listen on `port`.

@@ -5,7 +5,7 @@ use zabra_proto::FRAME_LEN_MAX_DEFAULT;
 use zabra_tree::{NodeRef, Tree};
 
 /// The space that the rest of a request needs beside a znode's data, with a generous margin.
-const REQUEST_MARGIN: usize = 64 << 10;
+pub(crate) const REQUEST_MARGIN: usize = 64 << 10;
 
 /// A znode whose data does not fit into a request under the default `jute.maxbuffer`.
 pub(crate) struct LargeNode {

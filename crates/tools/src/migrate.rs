@@ -1,15 +1,33 @@
 //! `zabra migrate`: the commands that prepare and verify a migration from ZooKeeper.
 
+mod check;
 pub mod installation;
+mod launcher;
+mod permissions;
+mod prepare;
+mod stop;
 
 use clap::Subcommand;
 use zabra_cli::exit::Failure;
 
+pub use self::check::CheckFiles;
+
 /// The `zabra migrate` subcommands.
 #[derive(Debug, Subcommand)]
-pub enum MigrateCommand {}
+pub enum MigrateCommand {
+    /// Inspect the running ZooKeeper, report blockers, and print the steps of its migration
+    Check(check::CheckArguments),
+    /// Save ZooKeeper's flags and environment in scripts that start Zabra or ZooKeeper
+    Prepare(prepare::PrepareArguments),
+    /// Stop a ZooKeeper or Zabra server, and wait until it has ended
+    Stop(stop::StopArguments),
+}
 
 /// Runs a `zabra migrate` subcommand.
-pub fn run(command: &MigrateCommand) -> Result<(), Failure> {
-    match *command {}
+pub fn run(command: &MigrateCommand, check_files: CheckFiles) -> Result<(), Failure> {
+    match command {
+        MigrateCommand::Check(arguments) => check::run(arguments, check_files),
+        MigrateCommand::Prepare(arguments) => prepare::run(arguments),
+        MigrateCommand::Stop(arguments) => stop::run(arguments),
+    }
 }

@@ -13,6 +13,7 @@ mod reloading;
 mod script;
 mod server;
 mod startup_output;
+mod unread_flags;
 
 use std::process::ExitCode;
 
@@ -52,7 +53,7 @@ fn run(command: cli::Command) -> Result<(), Failure> {
         cli::Command::Container(command) => container::run(&command),
         cli::Command::Bench(command) => bench::run(&command),
         cli::Command::Ensemble(command) => ensemble::run(&command),
-        cli::Command::Migrate(command) => zabra_tools::migrate::run(&command),
+        cli::Command::Migrate(command) => zabra_tools::migrate::run(&command, server::check_files),
         cli::Command::Limit(command) => zabra_tools::clients::limit(&command),
         cli::Command::CloseSession(arguments) => zabra_tools::clients::close_session(&arguments),
         cli::Command::Backup(arguments) => zabra_tools::backup::run(&arguments),

@@ -23,6 +23,7 @@ use crate::process::jps::JpsEntry;
 use crate::process::{file_limit, systemd, threads};
 use crate::reloading::{self, Adjustment};
 use crate::startup_output::StartupOutput;
+use crate::unread_flags;
 
 /// How long shutdown waits for threads that are still blocked.
 const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -36,7 +37,8 @@ ZABRA_ARCHIVE enables continuous archiving to a file:// or s3:// location.
 ZABRA_CONSOLE_PASSWORD sets the password of the console's admin user.
 ZABRA_LOG sets the log level (error, warn, info, debug, or per module).
 SIGUSR1 reloads the configuration file, like `zabra reload`.
--D flags in SERVER_JVMFLAGS, JVMFLAGS, JAVA_TOOL_OPTIONS and JDK_JAVA_OPTIONS apply as they do to the Java server.")]
+-D flags in SERVER_JVMFLAGS, JVMFLAGS, JAVA_TOOL_OPTIONS and JDK_JAVA_OPTIONS apply as they do to the Java server.
+Flags in java.env or KAFKA_OPTS are not read. The server names them, and does not start if they restrict access.")]
 #[allow(rustdoc::broken_intra_doc_links, reason = "the doc comments are --help text, not Markdown")]
 pub(crate) struct ServerArguments {
     /// Path to a zoo.cfg file, or ZooKeeper's PORT DATADIR [TICKTIME] [MAXCLIENTCNXNS], which listens on all
@@ -57,7 +59,7 @@ pub(crate) struct ServerArguments {
     /// Log output format
     #[arg(long, value_enum, default_value_t)]
     pub(crate) log_format: LogFormat,
-    /// Has no effect; it only appears in the process list, where scripts search for ZooKeeper's main class
+    /// Set by zkServer.sh, which has sourced java.env; scripts search the process list for ZooKeeper's main class
     #[arg(long, value_name = "NAME", hide = true)]
     pub(crate) known_as: Option<String>,
 }
@@ -110,13 +112,21 @@ fn run_with(
     let words = arguments.config.iter().map(|word| word.to_str().map(str::to_owned));
     let not_text = || Failure::new(Code::Invocation, "an argument is not valid UTF-8");
     let mut words = words.collect::<Option<Vec<_>>>().ok_or_else(not_text)?;
+    let flags = Flags::from_env();
     let mut joining = None;
     if let Some(servers) = &arguments.join.join {
+        // Check before the membership changes. The generated file may be in another directory.
+        if let [_] = &words[..]
+            && let Ok(Loaded { config, .. }) = Config::from_command_line(&words, &flags)
+            && supervisor.is_none()
+        {
+            unread_flags::check(&config, &flags, arguments.known_as.is_some(), false, voice)?;
+        }
         let (file, left) = join(arguments, servers, &words, voice)?;
         words = vec![file.into_os_string().into_string().map_err(|_| not_text())?];
         joining = left;
     }
-    let Loaded { mut config, notices } = Config::from_command_line(&words, &Flags::from_env())
+    let Loaded { mut config, notices } = Config::from_command_line(&words, &flags)
         .map_err(|error: ConfigError| Failure::new(Code::Invocation, chain(&error)))?;
     config.owns_process = true;
     let is_without_file = arguments.join.join.is_none();
@@ -132,6 +142,9 @@ fn run_with(
     }
     if let Some(supervisor) = supervisor {
         supervisor.adjust(&mut config, voice);
+    } else if arguments.join.join.is_none() {
+        // The container's entry point has checked the flags already, and has advice of its own.
+        unread_flags::check(&config, &flags, arguments.known_as.is_some(), arguments.check, voice)?;
     }
     if arguments.check {
         let refusals = config.refusals();
@@ -218,8 +231,13 @@ fn check_member_files(mut config: Config) -> Result<(), Failure> {
         proposed_members: None,
         dynamic_file: None,
     }));
-    secured_ports(&config).map_err(|error| Failure::new(Code::Invocation, chain(&error)))?;
-    check_logins(&config).map_err(|error| Failure::new(Code::Invocation, chain(&error)))
+    check_files(&config).map_err(|text| Failure::new(Code::Invocation, text))
+}
+
+/// Loads the key stores, the trust stores and the JAAS file.
+pub(crate) fn check_files(config: &Config) -> Result<(), String> {
+    secured_ports(config).map_err(|error| chain(&error))?;
+    check_logins(config).map_err(|error| chain(&error))
 }
 
 /// Loads the key and trust stores as at startup, and reports each port's certificate and any problems with

@@ -191,6 +191,30 @@ impl Key {
         }
     }
 
+    /// Returns whether a server may be more open without this key: it concerns logins, TLS or the admin port.
+    pub(super) fn restricts_access(&self) -> bool {
+        const OTHERS: [&str; 11] = [
+            "admin.enableServer",
+            "admin.serverAddress",
+            "admin.console",
+            "admin.metrics",
+            "admin.forceHttps",
+            "admin.needClientAuth",
+            "admin.snapshot.enabled",
+            "admin.restore.enabled",
+            // These have no effect in Zabra, but show that the operator expects a login or TLS.
+            "requireClientAuthScheme",
+            "ssl.context.supplier.class",
+            "ssl.quorum.context.supplier.class",
+        ];
+        let mut security = [access::KEYS, tls::SWITCHES, tls::CLIENT, tls::QUORUM].into_iter().flatten();
+        // A lost super user locks the operator out, but lets no client in.
+        OTHERS.contains(&self.name)
+            || security.any(|key| key.name == self.name)
+                && !matches!(self.class, KeySupport::JavaOnly(_))
+                && !self.name.contains("super")
+    }
+
     /// Returns whether this definition covers all keys that share a prefix, such as `server.N`, rather than a
     /// single key.
     pub(super) const fn is_family(&self) -> bool {

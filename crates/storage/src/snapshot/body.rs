@@ -110,6 +110,7 @@ impl Body {
                     let acl = reader.i64("acl")?;
                     let stat = get_persisted(reader)?;
                     self.nodes_len += (before - reader.rest().len()) as u64;
+                    filter.stat(&stat);
                     let keep = filter.node(&path, acl, data.map_or(0, <[u8]>::len));
                     if self.builds
                         && keep != Keep::Nothing

@@ -1,5 +1,7 @@
 //! Selects the znodes to load from a snapshot, so that reading a subtree does not need memory for the whole tree.
 
+use zabra_types::StatPersisted;
+
 /// How much of a znode to load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Keep {
@@ -15,6 +17,9 @@ pub enum Keep {
 pub trait SnapshotFilter {
     /// Notes an entry of the ACL map, which is always loaded. `len` is its encoded length.
     fn acl(&mut self, id: i64, len: usize);
+
+    /// Notes the metadata of the znode that [`Self::node`] receives next.
+    fn stat(&mut self, _stat: &StatPersisted) {}
 
     /// Decides how much of a znode to load. The root has the empty path, and must be kept.
     fn node(&mut self, path: &str, acl_id: i64, data_len: usize) -> Keep;

@@ -81,6 +81,15 @@ impl Installation {
         Ok(Self { process, launch, flags, arguments })
     }
 
+    /// Like [`Self::find`], but fails for a Zabra server.
+    pub fn find_zookeeper(selection: &Selection) -> Result<Self, Failure> {
+        let found = Self::find(selection)?;
+        if found.process.is_zookeeper {
+            return Ok(found);
+        }
+        Err(invalid(format!("{} is not ZooKeeper; this server has been migrated already", found.process)))
+    }
+
     /// Changes this process's working directory to the server's, which relative paths in its configuration refer to.
     /// Fails if the server sees other files than this process does.
     pub fn enter(&self) -> Result<(), Failure> {
@@ -104,6 +113,9 @@ impl Installation {
 }
 
 fn choose(servers: Vec<ServerProcess>, config: Option<&Path>) -> Result<ServerProcess, String> {
+    // Servers in different directories may have the same relative path on their command lines.
+    let config = config.map(|file| std::path::absolute(file).unwrap_or_else(|_| file.to_owned()));
+    let config = config.as_deref();
     let is_wanted =
         |server: &ServerProcess| config.map_or(server.is_zookeeper, |file| server.runs_with(file));
     let (mut wanted, others): (Vec<_>, Vec<_>) = servers.into_iter().partition(is_wanted);

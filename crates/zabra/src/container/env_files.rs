@@ -7,12 +7,14 @@ use std::path::Path;
 
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print_stderr;
+use zabra_config::ENV_FILES;
+use zabra_config::flags::shell::loads_flags;
 use zabra_config::properties::plain;
 
 /// Fails if `zookeeper-env.sh` or `java.env` may contain server settings. The image cannot run these files,
 /// and ignoring them could drop access restrictions.
 pub(super) fn check(conf: &Path) -> Result<(), Failure> {
-    for name in ["zookeeper-env.sh", "java.env"] {
+    for name in ENV_FILES {
         let file = conf.join(name);
         let refuse = |why: String| {
             let text = format!(
@@ -45,28 +47,9 @@ pub(super) fn check(conf: &Path) -> Result<(), Failure> {
 /// Returns whether a line of `zookeeper-env.sh` or `java.env` may affect the server's settings: it sets
 /// system properties, could load them from elsewhere, or selects another configuration.
 fn may_configure(line: &str, variable: impl Fn(&str) -> Option<String>) -> bool {
-    if line.trim_start().starts_with('#') {
-        return false;
-    }
-    let runs_file = line.split([';', '&', '|', '{', '(']).any(|command| {
-        let name = command.split_whitespace().find(|word| !["if", "then", "else", "do"].contains(word));
-        matches!(name, Some("." | "source" | "eval"))
-    });
-    let sets_flags = line.contains("JVMFLAGS") || line.contains("_OPTIONS");
-    // The server reads `SERVER_JVMFLAGS` and `JVMFLAGS` itself, so a line that only expands those two is
-    // harmless.
-    let imports_flags = line.split('$').skip(1).any(|rest| {
-        let mut names = rest.trim_start_matches('{').split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let name =
-            names.next().filter(|name| !name.is_empty() && !["SERVER_JVMFLAGS", "JVMFLAGS"].contains(name));
-        name.and_then(&variable).is_some_and(|value| value.contains("-D"))
-    });
-    runs_file
-        || imports_flags
-        || sets_flags && ["$(", "`", "@"].iter().any(|indirect| line.contains(indirect))
-        || ["-D", "ZOOCFG=", "ZOOCFGDIR=", "ZOO_DATADIR_AUTOCREATE_DISABLE="]
-            .iter()
-            .any(|word| line.contains(word))
+    let words = ["-D", "ZOOCFG=", "ZOOCFGDIR=", "ZOO_DATADIR_AUTOCREATE_DISABLE="];
+    loads_flags(line, variable)
+        || !line.trim_start().starts_with('#') && words.iter().any(|word| line.contains(word))
 }
 
 #[cfg(test)]
@@ -77,7 +60,7 @@ mod tests {
     fn startup_is_refused_if_zookeeper_env_sh_or_java_env_sets_an_access_control_flag() {
         let flags = "# Access\nSERVER_JVMFLAGS=\"-Dzookeeper.enforce.auth.enabled=true\"\n";
         let utf16: Vec<_> = format!("\u{feff}{flags}").encode_utf16().flat_map(u16::to_le_bytes).collect();
-        for name in ["zookeeper-env.sh", "java.env"] {
+        for name in ENV_FILES {
             let conf = tempfile::tempdir().unwrap();
             for contents in [flags.as_bytes(), &utf16] {
                 fs::write(conf.path().join(name), contents).unwrap();

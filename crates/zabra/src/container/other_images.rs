@@ -82,12 +82,9 @@ pub(super) fn ignored(variables: &Variables) -> Vec<&str> {
 /// equivalent setting in this image.
 fn restriction(name: &str, value: &str) -> Option<&'static str> {
     if name == "KAFKA_OPTS" {
-        let names = value.split_whitespace().filter_map(|word| word.strip_prefix("-D")?.split('=').next());
-        let is_security = names.map(str::to_ascii_lowercase).any(|flag| {
-            let is_ours = flag.starts_with("zookeeper.") || flag.starts_with("java.security.");
-            is_ours && ["auth", "ssl", "sasl"].iter().any(|word| flag.contains(word))
-        });
-        return is_security.then_some("put its -D flags into SERVER_JVMFLAGS");
+        let mut names =
+            value.split_whitespace().filter_map(|word| word.strip_prefix("-D")?.split('=').next());
+        return names.any(zabra_config::restricts_access).then_some("put its -D flags into SERVER_JVMFLAGS");
     }
     if is_service_link(name, value) {
         return None;

@@ -13,6 +13,7 @@ mod limits;
 mod log;
 mod members;
 mod memory;
+mod migrate_check;
 mod released;
 mod sasl;
 mod scripts;

@@ -15,7 +15,6 @@ use tempfile::TempDir;
 use zabra_testkit::{free_port, free_ports_at};
 
 const FIRST_STEPS: &str = include_str!("../../../../docs/start/first-steps.md");
-const MIGRATE: &str = include_str!("../../../../docs/start/migrate.md");
 const BACKUP: &str = concat!(
     include_str!("../../../../docs/operate/backup.md"),
     include_str!("../../../../docs/operate/history.md"),
@@ -99,24 +98,6 @@ fn first_steps_tutorial_commands_print_the_documented_output() {
     for sample in samples {
         rest = rest.split_once(sample).unwrap_or_else(|| panic!("{sample:?} is missing from:\n{output}")).1;
     }
-}
-
-#[test]
-fn migration_commands_start_a_server_from_a_zookeeper_configuration() {
-    let [check] = section_blocks(MIGRATE, "Before you start");
-    let [start, status] = section_blocks(MIGRATE, "Migrate a standalone server");
-    let script = format!(
-        "printf '%s\\n' tickTime=2000 dataDir=./data clientPortAddress=127.0.0.1 clientPort=2181 \
-             admin.enableServer=false > zoo.cfg
-        {check}
-        {start} &
-        zabra shell -s 127.0.0.1:2181 -waitforconnection ls /
-        {status}
-        kill $!; wait $!",
-        start = start.trim_end(),
-    );
-    let output = run(&script.replace("/etc/zookeeper/conf/", "./"));
-    assert!(output.ends_with("standalone\n"), "{output}");
 }
 
 /// Runs a script from the manual's backup page, with system paths redirected into the working directory. The

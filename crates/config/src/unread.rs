@@ -1,0 +1,228 @@
+//! Finds the flags that ZooKeeper's start scripts would pass to Java, but that this server has not read.
+
+use std::fmt;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use super::flags::{Flags, shell};
+use super::properties::plain;
+use super::read::{restricts_access, setting_of_flag};
+use super::settings::{Config, Source};
+
+/// The files beside `zoo.cfg` that `zkEnv.sh` sources.
+pub const ENV_FILES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
+
+/// The variable that lists the names of flags that may stay unread.
+pub const IGNORED_FLAGS: &str = "ZABRA_IGNORED_FLAGS";
+
+/// The variables from which the scripts of Kafka, Debian, Cloudera and others take the server's flags.
+const VARIABLES: [&str; 8] = [
+    "KAFKA_OPTS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "EXTRA_ARGS",
+    "JAVA_OPTS",
+    "ZOOKEEPER_OPTS",
+    "ZOOKEEPER_SERVER_OPTS",
+    "ZK_OPTS",
+];
+
+/// A setting that was meant for the server, and is not in effect. It has no value, which may be a secret.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct UnreadFlag {
+    /// The file and line, the variable or the process that has the flag.
+    pub place: String,
+    /// The name of the system property, or `None` if the file's flags cannot be determined.
+    pub name: Option<String>,
+    /// Whether the server could be more open without the flag.
+    pub restricts_access: bool,
+}
+
+impl fmt::Display for UnreadFlag {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.name {
+            Some(name) => write!(f, "{}: -D{}", self.place, name.escape_debug()),
+            None => write!(f, "{}: may set flags that cannot be checked", self.place),
+        }
+    }
+}
+
+/// Compares a configuration and the flags that it was loaded with to other sources of flags.
+pub struct UnreadFlags<'a> {
+    config: &'a Config,
+    flags: &'a Flags,
+    variable: &'a dyn Fn(&str) -> Option<String>,
+}
+
+impl<'a> UnreadFlags<'a> {
+    /// `variable` looks up the server's environment.
+    pub fn new(config: &'a Config, flags: &'a Flags, variable: &'a dyn Fn(&str) -> Option<String>) -> Self {
+        Self { config, flags, variable }
+    }
+
+    /// Searches the variables and shell files of the usual start scripts. `has_sourced` says that `zkServer.sh` has
+    /// run [`ENV_FILES`] already.
+    pub fn of_start_scripts(&self, has_sourced: bool) -> Vec<UnreadFlag> {
+        let Source::File { path, .. } = &self.config.source else { return Vec::new() };
+        let dir = path.parent().unwrap_or(Path::new(""));
+        let mut unread = Vec::new();
+        for name in VARIABLES {
+            let text = (self.variable)(name).unwrap_or_default();
+            let flags = Flags::of_script_variable(name, &text);
+            unread.extend(self.among(name, &flags));
+        }
+        let mut files = vec![dir.join("environment")];
+        if fs::canonicalize(path).is_ok_and(|path| path.starts_with("/etc/zookeeper"))
+            || path.starts_with("/etc/zookeeper")
+        {
+            files.push(PathBuf::from("/etc/default/zookeeper"));
+        }
+        unread.extend(files.iter().flat_map(|file| self.in_file(file, false)));
+        if !has_sourced {
+            // An operator who has set one of these variables has probably sourced the files.
+            let is_set = ["SERVER_JVMFLAGS", "JVMFLAGS"].iter().any(|name| (self.variable)(name).is_some());
+            unread.extend(ENV_FILES.iter().flat_map(|name| self.in_file(&dir.join(name), !is_set)));
+        }
+        unread
+    }
+
+    /// Searches `others`, such as the flags of a running ZooKeeper.
+    pub fn among(&self, place: &str, others: &Flags) -> Vec<UnreadFlag> {
+        self.select(others.iter().map(|flag| (place.to_owned(), &*flag.name, &*flag.value)).collect())
+    }
+
+    fn in_file(&self, file: &Path, refuses_unknown: bool) -> Vec<UnreadFlag> {
+        let unknown = |place| UnreadFlag { place, name: None, restricts_access: true };
+        if !file.is_file() {
+            return Vec::new();
+        }
+        let text = match fs::read(file) {
+            Ok(bytes) => String::from_utf8_lossy(&plain(&bytes)).into_owned(),
+            Err(error) if error.kind() == ErrorKind::NotFound || !refuses_unknown => return Vec::new(),
+            Err(error) => return vec![unknown(format!("{} ({error})", file.display()))],
+        };
+        let place = |line: usize| format!("{}:{line}", file.display());
+        let flags = shell::flags_in(&text);
+        let flags = flags.iter().map(|flag| (place(flag.line), &*flag.name, &*flag.value_start));
+        let mut unread = self.select(flags.collect());
+        if refuses_unknown
+            && let Some(index) = text.lines().position(|line| shell::loads_flags(line, self.variable))
+        {
+            unread.push(unknown(place(index + 1)));
+        }
+        unread
+    }
+
+    /// Selects the unread flags from one source, given as their places, names and the starts of their values.
+    fn select(&self, found: Vec<(String, &str, &str)>) -> Vec<UnreadFlag> {
+        let ignored = (self.variable)(IGNORED_FLAGS).unwrap_or_default();
+        let is_ignored =
+            |name: &str| ignored.split([' ', ',']).any(|word| word.trim_start_matches("-D") == name);
+        // A source may set a flag several times, for example in the branches of a condition.
+        let read: Vec<_> = found
+            .iter()
+            .filter(|(_, name, value)| self.is_read(name, value))
+            .map(|(_, name, _)| *name)
+            .collect();
+        let unread = found.into_iter().filter(|(_, name, _)| !read.contains(name) && !is_ignored(name));
+        let unread = unread.map(|(place, name, _)| UnreadFlag {
+            place,
+            name: Some(name.to_owned()),
+            restricts_access: restricts_access(name),
+        });
+        unread.collect()
+    }
+
+    fn is_read(&self, name: &str, value_start: &str) -> bool {
+        let Some(setting) = setting_of_flag(name) else { return true };
+        let in_effect = self.config.supplied.get(&setting).map(|value| value.expose());
+        match self.flags.iter().rev().find(|flag| flag.name == name) {
+            // If the value in effect is another one, `zoo.cfg` overrides the flag, as in ZooKeeper.
+            Some(flag) => {
+                flag.value.starts_with(value_start)
+                    || in_effect.is_some_and(|value| value != flag.value.trim())
+            }
+            None => in_effect.is_some(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOGIN: &str = "-Dzookeeper.sessionRequireClientSASLAuth=true";
+
+    /// Returns each unread flag, followed by `!` if it restricts access.
+    fn unread(settings: &str, file: (&str, &str), variables: &[(&str, &str)]) -> Vec<String> {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join(file.0), file.1).unwrap();
+        let variable =
+            |name: &str| variables.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned());
+        let flags = Flags::from_variables(|name| variable(name).map(Into::into));
+        let provider = "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider";
+        let text = format!("dataDir=/d\nclientPort=1\n{provider}\n{settings}");
+        let config = Config::from_bytes(&dir.path().join("zoo.cfg"), text.as_bytes(), &flags).unwrap().config;
+        let found = UnreadFlags::new(&config, &flags, &variable).of_start_scripts(false);
+        let shown = |flag: &UnreadFlag| format!("{flag}{}", if flag.restricts_access { "!" } else { "" });
+        found.iter().map(|flag| shown(flag).replace(&format!("{}/", dir.path().display()), "")).collect()
+    }
+
+    #[test]
+    fn settings_in_each_file_and_variable_are_named_without_their_values() {
+        let flags = format!("-Xmx1g -Dzookeeper.log.dir=/l -Dother=1 -Djute.maxbuffer=4000000 {LOGIN}");
+        let expected = |place: &str| {
+            [
+                format!("{place}: -Djute.maxbuffer"),
+                format!("{place}: -Dzookeeper.sessionRequireClientSASLAuth!"),
+            ]
+        };
+        for name in ["java.env", "zookeeper-env.sh", "environment"] {
+            let text = format!("\u{feff}#!/bin/sh\r\nexport FLAGS=\"{flags}\"\r\n");
+            assert_eq!(unread("", (name, &text), &[]), expected(&format!("{name}:2")));
+        }
+        for name in VARIABLES {
+            assert_eq!(unread("", ("none", ""), &[(name, &flags)]), expected(name));
+        }
+    }
+
+    #[test]
+    fn flag_is_read_if_it_has_the_same_value_or_the_file_overrides_it() {
+        let text = format!("JVMFLAGS={LOGIN}");
+        let file = ("java.env", &*text);
+        let off = LOGIN.replace("true", "false");
+        assert!(unread("", file, &[("SERVER_JVMFLAGS", LOGIN)]).is_empty());
+        assert!(unread("sessionRequireClientSASLAuth=false", file, &[]).is_empty());
+        assert!(unread("sessionRequireClientSASLAuth=true", file, &[("JVMFLAGS", &off)]).is_empty());
+        assert!(unread("", file, &[(IGNORED_FLAGS, "a,zookeeper.sessionRequireClientSASLAuth")]).is_empty());
+        assert_eq!(unread("", file, &[("JVMFLAGS", &off)]).len(), 1);
+    }
+
+    #[test]
+    fn file_that_loads_other_flags_is_refused_until_the_operator_sets_the_flags() {
+        let file = ("java.env", "A=1\n. /etc/secrets\n");
+        assert_eq!(unread("", file, &[]), ["java.env:2: may set flags that cannot be checked!"]);
+        assert!(unread("", file, &[("SERVER_JVMFLAGS", "")]).is_empty());
+    }
+
+    #[test]
+    fn only_flags_that_can_close_the_server_restrict_access() {
+        for (name, expected) in [
+            ("zookeeper.enforce.auth.enabled", true),
+            ("zookeeper.authProvider.1", true),
+            ("java.security.auth.login.config", true),
+            ("zookeeper.ssl.quorum.trustStore.location", true),
+            ("zookeeper.ssl.context.supplier.class", true),
+            ("zookeeper.admin.enableServer", true),
+            ("zookeeper.admin.serverAddress", true),
+            ("zookeeper.admin.serverPort", false),
+            ("zookeeper.DigestAuthenticationProvider.superDigest", false),
+            ("zookeeper.4lw.commands.whitelist", false),
+            ("zookeeper.skipACL", false),
+            ("zookeeper.kinit", false),
+        ] {
+            assert_eq!(restricts_access(name), expected, "{name}");
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! `zabra migrate check`: inspects the running ZooKeeper, and prints the steps that replace it.
+//!
+//! This module and `peers` and `data` gather the facts. `findings` and `steps` are pure functions of them.
+
+mod data;
+mod facts;
+mod findings;
+mod peers;
+mod report;
+mod steps;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use rustix::fs::Access;
+use zabra_cli::client_configuration::ConnectArguments;
+use zabra_cli::exit::{Code, Failure};
+use zabra_cli::stdio::print;
+use zabra_config::{Config, ConfigError, Loaded, Source, UnreadFlags, setting_of_flag};
+use zabra_system::launch::Launch;
+use zabra_system::{cgroup, chain};
+
+use self::facts::{Facts, Host};
+use self::findings::{Finding, Findings};
+use super::installation::{Installation, Selection};
+use super::launcher::Launcher;
+use super::permissions::{READ, USE_DIRECTORY, allows};
+use super::prepare::log_file;
+
+/// Loads the key stores and the JAAS file as a server does at its start. This crate does not link the server.
+pub type CheckFiles = fn(&Config) -> Result<(), String>;
+
+/// Arguments of `zabra migrate check`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Run this command on each ZooKeeper host, as the server's user or as root. It changes nothing and prints no secrets.
+Exits with 0 if nothing blocks the migration, with 1 if something does, and with 2 if no single server was found.")]
+pub struct CheckArguments {
+    #[command(flatten)]
+    selection: Selection,
+    /// Client addresses of all members, in the order of their ids [default: from the configuration]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    members: Vec<String>,
+    /// Print steps that stop the whole ensemble, instead of one server at a time
+    #[arg(long)]
+    offline: bool,
+    /// Print a JSON object
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connect: ConnectArguments,
+}
+
+pub(super) fn run(arguments: &CheckArguments, check_files: CheckFiles) -> Result<(), Failure> {
+    let installation = Installation::find_zookeeper(&arguments.selection)?;
+    let mut connect = arguments.connect.clone();
+    connect.client_configuration =
+        connect.client_configuration.and_then(|file| std::path::absolute(file).ok());
+    let program = program();
+    installation.enter()?;
+    let (facts, findings) = match installation.load() {
+        Ok(loaded) => {
+            let facts = gather(arguments, &connect, &installation, loaded, program, check_files)?;
+            let findings = findings::of(&facts);
+            (Some(facts), findings)
+        }
+        Err(error) => (None, Findings { blockers: rejections(&error), differences: Vec::new() }),
+    };
+    let plan = facts.as_ref().filter(|_| findings.blockers.is_empty()).map(steps::plan);
+    let report =
+        report::Report { installation: &installation, facts: facts.as_ref(), findings: &findings, plan };
+    print(&if arguments.json { report.json().to_string() } else { report.text() })?;
+    if findings.blockers.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Code::Unexpected,
+        "this server is not ready for Zabra; remove the blockers and check again",
+    ))
+}
+
+fn rejections(error: &ConfigError) -> Vec<Finding> {
+    let texts = match error {
+        ConfigError::Wrong(problems) => {
+            problems.iter().map(|problem| findings::about(&problem.subject, &problem.text)).collect()
+        }
+        error => vec![chain(error)],
+    };
+    texts.into_iter().map(|text| Finding { kind: "configuration", text }).collect()
+}
+
+fn gather(
+    arguments: &CheckArguments,
+    connect: &ConnectArguments,
+    installation: &Installation,
+    Loaded { config, notices }: Loaded,
+    program: String,
+    check_files: CheckFiles,
+) -> Result<Facts, Failure> {
+    let Installation { process, launch, flags, .. } = installation;
+    let peers = peers::survey(installation, &config, &arguments.members, connect)?;
+    let applied = peers.iter().find(|peer| peer.member.is_local).and_then(facts::Peer::zxid);
+    let variable = |name: &str| launch.variable(name);
+    let unused = UnreadFlags::new(&config, flags, &variable).of_start_scripts(false);
+    let settings = flags.iter().filter(|flag| setting_of_flag(&flag.name).is_some());
+    Ok(Facts {
+        notices,
+        flag_names: settings.map(|flag| flag.name.clone()).collect::<BTreeSet<_>>(),
+        unused_flags: unused.into_iter().filter(|flag| flag.name.is_some()).collect(),
+        files_error: check_files(&config).err(),
+        inaccessible: inaccessible(launch, &config),
+        data: data::scan(&config, applied),
+        peers,
+        opens_admin_port: config.admin.enabled
+            && config.admin.listen.port != 0
+            && !process.listens_on(config.admin.listen.port),
+        memory_available: zabra_system::process::memory().free,
+        memory_limit: cgroup::memory_limit_of(&launch.cgroups),
+        wants_offline: arguments.offline,
+        host: host(installation, &config, connect, program),
+        config,
+    })
+}
+
+/// Lists the directories that the server's user cannot write to, and the data files that it cannot read.
+fn inaccessible(launch: &Launch, config: &Config) -> Vec<PathBuf> {
+    let dirs = data::dirs(config);
+    let mut paths = Vec::new();
+    for dir in BTreeSet::from([dirs.snapshots, dirs.logs]) {
+        if !allows(launch, &dir, USE_DIRECTORY) {
+            paths.push(dir);
+            continue;
+        }
+        let files = fs::read_dir(&dir).into_iter().flatten().flatten().map(|file| file.path());
+        paths.extend(files.filter(|file| !allows(launch, file, READ) && file.is_file()).take(1));
+    }
+    paths
+}
+
+fn host(installation: &Installation, config: &Config, connect: &ConnectArguments, program: String) -> Host {
+    let launch = &installation.launch;
+    let text = |path: &Path| path.to_string_lossy().into_owned();
+    let data_dir = launch.directory.join(&config.storage.data_dir);
+    let in_data_dir = || data_dir.join("zabra-migration");
+    let (server, scripts) = match &config.source {
+        Source::File { path, .. } => {
+            let is_writable =
+                path.parent().is_some_and(|dir| rustix::fs::access(dir, Access::WRITE_OK).is_ok());
+            (text(path), if is_writable { format!("{}.zabra", text(path)) } else { text(&in_data_dir()) })
+        }
+        Source::Embedded | Source::Arguments => (text(&data_dir), text(&in_data_dir())),
+    };
+    let is_relative = config.storage.data_dir.is_relative() || config.storage.data_log_dir.is_relative();
+    let uses_tls = config.listen.client.is_none() || connect.secure == Some(true);
+    let mut client_options = Vec::from_iter(uses_tls.then(|| "--secure".to_owned()));
+    client_options.extend(
+        connect.client_configuration.iter().map(|file| format!("--client-configuration={}", text(file))),
+    );
+    Host {
+        launcher: Launcher::detect(installation),
+        program,
+        server,
+        scripts,
+        directory: is_relative.then(|| text(&launch.directory)),
+        log: text(&log_file(installation, config, "zabra")),
+        client_options,
+        user: launch.user.clone(),
+        uid: launch.uid,
+        gid: launch.gid,
+        caller: rustix::process::geteuid().as_raw(),
+    }
+}
+
+/// Returns the word that runs this binary in the caller's shell.
+fn program() -> String {
+    let own = std::env::current_exe().unwrap_or_else(|_| "zabra".into());
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    let found = std::env::split_paths(&path).map(|dir| dir.join("zabra")).find(|file| file.is_file());
+    let is_on_path = found.and_then(|file| file.canonicalize().ok()).is_some_and(|file| file == own);
+    if is_on_path { "zabra".to_owned() } else { own.to_string_lossy().into_owned() }
+}

@@ -1,0 +1,187 @@
+//! The facts from which the findings and the steps are derived.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use zabra_config::{Config, Mode, Notice, UnreadFlag};
+use zabra_probe::{ProbeResult, REFUSED, Release};
+use zabra_types::Zxid;
+
+use super::data::DataSummary;
+use crate::migrate::installation::{Member, memory_needed};
+use crate::migrate::launcher::Launcher;
+
+pub(super) struct Facts {
+    /// The configuration that Zabra gets from ZooKeeper's file and flags.
+    pub(super) config: Config,
+    pub(super) notices: Vec<Notice>,
+    /// The JVM flags that change a setting.
+    pub(super) flag_names: BTreeSet<String>,
+    /// The flags that the start scripts' files or variables have, and the running server does not.
+    pub(super) unused_flags: Vec<UnreadFlag>,
+    /// The reason why Zabra cannot load a key store or the JAAS file.
+    pub(super) files_error: Option<String>,
+    /// The data files and directories that the server's user cannot use.
+    pub(super) inaccessible: Vec<PathBuf>,
+    pub(super) data: Result<DataSummary, String>,
+    pub(super) peers: Vec<Peer>,
+    /// Whether Zabra would listen on an admin port on which ZooKeeper does not.
+    pub(super) opens_admin_port: bool,
+    /// The host's available memory in bytes.
+    pub(super) memory_available: Option<u64>,
+    /// The limit of the server's cgroup in bytes.
+    pub(super) memory_limit: Option<u64>,
+    pub(super) wants_offline: bool,
+    pub(super) host: Host,
+}
+
+/// The parts of this host's commands.
+pub(super) struct Host {
+    pub(super) launcher: Launcher,
+    /// The word that runs Zabra.
+    pub(super) program: String,
+    /// The configuration file or, without one, the data directory.
+    pub(super) server: String,
+    /// The directory for the start scripts.
+    pub(super) scripts: String,
+    /// The working directory, if the path of the data depends on it.
+    pub(super) directory: Option<String>,
+    /// The file that receives Zabra's output in the background.
+    pub(super) log: String,
+    /// The options with which commands reach the client ports.
+    pub(super) client_options: Vec<String>,
+    pub(super) user: Option<String>,
+    pub(super) uid: u32,
+    pub(super) gid: u32,
+    /// The user id of the operator.
+    pub(super) caller: u32,
+}
+
+/// A member, which may be this server, and its state.
+pub(super) struct Peer {
+    pub(super) member: Member,
+    /// The answer to `srvr`, if the address is known.
+    pub(super) state: Option<ProbeResult>,
+    /// The settings that must be the same on all members, if they can be read.
+    pub(super) shared: Option<SharedSettings>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct SharedSettings {
+    pub(super) max_buffer: u32,
+    pub(super) extended_types: bool,
+}
+
+impl SharedSettings {
+    pub(super) fn of(config: &Config) -> Self {
+        Self { max_buffer: config.requests.packet_max, extended_types: config.tree.extended_types }
+    }
+}
+
+impl Peer {
+    pub(super) fn name(&self) -> String {
+        self.member.id.map_or_else(|| "the server".to_owned(), |id| format!("server {id}"))
+    }
+
+    pub(super) fn mode(&self) -> Option<&str> {
+        self.state.as_ref()?.mode()
+    }
+
+    /// Returns the mode, or the reason why there is none.
+    pub(super) fn condition(&self) -> String {
+        match &self.state {
+            None => "unknown".to_owned(),
+            Some(ProbeResult::Unreachable(why)) if why == REFUSED => "down".to_owned(),
+            Some(state) => state.to_string(),
+        }
+    }
+
+    pub(super) fn version(&self) -> Option<&str> {
+        Some(&self.state.as_ref()?.srvr_fields()?.version)
+    }
+
+    /// Returns `None` for Zabra, and if the member has not answered.
+    pub(super) fn release(&self) -> Option<Release> {
+        Release::of(self.version()?)
+    }
+
+    pub(super) fn zxid(&self) -> Option<Zxid> {
+        let digits = self.state.as_ref()?.srvr_fields()?.zxid.strip_prefix("0x")?;
+        i64::from_str_radix(digits, 16).ok().map(Zxid::from_raw)
+    }
+}
+
+impl Facts {
+    /// Returns whether the other servers keep serving while any one is replaced.
+    pub(super) fn survives_a_stop(&self) -> bool {
+        let Mode::Ensemble(ensemble) = &self.config.mode else { return false };
+        ensemble.members.voters().all(|stopped| ensemble.members.is_quorum_of(|id| id != stopped))
+    }
+
+    /// Returns the bytes of memory that Zabra needs, and the memory limit under which it has room for its data.
+    pub(super) fn memory(&self) -> Option<(u64, u64)> {
+        let data = self.data.as_ref().ok()?;
+        let (base, needed) = (memory_needed(0, 0), memory_needed(data.znodes, data.bytes));
+        // These are the shares that the memory guard allows for znodes.
+        let tree = needed - base;
+        Some((needed, base + if self.peers.len() > 1 { 3 * tree } else { tree + tree / 3 }))
+    }
+
+    /// Returns whether a second copy of the data fits beside ZooKeeper, with a margin.
+    pub(super) fn has_room_for_a_copy(&self) -> bool {
+        self.memory()
+            .zip(self.memory_available)
+            .is_none_or(|((needed, _), available)| 2 * needed <= available)
+    }
+}
+
+/// Formats bytes as whole mebibytes, rounded up.
+pub(super) fn mebibytes(bytes: u64) -> String {
+    format!("{} MiB", bytes.div_ceil(1 << 20))
+}
+
+#[cfg(test)]
+impl Facts {
+    /// Returns the facts of a healthy ensemble of three, whose leader is server 2. `settings` is added to its `zoo.cfg`.
+    pub(super) fn example(settings: &str) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join("myid"), "1").unwrap();
+        let lines = "server.1=10.0.0.1:1:2;7\nserver.2=10.0.0.2:1:2;7\nserver.3=10.0.0.3:1:2;7";
+        let text = format!("dataDir={}\ninitLimit=5\nsyncLimit=2\n{lines}\n{settings}", dir.path().display());
+        let loaded =
+            Config::from_bytes("zoo.cfg".as_ref(), text.as_bytes(), &zabra_config::Flags::default()).unwrap();
+        let members = crate::migrate::installation::members(&loaded.config);
+        let peers = members.into_iter().zip(["follower", "leader", "follower"]).map(|(member, mode)| Peer {
+            member,
+            state: Some(zabra_probe::parse_srvr(&format!("Zookeeper version: 3.9.5-abc\nMode: {mode}\n"))),
+            shared: Some(SharedSettings::of(&loaded.config)),
+        });
+        Self {
+            peers: peers.collect(),
+            config: loaded.config,
+            notices: loaded.notices,
+            flag_names: BTreeSet::new(),
+            unused_flags: Vec::new(),
+            files_error: None,
+            inaccessible: Vec::new(),
+            data: Ok(DataSummary::default()),
+            opens_admin_port: false,
+            memory_available: Some(1 << 30),
+            memory_limit: None,
+            wants_offline: false,
+            host: Host {
+                launcher: Launcher::Script,
+                program: "zabra".to_owned(),
+                server: "/c/zoo.cfg".to_owned(),
+                scripts: "/c/zoo.cfg.zabra".to_owned(),
+                directory: None,
+                log: "/l/zabra.out".to_owned(),
+                client_options: Vec::new(),
+                user: Some("zk".to_owned()),
+                uid: 7,
+                gid: 7,
+                caller: 0,
+            },
+        }
+    }
+}
