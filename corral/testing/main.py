@@ -86,8 +86,6 @@ MODULES = {
     ],
 }
 DRILLS = "storage.drills.sequences"
-# The time limit of a scenario that has a cloud to itself.
-TIMEOUT_S = 900
 
 # The shell is the first process of the PID namespace. It reaps daemons, and everything ends when it exits.
 ISOLATED = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c"]
@@ -130,7 +128,8 @@ def run_isolated(names: list[str], options: list[str]) -> bool:
         # Guests run as libvirt-qemu.
         os.chmod(work, 0o755)
         command = [*ISOLATED, INIT, "-", sys.executable, "-B", "-u", __file__, f"--inside={work}", *options, *names]
-        timeout = None if SCENARIOS[names[0]].cloud.is_shared else TIMEOUT_S
+        cloud = SCENARIOS[names[0]].cloud
+        timeout = None if cloud.is_shared else cloud.timeout_s
         try:
             return subprocess.run(command, timeout=timeout).returncode == 0
         except subprocess.TimeoutExpired:

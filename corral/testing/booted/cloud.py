@@ -100,6 +100,7 @@ class Vm:
 
 class Rig(Cloud):
     host_count = 1
+    timeout_s = 1700
 
     @classmethod
     def install(cls, names: list[str]) -> None:

@@ -34,6 +34,8 @@ class Cloud:
 
     # Whether the scenarios of one module run on the same cloud. The first failure then skips the others.
     is_shared: ClassVar[bool] = False
+    # The time limit of a scenario that has the cloud to itself.
+    timeout_s: ClassVar[int] = 900
 
     def __init__(self, options: Options) -> None:
         self.options, self.work = options, options.work

@@ -7,8 +7,10 @@ use super::process::Isolation;
 use crate::product;
 use crate::workspace::Workspace;
 
-/// The timeout of every piece.
+/// The timeout of a piece.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10 * 60);
+/// The timeout of a piece that boots hosts. Without KVM, booting and installing alone take several minutes.
+const BOOTED_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// In a command line, this stands for [`product::directory`].
 const BUILT: &str = "{built}";
@@ -114,6 +116,10 @@ impl Piece {
     /// Gives the piece its own network namespace, so that its links, such as the bridge of a `Lab`, end with it.
     pub(super) fn private_network(self) -> Self {
         Self { isolation: Isolation::PrivateNetwork, ..self }.root().programs(&["ip", "unshare"])
+    }
+
+    pub(super) fn with_booted_hosts(self) -> Self {
+        Self { timeout: BOOTED_TIMEOUT, ..self }.build(Build::OptimizedCorral)
     }
 
     pub(super) fn on_request(self) -> Self {

@@ -371,7 +371,7 @@ fn backups() -> Vec<Piece> {
 }
 
 fn booted() -> Vec<Piece> {
-    let template = script_template().build(Build::OptimizedCorral);
+    let template = script_template().with_booted_hosts();
     let mut upgrade = scenarios(&template, "booted/upgrade", "booted.pair.upgrade")
         .build(Build::Earlier { release: "0cf569a2", name: "corral" });
     upgrade.command.insert_str(0, "env CORRAL_OLD_BIN={built}/0cf569a2/corral ");

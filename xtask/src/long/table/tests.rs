@@ -45,8 +45,10 @@ fn every_name_selects_one_piece() {
 }
 
 #[test]
-fn no_piece_may_take_longer_than_ten_minutes() {
-    assert!(pieces(&workspace()).iter().all(|piece| piece.timeout <= TIMEOUT));
+fn only_pieces_that_boot_hosts_may_take_longer_than_ten_minutes() {
+    for piece in pieces(&workspace()) {
+        assert!(piece.timeout <= TIMEOUT || is_within(&piece.name, "corral/booted"), "{}", piece.name);
+    }
 }
 
 #[test]
