@@ -20,6 +20,10 @@ pub enum Code {
     DataDirectory = 3,
     /// The admin server cannot start.
     AdminServer = 4,
+    /// A check could not be completed. ZooKeeper has no such code.
+    Incomplete = 5,
+    /// The host has too little memory, disk space or speed for the command. ZooKeeper has no such code.
+    Resources = 6,
     /// The log or a snapshot cannot be written or read.
     Storage = 10,
     /// The shell was given an unknown command.

@@ -15,6 +15,8 @@ use super::value_error::InvalidValue;
 pub(super) struct Draft {
     /// The configuration being built. Keys that do not depend on other keys are stored here directly.
     pub(super) config: Config,
+    /// Whether the file is read only to learn about the ensemble, so that no `myid` is needed.
+    pub(super) is_for_non_member: bool,
     /// The errors and notices found so far.
     pub(super) report: Report,
     /// Where each configuration key was set (a file line or JVM flag), indexed by the key's canonical name.
@@ -64,6 +66,7 @@ impl Draft {
     pub(super) fn new(base: Config, home: Place) -> Self {
         Self {
             config: base,
+            is_for_non_member: false,
             report: Report::default(),
             given: BTreeMap::new(),
             default_location: home,

@@ -102,12 +102,32 @@ impl Config {
     /// # Errors
     /// Returns all configuration errors together.
     pub fn from_bytes(path: &Path, bytes: &[u8], flags: &Flags) -> Result<Loaded, ConfigError> {
+        Self::parse(path, bytes, flags, false)
+    }
+
+    /// Loads a member's `zoo.cfg` on any machine, without reading `myid`. The result describes the ensemble, but
+    /// cannot start a server, because its [`Ensemble::id`] is meaningless.
+    ///
+    /// # Errors
+    /// See [`Config::load`].
+    pub fn load_as_non_member(path: &Path, flags: &Flags) -> Result<Loaded, ConfigError> {
+        let bytes = fs::read(path).map_err(|source| unreadable(path, source))?;
+        Self::parse(path, &bytes, flags, true)
+    }
+
+    fn parse(
+        path: &Path,
+        bytes: &[u8],
+        flags: &Flags,
+        is_for_non_member: bool,
+    ) -> Result<Loaded, ConfigError> {
         let home = Place::file(path);
         let mut base = Self::unset();
         let text = TextFile::new(bytes)
             .map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), |file| file.text().into_owned());
         base.source = Source::File { path: path.to_owned(), text };
         let mut draft = Draft::new(base, home.clone());
+        draft.is_for_non_member = is_for_non_member;
         let mut settings = Settings::default();
         settings.add_flags(flags, &mut draft.report);
         if let Some(properties) = read_properties(bytes, &home, &mut draft.report) {
@@ -283,7 +303,7 @@ impl Draft {
             }
             Some(path) => self.read_members(path, &rules, true),
         };
-        let id = self.read_id();
+        let id = if self.is_for_non_member { None } else { self.read_id() };
         self.check_client_known(id, &membership);
         let pending_members = next_membership.as_ref().filter(|_| self.config.reconfig_enabled);
         if let Some(server) = id.and_then(|id| own_line(id, &membership, pending_members)) {
@@ -537,7 +557,7 @@ impl Draft {
         let own = id.and_then(|id| own_line(id, &membership, pending_members));
         let role = own.map_or(PeerRole::Participant, |server| server.role);
         match (id, own) {
-            (None, _) if self.has_problem_with(&path) => {}
+            (None, _) if self.is_for_non_member || self.has_problem_with(&path) => {}
             (None, _) => {
                 let text = missing_id(&self.config.storage, &membership);
                 self.report.problem(Subject::whole(Place::file(&path)), text);

@@ -18,6 +18,7 @@
 //! | `memory` | Measures the process for the memory guard |
 //! | `background` | Periodic tasks: session expiry, container cleanup and purges |
 //! | `server` | Startup and shutdown |
+//! | `replication` | Reports how far a follower or observer has got |
 //! | `test_hooks` | Controls for tests that embed a server |
 
 mod apply;
@@ -31,6 +32,7 @@ mod operator;
 mod options;
 mod quorum;
 mod reload;
+mod replication;
 mod server;
 mod state;
 mod stats;
@@ -46,6 +48,7 @@ pub use operator::inspect;
 pub use quorum::founding::Founding;
 pub use quorum::lineage::HistoryHandle;
 pub use reload::{ReloadTrigger, Reloader};
+pub use replication::Replication;
 pub use server::{Pages, Recovery, Server, StartError, Stopped};
 pub use state::{Actor, ArchiveProgress, ConfigLoader};
 pub use test_hooks::Standing;

@@ -518,8 +518,20 @@ impl Server {
         }
     }
 
-    /// Simulates a crash: stops abruptly, without notifying clients or finishing requests, and waits for the
-    /// log thread. For tests that have already disconnected this server's disk and shut down its runtime.
+    /// Leaves the ensemble for good, without waiting for the disk or for requests. The connections to the other
+    /// members are closed as soon as the runtime has dropped their tasks.
+    pub fn disconnect(&self) {
+        self.stop.send_replace(true);
+        if let Some(ports) = self.core.ensemble.as_ref().and_then(|ensemble| ensemble.ports.get()) {
+            ports.election.shutdown();
+            ports.links.shutdown();
+            // A send queue that awaits a flush would keep its socket open.
+            ports.links.flush();
+        }
+    }
+
+    /// Stops as abruptly as a crash, without notifying clients or finishing requests, and waits for the log thread.
+    /// The server's runtime must already be shut down.
     pub fn abandon(mut self) {
         self.stop.send_replace(true);
         state::end(&self.core);

@@ -1,7 +1,7 @@
 //! The memory limit of this process's cgroup, in version 1 or 2.
 
 use std::fs;
-use std::path::{Component, Path};
+use std::path::{Component, Path, PathBuf};
 
 /// Version 1 reports a number near `i64::MAX` if there is no limit.
 const UNLIMITED_MIN: u64 = 1 << 62;
@@ -21,11 +21,32 @@ pub fn memory_limit_of(groups: &str) -> Option<u64> {
     })
 }
 
+/// Returns how many more bytes this process can use before its cgroup or a parent reaches a limit, if there is one.
+/// Other processes in those groups count, but the page cache does not, because the kernel reclaims it.
+pub fn memory_available() -> Option<u64> {
+    least_available(read_text)
+}
+
 fn read_text(path: &Path) -> Option<String> {
     fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
 fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    limits(read)?.into_iter().map(|(limit, _)| limit).min()
+}
+
+fn least_available(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let used = |group: &Path| {
+        let stat = read(&group.join("memory.stat")).unwrap_or_default();
+        let value = |name: &str| stat.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());
+        let anonymous = value("total_rss ").or_else(|| value("anon ")).unwrap_or(0);
+        anonymous.saturating_add(value("total_shmem ").or_else(|| value("shmem ")).unwrap_or(0))
+    };
+    limits(&read)?.into_iter().map(|(limit, group)| limit.saturating_sub(used(&group))).min()
+}
+
+/// Returns each limit with the directory of its cgroup.
+fn limits(read: impl Fn(&Path) -> Option<String>) -> Option<Vec<(u64, PathBuf)>> {
     let groups = read(Path::new("/proc/self/cgroup"))?;
     let mounts = read(Path::new("/proc/self/mountinfo"))?;
     let mut limits = Vec::new();
@@ -34,20 +55,18 @@ fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
         let files: &[_] =
             if mount.is_v2 { &["memory.max", "memory.high"] } else { &["memory.limit_in_bytes"] };
         for group in own.ancestors() {
-            limits.extend(files.iter().filter_map(|file| read(&mount.point.join(group).join(file))));
+            let dir = mount.point.join(group);
+            limits.extend(files.iter().filter_map(|file| Some((read(&dir.join(file))?, dir.clone()))));
         }
         if !mount.is_v2 {
             // This figure includes the parents that a container cannot see.
             let stat = read(&mount.point.join(own).join("memory.stat")).unwrap_or_default();
             let inherited = stat.lines().find_map(|line| line.strip_prefix("hierarchical_memory_limit "));
-            limits.extend(inherited.map(str::to_owned));
+            limits.extend(inherited.map(|limit| (limit.to_owned(), mount.point.join(own))));
         }
     }
-    limits
-        .iter()
-        .filter_map(|text| text.trim().parse().ok())
-        .filter(|limit| (1..UNLIMITED_MIN).contains(limit))
-        .min()
+    let parsed = limits.into_iter().filter_map(|(text, dir)| Some((text.trim().parse::<u64>().ok()?, dir)));
+    Some(parsed.filter(|(limit, _)| (1..UNLIMITED_MIN).contains(limit)).collect())
 }
 
 /// A mounted cgroup hierarchy that may have the memory controller.
@@ -129,6 +148,32 @@ mod tests {
         assert_eq!(limit(groups, &mounts, &[("/m/memory.limit_in_bytes", "500\n")]), Some(500));
         let stat = ("/m/memory.stat", "cache 1\nhierarchical_memory_limit 300\n");
         assert_eq!(limit(groups, &mounts, &[unlimited, stat]), Some(300));
+    }
+
+    #[test]
+    fn available_memory_excludes_the_use_of_other_processes_but_not_the_page_cache() {
+        let available = |files: &[(&str, &str)]| {
+            least_available(|path| {
+                files.iter().find(|(name, _)| Path::new(name) == path).map(|(_, text)| (*text).to_owned())
+            })
+        };
+        let v2 = [
+            ("/proc/self/cgroup", "0::/a/b\n"),
+            ("/proc/self/mountinfo", V2),
+            ("/u/a/b/memory.max", "200\n"),
+            ("/u/a/b/memory.stat", "anon 10\nfile 150\n"),
+            ("/u/a/memory.max", "1000\n"),
+            ("/u/a/memory.stat", "anon 900\nfile 80\nshmem 30\n"),
+        ];
+        assert_eq!(available(&v2), Some(70));
+        let v1 = [
+            ("/proc/self/cgroup", "4:memory:/docker/a\n"),
+            ("/proc/self/mountinfo", V1),
+            ("/m/memory.limit_in_bytes", "500\n"),
+            ("/m/memory.stat", "rss 1\nshmem 1\ntotal_cache 90\ntotal_rss 400\ntotal_shmem 20\n"),
+        ];
+        assert_eq!(available(&v1), Some(80));
+        assert_eq!(available(&v1[..2]), None);
     }
 
     #[test]

@@ -5,6 +5,7 @@ pub mod installation;
 mod launcher;
 mod permissions;
 mod prepare;
+pub mod shadow;
 mod stop;
 
 use clap::Subcommand;
@@ -17,6 +18,8 @@ pub use self::check::CheckFiles;
 pub enum MigrateCommand {
     /// Inspect the running ZooKeeper, report blockers, and print the steps of its migration
     Check(check::CheckArguments),
+    /// Follow the live ensemble as an observer, and compare Zabra's data with ZooKeeper's
+    Shadow(shadow::ShadowArguments),
     /// Save ZooKeeper's flags and environment in scripts that start Zabra or ZooKeeper
     Prepare(prepare::PrepareArguments),
     /// Stop a ZooKeeper or Zabra server, and wait until it has ended
@@ -26,6 +29,7 @@ pub enum MigrateCommand {
 /// Runs a `zabra migrate` subcommand.
 pub fn run(command: &MigrateCommand, check_files: CheckFiles) -> Result<(), Failure> {
     match command {
+        MigrateCommand::Shadow(_) => unreachable!("the binary runs the shadow, because it contains a server"),
         MigrateCommand::Check(arguments) => check::run(arguments, check_files),
         MigrateCommand::Prepare(arguments) => prepare::run(arguments),
         MigrateCommand::Stop(arguments) => stop::run(arguments),

@@ -12,6 +12,7 @@ mod process;
 mod reloading;
 mod script;
 mod server;
+mod shadow;
 mod startup_output;
 mod unread_flags;
 
@@ -22,6 +23,7 @@ use zabra_config::Flags;
 use zabra_cli::exit::Failure;
 use zabra_cli::{client_configuration, stdio};
 use zabra_shell::ShellMode;
+use zabra_tools::migrate::MigrateCommand;
 use zabra_tools::{ask, bench, connection_check, data, digest, ensemble, status};
 
 fn main() -> ExitCode {
@@ -53,6 +55,7 @@ fn run(command: cli::Command) -> Result<(), Failure> {
         cli::Command::Container(command) => container::run(&command),
         cli::Command::Bench(command) => bench::run(&command),
         cli::Command::Ensemble(command) => ensemble::run(&command),
+        cli::Command::Migrate(MigrateCommand::Shadow(arguments)) => shadow::run(&arguments),
         cli::Command::Migrate(command) => zabra_tools::migrate::run(&command, server::check_files),
         cli::Command::Limit(command) => zabra_tools::clients::limit(&command),
         cli::Command::CloseSession(arguments) => zabra_tools::clients::close_session(&arguments),

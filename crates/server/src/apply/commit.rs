@@ -2,6 +2,7 @@
 //! waiting client.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -9,7 +10,7 @@ use parking_lot::MutexGuard;
 use tracing::error;
 use zabra_node::reply::{AfterReply, AppliedTxn, put_write_reply};
 use zabra_node::{Applied, ConnectingClient, Events, GateToken, ServingRole, WatchTable, WriteOutline};
-use zabra_proto::{OpCode, Txn, TxnHeader, decode_txn};
+use zabra_proto::{OpCode, Txn, TxnHeader, TxnType, decode_txn};
 use zabra_system::Clock;
 use zabra_tree::{DigestCheck, Tree};
 use zabra_types::{SessionId, WallTime, Xid, Zxid};
@@ -63,6 +64,8 @@ pub(crate) fn apply<'a>(
             Ok::<_, String>(())
         });
         core.stats.commit_count.add(step.applied);
+        core.stats.committed_bytes.add(step.applied_bytes);
+        core.stats.digest_matches.add(step.digest_matches);
         if step.commit_latency.is_some() {
             core.stats.request_commit_queued.add(step.applied);
         }
@@ -101,6 +104,8 @@ fn with_commit<R>(
         lines: &mut deferred.lines,
         feed: core.feed.as_ref().map(|feed| feed.queue.lock()),
         applied: 0,
+        applied_bytes: 0,
+        digest_matches: 0,
         now,
         wall: Clock::wall(),
         tally: Tally::new(stats, core.clock.at(now)),
@@ -115,6 +120,10 @@ fn with_commit<R>(
 #[cold]
 fn report_mismatch(core: &Core, zxid: Zxid, expected: u64, actual: u64) {
     let mismatches = &core.stats.digest_mismatches_count;
+    // Transactions are applied by one thread at a time.
+    if core.stats.first_digest_mismatch.load(Relaxed) == 0 {
+        core.stats.first_digest_mismatch.store(zxid.raw(), Relaxed);
+    }
     mismatches.increment();
     if core.storage.mismatch_log_rate.lock().admit(Instant::now()).is_ok() {
         error!(%zxid, expected, actual, total = mismatches.get(), "digest mismatch: the tree differs from the state that was expected when this transaction was prepared");
@@ -162,6 +171,8 @@ struct Commit<'a> {
     feed: Option<MutexGuard<'a, FeedQueue>>,
     /// The number of transactions applied so far.
     applied: u64,
+    applied_bytes: u64,
+    digest_matches: u64,
     now: Instant,
     wall: WallTime,
     tally: Tally<'a>,
@@ -194,8 +205,13 @@ impl Commit<'_> {
             let hints = self.serving_state.serving.hints(zxid);
             self.tree.apply_prepared(&header, &txn, hints, &mut events)
         };
-        if let DigestCheck::Mismatch { expected, actual } = self.tree.check_digest(zxid, digest) {
-            report_mismatch(core, zxid, expected, actual);
+        match self.tree.check_digest(zxid, digest) {
+            DigestCheck::Match => self.digest_matches += 1,
+            DigestCheck::Mismatch { expected, actual } => report_mismatch(core, zxid, expected, actual),
+            DigestCheck::Skipped => {}
+        }
+        if header.kind == TxnType::Reconfig.code() {
+            core.stats.committed_reconfigs.increment();
         }
         if let (Txn::CloseSession { .. }, Some(feed)) = (&txn, &core.feed) {
             feed.actors.lock().record_end(header.session, zxid);
@@ -207,6 +223,7 @@ impl Commit<'_> {
         record_namespace_writes(&mut self.tally, &txn);
         let Applied { waiter, ended } = self.serving_state.serving.applied(&header, &txn);
         self.applied += 1;
+        self.applied_bytes += payload.len() as u64;
         let age = u64::try_from(self.wall.millis() - header.time.millis()).unwrap_or(0);
         self.propagation_latency.record(age);
         if let Some(decided) = &mut self.commit_latency {

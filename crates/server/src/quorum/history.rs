@@ -1,7 +1,8 @@
 //! Access to the transaction log and snapshots for syncing: a leader sends them to its learners, and a
 //! learner receives a snapshot from its leader.
 
-use std::io::{self, BufRead, Write};
+use std::io::{self, BufRead, Read, Write};
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
 use tracing::warn;
@@ -21,6 +22,7 @@ use super::driver::handle_inputs;
 use super::options::log_sync_share;
 use crate::options;
 use crate::state::{Core, LogSearch};
+use crate::stats::Counter;
 
 /// Access to this server's transaction log and database.
 #[derive(Debug)]
@@ -73,9 +75,7 @@ impl HistoryStore for ServerHistory {
     }
 
     fn is_disk_low(&self) -> bool {
-        self.0
-            .upgrade()
-            .is_some_and(|core| core.storage.is_space_scarce.load(std::sync::atomic::Ordering::Relaxed))
+        self.0.upgrade().is_some_and(|core| core.storage.is_space_scarce.load(Relaxed))
     }
 
     fn read_log(
@@ -113,6 +113,9 @@ impl HistoryStore for ServerHistory {
 
     fn read_snapshot(&self, zxid: Zxid, input: &mut dyn BufRead) -> Result<(Tree, Suspension), String> {
         let core = self.core()?;
+        core.stats.received_snapshot_zxid.store(zxid.raw(), Relaxed);
+        core.stats.snapshots_received.increment();
+        let input = CountedInput { input, bytes: &core.stats.snapshot_bytes_received };
         // The leader's jute.maxbuffer may be larger than this server's.
         let mut tree =
             receive_database(input, zxid, options::tree(&core.config), FieldLimit(i32::MAX as usize))
@@ -123,5 +126,28 @@ impl HistoryStore for ServerHistory {
         // Wait for any snapshot in progress, which must not see two different databases.
         drop(core.storage.snapshotting.lock());
         Ok((tree, suspension))
+    }
+}
+
+/// A reader that counts the bytes that are taken from it.
+struct CountedInput<'a> {
+    input: &'a mut dyn BufRead,
+    bytes: &'a Counter,
+}
+
+impl Read for CountedInput<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.input.read(buffer).inspect(|len| self.bytes.add(*len as u64))
+    }
+}
+
+impl BufRead for CountedInput<'_> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        self.input.fill_buf()
+    }
+
+    fn consume(&mut self, len: usize) {
+        self.bytes.add(len as u64);
+        self.input.consume(len);
     }
 }

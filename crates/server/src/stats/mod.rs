@@ -219,6 +219,20 @@ stats! {
         ttl_nodes_created: Counter,
         /// TTL znodes that transactions deleted.
         ttl_nodes_deleted: Counter,
+        /// Applied transactions whose digest was compared with the tree's, and was equal.
+        digest_matches: Counter,
+        /// The zxid of the first transaction whose digest differed from the tree's, or 0.
+        first_digest_mismatch: AtomicI64,
+        /// The total length of the applied transactions.
+        committed_bytes: Counter,
+        /// Applied transactions that changed the ensemble's members.
+        committed_reconfigs: Counter,
+        /// Snapshots that a leader has begun to send to this server.
+        snapshots_received: Counter,
+        /// The zxid of the last of those snapshots.
+        received_snapshot_zxid: AtomicI64,
+        /// The bytes of those snapshots that have arrived.
+        snapshot_bytes_received: Counter,
         /// Frames and four-letter words received from clients.
         packets_received: Counter,
         /// Frames and four-letter word responses sent to clients, including watch events.

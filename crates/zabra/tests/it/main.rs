@@ -19,6 +19,7 @@ mod sasl;
 mod scripts;
 mod secure;
 mod server;
+mod shadow;
 mod shell;
 mod shell_extra;
 mod toolkits;

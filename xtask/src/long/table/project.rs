@@ -31,6 +31,7 @@ fn external() -> Vec<Piece> {
         .run("external", format!("{NEXTEST} --run-ignored=only -E {filter}"))
         .root()
         .zookeeper_clients()
+        .prepare("testing/interop/install 3.4.14 3.5.10")
         .cloudstack_clients()
         .programs(&["openssl", "kinit", "qemu-img", "restic", "jq", "tmux", "minio", "promtool", "ipmi_sim"])
         .nextest("")

@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use zabra_config::{Mode, ProviderClass};
-use zabra_probe::Release;
 
 use super::facts::{Facts, Host, Peer};
 use crate::migrate::launcher::{DEBIAN_CONF, Launcher};
 use crate::migrate::prepare::{START_ZABRA, START_ZOOKEEPER};
+use crate::migrate::shadow::can_be_shadowed;
 
 const BACKUP: &str = "~/before-zabra.backup";
 
@@ -126,11 +126,6 @@ pub(super) fn plan(facts: &Facts) -> Plan {
         ));
     }
     Plan { is_live, order, forward, back }
-}
-
-/// Older leaders count observers in the quorum for a new epoch (ZOOKEEPER-2959).
-fn can_be_shadowed(release: Release) -> bool {
-    release >= Release(3, 5, 4) || (Release(3, 4, 13)..Release(3, 5, 0)).contains(&release)
 }
 
 fn login_hint(facts: &Facts) -> String {
