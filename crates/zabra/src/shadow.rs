@@ -184,15 +184,15 @@ async fn follow(
     output: &mut Output,
     plan: &Plan,
 ) -> Ending {
-    let (sender, mut zxids) = mpsc::unbounded_channel();
-    tokio::spawn(members.poll_zxids(sender));
+    let (sender, mut answers) = mpsc::unbounded_channel();
+    tokio::spawn(members.poll(sender));
     let start = Instant::now();
     loop {
         if let Err(error) = watchdog.reset() {
             return Ending::Failed(format!("the shadow's watchdog process has ended ({error})"));
         }
-        while let Ok((at, zxid)) = zxids.try_recv() {
-            monitor.note_ensemble(at.saturating_duration_since(start), zxid);
+        while let Ok((at, answer)) = answers.try_recv() {
+            monitor.note_ensemble(at.saturating_duration_since(start), answer);
         }
         let ending = monitor.update(read(server, watchdog.scratch(), start.elapsed()));
         if let Some(ending) = server.failure().map(Ending::Failed).or(ending) {

@@ -12,6 +12,8 @@ const PACKET_OVERHEAD: u64 = 100;
 const QUERY_ALLOWANCE: Duration = Duration::from_secs(10);
 /// A shadow that has followed waits this many times longer for a leader, because an election may be slow.
 const ELECTION_FACTOR: u32 = 3;
+/// The number of times that the shadow may connect to the same leader again.
+const RECONNECTIONS_MAX: u32 = 3;
 
 /// The conditions under which the shadow leaves. Sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
@@ -29,6 +31,14 @@ pub(super) struct Limits {
     pub(super) assumed_txn_len: u64,
     pub(super) memory_reserve: u64,
     pub(super) disk_reserve: u64,
+}
+
+/// A member's report of the ensemble's progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Answer {
+    pub(super) zxid: Zxid,
+    /// The length in bytes of the last proposal, which only the leader reports.
+    pub(super) proposal_len: Option<u64>,
 }
 
 /// The state of the observer and its host at one moment.
@@ -59,6 +69,8 @@ pub(super) enum Ending {
     NoAnswer,
     /// The same leader has begun to send another snapshot.
     RepeatedSnapshot,
+    /// The connection to the same leader was lost too often.
+    Unstable,
     Reconfigured,
     Failed(String),
 }
@@ -95,6 +107,10 @@ pub(super) struct Monitor {
     sync_start: Option<Zxid>,
     /// The total of snapshot bytes before the current synchronization.
     earlier_snapshot_bytes: u64,
+    /// The last two proposal lengths that a leader has reported.
+    proposal_lens: [u64; 2],
+    /// The number of times that the shadow has synchronized again in this epoch.
+    reconnections: u32,
     last_answer: Duration,
     last_progress: Duration,
     first_followed: Option<Duration>,
@@ -110,6 +126,8 @@ impl Monitor {
             missing: VecDeque::new(),
             sync_start: None,
             earlier_snapshot_bytes: 0,
+            proposal_lens: [0; 2],
+            reconnections: 0,
             last_answer: Duration::ZERO,
             last_progress: Duration::ZERO,
             first_followed: None,
@@ -121,11 +139,14 @@ impl Monitor {
         self.status
     }
 
-    /// Records that a member has reported `zxid` as its last.
-    pub(super) fn note_ensemble(&mut self, at: Duration, zxid: Zxid) {
+    pub(super) fn note_ensemble(&mut self, at: Duration, Answer { zxid, proposal_len }: Answer) {
         self.last_answer = at;
+        if let Some(len) = proposal_len {
+            self.proposal_lens = [self.proposal_lens[1], len];
+        }
         // A later epoch has another leader, which queues nothing until the shadow has connected to it.
-        if self.status.replication.epoch.is_none_or(|epoch| zxid.epoch() <= epoch) {
+        let is_current = self.status.replication.epoch.is_none_or(|epoch| zxid.epoch() <= epoch);
+        if is_current && Some(zxid) >= self.newest {
             self.newest = Some(zxid);
             self.missing.push_back((at, zxid));
         }
@@ -140,8 +161,14 @@ impl Monitor {
         }
         if let Some(epoch) = now.epoch {
             self.first_followed.get_or_insert(at);
-            let is_change = self.last_epoch.replace(epoch).is_some_and(|last| last != epoch);
-            self.status.leader_changes += u64::from(is_change);
+            match self.last_epoch.replace(epoch) {
+                Some(last) if last != epoch => {
+                    self.status.leader_changes += 1;
+                    self.reconnections = 0;
+                }
+                Some(_) if before.epoch.is_none() => self.reconnections += 1,
+                _ => {}
+            }
         }
         if now.leader.is_none() || now.epoch.is_some() {
             self.earlier_snapshot_bytes = now.snapshot_bytes;
@@ -178,8 +205,10 @@ impl Monitor {
             let done = if newest.epoch() == reached.epoch() { reached.counter() } else { 0 };
             u64::from(newest.counter() - done)
         });
-        let txn_len =
+        let average =
             now.transaction_bytes.checked_div(now.transactions).unwrap_or(self.limits.assumed_txn_len);
+        // An average hides a burst of large writes. One large proposal is no burst, so the smaller of two counts.
+        let txn_len = average.max(self.proposal_lens[0].min(self.proposal_lens[1]));
         status.queue_len = status.transactions_behind.saturating_mul(txn_len.saturating_add(PACKET_OVERHEAD));
     }
 
@@ -195,6 +224,7 @@ impl Monitor {
             (reading.disk_free.is_some_and(|left| left < limits.disk_reserve), Ending::LowDisk),
             (status.lag > lag_limit || status.queue_len > limits.queue_len, Ending::Behind),
             (new_snapshots > u64::from(!is_same_epoch), Ending::RepeatedSnapshot),
+            (self.reconnections > RECONNECTIONS_MAX, Ending::Unstable),
             // The observer keeps its member list, and cannot rule out that a new member has its id.
             (now.reconfigs > 0, Ending::Reconfigured),
             (since(self.last_progress) > wait, Ending::NoLeader),
@@ -245,7 +275,9 @@ mod tests {
         let mut monitor = Monitor::new(limits);
         (0..100).find_map(|second| {
             let (at, (answer, replication)) = (Duration::from_secs(second.into()), state(second));
-            answer.into_iter().for_each(|zxid| monitor.note_ensemble(at, zxid));
+            answer
+                .into_iter()
+                .for_each(|zxid| monitor.note_ensemble(at, Answer { zxid, proposal_len: None }));
             Some((second, monitor.update(Reading { at, replication, ..Reading::default() })?))
         })
     }
@@ -265,6 +297,26 @@ mod tests {
     fn long_queue_ends_the_shadow_before_the_lag_limit() {
         let ended = run(LIMITS, |second| (Some(zxid(1, 400 * second)), following(zxid(1, 0))));
         assert_eq!(ended, Some((3, Ending::Behind)));
+    }
+
+    #[test]
+    fn burst_of_large_writes_during_a_snapshot_counts_at_its_size() {
+        let ending = |lens: [u64; 3]| {
+            let mut monitor = Monitor::new(LIMITS);
+            (1..).zip(lens).find_map(|(second, len)| {
+                let at = Duration::from_secs(second.into());
+                monitor.note_ensemble(at, Answer { zxid: zxid(1, 100 * second), proposal_len: Some(len) });
+                monitor.update(Reading { at, replication: syncing(second), ..Reading::default() })
+            })
+        };
+        assert_eq!(ending([100, 500_000, 500_000]), Some(Ending::Behind));
+        assert_eq!(ending([100, 500_000, 100]), None);
+    }
+
+    #[test]
+    fn shadow_leaves_a_leader_that_it_keeps_losing() {
+        let state = |second: u32| if second % 2 == 1 { syncing(0) } else { following(zxid(1, 1)) };
+        assert_eq!(run(LIMITS, |second| (Some(zxid(1, 1)), state(second))), Some((8, Ending::Unstable)));
     }
 
     #[test]

@@ -101,11 +101,19 @@ impl Plan {
         log_len(self.snapshot_len)
     }
 
+    fn has_release_before_3_6(&self) -> bool {
+        let mut releases = self.facts.versions.iter().filter_map(|(_, version)| Release::of(version));
+        releases.any(|release| release < Release(3, 6, 0))
+    }
+
+    /// Returns the number of voters that do not serve clients, or whose client address is unknown.
+    pub(super) fn silent_voters(&self) -> usize {
+        self.voters.saturating_sub(self.facts.voters_serving)
+    }
+
     /// Returns why transactions may have no digest, if a reason is known.
     pub(super) fn why_no_digest(&self) -> Option<&'static str> {
-        let is_old =
-            |(_, version): &(_, String)| Release::of(version).is_some_and(|it| it < Release(3, 6, 0));
-        if self.facts.versions.iter().any(is_old) {
+        if self.has_release_before_3_6() {
             Some("ZooKeeper has no digests before 3.6")
         } else {
             (!self.has_digest).then_some("digest.enabled is false")
@@ -123,6 +131,14 @@ impl Plan {
                 );
                 return Err(Failure::new(Code::Invocation, text));
             }
+        }
+        if self.silent_voters() > 0 && self.has_release_before_3_6() {
+            let text = format!(
+                "only {} of {} voters answer `srvr`, so the others may run a release that counts observers as voters \
+                 (ZOOKEEPER-2959). Start them, or add each client port to a copy of zoo.cfg, as in server.1=host:2888:3888;2181.",
+                self.facts.voters_serving, self.voters
+            );
+            return Err(Failure::new(Code::Incomplete, text));
         }
         Ok(())
     }
@@ -201,6 +217,14 @@ pub(super) mod tests {
             let checked = plan(facts(&format!("{release}-abc, built on 01/01/2020"))).check_releases();
             assert_eq!(checked.is_ok(), is_safe, "{release}");
         }
+    }
+
+    #[test]
+    fn silent_voter_is_refused_beside_an_old_release() {
+        let is_accepted = |version, voters_serving| {
+            Plan { voters: 3, ..plan(Facts { voters_serving, ..facts(version) }) }.check_releases().is_ok()
+        };
+        assert!(is_accepted("3.4.14", 3) && !is_accepted("3.4.14", 2) && is_accepted("3.9.5", 2));
     }
 
     #[test]

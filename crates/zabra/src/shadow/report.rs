@@ -37,7 +37,7 @@ pub(super) fn plan_text(plan: &Plan) -> String {
             .to_owned(),
         format!("Shadow    joins as observer {}, without a vote or a client port.", plan.id),
         format!(
-            "          It leaves if it lags by {} ({} during a snapshot) or by {} of writes.",
+            "          It leaves if it lags by {} ({} during a snapshot) or by about {} of writes.",
             duration(limits.lag),
             duration(limits.sync_lag),
             HumanBytes(limits.queue_len),
@@ -56,6 +56,9 @@ pub(super) fn plan_text(plan: &Plan) -> String {
                 .to_owned(),
         );
     }
+    if plan.silent_voters() > 0 {
+        lines.insert(1, format!("          Only {} of the voters answered.", facts.voters_serving));
+    }
     lines.join("\n")
 }
 
@@ -65,6 +68,7 @@ pub(super) fn plan_json(plan: &Plan) -> Value {
         "event": "plan",
         "versions": versions(plan),
         "voters": plan.voters,
+        "voters_answered": facts.voters_serving,
         "znodes": facts.znodes,
         "id": plan.id.get(),
         "snapshot_bytes": plan.snapshot_len,
@@ -206,6 +210,7 @@ pub(super) fn result_json(
             Ending::NoLeader => "no_leader",
             Ending::NoAnswer => "no_answer",
             Ending::RepeatedSnapshot => "repeated_snapshot",
+            Ending::Unstable => "unstable",
             Ending::Reconfigured => "reconfigured",
             Ending::Failed(_) => "failed",
         },
@@ -290,6 +295,10 @@ fn early_ending(
                 "the shadow lost its connection, and left to spare the leader a second snapshot; the leader's log may show \
                  the cause{log}"
             ),
+        ),
+        Ending::Unstable => (
+            Code::Incomplete,
+            format!("the shadow left, because it kept losing its connection to the leader; check the network{log}"),
         ),
         Ending::Reconfigured => (
             Code::Incomplete,

@@ -7,12 +7,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
 use zabra_cli::exit::{Code, Failure};
 use zabra_client::Dial;
 use zabra_config::Config;
-use zabra_probe::{SrvrFields, query_srvr, query_srvr_all, send_four_letter_word};
+use zabra_probe::{SrvrFields, parse_srvr, query_srvr_all, send_four_letter_word};
 use zabra_types::Zxid;
+
+use super::monitor::Answer;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The file system type that `statfs` reports for tmpfs.
@@ -29,6 +32,8 @@ pub(super) struct Members {
 pub(super) struct Facts {
     /// The address and the version string of each member that serves clients.
     pub(super) versions: Vec<(String, String)>,
+    /// The number of voters among them.
+    pub(super) voters_serving: usize,
     pub(super) znodes: u64,
     /// The total length of the paths and data, if a member allows `mntr`.
     pub(super) data_len: Option<u64>,
@@ -68,6 +73,7 @@ pub(super) async fn gather(
     let device = |dir: &Path| fs::metadata(dir).map(|found| found.dev()).ok();
     Ok(Facts {
         versions: serving.iter().map(|(address, srvr)| (address.clone(), srvr.version.clone())).collect(),
+        voters_serving: serving.iter().filter(|(_, srvr)| srvr.mode != "observer").count(),
         znodes: serving.iter().filter_map(|(_, srvr)| srvr.nodes.parse().ok()).max().unwrap_or(0),
         data_len: members.data_len(&serving).await,
         snapshot_len: newest_snapshot_len(&storage.data_dir),
@@ -129,23 +135,71 @@ impl Members {
         len.trim().parse().ok()
     }
 
-    /// Sends the ensemble's last zxid every second. It does not come through the leader's queue, so it shows how long
-    /// that queue is, even if the clocks differ.
-    pub(super) async fn poll_zxids(self, zxids: UnboundedSender<(Instant, Zxid)>) {
-        for address in self.addresses.iter().cycle() {
-            while let Some(zxid) = self.last_zxid(address).await {
-                if zxids.send((Instant::now(), zxid)).is_err() {
-                    return;
-                }
-                sleep(POLL_INTERVAL).await;
+    /// Sends the leader's last zxid every second. It does not come through the leader's queue, so it shows how long
+    /// that queue is, even if the clocks differ. Any other member may lag too, so without the leader all are asked.
+    pub(super) async fn poll(self, answers: UnboundedSender<(Instant, Answer)>) {
+        let mut leader = None;
+        while !answers.is_closed() {
+            let mut queries = JoinSet::new();
+            for address in leader.take().map_or_else(|| self.addresses.clone(), |address| vec![address]) {
+                let dial = Arc::clone(&self.dial);
+                queries
+                    .spawn(async move { (send_four_letter_word(&*dial, &address, "srvr").await, address) });
             }
-            sleep(POLL_INTERVAL / 4).await;
+            while let Some(Ok((text, address))) = queries.join_next().await {
+                let Some((answer, is_leader)) = text.ok().as_deref().and_then(parse_answer) else { continue };
+                let _ = answers.send((Instant::now(), answer));
+                if is_leader {
+                    leader = Some(address);
+                    break;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
         }
     }
+}
 
-    async fn last_zxid(&self, address: &str) -> Option<Zxid> {
-        let answer = query_srvr(&*self.dial, address).await;
-        let zxid = answer.srvr_fields().filter(|_| answer.is_member())?.zxid.strip_prefix("0x")?;
-        i64::from_str_radix(zxid, 16).ok().map(Zxid::from_raw)
+/// Parses a serving member's response to `srvr`. Also returns whether that member is the leader.
+fn parse_answer(text: &str) -> Option<(Answer, bool)> {
+    let parsed = parse_srvr(text);
+    let srvr = parsed.srvr_fields().filter(|_| parsed.is_member())?;
+    let zxid = Zxid::from_raw(i64::from_str_radix(srvr.zxid.strip_prefix("0x")?, 16).ok()?);
+    let sizes = text.lines().find_map(|line| line.strip_prefix("Proposal sizes last/min/max: "));
+    let proposal_len = sizes.and_then(|sizes| sizes.split('/').next()?.parse().ok());
+    Some((Answer { zxid, proposal_len }, srvr.mode == "leader"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    async fn member(srvr: &'static str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        tokio::spawn(async move {
+            while let Ok((mut stream, _)) = listener.accept().await {
+                let _ = stream.read_exact(&mut [0; 4]).await;
+                let _ = stream.write_all(srvr.as_bytes()).await;
+            }
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn lag_is_measured_against_the_leader() {
+        let addresses = vec![
+            member("Zxid: 0x5\nMode: follower\n").await,
+            member("Zxid: 0x9\nMode: leader\nProposal sizes last/min/max: 70/48/900\n").await,
+        ];
+        let (sender, mut answers) = tokio::sync::mpsc::unbounded_channel();
+        tokio::spawn(Members { dial: Arc::new(zabra_client::Tcp), addresses }.poll(sender));
+        let leaders = Answer { zxid: Zxid::from_raw(9), proposal_len: Some(70) };
+        if answers.recv().await.unwrap().1 != leaders {
+            assert_eq!(answers.recv().await.unwrap().1, leaders);
+        }
+        assert_eq!(answers.recv().await.unwrap().1, leaders);
     }
 }
