@@ -64,7 +64,7 @@ pub struct LinkOptions {
     pub port: PortOptions,
     /// The quorum addresses of the other members.
     pub members: Directory,
-    /// The size limit for a field in a packet on an incoming connection. Packets from the leader have no limit.
+    /// The size limit for a field in a packet on an incoming connection. The leader may send at least 64 MiB.
     pub field_limit: FieldLimit,
     /// The maximum number of open quorum connections. Further incoming connections are closed.
     pub links_max: usize,

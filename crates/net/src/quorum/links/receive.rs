@@ -33,6 +33,8 @@ const PACKET_LEN_TYPICAL: usize = 128;
 const BACKLOG_CHECK_LEN: usize = 1 << 20;
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
+/// The size of the largest znode that can be read from a snapshot. The leader may always send this much.
+const STORABLE_LEN: usize = 64 << 20;
 /// The offset of the body's length in a packet.
 const BODY_LEN_OFFSET: usize = 12;
 /// The length of the session, xid and opcode at the start of a REQUEST packet's body.
@@ -62,8 +64,10 @@ pub(super) async fn run(
 ) -> LinkError {
     // A quorum can commit the leader's transactions without this server, so refusing one would only keep this server
     // out of the ensemble. The buffer grows with the data that arrives, not with the announced length.
-    let limit =
-        if sender == Sender::Leader { FieldLimit(i32::MAX as usize) } else { inner.options.field_limit };
+    let limit = match sender {
+        Sender::Leader => FieldLimit(inner.options.field_limit.0.max(STORABLE_LEN)),
+        Sender::Learner | Sender::ObserverOfFollower => inner.options.field_limit,
+    };
     let mut decoder = PacketDecoder::new(limit);
     let mut unchecked = 0;
     let mut last_progress = Instant::now();
