@@ -335,6 +335,28 @@ async function mergesConnections(page, server) {
 }
 
 /** A new standalone server, whose pages are all empty. */
+async function quietPlots(page, { server }) {
+  await page.goto(`${server.url}/console/`);
+  const plotted = (rates) => page.evaluate(async (all) => {
+    const { smoothed } = await import(new URL("series.js", location.href));
+    const latency = (reads) => (reads > 0 ? { averageMs: 2, p99Ms: 3 } : null);
+    const samples = all.map((reads, at) => ({ time: at * 1000, reads, writes: 0, readLatency: latency(reads), writeLatency: null, syncLatency: null }));
+    return smoothed(samples).slice(15).map(({ reads, readLatency }) => [reads, readLatency?.averageMs]);
+  }, rates);
+  const bursts = (rate) => Array.from({ length: 18 }, (_, at) => (at % 3 === 0 ? rate : 0));
+  assert.deepEqual(await plotted(bursts(6)), [[2, 2], [2, 2], [2, 2]]);
+  assert.deepEqual(await plotted(bursts(600)), [[600, 2], [0, undefined], [0, undefined]]);
+
+  await page.route("**/api/v1/series*", async (route) => {
+    const json = await (await route.fetch()).json();
+    for (const sample of json.servers.flatMap(({ samples }) => samples)) Object.assign(sample, { reads: 3, readLatency: { averageMs: 0, p99Ms: 0 } });
+    await route.fulfill({ json });
+  });
+  await page.reload();
+  await page.locator(".plot", { hasText: "Read latency" }).getByText("Below 1 ms throughout").waitFor();
+  await page.unrouteAll({ behavior: "ignoreErrors" });
+}
+
 async function standalone(page, { server }) {
   await page.goto(`${server.url}/console/`);
   await sees(page, "the standalone server is up");
@@ -455,6 +477,7 @@ export async function test(browser) {
     }
   });
   await withEnsemble(browser, 1, async (page, rig) => {
+    await quietPlots(page, rig);
     await standalone(page, rig);
     await remote(page, rig);
   });

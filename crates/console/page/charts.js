@@ -6,7 +6,7 @@ import { serverName } from "./ensemble.js";
 import { bytes, compact, count, milliseconds, percent, rate } from "./format.js";
 import { POLL } from "./parts.js";
 import { createPlot, plots } from "./plot.js";
-import { createSeries } from "./series.js";
+import { createSeries, smoothed } from "./series.js";
 import { section, segmented } from "./widgets.js";
 
 /** @typedef {(sample: import("./series.js").Sample) => number | null | undefined} Value */
@@ -19,7 +19,8 @@ const perSecond = (/** @type {number} */ value) => (value < 1000 ? rate(value) :
 
 /** @type {(title: string, field: "readLatency" | "writeLatency" | "syncLatency") => Chart} */
 const latency = (title, field) => ({
-  title, format: milliseconds, clipSpikes: true, lines: { Average: (sample) => sample[field]?.averageMs, p99: (sample) => sample[field]?.p99Ms },
+  title, format: milliseconds, clipSpikes: true, whenZero: "Below 1 ms throughout",
+  lines: { Average: (sample) => sample[field]?.averageMs, p99: (sample) => sample[field]?.p99Ms },
 });
 
 /** @type {Chart[]} A server's page draws all lines of a chart. The overview draws the first one, for each server. */
@@ -64,9 +65,6 @@ export function openCharts(server, onChange) {
     stop.again();
   };
 
-  /** @type {(id: number, value: Value) => import("./plot.js").Point[]} */
-  const points = (id, value) => series.of(id).map((sample) => [sample.time, value(sample)]);
-
   /** @param {import("./ensemble.js").Ensemble} ensemble */
   const draw = ({ members, elections, server: { time } }) => {
     const to = Math.max(time, ...members.map(({ id }) => series.of(id).at(-1)?.time ?? 0));
@@ -74,6 +72,9 @@ export function openCharts(server, onChange) {
     // The default range shrinks to the existing history, so that the plots of a new server are not nearly empty.
     const from = Math.max(to - range * 1000, range === SHORTEST ? first : 0);
     const marks = elections.map((election) => ({ time: election.time, label: describeElection(election).what }));
+    const samples = new Map(members.map(({ id }) => [id, smoothed(series.of(id))]));
+    /** @type {(id: number, value: Value) => import("./plot.js").Point[]} */
+    const points = (id, value) => (samples.get(id) ?? []).map((sample) => [sample.time, value(sample)]);
     const subject = server === "all" && members.length === 1 ? members[0].id : server;
     return section({
       title: "Activity",

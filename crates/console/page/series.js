@@ -70,3 +70,45 @@ export function trendOf(servers) {
   const length = Math.min(120, Math.max(0, ...servers.map((samples) => samples.length))) / WINDOW;
   return Array.from({ length }, (_, age) => loadOf(servers, age)).reverse();
 }
+
+/** The number of requests that a plotted point should be based on, and the most samples that it may span. */
+const STEADY_REQUESTS = 100;
+const SPAN_MAX = 15;
+
+/** @type {(samples: Sample[], rate: "reads" | "writes", field: "readLatency" | "writeLatency" | "syncLatency") => Latency} */
+function latencyOf(samples, rate, field) {
+  let [requests, waited, p99Ms] = [0, 0, 0];
+  for (const { [field]: latency, [rate]: perSecond } of samples) {
+    if (!latency) continue;
+    // A server also writes its log for the clients of other members.
+    const weight = field === "syncLatency" ? 1 : perSecond;
+    [requests, waited, p99Ms] = [requests + weight, waited + weight * latency.averageMs, Math.max(p99Ms, latency.p99Ms)];
+  }
+  return requests > 0 ? { averageMs: waited / requests, p99Ms } : null;
+}
+
+/**
+ * Replaces the rates and latencies of a quiet server with moving averages, because a sample with a few requests is
+ * mostly noise. A busy server's samples stay as they are, so that a short outage remains visible.
+ * @param {Sample[]} samples
+ * @returns {Sample[]}
+ */
+export function smoothed(samples) {
+  if (samples.length < 2) return samples;
+  const seconds = (samples[samples.length - 1].time - samples[0].time) / (samples.length - 1) / 1000;
+  const [reads, writes] = /** @type {const} */ (["reads", "writes"]).map((rate) => {
+    const active = samples.map((sample) => sample[rate]).filter((value) => value > 0).sort((a, b) => a - b);
+    const span = Math.ceil(Math.min(STEADY_REQUESTS / ((active[active.length >> 1] ?? 0) * seconds), SPAN_MAX / seconds - 0.5));
+    return (/** @type {number} */ index) => samples.slice(Math.max(index + 1 - Math.max(span, 1), 0), index + 1);
+  });
+  /** @type {(window: Sample[], rate: "reads" | "writes") => number} */
+  const mean = (window, rate) => window.reduce((sum, sample) => sum + sample[rate], 0) / window.length;
+  return samples.map((sample, index) => ({
+    ...sample,
+    reads: mean(reads(index), "reads"),
+    writes: mean(writes(index), "writes"),
+    readLatency: latencyOf(reads(index), "reads", "readLatency"),
+    writeLatency: latencyOf(writes(index), "writes", "writeLatency"),
+    syncLatency: latencyOf(writes(index), "writes", "syncLatency"),
+  }));
+}

@@ -16,6 +16,7 @@ import { button } from "./widgets.js";
  * @property {string} [scale] "bytes" or "whole"; see `valueTicks`.
  * @property {number} [max] The axis reaches at least this value.
  * @property {boolean} [clipSpikes] Cuts off rare peaks that would flatten the rest. The enlarged plot shows them.
+ * @property {string} [whenZero] A note for a plot whose values are all too small to measure.
  */
 
 /** The size of the drawing in its own units. It is stretched to fit, so all text is HTML. */
@@ -88,7 +89,7 @@ function valueAt({ points, pause }, time) {
  * @param {Options} options
  * @param {(() => void) | null} enlarge Null if this is the enlarged plot.
  */
-function createView({ title, format, scale, max = 0, clipSpikes }, enlarge) {
+function createView({ title, format, scale, max = 0, clipSpikes, whenZero }, enlarge) {
   const element = h("figure", { class: enlarge ? "plot" : "plot plot-large" });
   const legend = h("ul", { class: "plot-legend" });
   const note = h("span", { class: "hint" });
@@ -157,6 +158,7 @@ function createView({ title, format, scale, max = 0, clipSpikes }, enlarge) {
         return h("g", { style: line.style }, lines.length === 1 && h("path", { class: "area", d: area }), h("path", { d: outline }));
       })),
       values.length === 0 && h("p", { class: "plot-empty" }, "No data in this period"),
+      whenZero !== undefined && values.length > 0 && peak === 0 && h("p", { class: "plot-empty" }, whenZero),
       own(hairline)),
       own(legend));
     paintCursor();
