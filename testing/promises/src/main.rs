@@ -13,6 +13,7 @@ mod schema;
 mod shape;
 mod subject;
 mod surfaces;
+mod text;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

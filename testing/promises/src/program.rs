@@ -105,7 +105,7 @@ impl Program {
     fn command(&self, arguments: &str) -> Command {
         let mut command = Command::new(&self.binary);
         // Variables such as ZABRA_SERVER or CLOUDSTACK_ENDPOINT would point the commands at a real deployment.
-        command.env_clear().env("HOME", self.directory()).current_dir(self.directory());
+        command.env_clear().env("HOME", self.directory()).env("TZ", "UTC").current_dir(self.directory());
         command.args(arguments.split_whitespace().map(|word| word.replace("%20", " ")));
         command
     }

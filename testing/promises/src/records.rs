@@ -8,8 +8,15 @@ use std::path::{Path, PathBuf};
 use crate::Result;
 use crate::entries::Entries;
 
-/// The commit of the first release, for which only the Rust API was recorded.
-const FIRST_RELEASE: &str = "6a37474";
+/// Returns the releases that have no record of a public interface.
+fn unrecorded(surface: &str) -> &'static [&'static str] {
+    match surface {
+        "rust" => &[],
+        "piped-zabra" => &["6a37474", "e200f0f"],
+        "piped-corral" => &["6a37474", "e200f0f", "2d030332"],
+        _ => &["6a37474"],
+    }
+}
 
 /// The recorded public interfaces of all releases.
 pub(crate) struct Records {
@@ -28,7 +35,7 @@ impl Records {
         for release in fs::read_dir(self.home.join("records"))? {
             let release = release?;
             let file = release.path().join(format!("{surface}.txt"));
-            if surface == "rust" || release.file_name() != FIRST_RELEASE {
+            if unrecorded(surface).iter().all(|name| release.file_name() != *name) {
                 releases.insert(release.file_name().to_string_lossy().into_owned(), read(&file)?);
             }
         }

@@ -8,6 +8,7 @@ mod config;
 mod container;
 mod exit_codes;
 mod json;
+mod piped;
 mod python;
 mod routes;
 mod rust;
@@ -33,6 +34,10 @@ pub(crate) enum Surface {
     ExitCodes,
     /// Fields of --json output
     Json,
+    /// Text that zabra prints into a pipe
+    PipedZabra,
+    /// Text that corral prints into a pipe
+    PipedCorral,
     /// Routes of the admin server, the console and Corral
     Http,
     /// CloudStack commands, parameters and response fields
@@ -58,6 +63,8 @@ impl Surface {
             Self::Cli => cli::observe(subject),
             Self::ExitCodes => exit_codes::observe(subject),
             Self::Json => json::observe(subject),
+            Self::PipedZabra => piped::observe_zabra(subject, recorded.is_none()),
+            Self::PipedCorral => piped::observe_corral(subject, recorded.is_none()),
             Self::Http => routes::observe(subject),
             Self::Cloudstack => cloudstack::observe(subject),
             Self::Config => config::observe(subject, recorded),
