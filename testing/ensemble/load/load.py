@@ -73,7 +73,8 @@ class Writer:
             time.sleep(max(0, due - time.monotonic()))
         at_last = self.session_at_last()
         fates = ranges(self.acknowledged), ranges(self.unknown)
-        say("done", self.number, f"{self.session:x}", f"{at_last:x}", *fates)
+        # ZooKeeper 3.4.5 can make negative session ids.
+        say("done", self.number, f"{self.session % 2**64:x}", f"{at_last % 2**64:x}", *fates)
 
     def session_at_last(self):
         """The id of the session, which kazoo tells only while it is connected."""

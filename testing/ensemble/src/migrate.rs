@@ -1,16 +1,21 @@
 //! Rolling migration test. Replaces the servers of an ensemble one by one, keeping their data directories,
-//! while clients write.
+//! while clients write. A release that cannot run beside Zabra is replaced on all servers at once.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
+use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use zabra_testkit::{Ensemble, EnsembleSpec, Member, RawRequest, ServerSpec, ZooKeeperInstall};
+use zabra_testkit::{
+    Ensemble, EnsembleSpec, Member, Program, RawRequest, ServerSpec, ZooKeeperInstall, free_port,
+};
 
+use crate::client::expect;
 use crate::kind::{Programs, ServerKind};
 use crate::load::{Library, Load};
+use crate::release::Feature;
 use crate::verdict::{self, MigrationStep, now_ms};
 use crate::{Failure, agree, chain};
 
@@ -49,9 +54,16 @@ const SNAP_SYNC_LOG_LINE: &str = "Getting a snapshot from leader";
 /// Runs the test and returns whether it passed.
 pub(crate) fn run(args: &Args) -> Result<bool, Failure> {
     let programs = Programs::find(args.rehearse, args.release.as_deref())?;
-    let server = ServerSpec::new(programs.of(ServerKind::ZooKeeper)).with_property("interop.log", "INFO");
-    let mut migration =
-        Migration { ensemble: EnsembleSpec::new(server, VOTERS).start()?, programs, steps: Vec::new() };
+    let mut server = ServerSpec::new(programs.of(ServerKind::ZooKeeper)).with_property("interop.log", "INFO");
+    if !programs.release.has(Feature::InitialSnapshot) {
+        server = server.with("snapshot.trust.empty", "true");
+    }
+    let mut migration = Migration {
+        ensemble: EnsembleSpec::new(server, VOTERS).start()?,
+        programs,
+        steps: Vec::new(),
+        admin_port: None,
+    };
     let mut out = io::stdout();
     match migration.run_steps(args, &mut out) {
         Ok(()) => {
@@ -72,6 +84,8 @@ struct Migration {
     ensemble: Ensemble,
     programs: Programs,
     steps: Vec<MigrationStep>,
+    /// The admin port of the last replaced server, if it runs Zabra. The others may have cached an older status.
+    admin_port: Option<u16>,
 }
 
 impl Migration {
@@ -92,10 +106,16 @@ impl Migration {
                 MIN_REPORTED_STALL,
             )?);
         }
-        self.step("nothing happens", args, |_| Ok(()))?;
+        self.step("nothing happens", args, |it| it.check_status(it.programs.release.needs_stop()))?;
         for _ in 0..args.rounds {
             for kind in [ServerKind::Zabra, ServerKind::ZooKeeper] {
-                self.replace_all(kind, args)?;
+                if self.programs.release.needs_stop() {
+                    self.step(&format!("all become {kind:?}"), args, |it| {
+                        it.replace_at_once(kind, args.kill)
+                    })?;
+                } else {
+                    self.replace_in_turn(kind, args)?;
+                }
             }
         }
         let alive = loads.iter().map(|load| verdict::owners(load, servers[0], args.clients));
@@ -125,7 +145,7 @@ impl Migration {
     }
 
     /// Restarts each server with the implementation `kind`: the followers first, then the leader.
-    fn replace_all(&mut self, kind: ServerKind, args: &Args) -> Result<(), Failure> {
+    fn replace_in_turn(&mut self, kind: ServerKind, args: &Args) -> Result<(), Failure> {
         let mut left: Vec<u8> = (1..=VOTERS).collect();
         while !left.is_empty() {
             let leader = self.ensemble.wait_leader()?;
@@ -133,13 +153,26 @@ impl Migration {
             let id = left.remove(at);
             let role = if id == leader { "the leader" } else { "a follower" };
             self.step(&format!("{id}, {role}, becomes {kind:?}"), args, |it| {
-                it.replace(id, kind, args.kill)
+                it.stop(id, kind, args.kill)?;
+                it.ensemble.start()?;
+                it.check_status(false)
             })?;
         }
         Ok(())
     }
 
-    fn replace(&mut self, id: u8, kind: ServerKind, kill: bool) -> Result<(), Failure> {
+    /// Stops the followers and then the leader, and starts all of them with the implementation `kind`.
+    fn replace_at_once(&mut self, kind: ServerKind, kill: bool) -> Result<(), Failure> {
+        let leader = self.ensemble.wait_leader()?;
+        for id in (1..=VOTERS).filter(|id| *id != leader).chain([leader]) {
+            self.stop(id, kind, kill)?;
+        }
+        self.ensemble.start()?;
+        self.check_status(kind == ServerKind::ZooKeeper)
+    }
+
+    /// Stops a server, which will start as `kind` next time. Only Zabra gets an admin server.
+    fn stop(&mut self, id: u8, kind: ServerKind, kill: bool) -> Result<(), Failure> {
         let program = self.programs.of(kind);
         let member = self.ensemble.member_mut(id);
         if kill {
@@ -147,8 +180,38 @@ impl Migration {
         } else {
             member.server_mut().stop()?
         }
+        self.admin_port = None;
+        let is_zabra = matches!(program, Program::Native(_));
+        let config = &mut member.server_mut().spec_mut().config;
+        config.set("admin.enableServer", is_zabra);
+        if is_zabra {
+            let port = free_port()?;
+            config.set("admin.serverAddress", "127.0.0.1");
+            config.set("admin.serverPort", port);
+            self.admin_port = Some(port);
+        }
         member.set_program(program);
-        member.server_mut().start()?;
+        Ok(())
+    }
+
+    /// Checks that both forms of `zabra status` find no fault, and whether the release gets a warning.
+    fn check_status(&self, warns: bool) -> Result<(), Failure> {
+        let Program::Native(zabra) = &self.programs.zabra else { return Ok(()) };
+        let servers: Vec<_> =
+            self.ensemble.members().map(|member| member.server().addr().to_string()).collect();
+        for target in self
+            .admin_port
+            .map(|port| format!("http://127.0.0.1:{port}"))
+            .into_iter()
+            .chain([servers.join(",")])
+        {
+            let output = Command::new(&zabra[0]).args(["status", &target]).env_clear().output()?;
+            let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+            let is_healthy = output.status.success() && !text.contains("not responding");
+            expect(is_healthy && text.contains("stop all members") == warns, || {
+                format!("`zabra status {target}` printed:\n{text}")
+            })?;
+        }
         Ok(())
     }
 

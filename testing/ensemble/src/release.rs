@@ -9,6 +9,7 @@ use crate::Failure;
 pub(crate) struct Release {
     version: String,
     minor: u32,
+    patch: u32,
 }
 
 /// A feature that some ZooKeeper releases lack. Zabra has all of them.
@@ -22,6 +23,8 @@ pub(crate) enum Feature {
     /// The `mntr` command reports each server's Zab phase and, on a leader, the number of synced followers
     /// and observers.
     Phases,
+    /// A server writes a snapshot at its first start.
+    InitialSnapshot,
 }
 
 impl Feature {
@@ -29,6 +32,7 @@ impl Feature {
     const fn since(self) -> u32 {
         match self {
             Self::Digests | Self::PersistentWatches | Self::Phases => 6,
+            Self::InitialSnapshot => 5,
         }
     }
 }
@@ -43,7 +47,13 @@ impl Release {
         let minor = version.strip_prefix("3.").and_then(|rest| rest.split('.').next()?.parse().ok());
         let minor =
             minor.ok_or_else(|| format!("{text:?} is not a ZooKeeper release number such as 3.6.4"))?;
-        Ok(Self { version: version.to_owned(), minor })
+        let patch = version.split('.').nth(2).and_then(|patch| patch.parse().ok()).unwrap_or(0);
+        Ok(Self { version: version.to_owned(), minor, patch })
+    }
+
+    /// Returns whether this release must not share an ensemble with Zabra, as `docs/reference/migration.md` says.
+    pub(crate) const fn needs_stop(&self) -> bool {
+        matches!((self.minor, self.patch), (4, ..6) | (9, 3))
     }
 
     /// Returns whether this release has `feature`.

@@ -113,6 +113,19 @@ fn ensemble() -> Vec<Piece> {
             .prepare("cargo build --locked -p zabra-ensemble")
             .programs(&["mvn", "javac"]),
     );
+    // `ensemble/migrate` covers the current release.
+    for release in ["3.4.5", "3.4.6", "3.4.14", "3.5.10", "3.6.4", "3.7.2", "3.8.4", "3.9.3"] {
+        pieces.push(
+            template
+                .run(
+                    format!("ensemble/routes/{release}"),
+                    format!("testing/ensemble/releases --route {release}"),
+                )
+                .prepare(format!("testing/interop/install {release}"))
+                .prepare("cargo build --locked -p zabra-ensemble")
+                .programs(&["mvn", "javac"]),
+        );
+    }
     pieces
 }
 

@@ -72,3 +72,15 @@ fn metrics_that_are_nonzero_in_zookeeper_are_also_nonzero_in_zabra_unless_docume
         }
     }
 }
+
+#[test]
+fn leader_reports_every_metric_that_replaces_a_jmx_attribute() {
+    let page = include_str!("../../../../../docs/reference/migration.md");
+    let (_, tables) = page.split_once("\n## JMX attributes\n").expect("the section");
+    let names: Vec<_> = tables.split('`').filter(|name| name.starts_with("zk_") && *name != "zk_").collect();
+    assert!(names.len() > 30, "{names:?}");
+    let members = Members::start(|config| config.four_letter_words = FourLetterWords::All);
+    let reported = monitor(&members, members.leader());
+    let missing: Vec<_> = names.into_iter().filter(|name| !reported.contains_key(*name)).collect();
+    assert!(missing.is_empty(), "docs/reference/migration.md names {missing:?}");
+}
