@@ -256,7 +256,9 @@ impl Tree {
             _ => node_digest(path, data, &stat),
         };
         self.digests.replace(before, digest);
+        self.count_charsets(slot, path, -1);
         self.arena.change_data(slot, path, data, changed, digest);
+        self.count_charsets(slot, path, 1);
         self.data_size = self.data_size.wrapping_add_signed(growth);
         self.add_usage(path, 0, growth);
         sink.data_changed(header.zxid, path, self.acls.get(acl));

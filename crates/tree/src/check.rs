@@ -2,6 +2,7 @@
 
 use crate::acl_table::{AclId, is_system_path};
 use crate::arena::Slot;
+use crate::digest::CharsetOffsets;
 use crate::tree::node_size;
 use crate::{Tree, node_digest};
 use alloc::collections::BTreeMap;
@@ -66,7 +67,7 @@ impl Tree {
     /// Returns the first violated invariant.
     pub fn check(&self) -> Result<(), BrokenInvariant> {
         let (mut nodes, mut digest, mut size, mut owned) = (0, 0_u64, 1, 0);
-        let mut acl_sum = 0_u64;
+        let (mut acl_sum, mut charsets) = (0_u64, CharsetOffsets::default());
         let mut acl_users: BTreeMap<u32, u64> = BTreeMap::new();
         let mut system_users: BTreeMap<u32, u64> = BTreeMap::new();
         let mut pending = Vec::from([(Slot::ROOT, String::new())]);
@@ -82,6 +83,9 @@ impl Tree {
             }
             if self.digests.enabled() && node.digest() != node_digest(&path, node.data(), &node.stat()) {
                 return Err(BrokenInvariant::Digest { path });
+            }
+            if self.digests.enabled() && !path.is_ascii() {
+                charsets.count(&path, node.data(), &node.stat(), 1);
             }
             let owner = self.owner_of(node.owner());
             owned += u64::from(owner != EphemeralOwner::Persistent);
@@ -108,6 +112,9 @@ impl Tree {
         owned -= u64::from(self.owner_of(self.arena.view(Slot::ROOT).owner()) != EphemeralOwner::Persistent);
         total("nodes", self.arena.len() as u64, nodes)?;
         total("digest", self.digests.sum(), digest)?;
+        for (kept, found) in self.digests.charsets.0.into_iter().zip(charsets.0) {
+            total("digest in another charset", kept, found)?;
+        }
         total("ACL checksum", self.checksums.acls, acl_sum)?;
         total("ACL parities", 0, self.verify_acl_ids(0..self.arena.slots()).is_err().into())?;
         total("session checksum", self.checksums.sessions, self.sum_sessions())?;

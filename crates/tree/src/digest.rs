@@ -30,21 +30,23 @@ pub fn node_digest(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32
     }
     let (path, data) = (if path == "/" { "" } else { path }.as_bytes(), data.unwrap_or_default());
     let (data_at, stat_at) = (path.len(), path.len() + data.len());
-    let mut crc = new_hasher();
     let mut short = [0; CONCAT_LEN_MAX];
-    match short.get_mut(..stat_at + STAT_LEN) {
-        Some(all) => {
-            all[..data_at].copy_from_slice(path);
-            all[data_at..stat_at].copy_from_slice(data);
-            all[stat_at..].copy_from_slice(&stat_bytes(stat));
-            crc.update(all);
-        }
-        None => {
-            crc.update(path);
-            crc.update(data);
-            crc.update(&stat_bytes(stat));
-        }
-    }
+    let Some(all) = short.get_mut(..stat_at + STAT_LEN) else { return digest_of_pieces(path, data, stat) };
+    all[..data_at].copy_from_slice(path);
+    all[data_at..stat_at].copy_from_slice(data);
+    all[stat_at..].copy_from_slice(&stat_bytes(stat));
+    let mut crc = new_hasher();
+    crc.update(all);
+    crc.finalize()
+}
+
+/// Computes a [`node_digest`] from a path that is already encoded.
+#[inline]
+pub(crate) fn digest_of_pieces(path: &[u8], data: &[u8], stat: &StatPersisted) -> u32 {
+    let mut crc = new_hasher();
+    crc.update(path);
+    crc.update(data);
+    crc.update(&stat_bytes(stat));
     crc.finalize()
 }
 
@@ -172,7 +174,7 @@ pub enum DigestCheck {
     /// No comparison was made: digests are disabled, the transaction has no digest or uses another algorithm,
     /// or log replay has not yet caught up with the fuzzy snapshot that the tree was loaded from.
     Skipped,
-    /// The digests are equal.
+    /// The digests are equal, with paths encoded in UTF-8, US-ASCII or ISO 8859-1.
     Match,
     /// The digests differ: this replica has diverged from the server that created the transaction.
     Mismatch {
@@ -199,11 +201,16 @@ pub enum SnapshotDigest {
     Missed(Zxid),
 }
 
+/// For US-ASCII and ISO 8859-1, the digest with paths in that charset minus the digest with paths in UTF-8.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct CharsetOffsets(pub(crate) [u64; 2]);
+
 /// The current tree digest, its history and its verification state.
 #[derive(Debug)]
 pub(crate) struct Digests {
     enabled: bool,
     sum: u64,
+    pub(crate) charsets: CharsetOffsets,
     last: Option<DigestRecord>,
     history: VecDeque<DigestRecord>,
     snapshot: SnapshotDigest,
@@ -214,8 +221,8 @@ pub(crate) struct Digests {
 
 impl Digests {
     pub(crate) fn new(enabled: bool) -> Self {
-        let snapshot = SnapshotDigest::None;
-        Self { enabled, sum: 0, last: None, history: VecDeque::new(), snapshot, is_ahead: false }
+        let (snapshot, charsets) = (SnapshotDigest::None, CharsetOffsets::default());
+        Self { enabled, sum: 0, charsets, last: None, history: VecDeque::new(), snapshot, is_ahead: false }
     }
 
     #[inline]
@@ -267,7 +274,7 @@ impl Digests {
 
     /// Clears the digest history, and records the current tree digest as the digest at `zxid`.
     pub(crate) fn restart_at(&mut self, zxid: Zxid) {
-        *self = Self { sum: self.sum, ..Self::new(self.enabled) };
+        *self = Self { sum: self.sum, charsets: self.charsets, ..Self::new(self.enabled) };
         self.applied(zxid);
     }
 
@@ -322,7 +329,7 @@ impl Digests {
 
     #[inline]
     fn compare(&self, expected: u64) -> DigestCheck {
-        if expected == self.sum {
+        if expected == self.sum || self.charsets.0.contains(&expected.wrapping_sub(self.sum)) {
             DigestCheck::Match
         } else {
             DigestCheck::Mismatch { expected, actual: self.sum }

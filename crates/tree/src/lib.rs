@@ -17,6 +17,7 @@ mod ahead;
 mod apply;
 mod arena;
 mod change;
+mod charsets;
 mod check;
 mod checksum_updates;
 mod checksums;

@@ -149,7 +149,7 @@ impl Tree {
     }
 
     /// Accounts for a new node in the index of ephemeral, container and TTL nodes, in the total data size and
-    /// in the quota state. Does not update the digest.
+    /// in the quota state. Does not update the digest, except for its value in other charsets.
     pub(crate) fn register_node(
         &mut self,
         slot: Slot,
@@ -159,6 +159,9 @@ impl Tree {
     ) {
         self.owners.add(self.owner_of(stat.ephemeral_owner), slot);
         self.data_size = self.data_size.wrapping_add(node_size(path, data));
+        if !path.is_ascii() && self.digests.enabled() {
+            self.digests.charsets.count(path, data, stat, 1);
+        }
         match path.strip_prefix(QUOTA_PATH) {
             None => {}
             Some("") => self.quota_root = Some(slot),
@@ -169,6 +172,7 @@ impl Tree {
     /// Takes a node that is about to be removed out of the data size, the digest and the ACL table.
     #[inline(always)]
     pub(crate) fn subtract_from_totals(&mut self, slot: Slot, path: &str) {
+        self.count_charsets(slot, path, -1);
         let node = self.arena.view(slot);
         self.data_size = self.data_size.wrapping_sub(node_size(path, node.data()));
         self.digests.replace(node.digest(), 0);
@@ -438,6 +442,7 @@ impl Tree {
         precomputed: Option<DigestChange>,
         change: impl FnOnce(&mut Counters),
     ) {
+        self.count_charsets(slot, path, -1);
         let (counters, digest) = self.arena.counters_mut(slot);
         let (old, before) = (*counters, *digest);
         change(counters);
@@ -447,6 +452,7 @@ impl Tree {
             _ => digest_after_counter_change(path, before, old, *counters),
         };
         self.digests.replace(before, *digest);
+        self.count_charsets(slot, path, 1);
     }
 }
 

@@ -1,7 +1,7 @@
 //! Applies transactions to a fuzzy snapshot until the tree matches the state at a single zxid.
 
 use zabra_storage::LoadedSnapshot;
-use zabra_tree::{DigestCheck, NodeRef, Tree, ZOOKEEPER_PATH, node_digest};
+use zabra_tree::{DigestCheck, NodeRef, Tree, ZOOKEEPER_PATH};
 use zabra_types::{WallTime, Zxid};
 
 use super::source::{Entry, ReplayError};
@@ -27,8 +27,8 @@ pub struct Replayer {
     end: Option<Zxid>,
     last_write: Option<WallTime>,
     first_mismatch: Option<Zxid>,
-    /// The recorded digest minus the tree's, at the last transaction that had a digest.
-    digest_difference: u64,
+    /// Whether the last transaction that had a digest did not match the tree.
+    is_mismatched: bool,
 }
 
 impl Replayer {
@@ -39,7 +39,7 @@ impl Replayer {
             tree: base.tree,
             last_write: None,
             first_mismatch: None,
-            digest_difference: 0,
+            is_mismatched: false,
         }
     }
 
@@ -63,11 +63,11 @@ impl Replayer {
         self.last_write = Some(header.time);
         if header.zxid > self.exact_from() {
             match self.tree.check_digest(header.zxid, digest) {
-                DigestCheck::Mismatch { expected, actual } => {
+                DigestCheck::Mismatch { .. } => {
                     self.first_mismatch.get_or_insert(header.zxid);
-                    self.digest_difference = expected.wrapping_sub(actual);
+                    self.is_mismatched = true;
                 }
-                DigestCheck::Match => self.digest_difference = 0,
+                DigestCheck::Match => self.is_mismatched = false,
                 DigestCheck::Skipped => {}
             }
         }
@@ -84,17 +84,17 @@ impl Replayer {
         if end > last {
             return Err(ReplayError::Uncovered { last, end });
         }
-        let mismatch = self.first_mismatch.and_then(|zxid| {
-            let differences = charset_differences(&self.tree);
-            let advice = match differences {
-                _ if differences.contains(&self.digest_difference) && self.digest_difference != 0 => return None,
-                [0, 0] if self.digest_difference != 0 => "",
-                _ => ". The warning is harmless if ZooKeeper wrote paths with non-ASCII characters while Java's default charset was not UTF-8",
+        let mismatch = self.first_mismatch.map(|zxid| {
+            // A mismatch that has ended may have come from a znode that was deleted since.
+            let advice = if self.tree.digest_depends_on_charset() || !self.is_mismatched {
+                ". The warning is harmless if ZooKeeper wrote paths with non-ASCII characters while Java's default charset was not UTF-8, US-ASCII or ISO-8859-1"
+            } else {
+                ""
             };
-            Some(format!(
+            format!(
                 "the data does not match the digest of transaction {zxid}, so this copy may differ from the leader's. Compare it \
                  with the data of another member{advice}"
-            ))
+            )
         });
         Ok(Replayed {
             tree: self.tree,
@@ -103,27 +103,6 @@ impl Replayer {
             warnings: mismatch.into_iter().collect(),
         })
     }
-}
-
-/// Returns by how much the tree's digest changes if paths are encoded in ASCII and in ISO 8859-1. ZooKeeper
-/// hashes paths in Java's default charset, which before Java 18 depends on the locale.
-fn charset_differences(tree: &Tree) -> [u64; 2] {
-    let mut differences = [0_u64; 2];
-    walk(tree, "/", |path, node| {
-        if !path.is_ascii() {
-            for (difference, byte_max) in differences.iter_mut().zip([0x7f, 0xff]) {
-                let encoded = path
-                    .chars()
-                    .map(|c| u8::try_from(c).ok().filter(|byte| *byte <= byte_max).unwrap_or(b'?'));
-                // The digest covers the path followed directly by the data.
-                let bytes: Vec<_> = encoded.chain(node.data().unwrap_or_default().iter().copied()).collect();
-                let theirs = node_digest("", Some(&bytes), &node.persisted());
-                *difference = difference.wrapping_add(theirs.into()).wrapping_sub(node.digest().into());
-            }
-        }
-        path != ZOOKEEPER_PATH
-    });
-    differences
 }
 
 /// Returns the last zxid that a snapshot may reflect, if the snapshot records it.

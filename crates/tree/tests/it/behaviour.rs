@@ -367,6 +367,39 @@ fn invalid_quota_limits_are_ignored_and_invalid_usage_counts_are_recomputed() {
 }
 
 #[test]
+fn digest_with_paths_in_another_charset_matches_after_every_kind_of_change() {
+    let mut bench = new_test_tree();
+    let changes = [
+        Txn::Create(create_txn("/é", b"a")),
+        Txn::Create(CreateTxn { ephemeral: true, ..create_txn("/é/日", b"b") }),
+        Txn::SetData { path: "/é".into(), data: Some(b"c"), version: 1 },
+        Txn::SetAcl { path: "/é".into(), acl: AclList::OPEN, version: 1 },
+        Txn::CloseSession { paths: None },
+        Txn::Delete { path: "/é".into() },
+    ];
+    for txn in &changes {
+        bench.apply(txn);
+        let tree = &bench.tree;
+        let check = |digest| {
+            tree.check_digest(tree.last_zxid(), Some(TxnDigest { version: TxnDigest::VERSION, digest }))
+        };
+        for encoded in [[&b"/?"[..], b"/?/?"], [b"/\xe9", b"/\xe9/?"]] {
+            let mut sum = tree.digest();
+            for (path, encoded) in ["/é", "/é/日"].into_iter().zip(encoded) {
+                let Some(node) = tree.get(path) else { continue };
+                // The digest covers the path followed directly by the data.
+                let bytes = [encoded, node.data().unwrap()].concat();
+                sum += u64::from(zabra_tree::node_digest("", Some(&bytes), &node.persisted()));
+                sum -= u64::from(node.digest());
+            }
+            assert_eq!(check(sum), DigestCheck::Match, "{txn:?}");
+            assert!(matches!(check(sum + 1), DigestCheck::Mismatch { .. }), "{txn:?}");
+        }
+    }
+    assert!(!bench.tree.digest_depends_on_charset());
+}
+
+#[test]
 fn digests_are_recorded_and_are_compared_unless_the_tree_is_from_a_fuzzy_snapshot() {
     let mut bench = new_test_tree();
     for _ in 0..300 {

@@ -170,10 +170,18 @@ fn zookeeper_digest_in_another_charset_is_not_reported_as_a_mismatch() {
     for charset in ["US-ASCII", "ISO-8859-1"] {
         let program = ZooKeeperInstall::require().program(&JvmOptions::small());
         let server = ServerSpec::new(program).with_property("file.encoding", charset).start().unwrap();
-        let rig = Rig { client: connect(&server), server, dir: TempDir::new().unwrap() };
+        let mut rig = Rig { client: connect(&server), server, dir: TempDir::new().unwrap() };
         ["/é", "/é/日本", "/plain"].into_iter().for_each(|path| rig.create(path, "data"));
         let output = rig.run(&["backup", "zk.backup", "--from", &rig.config()]);
         let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success() && !stderr.contains("digest"), "{charset}: {stderr}");
+
+        rig.client.set("/é", "other").wait().unwrap();
+        rig.client.delete("/é/日本").wait().unwrap();
+        rig.server.kill().unwrap();
+        rig.server.spec_mut().program = zabra_server();
+        rig.server.start().unwrap();
+        let metrics = zabra_testkit::four_letter(rig.server.addr(), "mntr", TIMEOUT).unwrap();
+        assert!(metrics.contains("zk_digest_mismatches_count\t0\n"), "{}", rig.server.log_tail(20));
     }
 }
