@@ -14,6 +14,7 @@ mod links;
 mod machine;
 mod memory;
 mod meter;
+mod migrate;
 mod report;
 mod series;
 mod side;
@@ -53,6 +54,8 @@ enum Command {
     /// Measure the throughput cost of continuous archiving, the writes lost when all servers fail, and the
     /// duration of a restore.
     Archive(archive::Args),
+    /// Measure the time and memory of `zabra migrate check` and `verify` on large trees.
+    Migrate(migrate::Args),
     /// Run the minimal baseline server, which only logs and answers requests, until stdin closes.
     #[command(hide = true)]
     Floor(floor::Args),
@@ -72,6 +75,7 @@ fn main() -> ExitCode {
         Command::Steady(args) => steady::run(&args, &mut out),
         Command::Tls(args) => tls::run(&args, &mut out),
         Command::Archive(args) => archive::run(&args, &mut out),
+        Command::Migrate(args) => migrate::run(&args, &mut out),
         Command::Floor(args) => floor::serve(&args, &mut out),
         Command::Spin => awake::spin(),
     };

@@ -7,6 +7,7 @@ mod permissions;
 mod prepare;
 pub mod shadow;
 mod stop;
+mod verify;
 
 use clap::Subcommand;
 use zabra_cli::exit::Failure;
@@ -24,6 +25,8 @@ pub enum MigrateCommand {
     Prepare(prepare::PrepareArguments),
     /// Stop a ZooKeeper or Zabra server, and wait until it has ended
     Stop(stop::StopArguments),
+    /// Compare the members' znodes while clients write, and name the next server to replace
+    Verify(verify::VerifyArguments),
 }
 
 /// Runs a `zabra migrate` subcommand.
@@ -33,5 +36,6 @@ pub fn run(command: &MigrateCommand, check_files: CheckFiles) -> Result<(), Fail
         MigrateCommand::Check(arguments) => check::run(arguments, check_files),
         MigrateCommand::Prepare(arguments) => prepare::run(arguments),
         MigrateCommand::Stop(arguments) => stop::run(arguments),
+        MigrateCommand::Verify(arguments) => verify::run(arguments),
     }
 }

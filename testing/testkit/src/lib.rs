@@ -19,6 +19,7 @@ mod rng;
 mod rounds;
 mod serial;
 mod server;
+mod snapshot;
 mod zoo_cfg;
 mod zookeeper;
 
@@ -35,5 +36,6 @@ pub use request::{MultiBuilder, RawRequest, Text, WatchLists, open_acl, put_acl_
 pub use rng::Rng;
 pub use rounds::rounds;
 pub use server::{HarnessError, Program, ServerProcess, ServerSpec, profile, zabra_program};
+pub use snapshot::{SnapshotNode, write_snapshot};
 pub use zoo_cfg::{ZooCfg, write_myid};
 pub use zookeeper::{JvmOptions, ZooKeeperInstall};

@@ -15,16 +15,19 @@ use zabra_proto::{MultiRead, OpCode, PathWatch, Request, read_multi_read_results
 pub struct ReadMany {
     client: Client,
     reads: Vec<(OpCode, String)>,
+    keeps_null: bool,
 }
 
 /// The result of one read in a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ReadResult {
-    /// The data and `Stat` of a node. Null data is returned as empty.
+    /// The data and `Stat` of a node. Null data is returned as empty, except after [`ReadMany::or_null`].
     Data(Bytes, Stat),
     /// The names of a node's children, sorted.
     Children(Vec<String>),
+    /// The `Stat` of a node whose data is null. Returned only after [`ReadMany::or_null`].
+    Null(Stat),
 }
 
 impl Client {
@@ -47,7 +50,7 @@ impl Client {
     /// # }
     /// ```
     pub fn read_many(&self) -> ReadMany {
-        ReadMany { client: self.clone(), reads: Vec::new() }
+        ReadMany { client: self.clone(), reads: Vec::new(), keeps_null: false }
     }
 }
 
@@ -60,6 +63,11 @@ impl ReadMany {
     /// Adds a read of the names of a node's children.
     pub fn children(self, path: impl Into<String>) -> Self {
         self.read(OpCode::GetChildren, path)
+    }
+
+    /// Returns null data as [`ReadResult::Null`] instead of as empty data.
+    pub fn or_null(self) -> Self {
+        Self { keeps_null: true, ..self }
     }
 
     fn read(mut self, op: OpCode, path: impl Into<String>) -> Self {
@@ -82,7 +90,8 @@ impl Operation for ReadMany {
         });
         match reads.collect() {
             Ok(reads) => {
-                self.client.call_transaction(&Request::MultiRead(reads), self.reads.clone(), results)
+                let decode = if self.keeps_null { results::<true> } else { results::<false> };
+                self.client.call_transaction(&Request::MultiRead(reads), self.reads.clone(), decode)
             }
             Err(error) => Pending::failed(error),
         }
@@ -91,7 +100,10 @@ impl Operation for ReadMany {
 
 sendable!(ReadMany => Vec<Result<ReadResult, Error>>);
 
-fn results(reply: &Reply, context: &mut RequestContext) -> Result<Vec<Result<ReadResult, Error>>, Error> {
+fn results<const KEEPS_NULL: bool>(
+    reply: &Reply,
+    context: &mut RequestContext,
+) -> Result<Vec<Result<ReadResult, Error>>, Error> {
     let results = context.read(reply, read_multi_read_results)?;
     if results.len() != context.steps.len() {
         return Err(context.miscounted(results.len()));
@@ -101,6 +113,9 @@ fn results(reply: &Reply, context: &mut RequestContext) -> Result<Vec<Result<Rea
     Ok(pairs
         .map(|(result, (op, path))| {
             Ok(match result {
+                zabra_proto::ReadResult::GetData(answer) if KEEPS_NULL && answer.data.is_none() => {
+                    ReadResult::Null(answer.stat)
+                }
                 zabra_proto::ReadResult::GetData(answer) => {
                     let data = answer.data.map(|data| reply.body.slice_ref(data));
                     ReadResult::Data(data.unwrap_or_default(), answer.stat)

@@ -24,6 +24,7 @@ mod shell;
 mod shell_extra;
 mod toolkits;
 mod tutorials;
+mod verify;
 
 /// Returns the path of the `zabra` binary under test. `cargo xtask check` sets `ZABRA_BIN` to a binary built
 /// the way users build it, because the binary that Cargo builds for tests also has the features of all
