@@ -20,7 +20,7 @@ use zabra_cli::credentials::CredentialArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::target::{self, Target, TargetSource};
-use zabra_config::Mode;
+use zabra_config::{Config, Mode};
 use zabra_probe::Release;
 use zabra_system::processes::ServerProcess;
 use zabra_tree::Tree;
@@ -92,9 +92,9 @@ pub(super) fn run(arguments: &VerifyArguments) -> Result<(), Failure> {
     runtime.block_on(async {
         let mut survey = connector.connect(&addresses).await;
         if backup.is_none() {
-            connector.complete(&mut survey, configured).await;
+            connector.complete(&mut survey, || configured.or_else(|| local_list(&addresses))).await;
         }
-        let result = verify(arguments, &survey, backup.as_ref()).await;
+        let result = verify(arguments, &connector, &survey, backup.as_ref()).await;
         for member in &survey.members {
             // If the request fails, the session expires.
             let _ = member.client.close().await;
@@ -125,36 +125,56 @@ fn find_servers(arguments: &VerifyArguments) -> Result<(Vec<String>, Option<Memb
             }
         }
     };
-    let (installation, directory) = (Installation::find(&selection)?, std::env::current_dir());
+    let config = load_config(&selection)?;
+    let wanted =
+        installation::members(&config).into_iter().filter(|it| it.is_local || arguments.backup.is_none());
+    Ok((wanted.filter_map(|member| member.client).collect(), member_list(config)))
+}
+
+/// Returns the member list of a server on this host whose members' known addresses are all among `addresses`.
+fn local_list(addresses: &[String]) -> Option<Members> {
+    ServerProcess::all().into_iter().find_map(|process| {
+        let config = load_config(&Selection { config: None, pid: Some(process.pid) }).ok()?;
+        let known: Vec<_> = installation::members(&config).into_iter().filter_map(|it| it.client).collect();
+        let is_same = !known.is_empty() && known.iter().all(|address| addresses.contains(address));
+        member_list(config).filter(|_| is_same)
+    })
+}
+
+fn load_config(selection: &Selection) -> Result<Config, Failure> {
+    let (installation, directory) = (Installation::find(selection)?, std::env::current_dir());
     installation.enter()?;
     let loaded = installation.load();
     // The user's paths are relative to the original directory. It can be inaccessible after `sudo -u`.
     let _ = directory.and_then(std::env::set_current_dir);
-    let config = loaded.map(|loaded| loaded.config).map_err(|error| {
+    loaded.map(|loaded| loaded.config).map_err(|error| {
         let text = format!(
             "cannot read the configuration of {}; pass the members' addresses: {error}",
             installation.process
         );
         Failure::new(Code::Invocation, text)
-    })?;
-    let wanted =
-        installation::members(&config).into_iter().filter(|it| it.is_local || arguments.backup.is_none());
-    let list = match &config.mode {
-        Mode::Ensemble(ensemble) => Some(ensemble.members.clone()),
-        Mode::Standalone => None,
-    };
-    Ok((wanted.filter_map(|member| member.client).collect(), list))
+    })
 }
 
-async fn verify(arguments: &VerifyArguments, survey: &Survey, backup: Option<&Tree>) -> Result<(), Failure> {
-    check_servers(survey, backup.is_some())?;
-    for member in &survey.members {
-        member.problems.iter().for_each(|problem| print_stderr(&format!("{}: {problem}", member.address)));
+fn member_list(config: Config) -> Option<Members> {
+    match config.mode {
+        Mode::Ensemble(ensemble) => Some(ensemble.members),
+        Mode::Standalone => None,
     }
+}
+
+async fn verify(
+    arguments: &VerifyArguments,
+    connector: &Connector,
+    survey: &Survey,
+    backup: Option<&Tree>,
+) -> Result<(), Failure> {
+    check_servers(survey, backup.is_some())?;
     let mut findings = Findings::new(arguments.limit);
     let is_comparable = backup.is_some() || survey.members.len() > 1;
     if is_comparable {
         walk::compare(&survey.members, backup, arguments.max_rate, &mut findings).await?;
+        connector.check_modes(&survey.members).await?;
     }
     let serving = survey.members.iter().map(|member| Serving {
         id: member.id,
@@ -165,6 +185,7 @@ async fn verify(arguments: &VerifyArguments, survey: &Survey, backup: Option<&Tr
         serving: &serving.collect::<Vec<_>>(),
         unreachable: &survey.unreachable,
         list: survey.list.as_ref(),
+        lists_disagree: survey.lists_disagree,
         has_differences: findings.different.count > 0,
         is_rollback: arguments.rollback,
     };

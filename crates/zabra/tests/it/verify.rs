@@ -240,6 +240,7 @@ fn verdict_depends_on_access_and_on_all_members() {
 
     let (code, text) = verify(&[&all]);
     assert!(code == 5 && text.contains("not allowed to read: /password (data, ACL"), "{text}");
+    assert!(text.contains("320 of about 322 znodes on 3 servers: no differences in the readable"), "{text}");
 
     // The members share a host, so one address does not reveal the others.
     let config = ensemble.server(1).home().join("zoo.cfg");
@@ -277,4 +278,5 @@ fn standalone_server_is_compared_with_a_backup_except_for_later_writes() {
     client.create("/parent/new", "").wait().unwrap();
     let (code, report) = verify_as_super_user(&[&config, "--backup", &file]);
     assert_eq!((code, &report["changing"]["count"]), (0, &json!(6)), "{report}");
+    assert_eq!(report["gone"]["paths"], json!([{ "path": "/wide/n1", "descendants": 0 }]));
 }

@@ -31,6 +31,8 @@ pub(super) struct Findings {
     pub(super) unreadable: Sample<&'static str>,
     /// The znodes that writes kept from being compared, with the contents concerned.
     pub(super) changing: Sample<String>,
+    /// The persistent znodes of a backup that clients may have deleted since, with the number of their descendants.
+    pub(super) gone: Sample<u64>,
 }
 
 impl Findings {
@@ -41,6 +43,7 @@ impl Findings {
             different: Sample::new(limit),
             unreadable: Sample::new(limit),
             changing: Sample::new(limit),
+            gone: Sample::new(limit),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use zabra_cli::client_configuration::ClientConfiguration;
 use zabra_cli::credentials::Credentials;
+use zabra_cli::exit::{Code, Failure};
 use zabra_client::Client;
 use zabra_probe::{self as probe, Release, SrvrFields};
 use zabra_tree::CONFIG_PATH;
@@ -40,6 +41,25 @@ pub(super) struct Survey {
     pub(super) unreachable: Vec<(String, String)>,
     /// The ensemble's member list. ZooKeeper 3.4 does not publish it.
     pub(super) list: Option<Members>,
+    /// Whether the members publish different voters or weights.
+    pub(super) lists_disagree: bool,
+}
+
+impl Survey {
+    /// Reads each member's list. Without dynamic reconfiguration, each server publishes its own file.
+    async fn read_lists(&mut self) {
+        let voting =
+            |list: &Members| (list.voters().collect::<Vec<_>>(), list.groups.clone(), list.weights.clone());
+        for member in &self.members {
+            let Ok((text, _)) = member.client.get(CONFIG_PATH).await else { continue };
+            let Some(list) = parse_members(&String::from_utf8_lossy(&text)) else { continue };
+            self.lists_disagree |= self.list.as_ref().is_some_and(|known| voting(known) != voting(&list));
+            // Observers need not be in every list.
+            if self.list.as_ref().is_none_or(|known| list.servers.len() > known.servers.len()) {
+                self.list = Some(list);
+            }
+        }
+    }
 }
 
 /// How to connect and log in.
@@ -58,21 +78,11 @@ impl Connector {
         survey
     }
 
-    /// Connects to the members that `survey` lacks, where their addresses can be derived. `configured` is the member
-    /// list from a local `zoo.cfg`.
-    pub(super) async fn complete(&self, survey: &mut Survey, configured: Option<Members>) {
-        for member in &survey.members {
-            if let Ok((text, _)) = member.client.get(CONFIG_PATH).await {
-                let list = parse_members(&String::from_utf8_lossy(&text));
-                // Without dynamic reconfiguration, each server publishes its own file. The longest list is the safe one.
-                let rank =
-                    |list: &Option<Members>| list.as_ref().map(|list| (list.version, list.servers.len()));
-                if rank(&list) > rank(&survey.list) {
-                    survey.list = list;
-                }
-            }
-        }
-        survey.list = survey.list.take().or(configured);
+    /// Connects to the members that `survey` lacks, where their addresses can be derived. `configured` returns the
+    /// member list of a local `zoo.cfg`.
+    pub(super) async fn complete(&self, survey: &mut Survey, configured: impl FnOnce() -> Option<Members>) {
+        survey.read_lists().await;
+        survey.list = survey.list.take().or_else(configured);
         let (Some(list), Some(seed)) = (survey.list.clone(), survey.members.first()) else { return };
         let addresses = client_addresses(&list, &seed.address, self.configuration.tls_options().is_some());
         for (id, address) in addresses {
@@ -83,6 +93,7 @@ impl Connector {
                 self.add(survey, &address).await;
             }
         }
+        survey.read_lists().await;
         for member in &mut survey.members {
             let listed = list.servers.keys().find(|id| id.get() & 0xff == member.id.get());
             member.id = listed.copied().unwrap_or(member.id);
@@ -94,19 +105,33 @@ impl Connector {
         if survey.unreachable.iter().any(|(tried, _)| tried == address) {
             return;
         }
-        match self.open(address).await {
-            // One server can have several addresses.
-            Ok(member)
-                if survey
-                    .members
-                    .iter()
-                    .any(|it| it.id == member.id && it.status.mode == member.status.mode) =>
-            {
-                let _ = member.client.close().await;
-            }
-            Ok(member) => survey.members.push(member),
-            Err(reason) => survey.unreachable.push((address.to_owned(), reason)),
+        let member = match self.open(address).await {
+            Ok(member) => member,
+            Err(reason) => return survey.unreachable.push((address.to_owned(), reason)),
+        };
+        let Some(known) = survey.members.iter().find(|known| known.id == member.id) else {
+            return survey.members.push(member);
+        };
+        // One server can have several addresses, but not several modes.
+        if known.status.mode != member.status.mode {
+            survey.unreachable.push((member.address, format!("has the same id as {}", known.address)));
         }
+        let _ = member.client.close().await;
+    }
+
+    /// Fails if a member's mode is not the one that it had at the start.
+    pub(super) async fn check_modes(&self, members: &[Member]) -> Result<(), Failure> {
+        for Member { address, status, .. } in members {
+            let now = probe::query_srvr(&*self.configuration.dial(), address).await;
+            if now.mode() != Some(&status.mode) {
+                let text = format!(
+                    "{address} changed from {} to {now} during the comparison. Run the command again before you replace a server",
+                    status.mode
+                );
+                return Err(Failure::new(Code::Unexpected, text));
+            }
+        }
+        Ok(())
     }
 
     async fn open(&self, address: &str) -> Result<Member, String> {

@@ -168,6 +168,14 @@ pub(super) fn merge(names: &mut Vec<String>, more: Vec<String>) {
     }
 }
 
+/// Waits until every member has been in contact with the leader, and has applied all acknowledged writes.
+pub(super) async fn sync(members: &[Member]) -> Result<(), Failure> {
+    for member in members {
+        member.client.sync("/").await.map_err(|error| failure(member, &error))?;
+    }
+    catch_up(members).await
+}
+
 /// Waits until every member has applied the transactions that any member had applied at its last reply.
 ///
 /// `sync` is not enough: a ZooKeeper leader answers it before applying a commit that its followers have applied.
@@ -219,7 +227,7 @@ async fn pipeline<J, F: Future>(
     }
 }
 
-pub(super) fn failure(member: &Member, error: &Error) -> Failure {
+fn failure(member: &Member, error: &Error) -> Failure {
     let text = format!(
         "cannot finish the comparison on {}: {error}. Run the command again before you replace a server",
         member.address

@@ -24,7 +24,7 @@ pub(super) struct Report<'a> {
 
 impl Report<'_> {
     pub(super) fn text(&self) -> String {
-        let Survey { members, unreachable, list } = self.survey;
+        let Survey { members, unreachable, .. } = self.survey;
         let mut rows = vec![["id", "server", "version", "mode"].map(str::to_owned)];
         rows.extend(members.iter().map(|member| {
             let id = if member.status.mode == "standalone" { "-".to_owned() } else { member.id.to_string() };
@@ -35,14 +35,18 @@ impl Report<'_> {
         if let Some(findings) = self.findings {
             self.add_findings(findings, &mut lines);
         }
+        for member in members {
+            lines.extend(
+                member.problems.iter().map(|problem| format!("Warning from {}: {problem}", member.address)),
+            );
+        }
         match self.verdict {
             Some(Verdict::Replace(ids)) => {
-                if list.is_none() {
-                    lines.push("The servers do not publish their member list, so these are assumed to be all members.".to_owned());
-                }
+                let is_partial = self.findings.is_some_and(|findings| findings.unreadable.count > 0);
+                let condition = if is_partial { ", if a partial comparison is enough for you" } else { "" };
                 let names: Vec<_> =
                     ids.iter().map(|id| format!("server {id} ({})", self.address(*id))).collect();
-                lines.push(format!("Next: replace {}.", names.join(" or ")));
+                lines.push(format!("Next{condition}: replace {}.", names.join(" or ")));
             }
             Some(Verdict::Done) => {
                 lines.push(format!(
@@ -59,7 +63,7 @@ impl Report<'_> {
     }
 
     fn add_findings(&self, findings: &Findings, lines: &mut Vec<String>) {
-        let Findings { znodes, different, unreadable, changing } = findings;
+        let Findings { znodes, different, unreadable, changing, gone } = findings;
         let sides = self.sides();
         add_list(lines, "differs", different, |mismatches| {
             mismatches.iter().flat_map(|it| ["\n    ".to_owned(), describe(it, &sides)]).collect()
@@ -68,16 +72,20 @@ impl Report<'_> {
         if self.backup.is_none() {
             add_list(lines, "changed too often", changing, |parts| format!(" ({parts})"));
         }
+        add_list(lines, "gone since the backup", gone, |below| format!(" ({below} descendants)"));
         let subject = match self.backup {
             Some(zxid) => format!("with the backup at zxid {zxid}"),
             None => format!("on {} servers", sides.len()),
         };
         let result = match different.count {
+            0 if unreadable.count > 0 => "no differences in the readable fields".to_owned(),
             0 => "no differences".to_owned(),
             1 => "1 differs".to_owned(),
             count => format!("{count} differ"),
         };
-        lines.push(format!("Compared {znodes} znodes {subject}: {result}."));
+        let total = self.total().filter(|_| unreadable.count > 0).map(|total| format!(" of about {total}"));
+        let total = total.unwrap_or_default();
+        lines.push(format!("Compared {znodes}{total} znodes {subject}: {result}."));
         if changing.count > 0 {
             let why =
                 if self.backup.is_some() { "after the backup" } else { "faster than they could be read" };
@@ -95,15 +103,15 @@ impl Report<'_> {
     }
 
     pub(super) fn json(&self) -> Value {
-        let Survey { members, unreachable, list } = self.survey;
+        let Survey { members, unreachable, .. } = self.survey;
         let members = members.iter().map(|member| {
             let (status, id) = (&member.status, (member.status.mode != "standalone").then_some(member.id.get()));
-            json!({ "id": id, "server": member.address, "version": health::product(&status.version), "mode": status.mode })
+            json!({ "id": id, "server": member.address, "version": health::product(&status.version), "mode": status.mode, "problems": member.problems })
         });
         let unreachable =
             unreachable.iter().map(|(address, why)| json!({ "server": address, "mode": null, "state": why }));
         let (empty, sides) = (Findings::new(0), self.sides());
-        let Findings { znodes, different, unreadable, changing } = self.findings.unwrap_or(&empty);
+        let Findings { znodes, different, unreadable, changing, gone } = self.findings.unwrap_or(&empty);
         let fields = |mismatches: &Vec<Mismatch>| {
             let values = |it: &Mismatch| {
                 sides.iter().copied().zip(it.values.iter().map(|value| json!(value))).collect::<Value>()
@@ -119,12 +127,13 @@ impl Report<'_> {
             next.iter().map(|id| json!({ "id": id.get(), "server": self.address(*id) })).collect();
         json!({
             "members": members.chain(unreachable).collect::<Value>(),
-            "has_member_list": list.is_some(),
             "backup_zxid": self.backup.map(|zxid| zxid.to_string()),
             "znodes": znodes,
+            "reported_znodes": self.total(),
             "different": json_list(different, "fields", fields),
             "unreadable": json_list(unreadable, "contents", |contents| json!(contents)),
             "changing": json_list(changing, "contents", |parts| json!(parts)),
+            "gone": json_list(gone, "descendants", |below| json!(below)),
             "blockers": blockers,
             "next": next.first(),
             "replaceable": next,
@@ -135,6 +144,11 @@ impl Report<'_> {
     fn sides(&self) -> Vec<&str> {
         let addresses = self.survey.members.iter().map(|member| member.address.as_str());
         self.backup.map(|_| "backup").into_iter().chain(addresses).collect()
+    }
+
+    /// Returns the highest number of znodes that a server reports, including those below unreadable parents.
+    fn total(&self) -> Option<u64> {
+        self.survey.members.iter().filter_map(|member| member.status.nodes.parse().ok()).max()
     }
 
     fn address(&self, id: ServerId) -> &str {

@@ -52,7 +52,8 @@ impl Suspect {
                 [first, second, third] if is_persistent || is_any_unchanged(first, third) => {
                     Some(second.iter().map(Some).collect())
                 }
-                [.., last] if part == Part::Data => conflicting_copies_of_one_write(last),
+                [.., last] if part == Part::Data => conflicting_copies_of_one_write(last, "mzxid"),
+                [.., last] if part == Part::Children => conflicting_copies_of_one_write(last, "pzxid"),
                 _ => None,
             };
             comparable.as_ref().inspect(|sides| add_mismatches(&mut self.mismatches, sides));
@@ -66,11 +67,11 @@ fn is_any_unchanged(first: &[Fields], third: &[Fields]) -> bool {
     first.iter().zip(third).any(|(before, after)| before.get("czxid").is_some() && before == after)
 }
 
-/// Returns the readings that show the result of the same write, if they conflict.
-fn conflicting_copies_of_one_write(round: &[Fields]) -> Option<Vec<Option<&Fields>>> {
+/// Returns the readings that have the same zxid in the field `key`, if they conflict.
+fn conflicting_copies_of_one_write<'a>(round: &'a [Fields], key: &str) -> Option<Vec<Option<&'a Fields>>> {
     round.iter().find_map(|one| {
-        let mzxid = one.get("mzxid")?;
-        let copies: Vec<_> = round.iter().map(|it| (it.get("mzxid") == Some(mzxid)).then_some(it)).collect();
+        let zxid = one.get(key)?;
+        let copies: Vec<_> = round.iter().map(|it| (it.get(key) == Some(zxid)).then_some(it)).collect();
         let has_conflict = copies.iter().flatten().any(|copy| !copy.agrees_with(one));
         has_conflict.then_some(copies)
     })
@@ -120,6 +121,8 @@ mod tests {
     fn busy_znode_differs_if_the_same_write_has_two_results() {
         let at = |mzxid, data| present(Stat { mzxid, ..Stat::default() }, data);
         assert_eq!(decide(|n| vec![at(n, b"a"), at(n, b"b")]), (vec!["data"], vec![]));
+        let at = |pzxid, cversion| present(Stat { pzxid, cversion, ..Stat::default() }, b"");
+        assert_eq!(decide(|n| vec![at(n, 1), at(n, 2)]), (vec!["cversion"], vec![]));
     }
 
     #[test]

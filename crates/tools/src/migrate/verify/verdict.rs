@@ -20,6 +20,8 @@ pub(super) struct Facts<'a> {
     /// The addresses that gave no session, with the reasons.
     pub(super) unreachable: &'a [(String, String)],
     pub(super) list: Option<&'a Members>,
+    /// Whether the members have different voters or weights in their lists.
+    pub(super) lists_disagree: bool,
     pub(super) has_differences: bool,
     /// Whether Zabra is being replaced with ZooKeeper.
     pub(super) is_rollback: bool,
@@ -36,7 +38,7 @@ pub(super) enum Verdict {
 }
 
 pub(super) fn decide(facts: &Facts<'_>) -> Verdict {
-    let Facts { serving, unreachable, list, has_differences, is_rollback } = *facts;
+    let Facts { serving, unreachable, list, lists_disagree, has_differences, is_rollback } = *facts;
     let mut blockers = Vec::from_iter(has_differences.then(|| "the members' data differs".to_owned()));
     blockers
         .extend(unreachable.iter().map(|(address, reason)| format!("{address} was not compared ({reason})")));
@@ -51,8 +53,11 @@ pub(super) fn decide(facts: &Facts<'_>) -> Verdict {
         ));
     } else if unreachable.is_empty() && !serving.iter().any(|member| member.mode == "leader") {
         blockers.push("none of the servers is the leader; pass all members' addresses".to_owned());
-    } else if unreachable.is_empty() && list.is_none() && serving.len() == 1 {
-        blockers.push("the member list is unknown; pass all members' addresses".to_owned());
+    }
+    let is_unlisted =
+        |it: &Serving<'_>| it.mode != "observer" && list.is_some_and(|list| !list.is_voter(it.id));
+    if lists_disagree || serving.iter().any(is_unlisted) {
+        blockers.push("the members disagree about the voters; give them the same server.N lines".to_owned());
     }
     let remaining: Vec<_> = serving.iter().filter(|member| member.release.is_some() != is_rollback).collect();
     if !is_rollback {
@@ -69,10 +74,14 @@ pub(super) fn decide(facts: &Facts<'_>) -> Verdict {
         return Verdict::Done;
     }
 
-    let keeps_quorum = |stopped: &Serving<'_>| match list {
-        Some(list) => list.is_quorum_of(|id| id != stopped.id),
-        None => stopped.mode == "observer" || serving.iter().filter(|it| it.mode != "observer").count() > 2,
+    // Voters that are down would go unnoticed.
+    let Some(list) = list else {
+        let text = "ZooKeeper 3.4 does not publish its member list; run this command without addresses on a member's host, as \
+                    the server's user or as root";
+        return Verdict::Blocked(vec![text.to_owned()]);
     };
+    let votes = |id| serving.iter().any(|member| member.id == id && member.mode != "observer");
+    let keeps_quorum = |stopped: &Serving<'_>| list.is_quorum_of(|id| id != stopped.id && votes(id));
     // The leader comes last, so that the clients see only one election.
     let candidates = remaining.iter().filter(|member| member.mode != "leader" || remaining.len() == 1);
     let safe: Vec<_> = candidates.filter(|member| keeps_quorum(member)).map(|member| member.id).collect();
@@ -89,24 +98,32 @@ mod tests {
     use super::*;
 
     const ZOOKEEPER: Option<Release> = Some(Release(3, 9, 5));
+    const TWO: &str = "server.1=a:1:2\nserver.2=b:1:2\n";
     const THREE: &str = "server.1=a:1:2\nserver.2=b:1:2\nserver.3=c:1:2\n";
 
     /// Server 1 is the leader, and the others follow.
-    fn verdict(releases: &[Option<Release>], list: Option<&str>, is_rollback: bool) -> Verdict {
+    fn serving(releases: &[Option<Release>]) -> Vec<Serving<'static>> {
         let member = |(id, release): (i64, &Option<Release>)| Serving {
             id: ServerId::new(id),
             mode: if id == 1 { "leader" } else { "follower" },
             release: *release,
         };
-        let serving: Vec<_> = (1..).zip(releases).map(member).collect();
-        let list = list.map(|text| Members::parse(text).unwrap());
-        decide(&Facts {
-            serving: &serving,
+        (1..).zip(releases).map(member).collect()
+    }
+
+    fn facts<'a>(serving: &'a [Serving<'a>], list: Option<&'a Members>) -> Facts<'a> {
+        Facts {
+            serving,
             unreachable: &[],
-            list: list.as_ref(),
+            list,
+            lists_disagree: false,
             has_differences: false,
-            is_rollback,
-        })
+            is_rollback: false,
+        }
+    }
+
+    fn verdict(releases: &[Option<Release>], list: &str) -> Verdict {
+        decide(&facts(&serving(releases), Some(&Members::parse(list).unwrap())))
     }
 
     fn replace(ids: &[i64]) -> Verdict {
@@ -123,32 +140,39 @@ mod tests {
 
     #[test]
     fn leader_is_replaced_last() {
-        for list in [None, Some(THREE)] {
-            assert_eq!(verdict(&[ZOOKEEPER; 3], list, false), replace(&[2, 3]));
-            assert_eq!(verdict(&[ZOOKEEPER, None, ZOOKEEPER], list, false), replace(&[3]));
-            assert_eq!(verdict(&[ZOOKEEPER, None, None], list, false), replace(&[1]));
-            assert_eq!(verdict(&[None; 3], list, false), Verdict::Done);
-            assert_eq!(verdict(&[None, None, ZOOKEEPER], list, true), replace(&[2]));
-        }
+        assert_eq!(verdict(&[ZOOKEEPER; 3], THREE), replace(&[2, 3]));
+        assert_eq!(verdict(&[ZOOKEEPER, None, ZOOKEEPER], THREE), replace(&[3]));
+        assert_eq!(verdict(&[ZOOKEEPER, None, None], THREE), replace(&[1]));
+        assert_eq!(verdict(&[None; 3], THREE), Verdict::Done);
+        let (members, list) = (serving(&[None, None, ZOOKEEPER]), Members::parse(THREE).unwrap());
+        assert_eq!(decide(&Facts { is_rollback: true, ..facts(&members, Some(&list)) }), replace(&[2]));
     }
 
     #[test]
     fn server_that_the_quorum_needs_is_not_replaced() {
-        for list in [None, Some("server.1=a:1:2\nserver.2=b:1:2\n")] {
-            assert_blocked(&verdict(&[ZOOKEEPER; 2], list, false), "lose its quorum");
-        }
+        assert_blocked(&verdict(&[ZOOKEEPER; 2], TWO), "lose its quorum");
         let weighted = format!("{THREE}group.1=1:2:3\nweight.1=1\nweight.2=5\nweight.3=1\n");
-        assert_eq!(verdict(&[ZOOKEEPER; 3], Some(&weighted), false), replace(&[3]));
+        assert_eq!(verdict(&[ZOOKEEPER; 3], &weighted), replace(&[3]));
     }
 
     #[test]
-    fn member_that_was_not_compared_blocks_the_replacement() {
-        assert_blocked(&verdict(&[ZOOKEEPER; 2], Some(THREE), false), "server 3");
-        assert_blocked(&verdict(&[ZOOKEEPER], None, false), "member list is unknown");
+    fn listed_voter_that_runs_as_an_observer_does_not_count() {
+        let (mut members, list) = (serving(&[ZOOKEEPER; 3]), Members::parse(THREE).unwrap());
+        members[2].mode = "observer";
+        assert_eq!(decide(&facts(&members, Some(&list))), replace(&[3]));
+    }
+
+    #[test]
+    fn uncertain_membership_blocks_the_replacement() {
+        let (members, list) = (serving(&[ZOOKEEPER; 3]), Members::parse(THREE).unwrap());
+        assert_blocked(&verdict(&[ZOOKEEPER; 2], THREE), "server 3");
+        assert_blocked(&verdict(&[ZOOKEEPER; 3], TWO), "disagree");
+        assert_blocked(&decide(&Facts { lists_disagree: true, ..facts(&members, Some(&list)) }), "disagree");
+        assert_blocked(&decide(&facts(&members, None)), "member list");
     }
 
     #[test]
     fn release_that_needs_a_stop_is_not_replaced_live() {
-        assert_blocked(&verdict(&[ZOOKEEPER, Some(Release(3, 9, 3)), ZOOKEEPER], None, false), "3.9.3");
+        assert_blocked(&verdict(&[ZOOKEEPER, Some(Release(3, 9, 3)), ZOOKEEPER], THREE), "3.9.3");
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use zabra_cli::exit::Failure;
+use zabra_restore::is_ephemeral;
 use zabra_tree::{CONFIG_PATH, Tree};
 
 use super::findings::Findings;
@@ -27,10 +28,7 @@ pub(super) async fn compare(
     findings: &mut Findings,
 ) -> Result<(), Failure> {
     // Include every write that was acknowledged before the command started.
-    for member in members {
-        member.client.sync("/").await.map_err(|error| reader::failure(member, &error))?;
-    }
-    reader::catch_up(members).await?;
+    reader::sync(members).await?;
     let total = members.iter().filter_map(|member| member.status.nodes.parse().ok()).max();
     let bar = progress::items("comparing znodes", total.unwrap_or(0));
     let batch_len = rate.map_or(BATCH_LEN, |rate| (rate.get() as usize / 20).clamp(1, BATCH_LEN));
@@ -74,7 +72,7 @@ pub(super) async fn compare(
         }
     }
     // The members must still follow the leader at the end.
-    reader::catch_up(members).await
+    reader::sync(members).await
 }
 
 /// Reads the suspects again until each is known to be equal, different or too busy.
@@ -119,6 +117,10 @@ async fn compare_with_backup(
         let (mismatches, later) = baseline::compare(backup, path, reading, parent.as_ref());
         if !mismatches.is_empty() {
             findings.different.add(path, mismatches);
+        }
+        let was_persistent = || backup.get(path).is_some_and(|node| !is_ephemeral(backup, node));
+        if !later.is_empty() && parent.is_some_and(|parent| parent != Reading::Missing) && was_persistent() {
+            findings.gone.add(path, backup.descendants(path).unwrap_or(0));
         }
         if !later.is_empty() {
             findings.changing.add(path, describe(&later));
