@@ -1,6 +1,8 @@
 //! The prediction of a VM's failover.
 
-use corral_model::{HostId, Member, PoolId, Resource as _, Transaction, VmId};
+use corral_model::{
+    AccountId, Affinity, Group, GroupId, HostId, Member, PoolId, Resource as _, Transaction, VmCommand, VmId,
+};
 use corral_planner::controller::{FailoverObstacle, failover_obstacle};
 
 use crate::cloud::{Cloud, ZONE};
@@ -32,6 +34,30 @@ fn prediction_matches_the_result_of_a_host_failure() {
         cloud.hosts.get_mut(&host).unwrap().fail();
         cloud.run_for(20);
         assert_eq!(cloud.hosts_of(vm).is_empty(), reason.is_some(), "{reason:?}");
+    }
+}
+
+#[test]
+fn prediction_follows_strict_anti_affinity() {
+    for (hosts, is_strict, survives) in [(2, true, false), (2, false, true), (3, true, true)] {
+        let mut cloud = Cloud::with_pools(1, hosts, 1, Rules::ALL);
+        let (id, account) = (GroupId::from_bytes([7; 16]), AccountId::from_bytes([8; 16]));
+        let (name, description) = ("web".into(), String::new());
+        let group = Group { name, description, account, affinity: Affinity::Apart, is_strict, created_ms: 0 };
+        cloud.ensemble.commit(&Transaction::default().create(Group::path(ZONE, id), &group)).unwrap();
+        let [vm, _] = [(); 2].map(|()| {
+            let vm =
+                cloud.create_vm(|vm| (vm.size.memory_mib, vm.restart, vm.groups) = (200, true, [id].into()));
+            cloud.submit(vm, VmCommand::Deploy { start: true, host: None });
+            cloud.settle();
+            vm
+        });
+        assert_eq!(predicted(&cloud, vm), (!survives).then_some(FailoverObstacle::AntiAffinity));
+        let (host, number) = (host_of(&cloud, vm), cloud.hosts_of(vm)[0]);
+        cloud.partition_host(number);
+        cloud.hosts.get_mut(&host).unwrap().fail();
+        cloud.run_for(20);
+        assert_eq!(cloud.hosts_of(vm).is_empty(), !survives, "{hosts} hosts, strict: {is_strict}");
     }
 }
 

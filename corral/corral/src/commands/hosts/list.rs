@@ -18,7 +18,9 @@ pub(crate) fn run(client: &Client, json: bool) -> Result<(), Failure> {
         // A server of an earlier release has no metrics.
         let metrics = client.list::<HostMetrics>(&[]).unwrap_or_default();
         let running = |host: &Host| {
-            metrics.iter().find(|it| it.host.id == host.id)?.instances.as_deref()?.split(' ').next()
+            // The VMs of a host that is out of reach may still be running.
+            let known = metrics.iter().find(|it| it.host.id == host.id && host.state == "Up");
+            known?.instances.as_deref()?.split(' ').next()
         };
         let voters = quorum.as_ref().map_or(&[][..], |quorum| &quorum.voter);
         let votes = |host: &Host| match voters.iter().find(|voter| voter.hostid.as_ref() == Some(&host.id)) {

@@ -6,7 +6,7 @@
 use alloc::format;
 use alloc::string::String;
 
-use corral_model::{HostEntry, HostId, Vm, VmAllocation, World};
+use corral_model::{Affinity, DesiredState, HostEntry, HostId, Vm, VmAllocation, World};
 
 use crate::controller::host;
 use crate::power::is_needed_for_quorum;
@@ -24,6 +24,8 @@ pub enum FailoverObstacle {
     Quorum(HostId),
     /// No other host is up, accepts VMs and has the VM's host tags.
     NoOtherHost,
+    /// Each host that is otherwise suitable runs a VM from which a strict affinity group keeps this one apart.
+    AntiAffinity,
 }
 
 impl FailoverObstacle {
@@ -36,6 +38,7 @@ impl FailoverObstacle {
             Self::OwnStorageHost(host) => format!("its storage pool is on {}", name(host)),
             Self::Quorum(host) => format!("the cloud has no quorum without {}", name(host)),
             Self::NoOtherHost => "no other host is available for it".into(),
+            Self::AntiAffinity => "anti-affinity rules out all other hosts".into(),
         }
     }
 }
@@ -47,10 +50,11 @@ pub fn failover_obstacle(
     allocation: &VmAllocation,
     host: HostId,
 ) -> Option<FailoverObstacle> {
-    let is_substitute = |(&id, entry): (&HostId, &HostEntry)| {
+    let is_substitute = |&(&id, entry): &(&HostId, &HostEntry)| {
         let other = entry.host.as_deref().filter(|_| id != host && entry.alive);
         other.is_some_and(|it| !it.maintenance && !world.is_disabled(it) && vm.labels.is_subset(&it.labels))
     };
+    let substitutes = || world.hosts.iter().filter(is_substitute);
     if !vm.restart {
         Some(FailoverObstacle::Disabled)
     } else if allocation.is_tied_to_host() {
@@ -59,9 +63,19 @@ pub fn failover_obstacle(
         Some(FailoverObstacle::OwnStorageHost(host))
     } else if is_needed_for_quorum(world, host) {
         Some(FailoverObstacle::Quorum(host))
-    } else if world.hosts.iter().any(is_substitute) {
-        None
-    } else {
+    } else if substitutes().next().is_none() {
         Some(FailoverObstacle::NoOtherHost)
+    } else {
+        substitutes().all(|(_, entry)| must_avoid(world, vm, entry)).then_some(FailoverObstacle::AntiAffinity)
     }
+}
+
+/// Returns whether `host` runs a member of one of the VM's strict anti-affinity groups.
+fn must_avoid(world: &World, vm: &Vm, host: &HostEntry) -> bool {
+    vm.groups.iter().any(|group| {
+        let guests = host.plan.iter().flat_map(|plan| &plan.guests);
+        let mut running = guests.filter(|(_, guest)| matches!(guest.wish, DesiredState::Run { .. }));
+        world.groups.get(group).is_some_and(|it| it.is_strict && it.affinity == Affinity::Apart)
+            && running.any(|(&other, _)| world.vms.spec(other).is_some_and(|it| it.groups.contains(group)))
+    })
 }
