@@ -26,7 +26,7 @@ pub enum MigrateCommand {
     /// Stop a ZooKeeper or Zabra server, and wait until it has ended
     Stop(stop::StopArguments),
     /// Compare the members' znodes while clients write, and name the next server to replace
-    Verify(verify::VerifyArguments),
+    Verify(Box<verify::VerifyArguments>),
 }
 
 /// Runs a `zabra migrate` subcommand.
