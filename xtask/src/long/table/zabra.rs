@@ -34,6 +34,7 @@ pub(super) fn pieces() -> Vec<Piece> {
         drills(),
         recipes(),
         applications(),
+        migration(),
         kubernetes(),
         performance(),
         python(),
@@ -209,6 +210,23 @@ fn applications() -> Vec<Piece> {
         pieces.push(template.run(format!("applications/migrate/{name}"), command));
     }
     pieces
+}
+
+fn migration() -> Vec<Piece> {
+    let template = release_zabra()
+        .root()
+        .zookeeper()
+        .programs(&["python3", "ip", "nsenter", "unshare", "systemctl"])
+        .needs(Prerequisite::File("testing/interop/.cache/kazoo.stamp"));
+    let piece = |template: Piece, name: &str| {
+        let command = format!("testing/migration/run {name}");
+        template.prepare(format!("{command} --install")).run(format!("migration/{name}"), command)
+    };
+    vec![
+        piece(template.clone().needs(Prerequisite::File("testing/interop/.cache/secured.stamp")), "tarball"),
+        piece(template.clone().prepare("packaging/build --binary {built}/release/zabra debian"), "debian"),
+        piece(template.programs(&["javac", "mvn"]), "kafka"),
+    ]
 }
 
 fn performance() -> Vec<Piece> {
