@@ -5,7 +5,8 @@ pub mod shell;
 mod split;
 
 use std::ffi::OsString;
-use std::path::Path;
+
+pub use self::files::FlagFiles;
 
 /// A `-Dname=value` flag.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,25 +150,25 @@ impl Flags {
             } else {
                 split::java_variable(&text)
             };
-            all.add(name, words, Path::new(""));
+            all.add(name, words, FlagFiles::default());
         }
         all
     }
 
     /// Reads the flags of a running JVM from the `options` before its main class, and from the variables that Java
-    /// itself reads. Flag files are relative to the JVM's working `directory`.
+    /// itself reads.
     pub fn of_java_process(
         options: Vec<String>,
         variable: impl Fn(&str) -> Option<OsString>,
-        directory: &Path,
+        access: FlagFiles<'_>,
     ) -> Self {
         let words = |name| split::java_variable(&variable(name).unwrap_or_default().to_string_lossy());
         let mut all = Self::default();
         for name in READ_BEFORE {
-            all.add(name, words(name), directory);
+            all.add(name, words(name), access);
         }
-        all.add(JAVA_COMMAND_LINE, Ok(options), directory);
-        all.add(READ_AFTER, words(READ_AFTER), directory);
+        all.add(JAVA_COMMAND_LINE, Ok(options), access);
+        all.add(READ_AFTER, words(READ_AFTER), access);
         all
     }
 
@@ -175,13 +176,13 @@ impl Flags {
     pub(crate) fn of_script_variable(variable: &'static str, text: &str) -> Self {
         let mut all = Self::default();
         for word in split::script_variable(text) {
-            all.add(variable, Ok(vec![word]), Path::new(""));
+            all.add(variable, Ok(vec![word]), FlagFiles::default());
         }
         all
     }
 
-    fn add(&mut self, variable: &'static str, words: Result<Vec<String>, String>, directory: &Path) {
-        let expand = |word| files::expand(word, directory);
+    fn add(&mut self, variable: &'static str, words: Result<Vec<String>, String>, access: FlagFiles<'_>) {
+        let expand = |word| files::expand(word, access);
         let words = words.and_then(|words| words.into_iter().map(expand).collect::<Result<Vec<_>, _>>());
         let words = words.unwrap_or_else(|text| {
             self.problems.push(FlagProblem { variable, text });
@@ -296,7 +297,11 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("more"), "-Dfile=1").unwrap();
         let options = ["java", "-Dline=a b", "@more"].map(str::to_owned).to_vec();
-        let flags = Flags::of_java_process(options, |name| Some(format!("-D{name}").into()), dir.path());
+        let flags = Flags::of_java_process(
+            options,
+            |name| Some(format!("-D{name}").into()),
+            FlagFiles { directory: dir.path(), ..FlagFiles::default() },
+        );
         let names: Vec<_> = flags.iter().map(|flag| &flag.name).collect();
         assert_eq!(names, ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "line", "file", "_JAVA_OPTIONS"]);
     }

@@ -4,7 +4,7 @@ use super::report::Refusal;
 use super::settings::{BusyPort, ClientAuth, Config, Endpoint, Host, Mode, ProviderClass};
 
 /// The values of `serverCnxnFactory` that select one of ZooKeeper's own network layers.
-const BUILT_IN_FACTORIES: [&str; 3] = [
+pub(super) const BUILT_IN_FACTORIES: [&str; 3] = [
     "",
     "org.apache.zookeeper.server.NIOServerCnxnFactory",
     "org.apache.zookeeper.server.NettyServerCnxnFactory",

@@ -2,12 +2,12 @@
 
 use std::fmt;
 use std::fs;
-use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::flags::{Flags, shell};
 use super::properties::plain;
 use super::read::{restricts_access, setting_of_flag};
+use super::refuse::BUILT_IN_FACTORIES;
 use super::settings::{Config, Source};
 
 /// The files beside `zoo.cfg` that `zkEnv.sh` sources.
@@ -15,6 +15,9 @@ pub const ENV_FILES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
 
 /// The variable that lists the names of flags that may stay unread.
 pub const IGNORED_FLAGS: &str = "ZABRA_IGNORED_FLAGS";
+
+/// The flag whose Java class may add TLS to the client port.
+const FACTORY: &str = "zookeeper.serverCnxnFactory";
 
 /// The variables from which the scripts of Kafka, Debian, Cloudera and others take the server's flags.
 const VARIABLES: [&str; 8] = [
@@ -64,25 +67,41 @@ impl<'a> UnreadFlags<'a> {
     /// Searches the variables and shell files of the usual start scripts. `has_sourced` says that `zkServer.sh` has
     /// run [`ENV_FILES`] already.
     pub fn of_start_scripts(&self, has_sourced: bool) -> Vec<UnreadFlag> {
-        let Source::File { path, .. } = &self.config.source else { return Vec::new() };
-        let dir = path.parent().unwrap_or(Path::new(""));
+        if self.config.source == Source::Embedded {
+            return Vec::new();
+        }
         let mut unread = Vec::new();
         for name in VARIABLES {
             let text = (self.variable)(name).unwrap_or_default();
             let flags = Flags::of_script_variable(name, &text);
             unread.extend(self.among(name, &flags));
         }
+        let Source::File { path, .. } = &self.config.source else { return unread };
+        let dir = path.parent().unwrap_or(Path::new(""));
         let mut files = vec![dir.join("environment")];
         if fs::canonicalize(path).is_ok_and(|path| path.starts_with("/etc/zookeeper"))
             || path.starts_with("/etc/zookeeper")
         {
             files.push(PathBuf::from("/etc/default/zookeeper"));
         }
-        unread.extend(files.iter().flat_map(|file| self.in_file(file, false)));
-        if !has_sourced {
-            // An operator who has set one of these variables has probably sourced the files.
-            let is_set = ["SERVER_JVMFLAGS", "JVMFLAGS"].iter().any(|name| (self.variable)(name).is_some());
-            unread.extend(ENV_FILES.iter().flat_map(|name| self.in_file(&dir.join(name), !is_set)));
+        // Zabra's package has moved the flags from Debian's files to java.env, where they may have been changed since.
+        let is_obsolete = has_sourced && dir.join("java.env").is_file();
+        for flag in files.iter().flat_map(|file| self.in_file(file)).filter(|flag| flag.name.is_some()) {
+            unread.push(UnreadFlag { restricts_access: flag.restricts_access && !is_obsolete, ..flag });
+        }
+        if has_sourced {
+            return unread;
+        }
+        // An operator who has set one of these variables has probably sourced the files.
+        let is_set = ["SERVER_JVMFLAGS", "JVMFLAGS"].iter().any(|name| (self.variable)(name).is_some());
+        let named = (self.variable)("ZOOCFGDIR").map(PathBuf::from);
+        let named =
+            named.filter(|named| fs::canonicalize(named).ok() != fs::canonicalize(dir.join(".")).ok());
+        for dir in named.as_deref().into_iter().chain([dir]) {
+            for flag in ENV_FILES.iter().flat_map(|name| self.in_file(&dir.join(name))) {
+                let restricts_access = flag.restricts_access && (flag.name.is_some() || !is_set);
+                unread.push(UnreadFlag { restricts_access, ..flag });
+            }
         }
         unread
     }
@@ -92,23 +111,20 @@ impl<'a> UnreadFlags<'a> {
         self.select(others.iter().map(|flag| (place.to_owned(), &*flag.name, &*flag.value)).collect())
     }
 
-    fn in_file(&self, file: &Path, refuses_unknown: bool) -> Vec<UnreadFlag> {
+    fn in_file(&self, file: &Path) -> Vec<UnreadFlag> {
         let unknown = |place| UnreadFlag { place, name: None, restricts_access: true };
         if !file.is_file() {
             return Vec::new();
         }
         let text = match fs::read(file) {
             Ok(bytes) => String::from_utf8_lossy(&plain(&bytes)).into_owned(),
-            Err(error) if error.kind() == ErrorKind::NotFound || !refuses_unknown => return Vec::new(),
             Err(error) => return vec![unknown(format!("{} ({error})", file.display()))],
         };
         let place = |line: usize| format!("{}:{line}", file.display());
         let flags = shell::flags_in(&text);
         let flags = flags.iter().map(|flag| (place(flag.line), &*flag.name, &*flag.value_start));
         let mut unread = self.select(flags.collect());
-        if refuses_unknown
-            && let Some(index) = text.lines().position(|line| shell::loads_flags(line, self.variable))
-        {
+        if let Some(index) = text.lines().position(|line| shell::loads_flags(line, self.variable)) {
             unread.push(unknown(place(index + 1)));
         }
         unread
@@ -129,12 +145,16 @@ impl<'a> UnreadFlags<'a> {
         let unread = unread.map(|(place, name, _)| UnreadFlag {
             place,
             name: Some(name.to_owned()),
-            restricts_access: restricts_access(name),
+            restricts_access: restricts_access(name) || name == FACTORY,
         });
         unread.collect()
     }
 
     fn is_read(&self, name: &str, value_start: &str) -> bool {
+        if name == FACTORY {
+            return BUILT_IN_FACTORIES.contains(&value_start)
+                || self.config.supplied.contains_key("serverCnxnFactory");
+        }
         let Some(setting) = setting_of_flag(name) else { return true };
         let in_effect = self.config.supplied.get(&setting).map(|value| value.expose());
         match self.flags.iter().rev().find(|flag| flag.name == name) {
@@ -203,7 +223,22 @@ mod tests {
     fn file_that_loads_other_flags_is_refused_until_the_operator_sets_the_flags() {
         let file = ("java.env", "A=1\n. /etc/secrets\n");
         assert_eq!(unread("", file, &[]), ["java.env:2: may set flags that cannot be checked!"]);
-        assert!(unread("", file, &[("SERVER_JVMFLAGS", "")]).is_empty());
+        let warned = unread("", file, &[("SERVER_JVMFLAGS", "")]);
+        assert_eq!(warned, ["java.env:2: may set flags that cannot be checked"]);
+    }
+
+    #[test]
+    fn connection_factory_is_refused_unless_it_is_one_of_zookeepers() {
+        let with = |class: &str| unread("", ("none", ""), &[("KAFKA_OPTS", &format!("-D{FACTORY}={class}"))]);
+        assert_eq!(with("com.example.Tls"), [format!("KAFKA_OPTS: -D{FACTORY}!")]);
+        assert!(with("org.apache.zookeeper.server.NettyServerCnxnFactory").is_empty());
+    }
+
+    #[test]
+    fn files_in_zoocfgdir_are_searched_too() {
+        let other = tempfile::tempdir().unwrap();
+        fs::write(other.path().join("java.env"), format!("JVMFLAGS={LOGIN}")).unwrap();
+        assert_eq!(unread("", ("none", ""), &[("ZOOCFGDIR", other.path().to_str().unwrap())]).len(), 1);
     }
 
     #[test]

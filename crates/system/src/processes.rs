@@ -18,6 +18,9 @@ const ZOOKEEPER_CLASSES: [&str; 2] =
 /// Maximum number of characters shown of a command line.
 const COMMAND_SHOWN_MAX: usize = 120;
 
+/// The maximum size in bytes of another process's configuration file.
+const CONFIG_LEN_MAX: u64 = 16 << 20;
+
 /// The `LISTEN` state in `/proc/net/tcp`.
 const LISTENING: &str = "0A";
 
@@ -218,7 +221,10 @@ fn server_arguments(words: &[PathBuf]) -> Option<(bool, Vec<PathBuf>)> {
 
 /// Reads `dataDir` and `dataLogDir` from a configuration file, without validating the rest of it.
 fn data_dirs_in(config: &Path) -> Vec<PathBuf> {
-    let Some(properties) = fs::read(config).ok().and_then(|bytes| Properties::read(&bytes).ok()) else {
+    // Another user's process may name a FIFO or a huge file.
+    let is_plausible = fs::metadata(config).is_ok_and(|file| file.is_file() && file.len() <= CONFIG_LEN_MAX);
+    let bytes = is_plausible.then(|| fs::read(config).ok()).flatten();
+    let Some(properties) = bytes.and_then(|bytes| Properties::read(&bytes).ok()) else {
         return Vec::new();
     };
     ["dataDir", "dataLogDir"]

@@ -36,16 +36,23 @@ pub(crate) fn check(
     }
     let (refused, others): (Vec<_>, Vec<_>) = unread.into_iter().partition(|flag| flag.restricts_access);
     for flag in others {
-        output.info(&format!("{flag}: warning: this flag is not read; add it to SERVER_JVMFLAGS"));
+        output.info(&format!(
+            "{flag}: warning: the server reads flags from SERVER_JVMFLAGS, and not from here"
+        ));
     }
     if refused.is_empty() {
         return Ok(());
     }
     let list: Vec<_> = refused.iter().map(ToString::to_string).collect();
+    let escape = if refused.iter().any(|flag| flag.name.is_none()) {
+        " If a file that cannot be checked sets no -D flags, set SERVER_JVMFLAGS to an empty value."
+    } else {
+        ""
+    };
     let text = format!(
         "these JVM flags are not read, and the server could be open to more clients without them:\n  {}\nAdd the flags to \
          the variable SERVER_JVMFLAGS, or start the server with Zabra's zkServer.sh, which runs java.env and \
-         zookeeper-env.sh. If a flag is not meant for this server, add its name to the variable {IGNORED_FLAGS}.",
+         zookeeper-env.sh. If a flag is not meant for this server, add its name to the variable {IGNORED_FLAGS}.{escape}",
         list.join("\n  ")
     );
     Err(Failure::new(Code::Invocation, text))

@@ -1,28 +1,45 @@
 //! Files that contain more JVM flags: `@FILE` and `-XX:VMOptionsFile=FILE`.
 
 use std::fs;
+use std::io;
 use std::path::Path;
 
 use zabra_types::text::TextFile;
 
 use super::split;
 
-/// If `word` is `@FILE` or `-XX:VMOptionsFile=FILE`, returns the JVM flags in that file. Otherwise returns
-/// `word` unchanged. A relative path refers to `directory`.
-pub(super) fn expand(word: String, directory: &Path) -> Result<Vec<String>, String> {
-    match word.strip_prefix('@') {
-        Some(path) => {
-            let words = read(&directory.join(path), argument_file)?;
-            let words = words.into_iter().map(|word| expand_options_file(word, directory));
-            Ok(words.collect::<Result<Vec<_>, _>>()?.concat())
-        }
-        None => expand_options_file(word, directory),
+/// The access to flag files.
+#[derive(Clone, Copy)]
+pub struct FlagFiles<'a> {
+    /// The directory that relative paths refer to.
+    pub directory: &'a Path,
+    /// Reads a file.
+    pub read: &'a dyn Fn(&Path) -> io::Result<Vec<u8>>,
+}
+
+impl Default for FlagFiles<'_> {
+    /// Returns this process's own access.
+    fn default() -> Self {
+        Self { directory: Path::new(""), read: &|path| fs::read(path) }
     }
 }
 
-fn expand_options_file(word: String, directory: &Path) -> Result<Vec<String>, String> {
+/// If `word` is `@FILE` or `-XX:VMOptionsFile=FILE`, returns the JVM flags in that file. Otherwise returns
+/// `word` unchanged.
+pub(super) fn expand(word: String, files: FlagFiles<'_>) -> Result<Vec<String>, String> {
+    match word.strip_prefix('@') {
+        Some(path) => {
+            let words = read(files, path, argument_file)?;
+            let words = words.into_iter().map(|word| expand_options_file(word, files));
+            Ok(words.collect::<Result<Vec<_>, _>>()?.concat())
+        }
+        None => expand_options_file(word, files),
+    }
+}
+
+fn expand_options_file(word: String, files: FlagFiles<'_>) -> Result<Vec<String>, String> {
     let Some(path) = word.strip_prefix(OPTIONS_FILE) else { return Ok(vec![word]) };
-    read(&directory.join(path), |text| {
+    read(files, path, |text| {
         let words = split::java_variable(text)?;
         if words.iter().any(|word| word.starts_with(OPTIONS_FILE)) {
             Err(NESTED.to_owned())
@@ -35,13 +52,18 @@ fn expand_options_file(word: String, directory: &Path) -> Result<Vec<String>, St
 const OPTIONS_FILE: &str = "-XX:VMOptionsFile=";
 const NESTED: &str = "this file of JVM flags includes another flag file, which Java does not allow; list both files in the environment variable instead";
 
-fn read(path: &Path, parse: impl Fn(&str) -> Result<Vec<String>, String>) -> Result<Vec<String>, String> {
+fn read(
+    files: FlagFiles<'_>,
+    path: &str,
+    parse: impl Fn(&str) -> Result<Vec<String>, String>,
+) -> Result<Vec<String>, String> {
+    let path = &files.directory.join(path);
     let words = || {
         // The flags are read more than once, and a pipe would be empty the second time.
         if !fs::metadata(path).map_err(|error| error.to_string())?.is_file() {
             return Err("it is not a regular file".to_owned());
         }
-        let bytes = fs::read(path).map_err(|error| error.to_string())?;
+        let bytes = (files.read)(path).map_err(|error| error.to_string())?;
         let words = parse(&TextFile::new(&bytes).map_err(|error| error.to_string())?.text())?;
         if words.iter().any(|word| word.starts_with('@')) { Err(NESTED.to_owned()) } else { Ok(words) }
     };

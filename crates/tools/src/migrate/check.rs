@@ -18,6 +18,7 @@ use rustix::fs::Access;
 use zabra_cli::client_configuration::ConnectArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print;
+use zabra_config::flags::shell::flags_in;
 use zabra_config::{Config, ConfigError, Loaded, Source, UnreadFlags, setting_of_flag};
 use zabra_system::launch::Launch;
 use zabra_system::{cgroup, chain};
@@ -25,7 +26,7 @@ use zabra_system::{cgroup, chain};
 use self::facts::{Facts, Host};
 use self::findings::{Finding, Findings};
 use super::installation::{Installation, Selection};
-use super::launcher::Launcher;
+use super::launcher::{DEBIAN_CONF, Launcher};
 use super::permissions::{READ, USE_DIRECTORY, allows};
 use super::prepare::log_file;
 
@@ -108,6 +109,7 @@ fn gather(
     Ok(Facts {
         notices,
         flag_names: settings.map(|flag| flag.name.clone()).collect::<BTreeSet<_>>(),
+        debian_flag_names: debian_flag_names(),
         unused_flags: unused.into_iter().filter(|flag| flag.name.is_some()).collect(),
         files_error: check_files(&config).err(),
         inaccessible: inaccessible(launch, &config),
@@ -122,6 +124,12 @@ fn gather(
         host: host(installation, &config, connect, program),
         config,
     })
+}
+
+fn debian_flag_names() -> BTreeSet<String> {
+    let files = [format!("{DEBIAN_CONF}/environment"), "/etc/default/zookeeper".to_owned()];
+    let texts = files.iter().filter_map(|file| fs::read(file).ok());
+    texts.flat_map(|text| flags_in(&String::from_utf8_lossy(&text))).map(|flag| flag.name).collect()
 }
 
 /// Lists the directories that the server's user cannot write to, and the data files that it cannot read.

@@ -7,12 +7,14 @@ use clap::Args;
 use zabra_cli::client_configuration::ConnectArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_client::{Dial, Tls};
+use zabra_config::flags::FlagFiles;
 use zabra_config::{Config, ConfigError, Endpoint, Flags, Loaded, Mode};
 use zabra_system::chain;
 use zabra_system::launch::Launch;
 use zabra_system::processes::ServerProcess;
 use zabra_types::{PeerRole, ServerId};
 
+use super::permissions::read_as;
 use crate::top::client_addresses;
 
 /// The options that select one of several servers on a host.
@@ -69,7 +71,8 @@ impl Installation {
         let flags = if process.is_zookeeper {
             let end = launch.words.len().saturating_sub(process.arguments.len());
             let options = launch.words[..end].iter().map(|word| word.to_string_lossy().into_owned());
-            Flags::of_java_process(options.collect(), variable, &launch.directory)
+            let access = FlagFiles { directory: &launch.directory, read: &|file| read_as(&launch, file) };
+            Flags::of_java_process(options.collect(), variable, access)
         } else {
             Flags::from_variables(variable)
         };

@@ -1,8 +1,11 @@
 //! Decides whether the server's user, who need not be the caller, may use a file.
 
 use std::fs;
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::Path;
+use std::process::Command;
 
 use zabra_system::launch::Launch;
 
@@ -27,11 +30,37 @@ pub(super) fn allows(launch: &Launch, path: &Path, wanted: u32) -> bool {
         || rustix::fs::getxattr(path, "system.posix_acl_access", &mut [0_u8; 0][..]).is_ok()
 }
 
+/// Reads a file with the permissions of the user of `launch`. The server names its flag files, and receives their
+/// contents in its start scripts, so root must not open them on its behalf.
+pub(super) fn read_as(launch: &Launch, path: &Path) -> io::Result<Vec<u8>> {
+    if launch.uid == 0 || !rustix::process::geteuid().is_root() {
+        return fs::read(path);
+    }
+    // The child has no supplementary groups, so choose the one that matters.
+    let group = Some(fs::metadata(path)?.gid()).filter(|group| launch.groups.contains(group));
+    let output = Command::new("cat").arg(path).uid(launch.uid).gid(group.unwrap_or(launch.gid)).output()?;
+    if output.status.success() {
+        Ok(output.stdout)
+    } else {
+        Err(io::Error::other("the server's user cannot read it"))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    #[test]
+    #[ignore = "needs root"]
+    fn root_reads_only_files_that_the_servers_user_can_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let other = Launch { uid: 65534, gid: 65534, ..Launch::default() };
+        assert!(read_as(&other, file.path()).is_err());
+        fs::set_permissions(file.path(), fs::Permissions::from_mode(0o644)).unwrap();
+        assert!(read_as(&other, file.path()).is_ok());
+    }
 
     #[test]
     fn permissions_of_the_group_apply_only_to_its_members() {

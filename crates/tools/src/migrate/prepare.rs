@@ -54,6 +54,10 @@ pub(super) fn run(arguments: &PrepareArguments) -> Result<(), Failure> {
     let installation = Installation::find_zookeeper(&arguments.selection)?;
     installation.enter()?;
     let config = installation.load().map_err(|error| Failure::new(Code::Invocation, chain(&error)))?.config;
+    // The script omits flags that only Java uses, so Zabra would not notice a refused one.
+    if let Some(refusal) = config.refusals().first() {
+        return Err(Failure::new(Code::Invocation, refusal.to_string()));
+    }
     let scripts = [
         (
             START_ZABRA,

@@ -17,6 +17,8 @@ pub(super) struct Facts {
     pub(super) notices: Vec<Notice>,
     /// The JVM flags that change a setting.
     pub(super) flag_names: BTreeSet<String>,
+    /// The flags in the files from which Zabra's Debian package takes them.
+    pub(super) debian_flag_names: BTreeSet<String>,
     /// The flags that the start scripts' files or variables have, and the running server does not.
     pub(super) unused_flags: Vec<UnreadFlag>,
     /// The reason why Zabra cannot load a key store or the JAAS file.
@@ -161,6 +163,7 @@ impl Facts {
             config: loaded.config,
             notices: loaded.notices,
             flag_names: BTreeSet::new(),
+            debian_flag_names: BTreeSet::new(),
             unused_flags: Vec::new(),
             files_error: None,
             inaccessible: Vec::new(),

@@ -76,7 +76,10 @@ impl Findings {
                 NoticeKind::UnknownKey,
                 NoticeKind::RefusedByZooKeeper,
             ];
-            if differs.contains(&notice.kind) && !is_logging {
+            // Only Zabra applies this limit from zoo.cfg, which can close the way back.
+            let is_larger_buffer =
+                notice.kind == NoticeKind::Risk && notice.subject.key.ends_with("jute.maxbuffer");
+            if differs.contains(&notice.kind) && !is_logging || is_larger_buffer {
                 self.note("setting", about(&notice.subject, &notice.text));
             }
         }
@@ -96,11 +99,24 @@ impl Findings {
     fn flags(&mut self, facts: &Facts) {
         if !facts.flag_names.is_empty() {
             let names: Vec<_> = facts.flag_names.iter().map(|name| format!("-D{name}")).collect();
+            let remedy = match facts.host.launcher {
+                Launcher::Container => "Put them into the new container's SERVER_JVMFLAGS.",
+                _ => "The steps carry them over.",
+            };
             let text = format!(
-                "ZooKeeper has JVM flags that `zabra server` does not find in zoo.cfg: {}. The steps carry them over.",
+                "ZooKeeper has JVM flags that `zabra server` does not find in zoo.cfg: {}. {remedy}",
                 names.join(", ")
             );
             self.note("flags", text);
+        }
+        if matches!(facts.host.launcher, Launcher::Debian { .. }) {
+            for name in facts.flag_names.difference(&facts.debian_flag_names) {
+                let text = format!(
+                    "ZooKeeper runs with -D{name}, but Zabra's package takes over only JAVA_OPTS. Add the flag to \
+                     JAVA_OPTS in /etc/default/zookeeper."
+                );
+                self.block("flags", text);
+            }
         }
         for flag in &facts.unused_flags {
             let text = format!("{flag} is not in effect in the running ZooKeeper.");
@@ -160,8 +176,8 @@ impl Findings {
         }
         if let Some((path, len)) = data.oversized.iter().max_by_key(|(_, len)| **len) {
             let text = format!(
-                "{path} has {len} bytes, but jute.maxbuffer is {}, so clients could not rewrite it. Add jute.maxbuffer={} \
-                 to zoo.cfg on every server.",
+                "{path} has {len} bytes, but jute.maxbuffer is {}, so clients could not rewrite it. Restart every \
+                 server with the JVM flag -Djute.maxbuffer={}.",
                 facts.config.requests.packet_max,
                 len + REQUEST_MARGIN
             );
@@ -216,8 +232,7 @@ impl Findings {
         }
     }
 
-    /// A lower setting blocks only the server that has it. Its `zoo.cfg` can correct that without a restart, which the
-    /// other members would not see.
+    /// A lower setting blocks only the server that has it, because the remedy is on that host.
     fn shared_settings(&mut self, facts: &Facts) {
         let own = SharedSettings::of(&facts.config);
         for peer in facts.peers.iter().filter(|peer| !peer.member.is_local) {
@@ -225,8 +240,8 @@ impl Findings {
             let Some(theirs) = peer.shared else { continue };
             if theirs.max_buffer > own.max_buffer {
                 let text = format!(
-                    "jute.maxbuffer is {} here, but {1} on {name}, so this server would reject requests that {name} \
-                     accepts. Add jute.maxbuffer={1} to zoo.cfg.",
+                    "jute.maxbuffer is {} here, but {name} is configured for {1}. Restart this server with the JVM \
+                     flag -Djute.maxbuffer={1}, so that it accepts the same requests.",
                     own.max_buffer, theirs.max_buffer
                 );
                 self.block("max_buffer", text);
@@ -247,7 +262,7 @@ impl Findings {
         }
         let unknown: Vec<_> =
             facts.peers.iter().filter(|peer| peer.shared.is_none()).map(Peer::name).collect();
-        if !unknown.is_empty() && own != SharedSettings::of(&Config::default()) {
+        if !unknown.is_empty() {
             let text = format!(
                 "This server has jute.maxbuffer={} and extendedTypesEnabled={}. Make sure that these are the same on {}, \
                  whose admin server cannot be read.",
@@ -334,6 +349,16 @@ mod tests {
         assert!(blockers(&facts).is_empty());
         facts.host.launcher = Launcher::Debian { has_systemd: true, alternative: None };
         assert_eq!(blockers(&facts), ["unused_flag"]);
+    }
+
+    #[test]
+    fn flag_that_debians_files_lack_is_a_blocker() {
+        let mut facts = Facts::example("");
+        facts.host.launcher = Launcher::Debian { has_systemd: true, alternative: None };
+        facts.flag_names.insert("zookeeper.enforce.auth.enabled".to_owned());
+        assert_eq!(blockers(&facts), ["flags"]);
+        facts.debian_flag_names = facts.flag_names.clone();
+        assert!(blockers(&facts).is_empty());
     }
 
     #[test]

@@ -73,8 +73,9 @@ fn neighbours(installation: &Installation, config: &Config) -> Vec<Config> {
     let Mode::Ensemble(ensemble) = &config.mode else { return Vec::new() };
     let others = ServerProcess::all().into_iter().filter(|other| other.pid != installation.process.pid);
     let others = others.filter(ServerProcess::shares_files).filter_map(|other| {
-        let other =
-            Installation::find(&Selection { config: None, pid: Some(other.pid) }).ok()?.load().ok()?.config;
+        let other = Installation::find(&Selection { config: None, pid: Some(other.pid) }).ok();
+        // Any user can start a process that claims to be a member, and the steps send passwords to the members.
+        let other = other.filter(|other| other.launch.uid == installation.launch.uid)?.load().ok()?.config;
         let Mode::Ensemble(theirs) = &other.mode else { return None };
         let is_same = |id: &ServerId| {
             let address = |members: &Members| Some(members.servers.get(id)?.addresses.clone());
@@ -100,7 +101,7 @@ fn settings_in(properties: &Value) -> Option<SharedSettings> {
     if properties["command"] != "system_properties" || !properties["error"].is_null() {
         return None;
     }
-    let names = ["jute.maxbuffer", "zookeeper.jute.maxbuffer", "zookeeper.extendedTypesEnabled"];
+    let names = ["jute.maxbuffer", "zookeeper.extendedTypesEnabled"];
     let given = names.iter().filter_map(|name| Some((*name, properties[*name].as_str()?)));
     let flags = given.fold(Flags::default(), |flags, (name, value)| flags.with(name, value));
     Some(SharedSettings::of(&Config::embedded(&flags).ok()?.config))
