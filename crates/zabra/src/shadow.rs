@@ -117,7 +117,16 @@ fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members), Failu
     };
     let mut config = loaded.map_err(|error| Failure::new(Code::Invocation, chain(&error)))?.config;
     observer::replace_wildcards(&mut config, is_local)?;
-    let addresses = installation::members(&config).into_iter().filter_map(|member| member.client).collect();
+    let mut addresses = arguments.members.clone();
+    for address in &addresses {
+        zabra_cli::target::validate_connect_string(address, "--members")?;
+    }
+    // A member that is named twice would count as two voters.
+    addresses.sort();
+    addresses.dedup();
+    if addresses.is_empty() {
+        addresses.extend(installation::members(&config).into_iter().filter_map(|member| member.client));
+    }
     let members = Members { dial: installation::dial(&config, &connect)?, addresses };
     Ok((config, members))
 }

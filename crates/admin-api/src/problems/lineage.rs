@@ -52,8 +52,8 @@ impl ProblemList {
         for id in &lineage.never_joined {
             self.add(
                 Severity::Warning,
-                format!("Server {id} is a voter, but has never joined the ensemble."),
-                "Start it or remove it. Until it has copied the data, it cannot stand in for a voter that fails.",
+                format!("Server {id} is a voter, but has never joined a leader that runs Zabra."),
+                "Start it, or remove it if it will not return. Until it has copied the data, it cannot stand in for a voter that fails.",
             );
         }
     }

@@ -22,6 +22,9 @@ pub struct ShadowArguments {
     /// The ZooKeeper server whose ensemble is followed.
     #[command(flatten)]
     pub selection: Selection,
+    /// Client addresses of all members [default: from the configuration]
+    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
+    pub members: Vec<String>,
     /// Stop this long after the first synchronization, such as 10m [default: run until Ctrl-C]
     #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     pub duration: Option<Duration>,

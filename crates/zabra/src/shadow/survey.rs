@@ -118,7 +118,7 @@ impl Members {
         serving.sort_by_key(|(_, srvr)| srvr.mode == "leader");
         if serving.is_empty() {
             let mut text = "no member answers `srvr` as a leader, follower or observer. The shadow needs that to measure its lag. \
-                Check the ensemble, and the client ports in zoo.cfg."
+                Check the ensemble, or name its client addresses with --members."
                 .to_owned();
             for (address, answer) in &answers {
                 text.push_str(&format!("\n  {address}: {answer}"));

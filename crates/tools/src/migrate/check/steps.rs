@@ -70,6 +70,13 @@ pub(super) fn plan(facts: &Facts) -> Plan {
 
     let mut forward = Vec::from_iter(preparation(host));
     let (mut to_zabra, to_zookeeper) = switches(host);
+    // ZooKeeper must keep running if a step was skipped, or if the quorum needs it because another member is down.
+    if !forward.is_empty() && !to_zabra.stop.is_empty() {
+        to_zabra.stop.insert(0, host.script(START_ZABRA, "--check"));
+    }
+    if is_live && !is_standalone && !to_zabra.stop.is_empty() {
+        to_zabra.stop.insert(0, format!("{zabra} status {clients}"));
+    }
     if facts.has_room_for_a_copy() {
         forward.push(step(Scope::One, "Take a backup.", vec![backup]));
     } else {
@@ -81,7 +88,9 @@ pub(super) fn plan(facts: &Facts) -> Plan {
         && facts.peers.iter().filter_map(Peer::release).all(can_be_shadowed)
     {
         let text = "Optional: let Zabra follow the ensemble as an observer, and compare the results of all transactions.";
-        forward.push(step(Scope::One, text, vec![format!("{zabra} migrate shadow {server} --for 10m")]));
+        let members = quote(&addresses.join(","));
+        let shadow = format!("{zabra} migrate shadow {server} --members {members} --for 10m");
+        forward.push(step(Scope::One, text, vec![shadow]));
     }
     let hint = login_hint(facts);
     let mut back = Vec::new();
@@ -135,7 +144,7 @@ fn login_hint(facts: &Facts) -> String {
     } else if access.enforced.is_some() {
         " To log in, first export ZABRA_AUTH=digest:USER:PASSWORD."
     } else {
-        " If ACLs hide znodes, the exit code is 5; then export ZABRA_AUTH=digest:USER:PASSWORD."
+        " If ACLs hide znodes, the exit code is 5; then export ZABRA_AUTH=digest:USER:PASSWORD, for a user who may read them all."
     }
     .to_owned();
     if facts.host.client_options == ["--secure"] {
@@ -307,12 +316,16 @@ mod tests {
         let plan = plan(&Facts::example(""));
         assert_eq!((plan.is_live, &*plan.order), (true, &[1, 3, 2][..]));
         let expected = [
+            "zabra status 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7",
+            "runuser -u zk -- sh /c/zoo.cfg.zabra/start-zabra --check",
             "zabra migrate stop /c/zoo.cfg",
             "runuser -u zk -- sh /c/zoo.cfg.zabra/start-zabra --daemon",
             "until zabra status 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7; do sleep 2; done",
             "zabra migrate verify 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7",
         ];
         assert_eq!(plan.forward.last().unwrap().commands, expected);
+        let shadow = "zabra migrate shadow /c/zoo.cfg --members 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7 --for 10m";
+        assert!(commands(&plan.forward).contains(&shadow), "{plan:?}");
     }
 
     #[test]
