@@ -72,7 +72,7 @@ benchmark = registrar(Rig, is_bare=True, is_default=False)
 
 @scenario
 def shares(rig: Rig) -> None:
-    """The kernel's weight of a VM with four CPUs is four times that of a VM with one, also if Corral finds it running."""
+    """A VM with four CPUs has four times the weight of a VM with one, also if Corral finds them running."""
 
     def weight(name: str) -> int:
         found = re.search(r"cpu_shares *: (\d+)", rig.host.virsh("schedinfo", f"corral-{rig.id(name)}"))
