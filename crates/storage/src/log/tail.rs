@@ -26,6 +26,9 @@ use crate::disk::read_full;
 /// The sector size in bytes. A disk writes a sector atomically.
 const SECTOR: u64 = 512;
 
+/// The longest entry that a member logs for its leader, even if the entry exceeds its own `jute.maxbuffer`.
+const OVERSIZED_LEN_MAX: usize = 64 << 20;
+
 /// Intact transactions found after an unreadable part of a log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HiddenEntries {
@@ -64,6 +67,11 @@ pub(crate) fn classify_tail(
     if end <= offset {
         return Ok(Tail::Clean);
     }
+    let oversized = match stop {
+        StopReason::BadLength(len) => usize::try_from(len).ok().filter(|&len| len <= OVERSIZED_LEN_MAX),
+        _ => None,
+    };
+    let limit = oversized.map_or(limit, FieldLimit);
     // A crash can leave at most `PIECE_LEN_MAX` bytes plus one transaction unsynced, so much more than that
     // is corruption. ZooKeeper has no such limit, but rarely leaves this much.
     if end - offset > (PIECE_LEN_MAX + limit.0 as u64) * 2 {
@@ -72,6 +80,12 @@ pub(crate) fn classify_tail(
     let mut bytes = vec![0; (end - offset) as usize];
     let read = read_full(file, &mut bytes, offset)?;
     bytes.truncate(read);
+    // An oversized entry without its end marker can be torn like any other. A real checksum has only 32 bits.
+    let has_head = EntryHead::read(&bytes).is_some_and(|head| head.checksum >> 32 == 0);
+    let stop = match oversized.map(|len| bytes.get(ENTRY_HEAD_LEN + len).copied().unwrap_or(0)) {
+        Some(0) if has_head => StopReason::NoEnd(0),
+        _ => stop,
+    };
     let rest = TailBytes { bytes: &bytes, offset, limit };
     let hidden = rest.find_hidden_entries(last);
     Ok(Tail::Dirty { torn: rest.is_torn(stop, hidden), certain: rest.is_first_sector_unwritten(), hidden })

@@ -196,7 +196,7 @@ pub(crate) fn verify_snapshot(
     file.drop_cache(0, file.size().io_context(DiskOperation::Read, path)?);
     let compression = Compression::of_name(&path.file_name().unwrap_or_default().to_string_lossy());
     // A znode above this server's jute.maxbuffer is not damage: recovery reads it too.
-    let limit = FieldLimit(RECORD_LEN_MAX);
+    let limit = FieldLimit(i32::MAX as usize);
     let mut source = RecordSource::new(decompress(compression, FileSource::new(file)), limit);
     let mut verify = || {
         read_header(&mut source)?;

@@ -414,6 +414,24 @@ fn zeroed_sector_in_log_is_treated_as_torn_write() {
     }
 }
 
+#[test]
+fn incomplete_entry_above_the_size_limit_is_a_torn_write() {
+    let disk = disk_with_dir();
+    let mut log = open_log(&disk, 0, 0);
+    for (raw, len) in [(1, 100), (2, 3 << 20)] {
+        log.append(zxid(raw), &payload(raw, len)).unwrap();
+    }
+    log.flush().unwrap();
+    let mut bytes = disk.get(&Path::new(DIR).join("log.1")).unwrap();
+    assert_eq!(reread("log.1", &bytes).unwrap().0, [1, 2]);
+    let (zxids, notices) = reread("log.1", &bytes[..2 << 20]).unwrap();
+    assert_eq!((zxids, notices.len()), (vec![1], 1));
+
+    // With its end marker, the entry may have been acknowledged.
+    bytes[1 << 20..2 << 20].fill(0);
+    assert!(reread("log.1", &bytes).is_err());
+}
+
 /// Simulates a torn write of a log entry that starts near the end of a disk sector. The write to that sector,
 /// which holds the entry's checksum, was lost, but the following sectors reached the disk.
 #[test]
