@@ -44,6 +44,8 @@ pub(super) fn check(variables: &Variables, is_generated: bool) -> Result<(), Str
     for (name, value) in variables.iter() {
         let is_done =
             |advice: &&str| *advice == NO_ADMIN && variables.get("ZOO_ADMINSERVER_ENABLED") == Some("false");
+        let unread = (name == "KAFKA_OPTS").then(|| unread_flags(value, variables, is_generated));
+        let value = unread.as_deref().unwrap_or(value);
         if let Some(advice) = restriction(name, value).filter(|advice| !(is_generated && is_done(advice))) {
             return Err(format!(
                 "{name} is a security setting of another ZooKeeper container image, and has no effect here. Instead, {advice}. Then remove {name}"
@@ -76,6 +78,18 @@ pub(super) fn ignored(variables: &Variables) -> Vec<&str> {
             || name == "KAFKA_OPTS" && value.contains("-D")
     };
     variables.iter().filter(is_ignored).map(|(name, _)| name).collect()
+}
+
+/// Returns the flags in `KAFKA_OPTS` that ask for something that is not in effect anyway.
+fn unread_flags(flags: &str, variables: &Variables, is_generated: bool) -> String {
+    let has =
+        |name, word: &str| variables.get(name).is_some_and(|it| it.split_whitespace().any(|it| it == word));
+    let is_in_effect = |flag: &str| match flag.strip_prefix("-Dzookeeper.admin.enableServer=") {
+        Some("true") => true,
+        Some("false") if is_generated && has("ZOO_ADMINSERVER_ENABLED", "false") => true,
+        _ => has("SERVER_JVMFLAGS", flag) || has("JVMFLAGS", flag),
+    };
+    flags.split_whitespace().filter(|flag| !is_in_effect(flag)).collect::<Vec<_>>().join(" ")
 }
 
 /// If the environment variable is a security setting of another ZooKeeper image, returns advice on the
@@ -147,6 +161,15 @@ mod tests {
         ] {
             assert_eq!(check(&variables(&[(name, value)]), true).is_err(), is_refused, "{name}={value}");
         }
+    }
+
+    #[test]
+    fn kafka_flag_that_is_in_effect_anyway_is_accepted() {
+        let off = ("KAFKA_OPTS", "-Dzookeeper.admin.enableServer=false");
+        assert!(check(&variables(&[off]), true).is_err());
+        assert_eq!(check(&variables(&[off, ("ZOO_ADMINSERVER_ENABLED", "false")]), true), Ok(()));
+        assert_eq!(check(&variables(&[off, ("SERVER_JVMFLAGS", off.1)]), false), Ok(()));
+        assert_eq!(check(&variables(&[("KAFKA_OPTS", "-Dzookeeper.admin.enableServer=true")]), true), Ok(()));
     }
 
     #[test]
