@@ -36,7 +36,8 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
         let ensemble = start(args, znodes)?;
         let pid = ensemble.server(1).pid().ok_or("the first member has stopped")?.to_string();
         let addresses: Vec<_> = ensemble.members().map(|member| member.server().addr().to_string()).collect();
-        for words in [&["verify", &addresses.join(",")][..], &["check", "--pid", &pid]] {
+        let addresses = addresses.join(",");
+        for words in [&["verify", &addresses][..], &["check", "--pid", &pid, "--members", &addresses]] {
             let (took, memory, report) = measure(words)?;
             if words[0] == "verify" && report["znodes"].as_u64() < Some(znodes) {
                 return Err(format!("verify did not compare {znodes} znodes: {report}").into());

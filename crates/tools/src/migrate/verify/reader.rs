@@ -205,7 +205,7 @@ pub(super) async fn catch_up(members: &[Member]) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Sends each job's requests as soon as their cost fits into the window, and handles the replies in order. The jobs
+/// Sends the jobs' requests in bursts that fill the window, and handles the replies in order. The jobs
 /// must alternate between the members. A job that exceeds the window runs alone.
 async fn pipeline<J, F: Future>(
     members: usize,
@@ -215,8 +215,11 @@ async fn pipeline<J, F: Future>(
 ) -> Result<(), Failure> {
     let (mut jobs, mut sent, mut in_flight) = (jobs.peekable(), VecDeque::new(), 0);
     loop {
-        while let Some((job, cost)) =
-            jobs.next_if(|(_, cost)| in_flight == 0 || in_flight + cost <= members * WINDOW)
+        // Requests that are sent together share their system calls, and the wake-ups of ZooKeeper's threads.
+        let is_due = in_flight <= members * WINDOW / 4;
+        while is_due
+            && let Some((job, cost)) =
+                jobs.next_if(|(_, cost)| in_flight == 0 || in_flight + cost <= members * WINDOW)
         {
             in_flight += cost;
             sent.push_back((send(&job), job, cost));
