@@ -96,8 +96,7 @@ pub(super) fn run(arguments: &VerifyArguments) -> Result<(), Failure> {
         }
         let result = verify(arguments, &connector, &survey, backup.as_ref()).await;
         for member in &survey.members {
-            // If the request fails, the session expires.
-            let _ = member.client.close().await;
+            member.close().await;
         }
         result
     })

@@ -1,4 +1,4 @@
-//! Opens one session on each member of the ensemble.
+//! Opens sessions on each member of the ensemble.
 
 use std::time::Duration;
 
@@ -15,6 +15,9 @@ use crate::source::parse_members;
 use crate::top::client_addresses;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+/// ZooKeeper reads one request from each connection per wake-up, so further connections make it faster. There are only
+/// a few, because they count towards this host's `maxClientCnxns`.
+const SPARE_SESSIONS: usize = 3;
 
 /// A server that is serving clients, with a session that stays on it.
 pub(super) struct Member {
@@ -24,9 +27,23 @@ pub(super) struct Member {
     /// The problems that a Zabra server reports about itself.
     pub(super) problems: Vec<String>,
     pub(super) client: Client,
+    /// Further sessions on the same server.
+    spares: Vec<Client>,
 }
 
 impl Member {
+    /// Returns one of the sessions. Successive values of `turn` use all of them.
+    pub(super) fn session(&self, turn: usize) -> &Client {
+        self.spares.get(turn % (self.spares.len() + 1)).unwrap_or(&self.client)
+    }
+
+    pub(super) async fn close(&self) {
+        for client in self.spares.iter().chain([&self.client]) {
+            // If the request fails, the session expires.
+            let _ = client.close().await;
+        }
+    }
+
     pub(super) fn has_multi_read(&self) -> bool {
         Release::of(&self.status.version).is_none_or(|release| release >= Release(3, 6, 0))
     }
@@ -114,9 +131,10 @@ impl Connector {
         };
         // One server can have several addresses, but not several modes.
         if known.status.mode != member.status.mode {
-            survey.unreachable.push((member.address, format!("has the same id as {}", known.address)));
+            let reason = format!("has the same id as {}", known.address);
+            survey.unreachable.push((member.address.clone(), reason));
         }
-        let _ = member.client.close().await;
+        member.close().await;
     }
 
     /// Fails if a member's mode is not the one that it had at the start.
@@ -140,14 +158,30 @@ impl Connector {
         let status = answer.srvr_fields().filter(|status| status.mode != "read-only").cloned();
         let status = status.ok_or_else(|| probe::table_state(&answer.to_string(), true))?;
         let problems = health::problems(&health::query(&*dial, address, &answer).await);
+        let client = self.session(address).await?;
+        // Every release starts its session ids with the low byte of its server id.
+        let hint = client.session_id().server_hint();
+        let mut spares = Vec::new();
+        while Release::of(&status.version).is_some()
+            && spares.len() < SPARE_SESSIONS
+            && let Ok(Ok(spare)) = tokio::time::timeout(Duration::from_secs(1), self.session(address)).await
+        {
+            // A name can stand for several servers.
+            if spare.session_id().server_hint() != hint {
+                let _ = spare.close().await;
+                break;
+            }
+            spares.push(spare);
+        }
+        let id = ServerId::new(hint.into());
+        Ok(Member { address: address.to_owned(), id, status, problems, client, spares })
+    }
+
+    async fn session(&self, address: &str) -> Result<Client, String> {
         let mut builder = self.configuration.apply(Client::builder()).connect_within(CONNECT_TIMEOUT);
         if let Some(Credentials { scheme, auth }) = &self.credentials {
             builder = builder.auth(scheme, auth.as_bytes());
         }
-        let client =
-            builder.renew_expired(false).connect(address).await.map_err(|error| error.to_string())?;
-        // Every release starts its session ids with the low byte of its server id.
-        let id = ServerId::new(client.session_id().server_hint().into());
-        Ok(Member { address: address.to_owned(), id, status, problems, client })
+        builder.renew_expired(false).connect(address).await.map_err(|error| error.to_string())
     }
 }

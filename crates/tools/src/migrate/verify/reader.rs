@@ -30,8 +30,8 @@ pub(super) async fn read(members: &[Member], paths: &[String]) -> Result<Vec<Rea
     // The ACLs come first, because their Stats give the sizes of the data.
     pipeline(
         count,
-        paths.iter().flat_map(|path| members.iter().map(move |member| ((member, path), 1))),
-        |(member, path)| member.client.acl(*path).send(),
+        (0..paths.len()).flat_map(|at| members.iter().map(move |member| ((member, at), 1))),
+        |(member, at)| member.session(*at).acl(&paths[*at]).send(),
         |(member, _), reply| {
             readings.push(match reply {
                 Ok((acl, stat)) => Reading::Present { acl, stat, data: None },
