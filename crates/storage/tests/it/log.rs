@@ -418,7 +418,8 @@ fn zeroed_sector_in_log_is_treated_as_torn_write() {
 fn incomplete_entry_above_the_size_limit_is_a_torn_write() {
     let disk = disk_with_dir();
     let mut log = open_log(&disk, 0, 0);
-    for (raw, len) in [(1, 100), (2, 3 << 20)] {
+    // The payload repeats, so some of its prefixes have its checksum. With this length, no end marker follows them.
+    for (raw, len) in [(1, 100), (2, 3_000_000)] {
         log.append(zxid(raw), &payload(raw, len)).unwrap();
     }
     log.flush().unwrap();
