@@ -36,7 +36,7 @@ use crate::monitor::GuestSource;
 use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
 use crate::shutdown_timeout::{self, SavedTimeout};
-use crate::storage::ceph::{CephFence, CephPools, ProbeSetup, Probes, ceph_problem};
+use crate::storage::backends::ceph::{CephFence, CephPools, ProbeSetup, Probes, ceph_problem};
 use crate::storage::tasks::{Worker, WorkerSetup};
 use crate::storage::{CdChanger, Images, Paths, StorageReconciler, StorageTasks, SwitchLog, restic_problem};
 

@@ -5,8 +5,8 @@ use std::task::{Context, Poll, Waker};
 
 use corral_model::{MAX_DEVICE, VmId};
 
-use crate::storage::nbd::NbdReader;
-use crate::storage::nvram::Image;
+use crate::storage::backends::local::nvram::Image;
+use crate::storage::backends::storage_host::nbd::NbdReader;
 use crate::{firmware, network, serial_log, xml};
 
 /// Reads from an NBD server that sends `bytes`. Panics if the client returns data that the server did not send

@@ -7,7 +7,7 @@ use crate::compute::uefi_problem;
 use crate::connection::LibvirtOptions;
 use crate::error::Error;
 use crate::network::{self, ebtables, program};
-use crate::storage::ceph;
+use crate::storage::backends::ceph;
 use crate::xml;
 
 /// The UDP port on which hosts exchange guest traffic.

@@ -1,52 +1,41 @@
-//! Storage: the reconciler for a host's local volumes, the agent of a storage pool, and template images.
+//! Storage: volumes, template images and backups.
+//!
+//! Each module imports only those below it in this table.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `reconciler`, `pool` | The control loops for the volumes of a host's VMs, and for a storage host's pool |
+//! | `tasks` | Starts, limits and cancels slow operations on disks |
+//! | `backups` | Copies the disks of VMs, and stores the copies in restic repositories |
+//! | `work` | The temporary files, `qemu-img` commands and progress reports of tasks |
+//! | `images` | Downloads, imports and distributes templates and ISOs |
+//! | `backends` | Keeps volumes in local files, on a storage host or in Ceph |
+//! | `sandbox` | Confines the QEMU programs that parse disk images |
 
-mod addresses;
-mod capture;
-mod cd;
-pub(crate) mod ceph;
-mod checksum_file;
-mod direct_io;
-mod disks;
-mod download;
-mod export_names;
-mod exports;
-mod extracts;
-mod fetches;
-mod host_secrets;
+pub(crate) mod backends;
+mod backups;
 mod images;
-mod import;
-mod import_status;
-pub(crate) mod nbd;
-pub(crate) mod nvram;
-mod own_disks;
-mod paths;
+mod own_address;
 mod pool;
-mod qmp;
 mod reconciler;
-mod repository;
-mod reserve;
 mod sandbox;
-mod seed;
-mod sockets;
-mod switches;
 pub(crate) mod tasks;
-mod tokens;
 mod work;
 
-pub use capture::run_hold_watchdog;
-pub(crate) use cd::CdChanger;
-pub use ceph::fuzz_ceph_output;
-pub use checksum_file::fuzz_checksum_file;
-pub use disks::Disks;
-pub use exports::Exports;
-pub use extracts::ExtractReader;
-pub use host_secrets::{KEY_PREFIX, KEYS_DIRECTORY, NEXT_KEY_FILE};
+pub use backends::ceph::fuzz_ceph_output;
+pub use backends::local::disks::Disks;
+pub(crate) use backends::local::switches::SwitchLog;
+pub use backends::storage_host::exports::Exports;
+pub(crate) use backends::storage_host::paths::Paths;
+pub use backups::capture::run_hold_watchdog;
+pub use backups::repository::fuzz_manifest;
+pub(crate) use backups::repository::restic_problem;
 pub use images::Images;
-pub use import::fuzz_image;
-pub(crate) use paths::Paths;
+pub(crate) use images::cd::CdChanger;
+pub use images::checksum_file::fuzz_checksum_file;
+pub use images::host_secrets::{KEY_PREFIX, KEYS_DIRECTORY, NEXT_KEY_FILE};
+pub use images::import::fuzz_image;
 pub use pool::{PoolAgent, PoolSetup};
 pub(crate) use reconciler::StorageReconciler;
-pub use repository::fuzz_manifest;
-pub(crate) use repository::restic_problem;
-pub(crate) use switches::SwitchLog;
 pub use tasks::StorageTasks;
+pub use tasks::extracts::ExtractReader;

@@ -23,15 +23,15 @@ use crate::error::Error;
 use crate::presence::Presence;
 use crate::saved::Saved;
 use crate::shutdown_timeout::{OF_POOL, SavedTimeout};
-use crate::storage::ceph::CephPools;
-use crate::storage::disks::Disks;
-use crate::storage::exports::{CacheMode, Exports};
-use crate::storage::fetches::Fetches;
+use crate::storage::backends::ceph::CephPools;
+use crate::storage::backends::local::disks::Disks;
+use crate::storage::backends::local::switches::SwitchLog;
+use crate::storage::backends::storage_host::exports::{CacheMode, Exports};
+use crate::storage::backends::storage_host::reserve::Reserve;
+use crate::storage::backends::storage_host::tokens::Tokens;
 use crate::storage::images::Images;
-use crate::storage::reserve::Reserve;
-use crate::storage::switches::SwitchLog;
+use crate::storage::images::fetches::Fetches;
 use crate::storage::tasks::{StorageTasks, Worker, WorkerSetup};
-use crate::storage::tokens::Tokens;
 
 /// How often an idle agent checks that its exports still exist.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);

@@ -11,16 +11,16 @@ use corral_model::{
 use corral_planner::host::ObservedHost;
 use corral_store::{HostKey, Store};
 
-use super::direct_io::suits_direct_io;
-use super::disks::Disks;
-use super::export_names::{volume_name, with_token};
-use super::images::Images;
-use super::nvram::Nvram;
-use super::own_disks::LocalDisks;
 use crate::error::Error;
 use crate::firmware::Firmware;
 use crate::guest::{DiskBackend, GuestDisk, GuestFiles, HostSpecifics};
 use crate::qcow2_header;
+use crate::storage::backends::export_names::{volume_name, with_token};
+use crate::storage::backends::local::direct_io::suits_direct_io;
+use crate::storage::backends::local::disks::Disks;
+use crate::storage::backends::local::nvram::Nvram;
+use crate::storage::backends::local::own_disks::LocalDisks;
+use crate::storage::images::Images;
 
 #[derive(Debug)]
 pub(crate) struct StorageReconciler {

@@ -15,9 +15,9 @@ const LATEST_UPGRADES: &str =
 /// monitoring with Prometheus.
 const CLOUDSTACK_CLIENTS: &str = "package(corral)&test(/^((network|storage)_clients|topology|monitoring)::/)";
 /// The nextest filter for the tests of the driver against a real Ceph cluster.
-const CEPH: &str = "package(corral-agent)&test(/^storage::ceph::tests::/)";
+const CEPH: &str = "package(corral-agent)&test(/^storage::backends::ceph::tests::/)";
 /// The nextest filter for the tests of captures against a real libvirt.
-const LIBVIRT: &str = "package(corral-agent)&test(/^storage::capture::tests::guests::/)";
+const LIBVIRT: &str = "package(corral-agent)&test(/^storage::backups::capture::tests::guests::/)";
 /// The nextest filter for the deployments during which Corral's processes are killed.
 const KILLS: &str = "package(corral)&test(/^retries::/)";
 /// The nextest filter for the changes of the voters.

@@ -7,7 +7,7 @@ use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 
 use super::*;
-use crate::storage::disks::Disks;
+use crate::storage::backends::local::disks::Disks;
 
 const SECRET: [u8; 512] = [b's'; 512];
 
@@ -133,10 +133,10 @@ fn only_the_sandbox_starts_qemus_programs() {
     // only look for the programs or their processes.
     let allowed = [
         ("agent/src/storage/sandbox.rs", 4),
-        ("agent/src/storage/exports.rs", 1),
-        ("agent/src/storage/exports/stray.rs", 1),
+        ("agent/src/storage/backends/storage_host/exports.rs", 1),
+        ("agent/src/storage/backends/storage_host/exports/stray.rs", 1),
         ("agent/src/network/program.rs", 5),
-        ("agent/src/storage/ceph/client.rs", 1),
+        ("agent/src/storage/backends/ceph/client.rs", 1),
         ("daemon/src/doctor/probe.rs", 5),
         ("daemon/src/doctor/verdicts.rs", 2),
         ("daemon/src/host/hypervisor.rs", 1),

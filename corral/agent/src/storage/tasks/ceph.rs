@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::disk_fence::Pending;
 use crate::error::Error;
-use crate::storage::ceph::{CephPool, TemplateImporter};
+use crate::storage::backends::ceph::{CephPool, TemplateImporter};
 use crate::storage::images::Images;
 use crate::storage::work::progress::Progress;
 use crate::storage::work::qemu_img::{Input, MIB, QemuImg};

@@ -5,6 +5,7 @@
 
 mod ceph;
 mod claims;
+pub(super) mod extracts;
 mod runner;
 pub(crate) mod simulated;
 #[cfg(test)]

@@ -10,10 +10,10 @@ use tokio::time::sleep;
 
 use super::claims::{original, target};
 use crate::error::Error;
-use crate::storage::disks::{Disks, create_directory};
+use crate::storage::backends::local::disks::{Disks, create_directory};
+use crate::storage::backups::repository;
 use crate::storage::images::Images;
-use crate::storage::import::Import;
-use crate::storage::repository;
+use crate::storage::images::import::Import;
 use crate::storage::work::Work;
 use crate::storage::work::files::{existing, find, remove};
 use crate::storage::work::partial::Partial;

@@ -11,8 +11,8 @@ use super::partial::{Partial, sync};
 use super::progress::Progress;
 use super::qemu_img::{Input, MIB, QemuImg};
 use crate::error::Error;
-use crate::storage::disks::Disks;
-use crate::storage::exports::{BackupJob, BackupState, Exports};
+use crate::storage::backends::local::disks::Disks;
+use crate::storage::backends::storage_host::exports::{BackupJob, BackupState, Exports};
 
 /// How long a task waits for a VM that is stopping to close a disk.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);

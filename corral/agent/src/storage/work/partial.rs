@@ -12,7 +12,7 @@ use tokio::fs::{self, File};
 
 use super::qemu_img::MIB;
 use crate::error::Error;
-use crate::storage::disks::{create_directory, restrict};
+use crate::storage::backends::local::disks::{create_directory, restrict};
 
 /// The space in bytes that a copy leaves free, so that running VMs can keep writing.
 const RESERVE_BYTES: u64 = 256 * MIB;

@@ -6,7 +6,7 @@ use corral_model::{
 };
 
 use super::*;
-use crate::storage::capture::tests::bench::Reference;
+use crate::storage::backups::capture::tests::bench::Reference;
 
 fn new_capture(disks: &[Disk], parent: Option<BackupId>) -> Capture {
     Capture {

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::storage::export_names::volume_name;
+use crate::storage::backends::export_names::volume_name;
 use crate::{Agent, Disks, Drivers, Exports, HostSetup, Images, PoolAgent, PoolSetup};
 
 pub(super) const ZONE: ZoneId = ZoneId::from_bytes([0xee; 16]);

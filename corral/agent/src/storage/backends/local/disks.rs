@@ -1,0 +1,566 @@
+//! A host's files: template images and the VM disks that are based on them.
+
+mod isos;
+mod log;
+mod marks;
+mod private;
+
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::fs::{DirBuilder, File, Permissions};
+use std::net::SocketAddr;
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::str::FromStr;
+use std::time::Duration;
+
+use corral_model::{CaptureId, DiskId, Epoch, Restoration, Seed, SnapshotId, TaskId, TemplateId, VmId};
+use corral_store::HostKey;
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::timeout;
+
+pub(in crate::storage) use self::isos::stored_format;
+pub(in crate::storage) use self::marks::CREATED_ROOTS;
+pub(in crate::storage) use self::private::{replace, restrict};
+use crate::error::Error;
+use crate::storage::backends::export_names::image_name;
+use crate::storage::backends::local::seed;
+use crate::storage::sandbox::{Access, Sandbox};
+
+/// How long an image copy from another host may make no progress before it is abandoned.
+const COPY_STALL_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The maximum length in bytes of the backing file name stored in a qcow2 header.
+const BACKING_NAME_MAX: u32 = 1023;
+
+/// Held while images are pruned, so that no new disk comes to depend on an image that is about to be removed.
+static PRUNING: Mutex<()> = Mutex::new(());
+
+/// The storage directory of a host. It holds template images in `images`, and VM disks in `disks` (or in
+/// `volumes` for a storage pool). Snapshots, extracts and unfinished files are in subdirectories of those.
+#[derive(Clone, Debug)]
+pub struct Disks {
+    directory: PathBuf,
+    /// The name of the subdirectory that holds the disk files: `disks` on a host, or `volumes` in a storage
+    /// pool.
+    disks: &'static str,
+    /// Whether the disk files are real qcow2 images. If false, the VMs are simulated and their disk files hold
+    /// only their size.
+    is_real: bool,
+}
+
+impl Disks {
+    /// Creates the missing directories, and makes the existing files inaccessible to other users.
+    ///
+    /// # Errors
+    /// The directories cannot be created.
+    pub fn open(directory: &Path, is_real: bool) -> Result<Self, Error> {
+        Self::open_named(directory, "disks", is_real)
+    }
+
+    /// Like [`open`](Self::open), but opens the directory of a storage pool, whose volumes are served to
+    /// other hosts.
+    pub(crate) fn open_volumes(directory: &Path, is_real: bool) -> Result<Self, Error> {
+        Self::open_named(directory, "volumes", is_real)
+    }
+
+    fn open_named(directory: &Path, disks: &'static str, is_real: bool) -> Result<Self, Error> {
+        for name in ["images", disks, "seeds", "logs"] {
+            let path = directory.join(name);
+            create_directory(&path).map_err(Error::file("creating", &path))?;
+            let are_read_only = matches!(name, "images" | "seeds");
+            private::restrict_all(&path, are_read_only).map_err(Error::file("reading", path))?;
+        }
+        // The hypervisor needs absolute paths, because it has a different working directory.
+        let directory = std::path::absolute(directory).map_err(Error::file("resolving", directory))?;
+        Ok(Self { directory, disks, is_real })
+    }
+
+    /// Returns the absolute path of the data directory.
+    pub(crate) fn directory(&self) -> &Path {
+        &self.directory
+    }
+
+    /// Returns the path of a volume's file.
+    pub fn disk(&self, volume: DiskId) -> PathBuf {
+        self.directory.join(format!("{}/{volume}.qcow2", self.disks))
+    }
+
+    /// Returns whether the disk files are real images, and not placeholders for simulated VMs.
+    pub(crate) const fn is_real(&self) -> bool {
+        self.is_real
+    }
+
+    /// Returns the path of a VM's serial console log.
+    pub fn log(&self, vm: VmId) -> PathBuf {
+        self.directory.join(format!("logs/{vm}.log"))
+    }
+
+    /// Returns the path of a VM's cloud-init seed disk.
+    pub fn seed(&self, vm: VmId) -> PathBuf {
+        self.seed_directory().join(format!("{vm}.img"))
+    }
+
+    /// Returns the directory that holds the seed disks and the UEFI variables.
+    pub(in crate::storage) fn seed_directory(&self) -> PathBuf {
+        self.directory.join("seeds")
+    }
+
+    /// Returns the path of a template's image.
+    pub(crate) fn image(&self, template: TemplateId) -> PathBuf {
+        self.directory.join(format!("images/{template}.qcow2"))
+    }
+
+    /// Returns the path of a snapshot's file.
+    pub(crate) fn snapshot(&self, snapshot: SnapshotId) -> PathBuf {
+        self.disk_directory().join(format!("snapshots/{snapshot}.qcow2"))
+    }
+
+    /// Returns the directory that holds the disks.
+    pub(in crate::storage) fn disk_directory(&self) -> PathBuf {
+        self.directory.join(self.disks)
+    }
+
+    /// Returns the directory of the copies that tasks offer to users and other hosts.
+    pub(in crate::storage) fn extracts(&self) -> PathBuf {
+        self.disk_directory().join("extracts")
+    }
+
+    /// Returns the path of the copy that a task offers.
+    pub(in crate::storage) fn extract(&self, task: TaskId) -> PathBuf {
+        self.extracts().join(format!("{task}.qcow2"))
+    }
+
+    /// Returns the directory that holds the scratch directories of captures.
+    pub(in crate::storage) fn captures(&self) -> PathBuf {
+        self.disk_directory().join("captures")
+    }
+
+    /// Returns the scratch directory of a capture, which holds the files of a backup until they are uploaded.
+    pub(in crate::storage) fn capture(&self, capture: CaptureId) -> PathBuf {
+        self.captures().join(capture.to_string())
+    }
+
+    /// Returns the directory of the disks, snapshots and extracts that tasks are still writing.
+    pub(in crate::storage) fn partial_disks(&self) -> PathBuf {
+        self.disk_directory().join("partial")
+    }
+
+    /// Returns the directory of the images that this agent's tasks are still writing.
+    pub(in crate::storage) fn partial_images(&self) -> PathBuf {
+        self.directory.join(format!("images/partial-{}", self.disks))
+    }
+
+    /// Runs `add_disk`, which adds an overlay of a template's image, unless the image has been pruned.
+    pub(in crate::storage) fn with_image(
+        &self,
+        template: TemplateId,
+        add_disk: impl FnOnce() -> std::io::Result<()>,
+    ) -> std::io::Result<()> {
+        let _pruning = PRUNING.lock();
+        if self.has_image(template) {
+            add_disk()
+        } else {
+            Err(std::io::Error::other("the template was removed"))
+        }
+    }
+
+    /// Returns the total size of the file system in MiB.
+    pub(crate) fn capacity_mib(&self) -> Result<u64, Error> {
+        let stat = rustix::fs::statvfs(&self.directory);
+        let stat = stat
+            .map_err(|error| Error::file("reading the file system size of", &self.directory)(error.into()))?;
+        Ok(stat.f_blocks.saturating_mul(stat.f_frsize) / (1024 * 1024))
+    }
+
+    /// Whether the file system that holds the disks is nearly full.
+    pub(crate) fn is_full(&self) -> bool {
+        // A failed write may leave a little space unused.
+        const SLACK: u64 = 4 * 1024 * 1024;
+        let stat = rustix::fs::statvfs(self.directory.join(self.disks));
+        stat.is_ok_and(|stat| stat.f_bavail.saturating_mul(stat.f_frsize) < SLACK)
+    }
+
+    /// Returns the volumes whose files exist.
+    pub(crate) fn all(&self) -> Result<BTreeSet<DiskId>, Error> {
+        ids(&self.directory.join(self.disks))
+    }
+
+    /// Creates a volume as a copy-on-write overlay of a template's image, unless the volume exists. Fails if the
+    /// volume has existed before.
+    pub(crate) async fn create(
+        &self,
+        volume: DiskId,
+        template: TemplateId,
+        disk_mib: u64,
+    ) -> Result<(), Error> {
+        self.check_not_lost(volume)?;
+        if self.disk(volume).exists() {
+            Ok(())
+        } else {
+            self.create_or_replace(volume, template, disk_mib).await
+        }
+    }
+
+    /// Resets a volume by recreating it from the template in `new`. The volume must not be in use. If the new
+    /// volume cannot be created, the old one is kept.
+    pub(crate) async fn restore(&self, volume: DiskId, new: Restoration) -> Result<(), Error> {
+        self.create_or_replace(volume, new.template, new.disk_mib).await
+    }
+
+    async fn create_or_replace(
+        &self,
+        volume: DiskId,
+        template: TemplateId,
+        disk_mib: u64,
+    ) -> Result<(), Error> {
+        let (disk, image) = (self.disk(volume), self.image(template));
+        if !self.is_real {
+            return std::fs::write(&disk, disk_mib.to_string()).map_err(Error::file("creating", disk));
+        }
+        if !image.exists() {
+            return Err(Error::Image("this host does not have the template's disk image".into()));
+        }
+        // Ignore errors: this fails once libvirt has taken ownership of the image, but then the permissions
+        // were already restricted when an earlier disk was created.
+        let _ = restrict(&image);
+        let size = format!("{disk_mib}M");
+        let next = disk.with_extension("next");
+        let args: [&OsStr; 9] = [
+            "create".as_ref(),
+            // Do not open the image: on a file system without ACLs, only the hypervisor may have access.
+            "-u".as_ref(),
+            "-q".as_ref(),
+            "-fqcow2".as_ref(),
+            "-Fqcow2".as_ref(),
+            "-b".as_ref(),
+            image.as_ref(),
+            next.as_ref(),
+            size.as_ref(),
+        ];
+        sandbox_with_new(&next)?.run(args).await?;
+        let commit = || {
+            File::open(&next)?.sync_all()?;
+            self.with_image(template, || std::fs::rename(&next, &disk))?;
+            File::open(self.directory.join(self.disks))?.sync_all()
+        };
+        commit().map_err(Error::file("creating", &disk))
+    }
+
+    /// Writes a VM's cloud-init seed disk.
+    pub(crate) fn write_seed(
+        &self,
+        vm: VmId,
+        name: &str,
+        seed: (&Seed, &HostKey),
+        uefi: bool,
+        dual_stack: Option<corral_model::Lease>,
+    ) -> Result<(), Error> {
+        let file = self.seed(vm);
+        let written = seed::disk(vm, name, seed, uefi, dual_stack).and_then(|disk| replace(&file, &disk[..]));
+        written.map_err(Error::file("writing", file))
+    }
+
+    /// Prepares the serial log of a VM that is about to start.
+    pub(crate) fn prepare_log(&self, vm: VmId, epoch: Epoch) -> Result<(), Error> {
+        log::prepare(&self.log(vm), epoch).map_err(Error::file("writing", self.log(vm)))
+    }
+
+    /// Deletes a disk's file. The serial log and the seed disk stay, because the VM may run here on another root disk.
+    pub(crate) fn erase(&self, disk: DiskId) -> Result<(), Error> {
+        Self::remove_files([self.disk(disk)])
+    }
+
+    /// Deletes a VM's serial log, cloud-init seed disk and original root disk.
+    pub(crate) fn erase_vm(&self, vm: VmId) -> Result<(), Error> {
+        log::remove_companions(&self.log(vm))
+            .map_err(Error::file("removing the backups of", self.log(vm)))?;
+        Self::remove_files([self.log(vm), self.seed(vm), self.disk(DiskId::root_of(vm))])
+    }
+
+    fn remove_files(paths: impl IntoIterator<Item = PathBuf>) -> Result<(), Error> {
+        for path in paths {
+            match std::fs::remove_file(&path) {
+                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                    return Err(Error::file("removing", path)(error));
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether this host has the template's image, which it needs to create VM disks from the
+    /// template. Always true for simulated VMs.
+    pub(crate) fn has_image(&self, template: TemplateId) -> bool {
+        !self.is_real || self.image(template).exists() || self.iso(template).exists()
+    }
+
+    /// Copies a template's image from the host that exports it at `address`.
+    pub(crate) async fn copy_image(
+        &self,
+        template: TemplateId,
+        is_iso: bool,
+        address: &str,
+    ) -> Result<(), Error> {
+        let image = if is_iso { self.iso(template) } else { self.image(template) };
+        let next = image.with_extension("next");
+        let address: SocketAddr = address.parse().map_err(|_| {
+            Error::Image(format!("cannot copy an image from {address:?}, which is not an address and port"))
+        })?;
+        let server = json!({ "type": "inet", "host": address.ip(), "port": address.port().to_string() });
+        let export = json!({ "driver": "nbd", "server": server, "export": image_name(template) });
+        let mut sandbox = sandbox_with_new(&next)?;
+        let from = sandbox.name(&json!({ "driver": "raw", "file": export }), Access::Read)?;
+        let args: [&OsStr; 7] = [
+            "convert".as_ref(),
+            "-f".as_ref(),
+            "raw".as_ref(),
+            "-O".as_ref(),
+            stored_format(&image).as_ref(),
+            from.as_ref(),
+            next.as_ref(),
+        ];
+        let copied = with_stall_timeout(&next, COPY_STALL_TIMEOUT, sandbox.run(args)).await;
+        copied.inspect_err(|_| drop(std::fs::remove_file(&next)))?;
+        // Without the sync, a power failure could leave an incomplete image under the final name.
+        let settled = async {
+            tokio::fs::File::open(&next).await?.sync_all().await.and_then(|()| std::fs::rename(&next, &image))
+        };
+        settled.await.map_err(Error::file("creating", &image))
+    }
+
+    /// Returns the templates whose images exist on this host.
+    pub(crate) fn images(&self) -> Result<Vec<TemplateId>, Error> {
+        ids(&self.directory.join("images"))
+    }
+
+    /// Deletes the template images that are not in `templates`, unless a local disk uses them as its backing
+    /// file. If any local disk that may need an image is not in `known`, nothing is deleted: the cluster
+    /// state may have been restored from a backup, and that disk would be useless without its image.
+    /// Snapshots are standalone files, so they need no image.
+    pub(crate) fn prune_images(
+        &self,
+        templates: &BTreeSet<TemplateId>,
+        known: &BTreeSet<DiskId>,
+    ) -> Result<(), Error> {
+        let _pruning = PRUNING.lock();
+        for disks in ["disks", "volumes"].map(|name| self.directory.join(name)) {
+            let is_standalone = |disk: &DiskId| {
+                backing_file(&disks.join(format!("{disk}.qcow2")))
+                    .is_some_and(|file| file.as_os_str().is_empty())
+            };
+            if disks.exists() && !ids::<BTreeSet<DiskId>, _>(&disks)?.difference(known).all(is_standalone) {
+                return Ok(());
+            }
+        }
+        let path = self.directory.join("images");
+        let entries = std::fs::read_dir(&path).map_err(Error::file("reading", &path))?;
+        for file in entries.flatten().map(|entry| entry.path()) {
+            let template = file.file_stem().and_then(OsStr::to_str).and_then(|name| name.parse().ok());
+            if template.is_some_and(|template| !templates.contains(&template)) && !self.is_used(&file)? {
+                // The file may already be gone, because a cancelled import removes its own temporary files.
+                match std::fs::remove_file(&file) {
+                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+                    removed => removed.map_err(Error::file("removing", file))?,
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether any local disk uses this image as its backing file. VM records are not reliable for
+    /// this, because a record restored from a backup may refer to a different template.
+    fn is_used(&self, image: &Path) -> Result<bool, Error> {
+        for disks in
+            ["disks", "volumes"].map(|name| self.directory.join(name)).iter().filter(|disks| disks.exists())
+        {
+            for disk in std::fs::read_dir(disks).map_err(Error::file("reading", disks))?.flatten() {
+                let is_disk = disk.metadata().is_ok_and(|about| about.is_file() && about.len() > 0);
+                // A disk that cannot be read may still need the image.
+                if is_disk
+                    && backing_file(&disk.path()).is_none_or(|file| file.file_name() == image.file_name())
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Returns the paths that the file of an `Extract` task can have in the data directory of a host.
+pub(in crate::storage) fn extract_files(directory: &Path, task: TaskId) -> [PathBuf; 2] {
+    ["disks", "volumes"]
+        .map(|disks| Disks { directory: directory.into(), disks, is_real: true }.extract(task))
+}
+
+/// Durably creates a directory unless it exists. Other local users cannot list it, but the hypervisor can open
+/// the files whose names it is given.
+pub(in crate::storage) fn create_directory(path: &Path) -> std::io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    DirBuilder::new().recursive(true).mode(0o711).create(path)?;
+    // The umask may have removed the hypervisor's access.
+    std::fs::set_permissions(path, Permissions::from_mode(0o711))?;
+    File::open(path.join(".."))?.sync_all()
+}
+
+/// Returns the backing file named in a qcow2 header. Bytes 8 to 15 hold the name's offset, and the next four
+/// its length.
+fn backing_file(disk: &Path) -> Option<PathBuf> {
+    let (file, mut offset, mut length) = (File::open(disk).ok()?, [0; 8], [0; 4]);
+    file.read_exact_at(&mut offset, 8).and_then(|()| file.read_exact_at(&mut length, 16)).ok()?;
+    let mut name = vec![0; u32::from_be_bytes(length).min(BACKING_NAME_MAX) as usize];
+    file.read_exact_at(&mut name, u64::from_be_bytes(offset)).ok()?;
+    Some(String::from_utf8_lossy(&name).into_owned().into())
+}
+
+/// Returns the ids of the disks or images in a directory. Unfinished files have another extension and are
+/// skipped.
+fn ids<All: FromIterator<Id>, Id: FromStr>(directory: &Path) -> Result<All, Error> {
+    let entries = std::fs::read_dir(directory).map_err(Error::file("reading", directory))?;
+    let files = entries.flatten().map(|entry| entry.path());
+    let files = files.filter(|file| file.extension().is_some_and(|extension| extension == "qcow2"));
+    Ok(files.filter_map(|file| file.file_stem()?.to_str()?.parse::<Id>().ok()).collect())
+}
+
+/// Awaits `work`, which writes `file`, and fails if the file does not grow for the duration `silence`.
+async fn with_stall_timeout<T>(
+    file: &Path,
+    silence: Duration,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    let mut work = pin!(work);
+    let mut before = (0, 0);
+    loop {
+        if let Ok(done) = timeout(silence, &mut work).await {
+            return done;
+        }
+        let size = std::fs::metadata(file).map_or((0, 0), |file| (file.len(), file.blocks()));
+        if size == before {
+            let silence = silence.as_secs();
+            return Err(Error::Image(format!(
+                "the host that serves the image has sent nothing for {silence} s"
+            )));
+        }
+        before = size;
+    }
+}
+
+/// Creates an empty private file, and returns a sandbox in which `qemu-img` can write it.
+fn sandbox_with_new(file: &Path) -> Result<Sandbox, Error> {
+    // A program that has outlived an earlier process may still be writing to a file with this name.
+    let _ = std::fs::remove_file(file);
+    File::create_new(file).and_then(|_| restrict(file)).map_err(Error::file("creating", file))?;
+    let mut sandbox = Sandbox::default();
+    sandbox.file(file, Access::Write)?;
+    Ok(sandbox)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::images::import::Import;
+
+    #[tokio::test]
+    async fn disk_copy_times_out_if_it_stalls_but_not_if_it_is_merely_slow() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("image.next");
+        let silence = Duration::from_millis(200);
+        let grows = async {
+            for length in 1..=5 {
+                std::fs::write(&file, vec![1; length]).unwrap();
+                tokio::time::sleep(silence / 2).await;
+            }
+            Ok(())
+        };
+        with_stall_timeout(&file, silence, grows).await.unwrap();
+        let stands_still = with_stall_timeout::<()>(&file, silence, std::future::pending()).await;
+        assert!(stands_still.unwrap_err().to_string().contains("has sent nothing"));
+    }
+
+    #[tokio::test]
+    #[ignore = "needs qemu-img"]
+    async fn pruning_keeps_the_backing_image_of_a_vm_disk_and_a_failed_restore_leaves_the_disk_unchanged() {
+        let directory = tempfile::tempdir().unwrap();
+        let (disks, raw) = (Disks::open(directory.path(), true).unwrap(), directory.path().join("raw"));
+        let (vm, [old, new]) = (VmId::from_bytes([1; 16]), [2, 3].map(|id| TemplateId::from_bytes([id; 16])));
+        std::fs::write(&raw, [0; 512]).unwrap();
+        for template in [old, new] {
+            Import { image: disks.image(template), is_admin: true }.run(&raw).await.unwrap();
+        }
+        disks.create(DiskId::root_of(vm), old, 1).await.unwrap();
+        let order =
+            |template| Restoration { job: corral_model::JobId::from_bytes([4; 16]), template, disk_mib: 1 };
+        disks.restore(DiskId::root_of(vm), order(new)).await.unwrap();
+        disks.prune_images(&BTreeSet::new(), &[DiskId::root_of(vm)].into()).unwrap();
+        assert_eq!(disks.images().unwrap(), [new]);
+        assert!(disks.restore(DiskId::root_of(vm), order(old)).await.is_err());
+        assert_eq!(backing_file(&disks.disk(DiskId::root_of(vm))), Some(disks.image(new)));
+    }
+
+    #[test]
+    fn log_and_seed_are_erased_with_the_vm_but_not_with_its_original_root_disk() {
+        let (directory, vm) = (tempfile::tempdir().unwrap(), VmId::from_bytes([1; 16]));
+        let disks = Disks::open(directory.path(), false).unwrap();
+        let volumes = Disks::open_volumes(directory.path(), false).unwrap();
+        let files = [disks.log(vm), disks.seed(vm), volumes.disk(DiskId::root_of(vm))];
+        for file in &files {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, "").unwrap();
+        }
+        volumes.erase(DiskId::root_of(vm)).unwrap();
+        assert_eq!(files.each_ref().map(|it| it.exists()), [true, true, false]);
+        disks.erase_vm(vm).unwrap();
+        assert!(files.iter().all(|it| !it.exists()));
+    }
+
+    #[test]
+    fn vm_files_are_made_inaccessible_to_other_local_users() {
+        let (directory, vm) = (tempfile::tempdir().unwrap(), VmId::from_bytes([1; 16]));
+        let disks = Disks::open(directory.path(), true).unwrap();
+        let is_closed = |file: &Path| std::fs::metadata(file).unwrap().mode() & 0o007 == 0;
+        let key = HostKey::of(&corral_store::Sealer::new("key"), vm);
+        disks.write_seed(vm, "web", (&Seed::default(), &key), false, None).unwrap();
+        assert!(is_closed(&disks.seed(vm)));
+
+        let files = [
+            disks.image(TemplateId::from_bytes([3; 16])),
+            disks.disk(DiskId::root_of(vm)),
+            disks.seed(vm),
+            disks.log(vm),
+        ];
+        for file in &files {
+            std::fs::write(file, "secret").unwrap();
+            std::fs::set_permissions(file, Permissions::from_mode(0o644)).unwrap();
+        }
+        Disks::open(directory.path(), true).unwrap();
+        for file in &files {
+            assert!(is_closed(file), "{}", file.display());
+        }
+    }
+
+    #[test]
+    fn template_image_is_not_pruned_while_the_disk_of_an_unknown_vm_exists() {
+        let directory = tempfile::tempdir().unwrap();
+        let disks = Disks::open(directory.path(), true).unwrap();
+        let (vm, unfinished) = (VmId::from_bytes([1; 16]), VmId::from_bytes([2; 16]));
+        let image = disks.image(TemplateId::from_bytes([3; 16]));
+        for file in [
+            &image,
+            &disks.disk(DiskId::root_of(vm)),
+            &disks.disk(DiskId::root_of(unfinished)).with_extension("next"),
+        ] {
+            std::fs::write(file, "").unwrap();
+        }
+        assert_eq!(disks.all().unwrap(), [DiskId::root_of(vm)].into());
+        disks.prune_images(&BTreeSet::new(), &BTreeSet::new()).unwrap();
+        assert!(image.exists(), "the disk of an unknown VM may need the image");
+        disks.prune_images(&BTreeSet::new(), &[DiskId::root_of(vm)].into()).unwrap();
+        assert!(!image.exists());
+    }
+}

@@ -1,0 +1,80 @@
+//! Reaches the TCP connections of QEMU's processes on this host.
+//!
+//! A storage host that is reset forgets its connections without closing them. If it had received a request before, QEMU
+//! waits for the response forever, because libvirt cannot turn on TCP keepalive for an NBD disk. The agent turns it on
+//! instead. The restarted host answers the next keepalive with a reset, the request fails, and the guest is paused
+//! until the agent resumes it on a new connection.
+
+use std::collections::BTreeSet;
+use std::net::{SocketAddr, TcpStream};
+use std::{fs, io};
+
+use rustix::io::Errno;
+use rustix::net::sockopt;
+use rustix::process::{Pid, PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
+
+use crate::nbd_proxy;
+
+/// Returns the processes whose names start with `qemu`.
+pub(in crate::storage) fn qemu_processes() -> impl Iterator<Item = Pid> {
+    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
+        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
+        fs::read(entry.path().join("comm")).ok()?.starts_with(b"qemu").then_some(pid)
+    })
+}
+
+/// Returns duplicates of a process's connected TCP sockets, each with its peer. This needs the right to trace the process.
+pub(in crate::storage) fn connections(pid: Pid) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
+    let with_peer = |socket: TcpStream| socket.peer_addr().ok().map(|peer| (socket, peer));
+    Ok(sockets(pid)?.into_iter().filter_map(with_peer).collect())
+}
+
+/// Returns whether a process has a connected socket of any kind. This needs the right to trace the process.
+pub(in crate::storage) fn has_peers(pid: Pid) -> io::Result<bool> {
+    Ok(sockets(pid)?.iter().any(|socket| rustix::net::getpeername(socket).is_ok()))
+}
+
+/// Turns off Nagle's algorithm for a process's TCP sockets. New connections inherit this from their listener.
+///
+/// The NBD server of QEMU 7.2 leaves the algorithm on, which delays the responses to concurrent requests by up to 40 ms.
+pub(in crate::storage) fn send_without_delay(pid: Pid) -> io::Result<()> {
+    // Only TCP sockets have an IP address.
+    sockets(pid)?.iter().filter(|it| it.local_addr().is_ok()).try_for_each(|it| it.set_nodelay(true))
+}
+
+/// Returns duplicates of all sockets of a process, of any kind.
+fn sockets(pid: Pid) -> io::Result<Vec<TcpStream>> {
+    let (process, mut found) = (pidfd_open(pid, PidfdFlags::empty())?, Vec::new());
+    for entry in fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero()))?.flatten() {
+        let is_socket =
+            fs::read_link(entry.path()).is_ok_and(|it| it.to_string_lossy().starts_with("socket:"));
+        let Some(number) = entry.file_name().to_str().and_then(|it| it.parse().ok()).filter(|_| is_socket)
+        else {
+            continue;
+        };
+        let socket = match pidfd_getfd(&process, number, PidfdGetfdFlags::empty()) {
+            // The process has closed the socket in the meantime.
+            Err(Errno::BADF) => continue,
+            socket => TcpStream::from(socket?),
+        };
+        found.push(socket);
+    }
+    Ok(found)
+}
+
+/// Turns on TCP keepalive for QEMU's connections to `servers`. Continues after an error, and returns the last one.
+pub(in crate::storage) fn keep_alive(servers: &BTreeSet<SocketAddr>) -> io::Result<()> {
+    let change = |pid| {
+        for (socket, _) in connections(pid)?.iter().filter(|(_, peer)| servers.contains(peer)) {
+            if !sockopt::socket_keepalive(socket)? {
+                nbd_proxy::keep_alive(socket)?;
+            }
+        }
+        io::Result::Ok(())
+    };
+    let has_exited =
+        |error: &io::Error| matches!(Errno::from_io_error(error), Some(Errno::SRCH | Errno::NOENT));
+    let errors: Vec<_> =
+        qemu_processes().filter_map(|pid| change(pid).err()).filter(|it| !has_exited(it)).collect();
+    errors.into_iter().next_back().map_or(Ok(()), Err)
+}

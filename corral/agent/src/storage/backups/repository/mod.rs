@@ -1,0 +1,221 @@
+//! The tasks that use backup repositories. `docs/internals/formats/vm-backup.md` describes what they store.
+//!
+//! A task opens a [`Session`], which runs restic, or simulates it in a cloud with simulated VMs. Everything that a
+//! repository holds is untrusted.
+
+mod catalog;
+mod chain;
+mod check;
+mod manifest;
+mod problem;
+mod raw;
+mod removal;
+mod repair;
+mod restic;
+mod scratch;
+mod session;
+mod simulated;
+mod state;
+#[cfg(test)]
+mod tests;
+mod upload;
+mod verify;
+
+use std::collections::BTreeSet;
+
+use corral_model::{
+    BackedUpVolume, BackupId, BackupRepository, BackupRepositoryId, Findings, Maintenance, RepositoryResult,
+    RepositoryTask, Resource as _,
+};
+
+use self::chain::Reader;
+pub use self::manifest::fuzz_manifest;
+use self::problem::{Cause, Problem};
+pub(crate) use self::restic::restic_problem;
+use self::session::{Expected, Session};
+use crate::error::Error;
+use crate::storage::backends::local::nvram;
+use crate::storage::work::Work;
+use crate::storage::work::partial::Partial;
+use crate::storage::work::qemu_img::Input;
+
+/// Performs a task.
+pub(in crate::storage) async fn run(
+    work: &Work<'_>,
+    repository: BackupRepositoryId,
+    task: &RepositoryTask,
+) -> Result<RepositoryResult, Error> {
+    let (mut session, name) = open(work, repository, Some(task)).await?;
+    if matches!(task, RepositoryTask::Verify { .. }) || task.maintenance().is_some() {
+        session.bypass_cache();
+    }
+    perform(work, &session, task).await.map_err(|problem| in_repository(&name, problem))
+}
+
+/// Restores a volume to a standalone qcow2 file.
+pub(in crate::storage) async fn fetch(work: &Work<'_>, volume: &BackedUpVolume) -> Result<Partial, Error> {
+    let downloads = work.progress.part(0, 70);
+    let (chain, _) =
+        download(&Work { progress: &downloads, files: work.files.clone(), ..*work }, volume).await?;
+    let top = Input::chain(chain.iter().map(Partial::path));
+    // Even a full backup is copied, so that the disk's metadata comes from this host's QEMU.
+    let flat = work.files.partial()?;
+    work.files.copy(&top, &flat, 0, &work.progress.part(70, 100)).await?;
+    for file in &chain {
+        tokio::fs::remove_file(file.path()).await.map_err(Error::file("removing", file.path()))?;
+    }
+    Ok(flat)
+}
+
+/// Restores a volume of a simulated VM, and returns its size in MiB.
+pub(in crate::storage) async fn simulated_mib(
+    work: &Work<'_>,
+    volume: &BackedUpVolume,
+) -> Result<u64, Error> {
+    download(work, volume).await.map(|(_, size_mib)| size_mib)
+}
+
+/// Returns the linked files of a volume, and its size in MiB.
+async fn download(work: &Work<'_>, volume: &BackedUpVolume) -> Result<(Vec<Partial>, u64), Error> {
+    let (session, name) = open(work, volume.repository, None).await?;
+    let download = async {
+        let mut reader = Reader::new(&session).await?;
+        let chain = reader.chain(volume.backup, volume.volume).await?;
+        let size_mib = chain.last().map_or(0, |(_, saved)| saved.size_mib);
+        Ok((reader.download(&work.files, &chain, work.progress).await?, size_mib))
+    };
+    download.await.map_err(|problem| in_repository(&name, problem))
+}
+
+fn in_repository(name: &str, problem: Problem) -> Error {
+    problem.within(format_args!("backup repository {name}")).into()
+}
+
+/// Opens a repository, and returns it with its name. A restore has no `task`.
+async fn open(
+    work: &Work<'_>,
+    id: BackupRepositoryId,
+    task: Option<&RepositoryTask>,
+) -> Result<(Session, String), Error> {
+    let paths = [BackupRepository::path(work.zone, id), BackupRepository::status_path(work.zone, id)];
+    let records = work.store.read(paths).await?;
+    let spec = records.backup_repositories.spec(id).ok_or_else(Error::records_gone)?;
+    let spec = work.store.sealer().opened(&spec.record)?;
+    let status = records.backup_repositories.status(id);
+    let known = status.and_then(|status| status.restic_id.as_deref());
+    let may_create = match task {
+        Some(RepositoryTask::Open { may_create, maintenance: None }) => Some(*may_create),
+        // A controller of an earlier release does not know about damage.
+        Some(RepositoryTask::Expire { .. } | RepositoryTask::Prune { .. })
+            if status.is_some_and(|status| status.damage.is_some()) =>
+        {
+            let refusal = Problem::other("it is damaged; run `corral backup repo repair` first");
+            return Err(in_repository(&spec.name, refusal));
+        }
+        _ => None,
+    };
+    let session = match known.map(Expected::Id).or(may_create.map(|may_create| Expected::Any { may_create }))
+    {
+        Some(expected) => Session::open(&work.files, &spec, expected).await,
+        None => Err(Problem::other("it has not been opened yet; synchronize it first")),
+    };
+    Ok((session.map_err(|problem| in_repository(&spec.name, problem))?, spec.name))
+}
+
+async fn perform(
+    work: &Work<'_>,
+    session: &Session,
+    task: &RepositoryTask,
+) -> Result<RepositoryResult, Problem> {
+    let (mut result, zone) = (RepositoryResult::default(), work.zone);
+    match task {
+        RepositoryTask::Open { maintenance: None, .. } => result.restic_id = Some(session.id.clone()),
+        RepositoryTask::Open { maintenance: Some(maintenance), .. } => {
+            result = Box::pin(maintain(work, session, maintenance)).await?;
+        }
+        RepositoryTask::Upload { backup, capture } => {
+            let directory = work.files.disks.capture(*capture);
+            result.files = upload::upload(session, (zone, *backup), &directory, work.progress).await?;
+        }
+        RepositoryTask::Publish(manifest) => upload::publish(session, zone, manifest).await?,
+        RepositoryTask::List { after } => {
+            let catalog = session.catalog().await?;
+            catalog.check_complete()?;
+            let later = catalog.backups().into_iter().filter(|id| Some(*id) > *after);
+            result.backups = later.take(RepositoryTask::LIST_MAX).collect();
+        }
+        RepositoryTask::Read(backups) => result = read(session, backups).await?,
+        RepositoryTask::Forget(backups) => removal::forget(session, backups, &BTreeSet::new()).await?,
+        RepositoryTask::Expire { surplus, kept } => removal::forget(session, surplus, kept).await?,
+        RepositoryTask::Prune { unfinished } => {
+            removal::prune(session, (work.store, zone), unfinished).await?
+        }
+        RepositoryTask::SaveState => {
+            let file = state::backup_file(work.store).await?;
+            session.save_bytes(state::FILE, &file, &catalog::state_tags(zone, work.files.task)).await?;
+            (result.state_ms, result.previous_state_ms) =
+                session.catalog().await?.state_times(zone, work.files.task);
+        }
+        RepositoryTask::Verify { backup, boot } => {
+            result = verdict(verify::verify(work, session, *backup, boot.as_ref()).await)?;
+        }
+        RepositoryTask::RestoreUefi { backup, vm } => {
+            let mut reader = Reader::new(session).await?;
+            let manifest = reader.manifest(*backup).await?.clone();
+            let variables = verify::uefi_variables(&reader, &manifest).await?;
+            nvram::restore(work.store, zone, *vm, variables).await?;
+        }
+    }
+    Ok(result)
+}
+
+async fn maintain(
+    work: &Work<'_>,
+    session: &Session,
+    maintenance: &Maintenance,
+) -> Result<RepositoryResult, Problem> {
+    let findings = match maintenance {
+        Maintenance::ReadBack(backup) => {
+            return verdict(check::read_back(session, *backup).await.map(|()| None));
+        }
+        Maintenance::Check { part, parts } => check::check(session, *part, *parts).await?,
+        Maintenance::Repair { packs, is_last } => {
+            let repair = Box::pin(async { Ok(repair::repair(session, packs, *is_last).await) });
+            work.files.partial()?.fill(repair).await??
+        }
+    };
+    Ok(RepositoryResult { findings: Some(findings), ..RepositoryResult::default() })
+}
+
+/// Returns the result of a task that has tested a backup, or the reason why the test could not run.
+fn verdict(booted: Result<Option<String>, Problem>) -> Result<RepositoryResult, Problem> {
+    let (mut result, mut findings) = (RepositoryResult::default(), Findings::default());
+    match booted {
+        Ok(booted) => (result.booted, findings.is_intact) = (booted, true),
+        Err(Problem { cause: cause @ (Cause::Damaged | Cause::Corrupt | Cause::Unbootable), text }) => {
+            findings.is_intact = cause == Cause::Unbootable;
+            findings.damage = (cause == Cause::Corrupt).then(|| text.clone());
+            result.defect = Some(text);
+        }
+        Err(problem) => return Err(problem),
+    }
+    Ok(RepositoryResult { findings: Some(findings), ..result })
+}
+
+async fn read(session: &Session, backups: &BTreeSet<BackupId>) -> Result<RepositoryResult, Problem> {
+    // A manifest that is left out of the result counts as deleted.
+    if backups.len() > RepositoryTask::READ_MAX {
+        return Err(Problem::other("too many manifests were requested at once"));
+    }
+    let (mut result, catalog) = (RepositoryResult::default(), session.catalog().await?);
+    for &backup in backups {
+        match session.manifest(&catalog, backup).await {
+            Ok(manifest) => result.manifests.extend(manifest),
+            Err(Problem { cause: Cause::Damaged | Cause::Corrupt | Cause::TooNew, text }) => {
+                result.unreadable.push((backup, text))
+            }
+            Err(problem) => return Err(problem),
+        }
+    }
+    Ok(result)
+}

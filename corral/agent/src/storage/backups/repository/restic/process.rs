@@ -1,0 +1,299 @@
+//! Supervises one restic process.
+
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+use tokio::io::{AsyncRead, AsyncReadExt as _};
+use tokio::process::Command;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+
+use crate::storage::backups::repository::scratch;
+use crate::storage::work::progress::Progress;
+use crate::storage::work::qemu_img::{QemuImg, Running};
+
+/// How long an interrupted restic may take to remove its lock, before it is killed.
+const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(5);
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The number of bytes that restic must read or write to count as active. Its status lines take fewer.
+const ACTIVITY_BYTES: u64 = 256 << 10;
+
+/// The maximum size in bytes of the output that is held in memory. It is enough for 100,000 snapshots.
+const TEXT_BYTES_MAX: usize = 128 << 20;
+
+/// The number of bytes at the start and at the end of stderr that are kept.
+const MESSAGE_BYTES_MAX: usize = 16 << 10;
+
+/// The use of restic's stdout.
+#[derive(Clone, Copy)]
+pub(super) enum Output<'a> {
+    /// Returns the whole output as text.
+    Text,
+    /// Reports progress from the status lines, and returns only the summary of `backup --json`.
+    Status(&'a Progress),
+    /// Writes the output to the file `path`. `bytes` is the maximum size of that file.
+    File { path: &'a Path, bytes: u64, progress: &'a Progress },
+    /// Returns only the SHA-256 digest of the output, which may have this many bytes.
+    Digest(u64),
+    /// Ignores the output, and passes each line of stderr to a function. The outcome has only the first and last lines.
+    Errors(&'a (dyn Fn(&str) + Sync)),
+}
+
+/// The reason why the supervision ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum End {
+    Exited(ExitStatus),
+    Stalled(Duration),
+    /// restic was retrying an operation that cannot succeed.
+    Hopeless,
+    TooLarge,
+}
+
+#[derive(Debug)]
+pub(super) struct Outcome {
+    pub(super) end: End,
+    pub(super) stdout: Vec<u8>,
+    pub(super) stderr: String,
+}
+
+/// A process that is interrupted when this value is dropped. A killed restic would leave its lock behind, and other
+/// hosts could not remove that lock for half an hour.
+struct Interruptible(Option<Running>);
+
+impl Interruptible {
+    fn interrupt(&mut self) -> Option<impl Future<Output = ()> + use<>> {
+        let mut running = self.0.take()?;
+        // The id is absent once the process has been reaped, so it cannot belong to another process.
+        let pid = Pid::from_raw(running.child().id()?.try_into().ok()?)?;
+        kill_process(pid, Signal::INT).ok()?;
+        Some(async move { drop(timeout(INTERRUPT_TIMEOUT, running.child().wait()).await) })
+    }
+}
+
+impl Drop for Interruptible {
+    fn drop(&mut self) {
+        if let Some((exit, runtime)) = self.interrupt().zip(Handle::try_current().ok()) {
+            runtime.spawn(exit);
+        }
+    }
+}
+
+/// Runs `command` until it exits, does nothing for the duration `silence`, or `is_hopeless` accepts its stderr.
+pub(super) async fn run(
+    programs: &QemuImg,
+    mut command: Command,
+    output: Output<'_>,
+    silence: Duration,
+    is_hopeless: fn(&str) -> bool,
+) -> std::io::Result<Outcome> {
+    let stdout = match output {
+        Output::File { path, .. } => scratch::create(path)?.into(),
+        Output::Text | Output::Status(_) | Output::Digest(_) | Output::Errors(_) => Stdio::piped(),
+    };
+    command.stdin(Stdio::null()).stdout(stdout).stderr(Stdio::piped());
+    let mut process = Interruptible(None);
+    let child = process.0.insert(programs.spawn(&mut command).await?).child();
+    let mut activity = Activity::new(child.id());
+    let (mut stdout, mut stderr, mut summary) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut digest, mut digested, mut reported) = (Sha256::new(), 0, 0);
+    let mut ticks = interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let end = loop {
+        let is_closed = child.stdout.is_none() && child.stderr.is_none();
+        let event = if is_closed {
+            tokio::select! {
+                status = child.wait() => break End::Exited(status?),
+                _ = ticks.tick() => None,
+            }
+        } else {
+            tokio::select! {
+                read = read_some(&mut child.stdout, &mut stdout) => read.map(|()| Some(false))?,
+                read = read_some(&mut child.stderr, &mut stderr) => read.map(|()| Some(true))?,
+                _ = ticks.tick() => None,
+            }
+        };
+        match (event, output) {
+            (Some(true), _) => {
+                if let Output::Errors(report) = output {
+                    while let Some(length) = stderr[reported..].iter().position(|byte| *byte == b'\n') {
+                        report(&String::from_utf8_lossy(&stderr[reported..reported + length]));
+                        reported += length + 1;
+                    }
+                }
+                if stderr.len() > 2 * MESSAGE_BYTES_MAX {
+                    let dropped = stderr.drain(MESSAGE_BYTES_MAX..stderr.len() - MESSAGE_BYTES_MAX).len();
+                    reported = reported.saturating_sub(dropped).max(MESSAGE_BYTES_MAX);
+                }
+                if is_hopeless(&String::from_utf8_lossy(&stderr)) {
+                    break End::Hopeless;
+                }
+            }
+            (Some(false), Output::Status(progress)) => {
+                while let Some(end) = stdout.iter().position(|byte| *byte == b'\n') {
+                    let line: Vec<u8> = stdout.drain(..=end).collect();
+                    match serde_json::from_slice::<Value>(&line) {
+                        Ok(status) if status["message_type"] == "summary" => summary = line,
+                        Ok(status) => {
+                            let count = |name| status[name].as_u64().unwrap_or(0);
+                            progress.set(count("bytes_done"), count("total_bytes"));
+                            activity.record(&count("bytes_done").to_be_bytes());
+                        }
+                        // Other commands print the elapsed time, and then their counters.
+                        Err(_) => activity.record(line.rsplit(|byte| *byte == b']').next().unwrap_or(&line)),
+                    }
+                }
+            }
+            (Some(false), Output::Digest(bytes)) => {
+                digest.update(&stdout);
+                digested += stdout.len() as u64;
+                stdout.clear();
+                activity.record(&digested.to_be_bytes());
+                if digested > bytes {
+                    break End::TooLarge;
+                }
+            }
+            // The status lines show the elapsed time, so only the kernel's counters count as activity.
+            (Some(false), Output::Errors(_)) => stdout.clear(),
+            (Some(false), _) => activity.record(&stdout.len().to_be_bytes()),
+            (None, Output::File { path, bytes, progress }) => {
+                let length = std::fs::metadata(path)?.len();
+                progress.set(length, bytes);
+                activity.record(&length.to_be_bytes());
+                if length > bytes {
+                    break End::TooLarge;
+                }
+            }
+            (None, _) => {}
+        }
+        if stdout.len() > TEXT_BYTES_MAX {
+            break End::TooLarge;
+        }
+        if event.is_none() && activity.idle() > silence {
+            break End::Stalled(silence);
+        }
+    };
+    if let Some(exit) = process.interrupt() {
+        exit.await;
+    }
+    let end = match output {
+        Output::File { path, bytes, .. } if std::fs::metadata(path)?.len() > bytes => End::TooLarge,
+        _ => end,
+    };
+    let stdout = match output {
+        Output::Status(_) => summary,
+        Output::Digest(_) => digest.finalize().to_vec(),
+        _ => stdout,
+    };
+    Ok(Outcome { end, stdout, stderr: String::from_utf8_lossy(&stderr).into_owned() })
+}
+
+/// Appends the next bytes from a pipe, and drops the pipe at its end. Never returns if there is no pipe.
+async fn read_some(pipe: &mut Option<impl AsyncRead + Unpin>, bytes: &mut Vec<u8>) -> std::io::Result<()> {
+    let Some(reader) = pipe else { return std::future::pending().await };
+    bytes.reserve(64 << 10);
+    if reader.read_buf(bytes).await? == 0 {
+        *pipe = None;
+    }
+    Ok(())
+}
+
+/// Tracks when a process last made progress. restic prints none while it loads its index or writes its last packs, so
+/// the kernel's I/O counters count too.
+struct Activity {
+    pid: Option<u32>,
+    at: Instant,
+    state: Vec<u8>,
+    transferred: u64,
+}
+
+impl Activity {
+    fn new(pid: Option<u32>) -> Self {
+        Self { pid, at: Instant::now(), state: Vec::new(), transferred: 0 }
+    }
+
+    fn record(&mut self, state: &[u8]) {
+        if self.state != state {
+            (self.at, self.state) = (Instant::now(), state.to_vec());
+        }
+    }
+
+    fn idle(&mut self) -> Duration {
+        let counters = self.pid.and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/io")).ok());
+        let fields = counters.iter().flat_map(|text| text.lines()).filter_map(|line| line.split_once(": "));
+        let wanted = fields.filter(|(name, _)| matches!(*name, "rchar" | "wchar"));
+        let transferred: u64 = wanted.filter_map(|(_, value)| value.parse::<u64>().ok()).sum();
+        if transferred >= self.transferred + ACTIVITY_BYTES {
+            (self.at, self.transferred) = (Instant::now(), transferred);
+        }
+        self.at.elapsed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::work::qemu_img::Children;
+
+    async fn shell(script: &str, output: Output<'_>, silence: Duration) -> Outcome {
+        let programs = QemuImg { mark: "test".into(), children: Children::default() };
+        let mut command = Command::new("sh");
+        command.args(["-c", script]);
+        run(&programs, command, output, silence, |text| text.contains("hopeless")).await.unwrap()
+    }
+
+    #[tokio::test]
+    async fn program_runs_at_a_lower_priority() {
+        let wanted = (rustix::process::getpriority_process(None).unwrap() + 10).min(19);
+        // The 19th field is the nice value. The tests must not need the program `nice`.
+        let read = "read -r stat < /proc/$$/stat; set -- $stat";
+        let script = format!("until {read}; [ ${{19}} = {wanted} ]; do sleep 0.5; done");
+        let outcome = shell(&script, Output::Text, Duration::from_secs(30)).await;
+        assert!(matches!(outcome.end, End::Exited(it) if it.success()), "{outcome:?}");
+    }
+
+    #[tokio::test]
+    async fn status_lines_without_progress_count_as_a_stall() {
+        let (progress, silence) = (Progress::default(), Duration::from_secs(1));
+        let script = r#"i=0; while :; do i=$((i+1))
+            echo "{\"seconds_elapsed\":$i,\"bytes_done\":5,\"total_bytes\":10}"; sleep 0.1; done"#;
+        assert_eq!(shell(script, Output::Status(&progress), silence).await.end, End::Stalled(silence));
+    }
+
+    #[tokio::test]
+    async fn hopeless_process_is_interrupted_before_it_is_killed() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("unlocked");
+        let script = format!(
+            "trap 'touch {}; exit' INT; echo hopeless >&2; while :; do sleep 0.1; done",
+            file.display()
+        );
+        assert_eq!(shell(&script, Output::Text, Duration::MAX).await.end, End::Hopeless);
+        assert!(file.exists());
+    }
+
+    #[test]
+    fn process_is_interrupted_even_if_its_parent_ignores_sigint() {
+        let script = r#"trap '' INT; exec "$0" hopeless_process_is_interrupted_before_it_is_killed"#;
+        let mut command = std::process::Command::new("sh");
+        let output = command.args(["-c", script]).arg(std::env::current_exe().unwrap()).output().unwrap();
+        assert!(String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed"), "{output:?}");
+    }
+
+    #[tokio::test]
+    async fn download_may_not_exceed_its_size() {
+        let (file, progress) = (tempfile::NamedTempFile::new().unwrap(), Progress::default());
+        let output = Output::File { path: file.path(), bytes: 4, progress: &progress };
+        assert!(
+            matches!(shell("echo abc", output, Duration::MAX).await.end, End::Exited(it) if it.success())
+        );
+        for script in ["echo abcd", "while :; do echo a; sleep 0.01; done"] {
+            assert_eq!(shell(script, output, Duration::MAX).await.end, End::TooLarge);
+        }
+    }
+}
