@@ -15,11 +15,13 @@ mod machine;
 mod memory;
 mod meter;
 mod migrate;
+mod priority;
 mod report;
 mod series;
 mod side;
 mod steady;
 mod tls;
+mod tree;
 mod watchers;
 mod waves;
 

@@ -1,20 +1,17 @@
 //! Measures the time and memory of `zabra migrate check` and `zabra migrate verify` on large trees.
 
 use crate::Failure;
+use crate::tree::{self, Tree};
 use std::fs;
 use std::io::{Read, Seek, Write};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use zabra_testkit::{
-    Ensemble, EnsembleSpec, JvmOptions, Program, ServerSpec, SnapshotNode, ZooKeeperInstall, write_snapshot,
-    zabra_program,
+    Ensemble, EnsembleSpec, JvmOptions, Program, ServerSpec, ZooKeeperInstall, zabra_program,
 };
 
 /// The time that a command may take for up to a million znodes. Larger trees get proportionally more.
 const SECONDS_PER_MILLION: f64 = 30.0;
-const DATA_LEN: usize = 100;
-/// ZooKeeper's heap per znode in bytes, with room for garbage.
-const HEAP_PER_ZNODE: u64 = 600;
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -57,30 +54,12 @@ pub(crate) fn run(args: &Args, out: &mut dyn Write) -> Result<(), Failure> {
 fn start(args: &Args, znodes: u64) -> Result<Ensemble, Failure> {
     let spec = EnsembleSpec::new(ServerSpec::new(zabra_program()?), 3);
     let mut ensemble = spec.with("initLimit", "600").with("syncLimit", "120").create()?;
-    let node = |number: u64| {
-        let path = match (number / args.width, number % args.width) {
-            (parent, 0) => format!("/parent-{parent}"),
-            (parent, child) => format!("/parent-{parent}/child-{child:010}"),
-        };
-        SnapshotNode::new(path, format!("{number:0DATA_LEN$}"))
-    };
-    let first = ensemble.server(1).data_dir().join("version-2");
-    write_snapshot(&ensemble.server(1).data_dir(), &[], (0..znodes).map(node))?;
-    let heap_mib = 256 + u32::try_from((znodes * HEAP_PER_ZNODE) >> 20)?;
-    let zookeeper = ZooKeeperInstall::find()?.program(&JvmOptions::production(heap_mib));
-    for member in ensemble.members_mut() {
-        if member.id() <= args.zookeepers {
-            member.set_program(zookeeper.clone());
-        }
-        if member.id() > 1 {
-            let dir = member.server().data_dir().join("version-2");
-            fs::create_dir(&dir)?;
-            for file in fs::read_dir(&first)? {
-                let file = file?;
-                fs::copy(file.path(), dir.join(file.file_name()))?;
-            }
-        }
+    let zookeeper = JvmOptions::production(256 + tree::heap_mib(znodes as usize));
+    let zookeeper = ZooKeeperInstall::find()?.program(&zookeeper);
+    for id in 1..=args.zookeepers {
+        ensemble.member_mut(id).set_program(zookeeper.clone());
     }
+    Tree::generate(znodes as usize, args.width as usize, &std::env::temp_dir())?.copy_to(&mut ensemble)?;
     ensemble.start()?;
     Ok(ensemble)
 }

@@ -13,6 +13,7 @@ mod load;
 mod markdown;
 mod memory;
 mod parts;
+mod pause;
 mod publish;
 mod restart;
 mod results;
@@ -63,10 +64,13 @@ pub(crate) struct Args {
     /// The time for which ZooKeeper runs each operation before it is measured, in seconds.
     #[arg(long, default_value_t = 15)]
     warm_up: u16,
-    /// The number of znodes in the memory row. The stall, snapshot, restart, footprint and listing rows scale with it.
+    /// The number of znodes in the memory, large and snapshots rows. The stall, restart, footprint and listing rows scale with it.
     #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1000..))]
     znodes: u32,
-    /// The requests per second in the cloud and kafka rows.
+    /// The number of znodes with which Zabra's members start in the stall rows [default: ten times --znodes].
+    #[arg(long, value_name = "ZNODES")]
+    tree: Option<u32>,
+    /// The requests per second in the cloud, kafka and distant rows, and the first rate that the capacity row tries.
     #[arg(long, default_value_t = 1000, value_parser = clap::value_parser!(u32).range(100..=100_000))]
     rate: u32,
     /// Keep idle cores spinning at the lowest priority, which steadies the results on a busy hypervisor.
@@ -134,6 +138,7 @@ fn measure(args: &Args, out: &mut impl Write) -> Result<Results, Failure> {
         round: Duration::from_millis(args.millis.unwrap_or(if has_peers { 800 } else { 300 }).into()),
         warm_up: Duration::from_secs(args.warm_up.into()),
         znodes: args.znodes as usize,
+        tree: args.tree.map_or(args.znodes as usize * 10, |tree| tree as usize),
         rate: args.rate,
         kept_awake: args.keep_awake,
         fsync_us: Vec::new(),

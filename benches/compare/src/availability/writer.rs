@@ -1,4 +1,4 @@
-//! Clients that stay with one server each, and write one value after the other.
+//! Clients that stay with one server each, and send one request after the other.
 
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use zabra_proto::OpCode;
 use zabra_testkit::{Connected, RawClient, RawRequest, Received, four_letter};
 use zabra_types::SessionId;
 
@@ -83,10 +84,37 @@ pub(crate) fn while_writing<T>(
 ) -> io::Result<(T, Vec<Writes>)> {
     let clients: Vec<_> =
         addresses.iter().map(|&address| Client::connect(product, address)).collect::<io::Result<_>>()?;
+    while_running(clients, || (), during)
+}
+
+/// Calls `during` while one client writes and another reads through `address`, both with real-time priority.
+pub(crate) fn while_writing_and_reading<T>(
+    address: SocketAddr,
+    during: impl FnOnce() -> T,
+) -> io::Result<(T, [Writes; 2])> {
+    let writer = Client::connect(Product::ZooKeeper, address)?;
+    let reader = Client::repeating(RawRequest::read(OpCode::GetData, PATH, false), address)?;
+    let (result, mut both) = while_running(vec![writer, reader], crate::priority::raise, during)?;
+    Ok((result, [both.remove(0), both.remove(0)]))
+}
+
+/// Runs each client on its own thread, which first calls `prepare`.
+fn while_running<T>(
+    clients: Vec<Client>,
+    prepare: fn(),
+    during: impl FnOnce() -> T,
+) -> io::Result<(T, Vec<Writes>)> {
     let stop = &AtomicBool::new(false);
     thread::scope(|scope| {
-        let threads: Vec<_> =
-            clients.into_iter().map(|client| scope.spawn(move || client.run(stop))).collect();
+        let threads: Vec<_> = clients
+            .into_iter()
+            .map(|client| {
+                scope.spawn(move || {
+                    prepare();
+                    client.run(stop)
+                })
+            })
+            .collect();
         let result = during();
         stop.store(true, Relaxed);
         let writes = threads
@@ -97,7 +125,7 @@ pub(crate) fn while_writing<T>(
 }
 
 enum Client {
-    ZooKeeper(SocketAddr, RawClient, Connected),
+    ZooKeeper(SocketAddr, RawClient, Connected, RawRequest),
     Etcd(SocketAddr, BufReader<TcpStream>),
 }
 
@@ -106,9 +134,13 @@ impl Client {
         if product == Product::Etcd {
             return Ok(Self::Etcd(address, open(address, RETRY_AFTER)?));
         }
+        Self::repeating(RawRequest::set_data(PATH, Some(b"a"), -1), address)
+    }
+
+    fn repeating(request: RawRequest, address: SocketAddr) -> io::Result<Self> {
         let (mut client, session) = RawClient::connect(address, SESSION_TIMEOUT_MS)?;
         client.call(&RawRequest::create(PATH, b"", 0))?;
-        Ok(Self::ZooKeeper(address, client, session))
+        Ok(Self::ZooKeeper(address, client, session, request))
     }
 
     fn run(mut self, stop: &AtomicBool) -> Writes {
@@ -134,13 +166,13 @@ impl Client {
 
     /// A write that the server refuses fails with [`ErrorKind::Other`].
     fn write(&mut self, stop: &AtomicBool) -> io::Result<()> {
-        let client = match self {
-            Self::ZooKeeper(_, client, _) => client,
+        let (client, request) = match self {
+            Self::ZooKeeper(_, client, _, request) => (client, request),
             Self::Etcd(_, stream) => {
                 return post(stream, "kv/put", r#"{"key":"YQ==","value":"YQ=="}"#).map(drop);
             }
         };
-        client.send(&RawRequest::set_data(PATH, Some(b"a"), -1))?;
+        client.send(request)?;
         while !stop.load(Relaxed) {
             match client.receive(RETRY_AFTER)? {
                 // The error code follows the xid and the zxid.
@@ -155,7 +187,7 @@ impl Client {
 
     fn reconnect(&mut self) -> io::Result<()> {
         match self {
-            Self::ZooKeeper(address, client, Connected { session, password, .. }) => {
+            Self::ZooKeeper(address, client, Connected { session, password, .. }, _) => {
                 *client =
                     RawClient::renew(*address, SESSION_TIMEOUT_MS, SessionId::from_raw(*session), password)?
                         .0;

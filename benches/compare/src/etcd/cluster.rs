@@ -14,9 +14,9 @@ use zabra_testkit::free_port;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Returns `$ETCD_BIN`, or the etcd that `.ci/install long` has installed, or else the one on the `PATH`.
+/// Returns `$ETCD_BIN`, or the etcd that `install-etcd` has installed, or else the one on the `PATH`.
 fn program() -> PathBuf {
-    let pinned = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.tools/bin/etcd"));
+    let pinned = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../.tools/debian-etcd/etcd"));
     let default = if pinned.exists() { pinned } else { Path::new("etcd") };
     std::env::var_os("ETCD_BIN").map_or_else(|| default.into(), PathBuf::from)
 }
@@ -24,8 +24,7 @@ fn program() -> PathBuf {
 /// Returns the version of the installed etcd.
 pub(crate) fn version() -> Result<String, Failure> {
     let said = first_output_line(program(), &["--version"]);
-    let missing =
-        "etcd is not installed: run `.ci/install long`, set ETCD_BIN, or leave etcd out of --contenders";
+    let missing = "etcd is not installed: run `benches/compare/install-etcd`, set ETCD_BIN, or leave etcd out of --contenders";
     Ok(said.strip_prefix("etcd Version: ").ok_or(missing)?.to_owned())
 }
 

@@ -4,6 +4,7 @@
 mod clients;
 mod mix;
 mod network;
+mod search;
 mod session;
 mod slow_disk;
 mod timing;
@@ -15,7 +16,7 @@ use super::usage::{Meter, Usage, wait_until_idle};
 use crate::Failure;
 use crate::availability::writer::Product;
 use crate::series::{Round, median};
-use clients::{BURST, Clients, Outcome, Reply};
+use clients::{BURST, Clients, Outcome, Reply, SLOW_WRITE};
 use mix::{Call, Mix, SESSIONS, prerequisites};
 use network::{Network, RoundTripProbe};
 use slow_disk::{FsyncProbe, SlowDisk};
@@ -24,7 +25,9 @@ use std::time::{Duration, Instant};
 use timing::in_real_time;
 use zabra_load::{Route, micros, require_connections};
 
-const ROUND_TRIP: Duration = Duration::from_millis(1);
+/// The round trips between the members.
+pub(super) const BETWEEN_ZONES: Duration = Duration::from_millis(1);
+pub(super) const BETWEEN_REGIONS: Duration = Duration::from_millis(30);
 const FSYNC: Duration = Duration::from_millis(2);
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -45,11 +48,20 @@ const FIGURES: [(&str, &str, Kind); 13] = [
     ("fsync", "Measured fsync time", Kind::Microseconds),
 ];
 
-/// The source of the requests.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Workload {
+/// The figures that [`Deployment::capacity`] returns.
+const CAPACITY: [(&str, &str, Kind); 4] = [
+    ("", "Requests per second", Kind::Rate),
+    ("-write-p99", "Write latency at that rate, p99", Kind::Microseconds),
+    ("-cpu", "CPU time per request, all three members", Kind::Microseconds),
+    ("-generator", "CPU use of the generator and the proxies, in percent of a core", Kind::PercentOfCore),
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Scenario {
     Synthetic,
     Kafka,
+    /// The synthetic mix at the highest rate that keeps writes fast.
+    Capacity,
 }
 
 /// The simulated disk, and probes that measure the actual delays while the servers are under load.
@@ -69,12 +81,13 @@ struct Deployment {
 /// Measures the named rows on the same servers.
 pub(super) fn measure(
     programs: &Programs,
-    rows: &[(&str, Workload)],
+    round_trip: Duration,
+    rows: &[(&str, Scenario)],
     rounds: &mut Rounds<'_>,
 ) -> Result<(), Failure> {
     let contenders = programs.contenders(|contender| contender != Contender::Floor);
     require_connections((SESSIONS + 100) * contenders.len())?;
-    let (network, disk) = (Network::new(ROUND_TRIP)?, SlowDisk::build(FSYNC)?);
+    let (network, disk) = (Network::new(round_trip)?, SlowDisk::build(FSYNC)?);
     let mut entrants = Vec::new();
     for contender in contenders {
         let servers = programs.distant_ensemble(contender, &disk.wrapper(), |to| network.link_to(to))?;
@@ -91,15 +104,22 @@ pub(super) fn measure(
     let environment = rounds.environment();
     // The low rate needs longer rounds to collect enough latencies.
     let (count, time, rate) = (environment.rounds, environment.round * 3, environment.rate.into());
-    for &(name, workload) in rows {
-        let mix = match workload {
-            Workload::Synthetic => Mix::cloud(),
-            Workload::Kafka => Mix::kafka()?,
-        };
-        for (contender, deployment) in &mut entrants {
+    for &(name, scenario) in rows {
+        let mix = if scenario == Scenario::Kafka { Mix::kafka()? } else { Mix::cloud() };
+        let is_warm = scenario == Scenario::Capacity && rows.iter().any(|row| row.1 == Scenario::Synthetic);
+        for (contender, deployment) in entrants.iter_mut().filter(|_| !is_warm) {
             // Three JVMs compile their code on the same cores.
             let warmed = deployment.warm_up(&mix, rounds.environment().warm_up_of(*contender) * 2);
             warmed.map_err(|error| format!("{}: {error}", contender.name()))?;
+        }
+        if scenario == Scenario::Capacity {
+            let lines =
+                CAPACITY.map(|(suffix, label, kind)| Line::new(format!("{name}{suffix}"), label, kind));
+            let trials = rounds.environment().long_rounds();
+            rounds.alternate(1, lines.into(), &mut entrants, |deployment, _| {
+                deployment.capacity(&mix, rate, trials, time, &mut conditions)
+            })?;
+            continue;
         }
         let lines = FIGURES.map(|(suffix, label, kind)| Line::new(format!("{name}-{suffix}"), label, kind));
         rounds.alternate(count, lines.into(), &mut entrants, |deployment, round| {
@@ -138,7 +158,7 @@ impl Deployment {
     ) -> Result<Vec<Round>, Failure> {
         self.clients.prepare(&prerequisites(calls))?;
         let (leader, fsyncs) = (self.leader()?, conditions.disk.calls(&self.servers.pids)?);
-        let (outcome, rate, usage, [trip, client_trip, fsync]) = self.run(calls, conditions)?;
+        let (outcome, rate, usage, [trip, client_trip, fsync]) = self.run(calls, usize::MAX, conditions)?;
         let fsyncs = conditions.disk.calls(&self.servers.pids)? - fsyncs;
         if self.leader()? != leader {
             return Err("the leader changed during a round".into());
@@ -181,10 +201,42 @@ impl Deployment {
         Ok(values.map(|value| Round { values: vec![value], ..round.clone() }).into())
     }
 
+    /// Searches for the highest rate at which the p99 of writes stays below [`SLOW_WRITE`] for `time`.
+    fn capacity(
+        &mut self,
+        mix: &Mix,
+        first_rate: f64,
+        trials: usize,
+        time: Duration,
+        conditions: &mut Conditions,
+    ) -> Result<Vec<Round>, Failure> {
+        let mut tried = Vec::new();
+        let best = search::highest_rate(first_rate, trials, |rate| {
+            let calls: Vec<_> =
+                mix.draw(tried.len() as u64 + 1, rate).take_while(|call| call.at < time).collect();
+            let writes = calls.iter().filter(|call| call.shape.is_write()).count();
+            let (outcome, completed, usage, _) = self.run(&calls, writes / 100 + 1, conditions)?;
+            wait_until_idle(&self.servers.processes(), Duration::from_secs(1))?;
+            let [_, p99] = percentiles(&outcome, |it| it.is_write);
+            tried.push(serde_json::json!({ "rate": rate, "completed": completed, "write_p99_us": p99 }));
+            Ok((p99 < micros(SLOW_WRITE)).then_some((p99, completed, usage)))
+        })?;
+        let (values, mut round) = match best {
+            Some((rate, (p99, completed, usage))) => (
+                vec![rate, p99, usage.servers * 1e6 / completed, usage.generator * 100.0],
+                usage.round(Vec::new()),
+            ),
+            None => (vec![0.0], Usage::default().round(Vec::new())),
+        };
+        round.details["trials"] = tried.into();
+        Ok(values.into_iter().map(|value| Round { values: vec![value], ..round.clone() }).collect())
+    }
+
     /// Returns the replies, their rate, the CPU use and the median time of each probe.
     fn run(
         &mut self,
         calls: &[Call],
+        slow_writes_max: usize,
         conditions: &mut Conditions,
     ) -> io::Result<(Outcome, f64, Usage, [f64; 3])> {
         let (processes, clients) = (self.servers.processes(), &mut self.clients);
@@ -192,7 +244,7 @@ impl Deployment {
         let disks = disks.collect::<io::Result<Vec<_>>>()?;
         let load = || -> io::Result<_> {
             let (disks, meter, begun) = (Meter::start(&disks)?, Meter::start(&processes)?, Instant::now());
-            let outcome = clients.run(calls)?;
+            let outcome = clients.run(calls, slow_writes_max)?;
             let (rate, mut usage) =
                 (outcome.replies.len() as f64 / begun.elapsed().as_secs_f64(), meter.stop()?);
             usage.foreign = (usage.foreign - disks.stop()?.servers).max(0.0);

@@ -15,18 +15,20 @@ pub(super) const WATCHED_ZNODES: usize = 10_000;
 pub(super) const WATCHES_EACH: usize = 200;
 /// From one address, the kernel's search for a free port would take longer than the server's work.
 const SOURCE_ADDRESSES: usize = 32;
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Sessions on a loopback server, each with its own connection.
+/// Sessions on loopback servers, each with its own connection.
 pub(super) struct Crowd {
-    addr: SocketAddr,
+    /// The servers over which the next connections are spread.
+    pub(super) addrs: Vec<SocketAddr>,
     sessions: Vec<Option<Connected>>,
     pub(super) clients: Vec<RawClient>,
 }
 
 impl Crowd {
-    pub(super) fn connect(addr: SocketAddr, count: usize, timeout_ms: i32) -> Result<Self, Failure> {
+    pub(super) fn connect(addrs: &[SocketAddr], count: usize, timeout_ms: i32) -> Result<Self, Failure> {
         require_connections(count)?;
-        let mut crowd = Self { addr, sessions: vec![None; count], clients: Vec::new() };
+        let mut crowd = Self { addrs: addrs.to_vec(), sessions: vec![None; count], clients: Vec::new() };
         crowd.reconnect(timeout_ms)?;
         Ok(crowd)
     }
@@ -35,21 +37,28 @@ impl Crowd {
     pub(super) fn reconnect(&mut self, timeout_ms: i32) -> Result<(), Failure> {
         self.clients.clear();
         let begun = Instant::now();
-        let attempts: Vec<_> = (0..self.sessions.len()).map(|n| self.dial(n, timeout_ms)).collect();
-        for (n, mut attempt) in attempts.into_iter().enumerate() {
-            let (frame, client) = loop {
+        let mut clients: Vec<_> = self.sessions.iter().map(|_| None).collect();
+        loop {
+            let waiting = (0..clients.len()).filter(|&n| clients[n].is_none());
+            let attempts: Vec<_> = waiting.map(|n| (n, self.dial(n, timeout_ms))).collect();
+            for (n, attempt) in attempts {
                 match attempt.and_then(|mut client| Ok((receive(&mut client)?, client))) {
-                    Ok(answered) => break answered,
+                    Ok((frame, client)) => {
+                        let session = Some(Connected::decode(&frame)?).filter(Connected::is_accepted);
+                        self.sessions[n] = Some(session.ok_or("the server refused a session")?);
+                        clients[n] = Some(client);
+                    }
                     Err(error) if begun.elapsed() > RECEIVE_TIMEOUT => return Err(error.into()),
-                    // A server that has not yet closed the old connections can run out of file descriptors.
-                    Err(_) => attempt = self.dial(n, timeout_ms),
+                    // The server may be in an election, or lack file descriptors until it has closed the old connections.
+                    Err(_) => {}
                 }
-            };
-            let session = Some(Connected::decode(&frame)?).filter(Connected::is_accepted);
-            self.sessions[n] = Some(session.ok_or("the server refused a session")?);
-            self.clients.push(client);
+            }
+            if clients.iter().all(Option::is_some) {
+                self.clients = clients.into_iter().flatten().collect();
+                return Ok(());
+            }
+            std::thread::sleep(RETRY_INTERVAL);
         }
-        Ok(())
     }
 
     fn dial(&self, n: usize, timeout_ms: i32) -> io::Result<RawClient> {
@@ -57,7 +66,7 @@ impl Crowd {
         // A reset leaves no port in TIME_WAIT.
         socket.set_linger(Some(Duration::ZERO))?;
         socket.bind(&SocketAddr::from(([127, 0, 2, (1 + n % SOURCE_ADDRESSES) as u8], 0)).into())?;
-        socket.connect(&self.addr.into())?;
+        socket.connect(&self.addrs[n % self.addrs.len()].into())?;
         let mut client = RawClient::over(socket.into())?;
         let mut request = new_session_request(timeout_ms);
         if let Some(known) = &self.sessions[n] {

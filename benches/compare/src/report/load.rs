@@ -8,10 +8,10 @@ use crate::etcd;
 use crate::series::Round;
 use std::io;
 use std::time::Duration;
-use zabra_load::requests::create;
+use zabra_load::requests::{create, multi_set};
 use zabra_load::{
     Engine, Handshake, Op, Percentiles, Queue, RequestClass, Route, StopCondition, Workload, WorkloadSpec,
-    connect, prepare, put_request, workload,
+    connect, filled_node, prepare, put_request, workload,
 };
 use zabra_proto::{Delete, MultiOp, Request};
 
@@ -82,6 +82,17 @@ impl Load {
         routes: &[Route],
         time: Duration,
     ) -> Result<Round, Failure> {
+        self.measure_in(0, servers, routes, time)
+    }
+
+    /// Like [`Self::measure`], but multis write to any of the `filled` znodes that [`zabra_load::fill`] has created.
+    pub(super) fn measure_in(
+        self,
+        filled: usize,
+        servers: &Servers,
+        routes: &[Route],
+        time: Duration,
+    ) -> Result<Round, Failure> {
         let until = StopCondition::Time { warm_up: time / 5, measure: time };
         let processes = servers.processes();
         let mut meter = None;
@@ -100,6 +111,9 @@ impl Load {
             let mut engine = Engine::over(links, self.depth)?;
             let sample = match self.op {
                 Op::Create => engine.run(&mut creates, until, start_meter),
+                Op::Multi if filled > 0 => {
+                    engine.run(&mut ScatteredMultis::new(filled, self.spec()), until, start_meter)
+                }
                 _ => engine.run(&mut workload(self.spec(), self.connections), until, start_meter),
             }?;
             (sample.throughput(), sample.errors, Some(Percentiles::of(&sample.latencies())))
@@ -114,6 +128,32 @@ impl Load {
         round.cpu_us_per_op = (throughput > 0.0).then(|| usage.servers * 1e6 / throughput);
         round.details["latency"] = latency.map(Percentiles::json).into();
         Ok(round)
+    }
+}
+
+/// Multis that write to random znodes of a large tree.
+struct ScatteredMultis {
+    paths: Vec<String>,
+    next: usize,
+    batch: usize,
+    data: Vec<u8>,
+}
+
+impl ScatteredMultis {
+    /// Draws the paths in advance, which keeps the generator cheap.
+    fn new(filled: usize, spec: WorkloadSpec) -> Self {
+        let mut rng = fastrand::Rng::with_seed(1);
+        let paths = (0..filled).map(|_| filled_node(rng.usize(..filled))).collect();
+        Self { paths, next: 0, batch: spec.batch, data: vec![b'y'; spec.data_len] }
+    }
+}
+
+impl Workload for ScatteredMultis {
+    fn next(&mut self, _: usize, xid: i32, out: &mut Vec<u8>) -> Option<RequestClass> {
+        let set = |n: usize| multi_set(self.paths[n % self.paths.len()].as_str(), &self.data);
+        put_request(out, xid, &Request::Multi((self.next..self.next + self.batch).map(set).collect()));
+        self.next += self.batch;
+        Some(RequestClass::Write)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Formats the results for the documentation.
 
 use super::figures::{count, figure, percent, rounded, times};
+use super::pause;
 use super::results::Contender::{self, Etcd, Floor, Zabra, ZooKeeper};
 use super::results::{Cell, Kind, Line, Results};
 
@@ -79,6 +80,32 @@ fn side_by_side(title: &str, lines: &[&Line]) -> String {
 /// Returns the title of a table of the cloud deployment.
 pub(super) fn at_rate(results: &Results) -> String {
     format!("At {} requests per second", count(results.environment.rate as usize))
+}
+
+/// Formats the cloud deployment at the fixed rate, at its capacity, and with distant members.
+pub(super) fn cloud(results: &Results) -> String {
+    let at_rate = at_rate(results);
+    [
+        section(results, &at_rate, &["cloud"]),
+        section(results, "At the highest rate with a write p99 under 20 ms", &["capacity"]),
+        section(results, &format!("{at_rate}, with 30 ms between members"), &["distant"]),
+    ]
+    .join("\n")
+}
+
+/// Formats one row for each large operation.
+pub(super) fn stalls(results: &Results) -> String {
+    let [ours, theirs] = [Zabra, ZooKeeper].map(|it| count(results.environment.tree_of(it)));
+    let (first, last) = (
+        format!("Operation beside {ours} znodes"),
+        format!("Writer's pause, ZooKeeper with {theirs} znodes"),
+    );
+    let titles = [&[first.as_str()], &pause::FIGURES.map(|(_, title)| title)[..], &[last.as_str()]].concat();
+    table(&titles, results.lines.iter().filter(|line| pause::is_writers_pause(&line.name)), |line| {
+        let of = |suffix| results.lines.iter().find(|it| it.name.strip_prefix(&line.name) == Some(suffix));
+        let figures = pause::FIGURES.map(|(suffix, _)| value(of(suffix)?, Zabra));
+        figures.into_iter().chain([value(line, ZooKeeper)]).collect()
+    })
 }
 
 /// Formats the main figures of the cloud deployment for the README.

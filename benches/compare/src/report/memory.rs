@@ -51,7 +51,7 @@ pub(super) fn footprint(programs: &Programs, rounds: &mut Rounds<'_>) -> Result<
         let addr = servers.routes[0].addr();
         fill_flat(addr, WATCHED_ZNODES)?;
         let empty = memory(&servers)?;
-        let mut crowd = Crowd::connect(addr, sessions, HANDSHAKE.timeout_ms)?;
+        let mut crowd = Crowd::connect(&[addr], sessions, HANDSHAKE.timeout_ms)?;
         let connected = memory(&servers)?;
         crowd.set_watches()?;
         let each = |before: u64, after: u64, count: usize| Round {

@@ -1,47 +1,57 @@
 //! Starts and warms up the servers for each group of rows, and measures the rows.
 
 use super::disk::{self, FsyncDelay};
+use super::figures::count;
 use super::load::Load;
 use super::results::{Contender, Kind, Line};
 use super::rounds::Rounds;
 use super::rows::{Row, Subject};
 use super::servers::{Programs, Servers};
+use super::usage::wait_until_idle;
 use super::{cloud, fairness, idle, listing, memory, restart, sessions, snapshots, stalls};
 use crate::Failure;
 use crate::series::Round;
 use std::time::Duration;
-use zabra_load::{Op, Route};
+use zabra_load::{Op, Route, fill};
+
+/// A round in a large tree lasts this many ordinary rounds, so that it includes the snapshots that it causes.
+const LARGE_ROUND: u32 = 5;
 
 /// Measures `rows`. A failure is recorded, and the other rows are still measured.
 pub(super) fn measure(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) {
     let mut part = |name: &str, run: Part, wants: fn(&Subject) -> bool| {
         let rows: Vec<Row> = rows.iter().copied().filter(|row| wants(&row.subject)).collect();
         if !rows.is_empty() {
-            let outcome = run(programs, &rows, rounds);
-            rounds.note(name, outcome);
+            rounds.part(name, |rounds| run(programs, &rows, rounds));
         }
     };
     part("cloud deployment", deployment, |it| matches!(it, Subject::Cloud(_)));
+    part("distant members", distant, |it| matches!(it, Subject::Distant));
     part("one server", standalone, |it| {
         matches!(it, Subject::Standalone(_) | Subject::Reader(_) | Subject::Idle)
     });
+    part("large tree", large, |it| matches!(it, Subject::Large(_)));
     part("three servers", ensemble, |it| matches!(it, Subject::Ensemble(_)));
     part("TLS", tls, |it| matches!(it, Subject::Tls(_)));
     part("threads", threads, |it| matches!(it, Subject::Threads(_)));
-    for row in rows {
-        let outcome = match row.subject {
-            Subject::Memory => memory::measure(programs, rounds),
-            Subject::Footprint => memory::footprint(programs, rounds),
-            Subject::Fairness(clients) => fairness::measure(row.name, clients, programs, rounds),
-            Subject::Connects => sessions::connects(programs, rounds),
-            Subject::Watchers => sessions::watchers(programs, rounds),
-            Subject::Listing => listing::measure(programs, rounds),
-            Subject::Stall(stall) => stalls::measure(row.name, stall, programs, rounds),
-            Subject::Snapshots => snapshots::measure(programs, rounds),
-            Subject::Restart => restart::measure(programs, rounds),
-            _ => continue,
-        };
-        rounds.note(row.name, outcome);
+    let mut trees = stalls::Trees::default();
+    for &Row { name, subject } in rows {
+        match subject {
+            Subject::Memory => rounds.part(name, |it| memory::measure(programs, it)),
+            Subject::Footprint => rounds.part(name, |it| memory::footprint(programs, it)),
+            Subject::Fairness(clients) => {
+                rounds.part(name, |it| fairness::measure(name, clients, programs, it))
+            }
+            Subject::Connects => rounds.part(name, |it| sessions::connects(programs, it)),
+            Subject::Watchers => rounds.part(name, |it| sessions::watchers(programs, it)),
+            Subject::Listing => rounds.part(name, |it| listing::measure(programs, it)),
+            Subject::Stall(stall) => {
+                rounds.part(name, |it| stalls::measure(name, stall, &mut trees, programs, it))
+            }
+            Subject::Snapshots => rounds.part(name, |it| snapshots::measure(programs, it)),
+            Subject::Restart => rounds.part(name, |it| restart::measure(programs, it)),
+            _ => {}
+        }
     }
 }
 
@@ -49,11 +59,15 @@ pub(super) fn measure(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>
 type Part = fn(&Programs, &[Row], &mut Rounds<'_>) -> Result<(), Failure>;
 
 fn deployment(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Result<(), Failure> {
-    let workloads = rows.iter().filter_map(|row| match row.subject {
-        Subject::Cloud(workload) => Some((row.name, workload)),
+    let scenarios = rows.iter().filter_map(|row| match row.subject {
+        Subject::Cloud(scenario) => Some((row.name, scenario)),
         _ => None,
     });
-    cloud::measure(programs, &workloads.collect::<Vec<_>>(), rounds)
+    cloud::measure(programs, cloud::BETWEEN_ZONES, &scenarios.collect::<Vec<_>>(), rounds)
+}
+
+fn distant(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Result<(), Failure> {
+    cloud::measure(programs, cloud::BETWEEN_REGIONS, &[(rows[0].name, cloud::Scenario::Synthetic)], rounds)
 }
 
 fn standalone(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Result<(), Failure> {
@@ -110,6 +124,36 @@ fn throughput(
     rounds.alternate(count, vec![Line::new(name, label, Kind::Throughput)], &mut entrants, |servers, _| {
         Ok(vec![load.measure(servers, &servers.routes, time)?])
     })
+}
+
+fn large(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Result<(), Failure> {
+    let environment = rounds.environment();
+    let (znodes, times, time) =
+        (environment.znodes, environment.long_rounds(), environment.round * LARGE_ROUND);
+    // The snapshot of a large tree would otherwise run on into the next contender's round.
+    let settle = |servers: &Servers| wait_until_idle(&servers.processes(), Duration::from_secs(60));
+    let mut entrants = Vec::new();
+    for contender in programs.contenders(Contender::is_complete) {
+        let servers = programs.for_tree(contender, znodes)?;
+        fill(servers.routes[0].addr(), znodes, 100)?;
+        entrants.push((contender, servers));
+    }
+    for row in rows {
+        let Subject::Large(load) = row.subject else { continue };
+        for (contender, servers) in &entrants {
+            load.prepare(servers)?;
+            load.warm_up(servers, &servers.routes, rounds.environment().warm_up_of(*contender))?;
+            settle(servers)?;
+        }
+        let line =
+            Line::new(row.name, format!("{}, {} znodes", load.label(), count(znodes)), Kind::Throughput);
+        rounds.alternate(times, vec![line], &mut entrants, |servers, _| {
+            let round = load.measure_in(znodes, servers, &servers.routes, time)?;
+            settle(servers)?;
+            Ok(vec![round])
+        })?;
+    }
+    Ok(())
 }
 
 fn ensemble(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Result<(), Failure> {

@@ -21,11 +21,11 @@ const PAGES: [(&str, &[Block]); 2] = [
             ("chart", |_| "![Bar charts of the throughput table below](performance.svg)\n".to_owned()),
             ("throughput", markdown::throughput),
             ("cpu", markdown::cpu_time),
-            ("cloud", |it| section(it, &at_rate(it), &["cloud"])),
+            ("cloud", markdown::cloud),
             ("kafka", |it| section(it, &at_rate(it), &["kafka"])),
             ("costs", |it| section(it, "Measurement", &["disk", "tls", "idle", "memory"])),
             ("sessions", |it| section(it, "Measurement", &["connects", "watchers", "footprint", "restart"])),
-            ("stalls", |it| section(it, "Operation", &["stall"])),
+            ("stalls", markdown::stalls),
             ("snapshots", |it| section(it, "Measurement", &["snapshots"])),
             ("fairness", |it| section(it, "Measurement", &["fair"])),
             ("listing", |it| section(it, "Measurement", &["listing"])),
@@ -96,7 +96,7 @@ mod tests {
         };
         let line = |row: &Row| {
             let kind = match row.subject {
-                Subject::Standalone(_) | Subject::Ensemble(_) => Kind::Throughput,
+                Subject::Standalone(_) | Subject::Large(_) | Subject::Ensemble(_) => Kind::Throughput,
                 Subject::Threads(_) => Kind::Scaling,
                 _ => Kind::Microseconds,
             };

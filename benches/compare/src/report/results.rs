@@ -86,6 +86,9 @@ pub(super) struct Environment {
     /// The time for which ZooKeeper runs each operation before it is measured.
     pub(super) warm_up: Duration,
     pub(super) znodes: usize,
+    /// The znodes with which Zabra's members start before a pause is measured.
+    #[serde(default)]
+    pub(super) tree: usize,
     /// The requests per second in the cloud deployment.
     pub(super) rate: u32,
     /// Whether idle cores were kept spinning.
@@ -153,12 +156,18 @@ impl Environment {
         self.rounds.min(LONG_ROUNDS_MAX)
     }
 
+    /// Returns the znodes with which the contender's members start before a pause is measured. Three ZooKeeper
+    /// servers would need 18 GB for Zabra's tree.
+    pub(super) fn tree_of(&self, contender: Contender) -> usize {
+        if contender.is_zabra() { self.tree } else { self.tree.min(self.znodes) }
+    }
+
     /// Scales the size of a row in proportion to `--znodes`.
     pub(super) const fn scaled(&self, size: usize) -> usize {
         (size * self.znodes).div_ceil(FULL_SIZE)
     }
 
-    /// Returns the contender's name with its version, such as `etcd 3.4.16`.
+    /// Returns the contender's name with its version, such as `etcd 3.5.16`.
     pub(super) fn title(&self, contender: Contender) -> String {
         match self.versions.get(&contender).filter(|version| !version.is_empty()) {
             Some(version) => format!("{} {version}", contender.name()),

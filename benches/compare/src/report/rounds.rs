@@ -6,6 +6,7 @@ use crate::Failure;
 use crate::series::{Round, Series, median};
 use std::io::Write;
 use std::path::Path;
+use std::time::Instant;
 use zabra_load::{micros, sync_time};
 
 /// Runs the rounds of each row, prints its lines and keeps them.
@@ -75,6 +76,15 @@ impl<'a> Rounds<'a> {
         let Some(path) = self.json else { return Ok(()) };
         std::fs::write(path, serde_json::to_string_pretty(&self.results)?)
             .map_err(|error| format!("cannot write {}: {error}", path.display()).into())
+    }
+
+    /// Runs a part of the report, records its failure, and prints its duration.
+    pub(super) fn part(&mut self, name: &str, run: impl FnOnce(&mut Self) -> Result<(), Failure>) {
+        let begun = Instant::now();
+        let outcome = run(self);
+        self.note(name, outcome);
+        let printed = writeln!(self.out, "({name} took {} s)", begun.elapsed().as_secs());
+        self.note(name, printed.map_err(Failure::from));
     }
 
     /// Records a failure, so that the other rows can still be measured.

@@ -1,6 +1,6 @@
 //! The rows of the report.
 
-use super::cloud::Workload;
+use super::cloud::Scenario;
 use super::disk::Disk;
 use super::fairness::Clients;
 use super::load::Load;
@@ -21,6 +21,8 @@ pub(super) struct Row {
 pub(super) enum Subject {
     /// The throughput of a standalone server.
     Standalone(Load),
+    /// The throughput of a standalone server with a large tree.
+    Large(Load),
     /// The throughput of three servers, with the connections spread over them.
     Ensemble(Load),
     /// The throughput over TLS, and the CPU time compared with plaintext.
@@ -29,7 +31,9 @@ pub(super) enum Subject {
     Threads(Load),
     /// The latency of a reader beside a writer.
     Reader(Disk),
-    Cloud(Workload),
+    Cloud(Scenario),
+    /// The cloud deployment with members in different regions.
+    Distant,
     Idle,
     Memory,
     /// The memory per session and per watch.
@@ -54,9 +58,11 @@ const fn row(name: &'static str, subject: Subject) -> Row {
 
 /// All rows, in the order in which they run. Those that share servers are adjacent. The idle row comes first
 /// on its servers, before other rows leave sessions behind. The creates come last, as they leave the most garbage.
-const ROWS: [Row; 40] = [
-    row("cloud", Subject::Cloud(Workload::Synthetic)),
-    row("kafka", Subject::Cloud(Workload::Kafka)),
+const ROWS: [Row; 45] = [
+    row("cloud", Subject::Cloud(Scenario::Synthetic)),
+    row("kafka", Subject::Cloud(Scenario::Kafka)),
+    row("capacity", Subject::Cloud(Scenario::Capacity)),
+    row("distant", Subject::Distant),
     row("idle", Subject::Idle),
     row("get-1x1", Subject::Standalone(load(Op::Get, 1, 1))),
     row("get-64x1", Subject::Standalone(load(Op::Get, 64, 1))),
@@ -72,6 +78,8 @@ const ROWS: [Row; 40] = [
     row("multi-16x4", Subject::Standalone(load(Op::Multi, 16, 4))),
     row("churn-32x32", Subject::Standalone(load(Op::Churn, 32, 32))),
     row("create-32x32", Subject::Standalone(load(Op::Create, 32, 32))),
+    row("large-multi", Subject::Large(load(Op::Multi, 16, 4))),
+    row("large-create", Subject::Large(load(Op::Create, 32, 32))),
     row("ensemble-30x32", Subject::Ensemble(load(Op::Set, 30, 32))),
     row("tls-get", Subject::Tls(load(Op::Get, 64, 1))),
     row("tls-set", Subject::Tls(load(Op::Set, 64, 1))),
@@ -87,6 +95,7 @@ const ROWS: [Row; 40] = [
     row("listing", Subject::Listing),
     row("stall-close", Subject::Stall(Stall::Close)),
     row("stall-reconnect", Subject::Stall(Stall::Reconnect)),
+    row("stall-failover", Subject::Stall(Stall::Failover)),
     row("stall-expiry", Subject::Stall(Stall::Expiry)),
     row("stall-delete", Subject::Stall(Stall::Delete)),
     row("stall-listing", Subject::Stall(Stall::Listing)),

@@ -22,7 +22,7 @@ pub(super) fn read(paths: &[PathBuf]) -> Result<Results, Failure> {
 fn merge(mut all: Results, later: Results) -> Result<Results, Failure> {
     let (environment, other) = (&mut all.environment, later.environment);
     let [ours, theirs] = [&*environment, &other].map(|it| {
-        (it.rounds, it.round, it.warm_up, it.znodes, it.rate, it.kept_awake, it.machine("processor"))
+        (it.rounds, it.round, it.warm_up, it.znodes, it.tree, it.rate, it.kept_awake, it.machine("processor"))
     });
     if ours != theirs {
         return Err("it was measured with other options or on another machine than the first file".into());

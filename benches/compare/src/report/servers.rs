@@ -8,6 +8,8 @@ use crate::links::proxy_links;
 use crate::machine::first_output_line;
 use crate::side::{HEAP_ENSEMBLE_MIB, HEAP_MIB, Side};
 use crate::tls::start_with_tls;
+use crate::tree::{self, Tree};
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -19,6 +21,8 @@ use zabra_testkit::{Ensemble, EnsembleSpec, Program, Proxy, ServerProcess, Serve
 
 /// Millions of watches do not fit into the usual heap.
 const HEAP_CROWD_MIB: u32 = 3072;
+/// The heap for everything but a large tree.
+const HEAP_BESIDE_TREE_MIB: u32 = 2048;
 
 /// The programs of the selected contenders.
 #[derive(Debug)]
@@ -131,6 +135,41 @@ impl Programs {
         )
     }
 
+    /// Starts a standalone server that has room for `znodes`.
+    pub(super) fn for_tree(&self, contender: Contender, znodes: usize) -> Result<Servers, Failure> {
+        Servers::one(contender, self.spec(contender, HEAP_BESIDE_TREE_MIB + tree::heap_mib(znodes))?.start()?)
+    }
+
+    pub(super) fn generate_tree(&self, znodes: usize) -> io::Result<Tree> {
+        Tree::generate(znodes, 1000, &self.data_root)
+    }
+
+    /// Starts three servers for thousands of clients from a tree of `znodes`. The leader comes first, and then the
+    /// follower with the lower id, which is the less likely to win the next election.
+    pub(super) fn large_ensemble(
+        &self,
+        contender: Contender,
+        tree: &Tree,
+        znodes: usize,
+    ) -> Result<Servers, Failure> {
+        let mut spec = self
+            .ensemble_spec(contender, HEAP_BESIDE_TREE_MIB + tree::heap_mib(znodes))?
+            .with("initLimit", "60")
+            .with("clientPortListenBacklog", "4096");
+        if contender == Contender::ZooKeeper {
+            // Its followers would reject the transaction that closes a session with many ephemeral znodes.
+            spec = spec.with_property("jute.maxbuffer", "67108864");
+        }
+        let mut ensemble = spec.create()?;
+        tree.copy_to(&mut ensemble)?;
+        ensemble.start()?;
+        let up_to_leader = usize::from(ensemble.wait_leader()?);
+        let mut servers = Servers::three(contender, ensemble);
+        servers.routes[..up_to_leader].rotate_right(1);
+        servers.pids[..up_to_leader].rotate_right(1);
+        Ok(servers)
+    }
+
     pub(super) fn unpaced(&self, contender: Contender) -> Result<Servers, Failure> {
         Servers::one(contender, self.spec(contender, HEAP_MIB)?.with("paceGreedyWrites", "false").start()?)
     }
@@ -146,7 +185,7 @@ impl Programs {
         if contender == Contender::Etcd {
             return self.etcd(3, &[], Ok);
         }
-        Ok(Servers::three(contender, self.ensemble_spec(contender)?.start()?))
+        Ok(Servers::three(contender, self.ensemble_spec(contender, HEAP_ENSEMBLE_MIB)?.start()?))
     }
 
     /// Starts three servers under the command `wrapper`. They reach each other through the proxies of `link_to`.
@@ -165,7 +204,7 @@ impl Programs {
                 Ok(addr)
             })?
         } else {
-            let mut spec = self.ensemble_spec(contender)?;
+            let mut spec = self.ensemble_spec(contender, HEAP_ENSEMBLE_MIB)?;
             argv(&mut spec.server).splice(..0, wrapper.iter().cloned());
             let mut ensemble = spec.create()?;
             links = proxy_links(&mut ensemble, link_to)?;
@@ -175,9 +214,9 @@ impl Programs {
         Ok(Servers { _owner: Box::new((servers._owner, links)), ..servers })
     }
 
-    fn ensemble_spec(&self, contender: Contender) -> Result<EnsembleSpec, Failure> {
+    fn ensemble_spec(&self, contender: Contender, heap_mib: u32) -> Result<EnsembleSpec, Failure> {
         // Use the tick time of ZooKeeper's sample configuration.
-        Ok(EnsembleSpec::new(self.spec(contender, HEAP_ENSEMBLE_MIB)?, 3).with("tickTime", "2000"))
+        Ok(EnsembleSpec::new(self.spec(contender, heap_mib)?, 3).with("tickTime", "2000"))
     }
 
     fn etcd(
@@ -208,6 +247,14 @@ impl Servers {
         let routes = ensemble.members().map(|member| member.server().addr().into()).collect();
         let pids = ensemble.members().filter_map(|member| member.server().pid()).collect();
         Self { contender, routes, pids, _owner: Box::new(ensemble) }
+    }
+
+    /// Kills a server and waits for its end. It is not reaped, so that its CPU time can still be read.
+    pub(super) fn kill(&self, at: usize) -> Result<(), Failure> {
+        let pid = Pid::from_raw(self.pids[at].try_into()?).ok_or("the server is not running")?;
+        kill_process(pid, Signal::KILL)?;
+        waitid(WaitId::Pid(pid), WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)?;
+        Ok(())
     }
 
     pub(super) fn processes(&self) -> Vec<Process> {

@@ -1,20 +1,23 @@
-//! The longest pause of a small writer while the server carries out a large operation.
+//! The large operations during which the pauses of three servers are measured.
 
 use super::crowd::{Crowd, WATCHED_ZNODES, WATCHES_EACH, receive};
 use super::figures::count;
 use super::load::HANDSHAKE;
+use super::pause::{self, FOLLOWER, LEADER};
 use super::results::{Contender, Kind, Line};
 use super::rounds::Rounds;
 use super::servers::{Programs, Servers};
-use super::usage::{Meter, wait_until_idle};
+use super::usage::wait_until_idle;
 use crate::Failure;
-use crate::availability::writer::{Product, while_writing};
 use crate::series::Round;
+use crate::tree::Tree;
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 use zabra_load::requests::EPHEMERAL;
-use zabra_load::{fill, fill_flat, micros};
+use zabra_load::{Route, fill, fill_flat};
 use zabra_proto::OpCode;
 use zabra_testkit::{MultiBuilder, RECEIVE_TIMEOUT, RawClient, RawRequest, four_letter};
 
@@ -26,11 +29,15 @@ const SUBTREE: usize = 4000;
 const SHORTEST_TIMEOUT_MS: i32 = 4000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The generated trees by their size, which the rows share.
+pub(super) type Trees = BTreeMap<usize, Tree>;
+
 /// An operation whose cost grows with the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stall {
     Close,
     Reconnect,
+    Failover,
     Expiry,
     Delete,
     Listing,
@@ -43,7 +50,7 @@ impl Stall {
     const fn full_size(self) -> usize {
         match self {
             Self::Close | Self::Dump => 500_000,
-            Self::Reconnect => 18_000,
+            Self::Reconnect | Self::Failover => 18_000,
             Self::Expiry | Self::Wchc => 5000,
             Self::Delete => 100,
             Self::Listing => 1_000_000,
@@ -56,22 +63,25 @@ impl Stall {
         match self {
             Self::Close => format!("A session with {size} ephemeral znodes closes"),
             Self::Reconnect => format!("{size} sessions with {WATCHES_EACH} watches each reconnect"),
+            Self::Failover => format!(
+                "The leader is killed, and {size} sessions with {WATCHES_EACH} watches each reconnect"
+            ),
             Self::Expiry => format!("{size} sessions with {EPHEMERALS_EACH} ephemeral znodes each expire"),
             Self::Delete => format!("{size} subtrees of {} znodes are deleted recursively", count(SUBTREE)),
             Self::Listing => format!("{size} new children are listed for the first time"),
-            Self::Growth => format!("The tree grows to {size} znodes"),
+            Self::Growth => format!("The tree grows by {size} znodes"),
             Self::Dump => format!("`dump` lists {size} ephemeral znodes"),
             Self::Wchc => format!("`wchc` lists {size} sessions with {WATCHES_EACH} watches each"),
         }
     }
 
-    /// Creates the data, and measures the operation.
-    fn run(self, servers: &Servers, size: usize) -> Result<Round, Failure> {
-        let addr = servers.routes[0].addr();
+    /// Creates the data, and measures the operation. Its clients use the follower of the measured writer.
+    fn run(self, servers: &Servers, size: usize) -> Result<Vec<Round>, Failure> {
+        let addr = servers.routes[FOLLOWER].addr();
         let session = || RawClient::connect(addr, HANDSHAKE.timeout_ms).map(|(client, _)| client);
-        let watchers = || -> Result<Crowd, Failure> {
+        let watchers = |addrs: &[_]| -> Result<Crowd, Failure> {
             fill_flat(addr, WATCHED_ZNODES)?;
-            let mut crowd = Crowd::connect(addr, size, HANDSHAKE.timeout_ms)?;
+            let mut crowd = Crowd::connect(addrs, size, HANDSHAKE.timeout_ms)?;
             crowd.set_watches()?;
             Ok(crowd)
         };
@@ -91,21 +101,30 @@ impl Stall {
                     delete_when_empty(&mut client)
                 })
             }
+            Self::Failover => {
+                let mut crowd = watchers(&servers.routes.iter().map(Route::addr).collect::<Vec<_>>())?;
+                crowd.addrs.remove(LEADER);
+                longest_pause(servers, || {
+                    servers.kill(LEADER)?;
+                    crowd.reconnect(HANDSHAKE.timeout_ms)?;
+                    crowd.set_watches()
+                })
+            }
             Self::Reconnect => {
-                let mut crowd = watchers()?;
+                let mut crowd = watchers(&[addr])?;
                 longest_pause(servers, || {
                     crowd.reconnect(HANDSHAKE.timeout_ms)?;
                     crowd.set_watches()
                 })
             }
             Self::Expiry => {
-                let mut crowd = Crowd::connect(addr, size, HANDSHAKE.timeout_ms)?;
+                let mut crowd = Crowd::connect(&[addr], size, HANDSHAKE.timeout_ms)?;
                 for (owner, first) in crowd.clients.iter_mut().zip((0..).step_by(EPHEMERALS_EACH)) {
                     create_children(owner, PARENT, first..first + EPHEMERALS_EACH, EPHEMERAL)?;
                 }
                 wait_until_idle(&servers.processes(), RECEIVE_TIMEOUT)?;
                 crowd.reconnect(SHORTEST_TIMEOUT_MS)?;
-                longest_pause(servers, || delete_when_empty(&mut client))
+                pause::measure(servers, || delete_when_empty(&mut client))
             }
             Self::Delete => {
                 let subtrees: Vec<_> = (0..size).map(|n| format!("{PARENT}/{n}")).collect();
@@ -134,61 +153,54 @@ impl Stall {
                 longest_pause(servers, || word("dump", size))
             }
             Self::Wchc => {
-                let _crowd = watchers()?;
+                let _crowd = watchers(&[addr])?;
                 longest_pause(servers, || word("wchc", size * WATCHES_EACH))
             }
         }
     }
 }
 
-/// Measures on fresh servers. The rows are slow, so only Zabra's figures with a target get several rounds.
+/// Measures on fresh servers. The rows are slow, so only the three that ZooKeeper also runs get several rounds of Zabra.
 pub(super) fn measure(
     name: &str,
     stall: Stall,
+    trees: &mut Trees,
     programs: &Programs,
     rounds: &mut Rounds<'_>,
 ) -> Result<(), Failure> {
     let size = rounds.environment().scaled(stall.full_size());
-    let has_target = matches!(stall, Stall::Close | Stall::Reconnect);
-    let contenders = programs.contenders(|it| it.is_zabra() || has_target && it == Contender::ZooKeeper);
-    let mut entrants: Vec<_> = contenders.into_iter().map(|contender| (contender, contender)).collect();
-    let line = Line::new(name, stall.label(size), Kind::Microseconds);
-    let count = if has_target { rounds.environment().long_rounds() } else { 1 };
-    rounds.alternate(count, vec![line], &mut entrants, |&mut contender, round| {
+    let is_compared = matches!(stall, Stall::Close | Stall::Reconnect | Stall::Failover);
+    let contenders = programs.contenders(|it| it.is_zabra() || is_compared && it == Contender::ZooKeeper);
+    let mut entrants: Vec<_> =
+        contenders.into_iter().map(|it| (it, (it, rounds.environment().tree_of(it)))).collect();
+    let lines = pause::FIGURES
+        .map(|(suffix, _)| Line::new(format!("{name}{suffix}"), stall.label(size), Kind::Microseconds));
+    let count = if is_compared { rounds.environment().long_rounds() } else { 1 };
+    rounds.alternate(count, lines.into(), &mut entrants, |&mut (contender, znodes), round| {
         if !contender.is_zabra() && round > 0 {
             return Ok(Vec::new());
         }
-        let servers = programs.for_crowds(contender)?;
+        let tree = match trees.entry(znodes) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(programs.generate_tree(znodes)?),
+        };
+        let servers = programs.large_ensemble(contender, tree, znodes)?;
         if !contender.is_zabra() {
             // This lets the JVM compile its code.
-            stall.run(&servers, size.div_ceil(5))?;
+            let rehearsal = if stall == Stall::Failover { Stall::Reconnect } else { stall };
+            rehearsal.run(&servers, size.div_ceil(5))?;
         }
-        Ok(vec![stall.run(&servers, size)?])
+        stall.run(&servers, size)
     })
 }
 
-/// Measures the writer during `operation`, and during the work that the server defers until afterwards.
+/// Measures `operation` after the members have finished the work that its preparation has caused.
 fn longest_pause(
     servers: &Servers,
     operation: impl FnOnce() -> Result<(), Failure>,
-) -> Result<Round, Failure> {
-    let processes = servers.processes();
-    wait_until_idle(&processes, Duration::from_secs(2))?;
-    let meter = Meter::start(&processes)?;
-    let (timed, writes) = while_writing(Product::ZooKeeper, &[servers.routes[0].addr()], || {
-        sleep(POLL_INTERVAL);
-        let begun = Instant::now();
-        operation()?;
-        let took = begun.elapsed();
-        sleep(POLL_INTERVAL);
-        wait_until_idle(&processes, Duration::from_secs(2))?;
-        Ok::<_, Failure>((begun..Instant::now(), took))
-    })?;
-    let (period, took) = timed?;
-    let mut round = meter.stop()?.round(vec![micros(writes[0].longest_pause(&period))]);
-    round.details["operation_seconds"] = took.as_secs_f64().into();
-    round.details["writer_disconnects"] = writes[0].dropped.into();
-    Ok(round)
+) -> Result<Vec<Round>, Failure> {
+    wait_until_idle(&servers.processes(), RECEIVE_TIMEOUT)?;
+    pause::measure(servers, operation)
 }
 
 /// Returns the body of a successful reply. Decoding a huge one would take CPU time from the server.

@@ -1,11 +1,11 @@
 //! Formats the results for a terminal.
 
-use super::figures::{figure, percent, rounded, times};
+use super::figures::{figure, percent, rounded};
 use super::results::{Cell, Contender, Environment, Kind, Line, Results};
 use super::targets::Target;
 use std::fmt::Write;
 
-const NAME_WIDTH: usize = 24;
+const NAME_WIDTH: usize = 29;
 const CELL_WIDTH: usize = 20;
 const RATIO_WIDTH: usize = 11;
 
@@ -50,12 +50,12 @@ pub(super) fn line(environment: &Environment, line: &Line) -> String {
         });
         let _ = write!(text, "{:>RATIO_WIDTH$}", ratio.unwrap_or_default());
     }
-    if let Some((target, met)) =
-        Target::of(line, environment).and_then(|target| Some((target, target.is_met(line)?)))
-    {
+    for target in Target::of(line, environment) {
+        let Some(met) = target.is_met(line) else { continue };
         let goal = match target {
             Target::AtLeast(ratio, Contender::Floor) => format!("{} of the floor", percent(ratio)),
-            Target::AtLeast(ratio, other) => format!("{} {}", times(ratio), other.name()),
+            Target::AtLeast(ratio, other) => format!("{ratio}× {}", other.name()),
+            Target::BetterPeer(ratio) => format!("{ratio}× the better peer"),
             Target::Fraction(divisor, other) => format!("at most 1/{divisor} of {}", other.name()),
             Target::Minimum(limit) => format!("at least {}", figure(limit, line.kind)),
             Target::AtMost(limit) => format!("at most {}", figure(limit, line.kind)),
@@ -75,8 +75,13 @@ pub(super) fn foot(results: &Results) -> String {
     let (fastest, slowest) = results.environment.fsync_range();
     let cells = results.lines.iter().flat_map(|line| line.cells.values());
     let foreign = cells.filter_map(|cell| cell.foreign_cpus).fold(0.0, f64::max);
+    let is_missed =
+        |line: &&Line| Target::of(line, &results.environment).iter().any(|it| it.is_met(line) == Some(false));
+    let missed: Vec<_> = results.lines.iter().filter(is_missed).map(|line| line.name.as_str()).collect();
+    let missed =
+        if missed.is_empty() { String::new() } else { format!("\nmissed targets: {}", missed.join(", ")) };
     format!(
-        "\nfsync of 4 KiB: {fastest:.0} to {slowest:.0} µs; other processes and steal time: up to {foreign:.2} cores"
+        "\nfsync of 4 KiB: {fastest:.0} to {slowest:.0} µs; other processes and steal time: up to {foreign:.2} cores{missed}"
     )
 }
 

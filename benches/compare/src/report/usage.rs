@@ -56,7 +56,7 @@ pub(super) struct Meter {
 }
 
 /// The average number of cores that were in use.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Usage {
     pub(super) servers: f64,
     pub(super) generator: f64,

@@ -245,7 +245,7 @@ fn performance() -> Vec<Piece> {
         compare("performance/server-instructions", "instructions --check").programs(&["valgrind"]),
         compare("performance/report", "report --rounds 1 --millis 100 --warm-up 1 --znodes 10000")
             .zookeeper()
-            .programs(&["etcd"]),
+            .needs(Prerequisite::File(".tools/debian-etcd/etcd")),
         compare("performance/availability", "availability --contenders zabra")
             .private_network()
             .programs(&["nft"]),

@@ -16,6 +16,9 @@ use zabra_testkit::{RECEIVE_TIMEOUT, RawClient, new_session_request};
 /// The number of unscheduled requests that are sent together. It is far below `globalOutstandingLimit`.
 pub(super) const BURST: usize = 250;
 
+/// The p99 latency of writes that a deployment may have at its capacity.
+pub(super) const SLOW_WRITE: Duration = Duration::from_millis(20);
+
 /// Sessions that are spread evenly over the members.
 pub(super) struct Clients {
     poll: Poll,
@@ -27,6 +30,7 @@ pub(super) struct Clients {
 pub(super) struct Outcome {
     pub(super) replies: Vec<Reply>,
     pub(super) events: usize,
+    slow_writes: usize,
 }
 
 #[derive(Debug)]
@@ -75,11 +79,12 @@ impl Clients {
     /// Sends the requests in bursts, and waits until every member has applied them.
     pub(super) fn prepare(&mut self, calls: &[Call]) -> io::Result<()> {
         let barrier: Vec<_> = (0..self.state.members).map(|n| Call::new(n, Op::Set, 0, GUARD)).collect();
-        calls.chunks(BURST).chain([&barrier[..]]).try_for_each(|burst| self.run(burst).map(drop))
+        calls.chunks(BURST).chain([&barrier[..]]).try_for_each(|burst| self.run(burst, usize::MAX).map(drop))
     }
 
     /// Sends each request at its time, whether or not earlier ones have completed, and waits for the replies.
-    pub(super) fn run(&mut self, calls: &[Call]) -> io::Result<Outcome> {
+    /// Stops sending after `slow_writes_max` slow writes, so that an overloaded server gets no long backlog.
+    pub(super) fn run(&mut self, calls: &[Call], slow_writes_max: usize) -> io::Result<Outcome> {
         let shared = Mutex::new(&mut self.state);
         let state = || shared.lock().unwrap_or_else(PoisonError::into_inner);
         let deadline = Instant::now() + calls.last().map_or(Duration::ZERO, |call| call.at) + RECEIVE_TIMEOUT;
@@ -87,7 +92,8 @@ impl Clients {
         std::thread::scope(|scope| {
             let sender = scope.spawn(|| {
                 let begun = Instant::now();
-                calls.iter().try_for_each(|call| {
+                let is_patient = |_: &&Call| state().outcome.slow_writes < slow_writes_max;
+                calls.iter().take_while(is_patient).try_for_each(|call| {
                     std::thread::sleep(call.at.saturating_sub(begun.elapsed()));
                     state().send(call.session, call.shape, &call.path, begun + call.at)
                 })
@@ -145,6 +151,7 @@ impl State {
                         let unexpected =
                             || io::Error::other(format!("unexpected result of the request {request:?}"));
                         let (due, shape) = request.filter(|_| is_expected).ok_or_else(unexpected)?;
+                        self.outcome.slow_writes += usize::from(shape.is_write() && now - due >= SLOW_WRITE);
                         let member = at % self.members;
                         self.outcome.replies.push(Reply {
                             member,

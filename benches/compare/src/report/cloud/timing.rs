@@ -1,20 +1,12 @@
 //! Makes simulated delays accurate.
 
 use std::io;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// Runs `work` on a thread with real-time priority, which the threads that it starts inherit. They stand in for
-/// the network and for other machines, and so should not queue for a CPU behind the servers.
+/// Runs `work` on a thread with real-time priority, which the threads that it starts inherit.
 pub(super) fn in_real_time<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     let raised = || {
-        let thread = std::fs::read_link("/proc/thread-self")?;
-        // Without the privilege for this, the delays are only less steady.
-        let _ = Command::new("chrt")
-            .args(["--fifo", "--pid", "1"])
-            .args(thread.file_name())
-            .stderr(Stdio::null())
-            .status();
+        crate::priority::raise();
         work()
     };
     std::thread::scope(|scope| scope.spawn(raised).join())
