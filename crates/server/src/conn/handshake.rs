@@ -10,7 +10,6 @@ use zabra_types::{SessionId, SessionPassword};
 
 use super::closed::Closed;
 use super::memory::admits_session;
-use super::task::Stage;
 use crate::apply::sessions::{close_previous_connection, send_connect_response};
 use crate::quorum;
 use crate::state::{Conn, Connections, Core, Origin, ServingState, Waiter};
@@ -18,6 +17,19 @@ use crate::stats::ServerStats;
 
 /// The usual upper bound on the duration of a leader election. New clients wait up to this long for a leader.
 const EXPECTED_ELECTION_TIME: Duration = Duration::from_millis(500);
+
+/// The stage of a connection's life cycle.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Stage {
+    /// Waiting for a connect request or a four-letter word.
+    AwaitingConnect,
+    /// Waiting for the session to be created or revalidated.
+    EstablishingSession,
+    /// Serving requests.
+    Serving,
+    /// Closing once all output is sent.
+    Closing,
+}
 
 /// Returns how long to delay a new client's connect request in the hope that a leader is elected. Returns
 /// `None` if there is a leader, or if the election has already taken too long.
@@ -35,7 +47,7 @@ pub(super) fn leader_expected_within(core: &Core) -> Option<Duration> {
 
 /// Handles the first frame of a connection. The checks run in the same order as in
 /// `ZooKeeperServer.processConnectRequest`.
-pub(super) fn connect(core: &Arc<Core>, conn: &Arc<Conn>, frame: &[u8]) -> Result<Stage, Closed> {
+pub(super) fn connect(core: &Core, conn: &Arc<Conn>, frame: &[u8]) -> Result<Stage, Closed> {
     let mut reader = Reader::with_limit(frame, core.rules.field_limit());
     let request = ConnectRequest::decode(&mut reader)
         .map_err(|error| Closed::ProtocolError(format!("the connect request cannot be read: {error}")))?;

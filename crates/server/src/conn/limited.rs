@@ -7,14 +7,22 @@ use zabra_node::{Demand, SessionCaps, Verdict, transfer_cost};
 use zabra_proto::{OpClass, OpCode, Reader, RequestHeader};
 use zabra_types::{KeeperError, WatcherType};
 
-use super::admit::{Batch, Flow, Hold, put_bare_reply};
+use super::batch::{Batch, Flow, put_bare_reply};
 use super::closed::Closed;
 use super::memory::{admits_restored_watches, admits_watches};
 use super::turns::frames;
 use crate::apply::reads;
 use crate::state::{Conn, Core, ReadAheadBuffer, limited_client};
 
-/// What a connection remembers about its limits between requests.
+/// The reason why a limit rule delays a request.
+pub(super) enum Hold {
+    /// The client is too fast, and must wait for this time.
+    Delay(Duration),
+    /// The connection's requests in flight must complete, so that its watches or ephemerals can be counted.
+    EarlierRequests,
+}
+
+/// A connection's cached limits.
 #[derive(Debug, Default)]
 pub(super) struct Allowance {
     /// The generation of the limits and the number of identities for which `caps` was looked up.
@@ -40,7 +48,7 @@ impl Allowance {
 }
 
 impl Batch<'_> {
-    /// Handles a request if the limits allow that now. Otherwise returns what the request has to wait for.
+    /// Handles a request if the limits allow that now. Otherwise returns the reason for the delay.
     #[inline(never)]
     pub(super) fn limited_request(
         &mut self,

@@ -1,20 +1,86 @@
-//! SASL authentication of clients (`ZooKeeperServer.processSasl`).
+//! Authenticates clients, by auth packets and by SASL (`ZooKeeperServer.processSasl`).
 
-use tracing::{info, warn};
+use tracing::{debug, info, warn};
+use zabra_auth::AuthRejection;
 use zabra_auth::sasl::digest_md5::Service;
+use zabra_config::Config;
 use zabra_net::sasl::{self, ClientAuthenticator, ClientLogins, LoginFailure, LoginStep};
 use zabra_proto::{OpCode, Put, Reader, Request, begin_frame, end_frame, put_reply_header};
 use zabra_types::{KeeperError, Xid, Zxid};
 
-use super::admit::{Batch, Flow};
+use super::batch::{Batch, Flow, put_bare_reply};
 use super::closed::Closed;
 use super::locks::BatchLocks;
 use crate::audit;
-
-/// A connection's SASL exchange, or `None` before it starts. Each connection has at most one.
-pub(super) type Login = Option<Box<sasl::IncomingLogin>>;
+use crate::stats::ServerStats;
 
 impl Batch<'_> {
+    /// Handles an auth packet immediately. Its reply may be sent before the replies to earlier requests.
+    pub(super) fn authenticate(&mut self, xid: Xid, body: &[u8]) -> Result<Flow, Closed> {
+        let Self { core, conn, .. } = self;
+        let mut reader = Reader::with_limit(body, core.rules.field_limit());
+        let accepted = match Request::decode(OpCode::Auth, &mut reader) {
+            Ok(Request::Auth(auth)) => {
+                let scheme = auth.scheme.unwrap_or_default();
+                let mut identities = self.identities.to_vec();
+                let remote = conn.remote().ip();
+                let settings = core.live.settings();
+                let providers = &settings.providers;
+                let outcome = providers.authenticate(&scheme, auth.auth, remote, &mut identities);
+                if core.live.audits() {
+                    let session = Some(conn.session());
+                    let remote = core.security.callers.of(conn.session()).unwrap_or(remote);
+                    // The `digest` scheme accepts any password and derives an identity from it. Only a login
+                    // as the super user can fail because of a wrong password.
+                    let is_super =
+                        identities[self.identities.len()..].iter().any(|identity| identity.is_super());
+                    if outcome.is_err()
+                        || providers.is_wrong_super_password(&scheme, auth.auth.unwrap_or_default())
+                    {
+                        self.lines.push(audit::refused_login(
+                            session,
+                            outcome.is_ok().then_some("super"),
+                            remote,
+                        ));
+                    } else if is_super {
+                        self.lines.push(audit::login(session, "super", remote));
+                    }
+                }
+                record_ensemble_auth_metrics(&core.config, &core.stats, &scheme, outcome);
+                match outcome {
+                    Ok(()) => {
+                        conn.set_identities(identities);
+                        self.identities = conn.identities();
+                        // A reload that has just removed this digest may have checked the connection too early.
+                        if core.live.settings().revokes(&settings, &self.identities) {
+                            return Err(Closed::ByServer);
+                        }
+                        Ok(())
+                    }
+                    Err(refused) => {
+                        debug!(client = %remote, session = %conn.session(), %scheme, %refused, "authentication refused");
+                        Err(refused)
+                    }
+                }
+            }
+            Ok(_) => Err(AuthRejection::Failed),
+            Err(error) => {
+                return Err(Closed::ProtocolError(format!("an auth packet cannot be read: {error}")));
+            }
+        };
+        match accepted {
+            Ok(()) => {
+                put_bare_reply(&mut conn.outbox().bytes, xid, Zxid::ZERO, None);
+                Ok(Flow::Next)
+            }
+            Err(AuthRejection::Failed) => {
+                core.stats.auth_failed_count.increment();
+                Ok(self.refuse_now(xid, KeeperError::AuthFailed))
+            }
+            Err(AuthRejection::WrongEnsemble) => Err(Closed::ByServer),
+        }
+    }
+
     /// Handles one step of a SASL exchange immediately. Its reply may be sent before the replies to earlier
     /// requests.
     pub(super) fn sasl(&mut self, xid: Xid, body: &[u8]) -> Result<Flow, Closed> {
@@ -107,5 +173,22 @@ impl Batch<'_> {
         put_reply_header(out, xid, Zxid::ZERO, error);
         out.put_buffer(token);
         end_frame(out, frame);
+    }
+}
+
+/// Updates the metrics for the `ensemble` authentication scheme.
+fn record_ensemble_auth_metrics(
+    config: &Config,
+    stats: &ServerStats,
+    scheme: &str,
+    outcome: Result<(), AuthRejection>,
+) {
+    match outcome {
+        Err(AuthRejection::WrongEnsemble) => stats.ensemble_auth_fail.increment(),
+        Ok(()) if scheme == "ensemble" && config.access.ensemble_names.is_empty() => {
+            stats.ensemble_auth_skip.increment();
+        }
+        Ok(()) if scheme == "ensemble" => stats.ensemble_auth_success.increment(),
+        _ => {}
     }
 }

@@ -1,12 +1,15 @@
 //! Serves client connections: accepts them, reads their requests and sends their replies.
 //!
-//! Start with [`task`], which owns the socket, and then read [`admit`]. The connection table and the
-//! per-connection output buffers are in [`crate::state`].
+//! Calls go in one direction: [`task`] owns the socket, [`admit`] splits its input into requests, [`limited`]
+//! applies limits, and [`dispatch`] selects a handler in [`login`], [`mod@write`] or [`batch`]. The connection
+//! table and the per-connection output buffers are in [`crate::state`].
 
 mod admit;
+mod batch;
 mod buffers;
 mod closed;
 mod dialect;
+mod dispatch;
 mod handshake;
 mod lifecycle;
 mod limited;
@@ -20,7 +23,7 @@ mod task;
 #[cfg(test)]
 pub(crate) mod testing;
 mod turns;
-mod write_outcome;
+mod write;
 mod xid64;
 
 pub(crate) use lifecycle::serve;

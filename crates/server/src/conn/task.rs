@@ -14,16 +14,16 @@ use tokio::time::Instant;
 use zabra_net::transport::{ReadHalf, Writer, has_peer_closed};
 use zabra_proto::{OpCode, Reader, RequestHeader};
 
-use super::admit::{AfterBatch, Hold, OversizedRequest};
+use super::admit::{self, AfterBatch, OversizedRequest};
+use super::batch::Login;
 use super::buffers::{SCRATCH, SPARE_CAPACITY_MAX, keep_spare, swap_with_spare};
 use super::closed::Closed;
-use super::limited::{Allowance, answer_pings};
-use super::login::Login;
+use super::handshake::{self, Stage};
+use super::limited::{Allowance, Hold, answer_pings};
 use super::pace::Pace;
 use super::send_buffer::SendBuffer;
 use super::turns::{self, Start, Turns};
 use super::xid64::Xid64;
-use super::{admit, handshake};
 use crate::operator::admin::client_port;
 use crate::operator::four_letter;
 use crate::state::{
@@ -36,19 +36,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest time that other tasks get between two turns that restore watches.
 const RESTORE_WAIT_MAX: Duration = Duration::from_millis(3);
-
-/// The stage of a connection's life cycle.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Stage {
-    /// Waiting for a connect request or a four-letter word.
-    AwaitingConnect,
-    /// Waiting for the session to be created or revalidated.
-    EstablishingSession,
-    /// Serving requests.
-    Serving,
-    /// Closing once all output is sent.
-    Closing,
-}
 
 /// Handles a connection's input and output until it must be closed.
 pub(super) async fn run(core: &Arc<Core>, conn: &Arc<Conn>, input: &mut ReadHalf) -> Closed {

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::admit::{self, AfterBatch};
-use super::handshake;
+use super::handshake::{self, Stage};
 use super::send_buffer::SendBuffer;
-use super::task::Stage;
 use crate::state::{ClientPortKind, Conn, Core, Incoming, Outbox};
 
 /// A test client whose connection is registered with the server but has no socket.

@@ -145,7 +145,7 @@ impl LogThread<'_> {
         if core.lifecycle.has_failed() {
             return Ok(());
         }
-        work(&mut ExclusiveAccess { core, serving_state: &mut serving_state, log: &mut self.log });
+        work(&mut ExclusiveAccess { serving_state: &mut serving_state, log: &mut self.log });
         drop(serving_state);
         after.run(core);
         Ok(())
@@ -177,7 +177,7 @@ impl LogThread<'_> {
         self.flush()?;
         let flushed = self.appended.last().map(|txn| Input::Flushed(txn.zxid));
         self.appended.clear();
-        work(&mut ExclusiveAccess { core, serving_state: &mut serving_state, log: &mut self.log });
+        work(&mut ExclusiveAccess { serving_state: &mut serving_state, log: &mut self.log });
         drop((serving_state, no_snapshot));
         quorum::handle_inputs(core, flushed);
         Ok(())

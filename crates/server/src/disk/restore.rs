@@ -15,7 +15,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind, Read};
 use std::path::{Path, PathBuf};
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
 use thiserror::Error;
@@ -182,7 +182,7 @@ pub(crate) struct Restored {
 /// # Errors
 /// See [`RestoreError`].
 pub(crate) fn restore(
-    core: &Core,
+    core: &Arc<Core>,
     input: impl Read + 'static,
     request: RestoreRequest,
     authorize: impl FnOnce() -> Result<(), RestoreError>,
@@ -196,9 +196,10 @@ pub(crate) fn restore(
     // Block snapshots, so that none is written while the database is swapped.
     let no_snapshot = core.storage.snapshotting.lock();
     let (sender, outcome) = mpsc::sync_channel(1);
-    core.storage.log_queue.run_exclusively(Box::new(move |quiet| {
+    let job_core = Arc::clone(core);
+    core.storage.log_queue.run_exclusively(Box::new(move |access| {
         // The receiver may be gone.
-        let _ = sender.send(replace(quiet, tree, stored_epoch.max(request.known_epoch)));
+        let _ = sender.send(replace(&job_core, access, tree, stored_epoch.max(request.known_epoch)));
     }));
     let restored = outcome.recv().map_err(|_| RestoreError::Stopping)??;
     drop(no_snapshot);
@@ -285,11 +286,11 @@ fn highest_stored_epoch(storage: &Storage) -> Epoch {
 /// Writes the restored `tree` to disk as a snapshot in a new epoch, disconnects all clients, and swaps it in
 /// for the live database. Runs on the log thread.
 fn replace(
+    core: &Core,
     access: &mut ExclusiveAccess<'_>,
     mut tree: Tree,
     stored_epoch: Epoch,
 ) -> Result<Restored, RestoreError> {
-    let core = access.core;
     let timeline = begin_timeline(
         &mut tree,
         TimelineOptions {

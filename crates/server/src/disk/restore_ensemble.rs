@@ -15,7 +15,7 @@
 
 use std::collections::BTreeMap;
 use std::io::Read;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use tracing::warn;
@@ -49,7 +49,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// # Errors
 /// See [`RestoreError`].
 pub(crate) fn restore(
-    core: &Core,
+    core: &Arc<Core>,
     ensemble: &Ensemble,
     input: impl Read + 'static,
     request: RestoreRequest,
@@ -79,10 +79,11 @@ pub(crate) fn restore(
     let tree = restore::read_back(core, staged.path(), tree)?;
 
     let (sender, outcome) = mpsc::sync_channel(1);
+    let job_core = Arc::clone(core);
     let above = timeline.epoch;
     storage.log_queue.run_exclusively(Box::new(move |access| {
         // The receiver may be gone.
-        let _ = sender.send(switch(access, staged, tree, above));
+        let _ = sender.send(switch(&job_core, access, staged, tree, above));
     }));
     let learners = outcome.recv().map_err(|_| RestoreError::Stopping)??;
     wait_for_own_vote(core);
@@ -198,12 +199,13 @@ fn judge(is_kept: bool, zxid: Zxid, above: Epoch) -> Result<(), RestoreError> {
 /// Replaces this server's database with the staged one, and starts an election for an epoch higher than
 /// `above`. Returns the learner connections that the caller must close. Runs on the log thread.
 fn switch(
+    core: &Core,
     access: &mut ExclusiveAccess<'_>,
     staged: StagedRestore,
     tree: Tree,
     above: Epoch,
 ) -> Result<Vec<LinkId>, RestoreError> {
-    let (core, zxid) = (access.core, tree.last_zxid());
+    let zxid = tree.last_zxid();
     if !access.serving_state.member.as_ref().is_some_and(|member| member.peer.may_replace_history(zxid)) {
         return Err(RestoreError::Interrupted);
     }

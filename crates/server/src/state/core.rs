@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use zabra_config::{Config, Mode};
 use zabra_net::sasl::Logins;
 use zabra_net::transport::PortSecurity;
-use zabra_node::Serving;
 use zabra_storage::Disk;
 use zabra_system::Clock;
 use zabra_tree::Tree;
@@ -24,7 +23,7 @@ use super::admission::AdmissionControl;
 use super::conns::Connections;
 use super::database::Database;
 use super::endpoints::Endpoints;
-use super::ensemble::{Ensemble, Member};
+use super::ensemble::Ensemble;
 use super::fairness::Fairness;
 use super::feed::FeedState;
 use super::flush::Flusher;
@@ -36,25 +35,14 @@ use super::live::Live;
 use super::memory::MemoryGuard;
 use super::rules::Rules;
 use super::security::ServerSecurity;
+use super::serving::ServingState;
 use super::stale_watches::StaleWatches;
 use super::storage::Storage;
-use super::waiter::Waiter;
 use crate::options;
 use crate::stats::ServerStats;
 
 /// The default trace mask (`ZooTrace`): requests, sessions, events and leader packets, but not pings.
 const TRACE_MASK_DEFAULT: i64 = 0b1_0011_0010;
-
-/// The state machines for client sessions and ensemble membership. Other comments call the mutex around this
-/// struct the "serving lock".
-#[derive(Debug)]
-pub(crate) struct ServingState {
-    /// The state machine for client sessions and writes. The proposals and Zab inputs that it produces are
-    /// forwarded by [`crate::quorum::release_and_notify`].
-    pub(crate) serving: Serving<Waiter>,
-    /// The Zab state of an ensemble member. `None` on a standalone server.
-    pub(crate) member: Option<Member>,
-}
 
 /// State shared by all parts of a running server.
 ///

@@ -13,7 +13,7 @@ use zabra_types::Zxid;
 use zabra_zab::{StoreOp, Ticket};
 
 use super::busy_poll::BusyPoll;
-use super::core::{Core, ServingState};
+use super::serving::ServingState;
 use crate::stats::ServerStats;
 
 /// A job that needs exclusive access to the database. The transaction log thread runs it when no transaction
@@ -22,8 +22,6 @@ pub(crate) type ExclusiveWork = Box<dyn FnOnce(&mut ExclusiveAccess<'_>) + Send>
 
 /// The state that an [`ExclusiveWork`] job has access to.
 pub(crate) struct ExclusiveAccess<'a> {
-    /// The server's shared state.
-    pub(crate) core: &'a Core,
     /// The server's mutable request-processing state. Its lock is held, so no new transaction can be created.
     pub(crate) serving_state: &'a mut ServingState,
     /// The transaction log. On a standalone server, every transaction in it has been applied to the tree.

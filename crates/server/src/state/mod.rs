@@ -35,6 +35,7 @@ mod rate_limit;
 mod read_ahead;
 mod rules;
 mod security;
+mod serving;
 mod snapshots;
 mod stale_watches;
 mod storage;
@@ -51,7 +52,7 @@ pub(crate) use self::conns::{
     ClientPortKind, Conn, ConnStats, Connections, IDLE_CAPACITY, Incoming, Outbox, RESERVATION_LEN_MIN,
     RESERVED_LEN_MAX, inserts_len,
 };
-pub(crate) use self::core::{Core, CoreParts, ServingState};
+pub(crate) use self::core::{Core, CoreParts};
 pub(crate) use self::cpu_yield::yield_to_backlog;
 pub(crate) use self::database::{Database, TreeReadGuard};
 pub(crate) use self::disk_allowance::Brake;
@@ -73,6 +74,7 @@ pub(crate) use self::login_throttle::LoginSource;
 pub(crate) use self::read_ahead::ReadAheadBuffer;
 pub(crate) use self::rules::Rules;
 pub(crate) use self::security::ServerSecurity;
+pub(crate) use self::serving::ServingState;
 pub(crate) use self::storage::Storage;
 pub(crate) use self::throttler::ThrottleGuard;
 pub(crate) use self::waiter::{Origin, Waiter};

@@ -11,8 +11,7 @@ use zabra_types::{LimitRule, ServerId, SessionId};
 use zabra_zab::Role;
 
 use super::Caller;
-use super::commands::fields;
-use super::json::Fields;
+use super::json::{Fields, fields};
 use super::request::Parameters;
 use crate::state::{Core, TemporaryRule};
 use crate::{audit, quorum};

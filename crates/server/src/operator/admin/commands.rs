@@ -12,7 +12,7 @@ use zabra_tls::CertificateRole;
 use zabra_types::SessionId;
 
 use super::clients::ClientCommand;
-use super::json::Fields;
+use super::json::{Fields, fields};
 use super::request::Parameters;
 use super::{lineage, members, survey};
 use crate::operator::observe::clients::{ClientView, clients};
@@ -170,10 +170,6 @@ pub(super) static COMMANDS: &[Command] = &[
 /// Returns the command with this primary name or alias.
 pub(super) fn find(name: &str) -> Option<&'static Command> {
     COMMANDS.iter().find(|command| command.names.contains(&name))
-}
-
-pub(super) fn fields<const N: usize>(fields: [(&str, Value); N]) -> Fields {
-    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
 }
 
 fn certificates(core: &Core, _: &Parameters) -> Fields {

@@ -5,6 +5,10 @@ use serde_json::{Map, Value};
 /// The fields of a response, in output order.
 pub(super) type Fields = Map<String, Value>;
 
+pub(super) fn fields<const N: usize>(fields: [(&str, Value); N]) -> Fields {
+    fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect()
+}
+
 /// Formats `fields` as a JSON object.
 pub(super) fn print(fields: &Fields) -> String {
     let mut out = String::new();

@@ -4,8 +4,7 @@ use serde_json::{Map, Value, json};
 use zabra_config::{Endpoint, PeerAddress, PeerRole};
 use zabra_zab::Role;
 
-use super::commands::fields;
-use super::json::Fields;
+use super::json::{Fields, fields};
 use super::request::Parameters;
 use crate::operator::observe::ensemble::learners;
 use crate::state::{Core, Ensemble};

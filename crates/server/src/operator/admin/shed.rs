@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::time::timeout;
 use tracing::info;
 
-use super::commands::fields;
+use super::json::fields;
 use super::{Caller, CommandResponse};
 use crate::audit;
 use crate::state::Core;

@@ -7,8 +7,7 @@ use zabra_admin_api::Role as ServingRole;
 use zabra_types::Zxid;
 use zabra_zab::Role;
 
-use super::commands;
-use super::json::Fields;
+use super::json::{Fields, fields};
 use super::request::Parameters;
 use crate::disk::lookup::{self, Lookup};
 use crate::operator::observe;
@@ -73,7 +72,7 @@ pub(super) fn report(core: &Core, parameters: &Parameters) -> Fields {
 /// uses them to find the admin port.
 pub(super) fn whereabouts(core: &Core) -> Fields {
     let endpoints = &core.endpoints;
-    commands::fields([
+    fields([
         ("admin_port", endpoints.admin_address.get().map(|address| address.port()).into()),
         ("instance", format!("{:016x}", endpoints.instance.get_or_init(options::random)).into()),
         // A restore looks for members of earlier releases, whose snapshots drop znodes with high zxids.

@@ -11,7 +11,7 @@ use zabra_storage::SpooledFile;
 use zabra_types::{EphemeralOwner, Identity, KeeperError, SessionId, Zxid, parent_of};
 use zabra_zab::Role;
 
-use super::{Inspector, queues};
+use super::{Inspector, ephemerals};
 use crate::audit;
 use crate::disk::backup::BackupScope;
 use crate::operator::admin::bypass::BypassPermit;
@@ -117,7 +117,7 @@ impl Inspector {
             return Ok(None);
         };
         let place = parent_of(path).zip(path.rsplit('/').next());
-        Ok(place.and_then(|(parent, name)| queues::claim(&tree, parent, name)).map(|_| session))
+        Ok(place.and_then(|(parent, name)| ephemerals::claim(&tree, parent, name)).map(|_| session))
     }
 
     /// Returns the reason why a caller with all permissions on `/` may not copy the database, or `None` if it may.

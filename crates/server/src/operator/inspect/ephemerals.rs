@@ -9,11 +9,13 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use zabra_admin_api::queues::Claim;
+use zabra_tree::Tree;
 use zabra_types::SessionId;
 
 use super::Inspector;
-use super::queues::{QUEUES_MAX, claim};
 
+/// The maximum number of parent znodes that a search returns.
+const PARENTS_MAX: usize = 200;
 /// The cache lifetime for a scan of all ephemeral znodes, as a multiple of the time that the scan took. This
 /// limits scanning to 2% of one CPU, no matter how many web console pages are open.
 const CACHE_TTL_FACTOR: u32 = 50;
@@ -87,8 +89,19 @@ pub(super) fn largest<'a, T>(
         .collect();
     found.sort_by(|(a_path, a), (b_path, b)| b.len().cmp(&a.len()).then_with(|| a_path.cmp(b_path)));
     let total = found.len() as u64;
-    found.truncate(QUEUES_MAX);
+    found.truncate(PARENTS_MAX);
     LargestParents { total, parents: found }
+}
+
+/// Determines from an ephemeral znode's name whether it belongs to a lock, a semaphore or a leader election.
+/// Returns `None` if it belongs to none of these.
+///
+/// kazoo names its semaphore leases with plain UUIDs, which many other znodes use too. A UUID therefore
+/// counts as a lease only if the semaphore has a sibling znode whose name ends in `-__lock__`.
+pub(super) fn claim(tree: &Tree, parent: &str, node: &str) -> Option<Claim> {
+    let is_lease =
+        |claim: &Claim| !claim.sequence.is_empty() || tree.get(&format!("{parent}-__lock__")).is_some();
+    Claim::of(node).filter(is_lease)
 }
 
 impl Inspector {

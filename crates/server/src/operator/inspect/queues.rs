@@ -11,8 +11,6 @@ use super::ephemerals::largest;
 use super::walk::join;
 use super::{Inspector, session_text};
 
-/// Maximum number of locks, semaphores and elections returned.
-pub(super) const QUEUES_MAX: usize = 200;
 /// Maximum number of holders and waiters returned per lock, semaphore or election.
 pub(super) const CONTENDERS_MAX: usize = 100;
 /// The maximum number of characters of a lock contender's znode data that the console shows.
@@ -23,17 +21,6 @@ struct Claimant<'a> {
     claim: &'a Claim,
     node: &'a str,
     session: SessionId,
-}
-
-/// Determines from an ephemeral znode's name whether it belongs to a lock, a semaphore or a leader election.
-/// Returns `None` if it belongs to none of these.
-///
-/// kazoo names its semaphore leases with plain UUIDs, which many other znodes use too. A UUID therefore
-/// counts as a lease only if the semaphore has a sibling znode whose name ends in `-__lock__`.
-pub(super) fn claim(tree: &Tree, parent: &str, node: &str) -> Option<Claim> {
-    let is_lease =
-        |claim: &Claim| !claim.sequence.is_empty() || tree.get(&format!("{parent}-__lock__")).is_some();
-    Claim::of(node).filter(is_lease)
 }
 
 /// Returns the session that has created a lease znode for a Curator semaphore but is still waiting for the

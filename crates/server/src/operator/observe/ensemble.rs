@@ -4,9 +4,7 @@ use zabra_node::ServingRole;
 use zabra_types::ServerId;
 use zabra_zab::{LearnerPhase, LearnerStatus, Role};
 
-use super::metrics::{Metric, Value};
 use crate::state::Core;
-use crate::stats::millis;
 
 /// The leader's view of its learners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,35 +72,4 @@ pub(crate) fn observed_leader(core: &Core) -> Option<ServerId> {
 pub(crate) fn observer_master(core: &Core) -> Option<ServerId> {
     observed_leader(core)?;
     core.serving_state.lock().member.as_ref()?.peer.learner_master()
-}
-
-/// Returns the ensemble-only gauges that apply to this server's current role.
-pub(super) fn gauges(core: &Core) -> Vec<Metric> {
-    let Some(ensemble) = &core.ensemble else { return Vec::new() };
-    let gauge = |name, value: i64| Metric { name, key: None, value: Value::Integer(value) };
-    let count = |name, count: usize| gauge(name, i64::try_from(count).unwrap_or(i64::MAX));
-    let mut gauges = vec![count("quorum_size", ensemble.members().voters().count())];
-    let current = ensemble.role_since();
-    let Some(learners) = learners(core) else { return gauges };
-    if !matches!(current.role, Role::Leading(_)) {
-        gauges.push(count("synced_observers", learners.observers().count()));
-        return gauges;
-    }
-    let proposals = core.stats.proposal_sizes.read();
-    let uptime = millis(core.clock.now().since(current.since));
-    gauges.extend([
-        count("learners", learners.all.len()),
-        count("synced_followers", learners.followers().count()),
-        count(
-            "synced_non_voting_followers",
-            learners.followers().filter(|learner| !learner.is_voter).count(),
-        ),
-        count("synced_observers", learners.observers().count()),
-        count("pending_syncs", learners.pending_syncs),
-        gauge("leader_uptime", i64::try_from(uptime).unwrap_or(i64::MAX)),
-        gauge("last_proposal_size", proposals.last),
-        gauge("max_proposal_size", proposals.max),
-        gauge("min_proposal_size", proposals.min),
-    ]);
-    gauges
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use zabra_admin_api::{ArchiveState, ArchiveStatus};
 use zabra_config::MetricsProvider;
 use zabra_system::{Clock, process};
-use zabra_zab::Agreement;
+use zabra_zab::{Agreement, Role};
 
 use super::{catalog, ensemble};
 use crate::quorum;
@@ -132,7 +132,7 @@ pub(crate) fn read(core: &Core, span: Span) -> Vec<Metric> {
         return Vec::new();
     }
     let mut metrics = gauges(core);
-    metrics.extend(ensemble::gauges(core));
+    metrics.extend(ensemble_gauges(core));
     metrics.extend(quotas(&core.db));
     metrics.extend(integrity(core));
     metrics.extend(histories(core));
@@ -165,6 +165,37 @@ pub(crate) fn read(core: &Core, span: Span) -> Vec<Metric> {
     metrics.extend(own);
     metrics.extend(namespaces(&core.stats, span));
     metrics
+}
+
+/// Returns the ensemble-only gauges that apply to this server's current role.
+fn ensemble_gauges(core: &Core) -> Vec<Metric> {
+    let Some(ensemble) = &core.ensemble else { return Vec::new() };
+    let gauge = |name, value: i64| plain(name, Value::Integer(value));
+    let count = |name, count: usize| gauge(name, i64::try_from(count).unwrap_or(i64::MAX));
+    let mut gauges = vec![count("quorum_size", ensemble.members().voters().count())];
+    let current = ensemble.role_since();
+    let Some(learners) = ensemble::learners(core) else { return gauges };
+    if !matches!(current.role, Role::Leading(_)) {
+        gauges.push(count("synced_observers", learners.observers().count()));
+        return gauges;
+    }
+    let proposals = core.stats.proposal_sizes.read();
+    let uptime = millis(core.clock.now().since(current.since));
+    gauges.extend([
+        count("learners", learners.all.len()),
+        count("synced_followers", learners.followers().count()),
+        count(
+            "synced_non_voting_followers",
+            learners.followers().filter(|learner| !learner.is_voter).count(),
+        ),
+        count("synced_observers", learners.observers().count()),
+        count("pending_syncs", learners.pending_syncs),
+        gauge("leader_uptime", i64::try_from(uptime).unwrap_or(i64::MAX)),
+        gauge("last_proposal_size", proposals.last),
+        gauge("max_proposal_size", proposals.max),
+        gauge("min_proposal_size", proposals.min),
+    ]);
+    gauges
 }
 
 /// Returns the metrics of limit rules and the disk reserve. They appear when either first takes effect, so that

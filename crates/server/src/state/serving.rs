@@ -1,0 +1,16 @@
+//! The state behind the serving lock.
+
+use zabra_node::Serving;
+
+use super::ensemble::Member;
+use super::waiter::Waiter;
+
+/// The state machines for client sessions and ensemble membership.
+#[derive(Debug)]
+pub(crate) struct ServingState {
+    /// The state machine for client sessions and writes. The proposals and Zab inputs that it produces are
+    /// forwarded by [`crate::quorum::release_and_notify`].
+    pub(crate) serving: Serving<Waiter>,
+    /// The Zab state of an ensemble member. `None` on a standalone server.
+    pub(crate) member: Option<Member>,
+}
