@@ -6,20 +6,22 @@ use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
 use tracing::warn;
-use zabra_admin_api::{Coverage, NodeVersion};
+use zabra_admin_api::{Author, Coverage, NodeVersion};
 use zabra_archive::replay::{Archived, Change, Joined, Limits, LocalFiles, ReplayError, Source, Window};
 use zabra_archive::{Archive, Identities};
 use zabra_config::Config;
 use zabra_net::budget::MIB;
 use zabra_server::inspect::{Inspector, acl_entry, data_of};
 use zabra_storage::DataDirs;
-use zabra_types::{Acl, Identity, KeeperError, OwnerRules, Perms, WallTime, Zxid};
+use zabra_types::{Acl, Identity, KeeperError, OwnerRules, Perms, SessionId, WallTime, Zxid};
 
-use super::authors::Authors;
+use super::authors::{Authors, unknown};
 use crate::response::ApiError;
 
 /// The time for which one search may read snapshots and transactions.
 const TIME_MAX: Duration = Duration::from_secs(10);
+/// The time after which no further transaction is looked up in the archive.
+const ARCHIVE_TIME_MAX: Duration = Duration::from_secs(2);
 /// The memory for the znodes that one search follows.
 pub(super) const MEMORY_MAX: usize = 64 * MIB;
 /// The timeout of one request to the archive's store.
@@ -148,6 +150,24 @@ impl Search {
 
     pub(super) fn exists_now(&self, path: &str) -> bool {
         self.inspector.check(path, Perms::READ, &self.who) != Err(KeeperError::NoNode)
+    }
+
+    /// Returns a function that describes the client of a transaction. Call it for the newest transactions first.
+    pub(super) fn author_finder(&self) -> impl Fn(SessionId, Zxid) -> Author {
+        let (connected, began) = (self.inspector.connected_authors(), Instant::now());
+        move |session, zxid| {
+            let archived = || {
+                let actor = (began.elapsed() < ARCHIVE_TIME_MAX).then(|| self.source.actor_of(zxid))??;
+                Some(Author { address: actor.address, identities: actor.identities, ..unknown(session) })
+            };
+            let find =
+                || self.authors.find(session).or_else(archived).or_else(|| connected.get(&session).cloned());
+            let mut author =
+                (session != SessionId::NONE).then(find).flatten().unwrap_or_else(|| unknown(session));
+            // The address already shows this identity.
+            author.identities.retain(|identity| !identity.starts_with("ip:"));
+            author
+        }
     }
 }
 

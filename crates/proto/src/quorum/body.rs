@@ -101,6 +101,34 @@ impl AckEpochData {
     }
 }
 
+impl QuorumPacket {
+    /// Creates a learner's first packet, FOLLOWERINFO or OBSERVERINFO. It carries the learner's accepted
+    /// epoch, not the epoch of its last transaction.
+    pub fn learner_info(kind: PacketKind, accepted: Epoch, info: &LearnerInfo) -> Self {
+        Self { kind, zxid: Zxid::new(accepted, 0), data: info.to_bytes(), identities: None }
+    }
+
+    /// Creates a LEADERINFO packet that proposes `epoch`.
+    pub const fn leader_info(epoch: Epoch) -> Self {
+        const VERSION: &[u8] = &PROTOCOL_VERSION.to_be_bytes();
+        Self::with_data(PacketKind::LeaderInfo, Zxid::new(epoch, 0), Bytes::from_static(VERSION))
+    }
+
+    /// Creates a LEADERINFO packet that proposes `epoch` and grants one of Zabra's protocol versions.
+    pub fn extended_leader_info(epoch: Epoch, version: i32) -> Self {
+        Self::with_data(
+            PacketKind::LeaderInfo,
+            Zxid::new(epoch, 0),
+            Bytes::copy_from_slice(&version.to_be_bytes()),
+        )
+    }
+
+    /// Creates an ACKEPOCH packet with the learner's last zxid and its response to the proposed epoch.
+    pub fn ack_epoch(last: Zxid, promise: AckEpochData) -> Self {
+        Self::with_data(PacketKind::AckEpoch, last, promise.to_bytes())
+    }
+}
+
 /// The body of REQUEST: a client request that a learner forwards to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ForwardedRequest<'a> {

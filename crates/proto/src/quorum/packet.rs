@@ -8,7 +8,6 @@ use core::fmt;
 use bytes::{Buf, Bytes, BytesMut};
 use zabra_types::{Epoch, Identity, Zxid};
 
-use super::{AckEpochData, LearnerInfo, PROTOCOL_VERSION};
 use crate::{DecodeError, DecodeReason, FieldLimit, Put, Reader};
 
 /// The offset of a packet's body, after its type, its zxid and the body's length.
@@ -129,32 +128,6 @@ impl QuorumPacket {
     /// Creates a packet with a body.
     pub const fn with_data(kind: PacketKind, zxid: Zxid, data: Bytes) -> Self {
         Self { kind, zxid, data: Some(data), identities: None }
-    }
-
-    /// Creates a learner's first packet, FOLLOWERINFO or OBSERVERINFO. It carries the learner's accepted
-    /// epoch, not the epoch of its last transaction.
-    pub fn learner_info(kind: PacketKind, accepted: Epoch, info: &LearnerInfo) -> Self {
-        Self { kind, zxid: Zxid::new(accepted, 0), data: info.to_bytes(), identities: None }
-    }
-
-    /// Creates a LEADERINFO packet that proposes `epoch`.
-    pub const fn leader_info(epoch: Epoch) -> Self {
-        const VERSION: &[u8] = &PROTOCOL_VERSION.to_be_bytes();
-        Self::with_data(PacketKind::LeaderInfo, Zxid::new(epoch, 0), Bytes::from_static(VERSION))
-    }
-
-    /// Creates a LEADERINFO packet that proposes `epoch` and grants one of Zabra's protocol versions.
-    pub fn extended_leader_info(epoch: Epoch, version: i32) -> Self {
-        Self::with_data(
-            PacketKind::LeaderInfo,
-            Zxid::new(epoch, 0),
-            Bytes::copy_from_slice(&version.to_be_bytes()),
-        )
-    }
-
-    /// Creates an ACKEPOCH packet with the learner's last zxid and its response to the proposed epoch.
-    pub fn ack_epoch(last: Zxid, promise: AckEpochData) -> Self {
-        Self::with_data(PacketKind::AckEpoch, last, promise.to_bytes())
     }
 
     /// Creates a NEWLEADER packet that carries the membership as text.

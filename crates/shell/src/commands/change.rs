@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use serde_json::json;
+use zabra_cli::target::chroot;
 use zabra_types::{Acl, CreateMode, KeeperError, Perms};
 
 use super::{Argument, Call, Command, CommandFuture, Origin, SessionUse};
-use crate::commands::extra::delete::reject_reserved;
 use crate::fault::{Fault, keeper_message};
 use crate::parse::{Grammar, Opt};
 use crate::session::fault_of;
@@ -256,6 +256,19 @@ fn delete<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
     })
 }
 
+/// Reserved nodes, which servers do not allow to be deleted.
+const RESERVED_PATHS: [&str; 4] = ["/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"];
+
+/// Returns an error if `path` is a reserved znode that cannot be deleted. This lets `deleteall` fail early,
+/// before it has deleted any descendants.
+pub(crate) fn reject_reserved(server: &str, path: &str) -> Result<(), Fault> {
+    if path != "/" && !RESERVED_PATHS.contains(&format!("{}{path}", chroot(server)).as_str()) {
+        return Ok(());
+    }
+    let fault = Fault::misuse(format!("{path} cannot be deleted; nothing was done")).about(path);
+    Err(fault.hint("delete its children individually"))
+}
+
 /// A znode version that never matches, used for dry runs. The server checks permissions, paths and quotas
 /// before the version, so a `BadVersion` error means that the change would otherwise succeed.
 pub(crate) const IMPOSSIBLE_VERSION: i32 = -2;
@@ -282,4 +295,25 @@ async fn stat_at_version(
         return Err(Fault::keeper(KeeperError::BadVersion, Some(path)));
     }
     Ok(stat)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleting_reserved_zookeeper_paths_is_rejected() {
+        for (server, path, refused) in [
+            ("a:1", "/", true),
+            ("a:1", "/zookeeper", true),
+            ("a:1", "/zookeeper/quota", true),
+            ("a:1", "/zookeeper/quota/app", false),
+            ("a:1", "/app", false),
+            ("a:1/app", "/", true),
+            ("a:1/app", "/zookeeper", false),
+            ("a:1/zookeeper", "/config", true),
+        ] {
+            assert_eq!(reject_reserved(server, path).is_err(), refused, "{server} {path}");
+        }
+    }
 }

@@ -8,9 +8,9 @@ use tracing::debug;
 use zabra_proto::FieldLimit;
 use zabra_types::Zxid;
 
-use super::reader::{LogReader, ReadError};
+use super::reader::{LogReader, ReadError, oldest_snapshot};
 use super::scan::for_each_entry;
-use crate::{DataDirs, Disk, StorageError, list_logs, list_snapshots, valid_snapshots};
+use crate::{DataDirs, Disk, StorageError, list_logs, valid_snapshots};
 
 /// The parameters of [`find_in_log`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,12 +93,6 @@ pub fn find_in_log(
         return Ok(None);
     }
     Ok(complete.then_some(floor))
-}
-
-/// Returns the zxid in the file name of the oldest snapshot. The log contains every transaction after that
-/// zxid, unless a purge is in progress.
-pub(super) fn oldest_snapshot(disk: &dyn Disk, dirs: &DataDirs) -> Result<Option<Zxid>, StorageError> {
-    Ok(list_snapshots(disk, &dirs.snapshots)?.first().map(|oldest| oldest.zxid))
 }
 
 /// Returns whether the zxid `before` can be the immediate successor of the zxid `last`, either as the next

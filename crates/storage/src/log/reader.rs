@@ -10,11 +10,10 @@ use zabra_proto::FieldLimit;
 use zabra_types::Zxid;
 
 use super::damage::{Damage, DamageKind};
-use super::find::oldest_snapshot;
 use super::scan::{FileScan, HeaderCheck, ScanStep};
 use super::tail::{Tail, classify_tail};
 use crate::error::{DiskOperation, IoContext, StorageError};
-use crate::name::{NamedFile, list_logs};
+use crate::name::{NamedFile, list_logs, list_snapshots};
 use crate::{DataDirs, Disk};
 
 /// An error reading the log.
@@ -388,4 +387,10 @@ impl LogReader {
             self.notices.push(LogNotice::TornTail { file, offset, last });
         }
     }
+}
+
+/// Returns the zxid in the file name of the oldest snapshot. The log contains every transaction after that
+/// zxid, unless a purge is in progress.
+pub(super) fn oldest_snapshot(disk: &dyn Disk, dirs: &DataDirs) -> Result<Option<Zxid>, StorageError> {
+    Ok(list_snapshots(disk, &dirs.snapshots)?.first().map(|oldest| oldest.zxid))
 }

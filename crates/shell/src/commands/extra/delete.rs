@@ -4,14 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::json;
-use zabra_cli::target::chroot;
 use zabra_client::{Client, Error, MultiResult, Pending};
 use zabra_types::{KeeperError, Perms};
 
 use super::progress::Progress;
 use super::subtree::{ReadOptions, read_all};
 use crate::commands::Call;
-use crate::commands::change::{IMPOSSIBLE_VERSION, check_dry_run};
+use crate::commands::change::{IMPOSSIBLE_VERSION, check_dry_run, reject_reserved};
 use crate::confirm::confirmed;
 use crate::fault::Fault;
 use crate::format::counted;
@@ -26,8 +25,6 @@ const BATCHES_PENDING: usize = 10;
 const MAX_IN_FLIGHT: usize = 256;
 /// The maximum number of attempts to delete a subtree in which other clients keep creating nodes.
 const MAX_ATTEMPTS: usize = 5;
-/// Reserved nodes, which servers do not allow to be deleted.
-const RESERVED_PATHS: [&str; 4] = ["/", "/zookeeper", "/zookeeper/config", "/zookeeper/quota"];
 
 /// Deletes a node and all its descendants, with `batch` nodes per transaction.
 pub(crate) async fn delete_all(shell: &mut Shell, call: &Call, batch: usize) -> Result<(), Fault> {
@@ -83,16 +80,6 @@ pub(crate) async fn delete_all(shell: &mut Shell, call: &Call, batch: usize) -> 
             Err(Fault { text: format!("{}; {}, others remain", fault.text, told.to_lowercase()), ..fault })
         }
     }
-}
-
-/// Returns an error if `path` is a reserved znode that cannot be deleted. This lets `deleteall` fail early,
-/// before it has deleted any descendants.
-pub(crate) fn reject_reserved(server: &str, path: &str) -> Result<(), Fault> {
-    if path != "/" && !RESERVED_PATHS.contains(&format!("{}{path}", chroot(server)).as_str()) {
-        return Ok(());
-    }
-    let fault = Fault::misuse(format!("{path} cannot be deleted; nothing was done")).about(path);
-    Err(fault.hint("delete its children individually"))
 }
 
 /// Returns the paths of a node and all its descendants, parents first.
@@ -221,26 +208,5 @@ impl Deletion<'_> {
     fn count(&mut self, nodes: usize) {
         self.deleted += nodes;
         self.progress.advance(nodes);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn deleting_reserved_zookeeper_paths_is_rejected() {
-        for (server, path, refused) in [
-            ("a:1", "/", true),
-            ("a:1", "/zookeeper", true),
-            ("a:1", "/zookeeper/quota", true),
-            ("a:1", "/zookeeper/quota/app", false),
-            ("a:1", "/app", false),
-            ("a:1/app", "/", true),
-            ("a:1/app", "/zookeeper", false),
-            ("a:1/zookeeper", "/config", true),
-        ] {
-            assert_eq!(reject_reserved(server, path).is_err(), refused, "{server} {path}");
-        }
     }
 }

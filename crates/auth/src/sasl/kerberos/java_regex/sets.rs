@@ -5,8 +5,20 @@ use alloc::string::String;
 
 use regex_syntax::hir::{Class, ClassUnicode, ClassUnicodeRange, HirKind};
 
-use super::translate::Flags;
 use super::unsupported;
+
+/// Java's inline regex flags, such as `(?i)`. Their effects are built into the translated pattern, so no
+/// flags are passed to `fancy-regex`.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Flags {
+    pub(super) ignore_case: bool,
+    pub(super) unicode_case: bool,
+    pub(super) unicode_classes: bool,
+    pub(super) multiline: bool,
+    pub(super) dot_all: bool,
+    pub(super) unix_lines: bool,
+    pub(super) comments: bool,
+}
 
 /// The POSIX character classes. Each entry holds the class name, its default ASCII definition, and its
 /// Unicode definition, used with Java's `(?U)` flag.

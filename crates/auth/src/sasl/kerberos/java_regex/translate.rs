@@ -7,23 +7,11 @@ use alloc::vec::Vec;
 
 use regex_syntax::hir::ClassUnicode;
 
-use super::{escape, sets, unsupported};
+use super::sets::{self, Flags};
+use super::{escape, unsupported};
 
 /// The maximum nesting depth of groups and classes, which bounds the recursion.
 const DEPTH_MAX: usize = 20;
-
-/// Java's inline regex flags, such as `(?i)`. Their effects are built into the translated pattern, so no
-/// flags are passed to `fancy-regex`.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Flags {
-    pub(super) ignore_case: bool,
-    pub(super) unicode_case: bool,
-    pub(super) unicode_classes: bool,
-    multiline: bool,
-    dot_all: bool,
-    unix_lines: bool,
-    comments: bool,
-}
 
 /// A part of a Java regex, translated to the syntax of `fancy-regex`.
 struct Fragment {
