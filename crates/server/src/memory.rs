@@ -16,7 +16,7 @@ use zabra_system::allocator::{self, Release};
 use zabra_system::process;
 
 use crate::options;
-use crate::state::{ClientMaxima, Core};
+use crate::state::{ClientMaxima, Core, MemoryGuard};
 
 /// A file in the data directory that exists while the guard stops the tree, so that a restart does not exempt it.
 const MARKER: &str = "memory-limit-reached";
@@ -273,7 +273,7 @@ impl Monitor {
         }
         let is_full = core.memory.is_full();
         match (mem::replace(&mut self.was_full, is_full), is_full) {
-            (false, true) => log_full(&core, usage, own_max),
+            (false, true) => log_full(&core.memory, usage, own_max),
             (true, false) => info!("there is enough memory again, so the server accepts all writes"),
             _ => {}
         }
@@ -303,9 +303,9 @@ impl Monitor {
     }
 }
 
-fn log_full(core: &Core, usage: Usage, own_max: Option<u64>) {
-    let max = core.memory.data_max();
-    let cause = match core.memory.limit().filter(|_| own_max == max) {
+fn log_full(memory: &MemoryGuard, usage: Usage, own_max: Option<u64>) {
+    let max = memory.data_max();
+    let cause = match memory.limit().filter(|_| own_max == max) {
         Some(limit) => format!(
             "this server uses {} MiB of its limit of {} MiB (the cgroup's, or memoryLimitBytes)",
             usage.process >> 20,

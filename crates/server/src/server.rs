@@ -486,7 +486,7 @@ impl Server {
         let _ = tokio::time::timeout(LAST_REPLIES_TIMEOUT, drain::close_connections(&self.core.conns)).await;
         state::end(&self.core);
         if self.core.is_member() {
-            quorum::addresses::save(&self.core).await;
+            quorum::addresses::save(&self.core.config, self.core.ensemble.as_ref()).await;
             quorum::lineage::close(&self.core).await;
         } else {
             let finished = async {

@@ -123,7 +123,7 @@ pub(super) fn handle_requests(
     let is_limited = core.limits.is_active() || core.memory.is_full() || core.memory.clients.is_scarce();
     if is_limited {
         // A connection takes its place under a rule as soon as it has a session.
-        allowance.refresh(core, conn, batch.identities.len());
+        allowance.refresh(&core.limits, conn, batch.identities.len());
     }
     let mut rest = bytes;
     let ended = loop {
@@ -131,22 +131,15 @@ pub(super) fn handle_requests(
         match split.or_else(|error| dialect::split_long_frame(conn, rest, error)) {
             // The server is shutting down and appends nothing more to the transaction log, so a write would
             // never complete. Close the connection instead.
-            Ok(Some(_)) if core.lifecycle.is_shutting_down() => {
-                break Ok(Handled { used: bytes.len(), next: AfterBatch::Close });
-            }
+            Ok(Some(_)) if core.lifecycle.is_shutting_down() => break Ok(AfterBatch::Close),
             Ok(Some(_)) if core.admission.is_throttled(&core.stats, &core.lifecycle) => {
-                break Ok(Handled { used: bytes.len() - rest.len(), next: AfterBatch::Wait });
+                break Ok(AfterBatch::Wait);
             }
             Ok(Some((frame, behind))) => {
                 let flow = if is_limited {
                     match batch.limited_request(allowance, frame) {
                         Ok(flow) => flow,
-                        Err(hold) => {
-                            break Ok(Handled {
-                                used: bytes.len() - rest.len(),
-                                next: AfterBatch::Hold(hold),
-                            });
-                        }
+                        Err(hold) => break Ok(AfterBatch::Hold(hold)),
                     }
                 } else {
                     batch.request(frame)
@@ -154,11 +147,9 @@ pub(super) fn handle_requests(
                 rest = behind;
                 batch.packets += 1;
                 match flow {
-                    Ok(Flow::Next) if batch.is_full => {
-                        break Ok(Handled { used: bytes.len() - rest.len(), next: AfterBatch::Pause });
-                    }
+                    Ok(Flow::Next) if batch.is_full => break Ok(AfterBatch::Pause),
                     Ok(Flow::Next) => {}
-                    Ok(Flow::Close) => break Ok(Handled { used: bytes.len(), next: AfterBatch::Close }),
+                    Ok(Flow::Close) => break Ok(AfterBatch::Close),
                     Err(closed) => break Err(closed),
                 }
             }
@@ -167,14 +158,12 @@ pub(super) fn handle_requests(
                     Some(word) if !core.admission.admits_large(&core.stats, u32::from_be_bytes(*word)) => {
                         Err(refuse_large(&core.stats))
                     }
-                    _ => Ok(Handled { used: bytes.len() - rest.len(), next: AfterBatch::Read }),
+                    _ => Ok(AfterBatch::Read),
                 };
             }
             Err(error) => {
-                break match OversizedRequest::classify(rest, &error) {
-                    Some(next) => Ok(Handled { used: bytes.len() - rest.len(), next }),
-                    None => Err(Closed::ProtocolError(error.to_string())),
-                };
+                let next = OversizedRequest::classify(rest, &error);
+                break next.ok_or_else(|| Closed::ProtocolError(error.to_string()));
             }
         }
     };
@@ -199,5 +188,9 @@ pub(super) fn handle_requests(
     if core.admission.has_throttler() {
         core.stats.request_throttle_queue_time_ms.record_many(millis(waited), packets);
     }
-    ended
+    ended.map(|next| {
+        // The requests behind one that closes the connection are discarded.
+        let unused = if matches!(next, AfterBatch::Close) { 0 } else { rest.len() };
+        Handled { used: bytes.len() - unused, next }
+    })
 }

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use crate::state::{Core, IDLE_CAPACITY};
+use crate::state::{IDLE_CAPACITY, ListingBuffer};
 
 /// The maximum number of bytes read from the socket at once, before replies are sent.
 const READ_CHUNK: usize = 64 * 1024;
@@ -23,10 +23,10 @@ pub(super) fn swap_with_spare(buffer: &mut Vec<u8>) {
 
 /// Saves a large empty `buffer` for reuse, as the thread's spare reply buffer or for long listings. Does
 /// nothing if `buffer` is too small or too large to be worth keeping.
-pub(super) fn keep_spare(core: &Core, buffer: &mut Vec<u8>) {
+pub(super) fn keep_spare(listing_buffer: &ListingBuffer, buffer: &mut Vec<u8>) {
     if (IDLE_CAPACITY..=SPARE_CAPACITY_MAX).contains(&buffer.capacity()) {
         swap_with_spare(buffer);
     } else {
-        core.listing_buffer.keep(buffer);
+        listing_buffer.keep(buffer);
     }
 }

@@ -12,7 +12,8 @@ use super::closed::Closed;
 use super::memory::{admits_restored_watches, admits_watches};
 use super::turns::frames;
 use crate::apply::reads;
-use crate::state::{Conn, Core, ReadAheadBuffer, limited_client};
+use crate::state::{Conn, Database, Limits, ReadAheadBuffer, limited_client};
+use crate::stats::ServerStats;
 
 /// The reason why a limit rule delays a request.
 pub(super) enum Hold {
@@ -38,10 +39,10 @@ pub(super) struct Allowance {
 
 impl Allowance {
     /// Looks up the connection's rules if they may have changed.
-    pub(super) fn refresh(&mut self, core: &Core, conn: &Conn, identities: usize) {
-        let bound = (core.limits.generation(), identities);
+    pub(super) fn refresh(&mut self, limits: &Limits, conn: &Conn, identities: usize) {
+        let bound = (limits.generation(), identities);
         if self.bound != bound {
-            let caps = core.limits.limiter.lock().bind(limited_client(conn));
+            let caps = limits.limiter.lock().bind(limited_client(conn));
             *self = Self { bound, caps, is_silent: self.is_silent, ..Self::default() };
         }
     }
@@ -56,7 +57,7 @@ impl Batch<'_> {
         frame: &[u8],
     ) -> Result<Result<Flow, Closed>, Hold> {
         let (core, conn, limits) = (self.core, self.conn, &self.core.limits);
-        allowance.refresh(core, conn, self.identities.len());
+        allowance.refresh(limits, conn, self.identities.len());
         let is_selected = allowance.caps.is_some();
         let mut reader = Reader::new(frame);
         let header = RequestHeader::decode(&mut reader).ok();
@@ -176,10 +177,10 @@ fn micros(time: Duration) -> u64 {
 
 /// Answers and removes the pings among a connection's delayed requests. Some clients drop the connection if a
 /// ping's reply is late, and all of them recognize that reply by its xid, not by its position.
-pub(super) fn answer_pings(core: &Core, conn: &Conn, delayed: &mut ReadAheadBuffer<'_>) {
+pub(super) fn answer_pings(db: &Database, stats: &ServerStats, conn: &Conn, input: &mut ReadAheadBuffer<'_>) {
     const PING: [u8; 12] = [0, 0, 0, 8, 0xff, 0xff, 0xff, 0xfe, 0, 0, 0, 11];
     let (mut kept, mut searched, mut pings) = (Vec::new(), 0, 0);
-    for frame in frames(delayed.unsearched()) {
+    for frame in frames(input.unsearched()) {
         searched += frame.len();
         if frame == PING {
             pings += 1;
@@ -189,16 +190,16 @@ pub(super) fn answer_pings(core: &Core, conn: &Conn, delayed: &mut ReadAheadBuff
     }
     // A client that sends pings without reading gets its replies in order, under the usual backpressure.
     if pings == 0 || conn.outbox().is_full() {
-        return delayed.mark_searched(searched);
+        return input.mark_searched(searched);
     }
-    delayed.replace_unsearched(searched, &kept);
-    let tree = core.db.tree.read();
+    input.replace_unsearched(searched, &kept);
+    let tree = db.tree.read();
     let mut outbox = conn.outbox();
     for _ in 0..pings {
-        put_bare_reply(&mut outbox.bytes, zabra_types::Xid::from_raw(-2), core.db.reported_zxid(&tree), None);
+        put_bare_reply(&mut outbox.bytes, zabra_types::Xid::from_raw(-2), db.reported_zxid(&tree), None);
     }
     outbox.stats.received += pings;
     outbox.stats.sent += pings;
-    core.stats.packets_received.add(pings);
-    core.stats.packets_sent.add(pings);
+    stats.packets_received.add(pings);
+    stats.packets_sent.add(pings);
 }

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use zabra_tree::Tree;
 use zabra_types::WatcherType;
 
-use crate::state::{Conn, Core};
+use crate::state::{Conn, Core, Endpoints};
 
 /// The number of watched paths up to which a connection is among the last to be refused.
 const FEW_WATCHES: usize = 100;
@@ -15,14 +15,14 @@ const FEW_WATCHES: usize = 100;
 /// delete data.
 pub(super) fn admits_session(core: &Core, conn: &Conn) -> bool {
     core.memory.clients.maxima().is_none_or(|maxima| {
-        is_own_host(core, conn.remote().ip().to_canonical())
+        is_own_host(&core.endpoints, conn.remote().ip().to_canonical())
             || core.client_bytes(&core.db.tree.read()) < maxima.newcomers
     })
 }
 
 /// Other loopback addresses do not count, because a service mesh's proxy uses one for all clients.
-fn is_own_host(core: &Core, client: IpAddr) -> bool {
-    let bound = [*core.endpoints.client_address.lock(), core.endpoints.secure_client_address.get().copied()];
+fn is_own_host(endpoints: &Endpoints, client: IpAddr) -> bool {
+    let bound = [*endpoints.client_address.lock(), endpoints.secure_client_address.get().copied()];
     client == Ipv4Addr::LOCALHOST
         || client == Ipv6Addr::LOCALHOST
         || bound.iter().flatten().any(|address| address.ip() == client)

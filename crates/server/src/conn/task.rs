@@ -31,7 +31,7 @@ use crate::state::{
 };
 
 /// The interval between attempts to write to a client that has stopped reading its replies. If the server has
-/// also paused reading from that client, a successful write is the only way to tell that the client is alive.
+/// also paused reading from that client, a successful write is the only way to detect that the client is alive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest time that other tasks get between two turns that restore watches.
@@ -319,7 +319,7 @@ impl<'a> Task<'a> {
             None => self.resume_at.is_some(),
         };
         if is_delayed {
-            answer_pings(self.core, self.conn, &mut self.read_ahead);
+            answer_pings(&self.core.db, &self.core.stats, self.conn, &mut self.read_ahead);
         }
     }
 
@@ -380,7 +380,7 @@ impl<'a> Task<'a> {
                 return None;
             }
             let buffer = self.sending.finish();
-            keep_spare(self.core, buffer);
+            keep_spare(&self.core.listing_buffer, buffer);
             buffer.shrink_to(IDLE_CAPACITY);
             if self.is_last {
                 return Some(self.close_reason());
@@ -412,7 +412,7 @@ impl<'a> Task<'a> {
         if (sent == 0 || self.sending.len() <= SPARE_CAPACITY_MAX)
             && let Some(mut spare) = self.sending.shrink_to_unsent()
         {
-            keep_spare(self.core, &mut spare);
+            keep_spare(&self.core.listing_buffer, &mut spare);
         }
         let since = match self.stuck_since {
             Some(since) if sent == 0 => since,

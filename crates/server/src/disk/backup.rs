@@ -18,7 +18,7 @@ use zabra_types::Zxid;
 use super::reserve;
 use super::snapshots::{RateLimitedTree, estimated_len};
 use crate::quorum;
-use crate::state::Core;
+use crate::state::{Core, Limits, Storage};
 
 /// How long a backup on an ensemble member waits until all transactions applied to the tree are also in the
 /// on-disk log.
@@ -119,8 +119,8 @@ impl SharedTree for ObservedTree<'_> {
 }
 
 /// Returns whether a file of `len` bytes fits into the data directory without using the reserve.
-pub(super) fn has_room(core: &Core, len: u64) -> bool {
-    len < SPACE_CHECK_LEN || len <= reserve::spare(core)
+pub(super) fn has_room(storage: &Storage, limits: &Limits, len: u64) -> bool {
+    len < SPACE_CHECK_LEN || len <= reserve::spare(storage, limits)
 }
 
 /// A writer that stops before the temporary file uses the reserve, which the transaction log needs.
@@ -133,7 +133,7 @@ impl Write for AboveReserve<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let (before, len) = (self.spool.written(), bytes.len() as u64);
         let is_check_due = before / SPACE_CHECK_LEN != (before + len) / SPACE_CHECK_LEN;
-        if is_check_due && !has_room(self.core, len + SPACE_CHECK_LEN) {
+        if is_check_due && !has_room(&self.core.storage, &self.core.limits, len + SPACE_CHECK_LEN) {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.spool.write(bytes)
@@ -152,7 +152,7 @@ pub(crate) fn snapshot(core: &Core, scope: BackupScope) -> Result<(Extent, Spool
     scope.check(core)?;
     // The tree cannot be replaced while this lock is held.
     let _one_at_a_time = core.storage.lock_for_snapshot();
-    if !has_room(core, estimated_len(core)) {
+    if !has_room(&core.storage, &core.limits, estimated_len(&core.db)) {
         return Err(BackupError::NoRoom);
     }
     let mut spool = Spool::create(&core.storage.disk, &core.storage.dirs.snapshots)?;

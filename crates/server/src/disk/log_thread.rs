@@ -24,7 +24,7 @@ use crate::apply::commit::DeferredWork;
 use crate::quorum::{self, age_ms};
 use crate::state::{
     self, BusyPoll, Core, Ensemble, ExclusiveAccess, ExclusiveWork, FailOnPanic, FlushPolicy, LogOp,
-    QueuedTxn,
+    QueuedTxn, Storage,
 };
 use crate::stats::{BufferedMeter, millis};
 
@@ -117,7 +117,7 @@ impl LogThread<'_> {
             // Preallocate now that the batch is passed on: an fsync that does not grow the file takes half
             // the time.
             if !core.storage.disk_allowance.is_small() {
-                watched(core, Instant::now(), || log.preallocate())
+                watched(&core.storage, Instant::now(), || log.preallocate())
                     .map_err(|error| log_failure("extend", &error))?;
             }
         }
@@ -220,8 +220,8 @@ impl LogThread<'_> {
             return Ok(LogVolume::default());
         }
         let since = Instant::now();
-        let flushed =
-            watched(self.core, since, || self.log.flush()).map_err(|error| log_failure("write", &error))?;
+        let flushed = watched(&self.core.storage, since, || self.log.flush())
+            .map_err(|error| log_failure("write", &error))?;
         self.record_flush(&flushed, since);
         Ok(LogVolume { entries: flushed.entries, bytes: flushed.bytes })
     }
@@ -260,10 +260,10 @@ impl LogThread<'_> {
 }
 
 /// Runs a write to the log, so that the health reports notice if it does not return.
-fn watched<R>(core: &Core, now: Instant, write: impl FnOnce() -> R) -> R {
-    *core.storage.log_write_began.lock() = Some(now);
+fn watched<R>(storage: &Storage, now: Instant, write: impl FnOnce() -> R) -> R {
+    *storage.log_write_began.lock() = Some(now);
     let result = write();
-    *core.storage.log_write_began.lock() = None;
+    *storage.log_write_began.lock() = None;
     result
 }
 

@@ -17,7 +17,7 @@ use zabra_types::Zxid;
 
 use super::scrub::is_tree_trusted;
 use super::snapshots::{estimated_len, write_locked};
-use crate::state::{Brake, Core, LogOp};
+use crate::state::{Brake, Core, LogOp, Storage};
 
 /// How long to wait for the log to roll over, and then for its transactions to be committed.
 const ROLL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,8 +64,8 @@ struct Files {
 }
 
 impl Files {
-    fn list(core: &Core) -> Result<Self, StorageError> {
-        let (disk, dirs) = (&*core.storage.disk, &core.storage.dirs);
+    fn list(storage: &Storage) -> Result<Self, StorageError> {
+        let (disk, dirs) = (&*storage.disk, &storage.dirs);
         Ok(Self { snapshots: list_snapshots(disk, &dirs.snapshots)?, logs: list_logs(disk, &dirs.logs)? })
     }
 
@@ -110,7 +110,7 @@ pub(super) fn run(core: &Core, goal: Goal, snapshot_space: u64) -> Result<(), Re
     }
     // While this lock is held, the log is not truncated and the database is not replaced.
     let _no_change = storage.lock_for_snapshot();
-    let (files, flushed, len) = (Files::list(core)?, core.flushed_zxid(), estimated_len(core));
+    let (files, flushed, len) = (Files::list(storage)?, core.flushed_zxid(), estimated_len(&core.db));
     let new_len = if goal.has_snapshots { len } else { 0 };
     let gain_of_snapshot = goal.gain((&files.snapshots, &files.logs)).saturating_sub(new_len);
     let gain = |base: Zxid| goal.gain(files.before(base, Some(flushed)));
@@ -199,7 +199,7 @@ fn roll(core: &Core) -> Result<Zxid, ReclaimError> {
 /// Removes the files that recovery from the snapshot `base` does not need.
 fn remove_before(core: &Core, base: Zxid, rolled: Option<Zxid>) -> Result<(), ReclaimError> {
     let (disk, dirs) = (&core.storage.disk, &core.storage.dirs);
-    let files = Files::list(core)?;
+    let files = Files::list(&core.storage)?;
     let (snapshots, logs) = files.before(base, rolled);
     // The obsolete logs take up most of the disk, which would fill up while they are read.
     scrub_files(disk, dirs, logs, core.flushed_zxid(), core.rules.field_limit(), |_| true)?;
@@ -230,10 +230,10 @@ fn remove_before(core: &Core, base: Zxid, rolled: Option<Zxid>) -> Result<(), Re
 
 /// Cuts the preallocated zeros off the logs of earlier runs, so that a server on a full disk has room to take a
 /// snapshot. No log may be open for writing.
-pub(super) fn release_preallocation(core: &Core) -> std::io::Result<()> {
+pub(super) fn release_preallocation(storage: &Storage) -> std::io::Result<()> {
     const BLOCK_LEN: u64 = 4096;
-    let disk = &*core.storage.disk;
-    for log in list_logs(disk, &core.storage.dirs.logs).map_err(std::io::Error::other)? {
+    let disk = &*storage.disk;
+    for log in list_logs(disk, &storage.dirs.logs).map_err(std::io::Error::other)? {
         let mut file = disk.open_read_write(&log.path)?;
         let (mut end, mut block) = (log.len, [0; BLOCK_LEN as usize]);
         while end >= 2 * BLOCK_LEN

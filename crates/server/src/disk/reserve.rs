@@ -18,7 +18,9 @@ use super::purge::purge_now;
 use super::reclaim::{self, Goal, ReclaimError, room_for_snapshot};
 use super::snapshots::estimated_len;
 use crate::quorum;
-use crate::state::Core;
+use crate::state::{Core, Limits, Live, Storage};
+
+const ENABLE_PURGE: &str = ", or set autopurge.purgeInterval=1 and run zabra reload";
 
 /// The default reserve is this fraction of the disk, up to [`DEFAULT_MAX`].
 const DEFAULT_DIVISOR: u64 = 20;
@@ -40,9 +42,9 @@ fn needed(space: DiskSpace, configured: Option<u64>, is_low: bool) -> u64 {
 }
 
 /// Returns how many bytes may be written to the snapshot directory without using the reserve.
-pub(super) fn spare(core: &Core) -> u64 {
-    let configured = core.limits.settings.lock().configured.disk_reserve;
-    let space = space(&core.storage.dirs.snapshots).ok().filter(|space| space.total > 0);
+pub(super) fn spare(storage: &Storage, limits: &Limits) -> u64 {
+    let configured = limits.settings.lock().configured.disk_reserve;
+    let space = space(&storage.dirs.snapshots).ok().filter(|space| space.total > 0);
     space.map_or(u64::MAX, |space| space.free.saturating_sub(needed(space, configured, false)))
 }
 
@@ -88,7 +90,7 @@ fn volumes(core: &Core) -> Vec<Volume<'_>> {
         true => vec![(&dirs.logs, true, true)],
         false => vec![(&dirs.logs, true, false), (&dirs.snapshots, false, true)],
     };
-    let room = room_for_snapshot(estimated_len(core));
+    let room = room_for_snapshot(estimated_len(&core.db));
     let volumes = places.into_iter().filter_map(|(dir, has_logs, has_snapshots)| {
         // Some network file systems report no size at all.
         let space = space(dir).ok().filter(|space| space.total > 0)?;
@@ -132,7 +134,7 @@ fn update_limits(core: &Core, volumes: &[Volume<'_>]) {
                 dir.display(),
                 free >> 20,
                 needed >> 20,
-                if may_purge(core) { "" } else { ", or set autopurge.purgeInterval=1 and run zabra reload" }
+                if may_purge(&core.live) { "" } else { ENABLE_PURGE }
             ),
             None => info!("the disk has enough free space again, so the server accepts all requests"),
         }
@@ -140,8 +142,8 @@ fn update_limits(core: &Core, volumes: &[Volume<'_>]) {
 }
 
 /// Without autopurge, the old files may be the operator's only backup.
-fn may_purge(core: &Core) -> bool {
-    let config = core.live.config();
+fn may_purge(live: &Live) -> bool {
+    let config = live.config();
     config.storage.purge.interval.is_some() || config.storage.purge.after_snapshots
 }
 
@@ -149,7 +151,7 @@ fn may_purge(core: &Core) -> bool {
 pub(crate) fn prepare(core: &Core) {
     prune_leftovers(core, &volumes(core), &mut Attempts::default());
     if volumes(core).iter().any(|volume| volume.has_logs && volume.free < volume.needed)
-        && let Err(error) = reclaim::release_preallocation(core)
+        && let Err(error) = reclaim::release_preallocation(&core.storage)
     {
         warn!(%error, "cannot release the preallocated space of the transaction logs");
     }
@@ -188,7 +190,7 @@ fn is_due(last: Option<Instant>) -> bool {
 /// Frees space if it is short, and updates the limits.
 fn check(core: &Core, mut attempts: Attempts) -> Attempts {
     let mut now = volumes(core);
-    if may_purge(core) && now.iter().any(|volume| volume.free < volume.wanted) {
+    if may_purge(&core.live) && now.iter().any(|volume| volume.free < volume.wanted) {
         if now.iter().any(|volume| volume.free < volume.needed) && is_due(attempts.purge) {
             attempts.purge = Some(Instant::now());
             purge_now(core);
@@ -222,7 +224,7 @@ fn prune_leftovers(core: &Core, volumes: &[Volume<'_>], attempts: &mut Attempts)
         volumes.iter().map(|volume| volume.comfortable.saturating_sub(volume.free)).max().unwrap_or(0);
     if missing > 0 || is_due(attempts.prune) {
         attempts.prune = Some(Instant::now());
-        let pruned = evidence::prune(core, missing);
+        let pruned = evidence::prune(&core.storage, &core.lifecycle, missing);
         if let (Err(error), false) = (&pruned, attempts.has_prune_failed) {
             warn!(error = chain(error), "cannot remove old replaced data; check the directory's permissions");
         }
@@ -232,7 +234,7 @@ fn prune_leftovers(core: &Core, volumes: &[Volume<'_>], attempts: &mut Attempts)
 }
 
 fn reclaim(core: &Core, volumes: &[Volume<'_>]) -> Result<(), ReclaimError> {
-    let snapshot_len = estimated_len(core);
+    let snapshot_len = estimated_len(&core.db);
     let free = |volume: Option<&Volume<'_>>| volume.map_or(u64::MAX, |volume| volume.free);
     let snapshot_space = free(volumes.iter().find(|volume| volume.has_snapshots));
     let logs = volumes.iter().find(|volume| volume.has_logs);

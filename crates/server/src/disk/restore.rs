@@ -230,7 +230,9 @@ pub(super) fn load(
     info!(zxid = %loaded.zxid, nodes = loaded.nodes, "loaded the snapshot that will be restored");
     // The size of a compressed snapshot cannot be predicted.
     let len = snapshots::estimated_len_of(&loaded.tree);
-    if options::snapshot(&core.config).compression == Compression::None && !backup::has_room(core, len) {
+    if options::snapshot(&core.config).compression == Compression::None
+        && !backup::has_room(&core.storage, &core.limits, len)
+    {
         return Err(RestoreError::NoRoom(len));
     }
     let found = loaded.tree.node_count();

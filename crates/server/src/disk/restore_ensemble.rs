@@ -19,7 +19,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use tracing::warn;
-use zabra_config::Mode;
+use zabra_config::{Config, Mode};
 use zabra_proto::{AclList, CreateTxn, Txn, TxnHeader};
 use zabra_storage::{StagedRestore, TimelineOptions, begin_timeline, forget_restore_epoch, restored_zxid};
 use zabra_system::{Clock, chain};
@@ -99,7 +99,7 @@ pub(crate) fn restore(
             "cannot remove the restoreEpoch file, which is left over from the restore"
         );
     }
-    judge(base == restored_zxid(epoch), zxid, above)?;
+    verify_outcome(base == restored_zxid(epoch), zxid, above)?;
     timeline.epoch = zxid.epoch();
     core.stats.restore_time.record(millis(start.elapsed()));
     let members = wait_for_members(core, ensemble);
@@ -150,7 +150,7 @@ fn keep_server_ids(restored: &mut Tree, live: &Tree) {
 /// Waits until the leader has compared its data with that of every member that is connected or about to
 /// connect, and returns the results.
 fn wait_for_members(core: &Core, ensemble: &Ensemble) -> BTreeMap<ServerId, MemberData> {
-    let (start, limit) = (Instant::now(), outcome_timeout(core));
+    let (start, limit) = (Instant::now(), outcome_timeout(&core.config));
     loop {
         let mut members: BTreeMap<_, _> =
             ensemble.members().servers.keys().map(|id| (*id, MemberData::Absent)).collect();
@@ -177,9 +177,9 @@ fn wait_for_members(core: &Core, ensemble: &Ensemble) -> BTreeMap<ServerId, Memb
 }
 
 /// Returns the time to allow for an election, discovery and synchronization.
-fn outcome_timeout(core: &Core) -> Duration {
-    let Mode::Ensemble(settings) = &core.config.mode else { return OUTCOME_TIMEOUT_MIN };
-    let limit = core.config.sessions.tick_time.saturating_mul(settings.init_limit_ticks.saturating_mul(3));
+fn outcome_timeout(config: &Config) -> Duration {
+    let Mode::Ensemble(settings) = &config.mode else { return OUTCOME_TIMEOUT_MIN };
+    let limit = config.sessions.tick_time.saturating_mul(settings.init_limit_ticks.saturating_mul(3));
     limit.max(OUTCOME_TIMEOUT_MIN)
 }
 
@@ -188,7 +188,7 @@ fn outcome_timeout(core: &Core) -> Duration {
 ///
 /// An epoch above `above` alone proves nothing. The followers may have accepted that epoch, lost this server
 /// before its snapshot arrived, and continued with the old data.
-fn judge(is_kept: bool, zxid: Zxid, above: Epoch) -> Result<(), RestoreError> {
+fn verify_outcome(is_kept: bool, zxid: Zxid, above: Epoch) -> Result<(), RestoreError> {
     match (is_kept, zxid.epoch() > above) {
         (_, false) => Err(RestoreError::Outvoted),
         (false, true) => Err(RestoreError::Unconfirmed),
@@ -220,7 +220,7 @@ fn switch(
 
 /// Waits until this server has voted. The vote follows an fsync, which can take longer than [`VOTE_HEAD_START`].
 fn wait_for_own_vote(core: &Core) {
-    let deadline = Instant::now() + outcome_timeout(core);
+    let deadline = Instant::now() + outcome_timeout(&core.config);
     let is_leaving = || core.serving_state.lock().member.as_ref().is_some_and(|it| it.peer.is_leaving());
     while is_leaving() && Instant::now() < deadline && !core.lifecycle.is_stopping() {
         std::thread::sleep(POLL_INTERVAL);
@@ -231,7 +231,7 @@ fn wait_for_own_vote(core: &Core) {
 /// last zxid of that history, and the zxid of the snapshot on which this server's data is based. Returns
 /// `None` on timeout or if the server stops.
 fn wait_for_leader(core: &Core, ensemble: &Ensemble) -> Option<(Zxid, Zxid)> {
-    let deadline = Instant::now() + outcome_timeout(core);
+    let deadline = Instant::now() + outcome_timeout(&core.config);
     while Instant::now() < deadline && !core.lifecycle.is_stopping() {
         // Roles change only under this lock.
         let serving_state = core.serving_state.lock();
@@ -253,8 +253,8 @@ mod tests {
     fn restore_is_reported_as_failed_if_another_leader_replaced_the_data_even_though_the_epoch_increased() {
         let above = Epoch::new(70_000);
         let (low, high) = (Zxid::new(Epoch::new(4), 1), Zxid::new(Epoch::new(70_002), 1));
-        assert!(judge(true, high, above).is_ok());
-        assert!(matches!(judge(false, high, above), Err(RestoreError::Unconfirmed)));
-        assert!(matches!(judge(false, low, above), Err(RestoreError::Outvoted)));
+        assert!(verify_outcome(true, high, above).is_ok());
+        assert!(matches!(verify_outcome(false, high, above), Err(RestoreError::Unconfirmed)));
+        assert!(matches!(verify_outcome(false, low, above), Err(RestoreError::Outvoted)));
     }
 }

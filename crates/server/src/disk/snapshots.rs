@@ -14,7 +14,7 @@ use zabra_system::chain;
 use zabra_tree::Tree;
 
 use super::{completion, purge};
-use crate::state::{Core, Live, Storage};
+use crate::state::{Core, Database, Live, Storage};
 use crate::stats::{ServerStats, millis};
 use crate::{options, quorum};
 
@@ -162,7 +162,7 @@ impl SnapshotScheduler {
             return Ok(());
         }
         let interval = self.last_due.elapsed();
-        let len = estimated_len(core) as f64;
+        let len = estimated_len(&core.db) as f64;
         let rate = (len / (interval.as_secs_f64() * SHARE_OF_TIME).max(f64::MIN_POSITIVE)).max(RATE_MIN);
         self.begin(core, log, rate)
     }
@@ -220,8 +220,8 @@ pub(crate) fn take_snapshot_now(core: &Core) -> Result<SnapshotInfo, StorageErro
 }
 
 /// Returns the approximate length of an uncompressed snapshot, in bytes.
-pub(super) fn estimated_len(core: &Core) -> u64 {
-    estimated_len_of(&core.db.tree.read())
+pub(super) fn estimated_len(db: &Database) -> u64 {
+    estimated_len_of(&db.tree.read())
 }
 
 /// Like [`estimated_len`], for any tree.

@@ -123,7 +123,7 @@ fn install(
     let start = Instant::now();
     let _no_other = core.storage.snapshotting.lock();
     let dirs = &core.storage.dirs;
-    let replaced = evidence::classify(core, replaced);
+    let replaced = evidence::classify(&core.config, &core.storage, replaced);
     core.storage.integrity.trust_tree();
     Marker::UnconfirmedCopy
         .set(&*core.storage.disk, &core.config.storage.data_dir)

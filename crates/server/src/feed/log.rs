@@ -8,7 +8,7 @@ use zabra_proto::{decode_txn, normalize_txn};
 use zabra_storage::{LogReader, ReadError, StorageError, list_snapshots};
 use zabra_types::Zxid;
 
-use crate::state::{Chunk, Core, FeedState};
+use crate::state::{Chunk, Core, FeedState, Rules, Storage};
 
 /// The archiver's read position in the on-disk transaction log, kept from one read to the next.
 #[derive(Debug, Default)]
@@ -71,7 +71,7 @@ impl LogFallback {
         bytes_max: usize,
     ) -> Result<Option<Chunk>, ReadError> {
         if after < self.loaded && self.complete_after.is_none_or(|complete| after < complete) {
-            if !is_complete(core, after, self.loaded)? {
+            if !is_complete(&core.rules, &core.storage, after, self.loaded)? {
                 return Ok(None);
             }
             self.complete_after = Some(after);
@@ -84,16 +84,16 @@ impl LogFallback {
             self.reader = Some(reader);
             return Ok(Some(txns));
         }
-        let mut reader = open(core, after, last)?;
+        let mut reader = open(&core.rules, &core.storage, after, last)?;
         let txns = take(&mut reader, bytes_max)?;
         self.reader = Some(reader);
         Ok(txns)
     }
 }
 
-fn open(core: &Core, after: Zxid, last: Zxid) -> Result<LogReader, StorageError> {
-    let (disk, before) = (Arc::clone(&core.storage.disk), Zxid::from_raw(last.raw().saturating_add(1)));
-    LogReader::open_found(disk, &core.storage.dirs, after, before, core.rules.field_limit())
+fn open(rules: &Rules, storage: &Storage, after: Zxid, last: Zxid) -> Result<LogReader, StorageError> {
+    let (disk, before) = (Arc::clone(&storage.disk), Zxid::from_raw(last.raw().saturating_add(1)));
+    LogReader::open_found(disk, &storage.dirs, after, before, rules.field_limit())
 }
 
 /// Returns the next transactions, or `None` if one cannot be decoded.
@@ -118,12 +118,12 @@ fn take(reader: &mut LogReader, bytes_max: usize) -> Result<Option<Chunk>, ReadE
 ///
 /// Zxids cannot show that the end of an epoch is missing. ZooKeeper leaves such a log when it receives a
 /// leader's snapshot, which it then stores under a zxid that is not in its log.
-fn is_complete(core: &Core, after: Zxid, loaded: Zxid) -> Result<bool, ReadError> {
-    let snapshots = list_snapshots(&*core.storage.disk, &core.storage.dirs.snapshots)?;
+fn is_complete(rules: &Rules, storage: &Storage, after: Zxid, loaded: Zxid) -> Result<bool, ReadError> {
+    let snapshots = list_snapshots(&*storage.disk, &storage.dirs.snapshots)?;
     let mut expected: Vec<_> =
         snapshots.iter().rev().map(|file| file.zxid).filter(|&zxid| after < zxid && zxid <= loaded).collect();
     expected.dedup();
-    let mut reader = open(core, after, loaded)?;
+    let mut reader = open(rules, storage, after, loaded)?;
     while let Some(entry) = reader.next()? {
         expected.pop_if(|zxid| *zxid == entry.zxid);
     }

@@ -17,7 +17,7 @@ use zabra_types::{WallTime, Zxid};
 
 use crate::disk::restore::old_files_folder;
 use crate::options;
-use crate::state::Core;
+use crate::state::{Core, Rules, Storage};
 
 /// The size of the largest snapshot that is loaded beside the server's own tree. A larger one might exhaust the
 /// memory of a server that has just been recovered.
@@ -70,7 +70,7 @@ pub(super) fn find(core: &Core, applied: Zxid) -> Result<Option<FeedOrigin>, Sto
 
     // Other restores leave a snapshot with a zxid from before the timeline, and a log that leads into it.
     let Some(file) = earlier.last() else { return Ok(None) };
-    let mut log = open_log(core, file.zxid, applied.min(core.flushed_zxid()))?;
+    let mut log = open_log(&core.rules, &core.storage, file.zxid, applied.min(core.flushed_zxid()))?;
     let mut needs_replay = false;
     let first = loop {
         match log.next() {
@@ -88,9 +88,9 @@ pub(super) fn find(core: &Core, applied: Zxid) -> Result<Option<FeedOrigin>, Sto
     }))
 }
 
-fn open_log(core: &Core, after: Zxid, last: Zxid) -> Result<LogReader, StorageError> {
-    let (disk, before) = (Arc::clone(&core.storage.disk), Zxid::from_raw(last.raw().saturating_add(1)));
-    LogReader::open_range(disk, &core.storage.dirs.logs, after, before, core.rules.field_limit())
+fn open_log(rules: &Rules, storage: &Storage, after: Zxid, last: Zxid) -> Result<LogReader, StorageError> {
+    let (disk, before) = (Arc::clone(&storage.disk), Zxid::from_raw(last.raw().saturating_add(1)));
+    LogReader::open_range(disk, &storage.dirs.logs, after, before, rules.field_limit())
 }
 
 /// Writes the data at `origin` to `out` as an uncompressed snapshot, and checks the stored checksums. Returns
@@ -116,7 +116,7 @@ fn replay(core: &Core, origin: &FeedOrigin, out: &mut dyn Write) -> io::Result<(
     let no_purge = core.storage.purge_suspensions.begin();
     let loaded = load_snapshot(&*core.storage.disk, path, options::tree(&core.config), ANY_LEN);
     let mut tree = loaded.map_err(io::Error::other)?.tree;
-    let mut log = open_log(core, *zxid, origin.zxid).map_err(io::Error::other)?;
+    let mut log = open_log(&core.rules, &core.storage, *zxid, origin.zxid).map_err(io::Error::other)?;
     while let Some(entry) = log.next().map_err(io::Error::other)? {
         let (header, txn, _) = decode_txn(entry.payload).map_err(io::Error::other)?;
         tree.apply(&header, &txn, &mut ());

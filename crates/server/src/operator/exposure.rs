@@ -14,7 +14,7 @@ use zabra_types::{PeerAddress, Perms};
 
 use self::ability::{Ability, Condition};
 use super::admin::{access, bypass};
-use crate::state::Core;
+use crate::state::{Core, Database, Rules};
 
 const NO_PERMISSIONS: Perms = Perms::from_raw(0);
 
@@ -42,9 +42,9 @@ struct AclFacts {
 impl AclFacts {
     const NEW_SERVER: Self = Self { root: Perms::ALL, root_by_address: NO_PERMISSIONS, has_protected: false };
 
-    fn read(core: &Core) -> Self {
-        let has_protected = bypass::protects_from(core, &[]);
-        let tree = core.db.tree.read();
+    fn read(rules: &Rules, db: &Database) -> Self {
+        let has_protected = bypass::protects_from(rules, db, &[]);
+        let tree = db.tree.read();
         let acl = tree.get("/").map_or(NodeAcl::Dangling, |root| root.acl());
         let granted_to = |wanted: &str| match acl {
             NodeAcl::List(list) => {
@@ -53,7 +53,7 @@ impl AclFacts {
             }
             NodeAcl::Open | NodeAcl::Dangling => NO_PERMISSIONS,
         };
-        let root = if access::grants_all(&core.rules, acl, &[]) { Perms::ALL } else { granted_to("world") };
+        let root = if access::grants_all(rules, acl, &[]) { Perms::ALL } else { granted_to("world") };
         Self { root, root_by_address: granted_to("ip"), has_protected }
     }
 }
@@ -81,7 +81,7 @@ pub(crate) fn open_ports(core: &Core) -> Vec<OpenPort> {
         secure_metrics: at(bound.secure_metrics_address.get()),
         peers: own.unwrap_or_else(|| Listeners::configured(&config).peers),
     };
-    Situation { config: &config, listeners, acls: AclFacts::read(core) }.ports()
+    Situation { config: &config, listeners, acls: AclFacts::read(&core.rules, &core.db) }.ports()
 }
 
 impl Listeners {

@@ -19,7 +19,7 @@ use zabra_system::{process, version};
 
 use super::observe::metrics::{self, Metric, Value};
 use super::observe::{self, catalog};
-use crate::state::Core;
+use crate::state::{Core, Storage};
 use crate::stats::{DistributionReading, Percentiles, ServerStats, Span};
 
 /// The path of the metrics on every port that serves them.
@@ -189,18 +189,18 @@ impl MetricsPage {
         }
         self.gauge(catalog::CONFIG_FILE_INVALID, None, flag(core.live.is_file_invalid.load(Relaxed)));
         self.gauge(catalog::CONFIG_RESTART_PENDING, None, core.live.restart_pending.load(Relaxed) as f64);
-        self.disks(core);
+        self.disks(&core.storage);
         self.gauge(catalog::SNAPSHOT_FAILURES, None, core.storage.last_snapshot.failures() as f64);
-        self.gauge(catalog::LOG_WRITE_AGE_SECONDS, None, observe::log_write_age(core).as_secs_f64());
-        for certificate in observe::certificates(core) {
+        self.gauge(catalog::LOG_WRITE_AGE_SECONDS, None, observe::log_write_age(&core.storage).as_secs_f64());
+        for certificate in observe::certificates(&core.security) {
             let expiry = (certificate.expires / 1000) as f64;
             self.gauge(catalog::CERTIFICATE_EXPIRY_TIMESTAMP_SECONDS, Some(&certificate.port), expiry);
         }
     }
 
     /// Writes the free space and the size of the file systems that hold the snapshots and the logs.
-    fn disks(&mut self, core: &Core) {
-        let dirs = &core.storage.dirs;
+    fn disks(&mut self, storage: &Storage) {
+        let dirs = &storage.dirs;
         let disks = [("dataDir", &dirs.snapshots), ("dataLogDir", &dirs.logs)]
             .map(|(key, dir)| Some((key, zabra_storage::space(dir).ok()?)));
         for (key, space) in disks.iter().flatten() {

@@ -15,7 +15,7 @@ use zabra_net::quorum::locate::Locator;
 use zabra_system::Clock;
 use zabra_types::ServerId;
 
-use crate::state::{Core, Ensemble};
+use crate::state::Ensemble;
 
 const FILE_NAME: &str = "member-addresses.json";
 /// Twice the time for which the DNS server of Kubernetes caches a record.
@@ -29,14 +29,14 @@ fn path(config: &Config) -> PathBuf {
 }
 
 /// Saves the learned addresses of a stopping member.
-pub(crate) async fn save(core: &Core) {
-    let Some(election) = core.ensemble.as_ref().and_then(Ensemble::election) else { return };
+pub(crate) async fn save(config: &Config, ensemble: Option<&Ensemble>) {
+    let Some(election) = ensemble.and_then(Ensemble::election) else { return };
     let learned = election.locator().learned();
     if learned.is_empty() {
         return;
     }
     let addresses = learned.into_iter().map(|(server, address)| (server.get(), address)).collect();
-    let (path, saved): (_, Saved) = (path(&core.config), (Clock::wall().millis(), addresses));
+    let (path, saved): (_, Saved) = (path(config), (Clock::wall().millis(), addresses));
     let written = tokio::task::spawn_blocking(move || fs::write(path, serde_json::to_vec(&saved)?)).await;
     if let Err(error) = written.map_err(io::Error::other).and_then(|written| written) {
         warn!(%error, "cannot write {FILE_NAME} in dataDir; after a restart, this server finds the members only through DNS");

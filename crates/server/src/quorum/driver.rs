@@ -498,7 +498,7 @@ impl<'a> OutputExecutor<'a> {
                 let digest = core.db.tree.read().state_digest();
                 serving_state.serving.inputs.push(Input::DigestComputed { ticket, digest });
             }
-            Output::Integrity(event) => integrity::handle_event(core, event),
+            Output::Integrity(event) => integrity::handle_event(&core.config, &core.storage, event),
             Output::Fatal(why) => state::fail(core, why.to_owned()),
             // The remaining outputs were handled earlier, or have no effect before the ports are open. A
             // learner's disconnect needs no action here: its sessions stay assigned to it until another

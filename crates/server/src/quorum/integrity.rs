@@ -3,14 +3,15 @@
 use std::sync::atomic::Ordering::Relaxed;
 
 use tracing::{error, info, warn};
+use zabra_config::Config;
 use zabra_storage::Marker;
 use zabra_system::chain;
 use zabra_types::ServerId;
 use zabra_zab::IntegrityEvent;
 
-use crate::state::Core;
+use crate::state::{Core, Storage};
 
-/// Tells the Zab state machine what was known about the data before the server started.
+/// Passes the integrity markers of the previous run to the Zab state machine.
 pub(super) fn restore_markers(core: &Core) {
     let is_set = |marker: Marker| marker.is_set(&*core.storage.disk, &core.config.storage.data_dir);
     let (is_copy, is_quarantined) = (is_set(Marker::UnconfirmedCopy), is_set(Marker::Quarantined));
@@ -31,9 +32,9 @@ pub(super) fn restore_markers(core: &Core) {
 }
 
 /// Records that this member may have the only right copy, which an ordinary snapshot sync would delete.
-fn record_dispute(core: &Core) {
-    core.storage.integrity.wants_evidence.store(true, Relaxed);
-    if let Err(error) = Marker::Disputed.set(&*core.storage.disk, &core.config.storage.data_dir) {
+fn record_dispute(config: &Config, storage: &Storage) {
+    storage.integrity.wants_evidence.store(true, Relaxed);
+    if let Err(error) = Marker::Disputed.set(&*storage.disk, &config.storage.data_dir) {
         error!(
             error = chain(&error),
             "cannot record that this server's data is disputed; back it up before you restart it"
@@ -43,15 +44,14 @@ fn record_dispute(core: &Core) {
 
 /// Handles an event of the Zab state machine about this or another member's data.
 #[cold]
-pub(super) fn handle_event(core: &Core, event: IntegrityEvent) {
-    let storage = &core.storage;
+pub(super) fn handle_event(config: &Config, storage: &Storage, event: IntegrityEvent) {
     match event {
         IntegrityEvent::Agrees(zxid) => {
             info!(%zxid, "this server has the same data as a quorum");
             storage.integrity.wants_evidence.store(false, Relaxed);
             storage.integrity.trust_tree();
             for marker in [Marker::UnconfirmedCopy, Marker::Quarantined, Marker::Disputed] {
-                if let Err(error) = marker.remove(&*storage.disk, &core.config.storage.data_dir) {
+                if let Err(error) = marker.remove(&*storage.disk, &config.storage.data_dir) {
                     warn!(error = chain(&error), "cannot record that this server's data is confirmed");
                 }
             }
@@ -63,13 +63,13 @@ pub(super) fn handle_event(core: &Core, event: IntegrityEvent) {
             let consequence = if is_quarantined {
                 "it serves no clients and does not lead until it is repaired"
             } else {
-                record_dispute(core);
+                record_dispute(config, storage);
                 "it keeps serving that data, because repair.enabled is false"
             };
             error!(%zxid, last_agreed, "this server's data differs from the quorum's; {consequence}");
         }
         IntegrityEvent::Undecided(zxid) => {
-            record_dispute(core);
+            record_dispute(config, storage);
             error!(
                 %zxid,
                 "the members have different data, and no quorum shows which is right, so nothing is repaired; start any voters that are down, or compare the members' data yourself"
@@ -94,7 +94,7 @@ pub(super) fn handle_event(core: &Core, event: IntegrityEvent) {
             error!(
                 "this server's disk does not have the quorum's data either; waiting for a snapshot from the leader"
             );
-            if let Err(error) = Marker::Quarantined.set(&*storage.disk, &core.config.storage.data_dir) {
+            if let Err(error) = Marker::Quarantined.set(&*storage.disk, &config.storage.data_dir) {
                 warn!(error = chain(&error), "cannot record the quarantine, so a restart would end it");
             }
         }

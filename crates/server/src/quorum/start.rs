@@ -18,7 +18,7 @@ use super::founding::Evidence;
 use super::history::ServerHistory;
 use super::{addresses, driver, files, founding, integrity, lineage, options, oracle};
 use crate::options::{buffer_len, hash_key};
-use crate::state::{self, Core, Member, Ports};
+use crate::state::{self, Core, Journal, Member, Ports};
 
 /// Returns the limits on the transaction history kept in memory.
 pub(crate) fn recent_limits(config: &Config) -> RecentLimits {
@@ -53,16 +53,16 @@ pub(crate) fn member(
     Member::new(peer)
 }
 
-/// Records when election connections to members end, so that the console can tell since when a member is down.
-fn record_absences(core: &Core, inputs: &[Input]) {
-    let is_member = |peer| core.ensemble.as_ref().is_some_and(|own| own.members().servers.contains_key(peer));
+/// Records when election connections to members end, so that the console can show how long a member is down.
+fn record_absences(ensemble: Option<&state::Ensemble>, journal: &Journal, inputs: &[Input]) {
+    let is_member = |peer| ensemble.is_some_and(|own| own.members().servers.contains_key(peer));
     for input in inputs {
         match input {
             Input::PeerUp(peer) => {
-                core.journal.absent.lock().remove(peer);
+                journal.absent.lock().remove(peer);
             }
             Input::PeerDown(peer) if is_member(peer) => {
-                core.journal.absent.lock().entry(*peer).or_insert_with(Clock::wall);
+                journal.absent.lock().entry(*peer).or_insert_with(Clock::wall);
             }
             _ => {}
         }
@@ -82,7 +82,7 @@ pub(crate) fn begin(core: &Arc<Core>, evidence: Arc<Evidence>, stop: &watch::Rec
     let myself = Arc::downgrade(core);
     let handle_votes: HandleInputs = Arc::new(move |mut inputs| {
         if let Some(core) = Weak::upgrade(&myself) {
-            record_absences(&core, &inputs);
+            record_absences(core.ensemble.as_ref(), &core.journal, &inputs);
             founding::filter_votes(&core, &evidence, &mut inputs);
             driver::handle_inputs(&core, inputs);
         }

@@ -7,7 +7,7 @@ use tracing::info;
 use zabra_config::Config;
 
 use crate::options;
-use crate::state::{Core, Settings};
+use crate::state::{Connections, Core, Settings};
 
 /// Replaces the settings `old` with `config`. Returns the number of connections that were closed because their
 /// super user digest was removed.
@@ -22,17 +22,17 @@ pub(super) fn install(core: &Core, old: &Settings, config: Config) -> u64 {
         let voters = core.ensemble.as_ref().map_or(0, |ensemble| ensemble.members().voters().count());
         core.admission.outstanding_max.store(options::outstanding_max(&new.config, voters), Relaxed);
     }
-    close_revoked(core, old, &new)
+    close_revoked(&core.conns, old, &new)
 }
 
 /// Closes the connections that logged in with a removed `superDigest`. Their sessions stay, so the clients
 /// reconnect without the super user's rights.
-fn close_revoked(core: &Core, old: &Settings, new: &Settings) -> u64 {
+fn close_revoked(conns: &Connections, old: &Settings, new: &Settings) -> u64 {
     if old.config.access.digest.super_digest == new.config.access.digest.super_digest {
         return 0;
     }
     let mut closed = 0;
-    for conn in core.conns.all().iter().filter(|conn| new.revokes(old, &conn.identities())) {
+    for conn in conns.all().iter().filter(|conn| new.revokes(old, &conn.identities())) {
         info!(client = %conn.remote(), session = %conn.session(), "closing a connection whose superDigest was removed");
         conn.abort();
         closed += 1;

@@ -69,7 +69,7 @@ impl Reloader {
         let core = Arc::clone(&self.0);
         let reload = tokio::task::spawn_blocking(move || {
             let _reloading = core.live.reloading.lock();
-            reload_from(&core, read_file(&core).as_deref(), ReloadScope::All, &trigger, dry_run)
+            reload_from(&core, read_file(&core.config).as_deref(), ReloadScope::All, &trigger, dry_run)
         });
         reload.await.unwrap_or_else(|error| ReloadReport {
             dry_run,
@@ -90,8 +90,8 @@ impl Reloader {
     }
 }
 
-fn read_file(core: &Core) -> Result<Vec<u8>, String> {
-    let Source::File { path, .. } = &core.config.source else {
+fn read_file(config: &Config) -> Result<Vec<u8>, String> {
+    let Source::File { path, .. } = &config.source else {
         return Err(
             "the server was started without a configuration file, so there is nothing to reload".to_owned()
         );

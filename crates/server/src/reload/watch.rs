@@ -35,7 +35,7 @@ pub(crate) async fn run(core: Arc<Core>) {
 
 fn poll(core: &Core, debounce: &mut Debounce) {
     let _reloading = core.live.reloading.lock();
-    let Ok(bytes) = read_file(core) else {
+    let Ok(bytes) = read_file(&core.config) else {
         // A reload may fail while the file is missing, so check it again even if it comes back unchanged.
         return debounce.contents.clear();
     };

@@ -55,7 +55,6 @@ pub(crate) struct Core {
     pub(crate) live: Live,
     /// The rules for decoding, authorizing and preparing requests.
     pub(crate) rules: Rules,
-    /// The clocks.
     pub(crate) clock: Clock,
     /// The state machines for sessions and replication. This mutex is the first in the lock order.
     pub(crate) serving_state: Mutex<ServingState>,
@@ -69,12 +68,10 @@ pub(crate) struct Core {
     pub(crate) conns: Connections,
     /// The closed connections whose watches have yet to be removed.
     pub(crate) stale_watches: StaleWatches,
-    /// The component that sends replies and watch events to clients after each batch of transactions is
-    /// applied.
+    /// Sends replies and watch events to clients after each batch of transactions is applied.
     pub(crate) waker: Flusher,
     /// The shared state of an ensemble member. `None` on a standalone server.
     pub(crate) ensemble: Option<Ensemble>,
-    /// The server's metrics.
     pub(crate) stats: ServerStats,
     /// The limits on connections and outstanding requests.
     pub(crate) admission: AdmissionControl,
@@ -102,17 +99,7 @@ impl Core {
     /// Creates the server's shared state from its configuration and `parts`, which include the data tree
     /// recovered from disk.
     pub(crate) fn new(config: Config, parts: CoreParts) -> Self {
-        let CoreParts {
-            clock,
-            disk,
-            flusher: waker,
-            serving_state,
-            tree,
-            ensemble,
-            unusable_snapshots,
-            logins,
-            security,
-        } = parts;
+        let CoreParts { clock, serving_state, tree, ensemble, .. } = parts;
         let voters = ensemble.as_ref().map_or(0, |ensemble| ensemble.members().voters().count());
         Self {
             live: Live::new(&config),
@@ -123,13 +110,13 @@ impl Core {
             memory: MemoryGuard::default(),
             fairness: Fairness::default(),
             listing_buffer: ListingBuffer::default(),
-            storage: Storage::new(&config, disk, unusable_snapshots),
+            storage: Storage::new(&config, parts.disk, parts.unusable_snapshots),
             feed: config
                 .archive
                 .url
                 .is_some()
                 .then(|| Arc::new(FeedState::new(tree.last_zxid(), options::buffer_len(&config)))),
-            security: ServerSecurity::new(security, logins),
+            security: ServerSecurity::new(parts.security, parts.logins),
             conns: Connections::new(
                 clock,
                 options::failover(&config).heartbeat_interval(config.sessions.tick_time),
@@ -139,7 +126,7 @@ impl Core {
             clock,
             serving_state: Mutex::new(serving_state),
             db: Database::new(tree),
-            waker,
+            waker: parts.flusher,
             ensemble,
             stats: ServerStats::default(),
             endpoints: Endpoints::default(),
@@ -207,10 +194,8 @@ impl Core {
 pub(crate) struct CoreParts {
     /// The clock used for session tracking.
     pub(crate) clock: Clock,
-    /// The storage backend.
     pub(crate) disk: Arc<dyn Disk>,
-    /// The component that sends replies and watch events to clients after each batch of transactions is
-    /// applied.
+    /// Sends replies and watch events to clients after each batch of transactions is applied.
     pub(crate) flusher: Flusher,
     /// The session and replication state machines.
     pub(crate) serving_state: ServingState,

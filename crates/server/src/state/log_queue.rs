@@ -85,14 +85,7 @@ struct LogQueueState {
 
 impl fmt::Debug for LogQueueState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { orders, exclusive_work: quiet_work, is_started, thread_is_idle, closed } = self;
-        f.debug_struct("LogQueueState")
-            .field("orders", orders)
-            .field("exclusive_work", &quiet_work.is_some())
-            .field("is_started", is_started)
-            .field("thread_is_idle", thread_is_idle)
-            .field("closed", closed)
-            .finish()
+        f.debug_struct("LogQueueState").field("orders", &self.orders).finish_non_exhaustive()
     }
 }
 

@@ -58,7 +58,7 @@ pub(super) async fn authorize(
         }
         (proof, _) => proof
             .ok()
-            .and_then(|proof| authenticate(&core.live, proof, client_address(core, headers, peer)?))
+            .and_then(|proof| authenticate(&core.live, proof, client_address(&core.config, headers, peer)?))
             .ok_or((StatusCode::UNAUTHORIZED, INVALID_CREDENTIALS))?,
     };
     origin::drop_borrowed_address(&mut identities, headers, peer);
@@ -151,8 +151,8 @@ pub(crate) fn authenticate(live: &Live, header: &str, client: IpAddr) -> Option<
 
 /// Returns the client's IP address, taken from `X-Forwarded-For` if that header is enabled and present.
 /// Returns `None` if the header does not hold a valid address.
-pub(crate) fn client_address(core: &Core, headers: &HeaderMap, peer: &Peer) -> Option<IpAddr> {
-    let forwarded = headers.get("x-forwarded-for").filter(|_| core.config.access.use_x_forwarded_for);
+pub(crate) fn client_address(config: &Config, headers: &HeaderMap, peer: &Peer) -> Option<IpAddr> {
+    let forwarded = headers.get("x-forwarded-for").filter(|_| config.access.use_x_forwarded_for);
     match forwarded {
         Some(forwarded) => forwarded.to_str().ok()?.split(',').next()?.trim().parse().ok(),
         None => Some(peer.address().ip().to_canonical()),

@@ -21,7 +21,7 @@ use super::{CommandResponse, body};
 use crate::disk::backup::{self, BackupError, BackupScope, Extent};
 use crate::disk::restore::{MemberData, RestoreError, RestoreRequest};
 use crate::disk::{restore, restore_ensemble, snapshots};
-use crate::state::Core;
+use crate::state::{Core, Live, Storage};
 
 /// The warning that sequence numbers can repeat after an ensemble restore. The leader copies the current
 /// sequence counters before it writes the restored snapshot, so any numbers that it assigns to clients during
@@ -61,17 +61,17 @@ impl Rejection {
     }
 }
 
-fn admit_snapshot(core: &Core) -> Result<(), Duration> {
-    let interval = core.live.config().admin.snapshot_interval();
-    core.storage.snapshot_rate.lock().with_interval(interval).admit(Instant::now())
+fn admit_snapshot(live: &Live, storage: &Storage) -> Result<(), Duration> {
+    let interval = live.config().admin.snapshot_interval();
+    storage.snapshot_rate.lock().with_interval(interval).admit(Instant::now())
 }
 
 /// Applies the rate limit of restores. Returns whether the request was admitted only as an undo, which each
 /// restore that waited for its turn allows once.
-fn admit_restore(core: &Core, may_be_undo: bool) -> Result<bool, Duration> {
-    let interval = core.live.config().admin.rate_limiter_interval;
-    match core.storage.restore_rate.lock().with_interval(interval).admit(Instant::now()) {
-        Err(_) if may_be_undo && core.storage.may_undo_restore.swap(false, Relaxed) => Ok(true),
+fn admit_restore(live: &Live, storage: &Storage, may_be_undo: bool) -> Result<bool, Duration> {
+    let interval = live.config().admin.rate_limiter_interval;
+    match storage.restore_rate.lock().with_interval(interval).admit(Instant::now()) {
+        Err(_) if may_be_undo && storage.may_undo_restore.swap(false, Relaxed) => Ok(true),
         admitted => admitted.map(|()| false),
     }
 }
@@ -85,7 +85,7 @@ pub(crate) async fn copy(
     if !core.live.config().admin.snapshot_enabled {
         return Err(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled=false"));
     }
-    if let Err(wait) = admit_snapshot(core) {
+    if let Err(wait) = admit_snapshot(&core.live, &core.storage) {
         core.stats.snapshot_rate_limited_count.increment();
         return Err(Rejection::too_soon(wait));
     }
@@ -144,7 +144,7 @@ pub(super) async fn snapshot(
         Some(Rejection::new(StatusCode::SERVICE_UNAVAILABLE, "admin.snapshot.enabled=false"))
     } else if !core.config.storage.serialize_last_zxid {
         Some(Rejection::new(StatusCode::INTERNAL_SERVER_ERROR, NO_LAST_ZXID))
-    } else if let Err(wait) = admit_snapshot(core) {
+    } else if let Err(wait) = admit_snapshot(&core.live, &core.storage) {
         core.stats.snapshot_rate_limited_count.increment();
         Some(Rejection::too_soon(wait))
     } else {
@@ -242,7 +242,7 @@ pub(super) async fn restore(
     if let Some(refused) = refused {
         return refused.into_command_response(name);
     }
-    let is_undo = match admit_restore(core, is_true(parameters, "undo")) {
+    let is_undo = match admit_restore(&core.live, &core.storage, is_true(parameters, "undo")) {
         Ok(is_undo) => is_undo,
         Err(wait) => {
             core.stats.restore_rate_limited_count.increment();
@@ -293,7 +293,7 @@ pub(super) async fn restore(
                     StatusCode::INSUFFICIENT_STORAGE
                 }
                 RestoreError::Interrupted | RestoreError::Outvoted => {
-                    // The operator is told to try again, which the rate limit would refuse.
+                    // The operator is asked to try again, which the rate limit would refuse.
                     core.storage.restore_rate.lock().reset();
                     StatusCode::SERVICE_UNAVAILABLE
                 }

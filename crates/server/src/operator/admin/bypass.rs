@@ -10,7 +10,7 @@ use zabra_config::{ClientAuth, Config};
 use zabra_types::Identity;
 
 use super::access;
-use crate::state::Core;
+use crate::state::{Core, Database, Rules};
 
 macro_rules! refusal {
     ($reason:literal) => {
@@ -57,7 +57,7 @@ impl BypassPermit {
             Ok(())
         } else if enforces_authentication(&config, has_plain_port) {
             Err(ENFORCED)
-        } else if protects_from(core, who) {
+        } else if protects_from(&core.rules, &core.db, who) {
             Err(PROTECTED)
         } else {
             Ok(())
@@ -75,8 +75,8 @@ impl BypassPermit {
 }
 
 /// Returns whether the ACL of a znode outside `/zookeeper` denies a permission to `who`. May block.
-pub(crate) fn protects_from(core: &Core, who: &[Identity]) -> bool {
-    core.db.has_client_acl(|acl| !access::grants_all(&core.rules, acl, who))
+pub(crate) fn protects_from(rules: &Rules, db: &Database, who: &[Identity]) -> bool {
+    db.has_client_acl(|acl| !access::grants_all(rules, acl, who))
 }
 
 /// Returns whether clients need a login or a certificate.

@@ -44,7 +44,7 @@ const NOT_SUPER_USER: &str = "on the client port, this command needs the super u
 const NOT_ENFORCED_SCHEME: &str = "this server requires clients to authenticate with another scheme \
      (enforce.auth.schemes or sessionRequireClientSASLAuth); use the admin port";
 
-/// Returns whether a connection's first bytes are an admin command, or `None` if more bytes are needed to tell.
+/// Returns whether a connection's first bytes are an admin command, or `None` if more bytes are needed.
 pub(crate) fn recognize(bytes: &[u8]) -> Option<bool> {
     if REQUEST_STARTS.iter().any(|start| bytes.starts_with(start)) {
         return Some(true);
@@ -85,7 +85,7 @@ async fn handle(
             core.stats.auth_failed_count.increment();
             warn!(client = %peer.address(), command = name, why, "an admin command was refused");
         }
-        let fields = survey::whereabouts(core);
+        let fields = survey::whereabouts(&core.endpoints);
         return CommandResponse { fields, ..CommandResponse::failure(name, status, why) }.into_response();
     }
     let caller = Caller {

@@ -19,7 +19,7 @@ use crate::operator::observe::clients::{ClientView, clients};
 use crate::operator::observe::metrics::{self, FlatValue};
 use crate::operator::observe::sessions::{self, GlobalSessions, TrackedSessions};
 use crate::operator::observe::{self, configuration, sizes, watches};
-use crate::state::{ClientPortKind, Connections, Core, Storage};
+use crate::state::{ClientPortKind, Connections, Core, Database, Storage};
 use crate::stats::{SizesReading, Span};
 
 /// An admin command.
@@ -162,8 +162,12 @@ pub(super) static COMMANDS: &[Command] = &[
             ("num_total_watches", summary.watches.into()),
         ])
     }),
-    while_serving(&["watches", "wchc"], watches_by_session),
-    while_serving(&["watches_by_path", "wchp"], watches_by_path),
+    while_serving(&["watches", "wchc"], |core, _| {
+        fields([("session_id_to_watched_paths", grouped_watches(&core.db, &core.conns, WatchOrder::ByConn))])
+    }),
+    while_serving(&["watches_by_path", "wchp"], |core, _| {
+        fields([("path_to_session_ids", grouped_watches(&core.db, &core.conns, WatchOrder::ByPath))])
+    }),
     always(&["zabstate"], members::zab_state),
 ];
 
@@ -304,7 +308,7 @@ fn newest_snapshot(storage: &Storage) -> Option<(i64, i64)> {
 fn monitor(core: &Core, _: &Parameters) -> Fields {
     let mut shown =
         fields([("version", version::full().into()), ("server_state", observe::mode(core).into())]);
-    if let Some(state) = observe::ensemble::peer_state(core) {
+    if let Some(state) = observe::ensemble::peer_state(core.ensemble.as_ref()) {
         shown.insert("peer_state".to_owned(), state.into());
     }
     if let Some(master) = observe::ensemble::observer_master(core) {
@@ -399,17 +403,9 @@ fn system_properties(core: &Core, _: &Parameters) -> Fields {
     all.into_iter().map(|(key, value)| (key, value.into())).collect()
 }
 
-fn watches_by_session(core: &Core, _: &Parameters) -> Fields {
-    fields([("session_id_to_watched_paths", grouped_watches(core, WatchOrder::ByConn))])
-}
-
-fn watches_by_path(core: &Core, _: &Parameters) -> Fields {
-    fields([("path_to_session_ids", grouped_watches(core, WatchOrder::ByPath))])
-}
-
-fn grouped_watches(core: &Core, order: WatchOrder) -> Value {
+fn grouped_watches(db: &Database, conns: &Connections, order: WatchOrder) -> Value {
     let (by_path, mut groups) = (order == WatchOrder::ByPath, Vec::<(String, Vec<Value>)>::new());
-    watches::list(core, order, |watch| {
+    watches::list(db, conns, order, |watch| {
         let (session, path) = (watch.session.raw(), watch.path);
         if watch.starts_group {
             groups.push((if by_path { path.to_owned() } else { session.to_string() }, Vec::new()));

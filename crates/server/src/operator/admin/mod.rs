@@ -153,7 +153,7 @@ async fn run(admin: &Arc<Admin>, peer: &Peer, name: &str, is_post: bool, request
         return CommandResponse::failure(name, StatusCode::OK, NOT_SERVING).into_response();
     }
     let core = &admin.core;
-    let ip = access::client_address(core, request.headers(), peer).unwrap_or(peer.address().ip());
+    let ip = access::client_address(&core.config, request.headers(), peer).unwrap_or(peer.address().ip());
     let mut caller = Caller { user: None, ip, is_trusted: false };
     let mut permit = BypassPermit::WhileUnprotected(Vec::new());
     if !matches!(command.action, Action::Report(_)) {

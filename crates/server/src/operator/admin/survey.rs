@@ -12,7 +12,7 @@ use super::request::Parameters;
 use crate::disk::lookup::{self, Lookup};
 use crate::operator::observe;
 use crate::options;
-use crate::state::Core;
+use crate::state::{Core, Endpoints};
 
 pub(super) fn report(core: &Core, parameters: &Parameters) -> Fields {
     let ensemble = core.ensemble.as_ref();
@@ -65,13 +65,12 @@ pub(super) fn report(core: &Core, parameters: &Parameters) -> Fields {
         "data_log_dir": storage.data_log_dir.display().to_string(),
     });
     let fields = fields.as_object().into_iter().flatten().map(|(name, value)| (name.clone(), value.clone()));
-    fields.chain(whereabouts(core)).collect()
+    fields.chain(whereabouts(&core.endpoints)).collect()
 }
 
 /// Returns response fields that describe this server's admin port. A tool that is connected to a client port
 /// uses them to find the admin port.
-pub(super) fn whereabouts(core: &Core) -> Fields {
-    let endpoints = &core.endpoints;
+pub(super) fn whereabouts(endpoints: &Endpoints) -> Fields {
     fields([
         ("admin_port", endpoints.admin_address.get().map(|address| address.port()).into()),
         ("instance", format!("{:016x}", endpoints.instance.get_or_init(options::random)).into()),

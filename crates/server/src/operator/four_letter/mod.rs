@@ -13,6 +13,7 @@ use tracing::debug;
 use zabra_config::Config;
 
 use crate::state::{Conn, Core};
+use crate::stats::ServerStats;
 
 /// A supported four-letter word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,7 +157,7 @@ pub(crate) fn respond(core: &Arc<Core>, conn: &Arc<Conn>, word: FourLetterWord, 
     } else {
         format!("{} is not executed because it is not in the whitelist.\n", word.name())
     };
-    finish(core, conn, text);
+    finish(&core.stats, conn, text);
     true
 }
 
@@ -166,19 +167,19 @@ async fn respond_in_background(core: Arc<Core>, conn: Arc<Conn>, word: FourLette
     let Ok(_turn) = turn else { return conn.abort() };
     let shared = Arc::clone(&core);
     match spawn_blocking(move || text::response(&shared, word, &[])).await {
-        Ok(text) => finish(&core, &conn, text),
+        Ok(text) => finish(&core.stats, &conn, text),
         Err(_) => conn.abort(),
     }
     conn.wake();
 }
 
-fn finish(core: &Core, conn: &Conn, text: String) {
+fn finish(stats: &ServerStats, conn: &Conn, text: String) {
     let mut outbox = conn.outbox();
     // The response is the connection's only output.
     outbox.bytes = text.into_bytes();
     outbox.closing = true;
     outbox.stats.sent += 1;
-    core.stats.packets_sent.increment();
+    stats.packets_sent.increment();
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The responses to four-letter words, formatted exactly like ZooKeeper's.
 
 use std::fmt::{Display, Write};
+use std::sync::atomic::AtomicI64;
 use std::sync::atomic::Ordering::Relaxed;
 
 use zabra_node::WatchOrder;
@@ -13,7 +14,7 @@ use crate::operator::observe::clients::{ClientView, clients};
 use crate::operator::observe::metrics::{self, FlatValue};
 use crate::operator::observe::sessions::{self, GlobalSessions, TrackedSessions};
 use crate::operator::observe::{self, NOT_SERVING, date, escape, sizes, watches};
-use crate::state::{Core, Database};
+use crate::state::{Connections, Core, Database};
 use crate::stats::Span;
 
 /// Builds the response to a whitelisted four-letter word. `rest` is the input that followed the word.
@@ -22,7 +23,7 @@ pub(super) fn response(core: &Core, word: FourLetterWord, rest: &[u8]) -> String
     match word {
         FourLetterWord::Ruok => out.put("imok"),
         FourLetterWord::Gtmk => out.put(core.trace_mask.load(Relaxed)),
-        FourLetterWord::Stmk => set_trace_mask(core, rest, &mut out),
+        FourLetterWord::Stmk => set_trace_mask(&core.trace_mask, rest, &mut out),
         FourLetterWord::Envi => environment(&mut out),
         // Close without a response.
         FourLetterWord::TelnetClose => {}
@@ -73,8 +74,8 @@ pub(super) fn response(core: &Core, word: FourLetterWord, rest: &[u8]) -> String
                 summary.connections, summary.paths, summary.watches
             ));
         }
-        FourLetterWord::Wchc => watches_by_session(core, &mut out),
-        FourLetterWord::Wchp => watches_by_path(core, &mut out),
+        FourLetterWord::Wchc => watches_by_session(&core.db, &core.conns, &mut out),
+        FourLetterWord::Wchp => watches_by_path(&core.db, &core.conns, &mut out),
         FourLetterWord::Mntr => monitor(core, &mut out),
     }
     // Only `srvr+` gets these lines, because programs parse the response to `srvr`.
@@ -113,10 +114,10 @@ impl Text {
     }
 }
 
-fn set_trace_mask(core: &Core, rest: &[u8], out: &mut Text) {
+fn set_trace_mask(trace_mask: &AtomicI64, rest: &[u8], out: &mut Text) {
     let Some(&mask) = rest.first_chunk::<8>() else { return };
     let mask = i64::from_be_bytes(mask);
-    core.trace_mask.store(mask, Relaxed);
+    trace_mask.store(mask, Relaxed);
     out.put(mask);
 }
 
@@ -142,7 +143,7 @@ fn configuration(core: &Core, out: &mut Text) {
     out.pair("maxSessionTimeout", view.max_session_timeout_ms);
     out.pair("clientPortListenBacklog", view.listen_backlog);
     out.pair("serverId", view.server_id);
-    if let Some(member) = observe::configuration::read_member(core) {
+    if let Some(member) = observe::configuration::read_member(&core.config, core.ensemble.as_ref()) {
         out.pair("initLimit", member.init_limit);
         out.pair("syncLimit", member.sync_limit);
         out.pair("electionAlg", ELECTION_ALGORITHM);
@@ -284,8 +285,8 @@ fn dump(core: &Core, out: &mut Text) {
     }
 }
 
-fn watches_by_session(core: &Core, out: &mut Text) {
-    watches::list(core, WatchOrder::ByConn, |watch| {
+fn watches_by_session(db: &Database, conns: &Connections, out: &mut Text) {
+    watches::list(db, conns, WatchOrder::ByConn, |watch| {
         if watch.starts_group {
             out.line(watch.session);
         }
@@ -294,8 +295,8 @@ fn watches_by_session(core: &Core, out: &mut Text) {
     out.line("");
 }
 
-fn watches_by_path(core: &Core, out: &mut Text) {
-    watches::list(core, WatchOrder::ByPath, |watch| {
+fn watches_by_path(db: &Database, conns: &Connections, out: &mut Text) {
+    watches::list(db, conns, WatchOrder::ByPath, |watch| {
         if watch.starts_group {
             out.line(escape::line(watch.path));
         }
@@ -309,7 +310,7 @@ fn monitor(core: &Core, out: &mut Text) {
         |key: &str, value: &dyn Display| out.line(format_args!("zk_{}\t{value}", escape::metric_name(key)));
     line("version", &version::full());
     line("server_state", &observe::mode(core));
-    if let Some(state) = observe::ensemble::peer_state(core) {
+    if let Some(state) = observe::ensemble::peer_state(core.ensemble.as_ref()) {
         line("peer_state", &state);
     }
     if let Some(master) = observe::ensemble::observer_master(core) {

@@ -15,7 +15,7 @@ use zabra_types::SessionId;
 
 use super::session_text;
 use super::tiers::rounded;
-use crate::state::Core;
+use crate::state::Connections;
 
 /// The interval between samples.
 const PERIOD: Duration = Duration::from_secs(5);
@@ -36,8 +36,8 @@ pub(super) struct Client {
 type Counts = HashMap<Client, u64>;
 
 /// Returns the received packet count of each open connection that has a session.
-pub(super) fn counts(core: &Core) -> Counts {
-    let conns = core.conns.all();
+pub(super) fn counts(conns: &Connections) -> Counts {
+    let conns = conns.all();
     let counts = conns.iter().filter(|conn| conn.session() != SessionId::NONE).map(|conn| {
         let client = Client { session: conn.session(), address: conn.remote() };
         (client, conn.outbox().stats.received)

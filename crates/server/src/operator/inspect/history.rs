@@ -14,7 +14,7 @@ use super::Inspector;
 use super::busy::{self, BusiestClients};
 use super::ephemerals::EphemeralsCache;
 use super::tiers::{self, Tiers, rounded};
-use crate::state::Core;
+use crate::state::{Connections, Core};
 use crate::stats::{Distribution, DistributionReading, Mark, ServerStats};
 
 /// The interval between samples.
@@ -51,10 +51,10 @@ impl Recorder {
         Self { samples: Mutex::default(), busy: Mutex::new(BusiestClients::new(now)) }
     }
 
-    fn count_clients(&self, core: &Core, now: Instant) {
+    fn count_clients(&self, conns: &Connections, now: Instant) {
         let mut busy = self.busy.lock();
         if busy.is_due(now) {
-            busy.record(busy::counts(core), now);
+            busy.record(busy::counts(conns), now);
         }
     }
 
@@ -69,7 +69,7 @@ impl Recorder {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // Skip the first tick, which completes immediately.
         ticks.tick().await;
-        let mut last = PreviousSample::new(&core);
+        let mut last = PreviousSample::new(&core.stats);
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}
@@ -77,7 +77,7 @@ impl Recorder {
             }
             core.stats.paths.shrink_gap_if_slow(Instant::now());
             ephemerals.evict_expired();
-            self.count_clients(&core, Instant::now());
+            self.count_clients(&core.conns, Instant::now());
             let passed = last.at.elapsed();
             let mut sample = last.sample(&core);
             let mut samples = self.samples.lock();
@@ -112,8 +112,8 @@ struct PreviousSample {
 }
 
 impl PreviousSample {
-    fn new(core: &Core) -> Self {
-        let ServerStats { readlatency, updatelatency, fsynctime, .. } = &core.stats;
+    fn new(stats: &ServerStats) -> Self {
+        let ServerStats { readlatency, updatelatency, fsynctime, .. } = stats;
         let marked = |distribution: &Distribution| {
             let mut mark = Mark::default();
             distribution.since(&mut mark);
@@ -124,9 +124,9 @@ impl PreviousSample {
             reads: marked(readlatency),
             writes: marked(updatelatency),
             syncs: marked(fsynctime),
-            expired: core.stats.stale_sessions_expired.get(),
-            slow_syncs: core.stats.fsync_threshold_exceed_count.get(),
-            refused: core.stats.connection_rejected.get(),
+            expired: stats.stale_sessions_expired.get(),
+            slow_syncs: stats.fsync_threshold_exceed_count.get(),
+            refused: stats.connection_rejected.get(),
             cpu_seconds: process::footprint().map(|footprint| footprint.cpu_seconds),
         }
     }

@@ -138,7 +138,7 @@ impl Inspector {
     /// # Errors
     /// Fails if an `Authorization` header is present but does not authenticate the caller.
     pub fn identify(&self, headers: &HeaderMap, peer: &Peer) -> Result<(Vec<Identity>, bool), UnknownLogin> {
-        let address = access::client_address(&self.core, headers, peer);
+        let address = access::client_address(&self.core.config, headers, peer);
         let mut identities: Vec<_> = address.map(zabra_auth::ip_identity).into_iter().collect();
         origin::drop_borrowed_address(&mut identities, headers, peer);
         let Some(proof) = headers.get(axum::http::header::AUTHORIZATION) else {
@@ -176,7 +176,7 @@ impl Inspector {
     /// Returns the caller's address: the connection's peer, or the address in a trusted `X-Forwarded-For`
     /// header.
     pub fn caller_address(&self, headers: &HeaderMap, peer: &Peer) -> IpAddr {
-        access::client_address(&self.core, headers, peer)
+        access::client_address(&self.core.config, headers, peer)
             .unwrap_or_else(|| peer.address().ip().to_canonical())
     }
 

@@ -157,7 +157,7 @@ impl Inspector {
         // Read the packet counts while holding the `busy` lock, so that they are never older than the last
         // sample that the background recorder stored.
         let busy = self.recorder.busy.lock();
-        let clients = busy.busiest(&busy::counts(&self.core), Instant::now(), BUSY_MAX);
+        let clients = busy.busiest(&busy::counts(&self.core.conns), Instant::now(), BUSY_MAX);
         drop(busy);
         let conns = self.core.conns.all();
         let logins = |conn: &Arc<Conn>| -> Vec<_> {

@@ -92,7 +92,7 @@ fn status(core: &Core) -> ServerStatus {
         },
         settings: Settings {
             file_invalid: core.live.is_file_invalid.load(Relaxed),
-            certificates: observe::certificates(core),
+            certificates: observe::certificates(&core.security),
         },
         integrity: integrity(core),
         lineage: observe::lineage::describe(&quorum::history_status(core).unwrap_or_default()),
@@ -147,6 +147,6 @@ fn resources(core: &Core) -> Resources {
             clients_reached: core.memory.clients.is_scarce(),
         }),
         disk_reserve_reached: core.limits.is_disk_low(),
-        log_write_ms: millis(observe::log_write_age(core)),
+        log_write_ms: millis(observe::log_write_age(&core.storage)),
     }
 }

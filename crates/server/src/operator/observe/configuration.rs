@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use zabra_config::properties::Properties;
 use zabra_config::{Config, Mode, PeerAddress, PeerRole, is_secret, without_pasted_keys};
 
-use crate::state::Core;
+use crate::state::{Core, Ensemble};
 use crate::stats::millis;
 
 /// The settings in the form that ZooKeeper reports them.
@@ -67,8 +67,8 @@ pub(crate) struct MemberView {
 }
 
 /// Returns the ensemble settings, or `None` if this server is standalone.
-pub(crate) fn read_member(core: &Core) -> Option<MemberView> {
-    let (Some(ensemble), Mode::Ensemble(settings)) = (&core.ensemble, &core.config.mode) else { return None };
+pub(crate) fn read_member(config: &Config, ensemble: Option<&Ensemble>) -> Option<MemberView> {
+    let (Some(ensemble), Mode::Ensemble(settings)) = (ensemble, &config.mode) else { return None };
     let members = ensemble.members();
     let ports = |port: fn(&PeerAddress) -> u16| {
         let addresses = members.servers.get(&ensemble.id()).map_or(&[][..], |own| &own.addresses);

@@ -4,7 +4,7 @@ use zabra_node::ServingRole;
 use zabra_types::ServerId;
 use zabra_zab::{LearnerPhase, LearnerStatus, Role};
 
-use crate::state::Core;
+use crate::state::{Core, Ensemble};
 
 /// The leader's view of its learners.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,8 +48,8 @@ pub(crate) fn learners(core: &Core) -> Option<Learners> {
 
 /// Returns this server's role and Zab phase (`QuorumPeer.getDetailedPeerState`), or `None` if it is
 /// standalone.
-pub(crate) fn peer_state(core: &Core) -> Option<&'static str> {
-    Some(match core.ensemble.as_ref()?.role() {
+pub(crate) fn peer_state(ensemble: Option<&Ensemble>) -> Option<&'static str> {
+    Some(match ensemble?.role() {
         Role::Looking => "looking",
         Role::PreparingToLead => "leading - discovery",
         Role::Leading(_) => "leading - broadcast",
@@ -60,8 +60,8 @@ pub(crate) fn peer_state(core: &Core) -> Option<&'static str> {
 }
 
 /// Returns the leader's id if this server is an observer that is following a leader, and `None` otherwise.
-pub(crate) fn observed_leader(core: &Core) -> Option<ServerId> {
-    match core.ensemble.as_ref()?.role() {
+pub(crate) fn observed_leader(ensemble: Option<&Ensemble>) -> Option<ServerId> {
+    match ensemble?.role() {
         Role::Observing { leader, .. } => Some(leader),
         _ => None,
     }
@@ -70,6 +70,6 @@ pub(crate) fn observed_leader(core: &Core) -> Option<ServerId> {
 /// Returns the leader or follower that this observer receives transactions from, or `None` if this server is
 /// not observing.
 pub(crate) fn observer_master(core: &Core) -> Option<ServerId> {
-    observed_leader(core)?;
+    observed_leader(core.ensemble.as_ref())?;
     core.serving_state.lock().member.as_ref()?.peer.learner_master()
 }

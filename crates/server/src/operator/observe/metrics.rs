@@ -10,7 +10,7 @@ use zabra_zab::{Agreement, Role};
 
 use super::{catalog, ensemble};
 use crate::quorum;
-use crate::state::{Core, Database};
+use crate::state::{Core, Database, Limits};
 use crate::stats::{
     DistributionReading, Meter, Namespace, Percentiles, ServerStats, Span, SummaryReading, millis,
 };
@@ -136,7 +136,7 @@ pub(crate) fn read(core: &Core, span: Span) -> Vec<Metric> {
     metrics.extend(quotas(&core.db));
     metrics.extend(integrity(core));
     metrics.extend(histories(core));
-    metrics.extend(limits(core));
+    metrics.extend(limits(&core.limits));
     metrics.extend(memory_guard(core));
     let paced = core.fairness.paced_count.get();
     metrics.extend((paced > 0).then(|| plain(catalog::PACED_WRITES, Value::Counter(paced))));
@@ -200,8 +200,7 @@ fn ensemble_gauges(core: &Core) -> Vec<Metric> {
 
 /// Returns the metrics of limit rules and the disk reserve. They appear when either first takes effect, so that
 /// other servers report exactly ZooKeeper's metrics.
-fn limits(core: &Core) -> Vec<Metric> {
-    let limits = &core.limits;
+fn limits(limits: &Limits) -> Vec<Metric> {
     if limits.generation() == 0 {
         return Vec::new();
     }

@@ -19,7 +19,7 @@ use zabra_admin_api::{Certificate, Role};
 use zabra_config::{Config, MetricsProvider};
 use zabra_node::ServingRole;
 
-use crate::state::{Connections, Core};
+use crate::state::{Connections, Core, ServerSecurity, Storage};
 use crate::stats::ServerStats;
 
 /// The response to commands while the server is not serving clients.
@@ -36,7 +36,9 @@ pub(crate) fn role(core: &Core) -> Role {
         _ if core.lifecycle.is_read_only() => Role::ReadOnly,
         ServingRole::Standalone(_) => Role::Standalone,
         ServingRole::Leading(_) => Role::Leader,
-        ServingRole::Learning(_) if ensemble::observed_leader(core).is_some() => Role::Observer,
+        ServingRole::Learning(_) if ensemble::observed_leader(core.ensemble.as_ref()).is_some() => {
+            Role::Observer
+        }
         ServingRole::Learning(_) => Role::Follower,
         ServingRole::ReadOnly => Role::ReadOnly,
         ServingRole::Looking(_) => Role::Looking,
@@ -44,13 +46,13 @@ pub(crate) fn role(core: &Core) -> Role {
 }
 
 /// Returns how long the log thread has been waiting for the disk, or zero if it is not writing.
-pub(crate) fn log_write_age(core: &Core) -> Duration {
-    core.storage.log_write_began.lock().map_or(Duration::ZERO, |began| began.elapsed())
+pub(crate) fn log_write_age(storage: &Storage) -> Duration {
+    storage.log_write_began.lock().map_or(Duration::ZERO, |began| began.elapsed())
 }
 
 /// Returns the server's own certificate on each port that uses TLS.
-pub(crate) fn certificates(core: &Core) -> Vec<Certificate> {
-    let certificates = core.security.ports.secured().into_iter().filter_map(|port| {
+pub(crate) fn certificates(security: &ServerSecurity) -> Vec<Certificate> {
+    let certificates = security.ports.secured().into_iter().filter_map(|port| {
         // The server's own certificate is first in the chain.
         let expires =
             port.tls.certificates().first()?.not_after.duration_since(SystemTime::UNIX_EPOCH).ok()?;

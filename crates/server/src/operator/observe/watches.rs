@@ -3,7 +3,7 @@
 use zabra_node::{WatchCursor, WatchOrder};
 use zabra_types::SessionId;
 
-use crate::state::{Core, Database};
+use crate::state::{Connections, Database};
 
 /// The totals that `wchs` reports.
 pub(crate) struct WatchSummary {
@@ -30,10 +30,15 @@ pub(crate) struct ListedWatch<'a> {
 }
 
 /// Visits the watches of all open connections.
-pub(crate) fn list(core: &Core, order: WatchOrder, mut visit: impl FnMut(ListedWatch<'_>)) {
+pub(crate) fn list(
+    db: &Database,
+    conns: &Connections,
+    order: WatchOrder,
+    mut visit: impl FnMut(ListedWatch<'_>),
+) {
     let (mut last_session, mut last_path) = (None, None::<String>);
-    core.db.scan_watches(WatchCursor::all(order), |conn, path| {
-        let Some(session) = core.conns.get(conn).map(|conn| conn.session()) else { return };
+    db.scan_watches(WatchCursor::all(order), |conn, path| {
+        let Some(session) = conns.get(conn).map(|conn| conn.session()) else { return };
         let starts_group = match order {
             WatchOrder::ByConn => last_session != Some(session),
             WatchOrder::ByPath => last_path.as_deref() != Some(path),
