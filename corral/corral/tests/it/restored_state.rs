@@ -1,9 +1,43 @@
-//! Restores an older cluster state under simulated VMs whose volumes have moved since.
+//! Loses and restores the cluster state under simulated VMs.
 
+use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use crate::cloud::Cloud;
 use crate::user::until;
+
+#[track_caller]
+fn assert_founds_no_cloud(data: &Path, options: &[&str]) {
+    let mut up = Command::new("timeout");
+    up.args(["60", crate::corral_bin(), "up", "--pretend", "--port", "0"]).args(options);
+    let said = String::from_utf8(up.env("CORRAL_DATA", data).output().unwrap().stderr).unwrap();
+    assert!(said.contains("has no cluster state") && said.contains("restore-state.md"), "{said}");
+}
+
+#[test]
+fn host_that_has_lost_the_cluster_state_founds_no_empty_cloud() {
+    let home = tempfile::tempdir().unwrap();
+    let [data, backup] = ["data", "backup"].map(|name| home.path().join(name));
+    let cloud = Cloud::start(&data);
+    cloud.line_ok("run hello --name db");
+    assert!(cloud.end("TERM"));
+    fs::rename(data.join("records/version-2"), &backup).unwrap();
+    fs::remove_dir_all(data.join("records")).unwrap();
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let empty = runtime.block_on(zabra_embedded::Server::start()).unwrap();
+    let address = format!("127.0.0.1:{}", zabra_testkit::free_ports(7).unwrap().start);
+    let key = data.join("corral.key");
+    let networked = ["--address", &address, "--key", key.to_str().unwrap()];
+    assert_founds_no_cloud(&data, &[]);
+    assert_founds_no_cloud(&data, &[&["--hosts", &address], &networked[..]].concat());
+    assert_founds_no_cloud(&data, &[&["--ensemble", &empty.connect_string()], &networked[..]].concat());
+
+    fs::create_dir_all(data.join("records")).unwrap();
+    fs::rename(&backup, data.join("records/version-2")).unwrap();
+    assert!(Cloud::start(&data).line_ok("ls").contains("Running"));
+}
 
 #[test]
 #[ignore = "restarts three hosts twice, which takes about a minute"]
@@ -11,7 +45,7 @@ fn vm_does_not_start_on_a_disk_that_was_replaced_after_the_backup() {
     let home = tempfile::tempdir().unwrap();
     let (key, address) =
         (home.path().join("key"), format!("127.0.0.1:{}", zabra_testkit::free_ports(7).unwrap().start));
-    std::fs::write(&key, "of this test").unwrap();
+    fs::write(&key, "of this test").unwrap();
     let start = |name: &str, roles: &str| {
         Cloud::start_with(&home.path().join(name), |up| {
             match name {
@@ -35,7 +69,7 @@ fn vm_does_not_start_on_a_disk_that_was_replaced_after_the_backup() {
 
     // The storage host stays down, so the old disk remains.
     let (cloud, host) = (start("records", "api,controller"), start("host", "agent"));
-    let host_id = std::fs::read_to_string(home.path().join("host/host.id")).unwrap();
+    let host_id = fs::read_to_string(home.path().join("host/host.id")).unwrap();
     let [id, old] = ["id", "path"].map(|field| old[field].as_str().unwrap().to_owned());
     cloud.line_ok(&format!("volume move db {host_id}"));
     let new = volume(&cloud)["path"].as_str().unwrap().to_owned();
@@ -56,7 +90,7 @@ fn vm_does_not_start_on_a_disk_that_was_replaced_after_the_backup() {
     cloud.line_ok("start db");
     assert_eq!(volume(&cloud)["path"], *new);
     until("the old disk and its record are gone", || {
-        let switches = std::fs::read_to_string(home.path().join("host/switches.json")).unwrap();
+        let switches = fs::read_to_string(home.path().join("host/switches.json")).unwrap();
         (switches == "{}" && !home.path().join(format!("pool/volumes/{old}.qcow2")).exists()).then_some(())
     });
 }

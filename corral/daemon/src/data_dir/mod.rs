@@ -3,6 +3,7 @@
 pub mod api_file;
 pub(crate) mod keyring;
 
+use std::fmt::Display;
 use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -52,9 +53,23 @@ pub(crate) fn own_id(data: &Path) -> Result<HostId, Failure> {
     Ok(id)
 }
 
+/// Returns whether this host has been part of a cloud. Every release saves the host's ID only once the cloud exists.
+pub(crate) fn is_member(data: &Path) -> bool {
+    data.join("host.id").exists()
+}
+
+/// Returns the error for a host that would found an empty cloud beside the VMs and disks of its own.
+pub(crate) fn state_is_missing(place: impl Display) -> Failure {
+    Failure::Local(format!(
+        "this host belongs to a cloud, but {place} has no cluster state, so the host would found a second cloud. If other \
+         servers have the state, name them with --join or --ensemble. Otherwise restore the cluster state from a backup \
+         (docs/corral/restore-state.md). For a new cloud without the old VMs, choose another --data"
+    ))
+}
+
 /// Returns whether a data directory holds a cloud's state or belongs to one of its hosts.
 pub(crate) fn has_cloud(data: &Path) -> bool {
-    data.join("records").exists() || data.join("host.id").exists()
+    data.join("records").exists() || is_member(data)
 }
 
 /// The file that exists if the last start in a data directory simulated VMs. `corral doctor` does not read the

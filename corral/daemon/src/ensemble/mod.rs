@@ -48,6 +48,7 @@ pub use self::recovery::Recovery;
 use self::server::{DISK_RESERVE_BYTES, Members, Server, TlsMode};
 use self::transport::{EnsembleFiles, Transport, renew_reader_certificate};
 use crate::data_dir::keyring::Keyring;
+use crate::data_dir::{is_member, state_is_missing};
 use crate::failure::Failure;
 use crate::files::make_private;
 use crate::http::host_port::HostPort;
@@ -262,7 +263,7 @@ impl Ensemble {
                     "This host has no data, and does not vote while any host remembers the cloud. If most voters have lost \
                      their data, run `corral voters recover` on one that has not. If all have, restore a backup."
                 );
-            } else if self.data.join("host.id").exists() {
+            } else if is_member(&self.data) {
                 say!(
                     "If other hosts have replaced them, pass those hosts with --join. If most of them are lost for good, run \
                      `corral voters recover` on a surviving one."
@@ -524,8 +525,8 @@ async fn start_standalone(data: &Path) -> Result<zabra_embedded::Server, Failure
             comma_separated(roster.servers.values())
         )));
     }
-    if !records.has_data() && !load_known(data)?.servers.is_empty() {
-        return Err(start::state_is_missing(records));
+    if !records.has_data() && (is_member(data) || !load_known(data)?.servers.is_empty()) {
+        return Err(state_is_missing(records.path().display()));
     }
     let directory = records.path();
     // The server's files hold the secret keys of all users.

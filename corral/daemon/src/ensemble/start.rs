@@ -8,9 +8,10 @@ use tokio::time::sleep;
 
 use super::embedded::Embedded;
 use super::rebuild;
-use super::records::{Records, Saved};
+use super::records::Saved;
 use super::recovery::Recovery;
 use super::server::{Members, Seat};
+use crate::data_dir::{is_member, state_is_missing};
 use crate::failure::Failure;
 
 /// How often a founder without data asks the other founders whether the cloud exists.
@@ -37,8 +38,7 @@ impl Embedded {
         let (saved, founders) = (records.saved()?, Roster::of_founders(&self.founders));
         // Data without a server ID is that of a standalone server, or a backup that starts a new ensemble.
         let is_unowned = records.has_data() && records.id().is_none();
-        let was_standalone =
-            is_unowned && self.data.join("host.id").exists() && self.known.borrow().servers.is_empty();
+        let was_standalone = is_unowned && is_member(&self.data) && self.known.borrow().servers.is_empty();
         if is_unowned && !self.founders.is_empty() {
             self.known.send_replace(Roster::default());
         }
@@ -98,9 +98,13 @@ impl Embedded {
                 self.data.display()
             )));
         }
-        if !records.has_data() && !self.witness.history().position.is_blank() {
+        if !records.has_data() && (is_member(&self.data) || !self.witness.history().position.is_blank()) {
             // `corral voters restore` needs a running process.
-            return if records.retired().is_empty() { Err(state_is_missing(records)) } else { Ok(()) };
+            return if records.retired().is_empty() {
+                Err(state_is_missing(records.path().display()))
+            } else {
+                Ok(())
+            };
         }
         let (id, version) = saved.as_ref().map_or((1, 0), |saved| (saved.id, saved.roster.version));
         let roster = Roster { version, servers: [(id, own)].into() };
@@ -146,13 +150,4 @@ impl Embedded {
             };
         }
     }
-}
-
-/// Returns the error for a host that remembers a cloud, and would found an empty one in its place.
-pub(super) fn state_is_missing(records: &Records) -> Failure {
-    Failure::Local(format!(
-        "this host belongs to a cloud, but {} has no cluster state, so the host would found a second cloud. Pass the \
-         cloud's voters with --join, or restore the cluster state from a backup. For a new cloud, choose another --data",
-        records.path().display()
-    ))
 }

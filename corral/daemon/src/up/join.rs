@@ -9,7 +9,7 @@ use corral_store::{StateCache, Store};
 use tokio::time::sleep;
 
 use crate::bootstrap::{bootstrap, first_networking};
-use crate::data_dir::load_or_create_key;
+use crate::data_dir::{is_member, load_or_create_key, state_is_missing};
 use crate::ensemble::{ClusterOptions, Ensemble, HostRole};
 use crate::failure::Failure;
 use crate::files::is_exposed;
@@ -45,7 +45,7 @@ pub(super) fn load_key(data: &Path, options: &Up) -> Result<CloudKey, Failure> {
         )));
     }
     // A host that already belongs to a cloud must keep starting, whatever its key is.
-    if text.trim().is_empty() && !data.join("host.id").exists() {
+    if text.trim().is_empty() && !is_member(data) {
         let file = file.display();
         return Err(Failure::Local(format!(
             "the key file {file} is empty; create a key with `corral key > {file}`"
@@ -90,6 +90,7 @@ pub(super) async fn connect(
 
 /// Founds the cloud if it does not exist yet. A lock keeps several hosts from doing so at once.
 pub(super) async fn ensure_cloud(
+    data: &Path,
     store: &Store,
     cache: &StateCache,
     options: &Up,
@@ -99,6 +100,8 @@ pub(super) async fn ensure_cloud(
         let founding = bootstrap_once(store, cache, options, address);
         if store.exists(path::CLOUD).await? {
             founding.await
+        } else if is_member(data) {
+            Err(state_is_missing("the ensemble"))
         } else {
             store.with_lock("/founding", founding).await?
         }

@@ -59,9 +59,9 @@ fn restart() -> Failure {
 
 async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure> {
     let (data, hosts) = (&data_dir::prepare(data)?, &options.hosts);
+    let _held = data_dir::lock(data)?;
     let listener = options.listen.bind(options.port).await?;
     let bound = listener.local_addr().map_err(Failure::local)?;
-    let _held = data_dir::lock(data)?;
     let key = &join::load_key(data, options)?;
     let rotation = Rotation::new(data, key, hosts.key.as_deref());
 
@@ -74,7 +74,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
     let serve_cloud = async {
         let (store, cache) = join::connect(&ensemble, hosts, key).await?;
         Keyring::of(data).finish(key)?;
-        join::ensure_cloud(&store, &cache, options, own).await?;
+        join::ensure_cloud(data, &store, &cache, options, own).await?;
         // Save this before the host's id. A data directory with only an id is taken for that of an earlier release.
         join::commit_to_encryption(&ensemble, &cache, hosts)?;
         let find_host = async || {
