@@ -32,6 +32,9 @@ use crate::progress;
 /// The names and values of a command's parameters.
 pub(crate) type Parameters<'a> = [(&'a str, &'a str)];
 
+/// The API's error code for keys that it does not accept.
+const UNAUTHORIZED: u16 = 401;
+
 /// How often to poll a job.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -226,6 +229,9 @@ impl Client {
         let (agent, url) = self.connection()?;
         let answer = self.parse_response(agent.post(url).send_form(form))?;
         let root = answer.as_object().and_then(|answer| answer.values().next()).cloned().unwrap_or_default();
+        if root["errorcode"] == UNAUTHORIZED {
+            return Err(self.keys_rejected(root["errortext"].as_str().unwrap_or_default()));
+        }
         match response::parse::<ErrorResponse>(&root).ok().filter(|error| !error.errortext.is_empty()) {
             Some(error) if error.errorcode == COMMAND_UNAVAILABLE => Err(Failure::Refused(format!(
                 "{}. Some commands need an administrator's API keys, and a read-only account can only list",
@@ -234,6 +240,18 @@ impl Client {
             Some(error) => Err(Failure::Refused(one_field(&error.errortext))),
             None => Ok(root),
         }
+    }
+
+    /// Adds the source of this client's keys to the API's reason for rejecting them.
+    fn keys_rejected(&self, reason: &str) -> Failure {
+        let source = match &self.data {
+            Some(data) => format!("the data directory {}", data.display()),
+            None => "CLOUDSTACK_KEY and CLOUDSTACK_SECRET".into(),
+        };
+        Failure::Refused(format!(
+            "{}. The keys are from {source}; an administrator can replace them with `corral user keys USER --renew`",
+            zabra_cli::escape::one_field(reason)
+        ))
     }
 
     /// Parses a JSON response, and warns if it is marked as stale.

@@ -188,9 +188,16 @@ fn invalid_commands_print_helpful_errors() {
     };
     let taken = second(&data.path().join("other"), &port);
     assert!(taken.contains(&format!("port {port}")) && taken.contains("--port"), "{taken}");
-    let held = second(data.path(), "0");
+    let held = second(data.path(), &port);
     assert!(held.contains("another `corral up` uses"), "{held}");
     assert!(cloud.run_ok(&["ls"]).contains("Running"), "the first process keeps working");
+
+    let mut stranger = corral(data.path());
+    stranger.env_remove("CORRAL_DATA").envs(cloud.environment()).env("CLOUDSTACK_SECRET", "wrong");
+    let rejected = String::from_utf8(stranger.arg("ls").output().unwrap().stderr).unwrap();
+    assert!(rejected.contains("unable to verify") && rejected.contains("CLOUDSTACK_SECRET"), "{rejected}");
+    std::fs::remove_file(data.path().join("api.json")).unwrap();
+    assert!(cloud.run_err(&["ls"]).contains("api.json is missing"));
 }
 
 #[test]

@@ -104,8 +104,9 @@ fn read(data: &Path) -> Result<Value, Failure> {
         )),
         std::io::ErrorKind::NotADirectory => Failure::not_a_directory(data),
         _ if is_locked(data) => Failure::Local(format!(
-            "Corral is still starting in {}, and may be waiting for other hosts; see its log, such as `journalctl -u corral`",
-            data.display()
+            "{} is missing. If Corral is still starting, it may be waiting for other hosts; see its log, such as \
+             `journalctl -u corral`. Otherwise restart Corral, which writes the file again",
+            data.join(FILE).display()
         )),
         _ => Failure::NoCloud(data.into()),
     })?;
