@@ -2,12 +2,13 @@
 
 use std::fmt;
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpStream};
+use std::net::{Ipv4Addr, TcpStream, ToSocketAddrs};
 use std::path::Path;
 use std::time::Duration;
 
 use zabra_client::{ConnectString, ConnectStringError};
 use zabra_config::properties::Properties;
+use zabra_types::{Endpoint, Host, ServerId};
 
 use crate::exit::{Code, Failure};
 use crate::local_ensemble;
@@ -54,9 +55,10 @@ impl Target {
     pub fn resolve(named: Option<&str>) -> Result<Self, Failure> {
         match named {
             Some(file) if Path::new(file).is_file() => {
-                let address = client_address(Path::new(file));
-                let none = || Failure::new(Code::Invocation, format!("{file} does not set clientPort"));
-                Ok(Self { servers: address.ok_or_else(none)?.to_string(), origin: TargetSource::Named })
+                let [plain, secure] = client_addresses(&fs::read(file).unwrap_or_default());
+                let text = format!("{file} does not set clientPort; name the server as HOST:PORT");
+                let servers = plain.or(secure).ok_or_else(|| Failure::new(Code::Invocation, text))?;
+                Ok(Self { servers, origin: TargetSource::Named })
             }
             Some(servers) => Ok(Self {
                 servers: validate_connect_string(servers, "the command line")?.to_owned(),
@@ -75,8 +77,9 @@ impl Target {
             return Ok(Self { servers, origin: TargetSource::Ensemble });
         }
         for file in CONFIGURATIONS {
-            if let Some(address) = client_address(Path::new(file)).filter(listens) {
-                return Ok(Self { servers: address.to_string(), origin: TargetSource::Configuration(file) });
+            let [plain, _] = client_addresses(&fs::read(file).unwrap_or_default());
+            if let Some(servers) = plain.filter(listens) {
+                return Ok(Self { servers, origin: TargetSource::Configuration(file) });
             }
         }
         Ok(Self { servers: DEFAULT_SERVER.to_owned(), origin: TargetSource::Fallback })
@@ -148,19 +151,28 @@ pub fn chroot(connect: &str) -> &str {
     connect.find('/').map_or("", |at| connect[at..].trim_end_matches('/'))
 }
 
-/// Returns the local address at which the server with this configuration file accepts clients.
-fn client_address(file: &Path) -> Option<SocketAddr> {
-    let properties = Properties::read(&fs::read(file).ok()?).ok()?;
-    let value = |key: &str| properties.get(key).map(|entry| entry.value.as_str());
-    let port = value("clientPort")?.parse().ok()?;
-    let address = value("clientPortAddress").and_then(|address| address.parse().ok());
-    let address = address.filter(|address: &std::net::IpAddr| !address.is_unspecified());
-    Some(SocketAddr::new(address.unwrap_or(Ipv4Addr::LOCALHOST.into()), port))
+/// Returns the plaintext and the TLS address at which the server with this `zoo.cfg` accepts clients.
+pub fn client_addresses(config: &[u8]) -> [Option<String>; 2] {
+    let Ok(properties) = Properties::read(config) else { return [None, None] };
+    let value = |key: &str| properties.get(key).map(|entry| entry.value.trim()).filter(|it| !it.is_empty());
+    let endpoint = |key: &str| {
+        let host = value(&format!("{key}Address")).map_or(Host::Any, Host::new);
+        Some(Endpoint::new(host, value(key)?.parse().ok()?))
+    };
+    let listed = || {
+        let id = fs::read_to_string(Path::new(value("dataDir")?).join("myid")).ok()?.trim().parse().ok()?;
+        local_ensemble::members_of(&properties)?.servers.remove(&ServerId::new(id))?.client
+    };
+    [listed().or_else(|| endpoint("clientPort")), endpoint("secureClientPort")].map(|endpoint| {
+        let Endpoint { host, port } = endpoint?;
+        Some(format!("{}:{port}", if host.is_any() { Host::Ip(Ipv4Addr::LOCALHOST.into()) } else { host }))
+    })
 }
 
 /// Returns whether `address` accepts TCP connections.
-pub fn listens(address: &SocketAddr) -> bool {
-    TcpStream::connect_timeout(address, PORT_CHECK_TIMEOUT).is_ok()
+pub fn listens(address: &impl ToSocketAddrs) -> bool {
+    let mut found = address.to_socket_addrs().into_iter().flatten();
+    found.any(|address| TcpStream::connect_timeout(&address, PORT_CHECK_TIMEOUT).is_ok())
 }
 
 #[cfg(test)]
@@ -209,16 +221,21 @@ mod tests {
     fn client_address_is_read_from_config() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("zoo.cfg");
+        fs::write(folder.path().join("myid"), "2\n").unwrap();
         for (text, address) in [
             ("clientPort=2182\n", Some("127.0.0.1:2182")),
             ("clientPort=2182\nclientPortAddress=0.0.0.0\n", Some("127.0.0.1:2182")),
             ("clientPort=2182\nclientPortAddress=127.0.0.7\n", Some("127.0.0.7:2182")),
-            ("secureClientPort=2182\n", None),
+            ("clientPort=2182\nclientPortAddress=zoo1\n", Some("zoo1:2182")),
+            ("clientPort=2182\nclientPortAddress=[::1]\n", Some("[::1]:2182")),
+            ("clientPort=3\nserver.1=a:1:2;a:3\nserver.2=b:1:2;b:3\n", Some("b:3")),
+            ("server.2=b:1:2;4\n", Some("127.0.0.1:4")),
+            ("secureClientPort=2182\nsecureClientPortAddress=zoo1\n", Some("zoo1:2182")),
             ("clientPort=many\n", None),
         ] {
-            fs::write(&file, text).unwrap();
-            assert_eq!(client_address(&file), address.map(|address| address.parse().unwrap()), "{text}");
+            fs::write(&file, format!("dataDir={}\n{text}", folder.path().display())).unwrap();
+            let found = Target::resolve(file.to_str()).ok().map(|target| target.servers);
+            assert_eq!(found.as_deref(), address, "{text}");
         }
-        assert_eq!(client_address(&folder.path().join("none")), None);
     }
 }

@@ -139,7 +139,7 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
     let (key, report) = match (&arguments.to, &arguments.path) {
         (Some(to), _) => ("server", into_directory(arguments, to, &source, state, known_epoch)?),
         (None, path) => {
-            let remote = Remote::new(&target(arguments, &source))?;
+            let remote = Remote::new(&target(arguments, &source)?)?;
             remote.refuse_chroot()?;
             match path {
                 Some(path) => ("subtree", Some(subtree::restore(arguments, &remote, &source, &state, path)?)),
@@ -155,15 +155,17 @@ pub fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
 
 /// Returns the options for reaching the server to restore. If the user has named none and the source is a
 /// `zoo.cfg` or a local ensemble, that is the server which the source configures.
-fn target(arguments: &RestoreArguments, source: &Source) -> ServerArguments {
+fn target(arguments: &RestoreArguments, source: &Source) -> Result<ServerArguments, Failure> {
     let mut remote = arguments.remote.clone();
     let is_guess = |target: Target| !matches!(target.origin, TargetSource::Variable | TargetSource::Named);
     if Target::resolve(None).is_ok_and(is_guess) && remote.server.is_none() {
         let file = source.config_file.as_ref().and_then(|file| file.to_str());
-        let configured = || Some(Target::resolve(Some(file?)).ok()?.servers);
-        remote.server = source.ensemble.clone().or_else(configured);
+        remote.server = match (&source.ensemble, file) {
+            (None, Some(file)) => Some(Target::resolve(Some(file))?.servers),
+            (ensemble, _) => ensemble.clone(),
+        };
     }
-    remote
+    Ok(remote)
 }
 
 fn into_directory(

@@ -1,6 +1,6 @@
 //! `zabra restore --to`: creates a new server from restored data, in the same way as a recovery.
 
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use zabra_archive::replay::Archived;
 use zabra_cli::client_configuration::ConnectArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print_stderr;
-use zabra_cli::target::{Target, TargetSource, listens};
+use zabra_cli::target::{Target, TargetSource, client_addresses, listens};
 use zabra_config::properties::escape;
 use zabra_proto::{FieldLimit, StateDigest};
 use zabra_storage::{Compression, RealDisk, load_snapshot, snapshot_name};
@@ -214,8 +214,7 @@ fn check_stopped(
     options: &NewServerOptions<'_>,
     takes_archive: bool,
 ) -> Result<(), Failure> {
-    let ports = [old.files.client_port, old.files.secure_port].into_iter().flatten();
-    let mut addresses = ports.map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
+    let mut addresses = old.files.settings.iter().flat_map(|config| client_addresses(config)).flatten();
     if let Some(address) = addresses.find(|address| old.members.is_none() && listens(address)) {
         let text = format!("nothing was changed: the old server is still listening at {address}");
         return Err(Failure::new(Code::Unexpected, text));
