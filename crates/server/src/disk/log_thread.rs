@@ -268,5 +268,12 @@ fn watched<R>(storage: &Storage, now: Instant, write: impl FnOnce() -> R) -> R {
 }
 
 fn log_failure(what: impl Display, error: &LogError) -> String {
-    format!("cannot {what} the transaction log: {}", chain(error))
+    let remedy = match error {
+        LogError::Disk(error) if error.source.kind() == std::io::ErrorKind::StorageFull => {
+            ". To free space, run zabra data purge zoo.cfg, or set autopurge.purgeInterval=1. If neither helps, enlarge \
+             the disk, or move the data directories to a larger one"
+        }
+        _ => "",
+    };
+    format!("cannot {what} the transaction log: {}{remedy}", chain(error))
 }

@@ -149,6 +149,26 @@ pub(super) fn run(core: &Core, goal: Goal, snapshot_space: u64) -> Result<(), Re
     Ok(())
 }
 
+/// Takes a snapshot if at least `len_min` bytes of logs follow the newest one, and removes nothing. The logs can then
+/// be removed later, when the disk has no room for a snapshot.
+///
+/// # Errors
+/// See [`ReclaimError`].
+pub(super) fn cover_logs(core: &Core, len_min: u64, snapshot_space: u64) -> Result<(), ReclaimError> {
+    let files = Files::list(&core.storage)?;
+    let newest = files.snapshots.last().map_or(Zxid::NONE, |file| file.zxid);
+    let len = total_len(&files.logs) - total_len(files.before(newest, Some(core.flushed_zxid())).1);
+    let fits = snapshot_space >= room_for_snapshot(estimated_len(&core.db));
+    if len < len_min || !fits || core.storage.snapshot_suspensions.any() {
+        return Ok(());
+    }
+    let _no_change = core.storage.lock_for_snapshot();
+    ensure_trusted(core)?;
+    roll(core)?;
+    write_locked(core, &core.db)?;
+    Ok(())
+}
+
 /// Keeps a standalone server's log within its allowance. A member must go on logging: it would lose its role,
 /// without which it removes no files.
 fn hold_log(core: &Core) -> Option<Brake<'_>> {

@@ -150,10 +150,14 @@ fn may_purge(live: &Live) -> bool {
 /// Applies the reserve before the first transaction is logged.
 pub(crate) fn prepare(core: &Core) {
     prune_leftovers(core, &volumes(core), &mut Attempts::default());
-    if volumes(core).iter().any(|volume| volume.has_logs && volume.free < volume.needed)
-        && let Err(error) = reclaim::release_preallocation(&core.storage)
-    {
-        warn!(%error, "cannot release the preallocated space of the transaction logs");
+    if volumes(core).iter().any(|volume| volume.has_logs && volume.free < volume.needed) {
+        if let Err(error) = reclaim::release_preallocation(&core.storage) {
+            warn!(%error, "cannot release the preallocated space of the transaction logs");
+        }
+        // The first client's session may not fit. A member removes no files until it has a leader.
+        if may_purge(&core.live) && !core.is_member() {
+            check(core, Attempts::default());
+        }
     }
     update_limits(core, &volumes(core));
 }
@@ -190,8 +194,11 @@ fn is_due(last: Option<Instant>) -> bool {
 /// Frees space if it is short, and updates the limits.
 fn check(core: &Core, mut attempts: Attempts) -> Attempts {
     let mut now = volumes(core);
-    if may_purge(&core.live) && now.iter().any(|volume| volume.free < volume.wanted) {
-        if now.iter().any(|volume| volume.free < volume.needed) && is_due(attempts.purge) {
+    if now.iter().any(|volume| volume.free < volume.wanted) {
+        if may_purge(&core.live)
+            && now.iter().any(|volume| volume.free < volume.needed)
+            && is_due(attempts.purge)
+        {
             attempts.purge = Some(Instant::now());
             purge_now(core);
             now = volumes(core);
@@ -241,6 +248,12 @@ fn reclaim(core: &Core, volumes: &[Volume<'_>]) -> Result<(), ReclaimError> {
     let shared = if logs.is_some_and(|logs| logs.has_snapshots) { snapshot_len } else { 0 };
     // The log must not take the space that the snapshot is about to use.
     let _brake = core.storage.disk_allowance.enforce(free(logs).saturating_sub(shared) / 2);
+    if !may_purge(&core.live) {
+        // Logs of this size do not fit into the remaining space again, so one snapshot is taken for each shortage.
+        let len_min = |logs: &Volume<'_>| logs.wanted.max(NEW_LOG_LEN).saturating_mul(2);
+        let short = logs.filter(|logs| logs.free < logs.wanted);
+        return short.map_or(Ok(()), |logs| reclaim::cover_logs(core, len_min(logs), snapshot_space));
+    }
     let mut goals = volumes.iter().filter_map(|volume| volume.goal(snapshot_len));
     goals.try_for_each(|goal| reclaim::run(core, goal, snapshot_space))
 }

@@ -1,13 +1,14 @@
 //! `zabra data purge`: removes snapshots and logs that are no longer needed. Mirrors `PurgeTxnLog`.
 
+use std::io::{IsTerminal as _, stderr};
 use std::path::Path;
 use std::time::SystemTime;
 
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::java_time;
-use zabra_cli::stdio::BufferedStdout;
+use zabra_cli::stdio::{BufferedStdout, print_stderr};
 use zabra_config::{Config, Flags};
-use zabra_storage::{DataDirs, RETAIN_COUNT_MIN, RealDisk, purge};
+use zabra_storage::{DataDirs, RETAIN_COUNT_MIN, RealDisk, purge, space};
 use zabra_system::chain;
 
 use super::arguments::PurgeArguments;
@@ -28,6 +29,15 @@ pub(super) fn run(arguments: &PurgeArguments) -> Result<(), Failure> {
     let failed = |error: &dyn std::error::Error| Failure::new(Code::DataDirectory, chain(error));
     dirs.check_misplaced_files(&RealDisk).map_err(|error| failed(&error))?;
     let removed = purge(&RealDisk, &dirs, retain, &[]).map_err(|error| failed(&error))?;
+    // Cron mails all output, so a script gets the note only if a disk is nearly full.
+    let is_full = |dir: &Path| space(dir).is_ok_and(|space| space.free < space.total / 10);
+    if removed.is_empty() && (stderr().is_terminal() || is_full(&dirs.logs) || is_full(&dirs.snapshots)) {
+        print_stderr(&format!(
+            "Nothing was removed, because a purge keeps the newest {retain} snapshots and the logs that follow them. With \
+             autopurge.purgeInterval=1, a server that is short of space keeps fewer. If that does not help, enlarge the \
+             disk, or move the data directories to a larger one."
+        ));
+    }
     let mut page = BufferedStdout::new();
     for file in &removed {
         let modified = file.modified.and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());

@@ -183,6 +183,29 @@ fn server_that_starts_on_a_full_disk_frees_space_only_with_autopurge() {
 
 #[test]
 #[ignore = "needs root to mount a small file system"]
+fn autopurge_rescues_a_server_whose_log_has_filled_the_disk() {
+    let (mut server, disk) = start(spec().with("autopurge.purgeInterval", "0"), 24);
+    let (mut zk, data) = (client(&server), vec![7; 100_000]);
+    write(&server, &mut zk, &RawRequest::create("/large", &data, 0));
+    let overwrite = RawRequest::set_data("/large", Some(&data), -1);
+    let written = (0..1000).take_while(|_| zk.call(&overwrite).is_ok_and(|reply| reply.err == 0)).count();
+    assert!(server.log_tail(20).contains("enlarge the disk, or move"), "{}", server.log_tail(20));
+    server.kill().unwrap();
+    disk.fill();
+
+    let mut purge = Command::new(crate::zabra_bin());
+    let purged = purge.args(["data", "purge", "-n", "3"]).arg(&disk.dir).output().unwrap();
+    assert!(String::from_utf8_lossy(&purged.stderr).contains("Nothing was removed"), "{purged:?}");
+    assert!(purged.stdout.is_empty() && disk.has("log.1") && disk.has("snapshot.0"));
+
+    *server.spec_mut() = server.spec_mut().clone().with("autopurge.purgeInterval", "1");
+    server.start().unwrap();
+    assert!(!disk.has("log.1"), "{}", server.log_tail(20));
+    write(&server, &mut client(&server), &RawRequest::delete("/large", i32::try_from(written).unwrap()));
+}
+
+#[test]
+#[ignore = "needs root to mount a small file system"]
 fn logs_are_freed_only_once_the_archive_has_them() {
     let stores = tempfile::tempdir().unwrap();
     let (store, away) = (stores.path().join("store"), stores.path().join("away"));
