@@ -1,16 +1,15 @@
 //! Recovery advice that several errors share.
 
-/// Expands to the string `$advice` followed by instructions for safely discarding an ensemble member's data
-/// and copying it again from the leader.
+/// Expands to the instructions for discarding an ensemble member's data and copying it again from the leader, after
+/// the string `$advice` if one is given.
 macro_rules! or_resync {
+    () => {
+        "If the other servers of an ensemble have a quorum, this server can copy their data, and no write is lost. Empty \
+         its data directories, but keep myid and any configuration files. If a voter runs ZooKeeper or an earlier \
+         release, also set db.autocreate=false, so that this server does not vote without data. Then start it."
+    };
     ($advice:literal) => {
-        concat!(
-            $advice,
-            " If the other servers of an ensemble have a quorum, this server can copy their data. First set \
-             db.autocreate=false in its zoo.cfg, so that it does not vote without data, which could lose \
-             acknowledged writes. Then empty its data directories, but keep myid and any configuration files, and \
-             start it."
-        )
+        concat!($advice, " ", or_resync!())
     };
 }
 
@@ -20,14 +19,15 @@ pub(crate) use or_resync;
 mod tests {
     use zabra_types::Zxid;
 
-    use crate::{Damage, DamageKind};
+    use crate::{Damage, DamageKind, StopReason};
 
     #[test]
-    fn recovery_advice_says_to_disable_autocreate_before_emptying_directories() {
+    fn advice_for_a_corrupt_log_begins_with_the_remedy_that_loses_nothing() {
         let zxid = Zxid::default();
-        for found in [DamageKind::ShortHeader, DamageKind::Gap { zxid }] {
-            let advice = Damage { file: "log.1".into(), offset: 0, last: zxid, torn: false, found }.advice();
-            assert!(advice.find("db.autocreate=false").unwrap() < advice.find("empty").unwrap(), "{advice}");
-        }
+        let found = DamageKind::Stop { stop: StopReason::BadChecksum, hidden: None };
+        let damage = Damage { file: "log.1".into(), offset: 0, last: zxid, torn: false, found };
+        let text = format!("{damage}. {}", damage.advice());
+        let places = ["corrupt", "copy their data", "earlier release", "start it", "backup", "data repair"];
+        assert!(places.map(|words| text.find(words).unwrap()).is_sorted(), "{text}");
     }
 }

@@ -79,9 +79,11 @@ impl Damage {
                  `zabra data repair` cuts it off; it keeps a copy of what it removes."
             }
             DamageKind::Stop { .. } | DamageKind::BadRecord(_) => {
-                or_resync!(
-                    "Restore the file from a backup. `zabra data repair` truncates the log at this point; it keeps a copy of \
-                     what it removes, and acknowledged writes after this point are lost."
+                concat!(
+                    or_resync!(),
+                    " Without such a quorum, restore the file from a backup, or run `zabra data repair`. That command \
+                     truncates the log at this point and keeps a copy of the rest; acknowledged writes after this point \
+                     are lost."
                 )
             }
         }
@@ -90,7 +92,7 @@ impl Damage {
 
 impl fmt::Display for Damage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the transaction log {} is damaged at offset {}", self.file.display(), self.offset)?;
+        write!(f, "the transaction log {} is corrupt at offset {}", self.file.display(), self.offset)?;
         write!(f, ", after transaction {}", self.last)?;
         match &self.found {
             DamageKind::ShortHeader => f.write_str(": the file ends inside its header")?,
