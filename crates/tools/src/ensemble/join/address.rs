@@ -91,9 +91,13 @@ pub(super) fn unreachable_member(members: &Members) -> Option<&ServerSpec> {
 /// Returns the existing member, if any, that has the same address as the new server `own`. This can happen
 /// when a server rejoins after losing its data.
 pub(super) fn predecessor<'a>(members: &'a Members, own: &ServerSpec) -> Option<&'a ServerSpec> {
-    // Many systems, notably Debian, resolve their own host name to a loopback address.
-    let is_own_name =
-        |host: &Host| matches!(host, Host::Name(_)) && resolve(host).iter().any(IpAddr::is_loopback);
+    // Many systems, notably Debian, resolve their own host name to a loopback address. A server that is given an
+    // address such as 127.0.0.14 is one of several on its machine, and shares the ports but not the address.
+    let mut own_ips = own.addresses.iter().flat_map(|at| resolve(&at.host));
+    let is_one_of_several = own_ips.any(|ip| ip.is_ipv4() && ip.is_loopback() && ip != Ipv4Addr::LOCALHOST);
+    let is_own_name = |host: &Host| {
+        !is_one_of_several && matches!(host, Host::Name(_)) && resolve(host).iter().any(IpAddr::is_loopback)
+    };
     let ports = |server: &ServerSpec| -> Vec<_> {
         server.addresses.iter().map(|at| (at.quorum_port, at.election_port)).collect()
     };
@@ -218,6 +222,8 @@ mod tests {
         let named = members("server.3=localhost:1:2");
         assert!(predecessor(&named, &own("10.0.0.3:1:2")).is_some());
         assert!(predecessor(&named, &own("10.0.0.3:1:3")).is_none());
+        assert!(predecessor(&named, &own("127.0.0.14:1:2")).is_none());
+        assert!(predecessor(&members("server.3=127.0.0.14:1:2"), &own("127.0.0.14:1:2")).is_some());
         assert!(is_this_machine(&Host::new("127.0.0.1")) && !is_this_machine(&Host::new("192.0.2.1")));
     }
 
