@@ -181,7 +181,8 @@ impl ProblemList {
             };
             let advice = if answering < majority {
                 format!(
-                    "Voters up: {answering} of {voters}. A quorum needs {majority}. Start the servers that are down."
+                    "Voters up: {answering} of {voters}. A quorum needs {majority}. Start the servers that are down. If they \
+                     are lost for good, stop this server and run zabra ensemble recover zoo.cfg."
                 )
             } else {
                 "Enough servers are up, so a leader should be elected shortly. If not, check their logs and that they can reach each \

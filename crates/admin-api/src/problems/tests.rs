@@ -284,6 +284,7 @@ fn loss_of_quorum_is_listed_before_other_problems() {
     let found = problems(&server(Role::Looking), &members, None, &[]);
     assert_eq!(found[0].severity, Severity::Error);
     assert!(found[0].advice.contains("Voters up: 1 of 3. A quorum needs 2."), "{}", describe(&found));
+    assert!(found[0].advice.contains("zabra ensemble recover"));
     assert_eq!(found.len(), 3);
 }
 

@@ -42,7 +42,8 @@ fn missing_quorum(core: &Core) -> Option<String> {
     let ids: Vec<_> = quorum::history_status(core)?.unreachable.iter().map(|id| id.get()).collect();
     (!ids.is_empty()).then(|| {
         format!(
-            "This server has no leader, because it cannot reach {}. Start the voters that are down. If the ensemble was \
+            "This server has no leader, because it cannot reach {}. Start the voters that are down. If they are lost \
+             for good, stop this server and run zabra ensemble recover zoo.cfg. If the ensemble was already \
              recovered elsewhere, stop this server and run zabra ensemble retire zoo.cfg.",
             server_list(&ids)
         )

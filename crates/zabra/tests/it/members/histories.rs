@@ -258,6 +258,7 @@ fn lone_member_names_the_voters_that_it_cannot_reach() {
     let mut ensemble = create(3);
     spawn(&mut ensemble, &[1]);
     wait_for_status(ensemble.server(1), "no leader, because it cannot reach servers 2 and 3");
+    wait_for_status(ensemble.server(1), "lost for good, stop this server and run zabra ensemble recover");
 }
 
 #[test]
