@@ -36,7 +36,7 @@ mod monitor;
 mod nbd_proxy;
 mod network;
 mod presence;
-mod priority;
+pub mod process;
 mod qcow2_header;
 mod saved;
 mod serial_log;

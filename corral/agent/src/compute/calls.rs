@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use corral_model::{Epoch, VmId};
 use tokio::task::{JoinError, JoinSet};
 
-use super::types::{Call, Work};
+use super::types::{Call, CallFuture};
 use crate::error::Error;
 
 /// The delay before the same hypervisor call is repeated for a VM, for example because the guest ignored the
@@ -61,7 +61,7 @@ impl Calls {
         !is_blocked && !is_early && (call != Call::Start || starts.count() < STARTS_MAX)
     }
 
-    pub(super) fn begin(&mut self, vm: VmId, epoch: Epoch, call: Call, work: Work) {
+    pub(super) fn begin(&mut self, vm: VmId, epoch: Epoch, call: Call, work: CallFuture) {
         let now = Instant::now();
         self.recent.retain(|_, began| now - *began < CALL_RETRY_DELAY);
         self.recent.insert((vm, epoch, call), now);
@@ -137,7 +137,7 @@ mod tests {
         VmId::from_bytes([number; 16])
     }
 
-    fn hangs() -> Work {
+    fn hangs() -> CallFuture {
         Box::pin(std::future::pending())
     }
 

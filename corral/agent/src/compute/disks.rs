@@ -17,7 +17,7 @@ use super::calls::STARTS_MAX;
 use super::driver::HypervisorDriver;
 use super::hot_plug::HotPlug;
 use super::libvirt::Libvirt;
-use super::types::{RunningGuest, Work};
+use super::types::{CallFuture, RunningGuest};
 use super::writers::{Stage, Writer, Writers};
 use crate::disk_fence::{Pending, Purpose};
 use crate::error::Error;
@@ -309,7 +309,7 @@ impl GuestDiskState {
         driver: &mut HypervisorDriver,
         guest: &GuestSpec,
         files: &GuestFiles,
-    ) -> Work {
+    ) -> CallFuture {
         if let Err(error) = self.expect(driver, guest) {
             return Box::pin(ready(Err(error)));
         }
@@ -327,7 +327,11 @@ impl GuestDiskState {
 
     /// Returns the two futures that fence the Ceph disks of an incoming VM. The first must complete before the
     /// domain is created, and the second after that.
-    pub(super) fn receive(&mut self, driver: &HypervisorDriver, guest: &GuestSpec) -> (Work, Work) {
+    pub(super) fn receive(
+        &mut self,
+        driver: &HypervisorDriver,
+        guest: &GuestSpec,
+    ) -> (CallFuture, CallFuture) {
         let expected = self.expect(driver, guest);
         if !driver.is_real() || !guest.uses_ceph() {
             return (Box::pin(ready(expected)), Box::pin(ready(Ok(()))));
@@ -350,7 +354,7 @@ impl GuestDiskState {
         })
     }
 
-    fn claim(&self, guest: &GuestSpec) -> Work {
+    fn claim(&self, guest: &GuestSpec) -> CallFuture {
         let purpose = |disk: &GuestDisk| guest.purposes.get(&disk.attached.disk.id).copied();
         let disks = guest.disks.iter().map(|disk| (disk.clone(), purpose(disk).unwrap_or(Purpose::Open)));
         self.writers.claim(guest.instance(), disks.collect())
@@ -363,7 +367,7 @@ impl GuestDiskState {
         (plan, guest): (&HostPlan, Instance),
         id: DiskId,
         disk: Result<GuestDisk, Error>,
-    ) -> Work {
+    ) -> CallFuture {
         self.begin_change(guest, id, true);
         let (disk, libvirt) = match (disk, driver.qemu()) {
             (Ok(disk), Some(libvirt)) => (disk, libvirt),
@@ -386,7 +390,7 @@ impl GuestDiskState {
         driver: &HypervisorDriver,
         (plan, guest): (&HostPlan, Instance),
         id: DiskId,
-    ) -> Work {
+    ) -> CallFuture {
         self.begin_change(guest, id, false);
         let Some(libvirt) = driver.qemu() else {
             return self.simulate(plan, guest, |disks| disks.retain(|it| it.disk.id != id));
@@ -396,7 +400,7 @@ impl GuestDiskState {
     }
 
     /// Returns a future that completes an interrupted start or attach, or powers the VM off if it may not run.
-    pub(super) fn finish(&self, libvirt: &Libvirt, guest: Instance) -> Work {
+    pub(super) fn finish(&self, libvirt: &Libvirt, guest: Instance) -> CallFuture {
         let plug = self.hot_plug(libvirt, guest);
         Box::pin(async move { plug.await?.finish().await })
     }
@@ -418,7 +422,7 @@ impl GuestDiskState {
         plan: &HostPlan,
         guest: Instance,
         change: impl FnOnce(&mut Vec<AttachedDisk>),
-    ) -> Work {
+    ) -> CallFuture {
         let mut disks = self.simulated_disks(plan, guest);
         change(&mut disks);
         Box::pin(ready(self.simulated.change(|all| all.extend([(guest.vm, (guest.epoch, disks))]))))

@@ -13,7 +13,7 @@ use super::simulated::SimulatedHypervisor;
 use super::throttle;
 use super::transfer::{LocalDisks, Transfer};
 use super::transfers::TransferSide;
-use super::types::{Call, GuestEnd, RunningGuest, Work};
+use super::types::{Call, CallFuture, GuestEnd, RunningGuest};
 use crate::error::Error;
 use crate::guest::{GuestFiles, GuestNic, GuestSpec, HostSpecifics};
 use crate::live_disks::{LiveDisks, define_secrets};
@@ -96,7 +96,7 @@ impl HypervisorDriver {
     }
 
     /// Returns a future that starts a VM whose volume is ready.
-    pub(crate) fn start(&mut self, guest: &GuestSpec, files: &GuestFiles) -> Work {
+    pub(crate) fn start(&mut self, guest: &GuestSpec, files: &GuestFiles) -> CallFuture {
         match self {
             Self::Libvirt(libvirt) => libvirt.start(guest, files),
             Self::Simulated(simulated) => {
@@ -109,7 +109,7 @@ impl HypervisorDriver {
     }
 
     /// Returns a future that pauses, resumes, shuts down or powers off a VM. It succeeds if the VM no longer exists.
-    pub(crate) fn change(&mut self, vm: VmId, call: Call) -> Work {
+    pub(crate) fn change(&mut self, vm: VmId, call: Call) -> CallFuture {
         match self {
             Self::Libvirt(libvirt) => libvirt.change(vm, call),
             Self::Simulated(simulated) if call == Call::Pause => {
@@ -126,7 +126,7 @@ impl HypervisorDriver {
     }
 
     /// Returns a future that attaches and detaches NICs until a running VM's NICs match `nics`.
-    pub(crate) fn set_nics(&mut self, vm: VmId, nics: &[GuestNic]) -> Work {
+    pub(crate) fn set_nics(&mut self, vm: VmId, nics: &[GuestNic]) -> CallFuture {
         match self {
             Self::Libvirt(libvirt) if libvirt.options.is_real() => libvirt.set_nics(vm, nics.to_vec()),
             Self::Libvirt(_) => Box::pin(ready(Ok(()))),
@@ -141,7 +141,12 @@ impl HypervisorDriver {
     }
 
     /// Returns a future that live-migrates a VM to another host.
-    pub(crate) fn send(&self, transfer: Transfer, own: HostSpecifics, disks: Option<LocalDisks>) -> Work {
+    pub(crate) fn send(
+        &self,
+        transfer: Transfer,
+        own: HostSpecifics,
+        disks: Option<LocalDisks>,
+    ) -> CallFuture {
         let Self::Libvirt(libvirt) = self else {
             let guest =
                 has_namespace_guests().then_some(NamespaceGuest { vm: transfer.vm, epoch: own.epoch });
@@ -169,8 +174,8 @@ impl HypervisorDriver {
         own: HostSpecifics,
         address: SocketAddr,
         (spec, wiring): (GuestSpec, Wiring),
-        register: Work,
-    ) -> Work {
+        register: CallFuture,
+    ) -> CallFuture {
         let Self::Libvirt(libvirt) = self else {
             if !has_namespace_guests() {
                 return Box::pin(async move { transfer.receive_simulated().await });
@@ -219,7 +224,7 @@ fn with_namespace<F: Future<Output = Result<(), Error>> + Send + 'static>(
     guest: Option<NamespaceGuest>,
     simulated: Result<(), Error>,
     change: impl FnOnce(NamespaceGuest) -> F,
-) -> Work {
+) -> CallFuture {
     match guest {
         Some(guest) if simulated.is_ok() => Box::pin(change(guest)),
         _ => Box::pin(ready(simulated)),

@@ -9,7 +9,7 @@ use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-use super::types::{Call, GuestEnd, RunningGuest, Work};
+use super::types::{Call, CallFuture, GuestEnd, RunningGuest};
 use crate::connection::LibvirtOptions;
 use crate::error::Error;
 use crate::guest::{GuestFiles, GuestNic, GuestSpec};
@@ -246,7 +246,7 @@ impl Libvirt {
     }
 
     /// Returns a future that starts a VM.
-    pub(crate) fn start(&self, guest: &GuestSpec, files: &GuestFiles) -> Work {
+    pub(crate) fn start(&self, guest: &GuestSpec, files: &GuestFiles) -> CallFuture {
         let description = self.description(guest, files);
         let connection = self.connection_for_call();
         let (epochs, epoch) = (Arc::clone(&self.epochs), guest.epoch);
@@ -258,7 +258,7 @@ impl Libvirt {
     }
 
     /// Returns a future that pauses, resumes, shuts down or powers off a VM. It succeeds if the VM no longer exists.
-    pub(crate) fn change(&self, vm: VmId, call: Call) -> Work {
+    pub(crate) fn change(&self, vm: VmId, call: Call) -> CallFuture {
         let (connection, is_real) = (self.connection_for_call(), self.options.is_real());
         Box::pin(async move {
             let connection = connection.await?;
@@ -285,7 +285,7 @@ impl Libvirt {
     }
 
     /// Returns a future that attaches and detaches NICs until a running VM's NICs match `nics`.
-    pub(crate) fn set_nics(&self, vm: VmId, nics: Vec<GuestNic>) -> Work {
+    pub(crate) fn set_nics(&self, vm: VmId, nics: Vec<GuestNic>) -> CallFuture {
         let connection = self.connection_for_call();
         Box::pin(async move {
             let connection = connection.await?;

@@ -7,10 +7,10 @@
 
 use corral_model::{Epoch, VmId};
 use serde::Deserialize;
-use tokio::process::Command;
 
 use crate::error::Error;
 use crate::guest::GuestNic;
+use crate::process;
 
 /// Returns whether each simulated VM gets a network namespace that is connected to real kernel bridges. Only
 /// the tests in `corral/testing/networks` enable this.
@@ -115,7 +115,8 @@ impl NamespaceGuest {
 
 async fn ip(arguments: &str) -> Result<String, Error> {
     let failed = |reason| Error::Program { program: "ip", reason };
-    let output = Command::new("ip").args(arguments.split(' ')).output().await;
+    let output =
+        process::output(process::command("ip").args(arguments.split(' ')), std::time::Duration::MAX).await;
     let output = output.map_err(|error| failed(error.to_string()))?;
     if !output.status.success() {
         return Err(failed(format!("{arguments}: {}", String::from_utf8_lossy(&output.stderr).trim())));

@@ -26,7 +26,7 @@ use super::mirrors::Mirrors;
 use super::throttle;
 use super::transfer::{LocalDisks, Transfer};
 use super::transfers::{FinishedTransfer, TransferSide, TransferTasks, Transfers};
-use super::types::{Call, GuestEnd, RunningGuest, Work};
+use super::types::{Call, CallFuture, GuestEnd, RunningGuest};
 use super::writers::Writers;
 use crate::cpu_shares::CpuShares;
 use crate::disk_fence::DiskFence;
@@ -343,7 +343,7 @@ impl ComputeReconciler {
                 }
                 self.mirrors.save(vm, Some(saved));
             }
-            MirrorAction::Work(saved) => {
+            MirrorAction::CallFuture(saved) => {
                 let target = target.unwrap_or_else(|| Err(Error::records_gone()));
                 self.mirrors.work(
                     vm,
@@ -619,7 +619,7 @@ impl ComputeReconciler {
 /// waits for the NICs' networks, runs `work`, and then connects the taps. The guest may already run before
 /// that, but an unconnected tap carries no traffic. If the agent is killed in between, the network task still
 /// finds the taps.
-fn wired(work: Work, nics: Vec<GuestNic>, wiring: Wiring) -> Work {
+fn wired(work: CallFuture, nics: Vec<GuestNic>, wiring: Wiring) -> CallFuture {
     Box::pin(async move {
         wiring.await_networks(&nics).await?;
         work.await?;

@@ -27,7 +27,7 @@ use tokio::time::{sleep, timeout};
 use super::disk_relay::{self, Invitation, SourceRelay};
 use super::mirror_steps::percent;
 use super::throttle::Throttle;
-use super::types::Work;
+use super::types::CallFuture;
 use crate::error::Error;
 use crate::guest::{GuestSpec, HostSpecifics, loopback_address};
 use crate::turns::{FREEZES, PAUSES};
@@ -226,7 +226,7 @@ impl Transfer {
         address: SocketAddr,
         is_filtered: bool,
         (guest, wiring): (&GuestSpec, &Wiring),
-        register: Work,
+        register: CallFuture,
     ) -> Result<(), Error> {
         let offered: OfferMessage = self.await_message("offer", BEGIN_TIMEOUT).await?;
         let xml = xml::for_destination(&offered.xml, &offered.belongings, own, is_filtered, guest)?;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 
 use super::mirrors::Mirrors;
-use super::types::{RunningGuest, Work};
+use super::types::{CallFuture, RunningGuest};
 use crate::error::Error;
 use crate::saved::Saved;
 
@@ -105,7 +105,7 @@ impl Transfers {
     pub(crate) fn begin(
         &mut self,
         half: TransferSide,
-        work: impl FnOnce(watch::Receiver<()>) -> Work,
+        work: impl FnOnce(watch::Receiver<()>) -> CallFuture,
     ) -> Result<(), Error> {
         let TransferSide { vm, from, to } = half;
         self.saved.lock().change(|all| match from {
@@ -195,7 +195,7 @@ mod tests {
         let id = || json!("00000000-0000-4000-8000-000000000001");
         let to = Destination { host: from_value(id()).unwrap(), epoch: from_value(json!(2)).unwrap() };
         let half = TransferSide { vm: from_value(id()).unwrap(), from: from_value(json!(1)).unwrap(), to };
-        let leaves_late = |mut wanted: watch::Receiver<()>| -> Work {
+        let leaves_late = |mut wanted: watch::Receiver<()>| -> CallFuture {
             Box::pin(async move {
                 let _ = wanted.changed().await;
                 Ok(())

@@ -8,7 +8,7 @@ use corral_model::{Ending, Epoch, VmId};
 use crate::error::Error;
 
 /// An operation on one VM. It runs in its own task, so that it cannot block the agent.
-pub(crate) type Work = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
+pub(crate) type CallFuture = Pin<Box<dyn Future<Output = Result<(), Error>> + Send>>;
 
 /// A VM that exists in the hypervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

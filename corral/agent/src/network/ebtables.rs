@@ -1,16 +1,10 @@
 //! Checks for `ebtables`, which libvirt runs to apply a VM's packet filter.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::process::Command;
-use tokio::time::timeout;
-
-/// The directories in which libvirt's daemon finds programs. The `PATH` of an ordinary user often lacks some
-/// of them.
-const DIRECTORIES: [&str; 6] =
-    ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
+use super::program::DIRECTORIES;
+use crate::process;
 
 /// How long `ebtables` may take to list a table.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,6 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// so that the VMs' packet filters stay enabled.
 pub(crate) async fn check() -> Result<(), String> {
     let path = std::env::var_os("PATH").unwrap_or_default();
+    // libvirt's daemon finds programs in the system's directories first.
     let program = find(DIRECTORIES.into_iter().map(PathBuf::from).chain(std::env::split_paths(&path)))?;
     // Only root may read the tables.
     if rustix::process::geteuid().is_root() { probe(&program).await } else { Ok(()) }
@@ -33,14 +28,9 @@ fn find(directories: impl IntoIterator<Item = PathBuf>) -> Result<PathBuf, Strin
 /// Runs `ebtables` to list the table that libvirt uses for packet filters. Fails if the kernel does not
 /// support that table.
 async fn probe(program: &Path) -> Result<(), String> {
-    let mut command = Command::new(program);
-    command
-        .args(["--concurrent", "-t", "nat", "-L"])
-        .env("LC_ALL", "C")
-        .stdin(Stdio::null())
-        .kill_on_drop(true);
-    match timeout(TIMEOUT, command.output()).await {
-        Ok(Ok(output)) if output.status.code().is_some_and(|code| code != 0) => {
+    match process::output(process::command(program).args(["--concurrent", "-t", "nat", "-L"]), TIMEOUT).await
+    {
+        Ok(output) if output.status.code().is_some_and(|code| code != 0) => {
             let message = String::from_utf8_lossy(&output.stderr);
             if is_about_privileges(&message) {
                 return Ok(());

@@ -5,14 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::Command;
-use tokio::time::timeout;
-
 use crate::error::Error;
+use crate::process::{self, Process};
 
 /// The directories that are searched after `PATH`, which often lacks some of them.
-const DIRECTORIES: [&str; 6] =
+pub(super) const DIRECTORIES: [&str; 6] =
     ["/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"];
 
 /// The directory in which `ip netns` mounts named namespaces.
@@ -90,29 +87,18 @@ pub(super) async fn run_in(
 ) -> Result<String, Error> {
     let failed = |reason| Error::Program { program, reason };
     let locate = |name| find(name).ok_or_else(|| Error::Network(missing(&[name]).unwrap_or_default()));
-    let mut command = Command::new(locate(program)?);
+    let mut command = process::command(locate(program)?);
     match namespace {
         Some(namespace) if matches!(program, "ip" | "bridge" | "tc") => drop(command.args(["-n", namespace])),
         Some(namespace) => {
-            command = Command::new(locate("ip")?);
+            command = process::command(locate("ip")?);
             command.args(["netns", "exec", namespace]).arg(locate(program)?);
         }
         None => {}
     }
-    command.args(arguments).env("LC_ALL", "C").kill_on_drop(true);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().map_err(|error| failed(error.to_string()))?;
-    let stdin = child.stdin.take();
-    let write = async {
-        if let Some(mut stdin) = stdin {
-            // If the program exits without reading its input, the reason is on its stderr.
-            let _ = stdin.write_all(input.as_bytes()).await;
-        }
-    };
-    let finished = timeout(TIMEOUT, async { tokio::join!(write, child.wait_with_output()).1 }).await;
-    let output = finished
-        .map_err(|_| failed(format!("timed out after {} s", TIMEOUT.as_secs())))?
-        .map_err(|error| failed(error.to_string()))?;
+    command.args(arguments).stdin(Stdio::piped());
+    let run = async { Process::spawn(&mut command)?.feed(input.as_bytes(), TIMEOUT).await };
+    let output = run.await.map_err(|error| failed(error.to_string()))?;
     if !output.status.success() {
         let message = String::from_utf8_lossy(&output.stderr);
         tracing::debug!(program, namespace, %message, "a program failed");

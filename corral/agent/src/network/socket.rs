@@ -14,10 +14,9 @@ use rustix::net::{
     SendAncillaryMessage, SendFlags, SocketFlags, SocketType, recvmsg, sendmsg, socket_with,
 };
 use tokio::net::TcpSocket;
-use tokio::process::Command;
-use tokio::time::timeout;
 
 use super::program;
+use crate::process;
 
 /// The argument that turns the executable into the helper.
 const HELPER: &str = "--send-socket-to-agent";
@@ -28,10 +27,9 @@ pub(super) async fn open_in(namespace: &str) -> io::Result<TcpSocket> {
     let ip = program::find("ip").ok_or_else(|| io::Error::other("ip is not installed"))?;
     // This path works even after an upgrade has replaced the executable's file.
     let executable = format!("/proc/{}/exe", std::process::id());
-    let mut command = Command::new(ip);
+    let mut command = process::command(ip);
     command.args(["netns", "exec", namespace, &executable, HELPER]);
-    let output = timeout(program::TIMEOUT, command.stdin(OwnedFd::from(theirs)).kill_on_drop(true).output());
-    let output = output.await??;
+    let output = process::output(command.stdin(OwnedFd::from(theirs)), program::TIMEOUT).await?;
     if !output.status.success() {
         let message = String::from_utf8_lossy(&output.stderr);
         return Err(io::Error::other(format!("cannot open a socket in {namespace}: {}", message.trim())));

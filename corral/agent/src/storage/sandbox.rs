@@ -11,15 +11,18 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Component, Path, PathBuf};
-use std::process::{ExitStatus, Output, Stdio};
+use std::process::{ExitStatus, Output};
 use std::sync::Once;
+use std::time::Duration;
 
-use rustix::process::{Pid, Signal, geteuid, kill_process};
+use rustix::process::geteuid;
 use serde_json::Value;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::sync::OnceCell;
 
 use crate::error::Error;
+use crate::process::task::TaskPrograms;
+use crate::process::{self, Process};
 use crate::qcow2_header;
 
 /// The directory on which `sandbox.sh` mounts the new root.
@@ -168,10 +171,10 @@ impl Sandbox {
     }
 
     fn command_with(&self, program: Program, isolation: Isolation) -> Command {
-        let mut command = Command::new("prlimit");
+        let mut command = process::command("prlimit");
         // Corral's environment can hold keys.
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).env("LC_ALL", "C");
-        command.stdin(Stdio::null()).kill_on_drop(true).arg("--core=0").args(&self.limits);
+        command.arg("--core=0").args(&self.limits);
         command.args(self.limits.is_empty().then(|| format!("--data={MEMORY_BYTES_MAX}"))).arg("--");
         let installed = installed(program);
         if isolation == Isolation::Unavailable {
@@ -250,13 +253,27 @@ impl Sandbox {
         [directories, files, copies, fstab]
     }
 
+    /// Starts `qemu-img`, as one of the programs of `task` if there is one.
+    pub(super) async fn start(
+        &self,
+        arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
+        task: Option<&TaskPrograms>,
+    ) -> std::io::Result<Process> {
+        let mut command = self.command(Program::Img).await;
+        command.args(arguments);
+        match task {
+            Some(task) => task.spawn(&mut command).await,
+            None => Process::spawn(&mut command),
+        }
+    }
+
     /// Runs `qemu-img` to its end. Fails only if the program did not get to report a result.
     pub(super) async fn output(
         &self,
         arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
     ) -> Result<Output, Error> {
-        let output =
-            self.command(Program::Img).await.args(arguments).output().await.map_err(spawn_failure)?;
+        let process = self.start(arguments, None).await.map_err(spawn_failure)?;
+        let output = process.output(Duration::MAX).await.map_err(spawn_failure)?;
         check_has_run(output.status, &output.stderr).map(|()| output)
     }
 
@@ -283,7 +300,7 @@ async fn detect() -> Result<Isolation, String> {
         return Ok(Isolation::User(id));
     }
     let mut trial = Sandbox::default().command_with(Program::Img, Isolation::UserNamespace);
-    match trial.arg("--version").output().await {
+    match process::output(trial.arg("--version"), Duration::MAX).await {
         Ok(trial) if trial.status.success() => Ok(Isolation::UserNamespace),
         Ok(trial) => Err(String::from_utf8_lossy(&trial.stderr).trim().to_owned()),
         Err(error) => Err(error.to_string()),
@@ -301,18 +318,6 @@ fn installed(program: Program) -> Option<PathBuf> {
     let found = std::env::split_paths(&std::env::var_os("PATH")?)
         .find_map(|directory| directory.join(program.name()).canonicalize().ok())?;
     found.parent()?.ends_with("bin").then_some(found)
-}
-
-/// Kills a child. If the child is a sandbox, it exits only after its program has released its file locks.
-pub(super) fn kill(child: &mut Child) {
-    let inner = child.id().and_then(|id| {
-        let read = |name| std::fs::read_to_string(format!("/proc/{id}/task/{id}/{name}")).ok();
-        read("comm").filter(|name| name == "unshare\n")?;
-        Pid::from_raw(read("children")?.trim().parse().ok()?)
-    });
-    if inner.is_none_or(|pid| kill_process(pid, Signal::KILL).is_err()) {
-        let _ = child.start_kill();
-    }
 }
 
 pub(super) fn spawn_failure(error: std::io::Error) -> Error {

@@ -1,15 +1,15 @@
 //! Talks to BMCs by running `ipmitool`.
 
 use std::io::{self, ErrorKind};
-use std::process::Stdio;
+use std::time::Duration;
 
+use corral_agent::process::{self, Process};
 use corral_model::{PowerAction, PowerState};
 use corral_store::{BmcAccess, PowerDriver};
-use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 
-/// The maximum number of bytes that are read from each of the program's outputs.
-const OUTPUT_MAX: u64 = 16 * 1024;
+/// The maximum number of bytes that the program may print to stdout.
+const OUTPUT_MAX: usize = 16 * 1024;
 
 /// The maximum length of the program's message in an error, in characters.
 const MESSAGE_MAX: usize = 200;
@@ -29,7 +29,7 @@ impl PowerDriver for Ipmitool {
 }
 
 fn command(access: &BmcAccess<'_>, action: PowerAction) -> Command {
-    let (mut command, bmc) = (Command::new("ipmitool"), access.bmc);
+    let (mut command, bmc) = (process::command("ipmitool"), access.bmc);
     // Other users can read a process's arguments, but not its environment. IPMITOOL_PASSWORD would take precedence.
     command.env("IPMI_PASSWORD", &access.password).env_remove("IPMITOOL_PASSWORD").arg("-E");
     command.args(["-I", "lanplus", "-H", &bmc.address, "-p", &bmc.port.to_string(), "-U", &bmc.user]);
@@ -39,7 +39,6 @@ fn command(access: &BmcAccess<'_>, action: PowerAction) -> Command {
         command.args(["-C", &suite.to_string()]);
     }
     command.args(["chassis", "power", action.name()]);
-    command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     command
 }
 
@@ -49,18 +48,12 @@ async fn run(access: &BmcAccess<'_>, action: PowerAction) -> Result<String, Stri
         ErrorKind::NotFound => "ipmitool is missing; install it on each host with the controller role".into(),
         _ => format!("ipmitool cannot be run: {error}"),
     };
-    let mut child = command(access, action).spawn().map_err(failed)?;
-    let (output, errors) = tokio::join!(text(child.stdout.take()), text(child.stderr.take()));
-    if child.wait().await.map_err(failed)?.success() { Ok(output) } else { Err(explain(&errors, access)) }
-}
-
-async fn text(pipe: Option<impl AsyncRead + Unpin>) -> String {
-    let mut bytes = Vec::new();
-    if let Some(pipe) = pipe {
-        // The exit status reports a failure.
-        let _ = pipe.take(OUTPUT_MAX).read_to_end(&mut bytes).await;
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    let mut process = Process::spawn(&mut command(access, action)).map_err(failed)?;
+    process.stdout_max = OUTPUT_MAX;
+    // The caller has the time limit.
+    let output = process.output(Duration::MAX).await.map_err(failed)?;
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    if output.status.success() { Ok(stdout.into_owned()) } else { Err(explain(&stderr, access)) }
 }
 
 /// Accepts only an exact and unambiguous answer, because `Off` serves as a proof.

@@ -15,7 +15,7 @@ use corral_model::{
 use super::operation::Operation;
 use super::round::Round;
 use super::volume;
-use super::work::{Halt, Step, Work, all};
+use super::work::{Halt, JobRun, Step, all};
 
 // Each agent's task has the step of its kind plus the agent's number. A capture has 16 agents at most.
 const STAGE_STEPS: u8 = 64;
@@ -30,7 +30,7 @@ pub(super) const LATER_STEPS: u8 = 128;
 /// Returns the agent that reaches a disk. `guest` is the instance that has the disk open.
 pub(super) fn agent_of(
     round: &Round<'_>,
-    work: &Work,
+    work: &JobRun,
     disk: Disk,
     guest: Option<(HostId, Instance)>,
 ) -> Step<Agent> {
@@ -88,7 +88,7 @@ pub(super) fn stage(op: &mut Operation<'_, '_>) -> Step<Vec<(Agent, CaptureResul
 }
 
 /// Lets the agent of the part with this `number` remove its scratch directory.
-pub(super) fn unstage(round: &mut Round<'_>, work: &mut Work, number: u8) {
+pub(super) fn unstage(round: &mut Round<'_>, work: &mut JobRun, number: u8) {
     work.cancel(round, STAGE_STEPS + number);
 }
 
@@ -122,7 +122,7 @@ pub(super) fn copy(op: &mut Operation<'_, '_>) -> Step<Vec<(Agent, CaptureResult
 }
 
 /// Returns whether the attempt has asked for the guest to be held, and has got no further.
-pub(super) fn is_awaiting_hold(work: &Work) -> bool {
+pub(super) fn is_awaiting_hold(work: &JobRun) -> bool {
     work.agent(HOLD_STEP).is_some() && work.result(HOLD_STEP).is_none()
 }
 
@@ -153,7 +153,7 @@ fn operations(world: &World, attempt: &CaptureWork) -> usize {
 
 fn run_on_all(
     round: &mut Round<'_>,
-    work: &mut Work,
+    work: &mut JobRun,
     first_step: u8,
     task: fn(Capture) -> CaptureTask,
 ) -> Step<Vec<(Agent, CaptureResult)>> {

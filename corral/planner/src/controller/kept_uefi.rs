@@ -7,11 +7,11 @@ use corral_model::{
 };
 
 use super::round::Round;
-use super::work::{Halt, Step, Work};
+use super::work::{Halt, JobRun, Step};
 
 /// Copies the variables of a stopped VM whose root disk `disk` is about to be replaced, and waits for that copy. It has
 /// a transaction of its own, because two images can exceed the size limit of a request.
-pub(super) fn keep(round: &mut Round<'_>, (job, work): (JobId, &mut Work), vm: VmId, disk: DiskId) -> Step {
+pub(super) fn keep(round: &mut Round<'_>, (job, work): (JobId, &mut JobRun), vm: VmId, disk: DiskId) -> Step {
     let (world, zone) = (round.world, round.zone);
     let (Some(store), stored) = (world.uefi_stores.get(&vm), world.kept_uefi.get(&disk)) else {
         return Ok(());

@@ -18,7 +18,7 @@ use corral_model::{
 use super::queue::{self, VolumeJob};
 use super::round::Round;
 use super::vm::VmDraft;
-use super::work::{self, Halt, Step, Work};
+use super::work::{self, Halt, JobRun, Step};
 use super::{garbage, host, kept_uefi, nic, switches, volume, volume_checks};
 use crate::health;
 use crate::schedule::{self, PoolSearch};
@@ -43,7 +43,7 @@ pub(super) struct Access {
 pub(super) struct Operation<'r, 'w> {
     pub(super) round: &'r mut Round<'w>,
     pub(super) job: &'r VolumeJob<'w>,
-    pub(super) work: Work,
+    pub(super) work: JobRun,
     /// The job's volume, with the changes of this round.
     pub(super) volume: Volume,
     /// The VM that the volume is attached to, or is about to be.
@@ -67,7 +67,7 @@ impl<'r, 'w> Operation<'r, 'w> {
     pub(super) fn open(round: &'r mut Round<'w>, job: &'r VolumeJob<'w>) -> Option<Self> {
         let world = round.world;
         let volume = world.volume(job.target)?;
-        let mut work = Work::of(job);
+        let mut work = JobRun::of(job);
         // A job that has begun must hold the locks, and any other job must find them free.
         let expected = job.record.begun.map(|_| job.id);
         let draft = match queue::vm_of(world, job.target, &job.command) {

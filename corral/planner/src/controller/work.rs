@@ -74,7 +74,7 @@ pub(super) struct NewDisk {
 
 /// A job's work, with the changes of this round. Always [`commit`](Self::commit) it, because its methods change
 /// the plans in the ledger.
-pub(super) struct Work {
+pub(super) struct JobRun {
     job: JobId,
     pub(super) state: JobWork,
     pub(super) deadline_ms: Option<i64>,
@@ -83,7 +83,7 @@ pub(super) struct Work {
     guards: Transaction,
 }
 
-impl Work {
+impl JobRun {
     pub(super) fn of<C: JobCommand>(job: &CurrentJob<'_, C>) -> Self {
         Self {
             job: job.id,

@@ -7,8 +7,7 @@
 
 use corral_model::{Epoch, ZoneId};
 
-use super::links::OUTER;
-use super::plan::GatewayPlan;
+use super::plan::{GatewayPlan, OUTER};
 use crate::network::filter6::TARGET;
 
 /// The `nft` arguments that list the nftables set which records whether the gateway is blocked.

@@ -6,8 +6,7 @@ use std::net::Ipv6Addr;
 use std::path::Path;
 
 use super::daemon::Home;
-use super::links::OUTER;
-use super::plan::GatewayPlan;
+use super::plan::{GatewayPlan, OUTER};
 use super::{advertise, ruleset6};
 use crate::error::Error;
 use crate::network::program;

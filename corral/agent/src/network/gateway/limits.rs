@@ -2,8 +2,7 @@
 
 use corral_model::TrafficLimits;
 
-use super::links::OUTER;
-use super::plan::{GatewayPlan, INNER};
+use super::plan::{GatewayPlan, INNER, OUTER};
 use super::ruleset::{matching, set};
 use crate::network::limits::{Table, by_limit};
 use crate::network::mac::Mac;

@@ -10,11 +10,8 @@ use corral_model::Lease;
 use serde::Deserialize;
 
 use super::fence;
-use super::plan::{Address, GatewayPlan, INNER, Inner, Segment};
+use super::plan::{Address, GatewayPlan, INNER, Inner, OUTER, Segment};
 use crate::network::names::gateway_port;
-
-/// The gateway's macvlan interface on the host's uplink.
-pub(super) const OUTER: &str = "out";
 
 /// The `ip -json -batch` script whose output [`Observed::parse`] reads.
 pub(super) const OBSERVE: &str = "address show\nrule show\n";

@@ -46,6 +46,9 @@ pub(super) struct Segment {
 /// The name of the interface that connects a gateway to the network that it serves, or the start of that name.
 pub(in crate::network) const INNER: &str = "in";
 
+/// The gateway's macvlan interface on the host's uplink.
+pub(super) const OUTER: &str = "out";
+
 /// Returns the name of the interface that connects a VPC's gateway to `tier`.
 pub(in crate::network) fn tier_interface(tier: NetworkId) -> String {
     tier.as_bytes()[..6].iter().fold(INNER.into(), |name, byte| format!("{name}{byte:02x}"))

@@ -9,8 +9,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::daemon::Home;
-use super::links::OUTER;
-use super::plan::GatewayPlan;
+use super::plan::{GatewayPlan, OUTER};
 
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 

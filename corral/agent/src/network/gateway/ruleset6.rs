@@ -6,8 +6,7 @@
 
 use corral_model::{Cidr6, Direction, Ports, Traffic};
 
-use super::links::OUTER;
-use super::plan::{GatewayPlan, INNER, Inner};
+use super::plan::{GatewayPlan, INNER, Inner, OUTER};
 use super::ruleset::{self, chain, ports, protocol, set};
 
 /// The metadata services of cloud providers that are not link-local. The hosts may be VMs of such a provider.

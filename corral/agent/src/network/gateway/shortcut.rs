@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::fence;
-use super::links::OUTER;
+use super::plan::OUTER;
 use crate::error::Error;
 use crate::network::mac::Mac;
 use crate::network::names::Names;

@@ -11,16 +11,15 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
-use std::process::Stdio;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corral_model::{EncryptionStage, HostId, TunnelPeer};
-use tokio::process::Command;
 
 use self::render::{Changes, Layout, Remote};
 use crate::error::Error;
 use crate::network::program::{self, run};
+use crate::process;
 use crate::saved::Saved;
 
 /// The userspace implementation for kernels without WireGuard.
@@ -189,11 +188,13 @@ impl Tunnel {
             return Ok(());
         };
         let failed = |reason| Error::Program { program: WIREGUARD_GO, reason };
-        let mut daemon = Command::new(program::find(WIREGUARD_GO).ok_or(no_kernel)?);
+        let mut daemon = process::command(program::find(WIREGUARD_GO).ok_or(no_kernel)?);
         // With either variable set, the daemon would keep this process's pipe open.
-        daemon.arg(name).env_remove("LOG_LEVEL").env_remove("WG_PROCESS_FOREGROUND").stdin(Stdio::null());
+        daemon.arg(name).env_remove("LOG_LEVEL").env_remove("WG_PROCESS_FOREGROUND").kill_on_drop(false);
         // Use a separate process group, so that signals that stop Corral do not reach the daemon.
-        let output = daemon.process_group(0).output().await.map_err(|error| failed(error.to_string()))?;
+        let output = process::output(daemon.process_group(0), std::time::Duration::MAX)
+            .await
+            .map_err(|error| failed(error.to_string()))?;
         if output.status.success() {
             return Ok(());
         }

@@ -11,7 +11,7 @@ use super::{FILE, Images, addresses};
 use crate::error::Error;
 use crate::storage::backends::local::disks::restrict;
 use crate::storage::images::fetches::Fetches;
-use crate::storage::images::import_status::ImportStatus;
+use crate::storage::images::import::status::ImportStatus;
 
 /// The minimum delay before a spare copy that has failed is tried again.
 const RETRY_DELAY: Duration = Duration::from_secs(60);

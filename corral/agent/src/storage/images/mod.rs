@@ -1,4 +1,11 @@
 //! Downloads template images and copies them between hosts.
+//!
+//! | Module | Job |
+//! |---|---|
+//! | `download`, `addresses`, `checksum_file` | Gets a file from a permitted URL, and its published checksum |
+//! | `host_secrets` | Refuses local files that hold the cloud's key |
+//! | `import` | Inspects, unpacks and converts the untrusted file, and records the result |
+//! | `fetches`, `isos`, `cd` | Copies finished images from other hosts in the background |
 
 mod addresses;
 pub(super) mod cd;
@@ -7,7 +14,6 @@ pub(super) mod download;
 pub(super) mod fetches;
 pub(super) mod host_secrets;
 pub(super) mod import;
-mod import_status;
 mod isos;
 #[cfg(test)]
 mod tests;
@@ -29,8 +35,8 @@ use percent_encoding::percent_decode_str;
 
 use self::addresses::is_external;
 use self::download::{OnProgress, Sources, download, download_trusted};
+use self::import::status::{ImportStatus, PROGRESS_INTERVAL};
 use self::import::{Import, Lane, Queue, Temporary, verify_checksum};
-use self::import_status::{ImportStatus, PROGRESS_INTERVAL};
 use crate::error::Error;
 use crate::storage::backends::local::disks::Disks;
 use crate::storage::backends::storage_host::exports::Exports;

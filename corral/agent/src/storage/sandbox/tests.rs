@@ -1,6 +1,7 @@
 //! Tests of the sandbox with the real `qemu-img`. The "host file" is a file of the test.
 
 use std::io::{Seek as _, Write as _};
+use std::process::Stdio;
 
 use corral_model::{DiskId, TemplateId};
 use serde_json::json;
@@ -105,7 +106,7 @@ async fn program_is_unprivileged_and_ends_before_its_sandbox() {
     let network = |process: &Path| process.join("ns/net").read_link().unwrap();
     assert_ne!(network(&inner), network("/proc/self".as_ref()));
     let _input = child.stdin.take();
-    kill(&mut child);
+    process::kill(&mut child);
     child.wait().await.unwrap();
     assert!(!inner.exists());
 }

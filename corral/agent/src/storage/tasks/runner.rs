@@ -13,9 +13,9 @@ use tokio::time::{sleep, timeout};
 
 use super::claims::{Claims, Subject};
 use crate::error::Error;
+use crate::process::task::TaskPrograms;
 use crate::storage::backups::capture::Captures;
 use crate::storage::work::progress::Progress;
-use crate::storage::work::qemu_img::Children;
 
 /// The interval between two progress reports of a task.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,7 +32,7 @@ pub(crate) struct Attempt {
     pub(crate) id: TaskId,
     pub(crate) task: Task,
     pub(crate) progress: Progress,
-    pub(crate) children: Children,
+    pub(crate) programs: TaskPrograms,
     pub(crate) captures: Captures,
 }
 
@@ -110,7 +110,7 @@ impl StorageTasks {
 
     /// Thaws and resumes the guests that are held for a cut. Call it before the process exits.
     pub async fn release_guests(&self) {
-        self.0.captures.end_holds().await;
+        self.0.captures.end_write_pauses().await;
     }
 
     /// Returns the state of each task in the plan.
@@ -135,9 +135,9 @@ impl StorageTasks {
             TaskReport::Done(result) if is_lasting(task) => Some(result),
             TaskReport::Done(_) | TaskReport::Failed(_) => return Entry { task: task.clone(), report },
         };
-        let (progress, children, captures) =
-            (Progress::default(), Children::default(), self.0.captures.clone());
-        let attempt = Attempt { id, task: task.clone(), progress, children, captures };
+        let (progress, programs, captures) =
+            (Progress::default(), TaskPrograms::default(), self.0.captures.clone());
+        let attempt = Attempt { id, task: task.clone(), progress, programs, captures };
         let locks = worker.locked_disks(task).into_iter().map(|disk| DiskLock::new(&self.0, disk)).collect();
         let run = Run { shared: self.0.clone(), worker: worker.clone(), attempt, report: sender, locks };
         tokio::spawn(run.drive(earlier));
@@ -145,7 +145,7 @@ impl StorageTasks {
     }
 }
 
-/// Returns whether a task offers data or holds a guest for as long as the plan lists it.
+/// Returns whether a task offers data or pauses a guest's writes for as long as the plan lists it.
 pub(super) const fn is_lasting(task: &Task) -> bool {
     matches!(
         task,
@@ -215,7 +215,7 @@ impl<W: Perform> Run<W> {
                 reason = self.unless_cancelled(self.keep(result)) => reason.map(Err),
             };
         }
-        self.attempt.children.ended().await;
+        self.attempt.programs.ended().await;
         self.worker.clean(&self.attempt, matches!(outcome, Some(Ok(_)))).await;
         drop((admission, locks));
         match outcome {

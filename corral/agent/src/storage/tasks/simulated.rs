@@ -5,19 +5,17 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use corral_model::{DiskSource, Original, SharedExport, Task, TaskId, TaskResult, Upload, VolumeLocation};
+use corral_model::{DiskSource, Original, SharedExport, Task, TaskResult, Upload};
 use tokio::time::sleep;
 
 use super::claims::{original, target};
 use crate::error::Error;
-use crate::storage::backends::local::disks::{Disks, create_directory};
+use crate::storage::backends::local::disks::create_directory;
 use crate::storage::backups::repository;
 use crate::storage::images::Images;
 use crate::storage::images::import::Import;
-use crate::storage::work::Work;
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::files::{existing, find, remove};
-use crate::storage::work::partial::Partial;
-use crate::storage::work::progress::Progress;
 use crate::storage::work::qemu_img::MIB;
 
 /// The address of a simulated export. The export's name is the size of its data in MiB.
@@ -40,26 +38,20 @@ const CLUSTERS: usize = 4;
 
 /// The simulated storage of one agent.
 pub(super) struct Simulation<'a> {
-    pub(super) location: VolumeLocation,
-    pub(super) disks: &'a Disks,
     pub(super) images: &'a Images,
-    pub(super) work: &'a Work<'a>,
+    pub(super) context: &'a TaskContext,
 }
 
 impl Simulation<'_> {
-    pub(super) async fn run(
-        &self,
-        id: TaskId,
-        task: &Task,
-        progress: &Progress,
-    ) -> Result<TaskResult, Error> {
+    pub(super) async fn run(&self, task: &Task) -> Result<TaskResult, Error> {
+        let TaskContext { disks, progress, .. } = self.context;
         let steps = if is_copy(task) { COPY_STEPS } else { 1 };
         for step in 0..steps {
             progress.set(step, steps);
             sleep(STEP).await;
         }
         let source_mib = original(task).map_or(Ok(0), |original| self.size_mib(original))?;
-        let is_here = target(task).is_some_and(|disk| disk.location == self.location);
+        let is_here = target(task).is_some_and(|disk| disk.location == self.context.location);
         let store = |file: &Path, size_mib: u64| {
             let size_mib = if is_here { grow(file, size_mib)? } else { size_mib };
             Ok(TaskResult { size_mib, ..TaskResult::default() })
@@ -69,25 +61,25 @@ impl Simulation<'_> {
             Task::Create { disk, size_mib, source } => {
                 let source_mib = match source {
                     DiskSource::Shared(export) => exported_mib(export).unwrap_or(0),
-                    DiskSource::Upload(upload) => self.upload(id, upload, progress).await?,
-                    DiskSource::Backup(volume) => repository::simulated_mib(self.work, volume).await?,
+                    DiskSource::Upload(upload) => self.upload(upload).await?,
+                    DiskSource::Backup(volume) => repository::simulated_mib(self.context, volume).await?,
                     _ => source_mib,
                 };
-                store(&self.disks.disk(disk.id), source_mib.max(*size_mib))
+                store(&disks.disk(disk.id), source_mib.max(*size_mib))
             }
             Task::Grow { disk, size_mib, .. } => {
                 self.size_mib(Original::Disk(*disk))?;
-                store(&self.disks.disk(disk.id), *size_mib)
+                store(&disks.disk(disk.id), *size_mib)
             }
             Task::Snapshot { snapshot, .. } => {
-                store(&self.disks.snapshot(snapshot.id), self.size_mib(Original::Disk(snapshot.disk))?)
+                store(&disks.snapshot(snapshot.id), self.size_mib(Original::Disk(snapshot.disk))?)
             }
-            Task::Find { disk, snapshot } if is_here => find(self.disks, disk.id, *snapshot),
+            Task::Find { disk, snapshot } if is_here => find(disks, disk.id, *snapshot),
             Task::Delete(disk) | Task::Discard(disk) if is_here => {
-                remove(&self.disks.disk(disk.id)).await.map(|()| TaskResult::default())
+                remove(&disks.disk(disk.id)).await.map(|()| TaskResult::default())
             }
             Task::DeleteSnapshot(snapshot) if is_here => {
-                remove(&self.disks.snapshot(snapshot.id)).await.map(|()| TaskResult::default())
+                remove(&disks.snapshot(snapshot.id)).await.map(|()| TaskResult::default())
             }
             Task::Close { .. }
             | Task::Find { .. }
@@ -113,21 +105,23 @@ impl Simulation<'_> {
     /// Returns the size of a disk or snapshot, or 0 if the size is unknown.
     fn size_mib(&self, original: Original) -> Result<u64, Error> {
         match original {
-            Original::Disk(disk) if disk.location == self.location => {
-                read(&existing(self.disks.disk(disk.id))?)
+            Original::Disk(disk) if disk.location == self.context.location => {
+                read(&existing(self.context.disks.disk(disk.id))?)
             }
-            Original::Snapshot(snapshot) if snapshot.disk.location == self.location => {
-                read(&existing(self.disks.snapshot(snapshot.id))?)
+            Original::Snapshot(snapshot) if snapshot.disk.location == self.context.location => {
+                read(&existing(self.context.disks.snapshot(snapshot.id))?)
             }
             _ => Ok(0),
         }
     }
 
     /// Downloads the file and verifies its checksum, as a simulated host does for a template.
-    async fn upload(&self, id: TaskId, upload: &Upload, progress: &Progress) -> Result<u64, Error> {
-        let partial = Partial::create(&self.disks.partial_disks(), id)?;
+    async fn upload(&self, upload: &Upload) -> Result<u64, Error> {
+        let partial = self.context.partial()?;
         let import = Import { image: partial.path().into(), is_admin: upload.anywhere };
-        self.images.fetch_upload(&import, upload, &|done, total| progress.set(done, total)).await?;
+        self.images
+            .fetch_upload(&import, upload, &|done, total| self.context.progress.set(done, total))
+            .await?;
         Ok(UPLOAD_MIB)
     }
 }

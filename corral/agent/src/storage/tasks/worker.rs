@@ -10,25 +10,26 @@ use corral_model::{
 };
 use corral_store::Store;
 
-use super::ceph::{Ceph, Importer};
+use super::ceph::Importer;
 use super::claims::{disk_of, original, target};
 use super::runner::{Attempt, Perform, is_lasting};
 use super::simulated::Simulation;
 use crate::error::Error;
 use crate::live_disks::LiveDisks;
-use crate::storage::backends::ceph::CephPools;
+use crate::process::orphans;
+use crate::process::task::TaskPrograms;
+use crate::storage::backends::ceph::{CephPool, CephPools};
 use crate::storage::backends::local::disks::{Disks, restrict};
 use crate::storage::backends::storage_host::exports::{Exports, Offer, Owner};
-use crate::storage::backups::capture::{self, Site};
+use crate::storage::backups::capture;
 use crate::storage::backups::repository;
 use crate::storage::images::Images;
 use crate::storage::images::import::Import;
-use crate::storage::work::Work;
-use crate::storage::work::files::{Files, existing, find, remove};
-use crate::storage::work::orphans;
+use crate::storage::work::context::TaskContext;
+use crate::storage::work::files::{existing, find, remove};
 use crate::storage::work::partial::{Partial, remove_where, sync};
 use crate::storage::work::progress::Progress;
-use crate::storage::work::qemu_img::{Children, Input, MIB, QemuImg};
+use crate::storage::work::qemu_img::{Input, MIB, QemuImg};
 
 const CLEANUP_ATTEMPTS: u32 = 3;
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -63,11 +64,11 @@ impl Worker {
 
     /// Returns the means to copy templates into Ceph outside a task.
     pub(crate) fn importer(&self) -> Importer {
-        let qemu = QemuImg { mark: self.mark.clone(), children: Children::default() };
+        let qemu = QemuImg(TaskPrograms::default().with_mark(&self.mark));
         Importer { images: self.setup.images.clone(), qemu, progress: Progress::default() }
     }
 
-    /// Begins to thaw and resume the guests that an earlier process has left frozen or paused for a cut.
+    /// Begins to thaw and resume the guests that an earlier process has left frozen or paused for a point-in-time copy.
     pub(crate) fn release_guests(&self) {
         capture::release_guests(&self.setup.disks);
     }
@@ -84,25 +85,9 @@ impl Worker {
         self.setup.images.exports().filter(|_| self.owner() == Owner::Pool)
     }
 
-    fn files(&self, attempt: &Attempt) -> Files<'_> {
-        Files { task: attempt.id, disks: &self.setup.disks, server: self.server(), qemu: self.qemu(attempt) }
-    }
-
-    fn work<'a>(&'a self, attempt: &'a Attempt) -> Work<'a> {
-        let WorkerSetup { store, zone, .. } = &self.setup;
-        Work {
-            guests: self.setup.guests.as_ref(),
-            files: self.files(attempt),
-            progress: &attempt.progress,
-            store,
-            zone: *zone,
-            location: self.setup.location,
-        }
-    }
-
-    fn site(&self, attempt: &Attempt) -> Site {
+    fn context(&self, attempt: &Attempt) -> TaskContext {
         let WorkerSetup { zone, location, store, disks, ceph, guests, .. } = &self.setup;
-        Site {
+        TaskContext {
             task: attempt.id,
             zone: *zone,
             location: *location,
@@ -111,12 +96,9 @@ impl Worker {
             server: self.server().cloned(),
             guests: guests.clone(),
             ceph: ceph.clone(),
-            qemu: self.qemu(attempt),
+            programs: attempt.programs.with_mark(&self.mark),
+            progress: attempt.progress.clone(),
         }
-    }
-
-    fn qemu(&self, attempt: &Attempt) -> QemuImg {
-        QemuImg { mark: self.mark.clone(), children: attempt.children.clone() }
     }
 
     fn is_here(&self, disk: Disk) -> bool {
@@ -128,75 +110,80 @@ impl Worker {
         self.setup.guests.as_ref().ok_or_else(|| Error::Storage(refusal.into()))
     }
 
-    /// Returns the Ceph pool that holds `disk`. Fails if the disk is a file of another agent.
-    async fn ceph(&self, attempt: &Attempt, disk: Disk) -> Result<Ceph, Error> {
-        let (images, progress) = (self.setup.images.clone(), attempt.progress.clone());
-        let importer = Importer { images, qemu: self.qemu(attempt), progress };
-        Ok(Ceph { pool: self.site(attempt).pool(disk).await?, importer })
+    /// Performs a task that involves no storage other than one Ceph pool.
+    async fn run_on_ceph(
+        &self,
+        context: &TaskContext,
+        pool: &CephPool,
+        task: &Task,
+    ) -> Result<TaskResult, Error> {
+        let (images, progress) = (self.setup.images.clone(), context.progress.clone());
+        let importer = Importer { images, qemu: context.qemu(), progress };
+        pool.run(task, &importer, &|percent| context.progress.set(percent.into(), 100)).await.map(of_size)
     }
 
     /// Returns the options with which `qemu-img` reads a disk or snapshot.
-    async fn input(&self, attempt: &Attempt, original: Original) -> Result<Input, Error> {
+    async fn input(&self, context: &TaskContext, original: Original) -> Result<Input, Error> {
         if self.is_here(disk_of(original)) {
-            Ok(Input::qcow2(&self.files(attempt).settled(original).await?))
+            Ok(Input::qcow2(&context.settled(original).await?))
         } else {
-            self.ceph(attempt, disk_of(original)).await?.input(original).await
+            context.pool(disk_of(original)).await?.reader(original).await.map(Input)
         }
     }
 
     /// Creates a disk as a file of this agent.
     async fn create_file(
         &self,
-        attempt: &Attempt,
+        context: &TaskContext,
         disk: DiskId,
         size_mib: u64,
         source: &DiskSource,
     ) -> Result<TaskResult, Error> {
-        let (files, name) = (self.files(attempt), self.setup.disks.disk(disk));
-        if let Some(result) = files.finished(&name).await? {
+        let name = self.setup.disks.disk(disk);
+        if let Some(result) = context.finished(&name).await? {
             return Ok(result);
         }
         let input = match source {
-            DiskSource::Blank => return files.commit(files.blank(size_mib).await?, &name).await,
+            DiskSource::Blank => return context.commit(context.blank(size_mib).await?, &name).await,
             DiskSource::Template(template) => {
-                return self.create_overlay(&files, disk, size_mib, *template).await;
+                return self.create_overlay(context, disk, size_mib, *template).await;
             }
             DiskSource::Upload(upload) => {
-                let (partial, bytes) = self.upload(&files, upload, &attempt.progress).await?;
-                files.qemu.grow(partial.path(), size_mib.max(bytes.div_ceil(MIB))).await?;
-                return files.commit(partial, &name).await;
+                let (partial, bytes) = self.upload(context, upload, &context.progress).await?;
+                context.qemu().grow(partial.path(), size_mib.max(bytes.div_ceil(MIB))).await?;
+                return context.commit(partial, &name).await;
             }
             DiskSource::Backup(volume) => {
-                let partial = repository::fetch(&self.work(attempt), volume).await?;
-                if files.size_mib(partial.path()).await? < size_mib {
-                    files.qemu.grow(partial.path(), size_mib).await?;
+                let partial = repository::fetch(context, volume, &context.progress).await?;
+                if context.size_mib(partial.path()).await? < size_mib {
+                    context.qemu().grow(partial.path(), size_mib).await?;
                 }
-                return files.commit(partial, &name).await;
+                return context.commit(partial, &name).await;
             }
             DiskSource::Shared(export) => Input::shared(export)?,
-            DiskSource::Disk(disk) => self.input(attempt, Original::Disk(*disk)).await?,
-            DiskSource::Snapshot(snapshot) => self.input(attempt, Original::Snapshot(*snapshot)).await?,
+            DiskSource::Disk(disk) => self.input(context, Original::Disk(*disk)).await?,
+            DiskSource::Snapshot(snapshot) => self.input(context, Original::Snapshot(*snapshot)).await?,
         };
-        let partial = files.partial()?;
-        files.copy(&input, &partial, size_mib, &attempt.progress).await?;
-        files.commit(partial, &name).await
+        let partial = context.partial()?;
+        context.copy(&input, &partial, size_mib, &context.progress).await?;
+        context.commit(partial, &name).await
     }
 
     async fn create_overlay(
         &self,
-        files: &Files<'_>,
+        context: &TaskContext,
         disk: DiskId,
         size_mib: u64,
         template: TemplateId,
     ) -> Result<TaskResult, Error> {
         let disks = &self.setup.disks;
         self.setup.images.obtain(template).await?;
-        let (image, partial) = (disks.image(template), files.partial()?);
+        let (image, partial) = (disks.image(template), context.partial()?);
         // This fails once libvirt owns the image, but then an earlier disk has restricted the image.
         let _ = restrict(&image);
-        let size_mib = size_mib.max(files.size_mib(&image).await?);
-        files.qemu.create(partial.path(), size_mib, Some(&image)).await?;
-        let result = files.verify(&partial).await?;
+        let size_mib = size_mib.max(context.size_mib(&image).await?);
+        context.qemu().create(partial.path(), size_mib, Some(&image)).await?;
+        let result = context.verify(&partial).await?;
         partial.commit_with(&disks.disk(disk), |rename| disks.with_image(template, rename)).await?;
         Ok(result)
     }
@@ -204,48 +191,49 @@ impl Worker {
     /// Creates a disk in a Ceph pool.
     async fn create_on_ceph(
         &self,
-        attempt: &Attempt,
+        context: &TaskContext,
+        task: &Task,
         disk: Disk,
         size_mib: u64,
         source: &DiskSource,
     ) -> Result<TaskResult, Error> {
-        let (ceph, mut progress) = (self.ceph(attempt, disk).await?, attempt.progress.clone());
-        let outside = original(&attempt.task).filter(|original| disk_of(*original).location != disk.location);
+        let (pool, mut progress) = (context.pool(disk).await?, context.progress.clone());
+        let outside = original(task).filter(|original| disk_of(*original).location != disk.location);
         let is_import = outside.is_some()
             || matches!(source, DiskSource::Shared(_) | DiskSource::Upload(_) | DiskSource::Backup(_));
-        if is_import && let Some(size_mib) = ceph.size_mib(disk.id).await? {
-            return Ok(TaskResult { size_mib, ..TaskResult::default() });
+        if is_import && let Some(size_mib) = pool.size_mib(disk.id).await? {
+            return Ok(of_size(size_mib));
         }
         let input = match (source, outside) {
-            (_, Some(original)) => self.input(attempt, original).await?,
+            (_, Some(original)) => self.input(context, original).await?,
             (DiskSource::Shared(export), _) => Input::shared(export)?,
             (DiskSource::Upload(upload), _) => {
-                let (partial, _) = self.upload(&self.files(attempt), upload, &progress.part(0, 70)).await?;
+                let (partial, _) = self.upload(context, upload, &progress.part(0, 70)).await?;
                 progress = progress.part(70, 100);
                 Input::qcow2(partial.path())
             }
             (DiskSource::Backup(volume), _) => {
-                let download = progress.part(0, 70);
-                let partial =
-                    repository::fetch(&Work { progress: &download, ..self.work(attempt) }, volume).await?;
+                let partial = repository::fetch(context, volume, &progress.part(0, 70)).await?;
                 progress = progress.part(70, 100);
                 Input::qcow2(partial.path())
             }
-            _ => return ceph.run(&attempt.task, &progress).await,
+            _ => return self.run_on_ceph(context, &pool, task).await,
         };
-        let size_mib = size_mib.max(self.qemu(attempt).size(&input).await?.div_ceil(MIB));
-        ceph.import(disk.id, size_mib, &input, &progress).await
+        let size_mib = size_mib.max(context.qemu().size(&input).await?.div_ceil(MIB));
+        let (qemu, input, progress) = (&context.qemu(), &input, &progress);
+        let fill = |target| async move { qemu.copy(input, &Input(target), progress).await };
+        pool.import(disk.id, size_mib, fill).await.map(of_size)
     }
 
     /// Downloads an untrusted image, checks it as a template is checked, and converts it. Returns the
     /// converted image and its virtual size in bytes.
     async fn upload(
         &self,
-        files: &Files<'_>,
+        context: &TaskContext,
         upload: &Upload,
         progress: &Progress,
     ) -> Result<(Partial, u64), Error> {
-        let (partial, download) = (files.partial()?, progress.part(0, 90));
+        let (partial, download) = (context.partial()?, progress.part(0, 90));
         let import = Import { image: partial.path().into(), is_admin: upload.anywhere };
         let convert = async {
             let report = |done, total| download.set(done, total);
@@ -264,19 +252,19 @@ impl Worker {
     /// Grows a file of this agent, or a Ceph disk that a VM on this host uses.
     async fn grow(
         &self,
-        attempt: &Attempt,
+        context: &TaskContext,
         disk: Disk,
         size_mib: u64,
         guest: Option<Instance>,
     ) -> Result<TaskResult, Error> {
         let grow = async || match guest {
             Some(guest) => self.grow_in_use(disk, size_mib, guest).await,
-            None => self.files(attempt).grow(disk.id, size_mib).await,
+            None => context.grow(disk.id, size_mib).await,
         };
         match grow().await {
             // QEMU refuses while the file has a dirty bitmap that a crash has made useless.
             Err(error) if error.to_string().contains("is inconsistent") => {
-                capture::settle(&self.site(attempt), &[(disk, None)], guest).await?;
+                capture::settle(context, &[(disk, None)], guest).await?;
                 grow().await
             }
             result => result,
@@ -293,66 +281,69 @@ impl Worker {
                 synced => synced.map_err(Error::file("syncing", file))?,
             }
         }
-        Ok(TaskResult { size_mib, ..TaskResult::default() })
+        Ok(of_size(size_mib))
     }
 
     /// Takes a snapshot of a file as a standalone copy.
     async fn snapshot_file(
         &self,
-        attempt: &Attempt,
+        context: &TaskContext,
         snapshot: StoredSnapshot,
         guest: Option<Instance>,
     ) -> Result<TaskResult, Error> {
-        let (files, name, disk) =
-            (self.files(attempt), self.setup.disks.snapshot(snapshot.id), snapshot.disk);
-        if let Some(result) = files.finished(&name).await? {
+        let (name, disk) = (self.setup.disks.snapshot(snapshot.id), snapshot.disk);
+        if let Some(result) = context.finished(&name).await? {
             return Ok(result);
         }
         let partial = match (self.server(), guest) {
-            (Some(server), _) => files.back_up(server, disk.id, &attempt.progress).await?,
+            (Some(server), _) => context.back_up(server, disk.id, &context.progress).await?,
             (None, Some(guest)) => {
                 let guests = self.guests()?;
-                let partial = files.blank(guests.size_mib(guest, disk.id).await?).await?;
-                let report = |done, total| attempt.progress.set(done, total);
+                let partial = context.blank(guests.size_mib(guest, disk.id).await?).await?;
+                let report = |done, total| context.progress.set(done, total);
                 partial.fill(guests.back_up(guest, disk.id, partial.path(), report)).await?;
                 partial
             }
-            (None, None) => self.copy(attempt, Original::Disk(disk), files.partial()?).await?,
+            (None, None) => self.copy(context, Original::Disk(disk), context.partial()?).await?,
         };
-        files.qemu.check_copy(partial.path()).await?;
-        files.commit(partial, &name).await
+        context.qemu().check_copy(partial.path()).await?;
+        context.commit(partial, &name).await
     }
 
-    async fn copy(&self, attempt: &Attempt, original: Original, partial: Partial) -> Result<Partial, Error> {
-        let input = self.input(attempt, original).await?;
-        self.files(attempt).copy(&input, &partial, 0, &attempt.progress).await.map(|()| partial)
+    async fn copy(
+        &self,
+        context: &TaskContext,
+        original: Original,
+        partial: Partial,
+    ) -> Result<Partial, Error> {
+        let input = self.input(context, original).await?;
+        context.copy(&input, &partial, 0, &context.progress).await.map(|()| partial)
     }
 
     /// Copies a disk or snapshot to the file `name`, unless that file exists.
     async fn copy_once(
         &self,
-        attempt: &Attempt,
+        context: &TaskContext,
         original: Original,
         (name, partials): (PathBuf, PathBuf),
     ) -> Result<TaskResult, Error> {
-        let files = self.files(attempt);
-        if let Some(result) = files.finished(&name).await? {
+        if let Some(result) = context.finished(&name).await? {
             return Ok(result);
         }
-        let partial = self.copy(attempt, original, Partial::create(&partials, attempt.id)?).await?;
-        files.commit(partial, &name).await
+        let partial = self.copy(context, original, Partial::create(&partials, context.task)?).await?;
+        context.commit(partial, &name).await
     }
 
     async fn make_template(
         &self,
-        attempt: &Attempt,
+        context: &TaskContext,
         original: Original,
         template: TemplateId,
     ) -> Result<TaskResult, Error> {
         let WorkerSetup { disks, images, .. } = &self.setup;
         images.wait_until_known(template).await?;
         let result =
-            self.copy_once(attempt, original, (disks.image(template), disks.partial_images())).await?;
+            self.copy_once(context, original, (disks.image(template), disks.partial_images())).await?;
         // Another host may ask for the image as soon as the template is ready.
         images.share().await;
         Ok(result)
@@ -360,20 +351,20 @@ impl Worker {
 
     /// Returns the file that a `Share` or `Extract` task offers. Data in Ceph is shared through a local copy,
     /// because a pool that hangs would otherwise block the daemon, and with it all disks that the daemon serves.
-    fn offered_file(&self, attempt: &Attempt) -> PathBuf {
-        match attempt.task {
-            Task::Share(original) if self.is_here(disk_of(original)) => self.files(attempt).path(original),
-            _ => self.setup.disks.extract(attempt.id),
+    fn offered_file(&self, context: &TaskContext, task: &Task) -> PathBuf {
+        match *task {
+            Task::Share(original) if self.is_here(disk_of(original)) => context.path(original),
+            _ => self.setup.disks.extract(context.task),
         }
     }
 
     /// Exports the file of a `Share` or `Extract` task, unless the cloud has a single host.
-    async fn offer(&self, attempt: &Attempt) -> Result<Option<SharedExport>, Error> {
-        let is_extract = matches!(attempt.task, Task::Extract(_));
+    async fn offer(&self, context: &TaskContext, task: &Task) -> Result<Option<SharedExport>, Error> {
+        let is_extract = matches!(task, Task::Extract(_));
         let offer = if is_extract { Offer::File } else { Offer::Contents };
         match self.setup.images.exports() {
             Some(exports) => {
-                exports.offer(self.owner(), attempt.id, &self.offered_file(attempt), offer).await
+                exports.offer(self.owner(), context.task, &self.offered_file(context, task), offer).await
             }
             None if is_extract => Ok(None),
             None => Err(Error::Storage(
@@ -382,61 +373,63 @@ impl Worker {
         }
     }
 
-    async fn share(&self, attempt: &Attempt, original: Original) -> Result<TaskResult, Error> {
-        let (files, disks) = (self.files(attempt), &self.setup.disks);
-        let result = if matches!(attempt.task, Task::Share(_)) && self.is_here(disk_of(original)) {
-            TaskResult {
-                size_mib: files.size_mib(&files.settled(original).await?).await?,
-                ..TaskResult::default()
-            }
+    async fn share(
+        &self,
+        context: &TaskContext,
+        task: &Task,
+        original: Original,
+    ) -> Result<TaskResult, Error> {
+        let disks = &self.setup.disks;
+        let result = if matches!(task, Task::Share(_)) && self.is_here(disk_of(original)) {
+            of_size(context.size_mib(&context.settled(original).await?).await?)
         } else {
-            self.copy_once(attempt, original, (disks.extract(attempt.id), disks.partial_disks())).await?
+            self.copy_once(context, original, (disks.extract(context.task), disks.partial_disks())).await?
         };
-        Ok(TaskResult { export: self.offer(attempt).await?, ..result })
+        Ok(TaskResult { export: self.offer(context, task).await?, ..result })
     }
 
     async fn perform(&self, attempt: &Attempt) -> Result<TaskResult, Error> {
-        let WorkerSetup { location, disks, images, .. } = &self.setup;
-        let work = self.work(attempt);
-        let Some(target) = target(&attempt.task) else {
-            return match &attempt.task {
+        let WorkerSetup { disks, images, .. } = &self.setup;
+        let (context, task) = (&self.context(attempt), &attempt.task);
+        let Some(target) = target(task) else {
+            return match task {
                 Task::Repository(id, task) => {
-                    let result = repository::run(&work, *id, task).await?;
+                    let result = repository::run(context, *id, task).await?;
                     Ok(TaskResult { repository: Some(Box::new(result)), ..TaskResult::default() })
                 }
                 Task::Capture(task) => {
-                    let result = attempt.captures.run(self.site(attempt), task, &attempt.progress).await?;
+                    let result = attempt.captures.run(context.clone(), task).await?;
                     Ok(TaskResult { capture: Some(Box::new(result)), ..TaskResult::default() })
                 }
                 _ => unreachable!("all other tasks should have a target"),
             };
         };
         if !disks.is_real() {
-            let simulation = Simulation { location: *location, disks, images, work: &work };
-            return simulation.run(attempt.id, &attempt.task, &attempt.progress).await;
+            return Simulation { images, context }.run(task).await;
         }
-        let files = &work.files;
-        match (&attempt.task, self.is_here(target)) {
-            (Task::Share(original) | Task::Extract(original), _) => self.share(attempt, *original).await,
+        match (task, self.is_here(target)) {
+            (Task::Share(original) | Task::Extract(original), _) => {
+                self.share(context, task, *original).await
+            }
             (Task::MakeTemplate { original, template }, _) => {
-                self.make_template(attempt, *original, *template).await
+                self.make_template(context, *original, *template).await
             }
             (Task::Create { size_mib, source, .. }, true) => {
-                self.create_file(attempt, target.id, *size_mib, source).await
+                self.create_file(context, target.id, *size_mib, source).await
             }
             (Task::Create { size_mib, source, .. }, false) => {
-                self.create_on_ceph(attempt, target, *size_mib, source).await
+                self.create_on_ceph(context, task, target, *size_mib, source).await
             }
             (Task::Grow { size_mib, guest: guest @ Some(_), .. }, _)
             | (Task::Grow { size_mib, guest, .. }, true) => {
-                self.grow(attempt, target, *size_mib, *guest).await
+                self.grow(context, target, *size_mib, *guest).await
             }
             (Task::Snapshot { snapshot, guest }, true) => {
-                self.snapshot_file(attempt, *snapshot, *guest).await
+                self.snapshot_file(context, *snapshot, *guest).await
             }
             (Task::Find { snapshot, .. }, true) => find(disks, target.id, *snapshot),
             (Task::Find { snapshot, .. }, false) => {
-                let pool = self.ceph(attempt, target).await?.pool;
+                let pool = context.pool(target).await?;
                 let has_snapshot = match *snapshot {
                     Some(id) => pool.has_snapshot(StoredSnapshot { id, disk: target }).await?,
                     None => false,
@@ -448,7 +441,7 @@ impl Worker {
                 })
             }
             (Task::Delete(_) | Task::Discard(_), true) => {
-                files.delete(target.id).await.map(|()| TaskResult::default())
+                context.delete(target.id).await.map(|()| TaskResult::default())
             }
             (Task::DeleteSnapshot(snapshot), true) => {
                 remove(&disks.snapshot(snapshot.id)).await.map(|()| TaskResult::default())
@@ -462,7 +455,7 @@ impl Worker {
                     // Ceph takes the snapshot through the client that has the disk open, which must be alive.
                     self.guests()?.size_mib(*guest, target.id).await?;
                 }
-                self.ceph(attempt, target).await?.run(task, &attempt.progress).await
+                self.run_on_ceph(context, &context.pool(target).await?, task).await
             }
         }
     }
@@ -530,8 +523,9 @@ impl Perform for Worker {
         if !self.setup.disks.is_real() || matches!(attempt.task, Task::Capture(_)) {
             return Ok(result);
         }
-        existing(self.offered_file(attempt))?;
-        match self.offer(attempt).await {
+        let context = &self.context(attempt);
+        existing(self.offered_file(context, &attempt.task))?;
+        match self.offer(context, &attempt.task).await {
             Ok(export) => Ok(TaskResult { export, ..result }),
             Err(error) => {
                 tracing::warn!(%error, task = %attempt.id, "cannot export the data of a storage task; retrying");
@@ -541,7 +535,7 @@ impl Perform for Worker {
     }
 
     async fn clean(&self, attempt: &Attempt, is_complete: bool) {
-        let (disks, id, target) = (&self.setup.disks, attempt.id, target(&attempt.task));
+        let (disks, id) = (&self.setup.disks, attempt.id);
         match (&attempt.task, self.setup.images.exports()) {
             (Task::Share(_) | Task::Extract(_), Some(exports)) => {
                 insist(|| exports.withdraw(self.owner(), id)).await
@@ -563,15 +557,20 @@ impl Perform for Worker {
         for directory in [disks.partial_disks(), disks.partial_images(), disks.extracts()] {
             remove_where(&directory, |name| name.starts_with(&prefix)).await;
         }
-        let writes_to_ceph =
-            |disk: &Disk| disks.is_real() && !self.is_here(*disk) && !is_lasting(&attempt.task);
-        if let Some(target) = target.filter(writes_to_ceph)
+        // Only a new disk leaves partial results in Ceph.
+        if let Task::Create { disk, .. } = attempt.task
+            && disks.is_real()
+            && !self.is_here(disk)
             && !is_complete
-            && let Ok(ceph) = self.ceph(attempt, target).await
+            && let Ok(pool) = self.context(attempt).pool(disk).await
         {
-            ceph.abandon(&attempt.task).await;
+            pool.abandon(disk.id).await;
         }
     }
+}
+
+fn of_size(size_mib: u64) -> TaskResult {
+    TaskResult { size_mib, ..TaskResult::default() }
 }
 
 /// Ends a backup or export in the daemon, with a few retries. If they all fail, the next process tries again.

@@ -4,12 +4,13 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corral_model::{DiskId, Original, SnapshotId, TaskId, TaskResult};
+use corral_model::{DiskId, Original, SnapshotId, TaskResult};
 use tokio::time::{Instant, sleep};
 
+use super::context::TaskContext;
 use super::partial::{Partial, sync};
 use super::progress::Progress;
-use super::qemu_img::{Input, MIB, QemuImg};
+use super::qemu_img::{Input, MIB};
 use crate::error::Error;
 use crate::storage::backends::local::disks::Disks;
 use crate::storage::backends::storage_host::exports::{BackupJob, BackupState, Exports};
@@ -20,17 +21,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a task polls a file lock or a backup job.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The files of one agent, as seen by one task.
-#[derive(Clone)]
-pub(in crate::storage) struct Files<'a> {
-    pub(in crate::storage) task: TaskId,
-    pub(in crate::storage) disks: &'a Disks,
-    /// The daemon that serves these disks to VMs, if this is a storage host.
-    pub(in crate::storage) server: Option<&'a Exports>,
-    pub(in crate::storage) qemu: QemuImg,
-}
-
-impl Files<'_> {
+impl TaskContext {
     /// Creates an empty temporary file next to the disks.
     pub(in crate::storage) fn partial(&self) -> Result<Partial, Error> {
         Partial::create(&self.disks.partial_disks(), self.task)
@@ -39,13 +30,13 @@ impl Files<'_> {
     /// Creates a temporary qcow2 image that reads as zeros.
     pub(in crate::storage) async fn blank(&self, size_mib: u64) -> Result<Partial, Error> {
         let partial = self.partial()?;
-        self.qemu.create(partial.path(), size_mib, None).await?;
+        self.qemu().create(partial.path(), size_mib, None).await?;
         Ok(partial)
     }
 
     /// Returns the virtual size of a qcow2 file in MiB.
     pub(in crate::storage) async fn size_mib(&self, file: &Path) -> Result<u64, Error> {
-        Ok(self.qemu.size(&Input::qcow2(file)).await?.div_ceil(MIB))
+        Ok(self.qemu().size(&Input::qcow2(file)).await?.div_ceil(MIB))
     }
 
     /// Returns the sizes of a complete file, or `None` if the file does not exist. An earlier attempt may have
@@ -72,7 +63,7 @@ impl Files<'_> {
     /// Checks a temporary image and returns its sizes.
     pub(in crate::storage) async fn verify(&self, partial: &Partial) -> Result<TaskResult, Error> {
         let file = partial.path();
-        self.qemu.check(file).await?;
+        self.qemu().check(file).await?;
         let file_bytes = tokio::fs::metadata(file).await.map_err(Error::file("reading", file))?.len();
         Ok(TaskResult { size_mib: self.size_mib(file).await?, file_bytes, ..TaskResult::default() })
     }
@@ -85,9 +76,9 @@ impl Files<'_> {
         size_mib: u64,
         progress: &Progress,
     ) -> Result<(), Error> {
-        let size_mib = size_mib.max(self.qemu.size(source).await?.div_ceil(MIB));
-        self.qemu.create(partial.path(), size_mib, None).await?;
-        partial.fill(self.qemu.copy(source, &Input::qcow2(partial.path()), progress)).await
+        let size_mib = size_mib.max(self.qemu().size(source).await?.div_ceil(MIB));
+        self.qemu().create(partial.path(), size_mib, None).await?;
+        partial.fill(self.qemu().copy(source, &Input::qcow2(partial.path()), progress)).await
     }
 
     /// Returns the path of a disk's or snapshot's file.
@@ -112,7 +103,7 @@ impl Files<'_> {
         let file = existing(self.disks.disk(disk))?;
         if self.size_mib(&file).await? < size_mib {
             self.wait_until_closed(disk).await?;
-            self.qemu.grow(&file, size_mib).await?;
+            self.qemu().grow(&file, size_mib).await?;
         }
         sync(&file).await.map_err(Error::file("syncing", &file))?;
         Ok(TaskResult { size_mib: self.size_mib(&file).await?, ..TaskResult::default() })
@@ -126,9 +117,9 @@ impl Files<'_> {
         progress: &Progress,
     ) -> Result<Partial, Error> {
         let file = existing(self.disks.disk(disk))?;
-        let partial = Partial::create(&self.disks.partial_disks(), self.task)?;
-        let bytes = self.qemu.size(&Input::qcow2(&file)).await?;
-        self.qemu.create(partial.path(), bytes.div_ceil(MIB), None).await?;
+        let partial = self.partial()?;
+        let bytes = self.qemu().size(&Input::qcow2(&file)).await?;
+        self.qemu().create(partial.path(), bytes.div_ceil(MIB), None).await?;
         let copy = async {
             server.prepare_backup(disk, &file, partial.path()).await?;
             server.start_backups(vec![BackupJob { disk, file, since: None }], None).await?;
@@ -151,14 +142,14 @@ impl Files<'_> {
     /// Waits until no process has the disk open for writing.
     async fn wait_until_closed(&self, disk: DiskId) -> Result<(), Error> {
         let (file, deadline) = (self.disks.disk(disk), Instant::now() + CLOSE_TIMEOUT);
-        while self.qemu.has_writer(&file).await {
+        while self.qemu().has_writer(&file).await {
             if Instant::now() > deadline {
                 return Err(Error::Storage(
                     "the disk is in use; stop its VM or detach the volume first".into(),
                 ));
             }
             // The daemon may have the file open without exporting it. It refuses to close an exported file.
-            if let Some(server) = self.server {
+            if let Some(server) = &self.server {
                 let _ = server.release(disk).await;
             }
             sleep(POLL_INTERVAL).await;

@@ -3,24 +3,16 @@
 use std::ffi::OsStr;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Stdio;
-use std::sync::Arc;
 use std::time::Duration;
 
 use corral_model::SharedExport;
 use serde_json::{Value, json};
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, BufReader};
-use tokio::process::{Child, Command};
-use tokio::runtime::Handle;
-use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{OwnedRwLockReadGuard, RwLock};
-use tokio::time::timeout;
-use zabra_system::process::ignores_signal;
 
-use super::orphans;
 use super::progress::Progress;
 use crate::error::Error;
-use crate::storage::sandbox::{self, Access, Program, Sandbox};
+use crate::process::task::TaskPrograms;
+use crate::process::{Event, Process, take_lines};
+use crate::storage::sandbox::{self, Access, Sandbox};
 
 /// The number of bytes in a MiB.
 pub(crate) const MIB: u64 = 1 << 20;
@@ -30,9 +22,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The speed in bytes per second below which a copy counts as stalled.
 const STALL_SPEED: u64 = MIB;
-
-/// How long to wait for a killed program to exit. A program in an uninterruptible system call can take longer.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A disk image, described by the options of a QEMU block device. The options must not contain secrets,
 /// because they appear in the process list.
@@ -87,67 +76,16 @@ impl Input {
     }
 }
 
-/// The programs that one attempt at a task has started.
+/// Runs `qemu-img` as one of a task's programs. Dropping any of the futures kills the program.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Children(Arc<RwLock<()>>);
-
-impl Children {
-    /// Waits until the programs have exited, and have therefore released their file locks.
-    pub(in crate::storage) async fn ended(&self) {
-        let _ = timeout(EXIT_TIMEOUT, self.0.write()).await;
-    }
-}
-
-/// A running program, which is killed when this value is dropped.
-#[derive(Debug)]
-pub(in crate::storage) struct Running(Option<(Child, OwnedRwLockReadGuard<()>)>);
-
-impl Running {
-    pub(in crate::storage) fn child(&mut self) -> &mut Child {
-        &mut self.0.as_mut().expect("the child should be present until it is dropped").0
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        if let Some(((mut child, guard), runtime)) = self.0.take().zip(Handle::try_current().ok()) {
-            sandbox::kill(&mut child);
-            runtime.spawn(async move {
-                let _ = child.wait().await;
-                drop(guard);
-            });
-        }
-    }
-}
-
-/// Runs `qemu-img` on behalf of a task. Dropping any of the futures kills the program.
-#[derive(Clone, Debug)]
-pub(crate) struct QemuImg {
-    /// The value by which the next process recognizes programs that outlive this one.
-    pub(in crate::storage) mark: String,
-    pub(in crate::storage) children: Children,
-}
+pub(crate) struct QemuImg(pub(crate) TaskPrograms);
 
 impl QemuImg {
-    /// Starts any program on behalf of the task. The runner waits for it to exit before it cleans up, and the next
-    /// process kills it if it outlives this one.
-    pub(in crate::storage) async fn spawn(&self, command: &mut Command) -> std::io::Result<Running> {
-        let guard = self.children.0.clone().read_owned().await;
-        // A child would inherit an ignored SIGINT, but starts with the default action if this process has a handler.
-        if ignores_signal(SignalKind::interrupt().as_raw_value()) {
-            drop(signal(SignalKind::interrupt())?);
-        }
-        let child = command.env(orphans::VARIABLE, &self.mark).kill_on_drop(true).spawn()?;
-        let mut running = Running(Some((child, guard)));
-        crate::priority::lower(running.child().id()).await;
-        Ok(running)
-    }
-
     /// Returns an image's virtual size in bytes. A VM may be using the image.
     pub(crate) async fn size(&self, image: &Input) -> Result<u64, Error> {
         let (sandbox, name) = image.without_backing()?;
         let arguments = ["info", "-U", "--output=json", "-f", image.driver(), &name];
-        let info = self.run(&sandbox, arguments, Some(OPEN_TIMEOUT), None).await?;
+        let info = self.watch(&sandbox, arguments, OPEN_TIMEOUT, |_| {}).await?;
         let size = serde_json::from_slice::<Value>(&info).ok().and_then(|info| info["virtual-size"].as_u64());
         size.ok_or_else(|| failed("`qemu-img info` printed no size".into()))
     }
@@ -156,7 +94,7 @@ impl QemuImg {
     pub(in crate::storage) async fn measure(&self, file: &Path) -> Result<u64, Error> {
         let (sandbox, name) = Input::qcow2(file).confined(Access::Read)?;
         let arguments = ["measure", "-U", "--output=json", "-f", "qcow2", "-O", "qcow2", &name];
-        let sizes = self.run(&sandbox, arguments, None, None).await?;
+        let sizes = self.run(&sandbox, arguments).await?;
         let sizes = serde_json::from_slice::<Value>(&sizes).unwrap_or_default();
         sizes["required"].as_u64().ok_or_else(|| failed("`qemu-img measure` printed no size".into()))
     }
@@ -165,7 +103,7 @@ impl QemuImg {
     pub(in crate::storage) async fn bitmaps(&self, file: &Path) -> Result<Vec<String>, Error> {
         let (sandbox, name) = Input::qcow2(file).without_backing()?;
         let arguments = ["info", "-U", "--output=json", "-f", "qcow2", &name];
-        let info = self.run(&sandbox, arguments, Some(OPEN_TIMEOUT), None).await?;
+        let info = self.watch(&sandbox, arguments, OPEN_TIMEOUT, |_| {}).await?;
         let info = serde_json::from_slice::<Value>(&info).unwrap_or_default();
         let bitmaps = info["format-specific"]["data"]["bitmaps"].as_array().into_iter().flatten();
         Ok(bitmaps.filter_map(|bitmap| bitmap["name"].as_str().map(Into::into)).collect())
@@ -182,7 +120,10 @@ impl QemuImg {
         let (mut sandbox, source) = from.confined(Access::Read)?;
         let names = [source, sandbox.name(&to.0, Access::Write)?];
         let arguments = options.iter().chain(cache).copied().chain(names.iter().map(String::as_str));
-        self.run(&sandbox, arguments, Some(silence), Some(progress)).await.map(drop)
+        let report = |stdout: &mut Vec<u8>| {
+            take_lines(stdout, b'\r', |line| progress.set(percent(line).unwrap_or(0), 100));
+        };
+        self.watch(&sandbox, arguments, silence, report).await.map(drop)
     }
 
     /// Formats an existing file as an empty qcow2 image, or as an overlay of the qcow2 image `backing`.
@@ -199,27 +140,27 @@ impl QemuImg {
         }
         let size = format!("{size_mib}M");
         arguments.extend([file.as_os_str(), size.as_ref()]);
-        self.run(Sandbox::default().file(file, Access::Write)?, arguments, None, None).await.map(drop)
+        self.run(Sandbox::default().file(file, Access::Write)?, arguments).await.map(drop)
     }
 
     /// Grows a qcow2 file. `qemu-img` refuses to shrink it, and to change a file that a VM has open.
     pub(in crate::storage) async fn grow(&self, file: &Path, size_mib: u64) -> Result<(), Error> {
         let (sandbox, name) = Input::qcow2(file).confined(Access::Write)?;
         let arguments = ["resize", "-q", "-f", "qcow2", &name, &format!("{size_mib}M")];
-        self.run(&sandbox, arguments, None, None).await.map(drop)
+        self.run(&sandbox, arguments).await.map(drop)
     }
 
     /// Names `backing` as the backing file of a qcow2 file, without changing any data.
     pub(in crate::storage) async fn rebase(&self, file: &Path, backing: &Path) -> Result<(), Error> {
         let options = ["rebase", "-u", "-f", "qcow2", "-F", "qcow2", "-b"].map(OsStr::new);
         let arguments = options.into_iter().chain([backing.as_os_str(), file.as_os_str()]);
-        self.run(Sandbox::default().file(file, Access::Write)?, arguments, None, None).await.map(drop)
+        self.run(Sandbox::default().file(file, Access::Write)?, arguments).await.map(drop)
     }
 
     /// Returns whether a process has a qcow2 file open for writing. A missing or damaged file has no writer.
     pub(in crate::storage) async fn has_writer(&self, file: &Path) -> bool {
         let Ok((sandbox, name)) = Input::qcow2(file).without_backing() else { return false };
-        let Err(error) = self.run(&sandbox, ["info", "-f", "qcow2", &name], None, None).await else {
+        let Err(error) = self.run(&sandbox, ["info", "-f", "qcow2", &name]).await else {
             return false;
         };
         if sandbox::is_own_failure(&error) {
@@ -234,14 +175,14 @@ impl QemuImg {
     /// Fails unless the metadata of a qcow2 file is consistent.
     pub(in crate::storage) async fn check(&self, file: &Path) -> Result<(), Error> {
         let (sandbox, name) = Input::qcow2(file).without_backing()?;
-        self.run(&sandbox, ["check", "-q", "-f", "qcow2", &name], None, None).await.map(drop)
+        self.run(&sandbox, ["check", "-q", "-f", "qcow2", &name]).await.map(drop)
     }
 
     /// Like [`check`](Self::check), but also fails if the file has data beyond its last used cluster, as it does if QEMU
     /// could not write its tables. Only for new copies, because a discard leaves such data too.
     pub(in crate::storage) async fn check_copy(&self, file: &Path) -> Result<(), Error> {
         let (sandbox, name) = Input::qcow2(file).without_backing()?;
-        let report = self.run(&sandbox, ["check", "--output=json", "-f", "qcow2", &name], None, None).await?;
+        let report = self.run(&sandbox, ["check", "--output=json", "-f", "qcow2", &name]).await?;
         let report = serde_json::from_slice::<Value>(&report).unwrap_or_default();
         let end = report["image-end-offset"]
             .as_u64()
@@ -255,66 +196,52 @@ impl QemuImg {
     /// Returns the number of bytes for which a qcow2 file has data or explicit zeros.
     pub(in crate::storage) async fn defined_bytes(&self, file: &Path) -> Result<u64, Error> {
         let (sandbox, name) = Input::qcow2(file).without_backing()?;
-        let mut command = sandbox.command(Program::Img).await;
-        command.args(["map", "--output=json", "-f", "qcow2", &name]).stdout(Stdio::piped());
-        let mut process = self.spawn(&mut command).await.map_err(sandbox::spawn_failure)?;
-        let stdout = process.child().stdout.take().expect("the output should be a pipe");
         // A fragmented disk has millions of extents, which the program prints one per line.
-        let (mut lines, mut bytes) = (BufReader::new(stdout).lines(), 0);
-        while let Some(line) = lines.next_line().await.map_err(io_failure)? {
-            let extent: Value = serde_json::from_str(line.trim_matches(['[', ',', ']'])).unwrap_or_default();
+        let mut bytes = 0;
+        let mut add = |line: &[u8]| {
+            let line = String::from_utf8_lossy(line);
+            let extent: Value =
+                serde_json::from_str(line.trim_matches(['[', ',', ']', '\n'])).unwrap_or_default();
             if extent["present"] != false {
                 bytes += extent["length"].as_u64().unwrap_or(0);
             }
-        }
-        let status = process.child().wait().await.map_err(io_failure)?;
-        if status.success() {
-            Ok(bytes)
-        } else {
-            Err(failed(format!("cannot map {}: {status}", file.display())))
-        }
+        };
+        let arguments = ["map", "--output=json", "-f", "qcow2", &name];
+        let rest =
+            self.watch(&sandbox, arguments, Duration::MAX, |it| take_lines(it, b'\n', &mut add)).await?;
+        add(&rest);
+        Ok(bytes)
     }
 
-    /// Runs the program and returns its output, or passes the output to `progress`. Fails if the program prints
-    /// nothing for the duration `silence`.
     async fn run(
         &self,
         sandbox: &Sandbox,
         arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
-        silence: Option<Duration>,
-        progress: Option<&Progress>,
     ) -> Result<Vec<u8>, Error> {
-        let mut command = sandbox.command(Program::Img).await;
-        command.args(arguments).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut running = self.spawn(&mut command).await.map_err(sandbox::spawn_failure)?;
-        let child = running.child();
-        let (stdout, mut stderr) =
-            child.stdout.take().zip(child.stderr.take()).expect("both should be piped");
-        let output = async {
-            let (mut stdout, mut output) = (BufReader::new(stdout), Vec::new());
-            let silence = silence.unwrap_or(Duration::MAX);
-            loop {
-                let read = timeout(silence, stdout.read_until(b'\r', &mut output)).await.map_err(|_| {
-                    failed(format!(
-                        "no progress for {} s; a host or pool is not responding",
-                        silence.as_secs()
-                    ))
-                })?;
-                if read.map_err(io_failure)? == 0 {
-                    return Ok(output);
-                }
-                if let Some(progress) = progress {
-                    progress.set(percent(&std::mem::take(&mut output)).unwrap_or(0), 100);
-                }
+        self.watch(sandbox, arguments, Duration::MAX, |_| {}).await
+    }
+
+    /// Runs the program, and returns the part of its stdout that `consume` has not removed. Fails if the program prints
+    /// nothing for the duration `silence`.
+    async fn watch(
+        &self,
+        sandbox: &Sandbox,
+        arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
+        silence: Duration,
+        mut consume: impl FnMut(&mut Vec<u8>),
+    ) -> Result<Vec<u8>, Error> {
+        let process = sandbox.start(arguments, Some(&self.0)).await.map_err(sandbox::spawn_failure)?;
+        let is_progress = |process: &mut Process, event: Event| {
+            consume(&mut process.stdout);
+            event == Event::Stdout
+        };
+        let output = process.watch(silence, is_progress).await.map_err(|error| match error.kind() {
+            std::io::ErrorKind::TimedOut => {
+                failed(format!("no progress for {} s; a host or pool is not responding", silence.as_secs()))
             }
-        };
-        let message = async {
-            let mut message = Vec::new();
-            stderr.read_to_end(&mut message).await.map(|_| message).map_err(io_failure)
-        };
-        let (output, message) = tokio::try_join!(output, message)?;
-        let status = child.wait().await.map_err(io_failure)?;
-        sandbox::check_exit(status, &message).map(|()| output)
+            _ => failed(error.to_string()),
+        })?;
+        sandbox::check_exit(output.status, &output.stderr).map(|()| output.stdout)
     }
 }
 
@@ -331,10 +258,6 @@ pub(in crate::storage) fn incomplete_copy() -> Error {
     Error::Storage(
         "QEMU could not finish the copy of the disk; check the host for a full or failing disk".into(),
     )
-}
-
-fn io_failure(error: std::io::Error) -> Error {
-    failed(error.to_string())
 }
 
 #[cfg(test)]
@@ -363,7 +286,7 @@ pub(in crate::storage) mod tests {
     async fn copy_whose_tables_were_not_written_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let (source, file) = (filled(&directory.path().join("source")), directory.path().join("target"));
-        let qemu = QemuImg { mark: String::new(), children: Children::default() };
+        let qemu = QemuImg::default();
         for (target, is_complete) in [(Input::qcow2(&file), true), (losing_tables(&file), false)] {
             std::fs::write(&file, "").unwrap();
             qemu.create(&file, 1, None).await.unwrap();

@@ -12,7 +12,7 @@ use corral_model::{
 
 use crate::controller::job::CurrentJob;
 use crate::controller::round::Round;
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 use crate::controller::{host, repository_lock, task};
 use crate::health;
 
@@ -54,7 +54,7 @@ pub(super) fn status(world: &World, id: BackupRepositoryId) -> RepositoryStatus 
 /// One round of a job that runs tasks on a repository. Always [`commit`](Self::commit) it.
 pub(super) struct Access<'r, 'w> {
     pub(super) round: &'r mut Round<'w>,
-    pub(super) work: Work,
+    pub(super) work: JobRun,
     pub(super) id: BackupRepositoryId,
     pub(super) spec: &'w BackupRepository,
     /// The repository's status, with the changes of this round.
@@ -74,7 +74,7 @@ impl<'r, 'w> Access<'r, 'w> {
         if round.is_excluded(id) || is_written(round, id) {
             return None;
         }
-        let mut work = Work::of(job);
+        let mut work = JobRun::of(job);
         // The API may have made the repository read-only, or have named another pruner.
         work.guard(Transaction::default().check(BackupRepository::path(round.zone, id), spec));
         Some(Self { status: status(round.world, id), round, work, id, spec, retries: 0 })

@@ -4,11 +4,10 @@
 //!
 //! | Module | Decides |
 //! |---|---|
-//! | `checks` | whether a backup may be taken or restored |
+//! | `checks` | whether a command on a backup or a repository is allowed |
 //! | `readers` | which jobs are reading a backup |
 //! | `take` | the job that takes a backup |
 //! | `restore` | the jobs that restore a VM or a volume |
-//! | `rules` | whether a command on a repository or an existing backup is allowed |
 //! | `chains`, `records` | the dependencies between backups, which backups are good, and changes to their records |
 //! | `access` | the host that runs restic, and the changes to a repository's status |
 //! | `repository`, `sync`, `upkeep` | the jobs on repositories, and when they run without a request |
@@ -35,7 +34,6 @@ mod repair;
 mod repository;
 mod restore;
 mod retention;
-mod rules;
 mod schedule;
 mod sync;
 mod take;
@@ -49,15 +47,14 @@ pub use self::bitmaps::release_bitmaps;
 pub use self::chains::{
     Catalog, CatalogEntry, catalog, damaged_backups, defect, is_good, last_good, last_tested, newest_good,
 };
-pub use self::checks::{backups_in_use, check_backup, check_restore, check_volume_restore, ready_manifest};
+pub use self::checks::{
+    backups_in_use, check_backup, check_deletion, check_offering_removal, check_repository_command,
+    check_repository_idle, check_restore, check_verification, check_volume_restore, ready_manifest,
+};
+pub(super) use self::checks::{first_lost, repair_advice};
 pub use self::copies::source_repository;
 pub(super) use self::restore::{create_from_backup, restore_vm};
 pub(super) use self::retention::is_retention_stalled;
-pub use self::rules::{
-    check_deletion, check_offering_removal, check_repository_command, check_repository_idle,
-    check_verification,
-};
-pub(super) use self::rules::{first_lost, repair_advice};
 pub use self::schedule::{next_time, overdue, scheduled_vm};
 pub(super) use self::take::back_up;
 pub use self::take::request_backup;
@@ -75,7 +72,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
     if !world.cloud.as_ref().is_some_and(|cloud| cloud.has_backups()) {
         return;
     }
-    let (catalog, busy) = (catalog(world), rules::busy_backups(world));
+    let (catalog, busy) = (catalog(world), checks::busy_backups(world));
     for (id, job) in current_jobs::<BackupCommand>(world) {
         match &job.command {
             _ if round.is_excluded(id) => {}

@@ -12,7 +12,7 @@ use corral_model::{
 use super::checks::ready_manifest;
 use crate::controller::job;
 use crate::controller::round::Round;
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 
 /// Reserves the records of a backup for the decision that is being planned. Returns `false` if an earlier decision of
 /// this round has them, because the cached version is then outdated.
@@ -23,7 +23,7 @@ pub(super) fn claim(round: &mut Round<'_>, id: BackupId) -> bool {
 /// Registers `job` as a reader of a backup. Returns the manifest once the registration has been committed.
 pub(super) fn read<'w>(
     round: &mut Round<'w>,
-    work: &mut Work,
+    work: &mut JobRun,
     job: JobId,
     id: BackupId,
 ) -> Step<&'w Manifest> {

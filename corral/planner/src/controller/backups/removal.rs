@@ -13,10 +13,10 @@ use corral_model::{
 
 use super::access::Access;
 use super::chains::{self, Catalog};
-use super::{readers, records, retention, rules};
+use super::{checks, readers, records, retention};
 use crate::controller::job::CurrentJob;
 use crate::controller::round::Round;
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 
 const REMOVE: u8 = 0;
 
@@ -35,7 +35,7 @@ pub(super) fn delete(round: &mut Round<'_>, job: &CurrentJob<'_, BackupCommand>)
             access.commit(job, outcome);
         }
         None if readers::claim(round, id) => {
-            let mut work = Work::of(job);
+            let mut work = JobRun::of(job);
             let outcome = delete_records(round, &mut work, id);
             work.commit(round, job, outcome);
         }
@@ -44,14 +44,14 @@ pub(super) fn delete(round: &mut Round<'_>, job: &CurrentJob<'_, BackupCommand>)
 }
 
 /// Deletes a backup that has no manifest. Pruning frees its files.
-fn delete_records(round: &Round<'_>, work: &mut Work, id: BackupId) -> Step {
+fn delete_records(round: &Round<'_>, work: &mut JobRun, id: BackupId) -> Step {
     let (world, zone) = (round.world, round.zone);
     if world.backups.spec(id).is_none() {
         work.guard(Transaction::default().check_absent(Backup::path(zone, id)));
         return Ok(());
     }
     work.guard(Transaction::default().check_same(Backup::status_path(zone, id), world.backups.status(id)));
-    rules::check_deletion(world, id).map_err(Halt::refused)?;
+    checks::check_deletion(world, id).map_err(Halt::refused)?;
     work.push(records::delete(round, Transaction::default(), id));
     Ok(())
 }
@@ -66,7 +66,7 @@ fn forget(access: &mut Access<'_, '_>, id: BackupId) -> Step {
     }
     // The checks take time in proportion to all backups, so a job that waits does not repeat them.
     let agent = access.wait_to_remove()?;
-    rules::check_deletion(world, id).map_err(Halt::refused)?;
+    checks::check_deletion(world, id).map_err(Halt::refused)?;
     let is_read = world.backups.status(id).is_some_and(|status| !status.readers.is_empty());
     if is_read || chains::dependents(world, id).next().is_some() || !readers::claim(access.round, id) {
         return Err(Halt::Wait);
@@ -118,7 +118,7 @@ pub(super) fn expire(access: &mut Access<'_, '_>, catalog: &Catalog<'_>) -> Step
         return Ok(());
     }
     let agent = access.wait_to_remove()?;
-    let (busy, mut unchanged) = (rules::busy_backups(world), Transaction::default());
+    let (busy, mut unchanged) = (checks::busy_backups(world), Transaction::default());
     let (mut surplus, mut kept) = (BTreeSet::new(), BTreeSet::new());
     for (id, schedule) in world.backup_schedules.specs() {
         let is_pending = retention::pending_in(world, schedule, access.round.now_ms) == Some(access.id);

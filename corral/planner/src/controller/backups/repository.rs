@@ -13,12 +13,12 @@ use corral_model::{
 use super::access::{self, Access};
 use super::chains::Catalog;
 use super::upkeep::is_periodic;
-use super::{damage, removal, repair, rules, sync, writers};
+use super::{checks, damage, removal, repair, sync, writers};
 use crate::controller::calendar::{HOUR_MS, MINUTE_MS};
 use crate::controller::job::{CurrentJob, unfinished_jobs};
 use crate::controller::round::Round;
 use crate::controller::task;
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 use crate::health;
 
 type RepositoryJob<'w> = CurrentJob<'w, RepositoryCommand>;
@@ -63,7 +63,7 @@ fn end_without_repository(round: &mut Round<'_>, job: &RepositoryJob<'_>, catalo
     if catalog.values().flatten().any(|entry| entry.spec.repository == job.target) {
         return;
     }
-    let mut work = Work::of(job);
+    let mut work = JobRun::of(job);
     work.guard(Transaction::default().check_absent(BackupRepository::path(round.zone, job.target)));
     let outcome = match work.state.failure.clone() {
         Some(failure) => Err(Halt::Fail(failure)),
@@ -75,7 +75,7 @@ fn end_without_repository(round: &mut Round<'_>, job: &RepositoryJob<'_>, catalo
 
 fn run(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>, catalog: &Catalog<'_>) -> Step {
     let command = job.command;
-    rules::check_repository_command(access.round.world, access.id, command).map_err(Halt::refused)?;
+    checks::check_repository_command(access.round.world, access.id, command).map_err(Halt::refused)?;
     if is_periodic(job.id, job.record) {
         access.retries = access.status.failures_of(command).map_or(0, |failures| failures.count);
     }
@@ -102,7 +102,7 @@ fn run(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>, catalog: &Catalog<'
     access.note(command, &outcome);
     // A check or repair that leaves damage has done its work, but a user's command must not succeed.
     if command == RepositoryCommand::Check && outcome.is_ok() && !is_periodic(job.id, job.record) {
-        rules::check_undamaged(access.spec, &access.status).map_err(Halt::failed)?;
+        checks::check_undamaged(access.spec, &access.status).map_err(Halt::failed)?;
     } else if command == RepositoryCommand::Repair && outcome.is_ok() {
         repair::check_all_saved(access)?;
     }

@@ -14,7 +14,7 @@ use corral_model::{
 
 use super::chains::Catalog;
 use super::retention::Pending;
-use super::{access, damage, records, rules, writers};
+use super::{access, checks, damage, records, writers};
 use crate::controller::calendar::{DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::controller::job::unfinished_jobs;
 use crate::controller::round::Round;
@@ -90,7 +90,7 @@ pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, pending: &Pendi
         ];
         for (command, due_ms) in due {
             let is_paused = is_running(RepositoryCommand::Repair) && command != RepositoryCommand::Sync;
-            let is_allowed = || rules::check_repository_command(world, id, command).is_ok();
+            let is_allowed = || checks::check_repository_command(world, id, command).is_ok();
             let Some(due_ms) = due_ms.filter(|_| !is_running(command) && !is_paused && is_allowed()) else {
                 continue;
             };

@@ -13,7 +13,7 @@ use corral_model::{
 use super::{access, chains, damage, readers};
 use crate::controller::job::CurrentJob;
 use crate::controller::round::Round;
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 use crate::controller::{host, repository_lock};
 use crate::mib::Mib;
 use crate::profile;
@@ -33,14 +33,14 @@ pub(super) fn found_defect(failure: &Failure) -> bool {
 }
 
 pub(super) fn verify(round: &mut Round<'_>, job: &CurrentJob<'_, BackupCommand>, boot: Option<&BootTest>) {
-    let mut work = Work::of(job);
+    let mut work = JobRun::of(job);
     let outcome = run(round, &mut work, job, boot);
     work.commit(round, job, outcome);
 }
 
 fn run(
     round: &mut Round<'_>,
-    work: &mut Work,
+    work: &mut JobRun,
     job: &CurrentJob<'_, BackupCommand>,
     boot: Option<&BootTest>,
 ) -> Step {
@@ -103,7 +103,7 @@ fn scratch_mib(round: &Round<'_>, id: BackupId) -> u64 {
 /// Assigns the task to a host, and reserves its space and memory there. A host runs one test at a time.
 fn start(
     round: &mut Round<'_>,
-    work: &mut Work,
+    work: &mut JobRun,
     repository: BackupRepositoryId,
     needs: &Needs<'_>,
     task: Task,

@@ -6,7 +6,7 @@ use corral_model::{Agent, Disk, DiskSource, HostId, Original, Task, TaskResult, 
 
 use crate::controller::round::Round;
 use crate::controller::task;
-use crate::controller::work::{Halt, NewDisk, Step, Work, check_reachable};
+use crate::controller::work::{Halt, JobRun, NewDisk, Step, check_reachable};
 use crate::health;
 
 /// The step that shares the source of the copy in slot 0. Each further slot uses the next step.
@@ -16,7 +16,7 @@ const FIRST_SHARE_STEP: u8 = 32;
 /// within its job.
 pub(super) fn copy(
     round: &mut Round<'_>,
-    work: &mut Work,
+    work: &mut JobRun,
     slot: u8,
     original: Original,
     size_mib: u64,
@@ -66,7 +66,7 @@ pub(super) fn copy(
 /// use again, and the two files would then differ.
 pub(super) fn copy_to_file(
     round: &mut Round<'_>,
-    work: &mut Work,
+    work: &mut JobRun,
     original: Original,
     size_mib: u64,
     task: Task,

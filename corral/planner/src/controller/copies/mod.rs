@@ -42,7 +42,7 @@ pub(super) use self::vm_snapshot::{revert_vm, take_vm_snapshot};
 pub(super) use self::volume::{create_from_snapshot, move_offline, revert, upload};
 use super::job::current_jobs;
 use super::round::Round;
-use super::work::Work;
+use super::work::JobRun;
 
 /// Plans everything except the jobs on volumes, which the volume job loop passes to this module.
 pub(super) fn plan(round: &mut Round<'_>) {
@@ -63,7 +63,7 @@ fn run_snapshot_jobs(round: &mut Round<'_>, in_use: &SnapshotsInUse) {
         }
         match job.command {
             SnapshotCommand::MakeTemplate(template) => {
-                let mut work = Work::of(&job);
+                let mut work = JobRun::of(&job);
                 let step = template::template_from_snapshot(round, &mut work, job.id, id, template);
                 work.commit(round, &job, step);
             }

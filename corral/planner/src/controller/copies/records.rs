@@ -17,7 +17,7 @@ use corral_model::{
 use super::checks::ready_snapshot;
 use crate::controller::garbage;
 use crate::controller::round::Round;
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 
 /// Reserves the records of some snapshots for the decision that is being planned. Returns `false` if an earlier
 /// decision of this round has one of them, because the cached version is then outdated.
@@ -53,7 +53,7 @@ pub(super) fn describe(world: &World, volume: &Volume, created_ms: i64) -> Snaps
 /// has been committed.
 pub(super) fn read(
     round: &mut Round<'_>,
-    work: &mut Work,
+    work: &mut JobRun,
     job: JobId,
     id: SnapshotId,
 ) -> Step<(StoredSnapshot, u64)> {
@@ -76,7 +76,7 @@ pub(super) fn read(
 /// Fails a job because of a snapshot's records, unless the cache is stale.
 pub(super) fn refuse_as_cached<T>(
     round: &mut Round<'_>,
-    work: &mut Work,
+    work: &mut JobRun,
     id: SnapshotId,
     text: String,
 ) -> Step<T> {

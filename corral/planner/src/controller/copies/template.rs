@@ -12,7 +12,7 @@ use super::copy::{copy_to_file, host_of};
 use super::records;
 use crate::controller::operation::Operation;
 use crate::controller::round::Round;
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 
 pub(in crate::controller) fn template_from_volume(op: &mut Operation<'_, '_>, id: TemplateId) -> Step {
     let disk =
@@ -23,7 +23,7 @@ pub(in crate::controller) fn template_from_volume(op: &mut Operation<'_, '_>, id
 
 pub(super) fn template_from_snapshot(
     round: &mut Round<'_>,
-    work: &mut Work,
+    work: &mut JobRun,
     job: JobId,
     snapshot: SnapshotId,
     id: TemplateId,
@@ -41,7 +41,7 @@ pub(super) fn fail(world: &World, id: TemplateId, reason: &str) -> Transaction {
 }
 
 /// Copies `source`, whose size is given in MiB, to the template's image. The template ends with the job.
-fn fill(round: &mut Round<'_>, work: &mut Work, id: TemplateId, source: Step<(Original, u64)>) -> Step {
+fn fill(round: &mut Round<'_>, work: &mut JobRun, id: TemplateId, source: Step<(Original, u64)>) -> Step {
     let world = round.world;
     let Some(template) = world.templates.get(&id) else {
         work.push(Transaction::default().check_absent(path::template(id)));

@@ -18,7 +18,7 @@ use corral_model::{
 use super::disks::VmDraft;
 use super::planner::{DeployedVm, VmPlanner};
 use crate::controller::round::Round;
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 use crate::controller::{garbage, host, job, switches, volume};
 use crate::health;
 
@@ -33,7 +33,7 @@ pub(super) const ABANDONED: &str = "it was abandoned in favor of a later command
 /// if the VM migrates. The job must wait for the outcome afterwards.
 pub(in crate::controller) fn begin_live_move(
     round: &mut Round<'_>,
-    (job, work): (JobId, &mut Work),
+    (job, work): (JobId, &mut JobRun),
     draft: &mut VmDraft<'_>,
     host: Option<HostId>,
     targets: &[(AttachedDisk, VolumeLocation)],

@@ -17,7 +17,7 @@ use super::disks::VmDraft;
 use super::live_move::{ABANDONED, begin_live_move, is_power_off_pending, live_move_outcome};
 use super::planner::{DeployedVm, VmJob, VmPlanner};
 use crate::controller::volume_checks::{check_location, check_needs};
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 use crate::health;
 use crate::ledger::Ledger;
 use crate::schedule::HostSearch;
@@ -126,7 +126,7 @@ impl VmPlanner<'_, '_> {
 
     pub(super) fn continue_migration_with_volumes(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>) {
         let Some(mut draft) = VmDraft::find(self.world, vm.id) else { return };
-        let mut work = Work::of(job);
+        let mut work = JobRun::of(job);
         let outcome = self.next_move(job, vm, &mut work, &mut draft);
         if outcome != Err(Halt::Wait) || draft.has_changed() || work.has_changed(job) {
             let written = draft.write(self.round);
@@ -142,7 +142,7 @@ impl VmPlanner<'_, '_> {
         &mut self,
         job: &VmJob<'_>,
         vm: DeployedVm<'_>,
-        work: &mut Work,
+        work: &mut JobRun,
         draft: &mut VmDraft<'_>,
     ) -> Step {
         let (world, allocation) = (self.world, vm.allocation);

@@ -13,7 +13,7 @@ use corral_model::{
 use super::disks::VmDraft;
 use super::planner::{DeployedVm, VmJob, VmPlanner};
 use crate::controller::volume::{self, PooledVolume};
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 use crate::controller::{garbage, host, switches};
 
 /// The step of a restore job that creates the new root disk.
@@ -86,7 +86,7 @@ impl VmPlanner<'_, '_> {
     }
 
     fn restore_with_new_disk(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, restore: Restore) {
-        let mut work = Work::of(job);
+        let mut work = JobRun::of(job);
         if work.result(CREATE_STEP).is_some() && work.state.disks.is_empty() {
             return if restore.start { self.start(job, vm, None) } else { self.succeed(job, vm) };
         }
@@ -102,7 +102,7 @@ impl VmPlanner<'_, '_> {
     }
 
     /// Creates the new root disk, and switches the VM to it once the VM is off.
-    fn replace_root(&mut self, work: &mut Work, vm: DeployedVm<'_>, restore: Restore) -> Step {
+    fn replace_root(&mut self, work: &mut JobRun, vm: DeployedVm<'_>, restore: Restore) -> Step {
         let old = vm
             .root_volume()
             .disk

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Write as _};
 use std::net::Ipv6Addr;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::PermissionsExt as _;
-use std::process::Stdio;
+use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
@@ -14,20 +14,16 @@ use corral_model::{CephAccess, Monitor};
 use rustix::fs::{MemfdFlags, memfd_create};
 use rustix::io::Errno;
 use serde_json::{Value, json};
-use tokio::io::AsyncReadExt as _;
-use tokio::process::Command;
 use tokio::sync::{Mutex, OnceCell};
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::output::{self, Blocklist};
 use crate::error::Error;
+use crate::process::{self, Process};
 use crate::storage::sandbox::Sandbox;
 
 /// The time limit of a short command. Ceph takes about 30 s to give up on a hung OSD.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(45);
-
-/// The number of bytes at the end of a program's stderr that are kept.
-const STDERR_MAX: usize = 16 * 1024;
 
 const INSTALL_ADVICE: &str = "install the packages ceph-common and qemu-block-extra (on Fedora and RHEL: ceph-common \
                               and qemu-kvm-block-rbd), and restart Corral on that host";
@@ -180,45 +176,30 @@ impl Client {
         limit: Duration,
         report: Report<'_>,
     ) -> Result<String, Failure> {
-        let mut command = Command::new(program);
+        let mut command = process::command(program);
         command.args(["--conf", &self.path, "--id", &self.access.user]).args(arguments);
-        command.env("LC_ALL", "C").env_remove("CEPH_ARGS").env_remove("CEPH_KEYRING").kill_on_drop(true);
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let io_failure = |error: io::Error| {
+        command.env_remove("CEPH_ARGS").env_remove("CEPH_KEYRING");
+        let mut percent = None;
+        let is_progress = |process: &mut Process, _| {
+            let now =
+                output::percent(&String::from_utf8_lossy(&process.stderr)).filter(|it| Some(*it) > percent);
+            percent = percent.max(now);
+            now.inspect(|now| report(*now)).is_some()
+        };
+        let run = async { Process::spawn(&mut command)?.watch(limit, is_progress).await };
+        let Output { status, stdout, stderr } = run.await.map_err(|error| {
             let reason = match error.kind() {
+                ErrorKind::TimedOut => return self.timed_out(),
                 ErrorKind::NotFound => format!("the program is not installed; {INSTALL_ADVICE}"),
                 _ => error.to_string(),
             };
             Failure::from(Error::Program { program, reason })
-        };
-        let mut child = command.spawn().map_err(io_failure)?;
-        let (mut stdout, mut stderr) =
-            child.stdout.take().zip(child.stderr.take()).expect("both should be piped");
-        let mut printed = Vec::new();
-        let answer = async { stdout.read_to_end(&mut printed).await.map_err(io_failure) };
-        let ending = async {
-            let (mut message, mut percent, mut deadline) = (Vec::new(), None, Instant::now() + limit);
-            loop {
-                message.drain(..message.len().saturating_sub(STDERR_MAX));
-                let read = timeout_at(deadline, stderr.read_buf(&mut message)).await;
-                if read.map_err(|_| self.timed_out())?.map_err(io_failure)? == 0 {
-                    let status = timeout_at(deadline, child.wait()).await.map_err(|_| self.timed_out())?;
-                    return Ok((status.map_err(io_failure)?, message));
-                }
-                if let Some(now) =
-                    output::percent(&String::from_utf8_lossy(&message)).filter(|it| Some(*it) > percent)
-                {
-                    (percent, deadline) = (Some(now), Instant::now() + limit);
-                    report(now);
-                }
-            }
-        };
-        let (_, (status, message)) = tokio::try_join!(answer, ending)?;
+        })?;
         if status.success() {
-            return Ok(String::from_utf8_lossy(&printed).into_owned());
+            return Ok(String::from_utf8_lossy(&stdout).into_owned());
         }
         // Ceph quotes a key that it cannot decode.
-        let message = String::from_utf8_lossy(&message).replace(self.access.key.expose(), "(hidden)");
+        let message = String::from_utf8_lossy(&stderr).replace(self.access.key.expose(), "(hidden)");
         tracing::debug!(program, ?arguments, %status, message, "a Ceph program failed");
         // Only `rbd` exits with the error's number.
         let code = output::errno(&message).or(status.code().filter(|code| program == "rbd" && *code > 1));
@@ -321,7 +302,7 @@ mod tests {
         let file = directory.path().join("program");
         // Another thread could fork while this process has the file open for writing, and make it busy.
         let write = format!("printf '#!/bin/sh\\n%s\\n' \"$1\" >{0} && chmod +x {0}", file.display());
-        assert!(Command::new("sh").args(["-c", &write, "sh", script]).status().await.unwrap().success());
+        assert!(process::command("sh").args(["-c", &write, "sh", script]).status().await.unwrap().success());
         let program = String::leak(file.to_str().unwrap().to_owned());
         Client::new(access()).unwrap().run(program, &[], limit, report).await
     }

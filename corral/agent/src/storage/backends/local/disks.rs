@@ -11,7 +11,6 @@ use std::fs::{DirBuilder, File, Permissions};
 use std::net::SocketAddr;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::str::FromStr;
 use std::time::Duration;
 
@@ -19,15 +18,15 @@ use corral_model::{CaptureId, DiskId, Epoch, Restoration, Seed, SnapshotId, Task
 use corral_store::HostKey;
 use parking_lot::Mutex;
 use serde_json::json;
-use tokio::time::timeout;
 
 pub(in crate::storage) use self::isos::stored_format;
 pub(in crate::storage) use self::marks::CREATED_ROOTS;
 pub(in crate::storage) use self::private::{replace, restrict};
 use crate::error::Error;
+use crate::process::{Event, Process};
 use crate::storage::backends::export_names::image_name;
 use crate::storage::backends::local::seed;
-use crate::storage::sandbox::{Access, Sandbox};
+use crate::storage::sandbox::{Access, Sandbox, check_exit, spawn_failure};
 
 /// How long an image copy from another host may make no progress before it is abandoned.
 const COPY_STALL_TIMEOUT: Duration = Duration::from_secs(60);
@@ -323,7 +322,10 @@ impl Disks {
             from.as_ref(),
             next.as_ref(),
         ];
-        let copied = with_stall_timeout(&next, COPY_STALL_TIMEOUT, sandbox.run(args)).await;
+        let copied = match sandbox.start(args, None).await {
+            Ok(process) => await_copy(process, &next, COPY_STALL_TIMEOUT).await,
+            Err(error) => Err(spawn_failure(error)),
+        };
         copied.inspect_err(|_| drop(std::fs::remove_file(&next)))?;
         // Without the sync, a power failure could leave an incomplete image under the final name.
         let settled = async {
@@ -428,27 +430,21 @@ fn ids<All: FromIterator<Id>, Id: FromStr>(directory: &Path) -> Result<All, Erro
     Ok(files.filter_map(|file| file.file_stem()?.to_str()?.parse::<Id>().ok()).collect())
 }
 
-/// Awaits `work`, which writes `file`, and fails if the file does not grow for the duration `silence`.
-async fn with_stall_timeout<T>(
-    file: &Path,
-    silence: Duration,
-    work: impl Future<Output = Result<T, Error>>,
-) -> Result<T, Error> {
-    let mut work = pin!(work);
+/// Waits for the `qemu-img` that writes `file`, and fails if the file does not grow for the duration `silence`.
+async fn await_copy(process: Process, file: &Path, silence: Duration) -> Result<(), Error> {
     let mut before = (0, 0);
-    loop {
-        if let Ok(done) = timeout(silence, &mut work).await {
-            return done;
-        }
+    let has_grown = |_: &mut Process, event: Event| {
         let size = std::fs::metadata(file).map_or((0, 0), |file| (file.len(), file.blocks()));
-        if size == before {
-            let silence = silence.as_secs();
-            return Err(Error::Image(format!(
-                "the host that serves the image has sent nothing for {silence} s"
-            )));
-        }
-        before = size;
-    }
+        event == Event::Silence && std::mem::replace(&mut before, size) != size
+    };
+    let output = process.watch(silence, has_grown).await.map_err(|error| match error.kind() {
+        std::io::ErrorKind::TimedOut => Error::Image(format!(
+            "the host that serves the image has sent nothing for {} s",
+            silence.as_secs()
+        )),
+        _ => spawn_failure(error),
+    })?;
+    check_exit(output.status, &output.stderr)
 }
 
 /// Creates an empty private file, and returns a sandbox in which `qemu-img` can write it.
@@ -467,20 +463,13 @@ mod tests {
     use crate::storage::images::import::Import;
 
     #[tokio::test]
-    async fn disk_copy_times_out_if_it_stalls_but_not_if_it_is_merely_slow() {
-        let directory = tempfile::tempdir().unwrap();
-        let file = directory.path().join("image.next");
-        let silence = Duration::from_millis(200);
-        let grows = async {
-            for length in 1..=5 {
-                std::fs::write(&file, vec![1; length]).unwrap();
-                tokio::time::sleep(silence / 2).await;
-            }
-            Ok(())
-        };
-        with_stall_timeout(&file, silence, grows).await.unwrap();
-        let stands_still = with_stall_timeout::<()>(&file, silence, std::future::pending()).await;
-        assert!(stands_still.unwrap_err().to_string().contains("has sent nothing"));
+    async fn disk_copy_times_out_only_once_its_file_has_stopped_growing() {
+        let (file, silence) = (tempfile::NamedTempFile::new().unwrap(), Duration::from_millis(50));
+        std::fs::write(&file, "grown").unwrap();
+        let process = Process::spawn(crate::process::command("sleep").arg("600")).unwrap();
+        let began = std::time::Instant::now();
+        let error = await_copy(process, file.path(), silence).await.unwrap_err();
+        assert!(error.to_string().contains("has sent nothing") && began.elapsed() >= 2 * silence, "{error}");
     }
 
     #[tokio::test]

@@ -11,7 +11,6 @@ use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,12 +20,12 @@ use corral_model::{DiskId, Epoch, HostId, TemplateId, WriteGrant};
 use rustix::process::Pid;
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
-use tokio::process::Command;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::copies::{BackupJob, BackupState, Offer, Owner};
 use crate::error::Error;
+use crate::process;
 use crate::storage::backends::export_names::{image_name, volume_name, with_token};
 use crate::storage::backends::storage_host::qmp::{EXPORT_DELETED, Qmp};
 use crate::storage::backends::storage_host::sockets::send_without_delay;
@@ -352,14 +351,15 @@ impl Daemon {
             format!("inet,addr.host={},addr.port={}", self.address.ip(), self.address.port())
         };
         let (server, socket) = (format!("addr.type={listener},max-connections=0"), escaped(self.socket()));
-        let mut daemon = Command::new("qemu-storage-daemon");
+        let mut daemon = process::command("qemu-storage-daemon");
         daemon.arg("--daemonize").arg("--pidfile").arg(self.directory.join(PID_FILE));
         daemon.args(["--nbd-server", &server]);
         daemon.args(["--chardev", &format!("socket,id=control,path={socket},server=on,wait=off")]);
-        daemon.args(["--monitor", "chardev=control"]).stdin(Stdio::null()).stdout(Stdio::null());
+        daemon.args(["--monitor", "chardev=control"]).kill_on_drop(false);
         // Use a separate process group, so that signals that stop Corral do not reach the daemon.
         daemon.process_group(0);
-        let output = daemon.output().await.map_err(|error| failed(error.to_string()))?;
+        let output =
+            process::output(&mut daemon, Duration::MAX).await.map_err(|error| failed(error.to_string()))?;
         if !output.status.success() {
             return Err(failed(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
         }
@@ -573,7 +573,7 @@ mod tests {
 
     /// Whether `qemu-img` can open the export with this name.
     async fn export_exists(address: SocketAddr, name: &str) -> bool {
-        let mut info = Command::new("qemu-img");
+        let mut info = process::command("qemu-img");
         info.args(["info", &format!("nbd://{address}/{name}")]).output().await.unwrap().status.success()
     }
 
@@ -584,7 +584,7 @@ mod tests {
     async fn volume_is_exported_for_only_one_fencing_epoch_at_a_time() {
         let directory = tempfile::tempdir().unwrap();
         let disk = directory.path().join(format!("{VOLUME}.qcow2"));
-        let mut create = Command::new("qemu-img");
+        let mut create = process::command("qemu-img");
         let create = create.args(["create", "-q", "-f", "qcow2"]).arg(&disk).arg("1M").status().await;
         assert!(create.unwrap().success());
         let address = SocketAddr::from(([127, 0, 0, 1], zabra_testkit::free_port().unwrap()));

@@ -1,4 +1,4 @@
-//! Captures, which cut all disks of a VM at one moment and copy them for a backup or a VM snapshot.
+//! Captures, which take a point-in-time copy of all disks of a VM for a backup or a VM snapshot.
 //!
 //! | Module | Job |
 //! |---|---|
@@ -7,21 +7,20 @@
 //! | `rbd` | Copies the changes between two RBD snapshots |
 //! | `order` | Sorts the clusters of a full copy, so that restic stores unchanged data once |
 //! | `scratch` | The scratch directory and its record |
-//! | `hold`, `restraint` | Freeze or pause the guest for the cut |
+//! | `write_pause`, `restraint` | Freeze or pause the guest for the point-in-time copy |
 //!
 //! `docs/internals/storage-tasks.md` explains the rules.
 
-mod hold;
 mod order;
 mod part;
 mod rbd;
 mod restraint;
 mod scratch;
 mod session;
-mod site;
 mod source;
 #[cfg(test)]
 pub(in crate::storage) mod tests;
+mod write_pause;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,30 +31,30 @@ use corral_model::{
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use self::hold::Hold;
 use self::part::Marks;
 pub(in crate::storage) use self::restraint::release_guests;
 pub use self::restraint::run_hold_watchdog;
 use self::scratch::Record;
-use self::session::{Order, Phase, Session};
-pub(in crate::storage) use self::site::Site;
+use self::session::{CaptureSession, Order, Phase};
 use self::source::{Source, split};
+use self::write_pause::WritePause;
 use crate::error::Error;
 use crate::live_disks::LiveDisks;
 use crate::storage::backends::local::disks::Disks;
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::progress::Progress;
 
 /// The number of captures that copy from the same storage at once.
 const COPIES_MAX: usize = 4;
 
-/// The captures and holds of one agent. Clones share the same state, which lasts as long as the process.
+/// The captures and write pauses of one agent. Clones share the same state, which lasts as long as the process.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Captures(Arc<Mutex<Shared>>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    sessions: BTreeMap<CaptureId, Session>,
-    holds: BTreeMap<CaptureId, Hold>,
+    sessions: BTreeMap<CaptureId, CaptureSession>,
+    write_pauses: BTreeMap<CaptureId, WritePause>,
     /// The slots for each combination of storage, so that a hung pool delays only the captures that use it.
     slots: BTreeMap<BTreeSet<VolumeLocation>, Arc<Semaphore>>,
 }
@@ -64,31 +63,31 @@ impl Captures {
     /// Performs a task.
     pub(in crate::storage) async fn run(
         &self,
-        site: Site,
+        context: TaskContext,
         task: &CaptureTask,
-        progress: &Progress,
     ) -> Result<CaptureResult, Error> {
+        let progress = context.progress.clone();
         let (capture, phase) = match task {
             CaptureTask::Stage(capture) => (capture, Phase::Staged),
             CaptureTask::Cut(capture) => (capture, Phase::Copying),
             CaptureTask::Copy(capture) => (capture, Phase::Ended),
             &CaptureTask::Hold { id, guest, freeze, must_pause } => {
-                let hold = Hold::start(site, guest, freeze, must_pause);
-                self.0.lock().holds.insert(id, hold.clone());
-                return hold.begun().await.map(|()| CaptureResult::default());
+                let pause = WritePause::start(context, guest, freeze, must_pause);
+                self.0.lock().write_pauses.insert(id, pause.clone());
+                return pause.begun().await.map(|()| CaptureResult::default());
             }
             CaptureTask::Release { id, .. } => {
-                let hold = self.0.lock().holds.get(id).cloned();
-                return hold.ok_or_else(hold::lost)?.release().await;
+                let pause = self.0.lock().write_pauses.get(id).cloned();
+                return pause.ok_or_else(write_pause::lost)?.release().await;
             }
             CaptureTask::Settle { disks, guest, .. } => {
-                return settle(&site, disks, *guest).await.map(|()| CaptureResult::default());
+                return settle(&context, disks, *guest).await.map(|()| CaptureResult::default());
             }
         };
-        let session = match (self.session(capture.id), Record::read(&site.disks, capture.id).copies) {
+        let session = match (self.session(capture.id), Record::read(&context.disks, capture.id).copies) {
             (Some(session), _) => session,
             (None, Some(disks)) => return Ok(CaptureResult { disks, ..CaptureResult::default() }),
-            (None, None) if phase == Phase::Staged => self.start(site, capture),
+            (None, None) if phase == Phase::Staged => self.start(context, capture),
             (None, None) => return Err(interrupted()),
         };
         if phase == Phase::Copying {
@@ -97,7 +96,7 @@ impl Captures {
             // A restored cluster state can list `Stage` and `Copy` again, without the cut between them.
             return Err(Error::Storage("the VM's disks have not been cut; try again".into()));
         }
-        Ok(CaptureResult { disks: session.reach(phase, progress).await?, ..CaptureResult::default() })
+        Ok(CaptureResult { disks: session.reach(phase, &progress).await?, ..CaptureResult::default() })
     }
 
     /// Fails if a capture that has been staged is neither in progress nor complete.
@@ -113,7 +112,7 @@ impl Captures {
         }
     }
 
-    /// Ends a capture or hold whose task has failed or left the plan.
+    /// Ends a capture or write pause whose task has failed or left the plan.
     pub(in crate::storage) async fn clean(&self, disks: &Disks, task: &CaptureTask) {
         match task {
             CaptureTask::Stage(capture) => {
@@ -124,28 +123,28 @@ impl Captures {
                 scratch::remove(disks, capture.id).await;
                 self.0.lock().sessions.remove(&capture.id);
             }
-            CaptureTask::Hold { id, .. } => drop(self.0.lock().holds.remove(id)),
+            CaptureTask::Hold { id, .. } => drop(self.0.lock().write_pauses.remove(id)),
             _ => {}
         }
     }
 
-    /// Ends all holds, and waits until their guests have continued.
-    pub(in crate::storage) async fn end_holds(&self) {
-        let holds = std::mem::take(&mut self.0.lock().holds);
-        for ended in holds.into_values().map(Hold::abandon).collect::<Vec<_>>() {
+    /// Ends all write pauses, and waits until their guests have continued.
+    pub(in crate::storage) async fn end_write_pauses(&self) {
+        let write_pauses = std::mem::take(&mut self.0.lock().write_pauses);
+        for ended in write_pauses.into_values().map(WritePause::abandon).collect::<Vec<_>>() {
             ended.await;
         }
     }
 
-    fn session(&self, id: CaptureId) -> Option<Session> {
+    fn session(&self, id: CaptureId) -> Option<CaptureSession> {
         self.0.lock().sessions.get(&id).cloned()
     }
 
-    fn start(&self, site: Site, capture: &Capture) -> Session {
+    fn start(&self, context: TaskContext, capture: &Capture) -> CaptureSession {
         let mut shared = self.0.lock();
         let locations = capture.disks.iter().map(|captured| captured.disk.location).collect();
         let slots = shared.slots.entry(locations).or_insert_with(|| Arc::new(Semaphore::new(COPIES_MAX)));
-        let session = Session::start(site, capture.clone(), slots.clone());
+        let session = CaptureSession::start(context, capture.clone(), slots.clone());
         shared.sessions.insert(capture.id, session.clone());
         session
     }
@@ -174,17 +173,17 @@ pub(in crate::storage) async fn recover(disks: &Disks, guests: Option<&LiveDisks
 
 /// Removes the marks of all backups from each disk, except those of the backup that comes with the disk.
 pub(in crate::storage) async fn settle(
-    site: &Site,
+    context: &TaskContext,
     disks: &[(Disk, Option<BackupId>)],
     guest: Option<Instance>,
 ) -> Result<(), Error> {
-    if !site.disks.is_real() {
+    if !context.disks.is_real() {
         return Ok(());
     }
     // The VM may have stopped, and disks may have been detached or deleted, since the backup.
     let mut open = Vec::new();
     if let Some(guest) = guest {
-        let live = site.guests()?.open(guest).await?;
+        let live = context.guests()?.open(guest).await?;
         if live.description().await?.is_some() {
             open.extend(live.disks().await?.into_iter().map(|disk| disk.id));
         }
@@ -193,14 +192,14 @@ pub(in crate::storage) async fn settle(
     for &(disk, kept) in disks {
         if open.contains(&disk.id) {
             used.push((disk, Marks::Except(kept)));
-        } else if disk.location != site.location || site.disks.disk(disk.id).exists() {
+        } else if disk.location != context.location || context.disks.disk(disk.id).exists() {
             unused.push((disk, Marks::Except(kept)));
         }
     }
     for (chosen, guest) in [(used, guest), (unused, None)] {
-        for group in split(site, &chosen, |(disk, _)| disk) {
+        for group in split(context, &chosen, |(disk, _)| disk) {
             let disks: Vec<_> = group.iter().map(|(disk, _)| *disk).collect();
-            Source::open(site, &disks, guest, 0).await?.remove_marks(site, &group).await?;
+            Source::open(context, &disks, guest, 0).await?.remove_marks(context, &group).await?;
         }
     }
     Ok(())

@@ -91,8 +91,8 @@ async fn copy_on_read(
     let mut command = sandbox.command(Program::Io).await;
     // The caller checks and syncs the file.
     command.args(["--copy-on-read", "--cache=unsafe", &name]);
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut running = qemu.spawn(&mut command).await.map_err(failed)?;
+    command.stdin(Stdio::piped()).stderr(Stdio::null());
+    let mut running = qemu.0.spawn(&mut command).await.map_err(failed)?;
     let child = running.child();
     let (mut stdin, mut stdout) = child.stdin.take().zip(child.stdout.take()).expect("both should be piped");
     await_prompt(&mut stdout).await?;
@@ -172,8 +172,7 @@ mod tests {
     #[ignore = "needs qemu-img and qemu-io"]
     async fn failed_write_of_the_tables_fails_the_copy() {
         let directory = tempfile::tempdir().unwrap();
-        let (file, qemu) =
-            (directory.path().join("target"), QemuImg { mark: String::new(), children: Default::default() });
+        let (file, qemu) = (directory.path().join("target"), QemuImg::default());
         for (mut overlay, succeeds) in [(Input::qcow2(&file), true), (losing_tables(&file), false)] {
             std::fs::write(&file, "").unwrap();
             qemu.create(&file, 1, None).await.unwrap();
@@ -188,8 +187,7 @@ mod tests {
     #[ignore = "needs qemu-img and qemu-io"]
     async fn failed_read_fails_the_copy() {
         let directory = tempfile::tempdir().unwrap();
-        let (file, qemu) =
-            (directory.path().join("target"), QemuImg { mark: String::new(), children: Default::default() });
+        let (file, qemu) = (directory.path().join("target"), QemuImg::default());
         for (sector, succeeds) in [(4096, true), (128, false)] {
             std::fs::write(&file, "").unwrap();
             qemu.create(&file, 4, None).await.unwrap();

@@ -29,7 +29,7 @@ use crate::xml;
 /// The argument that turns the executable into a watchdog.
 const WATCHDOG: &str = "--watch-held-guest";
 
-/// The time after which a watchdog acts although the agent is alive. It is just above the limit of a hold.
+/// The time after which a watchdog acts although the agent is alive. It is just above the limit of a write pause.
 const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(11);
 
 /// How long the guest agent may take to freeze or thaw, in seconds.

@@ -7,12 +7,12 @@ use corral_model::{CaptureId, CopiedDisk, Instance, Manifest, VmId, path};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 
-use super::site::Site;
 use crate::error::Error;
 use crate::guest::user_data;
 use crate::saved::Saved;
 use crate::storage::backends::local::disks::{Disks, create_directory};
 use crate::storage::backends::local::nvram::saved_variables;
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::partial::remove_where;
 
 /// The copies of a capture's disks by their device numbers.
@@ -60,19 +60,20 @@ pub(super) async fn remove(disks: &Disks, id: CaptureId) {
 }
 
 /// Writes the UEFI variables and the user data of a VM into the scratch directory, if it has any.
-pub(super) async fn save_vm_files(site: &Site, id: CaptureId, vm: VmId) -> Result<(), Error> {
-    let records = site.store.read([path::vm(site.zone, vm)]).await?;
-    let spec = site.store.sealer().opened(&records.vms.spec(vm).ok_or_else(Error::records_gone)?.record)?;
-    let variables = if spec.uefi { saved_variables(&site.store, site.zone, vm).await? } else { None };
+pub(super) async fn save_vm_files(context: &TaskContext, id: CaptureId, vm: VmId) -> Result<(), Error> {
+    let records = context.store.read([path::vm(context.zone, vm)]).await?;
+    let spec =
+        context.store.sealer().opened(&records.vms.spec(vm).ok_or_else(Error::records_gone)?.record)?;
+    let variables = if spec.uefi { saved_variables(&context.store, context.zone, vm).await? } else { None };
     let data = user_data(&spec.seed)
         .map_err(|error| Error::Storage(format!("the VM's user data cannot be decoded: {error}")))?;
     for (name, bytes) in
         [(Manifest::UEFI_FILE, variables.unwrap_or_default()), (Manifest::USER_DATA_FILE, data)]
     {
         if !bytes.is_empty() {
-            let partial = site.files().partial()?;
+            let partial = context.partial()?;
             tokio::fs::write(partial.path(), bytes).await.map_err(Error::file("writing", partial.path()))?;
-            partial.commit(&site.disks.capture(id).join(name)).await?;
+            partial.commit(&context.disks.capture(id).join(name)).await?;
         }
     }
     Ok(())

@@ -13,10 +13,11 @@ use tokio::time::{sleep, timeout};
 use super::order;
 use super::part::{Marks, Part};
 use super::scratch::{self, Copies, Record};
-use super::site::Site;
 use super::source::{Source, split};
 use crate::error::Error;
+use crate::process::task::TaskPrograms;
 use crate::storage::backends::local::disks::create_directory;
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::files::remove;
 use crate::storage::work::partial::{BACKUP_RESERVE_BYTES, Partial, remove_where, sync};
 use crate::storage::work::progress::Progress;
@@ -58,21 +59,22 @@ pub(super) enum Order {
 
 /// A handle to a capture in progress.
 #[derive(Clone, Debug)]
-pub(super) struct Session {
+pub(super) struct CaptureSession {
     state: watch::Receiver<State>,
     order: watch::Sender<Order>,
     progress: Progress,
 }
 
-impl Session {
+impl CaptureSession {
     /// Begins to prepare a capture once it has one of `slots`.
-    pub(super) fn start(mut site: Site, capture: Capture, slots: Arc<Semaphore>) -> Self {
+    pub(super) fn start(mut context: TaskContext, capture: Capture, slots: Arc<Semaphore>) -> Self {
         let ((publish, state), (order, orders)) =
             (watch::channel(State::default()), watch::channel(Order::Prepare));
         let progress = Progress::default();
+        context.progress = progress.clone();
         // The runner waits for the programs of a task before it cleans up, but these end only during the cleanup.
-        site.qemu.children = Default::default();
-        let driver = Driver { site, capture, groups: Vec::new(), publish, progress: progress.clone() };
+        context.programs = TaskPrograms::default().with_mark(&context.programs.mark);
+        let driver = Driver { context, capture, groups: Vec::new(), publish };
         tokio::spawn(driver.run(orders, slots));
         Self { state, order, progress }
     }
@@ -110,11 +112,10 @@ struct Group {
 }
 
 struct Driver {
-    site: Site,
+    context: TaskContext,
     capture: Capture,
     groups: Vec<Group>,
     publish: watch::Sender<State>,
-    progress: Progress,
 }
 
 /// Awaits `work`, unless the capture is cancelled first.
@@ -139,7 +140,7 @@ impl Driver {
         }
         // This ends a private daemon, which has closed its files.
         self.groups.clear();
-        self.site.qemu.children.ended().await;
+        self.context.programs.ended().await;
         self.publish.send_modify(|state| {
             state.phase = Phase::Ended;
             match result {
@@ -171,25 +172,25 @@ impl Driver {
     }
 
     async fn prepare(&mut self) -> Result<Copies, Error> {
-        let (site, capture) = (&self.site, &self.capture);
-        scratch::remove(&site.disks, capture.id).await;
-        Record { guest: capture.guest, copies: None }.write(&site.disks, capture.id).await?;
+        let (context, capture) = (&self.context, &self.capture);
+        scratch::remove(&context.disks, capture.id).await;
+        Record { guest: capture.guest, copies: None }.write(&context.disks, capture.id).await?;
         let mut copies = Copies::new();
-        for members in split(site, &capture.disks, |captured| captured.disk) {
+        for members in split(context, &capture.disks, |captured| captured.disk) {
             let disks: Vec<_> = members.iter().map(|captured| captured.disk).collect();
-            let source = Source::open(site, &disks, capture.guest, disks.len()).await?;
+            let source = Source::open(context, &disks, capture.guest, disks.len()).await?;
             let group = Group { source, disks, parts: Vec::new() };
             // This comes first, because a failure removes the snapshots of all groups that have been added.
-            group.check_no_snapshots(site, capture).await?;
+            group.check_no_snapshots(context, capture).await?;
             self.groups.push(group);
             let group = self.groups.last_mut().expect("a group should have just been added");
             // A killed agent or an earlier attempt may have left jobs and marks of another moment.
             if let (Source::Guest(_), Some(guest)) = (&group.source, capture.guest) {
-                site.guests()?.abort_backup(guest).await?;
+                context.guests()?.abort_backup(guest).await?;
             }
-            group.remove_results(site, capture).await?;
+            group.remove_results(context, capture).await?;
             for captured in members {
-                let part = group.source.stage(site, captured).await?;
+                let part = group.source.stage(context, captured).await?;
                 copies.insert(captured.device, copied(&part, part.estimate));
                 group.parts.push(part);
             }
@@ -205,22 +206,22 @@ impl Driver {
         Box::pin(async move {
             let Some((group, others)) = groups.split_first() else { return Ok(()) };
             let (own, others) =
-                tokio::join!(group.source.cut(&self.site, &self.capture, &group.parts), self.cut(others));
+                tokio::join!(group.source.cut(&self.context, &self.capture, &group.parts), self.cut(others));
             own.and(others)
         })
     }
 
     async fn copy(&self) -> Result<(), Error> {
-        let Self { site, capture, groups, .. } = self;
+        let Self { context, capture, groups, .. } = self;
         let targets: Vec<&Partial> =
             groups.iter().flat_map(|group| &group.parts).filter_map(|part| part.target.as_ref()).collect();
         let copy = async {
             if capture.saves_vm_files {
-                scratch::save_vm_files(site, capture.id, capture.vm).await?;
+                scratch::save_vm_files(context, capture.id, capture.vm).await?;
             }
             for (index, group) in groups.iter().enumerate() {
                 let [from, to] = [index, index + 1].map(|done| (100 * done / groups.len()) as u8);
-                group.source.copy(site, capture, &group.parts, &self.progress.part(from, to)).await?;
+                group.source.copy(context, capture, &group.parts, &context.progress.part(from, to)).await?;
                 group.source.end(&group.disks).await?;
             }
             Ok(())
@@ -234,44 +235,44 @@ impl Driver {
 
     /// Gives the targets their final names, and records that the capture is complete.
     async fn commit(&mut self) -> Result<Copies, Error> {
-        let (site, capture, mut copies) = (&self.site, &self.capture, Copies::new());
-        let directory = site.disks.capture(capture.id);
+        let (context, capture, mut copies) = (&self.context, &self.capture, Copies::new());
+        let directory = context.disks.capture(capture.id);
         create_directory(&directory).map_err(Error::file("creating", &directory))?;
         for part in self.groups.iter_mut().flat_map(|group| &mut group.parts) {
             let (device, mut bytes) = (part.captured.device, 0);
             if let Some(target) = part.target.take() {
                 bytes = target.release_unused().await?;
-                if site.disks.is_real() {
-                    site.qemu.check_copy(target.path()).await?;
+                if context.disks.is_real() {
+                    context.qemu().check_copy(target.path()).await?;
                     if part.captured.snapshot.is_none() && part.since.is_none() {
                         order::sort_clusters(target.path()).await?;
-                        site.qemu.check_copy(target.path()).await?;
+                        context.qemu().check_copy(target.path()).await?;
                     }
                 }
                 let for_backup = || directory.join(Manifest::disk_file(device));
                 target
-                    .commit(&part.captured.snapshot.map_or_else(for_backup, |id| site.disks.snapshot(id)))
+                    .commit(&part.captured.snapshot.map_or_else(for_backup, |id| context.disks.snapshot(id)))
                     .await?;
             }
             copies.insert(device, copied(part, bytes));
         }
-        Record { guest: None, copies: Some(copies.clone()) }.write(&site.disks, capture.id).await?;
+        Record { guest: None, copies: Some(copies.clone()) }.write(&context.disks, capture.id).await?;
         Ok(copies)
     }
 
     /// Removes everything that the capture has created. The next attempt removes what cannot be removed now.
     async fn abandon(&self) {
-        let Self { site, capture, groups, .. } = self;
+        let Self { context, capture, groups, .. } = self;
         let warn = |error| tracing::warn!(capture = %capture.id, %error, "cannot clean up after a failed copy of disks");
         for group in groups {
             group.source.end(&group.disks).await.unwrap_or_else(warn);
         }
         // The space comes first, because guests may need it.
-        let prefix = site.task.to_string();
-        remove_where(&site.disks.partial_disks(), |name| name.starts_with(&prefix)).await;
-        scratch::remove(&site.disks, capture.id).await;
+        let prefix = context.task.to_string();
+        remove_where(&context.disks.partial_disks(), |name| name.starts_with(&prefix)).await;
+        scratch::remove(&context.disks, capture.id).await;
         for group in groups {
-            group.remove_results(site, capture).await.unwrap_or_else(warn);
+            group.remove_results(context, capture).await.unwrap_or_else(warn);
         }
     }
 }
@@ -279,13 +280,13 @@ impl Driver {
 impl Group {
     /// Fails if an earlier attempt has completed a snapshot. After a restore of the cluster state, that snapshot may be
     /// the only copy of its data, so the controller decides about it.
-    async fn check_no_snapshots(&self, site: &Site, capture: &Capture) -> Result<(), Error> {
+    async fn check_no_snapshots(&self, context: &TaskContext, capture: &Capture) -> Result<(), Error> {
         for captured in capture.disks.iter().filter(|it| self.disks.contains(&it.disk)) {
             let Some(id) = captured.snapshot else { continue };
             let exists = if let Source::Ceph(pool, _) = &self.source {
                 pool.snapshots(captured.disk.id).await?.contains(&id.to_string())
             } else {
-                let file = site.disks.snapshot(id);
+                let file = context.disks.snapshot(id);
                 file.try_exists().map_err(Error::file("reading", &file))?
             };
             if exists {
@@ -298,10 +299,10 @@ impl Group {
     }
 
     /// Removes the marks of any attempt at the capture, and the snapshots of this attempt, for these disks.
-    async fn remove_results(&self, site: &Site, capture: &Capture) -> Result<(), Error> {
+    async fn remove_results(&self, context: &TaskContext, capture: &Capture) -> Result<(), Error> {
         if let Some(backup) = capture.backup {
             let marks: Vec<_> = self.disks.iter().map(|&disk| (disk, Marks::Of(backup))).collect();
-            self.source.remove_marks(site, &marks).await?;
+            self.source.remove_marks(context, &marks).await?;
         }
         for captured in &capture.disks {
             let Some(id) = captured.snapshot.filter(|_| self.disks.contains(&captured.disk)) else {
@@ -313,7 +314,7 @@ impl Group {
                         pool.remove_cut(captured.disk.id, &id.to_string()).await?;
                     }
                 }
-                _ => remove(&site.disks.snapshot(id)).await?,
+                _ => remove(&context.disks.snapshot(id)).await?,
             }
         }
         Ok(())

@@ -14,17 +14,18 @@ use tokio::time::sleep;
 
 use super::part::{Marks, Part, bitmap_name, snapshot_name};
 use super::rbd;
-use super::site::Site;
 use crate::error::Error;
 use crate::live_disks::LiveGuest;
+use crate::process::Process;
 use crate::storage::backends::ceph::CephPool;
 use crate::storage::backends::storage_host::exports::{BackupJob, BackupState, Exports};
 use crate::storage::backends::storage_host::qmp::Qmp;
 use crate::storage::sandbox::{Access, Program, Sandbox};
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::files::existing;
 use crate::storage::work::partial::Partial;
 use crate::storage::work::progress::Progress;
-use crate::storage::work::qemu_img::{Input, MIB, Running, incomplete_copy};
+use crate::storage::work::qemu_img::{Input, MIB, incomplete_copy};
 
 /// How often the progress of the daemon's jobs is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,7 +45,7 @@ pub(super) enum Source {
         server: Exports,
         /// The empty files for the copies. A private daemon sees only the files that existed when it started.
         targets: Mutex<Vec<Partial>>,
-        _process: Option<Running>,
+        _process: Option<Process>,
     },
     /// Files that a running VM has open.
     Guest(LiveGuest),
@@ -54,8 +55,8 @@ pub(super) enum Source {
 }
 
 /// Splits disks into the groups that one source each can cut: this agent's files first, and then each Ceph disk.
-pub(super) fn split<T: Copy>(site: &Site, items: &[T], disk: impl Fn(T) -> Disk) -> Vec<Vec<T>> {
-    let is_file = |item: &T| !site.disks.is_real() || disk(*item).location == site.location;
+pub(super) fn split<T: Copy>(context: &TaskContext, items: &[T], disk: impl Fn(T) -> Disk) -> Vec<Vec<T>> {
+    let is_file = |item: &T| !context.disks.is_real() || disk(*item).location == context.location;
     let (files, others): (Vec<T>, Vec<T>) = items.iter().copied().partition(is_file);
     let groups = std::iter::once(files).chain(others.into_iter().map(|item| vec![item]));
     groups.filter(|group| !group.is_empty()).collect()
@@ -64,22 +65,22 @@ pub(super) fn split<T: Copy>(site: &Site, items: &[T], disk: impl Fn(T) -> Disk)
 impl Source {
     /// Returns the source for one of the groups of [`split`]. `copies` is the number of disks that will be staged.
     pub(super) async fn open(
-        site: &Site,
+        context: &TaskContext,
         disks: &[Disk],
         guest: Option<Instance>,
         copies: usize,
     ) -> Result<Self, Error> {
-        if !site.disks.is_real() {
+        if !context.disks.is_real() {
             return Ok(Self::Simulated);
         }
         let guest = match guest {
-            Some(guest) => Some(site.guests()?.open(guest).await?),
+            Some(guest) => Some(context.guests()?.open(guest).await?),
             None => None,
         };
-        if let Some(&disk) = disks.iter().find(|disk| disk.location != site.location) {
-            return Ok(Self::Ceph(site.pool(disk).await?, guest));
+        if let Some(&disk) = disks.iter().find(|disk| disk.location != context.location) {
+            return Ok(Self::Ceph(context.pool(disk).await?, guest));
         }
-        match (&site.server, guest) {
+        match (&context.server, guest) {
             (Some(server), _) => {
                 Ok(Self::Daemon { server: server.clone(), targets: Mutex::default(), _process: None })
             }
@@ -87,18 +88,22 @@ impl Source {
             (None, None) => {
                 let mut sandbox = Sandbox::default();
                 for &disk in disks {
-                    let file = site.files().settled(Original::Disk(disk)).await?;
+                    let file = context.settled(Original::Disk(disk)).await?;
                     sandbox.image(&Input::qcow2(&file).0, Access::Write)?;
                 }
-                Self::private_daemon(site, sandbox, copies).await
+                Self::private_daemon(context, sandbox, copies).await
             }
         }
     }
 
     /// Starts a daemon that only this process can reach, and that ends with the source. Unlike `qemu-img`, the daemon
     /// can copy the clusters that a bitmap marks.
-    async fn private_daemon(site: &Site, mut sandbox: Sandbox, copies: usize) -> Result<Self, Error> {
-        let targets = (0..copies).map(|_| site.files().partial()).collect::<Result<Vec<_>, _>>()?;
+    async fn private_daemon(
+        context: &TaskContext,
+        mut sandbox: Sandbox,
+        copies: usize,
+    ) -> Result<Self, Error> {
+        let targets = (0..copies).map(|_| context.partial()).collect::<Result<Vec<_>, _>>()?;
         for target in &targets {
             sandbox.file(target.path(), Access::Write)?;
         }
@@ -108,7 +113,7 @@ impl Source {
             let mut command = sandbox.command(Program::StorageDaemon).await;
             command.args(["--chardev", "socket,id=control,fd=0", "--monitor", "chardev=control"]);
             command.stdin(OwnedFd::from(other)).stdout(Stdio::null()).stderr(Stdio::null());
-            Ok((site.qemu.spawn(&mut command).await?, tokio::net::UnixStream::from_std(own)?))
+            Ok((context.programs.spawn(&mut command).await?, tokio::net::UnixStream::from_std(own)?))
         };
         let failed = |error: std::io::Error| Error::Program {
             program: "qemu-storage-daemon",
@@ -120,14 +125,14 @@ impl Source {
     }
 
     /// Prepares the copy of a disk, and decides whether it is an increment.
-    pub(super) async fn stage(&self, site: &Site, captured: CapturedDisk) -> Result<Part, Error> {
-        let (disk, files) = (captured.disk.id, site.files());
-        let (file, bitmap) = (site.disks.disk(disk), captured.parent.map(bitmap_name));
+    pub(super) async fn stage(&self, context: &TaskContext, captured: CapturedDisk) -> Result<Part, Error> {
+        let disk = captured.disk.id;
+        let (file, bitmap) = (context.disks.disk(disk), captured.parent.map(bitmap_name));
         let (size_mib, target, changed) = match self {
             Self::Daemon { server, targets, .. } => {
-                let size_mib = files.size_mib(&existing(file.clone())?).await?;
-                let target = targets.lock().pop().map_or_else(|| files.partial(), Ok)?;
-                site.qemu.create(target.path(), size_mib, None).await?;
+                let size_mib = context.size_mib(&existing(file.clone())?).await?;
+                let target = targets.lock().pop().map_or_else(|| context.partial(), Ok)?;
+                context.qemu().create(target.path(), size_mib, None).await?;
                 server.prepare_backup(disk, &file, target.path()).await?;
                 let changed = match bitmap.clone() {
                     Some(bitmap) => server.changed_bytes(disk, &file, bitmap).await?,
@@ -141,10 +146,10 @@ impl Source {
                     Some(bitmap) => guest.changed_bytes(disk, bitmap).await?,
                     None => None,
                 };
-                (size_mib, files.blank(size_mib).await?, changed)
+                (size_mib, context.blank(size_mib).await?, changed)
             }
-            Self::Ceph(pool, _) => return stage_on_ceph(site, pool, captured).await,
-            Self::Simulated => return stage_simulated(site, captured),
+            Self::Ceph(pool, _) => return stage_on_ceph(context, pool, captured).await,
+            Self::Simulated => return stage_simulated(context, captured),
         };
         let tables = size_mib * MIB / BYTES_PER_TABLE_BYTE;
         let estimate = MIB
@@ -152,20 +157,27 @@ impl Source {
                 // A bitmap also marks discarded ranges, which need no space.
                 Some(changed) => changed.min(allocated_bytes(&file)) + changed.min(tables),
                 // Measuring can fail while a guest changes the file.
-                None => site.qemu.measure(&file).await.unwrap_or_else(|_| allocated_bytes(&file)) + tables,
+                None => {
+                    context.qemu().measure(&file).await.unwrap_or_else(|_| allocated_bytes(&file)) + tables
+                }
             };
         target.reserve(estimate).await?;
         Ok(Part { captured, size_mib, since: changed.and(bitmap), target: Some(target), estimate })
     }
 
     /// Fixes the contents of the copies, and adds the marks of the capture's backup.
-    pub(super) async fn cut(&self, site: &Site, capture: &Capture, parts: &[Part]) -> Result<(), Error> {
+    pub(super) async fn cut(
+        &self,
+        context: &TaskContext,
+        capture: &Capture,
+        parts: &[Part],
+    ) -> Result<(), Error> {
         let bitmap = capture.backup.map(bitmap_name);
         match self {
             Self::Daemon { server, .. } => {
                 let job = |part: &Part| BackupJob {
                     disk: part.disk(),
-                    file: site.disks.disk(part.disk()),
+                    file: context.disks.disk(part.disk()),
                     since: part.since.clone(),
                 };
                 server.start_backups(parts.iter().map(job).collect(), bitmap).await
@@ -194,18 +206,18 @@ impl Source {
     /// Waits until the targets hold the copies.
     pub(super) async fn copy(
         &self,
-        site: &Site,
+        context: &TaskContext,
         capture: &Capture,
         parts: &[Part],
         progress: &Progress,
     ) -> Result<(), Error> {
         match self {
             Self::Daemon { server, .. } => {
-                check_increments(site, parts, finish_jobs(server, parts, progress).await?).await
+                check_increments(context, parts, finish_jobs(server, parts, progress).await?).await
             }
             Self::Guest(guest) => {
                 let copied = guest.finish_backup(|done, total| progress.set(done, total)).await?;
-                check_increments(site, parts, copied).await
+                check_increments(context, parts, copied).await
             }
             Self::Ceph(pool, _) => {
                 for part in parts {
@@ -213,7 +225,7 @@ impl Source {
                     let (snapshot, target) =
                         (rbd_snapshot(capture, part.captured)?, Input::qcow2(target.path()));
                     rbd::copy(
-                        (pool, &site.qemu),
+                        (pool, &context.qemu()),
                         (part.disk(), &snapshot),
                         part.since.as_deref(),
                         target,
@@ -251,11 +263,15 @@ impl Source {
     }
 
     /// Removes the chosen marks of each disk.
-    pub(super) async fn remove_marks(&self, site: &Site, disks: &[(Disk, Marks)]) -> Result<(), Error> {
+    pub(super) async fn remove_marks(
+        &self,
+        context: &TaskContext,
+        disks: &[(Disk, Marks)],
+    ) -> Result<(), Error> {
         match self {
             Self::Daemon { server, .. } => {
                 for &(disk, marks) in disks {
-                    let file = existing(site.disks.disk(disk.id))?;
+                    let file = existing(context.disks.disk(disk.id))?;
                     server.remove_bitmaps(disk.id, &file, move |name| marks.includes(name)).await?;
                 }
             }
@@ -264,7 +280,8 @@ impl Source {
                 let checkpoints = guest.libvirt.checkpoints(&guest.domain).await?;
                 let mut unwanted = BTreeMap::<String, BTreeSet<DiskId>>::new();
                 for &(disk, marks) in disks {
-                    let mut names = site.qemu.bitmaps(&site.disks.disk(disk.id)).await.unwrap_or_default();
+                    let mut names =
+                        context.qemu().bitmaps(&context.disks.disk(disk.id)).await.unwrap_or_default();
                     names.extend_from_slice(&checkpoints);
                     // A cleanup that was interrupted can leave a bitmap that is in neither list.
                     if let Marks::Of(backup) = marks {
@@ -319,11 +336,11 @@ async fn finish_jobs(server: &Exports, parts: &[Part], progress: &Progress) -> R
 ///
 /// QEMU does not report a failure to write a target's tables. The entries of zeroed clusters are then lost without a
 /// trace in the file, and an increment would restore its parent's data there. A full copy has no parent.
-async fn check_increments(site: &Site, parts: &[Part], copied: u64) -> Result<(), Error> {
+async fn check_increments(context: &TaskContext, parts: &[Part], copied: u64) -> Result<(), Error> {
     let mut defined = 0;
     for part in parts {
         defined += match (&part.since, &part.target) {
-            (Some(_), Some(target)) => site.qemu.defined_bytes(target.path()).await?,
+            (Some(_), Some(target)) => context.qemu().defined_bytes(target.path()).await?,
             _ => part.size_mib * MIB,
         };
     }
@@ -331,7 +348,11 @@ async fn check_increments(site: &Site, parts: &[Part], copied: u64) -> Result<()
 }
 
 /// The guest's writes never wait for this copy, so it needs no reserved space.
-async fn stage_on_ceph(site: &Site, pool: &CephPool, captured: CapturedDisk) -> Result<Part, Error> {
+async fn stage_on_ceph(
+    context: &TaskContext,
+    pool: &CephPool,
+    captured: CapturedDisk,
+) -> Result<Part, Error> {
     let disk = captured.disk.id;
     let size_mib = pool.live_size_mib(disk).await?;
     if captured.snapshot.is_some() {
@@ -343,19 +364,19 @@ async fn stage_on_ceph(site: &Site, pool: &CephPool, captured: CapturedDisk) -> 
     };
     let data = pool.changed_bytes(disk, since.as_deref()).await?.min(size_mib * MIB);
     let estimate = MIB + data + data.min(size_mib * MIB / BYTES_PER_TABLE_BYTE);
-    Ok(Part { captured, size_mib, since, target: Some(site.files().blank(size_mib).await?), estimate })
+    Ok(Part { captured, size_mib, since, target: Some(context.blank(size_mib).await?), estimate })
 }
 
 /// A simulated copy is a text file that holds the disk's size. The size of a simulated Ceph disk is not known.
-fn stage_simulated(site: &Site, captured: CapturedDisk) -> Result<Part, Error> {
-    let is_file = captured.disk.location == site.location;
+fn stage_simulated(context: &TaskContext, captured: CapturedDisk) -> Result<Part, Error> {
+    let is_file = captured.disk.location == context.location;
     let size_mib = if is_file {
-        let file = existing(site.disks.disk(captured.disk.id))?;
+        let file = existing(context.disks.disk(captured.disk.id))?;
         std::fs::read_to_string(&file).map_err(Error::file("reading", file))?.parse().unwrap_or(0)
     } else {
         0
     };
-    let target = (is_file || captured.snapshot.is_none()).then(|| site.files().partial()).transpose()?;
+    let target = (is_file || captured.snapshot.is_none()).then(|| context.partial()).transpose()?;
     if let Some(target) = &target {
         std::fs::write(target.path(), u64::to_string(&size_mib))
             .map_err(Error::file("writing", target.path()))?;

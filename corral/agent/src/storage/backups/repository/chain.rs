@@ -7,9 +7,9 @@ use corral_model::{BackupId, Manifest, SavedVolume, VolumeId};
 
 use super::catalog::Catalog;
 use super::problem::Problem;
-use super::session::Session;
+use super::session::RepositorySession;
 use crate::storage::images::import::{ImportError, check_qcow2};
-use crate::storage::work::files::Files;
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::partial::Partial;
 use crate::storage::work::progress::Progress;
 use crate::storage::work::qemu_img::MIB;
@@ -22,13 +22,13 @@ pub(super) type Chain = Vec<(BackupId, SavedVolume)>;
 
 /// One listing of a repository, and the manifests that have been read since.
 pub(super) struct Reader<'a> {
-    pub(super) session: &'a Session,
+    pub(super) session: &'a RepositorySession,
     pub(super) catalog: Catalog,
     manifests: BTreeMap<BackupId, Manifest>,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) async fn new(session: &'a Session) -> Result<Self, Problem> {
+    pub(super) async fn new(session: &'a RepositorySession) -> Result<Self, Problem> {
         Ok(Self { session, catalog: session.catalog().await?, manifests: BTreeMap::new() })
     }
 
@@ -65,26 +65,26 @@ impl<'a> Reader<'a> {
     /// Downloads and validates a chain, and makes each file the backing file of the next.
     pub(super) async fn download(
         &self,
-        files: &Files<'_>,
+        context: &TaskContext,
         chain: &Chain,
         progress: &Progress,
     ) -> Result<Vec<Partial>, Problem> {
         let (total, mut done, mut partials) = (bytes(chain), 0, Vec::<Partial>::new());
         let Some((_, newest)) = chain.last() else { return Ok(partials) };
         for (backup, saved) in chain {
-            let partial = files.partial()?;
+            let partial = context.partial()?;
             let part = share(progress, done, saved.file.bytes, total);
             let download =
                 self.session.download(&self.catalog, (*backup, &saved.file), partial.path(), &part);
             partial.fill(async { Ok(download.await) }).await?.map_err(|problem| problem.in_volume(newest))?;
             done += saved.file.bytes;
-            if files.disks.is_real() {
+            if context.disks.is_real() {
                 let invalid = |problem: Problem| {
                     problem.within(format_args!("{} of backup {backup}", saved.file.name)).in_volume(newest)
                 };
                 validate(partial.path(), saved.size_mib).await.map_err(invalid)?;
                 if let Some(parent) = partials.last() {
-                    files.qemu.rebase(partial.path(), parent.path()).await?;
+                    context.qemu().rebase(partial.path(), parent.path()).await?;
                 }
             }
             partials.push(partial);

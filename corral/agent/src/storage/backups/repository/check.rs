@@ -8,10 +8,10 @@ use super::chain::Reader;
 use super::problem::Problem;
 use super::raw::{self, Raw};
 use super::restic::{self, Listed, Restic};
-use super::session::Session;
+use super::session::RepositorySession;
 
 /// Reads all files that a restore of a backup needs, and compares their checksums.
-pub(super) async fn read_back(session: &Session, backup: BackupId) -> Result<(), Problem> {
+pub(super) async fn read_back(session: &RepositorySession, backup: BackupId) -> Result<(), Problem> {
     let mut reader = Reader::new(session).await?;
     let manifest = reader.manifest(backup).await?.clone();
     for volume in &manifest.volumes {
@@ -27,7 +27,7 @@ pub(super) async fn read_back(session: &Session, backup: BackupId) -> Result<(),
 }
 
 /// Checks the structure of a repository, and reads the part `part` of its `parts` parts.
-pub(super) async fn check(session: &Session, part: u32, parts: u32) -> Result<Findings, Problem> {
+pub(super) async fn check(session: &RepositorySession, part: u32, parts: u32) -> Result<Findings, Problem> {
     let Some((restic, raw)) = session.real() else { return Ok(Findings::default()) };
     // A lock would keep all backups out for as long as the reading takes.
     let (read, failure) = restic.find_errors(&[&format!("--read-data-subset={part}/{parts}")], false).await?;

@@ -1,6 +1,6 @@
 //! The tasks that use backup repositories. `docs/internals/formats/vm-backup.md` describes what they store.
 //!
-//! A task opens a [`Session`], which runs restic, or simulates it in a cloud with simulated VMs. Everything that a
+//! A task opens a [`RepositorySession`], which runs restic, or simulates it in a cloud with simulated VMs. Everything that a
 //! repository holds is untrusted.
 
 mod catalog;
@@ -32,35 +32,38 @@ use self::chain::Reader;
 pub use self::manifest::fuzz_manifest;
 use self::problem::{Cause, Problem};
 pub(crate) use self::restic::restic_problem;
-use self::session::{Expected, Session};
+use self::session::{Expected, RepositorySession};
 use crate::error::Error;
 use crate::storage::backends::local::nvram;
-use crate::storage::work::Work;
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::partial::Partial;
+use crate::storage::work::progress::Progress;
 use crate::storage::work::qemu_img::Input;
 
 /// Performs a task.
 pub(in crate::storage) async fn run(
-    work: &Work<'_>,
+    context: &TaskContext,
     repository: BackupRepositoryId,
     task: &RepositoryTask,
 ) -> Result<RepositoryResult, Error> {
-    let (mut session, name) = open(work, repository, Some(task)).await?;
+    let (mut session, name) = open(context, repository, Some(task)).await?;
     if matches!(task, RepositoryTask::Verify { .. }) || task.maintenance().is_some() {
         session.bypass_cache();
     }
-    perform(work, &session, task).await.map_err(|problem| in_repository(&name, problem))
+    perform(context, &session, task).await.map_err(|problem| in_repository(&name, problem))
 }
 
 /// Restores a volume to a standalone qcow2 file.
-pub(in crate::storage) async fn fetch(work: &Work<'_>, volume: &BackedUpVolume) -> Result<Partial, Error> {
-    let downloads = work.progress.part(0, 70);
-    let (chain, _) =
-        download(&Work { progress: &downloads, files: work.files.clone(), ..*work }, volume).await?;
+pub(in crate::storage) async fn fetch(
+    context: &TaskContext,
+    volume: &BackedUpVolume,
+    progress: &Progress,
+) -> Result<Partial, Error> {
+    let (chain, _) = download(context, volume, &progress.part(0, 70)).await?;
     let top = Input::chain(chain.iter().map(Partial::path));
     // Even a full backup is copied, so that the disk's metadata comes from this host's QEMU.
-    let flat = work.files.partial()?;
-    work.files.copy(&top, &flat, 0, &work.progress.part(70, 100)).await?;
+    let flat = context.partial()?;
+    context.copy(&top, &flat, 0, &progress.part(70, 100)).await?;
     for file in &chain {
         tokio::fs::remove_file(file.path()).await.map_err(Error::file("removing", file.path()))?;
     }
@@ -69,20 +72,24 @@ pub(in crate::storage) async fn fetch(work: &Work<'_>, volume: &BackedUpVolume) 
 
 /// Restores a volume of a simulated VM, and returns its size in MiB.
 pub(in crate::storage) async fn simulated_mib(
-    work: &Work<'_>,
+    context: &TaskContext,
     volume: &BackedUpVolume,
 ) -> Result<u64, Error> {
-    download(work, volume).await.map(|(_, size_mib)| size_mib)
+    download(context, volume, &context.progress).await.map(|(_, size_mib)| size_mib)
 }
 
 /// Returns the linked files of a volume, and its size in MiB.
-async fn download(work: &Work<'_>, volume: &BackedUpVolume) -> Result<(Vec<Partial>, u64), Error> {
-    let (session, name) = open(work, volume.repository, None).await?;
+async fn download(
+    context: &TaskContext,
+    volume: &BackedUpVolume,
+    progress: &Progress,
+) -> Result<(Vec<Partial>, u64), Error> {
+    let (session, name) = open(context, volume.repository, None).await?;
     let download = async {
         let mut reader = Reader::new(&session).await?;
         let chain = reader.chain(volume.backup, volume.volume).await?;
         let size_mib = chain.last().map_or(0, |(_, saved)| saved.size_mib);
-        Ok((reader.download(&work.files, &chain, work.progress).await?, size_mib))
+        Ok((reader.download(context, &chain, progress).await?, size_mib))
     };
     download.await.map_err(|problem| in_repository(&name, problem))
 }
@@ -93,14 +100,14 @@ fn in_repository(name: &str, problem: Problem) -> Error {
 
 /// Opens a repository, and returns it with its name. A restore has no `task`.
 async fn open(
-    work: &Work<'_>,
+    context: &TaskContext,
     id: BackupRepositoryId,
     task: Option<&RepositoryTask>,
-) -> Result<(Session, String), Error> {
-    let paths = [BackupRepository::path(work.zone, id), BackupRepository::status_path(work.zone, id)];
-    let records = work.store.read(paths).await?;
+) -> Result<(RepositorySession, String), Error> {
+    let paths = [BackupRepository::path(context.zone, id), BackupRepository::status_path(context.zone, id)];
+    let records = context.store.read(paths).await?;
     let spec = records.backup_repositories.spec(id).ok_or_else(Error::records_gone)?;
-    let spec = work.store.sealer().opened(&spec.record)?;
+    let spec = context.store.sealer().opened(&spec.record)?;
     let status = records.backup_repositories.status(id);
     let known = status.and_then(|status| status.restic_id.as_deref());
     let may_create = match task {
@@ -116,26 +123,26 @@ async fn open(
     };
     let session = match known.map(Expected::Id).or(may_create.map(|may_create| Expected::Any { may_create }))
     {
-        Some(expected) => Session::open(&work.files, &spec, expected).await,
+        Some(expected) => RepositorySession::open(context, &spec, expected).await,
         None => Err(Problem::other("it has not been opened yet; synchronize it first")),
     };
     Ok((session.map_err(|problem| in_repository(&spec.name, problem))?, spec.name))
 }
 
 async fn perform(
-    work: &Work<'_>,
-    session: &Session,
+    context: &TaskContext,
+    session: &RepositorySession,
     task: &RepositoryTask,
 ) -> Result<RepositoryResult, Problem> {
-    let (mut result, zone) = (RepositoryResult::default(), work.zone);
+    let (mut result, zone) = (RepositoryResult::default(), context.zone);
     match task {
         RepositoryTask::Open { maintenance: None, .. } => result.restic_id = Some(session.id.clone()),
         RepositoryTask::Open { maintenance: Some(maintenance), .. } => {
-            result = Box::pin(maintain(work, session, maintenance)).await?;
+            result = Box::pin(maintain(context, session, maintenance)).await?;
         }
         RepositoryTask::Upload { backup, capture } => {
-            let directory = work.files.disks.capture(*capture);
-            result.files = upload::upload(session, (zone, *backup), &directory, work.progress).await?;
+            let directory = context.disks.capture(*capture);
+            result.files = upload::upload(session, (zone, *backup), &directory, &context.progress).await?;
         }
         RepositoryTask::Publish(manifest) => upload::publish(session, zone, manifest).await?,
         RepositoryTask::List { after } => {
@@ -148,30 +155,30 @@ async fn perform(
         RepositoryTask::Forget(backups) => removal::forget(session, backups, &BTreeSet::new()).await?,
         RepositoryTask::Expire { surplus, kept } => removal::forget(session, surplus, kept).await?,
         RepositoryTask::Prune { unfinished } => {
-            removal::prune(session, (work.store, zone), unfinished).await?
+            removal::prune(session, (&context.store, zone), unfinished).await?
         }
         RepositoryTask::SaveState => {
-            let file = state::backup_file(work.store).await?;
-            session.save_bytes(state::FILE, &file, &catalog::state_tags(zone, work.files.task)).await?;
+            let file = state::backup_file(&context.store).await?;
+            session.save_bytes(state::FILE, &file, &catalog::state_tags(zone, context.task)).await?;
             (result.state_ms, result.previous_state_ms) =
-                session.catalog().await?.state_times(zone, work.files.task);
+                session.catalog().await?.state_times(zone, context.task);
         }
         RepositoryTask::Verify { backup, boot } => {
-            result = verdict(verify::verify(work, session, *backup, boot.as_ref()).await)?;
+            result = verdict(verify::verify(context, session, *backup, boot.as_ref()).await)?;
         }
         RepositoryTask::RestoreUefi { backup, vm } => {
             let mut reader = Reader::new(session).await?;
             let manifest = reader.manifest(*backup).await?.clone();
             let variables = verify::uefi_variables(&reader, &manifest).await?;
-            nvram::restore(work.store, zone, *vm, variables).await?;
+            nvram::restore(&context.store, zone, *vm, variables).await?;
         }
     }
     Ok(result)
 }
 
 async fn maintain(
-    work: &Work<'_>,
-    session: &Session,
+    context: &TaskContext,
+    session: &RepositorySession,
     maintenance: &Maintenance,
 ) -> Result<RepositoryResult, Problem> {
     let findings = match maintenance {
@@ -181,7 +188,7 @@ async fn maintain(
         Maintenance::Check { part, parts } => check::check(session, *part, *parts).await?,
         Maintenance::Repair { packs, is_last } => {
             let repair = Box::pin(async { Ok(repair::repair(session, packs, *is_last).await) });
-            work.files.partial()?.fill(repair).await??
+            context.partial()?.fill(repair).await??
         }
     };
     Ok(RepositoryResult { findings: Some(findings), ..RepositoryResult::default() })
@@ -202,7 +209,10 @@ fn verdict(booted: Result<Option<String>, Problem>) -> Result<RepositoryResult, 
     Ok(RepositoryResult { findings: Some(findings), ..result })
 }
 
-async fn read(session: &Session, backups: &BTreeSet<BackupId>) -> Result<RepositoryResult, Problem> {
+async fn read(
+    session: &RepositorySession,
+    backups: &BTreeSet<BackupId>,
+) -> Result<RepositoryResult, Problem> {
     // A manifest that is left out of the result counts as deleted.
     if backups.len() > RepositoryTask::READ_MAX {
         return Err(Problem::other("too many manifests were requested at once"));

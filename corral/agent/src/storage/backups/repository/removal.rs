@@ -8,7 +8,7 @@ use corral_store::Store;
 use super::catalog::Catalog;
 use super::problem::Problem;
 use super::restic::LockWait;
-use super::session::Session;
+use super::session::RepositorySession;
 
 /// The number of snapshots that one restic command removes, which keeps its arguments short.
 const BATCH_MAX: usize = 500;
@@ -16,13 +16,13 @@ const BATCH_MAX: usize = 500;
 /// Removes snapshots in batches. Each batch is chosen from a new listing, because restic cannot hold its lock
 /// between two commands.
 struct Remover<'a> {
-    session: &'a Session,
+    session: &'a RepositorySession,
     wait: LockWait,
     removed: BTreeSet<String>,
 }
 
 impl<'a> Remover<'a> {
-    fn new(session: &'a Session) -> Self {
+    fn new(session: &'a RepositorySession) -> Self {
         Self { session, wait: LockWait::exclusive(), removed: BTreeSet::new() }
     }
 
@@ -48,7 +48,7 @@ impl<'a> Remover<'a> {
 
 /// Removes `backups`, provided that the repository has all backups in `kept`.
 pub(super) async fn forget(
-    session: &Session,
+    session: &RepositorySession,
     backups: &BTreeSet<BackupId>,
     kept: &BTreeSet<BackupId>,
 ) -> Result<(), Problem> {
@@ -69,7 +69,7 @@ pub(super) async fn forget(
 
 /// Removes this cloud's leftovers and old cluster states, and frees the space of all removed snapshots.
 pub(super) async fn prune(
-    session: &Session,
+    session: &RepositorySession,
     (store, zone): (&Store, ZoneId),
     unfinished: &BTreeSet<BackupId>,
 ) -> Result<(), Problem> {

@@ -15,7 +15,7 @@ use super::check;
 use super::problem::Problem;
 use super::raw::{self, ASIDE, FILE_BYTES_MAX, Raw};
 use super::restic::Restic;
-use super::session::Session;
+use super::session::RepositorySession;
 use crate::error::Error;
 
 /// The file that lists the packs and indexes which the unfinished repair has set aside. It lets a repeated task continue.
@@ -23,7 +23,7 @@ const JOURNAL: &str = "damaged/unfinished";
 
 /// Repairs a repository in which a check has found the damaged `packs`. The session must bypass the cache.
 pub(super) async fn repair(
-    session: &Session,
+    session: &RepositorySession,
     packs: &BTreeSet<String>,
     is_last: bool,
 ) -> Result<Findings, Problem> {
@@ -66,7 +66,7 @@ async fn read_journal(raw: &Raw) -> Result<BTreeSet<String>, Problem> {
 }
 
 struct Repair<'a> {
-    session: &'a Session,
+    session: &'a RepositorySession,
     restic: &'a Restic,
     raw: &'a Raw,
     journal: BTreeSet<String>,

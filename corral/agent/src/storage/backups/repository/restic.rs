@@ -4,14 +4,13 @@ mod failure;
 mod findings;
 mod locks;
 mod maintenance;
-mod process;
+mod supervisor;
 
 use std::cmp::Reverse;
 use std::ffi::OsString;
 use std::io::ErrorKind;
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::Duration;
 
 use corral_model::{BackupRepository, RepositoryCredentials};
@@ -19,17 +18,18 @@ use jiff::Timestamp;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::process::Command;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 pub(super) use self::findings::Findings;
 pub(super) use self::maintenance::Listed;
-use self::process::{End, Outcome, Output};
+use self::supervisor::{End, Outcome, Output};
 use super::catalog::{Catalog, OWN_TAG, Snapshot, is_digest};
 use super::problem::{Cause, Problem};
 use super::scratch;
-use crate::storage::work::files::Files;
+use crate::process;
+use crate::process::task::TaskPrograms;
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::progress::Progress;
-use crate::storage::work::qemu_img::QemuImg;
 
 /// The oldest version of restic that Corral supports.
 const OLDEST_VERSION: [u32; 2] = [0, 14];
@@ -68,12 +68,12 @@ const LIST_ATTEMPTS: u32 = 3;
 
 /// Returns the reason why this host cannot run restic, with the fix.
 pub(crate) async fn restic_problem() -> Option<String> {
-    let mut command = command();
-    command.arg("version").stdin(Stdio::null()).kill_on_drop(true);
-    match timeout(OPEN_TIMEOUT, command.output()).await {
-        Ok(Ok(output)) => version_problem(&String::from_utf8_lossy(&output.stdout)),
-        Ok(Err(error)) => Some(spawn_failure(&error).text),
-        Err(_) => Some("`restic version` does not finish; reinstall restic, then restart Corral".into()),
+    match process::output(command().arg("version"), OPEN_TIMEOUT).await {
+        Ok(output) => version_problem(&String::from_utf8_lossy(&output.stdout)),
+        Err(error) if error.kind() == ErrorKind::TimedOut => {
+            Some("`restic version` does not finish; reinstall restic, then restart Corral".into())
+        }
+        Err(error) => Some(spawn_failure(&error).text),
     }
 }
 
@@ -89,7 +89,7 @@ fn version_problem(output: &str) -> Option<String> {
 }
 
 fn command() -> Command {
-    let mut command = Command::new("restic");
+    let mut command = process::command("restic");
     command.env_clear().envs(INHERITED.into_iter().filter_map(|name| Some((name, std::env::var_os(name)?))));
     command
 }
@@ -119,7 +119,7 @@ impl LockWait {
 
 /// One task's access to a restic repository. This type does not implement `Debug`, because it holds secrets.
 pub(super) struct Restic {
-    programs: QemuImg,
+    programs: TaskPrograms,
     /// The repository's address and secrets. Unlike arguments, the environment of a process is hidden from other users.
     environment: Vec<(&'static str, OsString)>,
     address: PathBuf,
@@ -132,7 +132,7 @@ pub(super) struct Restic {
 
 impl Restic {
     pub(super) fn new(
-        files: &Files<'_>,
+        context: &TaskContext,
         scratch: &Path,
         spec: &BackupRepository,
         credentials: RepositoryCredentials,
@@ -165,13 +165,13 @@ impl Restic {
             scratch::write(&file, pem.as_bytes()).map(|()| file)
         });
         Ok(Self {
-            programs: files.qemu.clone(),
+            programs: context.programs.clone(),
             environment,
             address: spec.address.trim_end_matches('/').into(),
             secrets,
             ca: ca.transpose()?,
             scratch: scratch.into(),
-            cache: files.disks.disk_directory().with_file_name("restic-cache"),
+            cache: context.disks.disk_directory().with_file_name("restic-cache"),
             is_read_only: spec.is_read_only,
         })
     }
@@ -384,7 +384,7 @@ impl Restic {
         } else {
             (STALL_TIMEOUT, failure::is_hopeless)
         };
-        let outcome = process::run(&self.programs, command, output, silence, is_hopeless).await;
+        let outcome = supervisor::run(&self.programs, command, output, silence, is_hopeless).await;
         outcome.map_err(|error| spawn_failure(&error))
     }
 

@@ -8,14 +8,14 @@ use std::path::{Path, PathBuf};
 use sha2::{Digest as _, Sha256};
 
 use crate::error::Error;
-use crate::storage::work::files::Files;
+use crate::storage::work::context::TaskContext;
 
 /// The number of bytes that are hashed between two chances to cancel the task.
 const DIGEST_STEP: u64 = 32 << 20;
 
 /// Creates a private directory, which is removed when the task ends.
-pub(super) fn directory(files: &Files<'_>) -> Result<PathBuf, Error> {
-    let path = files.partial()?.path().with_extension("d");
+pub(super) fn directory(context: &TaskContext) -> Result<PathBuf, Error> {
+    let path = context.partial()?.path().with_extension("d");
     DirBuilder::new().mode(0o700).create(&path).map_err(Error::file("creating", &path))?;
     Ok(path)
 }

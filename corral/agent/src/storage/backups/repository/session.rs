@@ -15,7 +15,7 @@ use super::restic::{LockWait, Restic};
 use super::simulated::{MARKER, Simulated};
 use super::{manifest, scratch};
 use crate::error::Error;
-use crate::storage::work::files::Files;
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::progress::Progress;
 
 /// How long a network file system may take to list a directory.
@@ -27,7 +27,7 @@ enum Backend {
 }
 
 /// An open repository whose id has been checked.
-pub(super) struct Session {
+pub(super) struct RepositorySession {
     backend: Backend,
     /// Direct access to the files, unless the repository is simulated.
     raw: Option<Raw>,
@@ -44,10 +44,10 @@ pub(super) enum Expected<'a> {
     Any { may_create: bool },
 }
 
-impl Session {
+impl RepositorySession {
     /// Opens a repository whose credentials have been unsealed.
     pub(super) async fn open(
-        files: &Files<'_>,
+        context: &TaskContext,
         spec: &BackupRepository,
         expected: Expected<'_>,
     ) -> Result<Self, Problem> {
@@ -55,9 +55,9 @@ impl Session {
         let credentials = serde_json::from_str::<RepositoryCredentials>(spec.credentials.as_stored()).ok();
         let credentials = credentials.filter(|it| !it.password.is_empty());
         let credentials = credentials.ok_or_else(|| Problem::other("the repository has no password"))?;
-        let scratch = scratch::directory(files)?;
-        let (raw, backend) = if files.disks.is_real() {
-            let restic = Restic::new(files, &scratch, spec, credentials.clone())?;
+        let scratch = scratch::directory(context)?;
+        let (raw, backend) = if context.disks.is_real() {
+            let restic = Restic::new(context, &scratch, spec, credentials.clone())?;
             (Some(Raw::new(spec, &credentials, restic.ca.as_deref())), Backend::Restic(restic))
         } else {
             (None, Backend::Simulated(Simulated::new(&spec.address, &credentials.password)?))

@@ -7,14 +7,14 @@ use corral_model::{BackupId, MAX_DEVICE, Manifest, ROOT_DEVICE, StoredFile, Zone
 
 use super::catalog::{Catalog, Kind, manifest_tags};
 use super::problem::Problem;
-use super::session::Session;
+use super::session::RepositorySession;
 use super::{manifest, scratch};
 use crate::error::Error;
 use crate::storage::work::progress::Progress;
 
 /// Uploads the files that a capture has left in `directory`.
 pub(super) async fn upload(
-    session: &Session,
+    session: &RepositorySession,
     (zone, backup): (ZoneId, BackupId),
     directory: &Path,
     progress: &Progress,
@@ -55,7 +55,11 @@ pub(super) async fn upload(
 }
 
 /// Uploads a manifest, unless the repository has it already.
-pub(super) async fn publish(session: &Session, zone: ZoneId, manifest: &Manifest) -> Result<(), Problem> {
+pub(super) async fn publish(
+    session: &RepositorySession,
+    zone: ZoneId,
+    manifest: &Manifest,
+) -> Result<(), Problem> {
     let (bytes, catalog) = (manifest::encode(manifest)?, session.catalog().await?);
     check_references(&catalog, manifest)?;
     if catalog.manifest(manifest.id).is_some() {

@@ -8,7 +8,7 @@ use corral_store::HostKey;
 use super::chain::{self, Reader};
 use super::problem::{Cause, Problem};
 use super::scratch;
-use super::session::Session;
+use super::session::RepositorySession;
 use crate::confinement::Confinement;
 use crate::error::Error;
 use crate::firmware::{self, Firmware};
@@ -17,13 +17,13 @@ use crate::live_disks::TestGuest;
 use crate::storage::backends::local::disks::restrict;
 use crate::storage::backends::local::seed;
 use crate::storage::sandbox;
-use crate::storage::work::Work;
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::partial::Partial;
 
 /// Restores a backup to scratch files, and boots them unless `boot` is `None`. Returns the sign of the boot.
 pub(super) async fn verify(
-    work: &Work<'_>,
-    session: &Session,
+    context: &TaskContext,
+    session: &RepositorySession,
     backup: BackupId,
     boot: Option<&BootTest>,
 ) -> Result<Option<String>, Problem> {
@@ -33,15 +33,15 @@ pub(super) async fn verify(
     for volume in &manifest.volumes {
         chains.push(reader.chain(backup, volume.id).await?);
     }
-    let downloads = work.progress.part(0, if boot.is_some() { 70 } else { 100 });
+    let downloads = context.progress.part(0, if boot.is_some() { 70 } else { 100 });
     let total = chains.iter().map(chain::bytes).fold(0, u64::saturating_add);
     let (mut done, mut disks) = (0, Vec::new());
     for chain in &chains {
         let progress = chain::share(&downloads, done, chain::bytes(chain), total);
-        let partials = reader.download(&work.files, chain, &progress).await?;
+        let partials = reader.download(context, chain, &progress).await?;
         done += chain::bytes(chain);
-        for (partial, (of, saved)) in partials.iter().zip(chain).filter(|_| work.files.disks.is_real()) {
-            if let Err(error) = work.files.qemu.check(partial.path()).await {
+        for (partial, (of, saved)) in partials.iter().zip(chain).filter(|_| context.disks.is_real()) {
+            if let Err(error) = context.qemu().check(partial.path()).await {
                 // A program that could not start or was killed has found nothing.
                 let text = format!("checking {} of backup {of} failed: {error}", saved.file.name);
                 let has_run = !sandbox::is_own_failure(&error)
@@ -60,8 +60,8 @@ pub(super) async fn verify(
     }
     let variables = uefi_variables(&reader, &manifest).await?;
     match boot {
-        Some(boot) if work.files.disks.is_real() => {
-            match boot_copy(work, &manifest, &disks, variables, boot).await {
+        Some(boot) if context.disks.is_real() => {
+            match boot_copy(context, &manifest, &disks, variables, boot).await {
                 Err(Problem { cause: Cause::Damaged, text }) => {
                     Err(Problem { cause: Cause::Unbootable, text })
                 }
@@ -90,27 +90,27 @@ pub(super) async fn uefi_variables(
 }
 
 async fn boot_copy(
-    work: &Work<'_>,
+    context: &TaskContext,
     manifest: &Manifest,
     disks: &[Vec<Partial>],
     variables: Option<Vec<u8>>,
     boot: &BootTest,
 ) -> Result<String, Problem> {
-    let (Some(guests), VolumeLocation::Host(host)) = (work.guests, work.location) else {
+    let (Some(guests), VolumeLocation::Host(host)) = (&context.guests, context.location) else {
         return Err(Problem::other("a storage host cannot boot a VM"));
     };
-    let (vm, id, seed) = (&manifest.vm, TestGuest::id_of(work.files.task), work.files.partial()?);
+    let (vm, id, seed) = (&manifest.vm, TestGuest::id_of(context.task), context.partial()?);
     // With its own instance id, cloud-init sees an ordinary reboot. The copy gets none of the VM's secrets.
-    let key = HostKey::of(work.store.sealer(), id);
+    let key = HostKey::of(context.store.sealer(), id);
     let disk = seed::disk(vm.id, &vm.name, (&Seed::default(), &key), vm.uefi, None);
     scratch::write(seed.path(), &disk.map_err(Error::file("writing", seed.path()))?)?;
     let firmware = vm.uefi.then(|| prepare_firmware(&nvram_file(seed.path()), variables)).transpose()?;
-    let zone = work.zone;
-    let known = work.store.read([path::host(zone, host)]).await.map_err(Error::from)?;
+    let zone = context.zone;
+    let known = context.store.read([path::host(zone, host)]).await.map_err(Error::from)?;
     let paths = hardware_setting_paths(&known, zone, host).into_iter().chain([path::zone(zone)]);
-    let settings = work.store.read(paths).await.map_err(Error::from)?;
+    let settings = context.store.read(paths).await.map_err(Error::from)?;
     let guest = TestGuest {
-        system_user: Confinement::new(work.files.disks.directory(), guests.hypervisor())
+        system_user: Confinement::new(context.disks.directory(), guests.hypervisor())
             .admit_test(id, &settings)
             .await?,
         rates: DiskRates::default().or_defaults(&settings, Scope::Cloud),

@@ -2,7 +2,7 @@
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::Output;
 
 use rustix::process::Signal;
 use tokio::process::Command;
@@ -58,9 +58,8 @@ impl Limits {
     /// Builds a command for `program`. The process is killed if it exceeds these limits, or if the future
     /// that waits for it is dropped.
     pub(crate) fn command(self, program: &str) -> Command {
-        let mut command = Command::new("prlimit");
+        let mut command = crate::process::command("prlimit");
         command.args(self.options()).args(["--core=0", "--", program]);
-        command.env("LC_ALL", "C").stdin(Stdio::null()).kill_on_drop(true);
         command
     }
 

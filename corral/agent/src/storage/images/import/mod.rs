@@ -15,6 +15,7 @@ mod qcow2;
 mod queue;
 mod raw;
 mod source;
+pub(super) mod status;
 #[cfg(test)]
 mod tests;
 mod unpack;
@@ -25,6 +26,8 @@ use std::fs::File;
 use std::io::{Seek as _, SeekFrom};
 use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+use std::process::Output;
+use std::time::Duration;
 
 use corral_model::FileExtent;
 use inspect::{Inspected, inspect};
@@ -34,6 +37,7 @@ pub(crate) use queue::{Lane, Queue};
 use serde_json::{Value, json};
 
 use crate::error::Error;
+use crate::process::priority;
 use crate::storage::backends::local::disks::stored_format;
 use crate::storage::sandbox::{Access, Program, Sandbox, check_exit, is_own_failure};
 
@@ -91,15 +95,16 @@ impl Import {
     /// Returns whether only UEFI can boot the finished image.
     pub(crate) async fn needs_uefi(&self) -> Result<bool, ImportError> {
         let (head, limits) = self.temporary("head")?;
-        let (mut sandbox, target) = (Sandbox::default(), std::path::absolute(head.path())?);
-        sandbox.limits = limits.options();
-        let input = whole(&self.image, "qcow2")?;
-        let source = sandbox.file(&target, Access::Write).and_then(|it| it.name(&input, Access::Read));
-        let source = source.map_err(std::io::Error::other)?;
-        let mut command = sandbox.command(Program::Img).await;
-        command.args(["dd", "-f", "qcow2", "-O", "raw", "count=1", &format!("bs={}", firmware::HEAD_BYTES)]);
-        command.args([format!("if={source}"), format!("of={}", target.display())]);
-        let output = command.output().await.map_err(limits::spawn_failure)?;
+        let arguments = |source: String, target: &Path| {
+            let options = ["dd", "-f", "qcow2", "-O", "raw", "count=1"].map(String::from);
+            let files = [
+                format!("bs={}", firmware::HEAD_BYTES),
+                format!("if={source}"),
+                format!("of={}", target.display()),
+            ];
+            options.into_iter().chain(files).collect()
+        };
+        let output = qemu_img(&whole(&self.image, "qcow2")?, head.path(), limits, arguments).await?;
         check_exit(output.status, &output.stderr).map_err(std::io::Error::other)?;
         Ok(firmware::needs_uefi(&std::fs::read(head.path())?))
     }
@@ -163,16 +168,16 @@ impl Import {
     /// Converts the block device with the options `input`, and makes the result the image.
     async fn convert(&self, input: Value) -> Result<(), ImportError> {
         let (next, limits) = self.temporary("next")?;
-        let (mut sandbox, target) = (Sandbox::default(), std::path::absolute(next.path())?);
-        sandbox.limits = limits.options();
-        let source = sandbox.file(&target, Access::Write).and_then(|it| it.name(&input, Access::Read));
-        let source = source.map_err(std::io::Error::other)?;
-        let mut command = sandbox.command(Program::Img).await;
-        command.args(["convert", "-O", stored_format(&self.image), &source]).arg(target);
-        let pipe = std::process::Stdio::piped;
-        let child = command.stdout(pipe()).stderr(pipe()).spawn().map_err(limits::spawn_failure)?;
-        crate::priority::lower(child.id()).await;
-        let output = child.wait_with_output().await?;
+        let arguments = |source: String, target: &Path| {
+            vec![
+                "convert".into(),
+                "-O".into(),
+                stored_format(&self.image).into(),
+                source,
+                target.display().to_string(),
+            ]
+        };
+        let output = qemu_img(&input, next.path(), limits, arguments).await?;
         limits.check(Program::Img.name(), &output)?;
         if let Err(error) = check_exit(output.status, &output.stderr) {
             let message = String::from_utf8_lossy(&output.stderr);
@@ -194,6 +199,22 @@ impl Import {
         let directory = self.image.parent().unwrap_or(Path::new("."));
         Ok(tokio::fs::File::open(directory).await?.sync_all().await?)
     }
+}
+
+/// Runs `qemu-img` with a lower priority. `arguments` receives the names of `input` and of the existing file `target`.
+async fn qemu_img(
+    input: &Value,
+    target: &Path,
+    limits: Limits,
+    arguments: impl FnOnce(String, &Path) -> Vec<String>,
+) -> Result<Output, ImportError> {
+    let (mut sandbox, target) = (Sandbox::default(), std::path::absolute(target)?);
+    sandbox.limits = limits.options();
+    let source = sandbox.file(&target, Access::Write).and_then(|it| it.name(input, Access::Read));
+    let arguments = arguments(source.map_err(std::io::Error::other)?, &target);
+    let mut process = sandbox.start(arguments, None).await.map_err(limits::spawn_failure)?;
+    priority::lower(process.child().id()).await;
+    Ok(process.output(Duration::MAX).await?)
 }
 
 /// Returns the options of a block device that reads all of `file`, and no backing file.

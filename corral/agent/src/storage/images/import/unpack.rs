@@ -6,14 +6,16 @@
 use std::io::SeekFrom;
 use std::path::Path;
 use std::process::Stdio;
+use std::time::Duration;
 
 use tokio::fs::File;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
-use tokio::process::{Child, ChildStdout};
+use tokio::process::ChildStdout;
 
 use super::content::Packer;
 use super::limits::{Limits, spawn_failure};
 use super::problem::ImportError;
+use crate::process::{Process, priority};
 
 /// The block size for writing sparse files. A block that is all zeros becomes a hole.
 const BLOCK: usize = 256 * 1024;
@@ -41,7 +43,7 @@ pub(super) async fn unpack(
         Packer::Tar => ("tar", &["-xOf", "-"], Some(&["-tf", "-"])),
     };
     if let Some(list) = list {
-        let (child, output) = spawn(program, list, packed, limits)?;
+        let (process, output) = spawn(program, list, packed, limits)?;
         let mut listing = Vec::new();
         output.take(LISTING_BYTES_MAX).read_to_end(&mut listing).await?;
         let names = listing.split(|byte| *byte == b'\n');
@@ -49,12 +51,12 @@ pub(super) async fn unpack(
         if files > 1 || listing.len() as u64 == LISTING_BYTES_MAX {
             return Err(ImportError::NotOneFile);
         }
-        finish(program, child, limits).await?;
+        finish(program, process, limits).await?;
     }
-    let (child, output) = spawn(program, extract, packed, limits)?;
-    crate::priority::lower(child.id()).await;
+    let (mut process, output) = spawn(program, extract, packed, limits)?;
+    priority::lower(process.child().id()).await;
     write_sparse(output, to, limits, |_| {}).await?;
-    finish(program, child, limits).await
+    finish(program, process, limits).await
 }
 
 fn spawn(
@@ -62,16 +64,16 @@ fn spawn(
     arguments: &[&str],
     input: &Path,
     limits: Limits,
-) -> Result<(Child, ChildStdout), ImportError> {
+) -> Result<(Process, ChildStdout), ImportError> {
     let mut command = limits.command(program);
-    command.args(arguments).stdin(std::fs::File::open(input)?).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut child = command.spawn().map_err(spawn_failure)?;
-    let output = child.stdout.take().expect("stdout should be piped");
-    Ok((child, output))
+    command.args(arguments).stdin(std::fs::File::open(input)?).stderr(Stdio::null());
+    let mut process = Process::spawn(&mut command).map_err(spawn_failure)?;
+    let output = process.child().stdout.take().expect("stdout should be piped");
+    Ok((process, output))
 }
 
-async fn finish(program: &'static str, child: Child, limits: Limits) -> Result<(), ImportError> {
-    let output = child.wait_with_output().await?;
+async fn finish(program: &'static str, process: Process, limits: Limits) -> Result<(), ImportError> {
+    let output = process.output(Duration::MAX).await?;
     limits.check(program, &output)?;
     let status = output.status;
     // gzip's code 2 is a warning about bytes after the end, which some publishers append.

@@ -27,7 +27,7 @@ pub(super) use self::settle::running_instance;
 use crate::controller::job::unfinished_jobs;
 use crate::controller::queue::VolumeJob;
 use crate::controller::round::Round;
-use crate::controller::work::{Halt, Work};
+use crate::controller::work::{Halt, JobRun};
 
 /// Returns the transaction that creates a backup's record, and the job `job` that takes the backup.
 pub fn request_backup(
@@ -82,7 +82,7 @@ fn dequeue_cancelled(round: &mut Round<'_>) {
 }
 
 fn continue_unlocked(round: &mut Round<'_>, job: &VolumeJob<'_>, id: BackupId) {
-    let mut work = Work::of(job);
+    let mut work = JobRun::of(job);
     let is_uploading = work.state.capture.as_ref().is_some_and(|attempt| attempt.manifest.is_some());
     let will_repeat = work.state.failure.is_some() && outcome::may_repeat(&work);
     if is_cancelled(round.world, id) && (is_uploading || will_repeat) {

@@ -9,7 +9,7 @@ use corral_model::{
 
 use crate::controller::backups::readers;
 use crate::controller::round::Round;
-use crate::controller::work::{Halt, Step, Work};
+use crate::controller::work::{Halt, JobRun, Step};
 
 /// The delay before each repetition of a failed attempt, in milliseconds.
 const RETRY_DELAYS_MS: [i64; 3] = [2_000, 10_000, 30_000];
@@ -18,7 +18,7 @@ const RETRY_DELAYS_MS: [i64; 3] = [2_000, 10_000, 30_000];
 const SCRATCH_WAIT_MS: i64 = 30_000;
 
 /// Gives a backup its first status. A prune keeps the files only of backups that have one.
-pub(super) fn mark_begun(round: &mut Round<'_>, work: &mut Work, id: BackupId) -> Step {
+pub(super) fn mark_begun(round: &mut Round<'_>, work: &mut JobRun, id: BackupId) -> Step {
     if round.world.backups.status(id).is_some() {
         return Ok(());
     }
@@ -37,29 +37,29 @@ pub(super) fn cancelled() -> Failure {
 }
 
 /// Sets the time of the next attempt, without counting the latest one as a failure.
-pub(super) const fn postpone(round: &Round<'_>, work: &mut Work) {
+pub(super) const fn postpone(round: &Round<'_>, work: &mut JobRun) {
     work.state.retry_ms = Some(round.now_ms + SCRATCH_WAIT_MS);
 }
 
 /// Counts a failure, and sets the time of the next attempt. A final failure allows none.
-pub(super) fn count_failure(round: &Round<'_>, work: &mut Work, is_final: bool) {
+pub(super) fn count_failure(round: &Round<'_>, work: &mut JobRun, is_final: bool) {
     let delay_ms = RETRY_DELAYS_MS.get(usize::from(work.state.failed_attempts)).filter(|_| !is_final);
     work.state.retry_ms = delay_ms.map(|delay_ms| round.now_ms + delay_ms);
     work.state.failed_attempts = work.state.failed_attempts.saturating_add(1);
 }
 
 /// Returns whether the latest failure allows another attempt.
-pub(super) const fn may_repeat(work: &Work) -> bool {
+pub(super) const fn may_repeat(work: &JobRun) -> bool {
     work.state.retry_ms.is_some()
 }
 
 /// Returns whether it is too early for the next attempt.
-pub(super) fn is_delayed(round: &mut Round<'_>, work: &Work) -> bool {
+pub(super) fn is_delayed(round: &mut Round<'_>, work: &JobRun) -> bool {
     work.state.retry_ms.is_some_and(|retry_ms| round.is_before(retry_ms))
 }
 
 /// Ends an attempt, which frees its scratch space and the VM's lock. Only the dirty bitmaps remain to be settled.
-pub(super) fn end_attempt(round: &mut Round<'_>, work: &mut Work, failure: Option<Failure>) {
+pub(super) fn end_attempt(round: &mut Round<'_>, work: &mut JobRun, failure: Option<Failure>) {
     work.cancel_all(round);
     work.state.space.clear();
     (work.state.is_unlocked, work.state.failure) = (true, failure);

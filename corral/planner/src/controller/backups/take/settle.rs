@@ -12,7 +12,7 @@ use corral_model::{
 
 use crate::controller::capture::{self, LATER_STEPS};
 use crate::controller::round::Round;
-use crate::controller::work::{Halt, Step, Work, all};
+use crate::controller::work::{Halt, JobRun, Step, all};
 use crate::health;
 
 /// How long a job tries to settle the disks, in milliseconds.
@@ -22,7 +22,7 @@ const TIMEOUT_MS: i64 = 120_000;
 const RETRY_MS: i64 = 5_000;
 
 /// Waits until the disks of the latest attempt are settled, or until the time is up. Never fails.
-pub(super) fn settle(round: &mut Round<'_>, work: &mut Work) -> Step {
+pub(super) fn settle(round: &mut Round<'_>, work: &mut JobRun) -> Step {
     let Some(attempt) = work.state.capture.clone().filter(|attempt| attempt.cut_ms.is_some()) else {
         return Ok(());
     };
@@ -47,7 +47,7 @@ pub(super) fn settle(round: &mut Round<'_>, work: &mut Work) -> Step {
     Ok(())
 }
 
-fn run(round: &mut Round<'_>, work: &mut Work, baselines: &[(VolumeId, Disk, Option<BackupId>)]) -> Step {
+fn run(round: &mut Round<'_>, work: &mut JobRun, baselines: &[(VolumeId, Disk, Option<BackupId>)]) -> Step {
     let world = round.world;
     let Some(vm) = baselines.first().map(|(root, ..)| root.vm_if_root()) else { return Ok(()) };
     let mut by_agent: BTreeMap<(Agent, bool), (Option<Instance>, Vec<_>)> = BTreeMap::new();

@@ -14,13 +14,13 @@ use crate::controller::backups::readers;
 use crate::controller::capture::{self, LATER_STEPS};
 use crate::controller::round::Round;
 use crate::controller::task;
-use crate::controller::work::{Halt, Step, Work, all};
+use crate::controller::work::{Halt, JobRun, Step, all};
 
 const PUBLISH_STEP: u8 = LATER_STEPS;
 const UPLOAD_STEPS: u8 = LATER_STEPS + 1;
 
 /// Takes the next step of the upload. The attempt ends once the backup is ready, or once the upload cannot succeed.
-pub(super) fn upload(round: &mut Round<'_>, work: &mut Work, id: BackupId) {
+pub(super) fn upload(round: &mut Round<'_>, work: &mut JobRun, id: BackupId) {
     let Some(attempt) = work.state.capture.clone().filter(|_| !outcome::is_delayed(round, work)) else {
         return;
     };
@@ -35,7 +35,7 @@ pub(super) fn upload(round: &mut Round<'_>, work: &mut Work, id: BackupId) {
     }
 }
 
-fn send(round: &mut Round<'_>, work: &mut Work, id: BackupId, attempt: &CaptureWork) -> Step {
+fn send(round: &mut Round<'_>, work: &mut JobRun, id: BackupId, attempt: &CaptureWork) -> Step {
     let (world, zone) = (round.world, round.zone);
     let Some(repository) = world.backups.spec(id).map(|backup| backup.repository) else {
         work.push(Transaction::default().check_absent(Backup::path(zone, id)));
@@ -82,7 +82,7 @@ fn send(round: &mut Round<'_>, work: &mut Work, id: BackupId, attempt: &CaptureW
 /// Marks a backup as ready.
 fn complete(
     round: &mut Round<'_>,
-    work: &mut Work,
+    work: &mut JobRun,
     id: BackupId,
     manifest: Box<Manifest>,
     paused_ms: u64,
@@ -109,7 +109,7 @@ fn complete(
 }
 
 /// Repeats the failed tasks if their files still exist. Otherwise the attempt ends, and the job may cut the disks again.
-fn handle_failure(round: &mut Round<'_>, work: &mut Work, failure: Failure) {
+fn handle_failure(round: &mut Round<'_>, work: &mut JobRun, failure: Failure) {
     let world = round.world;
     let is_final = failure.kind == FailureKind::Refused;
     outcome::count_failure(round, work, is_final);

@@ -20,7 +20,7 @@ async fn increments_of_a_clone_restore_each_cut() {
         ceph: Some(rig.access.clone()),
         settings: PoolSettings::default(),
     };
-    let (store, zone) = (&bench.site.store, bench.site.zone);
+    let (store, zone) = (&bench.context.store, bench.context.zone);
     store.create_missing_znodes([path::pools(zone)].into_iter()).await.unwrap();
     store.commit(&Transaction::default().create(path::pool(zone, POOL), &pool)).await.unwrap();
     let source = DiskSource::Template(TemplateId::from_bytes(unique()));

@@ -13,10 +13,11 @@ use corral_store::Store;
 use tempfile::TempDir;
 
 use crate::storage::backends::ceph::CephPools;
+use crate::storage::backups::capture::Captures;
 use crate::storage::backups::capture::scratch::Copies;
-use crate::storage::backups::capture::{Captures, Site};
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::progress::Progress;
-use crate::storage::work::qemu_img::{Children, Input, MIB, QemuImg};
+use crate::storage::work::qemu_img::{Input, MIB};
 use crate::{Disks, Exports};
 
 /// The size of the disks that the tests back up.
@@ -85,7 +86,7 @@ impl Reference {
 }
 
 pub(in crate::storage) struct Bench {
-    pub(in crate::storage) site: Site,
+    pub(in crate::storage) context: TaskContext,
     pub(in crate::storage) captures: Captures,
     pub(in crate::storage) directory: TempDir,
     _server: zabra_embedded::Server,
@@ -101,7 +102,7 @@ impl Bench {
             .unwrap();
         let (zone, host) = (ZoneId::from_bytes(unique()), HostId::from_bytes(unique()));
         store.create_missing_znodes(path::parents(zone)).await.unwrap();
-        let site = Site {
+        let context = TaskContext {
             task: TaskId::from_bytes(unique()),
             zone,
             location: VolumeLocation::Host(host),
@@ -110,30 +111,31 @@ impl Bench {
             server: None,
             guests: None,
             ceph: CephPools::new(host, None),
-            qemu: QemuImg { mark: String::new(), children: Children::default() },
+            programs: Default::default(),
+            progress: Progress::default(),
         };
-        Self { site, captures: Captures::default(), directory, _server: server }
+        Self { context, captures: Captures::default(), directory, _server: server }
     }
 
     /// Makes the bench a storage host.
     pub(super) fn serve(&mut self, address: std::net::SocketAddr) -> Exports {
-        self.site.server.insert(Exports::at(address, self.directory.path())).clone()
+        self.context.server.insert(Exports::at(address, self.directory.path())).clone()
     }
 
     /// Creates a file that is based on a template.
     pub(super) fn overlay(&self) -> Disk {
-        let image = self.site.disks.image(TemplateId::from_bytes(unique()));
+        let image = self.context.disks.image(TemplateId::from_bytes(unique()));
         output(qemu_img("create -q -f qcow2").arg(&image).arg("16M"));
         qemu_io(&image, TEMPLATE);
         let id = DiskId::from_bytes(unique());
         let mut create = qemu_img("create -q -f qcow2 -F qcow2 -b");
-        output(create.arg(image).arg(self.site.disks.disk(id)).arg(format!("{DISK_MIB}M")));
-        Disk { id, location: self.site.location }
+        output(create.arg(image).arg(self.context.disks.disk(id)).arg(format!("{DISK_MIB}M")));
+        Disk { id, location: self.context.location }
     }
 
     pub(in crate::storage) async fn run(&self, task: CaptureTask) -> Result<CaptureResult, String> {
-        let site = Site { task: TaskId::from_bytes(unique()), ..self.site.clone() };
-        self.captures.run(site, &task, &Progress::default()).await.map_err(|error| error.to_string())
+        let context = TaskContext { task: TaskId::from_bytes(unique()), ..self.context.clone() };
+        self.captures.run(context, &task).await.map_err(|error| error.to_string())
     }
 
     /// Returns the capture for a new backup.
@@ -202,9 +204,9 @@ impl Bench {
             reference.add(
                 capture.backup,
                 copy,
-                &self.site.disks.capture(capture.id).join(Manifest::disk_file(0)),
+                &self.context.disks.capture(capture.id).join(Manifest::disk_file(0)),
             );
-            self.captures.clean(&self.site.disks, &CaptureTask::Stage(capture.clone())).await;
+            self.captures.clean(&self.context.disks, &CaptureTask::Stage(capture.clone())).await;
             if is_live {
                 reference.apply(&late)
             } else {
@@ -239,7 +241,7 @@ impl Bench {
         let cancelled = next(increment.backup);
         self.run(CaptureTask::Stage(cancelled.clone())).await.unwrap();
         self.run(CaptureTask::Cut(cancelled.clone())).await.unwrap();
-        self.captures.clean(&self.site.disks, &CaptureTask::Stage(cancelled)).await;
+        self.captures.clean(&self.context.disks, &CaptureTask::Stage(cancelled)).await;
         assert_eq!(take(&next(increment.backup), 7).await.parent, increment.backup);
         assert_eq!(take(&next(full.backup), 8).await.parent, None, "the first backup's mark should be gone");
 
@@ -247,20 +249,20 @@ impl Bench {
         let disks = vec![CapturedDisk { device: 0, disk, parent: None, snapshot: Some(id) }];
         write("write -P 9 30M 64k").await;
         let stage = CaptureTask::Stage(self.back_up(Capture { backup: None, disks, ..next(None) }).await.0);
-        self.captures.clean(&self.site.disks, &stage).await;
+        self.captures.clean(&self.context.disks, &stage).await;
         // A restored cluster state repeats the task, which must leave the snapshot as it is.
         let error = self.run(stage.clone()).await.unwrap_err();
         assert!(error.contains("has already taken the snapshot"), "{error}");
-        self.captures.clean(&self.site.disks, &stage).await;
+        self.captures.clean(&self.context.disks, &stage).await;
         self.settle(&full, None).await;
-        let Input(snapshot) = if disk.location == self.site.location {
-            Input::qcow2(&self.site.disks.snapshot(id))
+        let Input(snapshot) = if disk.location == self.context.location {
+            Input::qcow2(&self.context.disks.snapshot(id))
         } else {
-            let pool = self.site.pool(disk).await.unwrap();
+            let pool = self.context.pool(disk).await.unwrap();
             Input(pool.reader(Original::Snapshot(StoredSnapshot { id, disk })).await.unwrap())
         };
         reference.assert_equals(format!("json:{snapshot}"));
-        for directory in [self.site.disks.captures(), self.site.disks.partial_disks()] {
+        for directory in [self.context.disks.captures(), self.context.disks.partial_disks()] {
             assert_eq!(directory.read_dir().unwrap().count(), 0, "{}", directory.display());
         }
     }

@@ -51,7 +51,7 @@ impl Host {
         std::fs::set_permissions(bench.directory.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         let options = LibvirtOptions { socket: socket.clone(), kvm: false, test_node: None };
         eventually("libvirt", async || options.connect().await.is_ok()).await;
-        bench.site.guests = Some(LiveDisks::new(options, bench.site.zone));
+        bench.context.guests = Some(LiveDisks::new(options, bench.context.zone));
         let (guest, disks) =
             (Instance { vm: VmId::from_bytes(unique()), epoch: Epoch(0) }, [(); 2].map(|()| bench.overlay()));
         let mut host = Self { bench, socket, guest, disks };
@@ -66,12 +66,12 @@ impl Host {
 
     fn start(&mut self) {
         self.guest.epoch.0 += 1;
-        let (Instance { vm, epoch }, zone) = (self.guest, self.bench.site.zone);
+        let (Instance { vm, epoch }, zone) = (self.guest, self.bench.context.zone);
         let disk = |disk: Disk, target: &str| {
             format!(
                 "<disk type='file'><driver type='qcow2' discard='unmap'/><source file='{}'/><target dev='{target}'/>\
                  <alias name='ua-{}'/></disk>",
-                self.bench.site.disks.disk(disk.id).display(),
+                self.bench.context.disks.disk(disk.id).display(),
                 VolumeId::from_bytes(*disk.id.as_bytes())
             )
         };
@@ -134,13 +134,13 @@ async fn increments_of_a_running_vm_restore_each_cut() {
 #[ignore = "needs root and libvirt"]
 async fn bitmaps_survive_a_stop_but_not_a_crash() {
     let Some(mut host) = Host::enter().await else { return };
-    let (disks, guests) = (host.disks, host.bench.site.guests.clone().unwrap());
+    let (disks, guests) = (host.disks, host.bench.context.guests.clone().unwrap());
     let (first, _) = host.bench.back_up(host.bench.capture(&disks, None, Some(host.guest))).await;
     host.io(disks[1], "write -P 1 32M 64k");
     host.virsh(&["destroy", "vm"]);
     let (second, copies) = host.bench.back_up(host.bench.capture(&disks, first.backup, None)).await;
     assert!(copies.values().all(|copy| copy.parent == first.backup), "{copies:?}");
-    qemu_io(host.bench.site.disks.capture(second.id).join(Manifest::disk_file(1)), "read -P 1 32M 64k");
+    qemu_io(host.bench.context.disks.capture(second.id).join(Manifest::disk_file(1)), "read -P 1 32M 64k");
 
     host.start();
     let mut mixed = host.bench.capture(&disks, second.backup, Some(host.guest));
@@ -182,11 +182,11 @@ async fn hold_ends_only_its_own_pause_and_always_ends_it() {
     assert!(host.release(id).await.unwrap_err().contains("continued or stopped"));
 
     let id = host.hold(Freeze::Never, true).await.unwrap();
-    host.bench.captures.end_holds().await;
+    host.bench.captures.end_write_pauses().await;
     assert!(!host.is_paused() && host.release(id).await.is_err());
 
     let id = host.hold(Freeze::Never, true).await.unwrap();
-    let marker = host.bench.site.disks.disk_directory().join(format!("holds/{}.paused", host.guest.vm));
+    let marker = host.bench.context.disks.disk_directory().join(format!("holds/{}.paused", host.guest.vm));
     let record = std::fs::read(&marker).unwrap();
     eventually("the time limit", async || !host.is_paused()).await;
     assert!(host.release(id).await.unwrap_err().contains("within 10 s"));
@@ -197,6 +197,6 @@ async fn hold_ends_only_its_own_pause_and_always_ends_it() {
 
     // This is the state that a killed process leaves.
     std::fs::write(&marker, record).unwrap();
-    release_guests(&host.bench.site.disks);
+    release_guests(&host.bench.context.disks);
     eventually("the guest to resume", async || !host.is_paused() && !marker.exists()).await;
 }

@@ -19,9 +19,9 @@ use crate::storage::backends::storage_host::exports::{BackupJob, BackupState, Ca
 async fn increments_of_a_stopped_vm_restore_each_cut() {
     let bench = Bench::start().await;
     let disk = bench.overlay();
-    let file = bench.site.disks.disk(disk.id);
+    let file = bench.context.disks.disk(disk.id);
     bench.check_backups(disk, None, false, async |command| qemu_io(&file, command)).await;
-    assert_eq!(bench.site.qemu.bitmaps(&file).await.unwrap(), [""; 0]);
+    assert_eq!(bench.context.qemu().bitmaps(&file).await.unwrap(), [""; 0]);
 }
 
 #[tokio::test]
@@ -30,10 +30,10 @@ async fn increments_of_an_exported_disk_restore_each_cut() {
     let mut bench = Bench::start().await;
     let address = SocketAddr::from(([127, 0, 0, 1], zabra_testkit::free_port().unwrap()));
     let server = bench.serve(address);
-    bench.site.location = VolumeLocation::Pool(PoolId::from_bytes(unique()));
+    bench.context.location = VolumeLocation::Pool(PoolId::from_bytes(unique()));
     let (disk, grant) =
         (bench.overlay(), WriteGrant { epoch: Epoch(1), host: Some(HostId::from_bytes(unique())) });
-    let file = bench.site.disks.disk(disk.id);
+    let file = bench.context.disks.disk(disk.id);
     server.open(disk.id, (grant, None), &file, CacheMode::WriteThrough).await.unwrap();
     let url = format!("nbd://{address}/{}", volume_name(disk.id, grant));
     bench.check_backups(disk, None, true, async |command| qemu_io(&url, command)).await;
@@ -45,7 +45,7 @@ async fn increments_of_an_exported_disk_restore_each_cut() {
     bench.run(CaptureTask::Stage(second.clone())).await.unwrap();
     server.close(disk.id, grant).await.unwrap();
     assert_eq!(bench.back_up(second).await.1[&0].parent, first.backup);
-    assert_eq!(bench.site.qemu.bitmaps(&file).await.unwrap().len(), 2);
+    assert_eq!(bench.context.qemu().bitmaps(&file).await.unwrap().len(), 2);
 }
 
 #[tokio::test]
@@ -53,8 +53,8 @@ async fn increments_of_an_exported_disk_restore_each_cut() {
 async fn copy_that_is_reported_complete_survives_a_crash_of_the_daemon() {
     let mut bench = Bench::start().await;
     let server = bench.serve(SocketAddr::from(([127, 0, 0, 1], zabra_testkit::free_port().unwrap())));
-    let (disk, target) = (bench.overlay().id, bench.site.files().blank(DISK_MIB).await.unwrap());
-    let file = bench.site.disks.disk(disk);
+    let (disk, target) = (bench.overlay().id, bench.context.blank(DISK_MIB).await.unwrap());
+    let file = bench.context.disks.disk(disk);
     server.prepare_backup(disk, &file, target.path()).await.unwrap();
     server.start_backups(vec![BackupJob { disk, file: file.clone(), since: None }], None).await.unwrap();
     while let BackupState::Running { .. } = server.poll_backup(disk).await.unwrap() {
@@ -74,14 +74,14 @@ async fn increment_that_lost_its_zeroed_clusters_is_rejected() {
     let bench = Bench::start().await;
     let disk = bench.overlay();
     let full = bench.back_up(bench.capture(&[disk], None, None)).await.0;
-    qemu_io(bench.site.disks.disk(disk.id), "write -z 0 64k");
+    qemu_io(bench.context.disks.disk(disk.id), "write -z 0 64k");
     let increment = bench.capture(&[disk], full.backup, None);
     bench.run(CaptureTask::Stage(increment.clone())).await.unwrap();
 
     // QEMU keeps the replaced file open, so its writes are lost without an error.
-    let target = bench.site.disks.partial_disks().read_dir().unwrap().next().unwrap().unwrap().path();
+    let target = bench.context.disks.partial_disks().read_dir().unwrap().next().unwrap().unwrap().path();
     std::fs::remove_file(&target).and_then(|()| std::fs::write(&target, "")).unwrap();
-    bench.site.qemu.create(&target, DISK_MIB, None).await.unwrap();
+    bench.context.qemu().create(&target, DISK_MIB, None).await.unwrap();
     let error = match bench.run(CaptureTask::Cut(increment.clone())).await {
         Ok(_) => bench.run(CaptureTask::Copy(increment)).await.unwrap_err(),
         Err(error) => error,

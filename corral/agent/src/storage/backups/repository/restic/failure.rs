@@ -4,7 +4,7 @@ use std::os::unix::process::ExitStatusExt as _;
 
 use corral_model::Damage;
 
-use super::process::End;
+use super::supervisor::End;
 use crate::storage::backups::repository::problem::{Cause, Problem};
 
 /// The maximum number of characters of restic's own message in an error.

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use serde::Deserialize;
 
 use super::findings::Findings;
-use super::process::Output;
+use super::supervisor::Output;
 use super::{LockWait, Restic, SHARED_LOCK_TIMEOUT, decode};
 use crate::storage::backups::repository::catalog::is_digest;
 use crate::storage::backups::repository::problem::{Cause, Problem};

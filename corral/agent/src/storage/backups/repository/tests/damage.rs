@@ -157,7 +157,7 @@ async fn repair_that_is_interrupted_after_each_change_loses_nothing() {
             findings = repair => break findings,
             () = change => interruptions += 1,
         }
-        cloud.programs.children.ended().await;
+        cloud.programs.ended().await;
         assert!(interruptions < 30, "the repair makes no progress");
         // A prune must refuse or be harmless, even without the mark of damage.
         let _ = cloud.prune().await;

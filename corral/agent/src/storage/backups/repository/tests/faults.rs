@@ -82,7 +82,7 @@ async fn cancelled_upload_ends_restic() {
         result = cloud.try_upload(1) => panic!("the upload ended early: {result:?}"),
         pid = running => pid,
     };
-    cloud.programs.children.ended().await;
+    cloud.programs.ended().await;
     assert!(!Path::new(&format!("/proc/{pid}")).exists());
     assert_eq!(files_below(&cloud.directory().join("snapshots")), []);
 }

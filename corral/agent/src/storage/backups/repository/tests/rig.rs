@@ -16,13 +16,13 @@ use corral_store::Store;
 use tempfile::TempDir;
 
 use crate::error::Error;
+use crate::process::task::TaskPrograms;
 use crate::storage::Disks;
+use crate::storage::backends::ceph::CephPools;
 use crate::storage::backups::repository::manifest::tests::FORMAT_1;
 use crate::storage::backups::repository::{fetch, run, simulated_mib};
-use crate::storage::work::Work;
-use crate::storage::work::files::Files;
+use crate::storage::work::context::TaskContext;
 use crate::storage::work::progress::Progress;
-use crate::storage::work::qemu_img::{Children, QemuImg};
 
 /// A repository of format 1. Its key takes almost no time to derive.
 pub(super) const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup_repository");
@@ -77,7 +77,7 @@ pub(super) struct Cloud {
     pub(super) home: TempDir,
     pub(super) zone: ZoneId,
     pub(super) store: Store,
-    pub(super) programs: QemuImg,
+    pub(super) programs: TaskPrograms,
     spec: parking_lot::Mutex<BackupRepository>,
     disks: Disks,
     progress: Progress,
@@ -104,7 +104,7 @@ impl Cloud {
         let cloud = Self {
             zone,
             store,
-            programs: QemuImg { mark: home.path().display().to_string(), children: Children::default() },
+            programs: TaskPrograms::default().with_mark(&home.path().display().to_string()),
             spec: parking_lot::Mutex::new(serde_json::from_value(spec).unwrap()),
             disks: Disks::open(&home.path().join("data"), is_real).unwrap(),
             progress: Progress::default(),
@@ -154,22 +154,31 @@ impl Cloud {
         .await;
     }
 
-    pub(super) fn work(&self) -> Work<'_> {
-        let task = TaskId::from_bytes([0xdd; 16]);
-        let files = Files { task, disks: &self.disks, server: None, qemu: self.programs.clone() };
-        let location = corral_model::VolumeLocation::Host(corral_model::HostId::from_bytes([1; 16]));
-        Work { files, location, progress: &self.progress, store: &self.store, zone: self.zone, guests: None }
+    fn context(&self) -> TaskContext {
+        let host = corral_model::HostId::from_bytes([1; 16]);
+        TaskContext {
+            task: TaskId::from_bytes([0xdd; 16]),
+            zone: self.zone,
+            location: corral_model::VolumeLocation::Host(host),
+            store: self.store.clone(),
+            disks: self.disks.clone(),
+            server: None,
+            guests: None,
+            ceph: CephPools::new(host, None),
+            programs: self.programs.clone(),
+            progress: self.progress.clone(),
+        }
     }
 
     pub(super) async fn run(&self, task: Task) -> Result<RepositoryResult, Error> {
-        Box::pin(run(&self.work(), REPOSITORY, &task)).await
+        Box::pin(run(&self.context(), REPOSITORY, &task)).await
     }
 
     /// Saves the cluster state in the task `number`, and returns the times of that snapshot and of the preceding one.
     pub(super) async fn save_state(&self, number: u8) -> (Option<i64>, Option<i64>) {
-        let mut work = self.work();
-        work.files.task = TaskId::from_bytes([number; 16]);
-        let result = Box::pin(run(&work, REPOSITORY, &Task::SaveState)).await.unwrap();
+        let mut context = self.context();
+        context.task = TaskId::from_bytes([number; 16]);
+        let result = Box::pin(run(&context, REPOSITORY, &Task::SaveState)).await.unwrap();
         (result.state_ms, result.previous_state_ms)
     }
 
@@ -262,9 +271,9 @@ impl Cloud {
     pub(super) async fn restore(&self, number: u8) -> Result<PathBuf, Error> {
         let volume = BackedUpVolume { repository: REPOSITORY, backup: backup(number), volume: VOLUME };
         if self.disks.is_real() {
-            return Ok(fetch(&self.work(), &volume).await?.path().into());
+            return Ok(fetch(&self.context(), &volume, &self.progress).await?.path().into());
         }
-        assert_eq!(simulated_mib(&self.work(), &volume).await?, SIZE_MIB);
+        assert_eq!(simulated_mib(&self.context(), &volume).await?, SIZE_MIB);
         Ok(PathBuf::new())
     }
 

@@ -1,20 +1,20 @@
 //! Supervises one restic process.
 
 use std::path::Path;
-use std::process::{ExitStatus, Stdio};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
-use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::Command;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, timeout};
 
+use crate::process::task::TaskPrograms;
+use crate::process::{Event, Process, STDERR_KEPT, take_lines};
 use crate::storage::backups::repository::scratch;
 use crate::storage::work::progress::Progress;
-use crate::storage::work::qemu_img::{QemuImg, Running};
 
 /// How long an interrupted restic may take to remove its lock, before it is killed.
 const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,9 +26,6 @@ const ACTIVITY_BYTES: u64 = 256 << 10;
 
 /// The maximum size in bytes of the output that is held in memory. It is enough for 100,000 snapshots.
 const TEXT_BYTES_MAX: usize = 128 << 20;
-
-/// The number of bytes at the start and at the end of stderr that are kept.
-const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// The use of restic's stdout.
 #[derive(Clone, Copy)]
@@ -64,7 +61,7 @@ pub(super) struct Outcome {
 
 /// A process that is interrupted when this value is dropped. A killed restic would leave its lock behind, and other
 /// hosts could not remove that lock for half an hour.
-struct Interruptible(Option<Running>);
+struct Interruptible(Option<Process>);
 
 impl Interruptible {
     fn interrupt(&mut self) -> Option<impl Future<Output = ()> + use<>> {
@@ -86,71 +83,51 @@ impl Drop for Interruptible {
 
 /// Runs `command` until it exits, does nothing for the duration `silence`, or `is_hopeless` accepts its stderr.
 pub(super) async fn run(
-    programs: &QemuImg,
+    programs: &TaskPrograms,
     mut command: Command,
     output: Output<'_>,
     silence: Duration,
     is_hopeless: fn(&str) -> bool,
 ) -> std::io::Result<Outcome> {
-    let stdout = match output {
-        Output::File { path, .. } => scratch::create(path)?.into(),
-        Output::Text | Output::Status(_) | Output::Digest(_) | Output::Errors(_) => Stdio::piped(),
-    };
-    command.stdin(Stdio::null()).stdout(stdout).stderr(Stdio::piped());
-    let mut process = Interruptible(None);
-    let child = process.0.insert(programs.spawn(&mut command).await?).child();
-    let mut activity = Activity::new(child.id());
-    let (mut stdout, mut stderr, mut summary) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut digest, mut digested, mut reported) = (Sha256::new(), 0, 0);
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    if let Output::File { path, .. } = output {
+        command.stdout(scratch::create(path)?);
+    }
+    let mut guard = Interruptible(None);
+    let process = guard.0.insert(programs.spawn(&mut command).await?);
+    let (mut activity, mut polled) = (Activity::new(process.child().id()), Instant::now());
+    let (mut summary, mut unreported, mut digest, mut digested) = (Vec::new(), Vec::new(), Sha256::new(), 0);
     let end = loop {
-        let is_closed = child.stdout.is_none() && child.stderr.is_none();
-        let event = if is_closed {
-            tokio::select! {
-                status = child.wait() => break End::Exited(status?),
-                _ = ticks.tick() => None,
-            }
-        } else {
-            tokio::select! {
-                read = read_some(&mut child.stdout, &mut stdout) => read.map(|()| Some(false))?,
-                read = read_some(&mut child.stderr, &mut stderr) => read.map(|()| Some(true))?,
-                _ = ticks.tick() => None,
-            }
-        };
+        let event = process.next(POLL_INTERVAL).await?;
+        let (stdout, stderr) = (&mut process.stdout, &process.stderr);
         match (event, output) {
-            (Some(true), _) => {
+            (Event::Exited(status), _) => break End::Exited(status),
+            (Event::Silence, _) => {}
+            (Event::Stderr(offset), _) => {
                 if let Output::Errors(report) = output {
-                    while let Some(length) = stderr[reported..].iter().position(|byte| *byte == b'\n') {
-                        report(&String::from_utf8_lossy(&stderr[reported..reported + length]));
-                        reported += length + 1;
-                    }
+                    unreported.extend_from_slice(&stderr[offset..]);
+                    take_lines(&mut unreported, b'\n', |line| {
+                        report(&String::from_utf8_lossy(&line[..line.len() - 1]))
+                    });
+                    unreported.truncate(STDERR_KEPT);
                 }
-                if stderr.len() > 2 * MESSAGE_BYTES_MAX {
-                    let dropped = stderr.drain(MESSAGE_BYTES_MAX..stderr.len() - MESSAGE_BYTES_MAX).len();
-                    reported = reported.saturating_sub(dropped).max(MESSAGE_BYTES_MAX);
-                }
-                if is_hopeless(&String::from_utf8_lossy(&stderr)) {
+                if is_hopeless(&String::from_utf8_lossy(stderr)) {
                     break End::Hopeless;
                 }
             }
-            (Some(false), Output::Status(progress)) => {
-                while let Some(end) = stdout.iter().position(|byte| *byte == b'\n') {
-                    let line: Vec<u8> = stdout.drain(..=end).collect();
-                    match serde_json::from_slice::<Value>(&line) {
-                        Ok(status) if status["message_type"] == "summary" => summary = line,
-                        Ok(status) => {
-                            let count = |name| status[name].as_u64().unwrap_or(0);
-                            progress.set(count("bytes_done"), count("total_bytes"));
-                            activity.record(&count("bytes_done").to_be_bytes());
-                        }
-                        // Other commands print the elapsed time, and then their counters.
-                        Err(_) => activity.record(line.rsplit(|byte| *byte == b']').next().unwrap_or(&line)),
+            (Event::Stdout, Output::Status(progress)) => take_lines(stdout, b'\n', |line| {
+                match serde_json::from_slice::<Value>(line) {
+                    Ok(status) if status["message_type"] == "summary" => summary = line.to_vec(),
+                    Ok(status) => {
+                        let count = |name| status[name].as_u64().unwrap_or(0);
+                        progress.set(count("bytes_done"), count("total_bytes"));
+                        activity.record(&count("bytes_done").to_be_bytes());
                     }
+                    // Other commands print the elapsed time, and then their counters.
+                    Err(_) => activity.record(line.rsplit(|byte| *byte == b']').next().unwrap_or(line)),
                 }
-            }
-            (Some(false), Output::Digest(bytes)) => {
-                digest.update(&stdout);
+            }),
+            (Event::Stdout, Output::Digest(bytes)) => {
+                digest.update(&stdout[..]);
                 digested += stdout.len() as u64;
                 stdout.clear();
                 activity.record(&digested.to_be_bytes());
@@ -159,26 +136,30 @@ pub(super) async fn run(
                 }
             }
             // The status lines show the elapsed time, so only the kernel's counters count as activity.
-            (Some(false), Output::Errors(_)) => stdout.clear(),
-            (Some(false), _) => activity.record(&stdout.len().to_be_bytes()),
-            (None, Output::File { path, bytes, progress }) => {
-                let length = std::fs::metadata(path)?.len();
-                progress.set(length, bytes);
-                activity.record(&length.to_be_bytes());
-                if length > bytes {
-                    break End::TooLarge;
-                }
-            }
-            (None, _) => {}
+            (Event::Stdout, Output::Errors(_)) => stdout.clear(),
+            (Event::Stdout, _) => activity.record(&stdout.len().to_be_bytes()),
         }
         if stdout.len() > TEXT_BYTES_MAX {
             break End::TooLarge;
         }
-        if event.is_none() && activity.idle() > silence {
+        if polled.elapsed() < POLL_INTERVAL {
+            continue;
+        }
+        polled = Instant::now();
+        if let Output::File { path, bytes, progress } = output {
+            let length = std::fs::metadata(path)?.len();
+            progress.set(length, bytes);
+            activity.record(&length.to_be_bytes());
+            if length > bytes {
+                break End::TooLarge;
+            }
+        }
+        if activity.idle() > silence {
             break End::Stalled(silence);
         }
     };
-    if let Some(exit) = process.interrupt() {
+    let [stdout, stderr] = [&mut process.stdout, &mut process.stderr].map(std::mem::take);
+    if let Some(exit) = guard.interrupt() {
         exit.await;
     }
     let end = match output {
@@ -191,16 +172,6 @@ pub(super) async fn run(
         _ => stdout,
     };
     Ok(Outcome { end, stdout, stderr: String::from_utf8_lossy(&stderr).into_owned() })
-}
-
-/// Appends the next bytes from a pipe, and drops the pipe at its end. Never returns if there is no pipe.
-async fn read_some(pipe: &mut Option<impl AsyncRead + Unpin>, bytes: &mut Vec<u8>) -> std::io::Result<()> {
-    let Some(reader) = pipe else { return std::future::pending().await };
-    bytes.reserve(64 << 10);
-    if reader.read_buf(bytes).await? == 0 {
-        *pipe = None;
-    }
-    Ok(())
 }
 
 /// Tracks when a process last made progress. restic prints none while it loads its index or writes its last packs, so
@@ -238,11 +209,10 @@ impl Activity {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::work::qemu_img::Children;
 
     async fn shell(script: &str, output: Output<'_>, silence: Duration) -> Outcome {
-        let programs = QemuImg { mark: "test".into(), children: Children::default() };
-        let mut command = Command::new("sh");
+        let programs = TaskPrograms::default();
+        let mut command = crate::process::command("sh");
         command.args(["-c", script]);
         run(&programs, command, output, silence, |text| text.contains("hopeless")).await.unwrap()
     }

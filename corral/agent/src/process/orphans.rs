@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
 /// The environment variable that marks the programs of an agent's tasks.
-pub(in crate::storage) const VARIABLE: &str = "CORRAL_TASKS";
+pub(super) const VARIABLE: &str = "CORRAL_TASKS";
 
 /// The starts of the names of the programs that tasks run.
 const PROGRAMS: [&str; 3] = ["qemu-", "restic", "ssh"];
@@ -22,12 +22,12 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the value of [`VARIABLE`] for the agent whose disks are in `directory`. Unlike a path, the value
 /// differs between agents in different mount namespaces.
-pub(in crate::storage) fn mark(directory: &Path) -> io::Result<String> {
+pub(crate) fn mark(directory: &Path) -> io::Result<String> {
     std::fs::metadata(directory).map(|about| format!("{}:{}", about.dev(), about.ino()))
 }
 
 /// Kills the programs with this mark, and waits until they have exited. This function blocks.
-pub(in crate::storage) fn kill(mark: &str) {
+pub(crate) fn kill(mark: &str) {
     let wanted = format!("{VARIABLE}={mark}");
     let is_marked = |pid: Pid| {
         let read = |file| std::fs::read(format!("/proc/{}/{file}", pid.as_raw_nonzero())).unwrap_or_default();

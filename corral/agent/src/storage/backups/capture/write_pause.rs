@@ -7,8 +7,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 use super::restraint::{Kind, Restraint};
-use super::site::Site;
 use crate::error::Error;
+use crate::storage::work::context::TaskContext;
 
 /// How long a guest is frozen or paused at most.
 const LIMIT: Duration = Duration::from_secs(10);
@@ -16,35 +16,35 @@ const LIMIT: Duration = Duration::from_secs(10);
 #[derive(Clone, Debug)]
 enum State {
     Beginning,
-    Holding,
+    Paused,
     Refused(String),
     Ended(Result<CaptureResult, String>),
 }
 
-/// A handle to the Tokio task that holds a guest. The guest continues when the last handle is dropped.
+/// A handle to the Tokio task that pauses a guest's writes. The guest continues when the last handle is dropped.
 #[derive(Clone, Debug)]
-pub(super) struct Hold {
+pub(super) struct WritePause {
     state: watch::Receiver<State>,
     is_released: watch::Sender<bool>,
 }
 
-impl Hold {
-    pub(super) fn start(site: Site, guest: Instance, freeze: Freeze, must_pause: bool) -> Self {
+impl WritePause {
+    pub(super) fn start(context: TaskContext, guest: Instance, freeze: Freeze, must_pause: bool) -> Self {
         let ((publish, state), (is_released, mut release)) =
             (watch::channel(State::Beginning), watch::channel(false));
         tokio::spawn(async move {
-            let (restraint, since) = match restrain(&site, guest, freeze, must_pause).await {
+            let (restraint, since) = match restrain(&context, guest, freeze, must_pause).await {
                 Ok(held) => held,
                 Err(error) => return drop(publish.send(State::Refused(error.to_string()))),
             };
-            publish.send_replace(State::Holding);
+            publish.send_replace(State::Paused);
             let released = async { release.wait_for(|is_released| *is_released).await.is_ok() };
             let is_in_time = timeout_at(since + LIMIT, released).await == Ok(true);
             let (is_frozen, is_intact, paused_ms) = match restraint {
                 Some(restraint) => {
                     (restraint.kind() == Kind::Freeze, restraint.end().await, since.elapsed().as_millis())
                 }
-                None => (!site.disks.is_real() && freeze != Freeze::Never, true, 0),
+                None => (!context.disks.is_real() && freeze != Freeze::Never, true, 0),
             };
             let has_lasted = is_in_time && is_intact;
             let result = if has_lasted || !must_pause && freeze != Freeze::Required {
@@ -68,7 +68,7 @@ impl Hold {
         Self { state, is_released }
     }
 
-    /// Waits until the guest is held as far as that is necessary and possible.
+    /// Waits until the guest's writes are paused as far as that is necessary and possible.
     pub(super) async fn begun(mut self) -> Result<(), Error> {
         match self.state.wait_for(|state| !matches!(state, State::Beginning)).await.as_deref() {
             Ok(State::Refused(reason)) => Err(Error::Storage(reason.clone())),
@@ -83,7 +83,7 @@ impl Hold {
         async move { drop(state.wait_for(|state| matches!(state, State::Refused(_) | State::Ended(_))).await) }
     }
 
-    /// Lets the guest continue, and returns its state during the hold.
+    /// Lets the guest continue, and returns its state during the write pause.
     pub(super) async fn release(mut self) -> Result<CaptureResult, Error> {
         self.is_released.send_replace(true);
         match self
@@ -101,18 +101,18 @@ impl Hold {
 
 /// Freezes the guest if possible, and otherwise pauses it if necessary. Also returns the time at which that began.
 async fn restrain(
-    site: &Site,
+    context: &TaskContext,
     guest: Instance,
     freeze: Freeze,
     must_pause: bool,
 ) -> Result<(Option<Restraint>, Instant), Error> {
-    if !site.disks.is_real() {
+    if !context.disks.is_real() {
         return Ok((None, Instant::now()));
     }
-    let guests = site.guests()?;
+    let guests = context.guests()?;
     if freeze != Freeze::Never {
         let since = Instant::now();
-        match Restraint::begin(Kind::Freeze, &site.disks, guests, guest).await {
+        match Restraint::begin(Kind::Freeze, &context.disks, guests, guest).await {
             Ok(restraint) => return Ok((Some(restraint), since)),
             Err(error) if freeze == Freeze::Required => {
                 return Err(Error::Storage(format!("cannot freeze the guest's file systems: {error}")));
@@ -122,7 +122,7 @@ async fn restrain(
     }
     let since = Instant::now();
     let pause = if must_pause {
-        Some(Restraint::begin(Kind::Pause, &site.disks, guests, guest).await?)
+        Some(Restraint::begin(Kind::Pause, &context.disks, guests, guest).await?)
     } else {
         None
     };

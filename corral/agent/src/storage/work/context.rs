@@ -1,19 +1,20 @@
-//! The storage and services with which one agent takes part in a capture.
+//! The storage and services with which a task works.
 
 use corral_model::{Disk, TaskId, VolumeLocation, ZoneId, path};
 use corral_store::Store;
 
+use super::progress::Progress;
+use super::qemu_img::QemuImg;
 use crate::error::Error;
 use crate::live_disks::LiveDisks;
+use crate::process::task::TaskPrograms;
 use crate::storage::backends::ceph::{CephPool, CephPools};
 use crate::storage::backends::local::disks::Disks;
 use crate::storage::backends::storage_host::exports::Exports;
-use crate::storage::work::files::Files;
-use crate::storage::work::qemu_img::QemuImg;
 
-/// The context of a capture's task. A capture keeps that of its `Stage` task.
+/// The context of one attempt at a task. A capture keeps that of its `Stage` task.
 #[derive(Clone, Debug)]
-pub(in crate::storage) struct Site {
+pub(in crate::storage) struct TaskContext {
     pub(in crate::storage) task: TaskId,
     pub(in crate::storage) zone: ZoneId,
     /// The location of the files in `disks`.
@@ -25,15 +26,16 @@ pub(in crate::storage) struct Site {
     /// The VMs on this host, unless they are simulated or this is a storage host.
     pub(in crate::storage) guests: Option<LiveDisks>,
     pub(in crate::storage) ceph: CephPools,
-    pub(in crate::storage) qemu: QemuImg,
+    pub(in crate::storage) programs: TaskPrograms,
+    pub(in crate::storage) progress: Progress,
 }
 
-impl Site {
-    pub(super) fn files(&self) -> Files<'_> {
-        Files { task: self.task, disks: &self.disks, server: self.server.as_ref(), qemu: self.qemu.clone() }
+impl TaskContext {
+    pub(in crate::storage) fn qemu(&self) -> QemuImg {
+        QemuImg(self.programs.clone())
     }
 
-    pub(super) fn guests(&self) -> Result<&LiveDisks, Error> {
+    pub(in crate::storage) fn guests(&self) -> Result<&LiveDisks, Error> {
         self.guests.as_ref().ok_or_else(|| Error::Storage("this agent runs no VMs".into()))
     }
 
