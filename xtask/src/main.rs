@@ -1,6 +1,6 @@
 //! The `cargo xtask` commands that run the project's checks. `CONTRIBUTING.md` describes when to run each
 //! one.
-
+#![allow(clippy::disallowed_methods, reason = "these files need not survive a power failure")]
 #![expect(clippy::print_stderr, reason = "progress and results are written to the terminal")]
 
 mod background;

@@ -7,7 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use corral_model::settings::VM_SHUTDOWN_TIMEOUT;
 use corral_model::{
@@ -270,8 +270,7 @@ impl Agent {
         host: HostId,
         is_host_shutdown: bool,
     ) -> Result<(), Error> {
-        let away_ms =
-            SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+        let away_ms = corral_store::now_ms();
         loop {
             let records = store.read([path::report(zone, host)]).await?;
             let Some(report) = records.hosts.status(host) else { return Ok(()) };

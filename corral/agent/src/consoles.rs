@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use corral_libvirt::{ConsoleConnection, Refusal, SerialInput, SerialOutput};
 use corral_model::{ConsoleKind, ConsoleTicket, SSH_SIMULATED, VmId, ZoneId};
@@ -123,7 +123,7 @@ impl Consoles {
         if !ticket.is_simulated && self.store.session() != Some(ticket.session) {
             return Err("the VM's host has lost its connection to the cloud or has restarted; try again");
         }
-        let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+        let now_ms = corral_store::now_ms();
         self.used.lock().claim(*ticket.id.as_bytes(), ticket.expires_ms, now_ms)?;
         let device = match (ticket.kind, ticket.is_simulated, &self.libvirt) {
             (ConsoleKind::Log, ..) if ticket.follows => self.follow_log(*ticket).await?,

@@ -1,11 +1,11 @@
 //! Small values that are stored durably, so that they survive restarts and power failures.
 
-use std::fs::File;
-use std::io::{ErrorKind, Write as _};
+use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use zabra_system::file::{Access, write_atomically};
 
 use crate::error::Error;
 
@@ -44,16 +44,7 @@ impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Saved<T> {
             return Ok(());
         }
         let bytes = serde_json::to_vec(&changed).expect("map keys should serialize as strings");
-        let next = self.file.with_extension("next");
-        let write = || {
-            let mut file = File::create(&next)?;
-            file.write_all(&bytes)?;
-            file.sync_all()?;
-            std::fs::rename(&next, &self.file)?;
-            // The rename is durable only after the directory is synced.
-            File::open(self.file.parent().unwrap_or("/".as_ref()))?.sync_all()
-        };
-        write().map_err(Error::file("writing", &self.file))?;
+        write_atomically(&self.file, &bytes, Access::Umask).map_err(Error::file("writing", &self.file))?;
         self.value = changed;
         Ok(())
     }

@@ -1,13 +1,7 @@
 //! Timestamps in the formats of the CloudStack API.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
+pub(crate) use corral_store::now_ms;
 use jiff::Timestamp;
-
-/// Returns the current Unix time in milliseconds.
-pub(crate) fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
-}
 
 /// Parses a client's timestamp. It must have an offset such as `+0000` or `Z`, and may have fractional
 /// seconds.

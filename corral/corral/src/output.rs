@@ -64,11 +64,6 @@ pub(crate) fn is_terminal() -> bool {
     std::io::stdout().is_terminal()
 }
 
-/// Formats a number with a noun whose plural ends in s.
-pub(crate) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 pub(crate) fn print_json(value: &impl Serialize) {
     say!("{:#}", serde_json::json!(value));
 }

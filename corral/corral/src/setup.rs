@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use corral_daemon::files::write_private;
 use corral_daemon::{CloudKey, Failure, Up, api_file, doctor};
 use rustix::process::geteuid;
+use zabra_system::file::{Access, AtomicFile};
 
 use crate::cli::{Cli, Command, Setup, config};
 use crate::output::say;
@@ -114,29 +115,20 @@ fn configure(file: &Path, setup: &Setup, key: Option<&str>) -> Result<(PathBuf, 
         )));
     }
 
-    let next = file.with_extension("conf.next");
-    let write = || {
-        let mut open = File::create(&next)?;
-        open.set_permissions(fs::metadata(file)?.permissions())?;
-        open.write_all(after.as_bytes())?;
-        open.sync_all()
-    };
-    let prepare = || {
-        write().map_err(Failure::file("write", &next))?;
-        let (_, options) = load(&next)?;
-        check_membership(&options, key.is_some() || setup.hosts.is_empty() && setup.join.is_empty())?;
-        if let Some(key) = new_key {
-            // The old key may belong to data on a file system that is not mounted.
-            if !old_key.trim().is_empty() {
-                write_private(&unused_backup(&key_file), &old_key)?;
-            }
-            write_private(&key_file, &format!("{key}\n"))?;
+    let mut next = AtomicFile::create(file, Access::Like(file)).map_err(Failure::file("write", file))?;
+    next.write_all(after.as_bytes())
+        .and_then(|()| next.as_file().sync_all())
+        .map_err(Failure::file("write", file))?;
+    let (_, options) = load(next.path())?;
+    check_membership(&options, key.is_some() || setup.hosts.is_empty() && setup.join.is_empty())?;
+    if let Some(key) = new_key {
+        // The old key may belong to data on a file system that is not mounted.
+        if !old_key.trim().is_empty() {
+            write_private(&unused_backup(&key_file), &old_key)?;
         }
-        let rename = fs::rename(&next, file);
-        let synced = rename.and_then(|()| file.parent().map_or(Ok(()), |it| File::open(it)?.sync_all()));
-        synced.map_err(Failure::file("write", file))
-    };
-    prepare().inspect_err(|_| drop(fs::remove_file(&next)))?;
+        write_private(&key_file, &format!("{key}\n"))?;
+    }
+    next.commit().map_err(Failure::file("write", file))?;
     load(file).map(|(data, options)| (data, options, true))
 }
 

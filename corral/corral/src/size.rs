@@ -1,5 +1,7 @@
 //! Disk sizes as they are typed and shown on the command line.
 
+const GIB: u64 = 1 << 30;
+
 /// The API's limit for the size of a volume.
 const VOLUME_MAX_GIB: u64 = 16_000;
 
@@ -23,7 +25,7 @@ pub(crate) fn parse_capacity_gib(text: &str) -> Result<u64, String> {
 
 /// Parses an amount of memory into MiB. The unit is required, because `512` could mean MiB or GiB.
 pub(crate) fn parse_memory_mib(text: &str) -> Result<u32, &'static str> {
-    match to_gib(text).filter(|_| text.trim().ends_with(char::is_alphabetic)).map(|gib| gib * 1024.0) {
+    match to_gib(text, None).map(|gib| gib * 1024.0) {
         Some(mib) if mib > f64::from(u32::MAX) => Err("the size is too large"),
         Some(mib) if mib.fract() == 0.0 => Ok(mib as u32),
         Some(_) => Err("the memory must be a whole number of MiB"),
@@ -31,23 +33,14 @@ pub(crate) fn parse_memory_mib(text: &str) -> Result<u32, &'static str> {
     }
 }
 
-/// Converts a size such as `20`, `512M`, `20 GiB` or `1.5T` to GiB.
-pub(crate) fn to_gib(text: &str) -> Option<f64> {
-    let text = text.trim().to_ascii_lowercase();
-    let (number, unit) =
-        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
-    let unit_gib = match unit.trim_start() {
-        "m" | "mb" | "mi" | "mib" => 1.0 / 1024.0,
-        "" | "g" | "gb" | "gi" | "gib" => 1.0,
-        "t" | "tb" | "ti" | "tib" => 1024.0,
-        _ => return None,
-    };
-    Some(number.parse::<f64>().ok()? * unit_gib)
+/// Converts a size to GiB. A bare number counts in `default_unit` bytes, and is refused if that is `None`.
+pub(crate) fn to_gib(text: &str, default_unit: Option<u64>) -> Option<f64> {
+    Some(zabra_config::parse_size(text, default_unit)? as f64 / GIB as f64)
 }
 
 /// Parses a size into a whole number of GiB, the unit of the API.
 fn parse_gib(text: &str) -> Result<u64, String> {
-    match to_gib(text) {
+    match to_gib(text, Some(GIB)) {
         Some(gib) if gib > f64::from(u32::MAX) => Err("the size is too large".into()),
         Some(gib) if gib >= 1.0 && gib.fract() == 0.0 => Ok(gib as u64),
         Some(gib) => Err(format!("the size must be a whole number of GiB, such as {}G", gib.ceil().max(1.0))),

@@ -1,9 +1,10 @@
 //! Files and directories that only their owner can read, and the byte-order marks that editors add to files.
 
 use std::fs::{self, Permissions};
-use std::io::Write as _;
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+
+use zabra_system::file::{Access, write_atomically};
 
 use crate::failure::Failure;
 
@@ -12,16 +13,7 @@ pub const BOM: char = '\u{feff}';
 
 /// Atomically and durably writes a file that only its owner can read.
 pub fn write_private(file: &Path, text: &str) -> Result<(), Failure> {
-    let next = file.with_extension("next");
-    let write = || {
-        let mut open =
-            fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&next)?;
-        open.write_all(text.as_bytes())?;
-        open.sync_all()?;
-        fs::rename(&next, file)?;
-        file.parent().map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
-    };
-    write().map_err(Failure::file("write", file))
+    write_atomically(file, text.as_bytes(), Access::Private).map_err(Failure::file("write", file))
 }
 
 /// Creates a directory with owner-only access.

@@ -14,7 +14,8 @@ use tokio::time::{sleep, timeout};
 use zabra_recipes::lock::{Guard, Lock as _, Mutex};
 
 use crate::cache::StateCache;
-use crate::control::{is_settled, now_ms};
+use crate::clock::now_ms;
+use crate::control::is_settled;
 use crate::store::{Error, Store};
 
 /// The least time between a change of the cluster state and the scan that it causes. The controller reacts to the

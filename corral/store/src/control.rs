@@ -1,7 +1,7 @@
 //! The controller loop. One elected process commits the planner's decisions.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use corral_model::{ControllerStatus, Lease, NetworkId, Resource as _, Transaction, World};
 use corral_planner::controller;
@@ -10,6 +10,7 @@ use zabra_client::KeeperError;
 use zabra_recipes::lock::{Lock, Mutex};
 
 use crate::cache::{StateCache, SyncState};
+use crate::clock::now_ms;
 use crate::stall::{Refusal, Stall};
 use crate::store::{Error, Store};
 use crate::time_zones::utc_offset;
@@ -177,10 +178,6 @@ fn drop_assigned(addresses: &mut BTreeSet<Lease>, world: &World) {
     for lease in of_nics.chain(in_pages).chain(public) {
         addresses.remove(&lease);
     }
-}
-
-pub(crate) fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }
 
 #[cfg(test)]

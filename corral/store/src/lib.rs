@@ -8,6 +8,7 @@
 
 mod alerter;
 mod cache;
+mod clock;
 mod control;
 mod generation;
 mod host_key;
@@ -30,6 +31,7 @@ mod voters;
 
 pub use alerter::{Attempt, run_alerter};
 pub use cache::StateCache;
+pub use clock::now_ms;
 pub use control::control;
 pub use generation::{Generation, PoolRights};
 pub use host_key::HostKey;

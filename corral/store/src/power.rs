@@ -2,7 +2,7 @@
 //! controller's rounds, so a slow BMC delays no failover.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use corral_model::{Bmc, PowerAction, PowerState, Scope, Transaction, settings};
 use corral_planner::power::{Clock, Outcome, Scheduler, Work, WorkKind};
@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use zabra_recipes::lock::{Lock as _, Mutex};
 
 use crate::cache::{StateCache, SyncState};
+use crate::clock::now_ms;
 use crate::store::{Error, Store};
 
 /// How often the timers are checked. Changes to the cluster state are noticed at the same rate.
@@ -245,8 +246,4 @@ impl<D: PowerDriver> Worker<D> {
     async fn await_cache(&self, written: &Transaction) {
         let _ = timeout(OWN_WRITES_TIMEOUT, self.cache.until(|world| world.reflects(written))).await;
     }
-}
-
-fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }

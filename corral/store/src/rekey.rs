@@ -4,9 +4,7 @@
 //! entry with the earlier key's hash, and no host uses the state. Every step can be repeated, so another host continues
 //! after a crash.
 
-use std::fmt::Write as _;
-
-use corral_model::{ApiKeys, Extract, HasSecret as _, Purpose, Resource as _, Transaction, World, path};
+use corral_model::{ApiKeys, Extract, HasSecret as _, Purpose, Resource as _, Transaction, World, hex, path};
 use corral_planner::rotation::is_root_administrator;
 use futures_util::future::{join_all, try_join_all};
 use zabra_client::{Acl, Client, ClientBuilder, Perms};
@@ -285,13 +283,6 @@ fn record_changes(world: &World, owner: &Sealer, sealer: &Sealer) -> Vec<Transac
         Transaction::default().set(Extract::path(zone, id), known, &extract)
     });
     vms.chain(users).chain(extracts).collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a String should not fail");
-        text
-    })
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use zabra_recipes::lock::{Lock as _, Mutex};
 
 use crate::cache::StateCache;
-use crate::control::now_ms;
+use crate::clock::now_ms;
 use crate::store::{Error, Store, send};
 
 /// The lock that elects the process. The controller's lock would not do, because a host with an earlier release may

@@ -5,10 +5,8 @@ killed, and libvirt is asked what runs where. Files are in memory.
 """
 import argparse
 import asyncio
-import base64
 import collections
 import contextlib
-import hmac
 import http.client
 import json
 import os
@@ -17,13 +15,13 @@ import statistics
 import subprocess
 import sys
 import time
-import urllib.parse
 from concurrent.futures import ThreadPoolExecutor
 from datetime import datetime
 from pathlib import Path
 
 from kazoo.client import KazooClient
 
+from rig.cloudstack import Client
 from tap import Tap
 
 RECORDS = "127.0.0.1:8091"
@@ -42,23 +40,20 @@ ENVIRONMENT = {"NO_COLOR": "1", "TOKIO_WORKER_THREADS": "2", "CORRAL_LOG": "warn
 CHANGE = re.compile(rb"^(\S+)Z .*a network has changed .*endpoints=(\d+)$", re.MULTILINE)
 
 
-class Api:
-    """One connection to the API."""
+class Api(Client):
+    """A client that keeps its connection open, and does not wait for jobs."""
+
+    __call__ = Client.send
 
     def __init__(self, work):
-        self.keys = json.loads((work / "api/api.json").read_text())
-        self.http = http.client.HTTPConnection(urllib.parse.urlparse(self.keys["endpoint"]).netloc, timeout=PATIENCE)
+        super().__init__(None, work / "api")
+        self.http = http.client.HTTPConnection(self.url.netloc, timeout=PATIENCE)
 
-    def __call__(self, command, **parameters):
-        parameters |= {"command": command, "response": "json", "apikey": self.keys["key"]}
-        query = urllib.parse.urlencode(sorted(parameters.items()))
-        signature = base64.b64encode(hmac.digest(self.keys["secret"].encode(), query.lower().encode(), "sha1"))
-        self.http.request("GET", f"/client/api?{query}&signature={urllib.parse.quote(signature)}")
+    def fetch(self, path, headers):
+        self.http.request("GET", path, headers=headers)
         body = self.http.getresponse().read()
         self.received = time.monotonic()
-        [answer] = json.loads(body).values()
-        assert "errortext" not in answer, answer
-        return answer
+        return body
 
 
 class Fleet:

@@ -43,15 +43,19 @@ class Client:
         signature = base64.b64encode(hmac.digest(self.secret.encode(), query.lower().encode(), "sha1"))
         return f"{self.url.path}?{query}&signature={quote(signature, safe='')}"
 
-    def send(self, command: str, **parameters: object) -> Json:
-        """Sends a command and returns the response, without waiting for its job."""
+    def fetch(self, path: str, headers: dict[str, str]) -> bytes:
+        """Returns the body of the response to a GET request, which has its own connection."""
         connection = http.client.HTTPConnection(self.url.netloc)
         connection.sock = self.host.connect("127.0.0.1", self.url.port or 80, timeout=60)
         try:
-            connection.request("GET", self.signed(command, **parameters))
-            (response,) = json.load(connection.getresponse()).values()
+            connection.request("GET", path, headers=headers)
+            return connection.getresponse().read()
         finally:
             connection.close()
+
+    def send(self, command: str, **parameters: object) -> Json:
+        """Sends a command and returns the response, without waiting for its job."""
+        (response,) = json.loads(self.fetch(self.signed(command, **parameters), {})).values()
         if "errortext" in response:
             raise ApiError(f"{command}: {response['errortext']}")
         return dict(response)
@@ -63,13 +67,7 @@ class Client:
     def get(self, path: str) -> str:
         """Returns the text of a route that accepts the API keys in the Authorization header."""
         keys = base64.b64encode(f"{self.key}:{self.secret}".encode()).decode()
-        connection = http.client.HTTPConnection(self.url.netloc)
-        connection.sock = self.host.connect("127.0.0.1", self.url.port or 80, timeout=60)
-        try:
-            connection.request("GET", path, headers={"Authorization": f"Basic {keys}"})
-            return connection.getresponse().read().decode()
-        finally:
-            connection.close()
+        return self.fetch(path, {"Authorization": f"Basic {keys}"}).decode()
 
     def __call__(self, command: str, **parameters: object) -> Any:
         """Runs a command to its end. Returns the rows of a list command, and otherwise the resource."""

@@ -7,9 +7,9 @@
 use std::io::{self, Read, Write};
 
 use serde::{Deserialize, Serialize};
-use zabra_types::{Epoch, OwnerRules, WallTime, Zxid};
+use zabra_types::{Epoch, OwnerRules, WallTime, Zxid, hex};
 
-use crate::codec::{random, to_base64, to_hex, zxid_text};
+use crate::codec::{random, to_base64, zxid_text};
 use crate::encryption::{Identities, key_ids, pack, unpack};
 use crate::error::{Error, Result};
 use crate::layout::{MANIFEST_SUFFIX, Place, create_record, parse_record};
@@ -181,7 +181,7 @@ impl<'a> BaseWriter<'a> {
     /// Creates a writer for a base snapshot. `zxid` is only used in object names, so that they sort by age;
     /// the manifest records the exact zxids.
     pub(crate) fn new(place: &'a Place, zxid: Zxid, keys: Keys<'a>) -> Self {
-        let prefix = place.key(&format!("base/{:016x}-{}", zxid.raw(), to_hex(&random::<6>())));
+        let prefix = place.key(&format!("base/{:016x}-{}", zxid.raw(), hex(&random::<6>())));
         Self { place, keys, prefix, buffer: Vec::new(), chunks: Vec::new(), len: 0, stored: 0, failure: None }
     }
 

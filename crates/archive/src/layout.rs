@@ -5,9 +5,10 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
-use zabra_types::{Epoch, Zxid};
+use zabra_system::Clock;
+use zabra_types::{Epoch, Zxid, hex};
 
-use crate::codec::{decimal, now, random, to_hex, zxid_text};
+use crate::codec::{decimal, random, zxid_text};
 use crate::error::{Error, Result};
 use crate::merkle::{Hash, sha256};
 use crate::note::{Note, Signer, Verifier};
@@ -90,7 +91,7 @@ pub(crate) fn recover_id(store: &Store) -> Result<Option<String>> {
 pub(crate) fn create_archive(store: &Store) -> Result<()> {
     store.prepare()?;
     let id = if timelines(store)?.is_empty() {
-        to_hex(&random::<16>())
+        hex(&random::<16>())
     } else {
         let problem =
             "this location contains archived data (timelines), but its archive.json file is missing";
@@ -101,7 +102,7 @@ pub(crate) fn create_archive(store: &Store) -> Result<()> {
         );
         id
     };
-    let root = serde_json::json!({ "format": FORMAT, "id": id, "created": now().millis() });
+    let root = serde_json::json!({ "format": FORMAT, "id": id, "created": Clock::wall().millis() });
     store.create(ROOT_KEY, to_json(&root)).map(drop)
 }
 
@@ -154,7 +155,7 @@ impl Claim {
             epoch: epoch.get(),
             parent: parent.map(|(timeline, zxid)| Parent { timeline: timeline.get(), zxid }),
             reason: reason.to_owned(),
-            created: now().millis(),
+            created: Clock::wall().millis(),
             hash: Hash::default(),
             is_missing: false,
         };

@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::{fmt, io};
 
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
+use zabra_system::file::with_suffix;
+use zabra_types::hex;
 
-use crate::codec::{from_base64, random, to_base64, to_hex};
+use crate::codec::{from_base64, random, to_base64};
 use crate::error::{Error, Result};
-use crate::local_file::{create_private_file, read_text_file, replace, with_suffix};
+use crate::local_file::{create_private_file, read_text_file, replace};
 use crate::merkle::sha256;
 
 /// The first byte of an encoded key, which identifies the signature algorithm.
@@ -57,7 +59,7 @@ impl Verifier {
 
 impl fmt::Display for Verifier {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}+{}+{}", self.name, to_hex(&self.id()), encode_key(&self.key))
+        write!(f, "{}+{}+{}", self.name, hex(&self.id()), encode_key(&self.key))
     }
 }
 
@@ -72,7 +74,7 @@ impl FromStr for Verifier {
             ));
         }
         let parsed = split_key(text).map(|(name, id, key)| (Self { name: name.to_owned(), key }, id));
-        let valid = parsed.filter(|(verifier, id)| to_hex(&verifier.id()) == *id);
+        let valid = parsed.filter(|(verifier, id)| hex(&verifier.id()) == *id);
         let invalid = || Error::Key("the value is not a public signing key of the form NAME+ID+KEY".into());
         valid.map(|(verifier, _)| verifier).ok_or_else(invalid)
     }
@@ -139,7 +141,7 @@ impl Signer {
     /// Fails on a disk error, or if the file exists.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let Self { verifier, seed, .. } = self;
-        let id = to_hex(&verifier.id());
+        let id = hex(&verifier.id());
         create_private_file(path, &format!("{PRIVATE_PREFIX}{}+{id}+{}\n", verifier.name, encode_key(seed)))?;
         replace(&with_suffix(path, ".pub"), &format!("{verifier}\n"))
     }
@@ -162,7 +164,7 @@ impl FromStr for Signer {
     fn from_str(text: &str) -> Result<Self> {
         let parse = || {
             let (name, id, seed) = split_key(text.trim().strip_prefix(PRIVATE_PREFIX)?)?;
-            Self::from_seed(name, seed).filter(|signer| to_hex(&signer.verifier.id()) == id)
+            Self::from_seed(name, seed).filter(|signer| hex(&signer.verifier.id()) == id)
         };
         parse().ok_or_else(|| {
             Error::Key(

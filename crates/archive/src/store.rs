@@ -21,10 +21,10 @@ use futures_util::{StreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};
 use tokio::runtime::Runtime;
+use zabra_system::file::sync_dir_of;
 use zabra_types::WallTime;
 
 use crate::error::{Error, Result};
-use crate::local_file::sync_parent;
 use location::Backend;
 pub use location::StoreOptions;
 
@@ -130,7 +130,7 @@ impl Store {
             return Ok(());
         };
         let created =
-            DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| sync_parent(dir));
+            DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| sync_dir_of(dir));
         created.map_err(|error| self.client.failure("create", "", &error))
     }
 

@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use zabra_proto::{AclList, CreateTxn, Txn, TxnDigest, TxnHeader, TxnType, decode_txn, encode_txn};
 use zabra_storage::{SnapshotOptions, stream_snapshot};
+use zabra_system::Clock;
 use zabra_tree::{Tree, TreeOptions};
 use zabra_types::{OwnerRules, SessionId, Xid, Zxid};
 
 use crate::base::SnapshotMeta;
 use crate::checkpoint::Checkpoint;
-use crate::codec::now;
 use crate::encryption::Identities;
 use crate::entry::{Actor, Entry};
 use crate::note::{Signer, Verifier};
@@ -85,7 +85,8 @@ impl MemorySource {
             (TxnType::Create, Txn::Create(create))
         };
         let session = SessionId::from_raw(1);
-        let header = TxnHeader { session, cxid: Xid::default(), zxid, time: now(), kind: kind.code() };
+        let header =
+            TxnHeader { session, cxid: Xid::default(), zxid, time: Clock::wall(), kind: kind.code() };
         memory.tree.apply(&header, &txn, &mut ());
         let mut payload = Vec::new();
         let digest = TxnDigest { version: TxnDigest::VERSION, digest: memory.tree.digest() };
@@ -113,7 +114,7 @@ impl MemorySource {
         let mut memory = self.lock();
         let (mut snapshot, zxid) = (Vec::new(), tree.last_zxid());
         let written = stream_snapshot(&tree, SnapshotOptions::default(), &mut snapshot);
-        let origin = written.ok().map(|_| (Origin { zxid, time: now() }, snapshot));
+        let origin = written.ok().map(|_| (Origin { zxid, time: Clock::wall() }, snapshot));
         let replaced = Some(memory.tree.last_zxid());
         *memory = Memory { role: memory.role, log_start: zxid, tree, log: Vec::new(), origin, replaced };
     }

@@ -3,18 +3,10 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use jiff::{Span, SpanRelativeTo};
-
 /// Parses a number of seconds, or a duration with units such as `10m` or `1h30m`.
 pub fn parse(text: &str) -> Result<Duration, String> {
-    let with_units = || {
-        // jiff also reads `1:30:00`, but a user may mean minutes and seconds by `1:30`.
-        let span: Span = text.parse().ok().filter(|_| !text.contains(':'))?;
-        span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
-    };
-    let duration =
-        text.parse().map_or_else(|_| with_units(), |seconds| Duration::try_from_secs_f64(seconds).ok());
-    duration.ok_or_else(|| "expected a number of seconds, or a duration such as 90s, 10m or 2h".to_owned())
+    zabra_config::parse_duration(text, Some(Duration::from_secs(1)))
+        .ok_or_else(|| "expected a number of seconds, or a duration such as 90s, 10m or 2h".to_owned())
 }
 
 /// Returns a parser like [`parse`] for a whole number of seconds in `range`.

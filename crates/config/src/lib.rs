@@ -30,9 +30,9 @@ mod reload;
 mod report;
 mod settings;
 mod shared;
-mod size;
 mod suggest;
 pub mod text;
+mod units;
 mod unread;
 mod value_error;
 
@@ -51,5 +51,5 @@ pub use reload::{Change, ReloadScope, Reloaded};
 pub use report::{ConfigError, Notice, NoticeKind, Place, Problem, Refusal, Subject};
 pub use settings::*;
 pub use shared::SHARED_SETTINGS_PATH;
-pub use size::parse_size;
+pub use units::{parse_duration, parse_size};
 pub use unread::{ENV_FILES, IGNORED_FLAGS, UnreadFlag, UnreadFlags};

@@ -13,7 +13,7 @@ use super::properties::{Entry, Properties};
 use super::redact;
 use super::report::{NoticeKind, Place, Report, Subject};
 use super::settings::Requests;
-use super::size::parse_size;
+use super::units::parse_size;
 use super::value_error::InvalidValue;
 use super::{java, suggest};
 
@@ -618,7 +618,7 @@ fn not_a_number(key: &Key) -> InvalidValue {
 fn integer(key: &Key, name: &str, value: &str, max: i64, draft: &mut Draft) -> Result<i64, InvalidValue> {
     let n =
         if key.is_strict() || key.decimal { java::parse_integer(value) } else { java::decode_integer(value) };
-    let size = || i64::try_from(parse_size(value)?).ok();
+    let size = || i64::try_from(parse_size(value, Some(1))?).ok();
     let n = match (n, key.unit) {
         (None, SIZE) => size(),
         // A size must not mean something else to a ZooKeeper server with the same file, which ignores it.

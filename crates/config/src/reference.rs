@@ -48,7 +48,8 @@ the logs that follow them.
 - An invalid value for a key that can only be set in the file is an error. All errors are reported together, and the
   exit code is 2. An invalid value for a system property is ignored with a notice, whereas ZooKeeper ignores it silently.
   Some settings are too important to ignore, such as `limit.*`; an invalid value for those is always an error.
-- Zabra's own keys accept sizes such as `1G`, in powers of 1,024. ZooKeeper's keys take plain numbers, as in ZooKeeper.
+- Zabra's own keys accept sizes such as `512M` or `1.5G`, in powers of 1,024, and durations such as `30s` or `1h30m`. A duration
+  needs a unit: `ms`, `s`, `m`, `h`, `d` or `w`. ZooKeeper's keys take plain numbers, as in ZooKeeper.
 - An unknown key is ignored, with a notice that suggests the closest known key.
 
 *Given as* shows where a key can be set: in the `file`, as a `flag` (`-Dzookeeper.key=value`), or as a `bare flag`

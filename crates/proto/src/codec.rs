@@ -6,6 +6,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
+/// The maximum length in bytes of a znode, ACL or transaction that a server stores, whatever its own [`FieldLimit`] is.
+/// A member accepts this much from its leader, and treats a longer record on its disk as corrupt.
+pub const RECORD_LEN_MAX: usize = 64 << 20;
+
 /// The maximum length in bytes of a string or buffer that a decoder accepts: `jute.maxbuffer` plus
 /// `zookeeper.jute.maxbuffer.extrasize`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

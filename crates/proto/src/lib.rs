@@ -31,7 +31,7 @@ mod txn_compat;
 mod xid64;
 
 pub use acl::{AclEntry, AclList, read_acl_vector};
-pub use codec::{DecodeError, DecodeReason, FieldLimit, Put, Reader};
+pub use codec::{DecodeError, DecodeReason, FieldLimit, Put, RECORD_LEN_MAX, Reader};
 pub use connect::{ConnectRequest, ConnectResponse};
 pub use frame::{
     FRAME_LEN_MAX_DEFAULT, FrameError, FrameLimits, SplitFrame, begin_frame, end_frame, lengthen_frame,

@@ -121,6 +121,7 @@ impl Disk for RealDisk {
         Ok(Box::new(OpenOptions::new().read(true).write(true).open(path)?))
     }
 
+    #[expect(clippy::disallowed_methods, reason = "the callers of `Disk` sync the directory themselves")]
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         fs::rename(from, to)
     }

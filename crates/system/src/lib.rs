@@ -1,11 +1,12 @@
-//! Operating system facilities for the server and its tools: clocks, process information, and the data
-//! directory lock. This crate has no async code.
+//! Operating system facilities for the server and its tools: clocks, atomic file replacement, process
+//! information, and the data directory lock. This crate has no async code.
 
 pub mod allocator;
 pub mod cgroup;
 mod clock;
 mod dir_lock;
 pub mod environment;
+pub mod file;
 pub mod launch;
 pub mod process;
 pub mod processes;

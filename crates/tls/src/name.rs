@@ -1,12 +1,12 @@
 //! Distinguished names and host names in certificates.
 
-use std::fmt::Write as _;
 use std::net::IpAddr;
 
 use x509_parser::asn1_rs::{Any, Tag};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
+use zabra_types::hex;
 
 /// The distinguished name attributes that have a short name in RFC 2253, such as `CN`. Java formats all other
 /// attributes as numeric OIDs.
@@ -36,13 +36,7 @@ fn java_attribute(attribute: &AttributeTypeAndValue<'_>) -> String {
     let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
     match keyword.zip(text_of(value)) {
         Some((keyword, text)) => format!("{keyword}={}", escaped(&text)),
-        None => {
-            let hex = encoded(value).iter().fold(String::new(), |mut hex, byte| {
-                let _ = write!(hex, "{byte:02x}");
-                hex
-            });
-            format!("{}=#{hex}", keyword.unwrap_or(&oid))
-        }
+        None => format!("{}=#{}", keyword.unwrap_or(&oid), hex(&encoded(value))),
     }
 }
 

@@ -10,7 +10,6 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::json;
-use tempfile::NamedTempFile;
 use zabra_archive::backup::{self, Origin};
 use zabra_archive::replay::Until;
 use zabra_archive::{is_sealed, seal};
@@ -19,12 +18,12 @@ use zabra_cli::java_time;
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_proto::StateDigest;
 use zabra_system::Clock;
+use zabra_system::file::{Access, AtomicFile};
 
 use self::series::NextBackup;
 use crate::archive::AccessArguments;
 use crate::progress;
 use crate::remote::{Remote, ServerArguments};
-use crate::server_files::sync_dir_of;
 use crate::source::{PointArguments, Source, State};
 
 /// The approximate size of a znode in a snapshot, apart from its path and data.
@@ -122,7 +121,7 @@ pub fn run(arguments: &BackupArguments) -> Result<(), Failure> {
     };
     let len = match temporary {
         Some(mut file) if !is_encrypted => {
-            write(&mut file).and_then(|written| commit(file, path, |file| read_back(file, written))).map(Some)
+            write(&mut file).and_then(|written| commit(file, |file| read_back(file, written))).map(Some)
         }
         // Without the private key, only the clear text can be loaded again. It never reaches a disk.
         temporary => {
@@ -132,7 +131,7 @@ pub fn run(arguments: &BackupArguments) -> Result<(), Failure> {
                 if is_encrypted { seal(&recipients, &bytes).map_err(io::Error::other) } else { Ok(bytes) }
             });
             bytes.and_then(|bytes| match (temporary, bucket) {
-                (Some(file), _) => store(file, path, &bytes).map(Some),
+                (Some(file), _) => store(file, &bytes).map(Some),
                 (None, Some(bucket)) => bucket.upload(&bytes).map(Some),
                 (None, None) => {
                     io::stdout().write_all(&bytes).and_then(|()| io::stdout().flush()).map(|()| None)
@@ -183,17 +182,13 @@ fn read(arguments: &BackupArguments) -> Result<(State, String), Failure> {
 }
 
 /// Creates a private temporary file in the directory of `path`. The file is removed on drop.
-fn create_beside(path: &Path, is_encrypted: bool) -> io::Result<NamedTempFile> {
+fn create_beside(path: &Path, is_encrypted: bool) -> io::Result<AtomicFile> {
     match fs::metadata(path) {
         Ok(old) if !old.is_file() => return Err(io::Error::other("the path is not a regular file")),
         Ok(old) if old.len() > 0 => check_replaceable(path, is_encrypted)?,
         _ => {}
     }
-    let path = std::path::absolute(path)?;
-    let created =
-        tempfile::Builder::new().prefix(".zabra-backup-").tempfile_in(path.parent().unwrap_or(&path));
-    // The message would name the temporary file.
-    created.map_err(|error| match error.kind() {
+    AtomicFile::create_unique(".zabra-backup-", path, Access::Private).map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => {
             io::Error::other("its directory does not exist; create the directory first")
         }
@@ -230,10 +225,10 @@ fn read_back(file: impl Read + io::Seek, written: (u64, StateDigest)) -> io::Res
 }
 
 /// Writes `bytes` to the temporary file, and commits the file if the disk returns the same bytes.
-fn store(mut file: NamedTempFile, path: &Path, bytes: &[u8]) -> io::Result<u64> {
+fn store(mut file: AtomicFile, bytes: &[u8]) -> io::Result<u64> {
     file.write_all(bytes)?;
     let temporary = file.path().to_owned();
-    commit(file, path, |_| {
+    commit(file, |_| {
         if fs::read(&temporary)? == bytes {
             return Ok(());
         }
@@ -241,16 +236,15 @@ fn store(mut file: NamedTempFile, path: &Path, bytes: &[u8]) -> io::Result<u64> 
     })
 }
 
-/// Fsyncs the temporary backup file, verifies it and renames it to `path`. Returns the file's length.
-fn commit(file: NamedTempFile, path: &Path, verify: impl FnOnce(&File) -> io::Result<()>) -> io::Result<u64> {
+/// Fsyncs the temporary backup file, verifies it and gives it its final name. Returns the file's length.
+fn commit(file: AtomicFile, verify: impl FnOnce(&File) -> io::Result<()>) -> io::Result<u64> {
     file.as_file().sync_all()?;
     // Read from the disk rather than from the page cache, where the system allows it.
     #[cfg(target_os = "linux")]
     let _ = rustix::fs::fadvise(file.as_file(), 0, None, rustix::fs::Advice::DontNeed);
     verify(file.as_file())?;
-    let len = file.persist(path)?.metadata()?.len();
-    sync_dir_of(&std::path::absolute(path)?)?;
-    Ok(len)
+    let len = file.as_file().metadata()?.len();
+    file.commit().map(|()| len)
 }
 
 #[cfg(test)]
@@ -271,7 +265,7 @@ mod tests {
         let store = |bytes: &[u8], written| {
             let mut file = create_beside(&path, false).unwrap();
             file.write_all(bytes).unwrap();
-            commit(file, &path, |file| read_back(file, written)).map_err(|error| error.to_string())
+            commit(file, |file| read_back(file, written)).map_err(|error| error.to_string())
         };
         let (nodes, digest) = tree.fingerprint();
         store(&bytes, (nodes, digest)).unwrap();

@@ -7,7 +7,6 @@ mod histories;
 mod join;
 mod layout;
 mod members;
-mod private_file;
 mod recover;
 mod report;
 mod resolve;

@@ -31,8 +31,9 @@ use zabra_client::{Dial, Tcp};
 use zabra_config::{Config, Endpoint, Flags, Members, Mode};
 use zabra_probe::{self as probe, NEEDS_TLS, ProbeResult};
 use zabra_system::chain;
+use zabra_system::file::{Access, write_atomically};
 use zabra_tools::ensemble::{self, JoinArguments};
-use zabra_tools::server_files::{without_keys, write_atomically};
+use zabra_tools::server_files::without_keys;
 
 use self::configuration::{StatefulSetMember, Variables};
 use self::directories::Directories;
@@ -274,7 +275,7 @@ fn add_line(file: &Path, line: &str) -> Result<(), Failure> {
         return Ok(());
     }
     let text = [&without_keys(&before, &[line]), line.as_bytes(), b"\n"].concat();
-    write_atomically(file, &text).map_err(|error| not_writable(file, &error))
+    write_atomically(file, &text, Access::Umask).map_err(|error| not_writable(file, &error))
 }
 
 /// Returns whether this server has been removed from the ensemble. If so, also deletes the `myid` file, which
@@ -327,7 +328,7 @@ fn only_member_here(lines: &str) -> Option<String> {
 
 /// Replaces a file atomically.
 fn write(file: &Path, text: &str) -> Result<(), Failure> {
-    write_atomically(file, text.as_bytes()).map_err(|error| not_writable(file, &error))
+    write_atomically(file, text.as_bytes(), Access::Umask).map_err(|error| not_writable(file, &error))
 }
 
 fn runtime() -> Result<Runtime, Failure> {

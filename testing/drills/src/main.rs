@@ -1,6 +1,6 @@
 //! Drills: random sequences of operator actions and faults on a real ensemble. After every step, each member and
 //! the archive must equal an independent model. See `README.md`.
-
+#![allow(clippy::disallowed_methods, reason = "these files need not survive a power failure")]
 #![expect(clippy::print_stdout, reason = "the harness reports to a terminal")]
 
 mod archive;

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use zabra_testkit::{Ensemble, RawRequest, four_letter};
+use zabra_testkit::{Ensemble, RawRequest, four_letter, try_eventually};
 
 use crate::Failure;
 use crate::client::{Client, expect};
 use crate::release::{Feature, Release};
-use crate::tapped::wait_for;
 use crate::tree;
 
 /// Credentials that can read every znode. Tests that create restricted znodes grant this user read access.
@@ -23,7 +22,7 @@ pub(crate) fn expect_agreement(
     known_mismatches: impl Fn(u8) -> u64,
 ) -> Result<(), Failure> {
     let ids: Vec<u8> = ensemble.members().map(|member| member.id()).collect();
-    wait_for("the same zxid at all servers", || {
+    try_eventually("the same zxid at all servers", || {
         let zxids: Option<Vec<String>> =
             ids.iter().map(|id| four_letter_value(ensemble, *id, "srvr", "Zxid")).collect();
         zxids.filter(|zxids| zxids.iter().all(|zxid| *zxid == zxids[0])).map(drop)

@@ -9,10 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use zabra_testkit::ZooKeeperInstall;
+use zabra_testkit::{ZooKeeperInstall, try_eventually};
 
 use crate::Failure;
-use crate::tapped::wait_for;
 
 /// The client library that a load generator uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,7 +147,9 @@ impl Load {
             }
         });
         let load = Self { library, child, reports, reader: Some(reader) };
-        wait_for("the sessions of the clients", || load.reports().contains(&Report::Ready).then_some(()))?;
+        try_eventually("the sessions of the clients", || {
+            load.reports().contains(&Report::Ready).then_some(())
+        })?;
         Ok(load)
     }
 

@@ -1,16 +1,12 @@
 //! An ensemble with a recording proxy on every link between servers.
 
 use std::net::{Ipv4Addr, TcpStream};
-use std::time::{Duration, Instant};
 
-use zabra_testkit::{Ensemble, EnsembleSpec};
+use zabra_testkit::{Ensemble, EnsembleSpec, try_eventually};
 
 use crate::Failure;
 use crate::tap::{Capture, Port, Side, Taps};
 use crate::transcript::{self, Line};
-
-/// How long `wait_for` polls before it fails with a timeout.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// An ensemble whose servers communicate through proxies.
 ///
@@ -45,7 +41,8 @@ impl TappedEnsemble {
     pub(crate) fn spawn(&mut self, id: u8) -> Result<(), Failure> {
         self.ensemble.server_mut(id).spawn()?;
         let port = self.ensemble.member(id).election_port();
-        let opened = wait_for("an election port", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok());
+        let opened =
+            try_eventually("an election port", || TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok());
         opened.map(drop).map_err(|waited| {
             let server = self.ensemble.server_mut(id);
             let state = match server.exited() {
@@ -71,7 +68,7 @@ impl TappedEnsemble {
     ) -> Result<(), Failure> {
         let is_it = |line: &Line| line.kind == what && test(line);
         let said = |capture: &Capture| transcript::lines(capture).is_ok_and(|lines| lines.iter().any(is_it));
-        wait_for(what, || self.last_capture_of(learner).filter(|capture| said(capture)).map(drop))
+        Ok(try_eventually(what, || self.last_capture_of(learner).is_some_and(|capture| said(&capture)))?)
     }
 
     /// Returns how the leader synchronized a learner on their most recent connection: DIFF, TRUNC or SNAP.
@@ -83,17 +80,4 @@ impl TappedEnsemble {
         let sync = words.find(|what| ["DIFF", "TRUNC", "SNAP"].contains(&what.as_str()));
         Ok(sync.ok_or("the learner received no DIFF, TRUNC or SNAP")?.clone())
     }
-}
-
-/// Calls `poll` repeatedly until it returns a value. `what` describes the awaited event for the timeout
-/// error.
-pub(crate) fn wait_for<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> Result<T, Failure> {
-    let deadline = Instant::now() + WAIT_TIMEOUT;
-    while Instant::now() < deadline {
-        if let Some(found) = poll() {
-            return Ok(found);
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    Err(format!("timed out after {WAIT_TIMEOUT:?} waiting for {what}").into())
 }

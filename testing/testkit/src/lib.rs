@@ -20,6 +20,7 @@ mod rounds;
 mod serial;
 mod server;
 mod snapshot;
+mod wait;
 mod zoo_cfg;
 mod zookeeper;
 
@@ -37,5 +38,8 @@ pub use rng::Rng;
 pub use rounds::rounds;
 pub use server::{HarnessError, Program, ServerProcess, ServerSpec, profile, zabra_program};
 pub use snapshot::{SnapshotNode, write_snapshot};
+#[cfg(feature = "async")]
+pub use wait::eventually_async;
+pub use wait::{Outcome, eventually, try_eventually};
 pub use zoo_cfg::{ZooCfg, write_myid};
 pub use zookeeper::{JvmOptions, ZooKeeperInstall};

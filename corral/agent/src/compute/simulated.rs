@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use corral_model::{Epoch, Facts, Hypervisor, VmId};
+use zabra_system::file::{Access, write_atomically};
 
 use super::namespace_guests::{NamespaceGuest, has_namespace_guests};
 use super::types::RunningGuest;
@@ -92,8 +93,6 @@ impl SimulatedHypervisor {
 
     fn save(&self) -> Result<(), Error> {
         let bytes = serde_json::to_vec(&self.guests).expect("VM ids should serialize as strings");
-        let next = self.file.with_extension("next");
-        std::fs::write(&next, bytes).map_err(Error::file("writing", &next))?;
-        std::fs::rename(&next, &self.file).map_err(Error::file("replacing", &self.file))
+        write_atomically(&self.file, &bytes, Access::Umask).map_err(Error::file("writing", &self.file))
     }
 }

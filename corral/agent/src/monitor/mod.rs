@@ -7,9 +7,10 @@ mod simulated;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use corral_model::{CurrentUsage, Reading, UsageHistory, UsageQuery};
+use corral_store::now_ms;
 use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -175,8 +176,4 @@ impl Monitor {
         let host = guests.as_ref().and_then(|guests| guests.simulated_host()).or_else(machine::read);
         Reading { at_ms: now_ms(), host, vms, file_systems: file_systems.unwrap_or_default() }
     }
-}
-
-fn now_ms() -> i64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)
 }

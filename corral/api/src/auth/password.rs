@@ -1,8 +1,6 @@
 //! Password hashing and random secrets.
 
-use std::fmt::Write as _;
-
-use corral_model::PasswordHash;
+use corral_model::{PasswordHash, hex};
 use hmac::Hmac;
 use sha2::Sha256;
 use tokio::sync::Semaphore;
@@ -39,21 +37,14 @@ async fn derive(password: String, salt: String, rounds: u32) -> String {
         let mut hash = [0; 32];
         pbkdf2::pbkdf2::<Hmac<Sha256>>(password.as_bytes(), salt.as_bytes(), rounds, &mut hash)
             .expect("HMAC should accept keys of any length");
-        hexadecimal(&hash)
+        hex(&hash)
     };
     spawn_blocking(work).await.expect("the hashing task should not panic or be aborted")
 }
 
 /// Returns a random string of 64 hex digits.
 pub(crate) fn secret() -> String {
-    hexadecimal(&[Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat())
-}
-
-pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-        write!(text, "{byte:02x}").expect("writing to a String should not fail");
-        text
-    })
+    hex(&[Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat())
 }
 
 #[cfg(test)]

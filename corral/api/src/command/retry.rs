@@ -5,7 +5,7 @@
 
 use std::sync::atomic::Ordering;
 
-use corral_model::{JobId, Purpose, Receipt, Secret, World, path};
+use corral_model::{JobId, Purpose, Receipt, Secret, World, hex, path};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -14,7 +14,6 @@ use uuid::Builder;
 
 use super::declaration::{Action, Command};
 use crate::auth::caller::Caller;
-use crate::auth::password::hexadecimal;
 use crate::change::{Change, ENSEMBLE_UNREACHABLE, WRITE_TIMEOUT};
 use crate::context::api::Api;
 use crate::error::ApiError;
@@ -120,7 +119,7 @@ fn receipt_id(caller: Caller, request: &str) -> JobId {
 /// Returns a hash of the command and its parameters.
 fn digest(parameters: &Parameters) -> String {
     let pairs: Vec<_> = parameters.iter().filter(|(name, _)| !TRANSPORT.contains(name)).collect();
-    hexadecimal(&Sha256::digest(serde_json::to_vec(&pairs).expect("strings should serialize to JSON")))
+    hex(&Sha256::digest(serde_json::to_vec(&pairs).expect("strings should serialize to JSON")))
 }
 
 #[cfg(test)]

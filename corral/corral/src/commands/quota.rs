@@ -86,9 +86,8 @@ impl Resource {
                 text.parse::<u32>().map_err(|_| "the limit must be a number, unlimited or default")?
             }
             (_, Some(unit)) => {
-                let gib = size::to_gib(&text).filter(|_| text.ends_with(char::is_alphabetic));
-                let gib =
-                    gib.ok_or("the limit must be a size with a unit such as 64G, unlimited or default")?;
+                let gib = size::to_gib(&text, None)
+                    .ok_or("the limit must be a size with a unit such as 64G, unlimited or default")?;
                 match gib * 1024.0 / unit as f64 {
                     amount if amount > f64::from(u32::MAX) => return Err("the limit is too large".into()),
                     amount if amount.fract() == 0.0 => amount as u32,

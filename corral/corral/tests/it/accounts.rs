@@ -4,9 +4,10 @@ use std::fs;
 use std::process::Output;
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 fn stderr(output: &Output) -> String {
     assert!(!output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));
@@ -129,7 +130,7 @@ fn vm_crash_is_recorded_as_a_system_event() {
 
     let cloud = Cloud::start(data.path());
     let admin = User::admin(&cloud);
-    until("the controller has handled both", || {
+    eventually("the controller has handled both", || {
         let vms = admin.ok("listVirtualMachines", &[]);
         [0, 1].iter().all(|&index| vms["virtualmachine"][index]["details"]["why"].is_string()).then_some(())
     });

@@ -12,10 +12,10 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ring::hmac;
 use serde_json::{Value, json};
-use zabra_testkit::free_ports;
+use zabra_testkit::{eventually, free_ports};
 
 use crate::cloud::{Cloud, corral};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 /// A webhook receiver on the loopback interface.
 struct Receiver {
@@ -166,7 +166,9 @@ fn cloud_is_rebalanced_keeps_its_reserve_and_reports_the_loss_of_its_alerter() {
     );
     assert_eq!(json_of(&cloud, "alerts --json").as_array().unwrap().len(), 2);
     let on_second = format!("api listVirtualMachines state=Running hostid={}", host("1"));
-    until("all VMs run on the second host", || (json_of(&cloud, &on_second)["count"] == 4).then_some(()));
+    eventually("all VMs run on the second host", || {
+        (json_of(&cloud, &on_second)["count"] == 4).then_some(())
+    });
 
     let _first = start(0, "agent,controller").ready();
     let cleared = receiver.next(&secret).1;

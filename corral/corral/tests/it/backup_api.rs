@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::KEY;
 use crate::cloud::Cloud;
 use crate::networks::id;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 const PASSWORD: &str = "correct-horse-battery";
 
@@ -303,7 +304,7 @@ fn accounts_use_only_their_own_backups_within_their_quotas() {
         format!("updateBackupSchedule virtualmachineid={vm} {times} maxbackups=3 corralboottext=ready");
     admin.refused(&save, 431, "need corralverify");
     admin.send(&format!("{save} corralverify=weekly quiescevm=true"));
-    let saved = until("the schedule has a time", || {
+    let saved = eventually("the schedule has a time", || {
         Some(ada.send("listBackupSchedule")["backupschedule"][0].clone())
             .filter(|it| it["corralnext"].is_string())
     });
@@ -343,7 +344,7 @@ fn repository_credentials_are_checked_and_never_shown_or_stored_in_plain_text() 
     let saved = admin.send(&format!("saveStateToBackupRepository id={repository}"));
     assert!(saved["backuprepository"]["corralstatesaved"].is_string(), "{saved}");
 
-    std::fs::rename(outside.path().join("vault"), outside.path().join("moved")).unwrap();
+    zabra_system::file::rename(outside.path().join("vault"), outside.path().join("moved")).unwrap();
     let moved =
         admin.send(&format!("updateBackupRepository id={repository} address={place}/moved name=moved"));
     assert_eq!(fields(&moved["backuprepository"], ["name", "corralstate"]), json!(["moved", "Up"]));

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use zabra_testkit::eventually;
 
 use crate::cloud::{Cloud, corral};
 use crate::hosts::JoinedCloud;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 fn parsed(cloud: &Cloud, line: &str) -> Value {
     serde_json::from_str(&cloud.line_ok(&format!("{line} --json"))).unwrap()
@@ -101,7 +102,7 @@ fn new_cloud_restores_the_vms_of_a_deleted_cloud() {
     cloud.line_ok("backup restore first --as db2 --no-start");
     assert_eq!(parsed(&cloud, "show db2")["volumes"][1]["name"], "db2-data");
     cloud.api(&["createBackup", &format!("virtualmachineid={}", text(&vm["id"])), "name=first"]);
-    until("the second backup named first is complete", || {
+    eventually("the second backup named first is complete", || {
         column(&cloud, "backup ls", "status")
             .as_array()
             .unwrap()
@@ -167,7 +168,9 @@ fn copy_of_a_cloud_does_not_pass_for_the_original() {
     assert!(std::process::Command::new("cp").arg("-a").args([&first, &second]).status().unwrap().success());
     let copy = Cloud::start(&second);
     let foreign = parsed(&copy, "backup create db --name foreign --full");
-    until("the copy has noticed", || copy.line_ok("alerts").contains("copied or new data").then_some(()));
+    eventually("the copy has noticed", || {
+        copy.line_ok("alerts").contains("copied or new data").then_some(())
+    });
     assert!(copy.end("TERM"));
 
     let cloud = Cloud::start(&first);
@@ -236,12 +239,12 @@ fn vm_of_a_dead_host_is_restored_on_another_host() {
     cloud.line_ok("backup create db");
     let _other = hosts.start("b", "agent");
     assert!(dead.end("TERM"));
-    until("the host is gone", || (parsed(&cloud, "show db")["corralhealth"] == "unknown").then_some(()));
+    eventually("the host is gone", || (parsed(&cloud, "show db")["corralhealth"] == "unknown").then_some(()));
 
     assert!(cloud.line_err("backup restore db --yes").contains("its host is unreachable; add --as NAME"));
     assert!(cloud.line_ok("backup restore db --as copy").ends_with("Running\n"));
     cloud.line_ok(&format!("host rm {} --force", text(&vm["hostid"])));
-    until("the VM has failed", || (parsed(&cloud, "show db")["state"] == "Error").then_some(()));
+    eventually("the VM has failed", || (parsed(&cloud, "show db")["state"] == "Error").then_some(()));
     let restored = parsed(&cloud, "backup restore db --yes");
     assert_eq!(json!([restored["state"], restored["id"]]), json!(["Running", vm["id"]]));
 }

@@ -7,10 +7,11 @@ use std::time::{Duration, SystemTime};
 
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, date_time_ymd};
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::networks::{id, split};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 /// A certificate for `host`, the certificate of its issuer, and its key.
 struct Pem {
@@ -227,7 +228,7 @@ fn commands_create_replace_and_explain_a_load_balancer_with_tls() {
     let brief = id(&admin.upload("brief", &Pem::new("brief.test", Duration::from_secs(4)), &[]));
     let assignment = format!("assignCertToLoadBalancer lbruleid={rule} certid={brief} forced=true");
     admin.send(&assignment);
-    let why = until("the certificate expires", || {
+    let why = eventually("the certificate expires", || {
         Some(cloud.line_ok("why front")).filter(|it| it.contains("has expired"))
     });
     assert!(why.contains("corral cert replace brief"), "{why}");

@@ -1,11 +1,12 @@
 //! Tests of deleting accounts, projects and domains with `cleanup=true`.
 
 use serde_json::Value;
+use zabra_testkit::eventually;
 
 use crate::KEY;
 use crate::cloud::Cloud;
 use crate::networks::{id, split};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 const LISTS: [&str; 13] = [
     "listVirtualMachines",
@@ -61,7 +62,7 @@ fn account_id(user: &User) -> String {
 
 fn finished(admin: &User, answer: &Value) -> Value {
     let query = || admin.call("queryAsyncJobResult", &[("jobid", text(&answer["jobid"]))]).unwrap();
-    until("the job ends", || Some(query()).filter(|job| job["jobstatus"] != 0))
+    eventually("the job ends", || Some(query()).filter(|job| job["jobstatus"] != 0))
 }
 
 #[test]

@@ -2,11 +2,12 @@
 
 use corral_model::path;
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::hosts::JoinedCloud;
 use crate::networks::id;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 fn start() -> (Cloud, User, tempfile::TempDir) {
     let data = tempfile::tempdir().unwrap();
@@ -76,7 +77,7 @@ fn account_without_a_domain_is_the_implied_owner_or_in_the_callers_domain() {
         (admin.create_account("ada"), admin.create_account_with("bob", &format!("domainid={acme}")));
     let network = ada.create_network("name=app");
     assert_eq!(admin.deploy(&[("account", "ada"), ("networkids", &network)])["account"], "ada");
-    until("the network has a gateway", || {
+    eventually("the network has a gateway", || {
         (admin.count(&format!("listRouters listall=true networkid={network}")) == 1).then_some(())
     });
     for list in ["listVirtualMachines", "listUsers", "listRouters"] {
@@ -132,7 +133,7 @@ fn errors_about_protected_and_removed_resources_have_the_texts_that_clients_matc
         admin.send(&format!("{update} deleteprotection=false"));
         admin.send(delete);
     }
-    until("the VM is gone", || (admin.count("listVirtualMachines") == 0).then_some(()));
+    eventually("the VM is gone", || (admin.count("listVirtualMachines") == 0).then_some(()));
     admin.refused(&destroy, 431, "Unable to find UUID for id ");
     admin.refused(
         &destroy,
@@ -189,7 +190,7 @@ fn offerings_can_share_a_name() {
 fn host_has_its_allocation_and_job_result_has_the_job() {
     let (_cloud, admin, _data) = start();
     let queued = admin.call("stopVirtualMachine", &[("id", &id(&admin.deploy(&[])))]).unwrap();
-    let vm = until("the job ends", || {
+    let vm = eventually("the job ends", || {
         let job = admin.call("queryAsyncJobResult", &[("jobid", text(&queued["jobid"]))]).unwrap();
         job["jobresult"].get("virtualmachine").cloned()
     });
@@ -214,7 +215,7 @@ fn default_address_limit_holds_under_concurrent_requests_to_two_api_servers() {
         let user = admin.create_account(name);
         let at = |server| User::admin(server).with_keys(user.key.clone(), user.secret.clone());
         let users = servers.each_ref().map(at);
-        until("both servers know the keys", || users[1].call("listZones", &[]).ok());
+        eventually("both servers know the keys", || users[1].call("listZones", &[]).ok());
         let results: Vec<_> = std::thread::scope(|scope| {
             let send = |user| scope.spawn(move || User::call(user, "associateIpAddress", &[]));
             let threads: Vec<_> = users.iter().cycle().take(30).map(send).collect();

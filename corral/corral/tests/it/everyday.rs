@@ -216,7 +216,7 @@ fn log_is_followed_across_a_rotation_and_a_migration_until_the_vm_is_deleted() {
     expect("boot\nlogin: ");
     let long = "ż".repeat(100_000);
     append(&format!("m{long}"));
-    fs::rename(&log, log.with_extension("log.0")).unwrap();
+    zabra_system::file::rename(&log, log.with_extension("log.0")).unwrap();
     append("rotated\n");
     expect(&format!("{long}rotated\n"));
     cloud.line_ok("move web");

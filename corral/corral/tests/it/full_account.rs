@@ -4,11 +4,11 @@
 //! numbers, and at 25 the account reaches its limits. `ZABRA_TEST_SEED` selects another order.
 
 use serde_json::Value;
-use zabra_testkit::rounds;
+use zabra_testkit::{eventually, rounds};
 
 use crate::cloud::Cloud;
 use crate::networks::{id, split};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 /// The error codes of a quota and of a fixed limit.
 const LIMIT_CODES: [u64; 2] = [535, 532];
@@ -36,7 +36,7 @@ impl Tenant {
         let (command, parameters) = line.split_once(' ').unwrap();
         let answer = self.user.call(command, &split(parameters))?;
         let Some(job) = answer["jobid"].as_str() else { return Ok(answer) };
-        let ended = until(&format!("the job of {command} ends"), || {
+        let ended = eventually(&format!("the job of {command} ends"), || {
             Some(self.user.call("queryAsyncJobResult", &[("jobid", job)]).unwrap())
                 .filter(|it| it["jobstatus"] != 0)
         });
@@ -166,7 +166,9 @@ fn controller_keeps_working_while_a_full_account_deletes_its_resources() {
         "listBackups",
         "listTags",
     ] {
-        until(&format!("{list} is empty with seed {seed}"), || (ada.user.count(list) == 0).then_some(()));
+        eventually(&format!("{list} is empty with seed {seed}"), || {
+            (ada.user.count(list) == 0).then_some(())
+        });
     }
     assert_eq!(admin.deploy(&[])["state"], "Running");
 }

@@ -4,10 +4,11 @@ use std::fs;
 
 use corral_model::path;
 use serde_json::Value;
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::hosts::JoinedCloud;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 fn profile(cloud: &Cloud, vm: &str) -> String {
     cloud.run_ok(&["hardware", vm]).split_whitespace().last().unwrap().into()
@@ -58,7 +59,7 @@ fn new_vms_are_legacy_while_a_host_runs_an_earlier_release() {
         facts["storage"]["has_hardware_profiles"] = false.into();
         store.client().set(&path, facts.to_string()).await.unwrap();
     });
-    until("the API has the facts", || {
+    eventually("the API has the facts", || {
         (!cloud.run(&["hardware", "web", "standard"]).status.success()).then_some(())
     });
     assert!(cloud.line_err("run hello --hardware windows").contains("upgrade or remove these hosts"));

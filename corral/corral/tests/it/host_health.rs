@@ -7,11 +7,12 @@ use std::process::Command;
 
 use corral_model::path;
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::hosts::JoinedCloud;
 use crate::http_limits;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 struct SmallDisk(tempfile::TempDir);
 
@@ -74,7 +75,7 @@ impl Drop for SmallDisk {
 
 /// Waits until a command prints `expected`, and returns its output.
 fn until_printed(cloud: &Cloud, line: &str, expected: &str) -> String {
-    until(&format!("`corral {line}` prints {expected}"), || {
+    eventually(&format!("`corral {line}` prints {expected}"), || {
         Some(cloud.line_ok(line)).filter(|it| it.contains(expected))
     })
 }
@@ -95,10 +96,10 @@ fn vms_can_be_stopped_and_removed_on_a_full_disk() {
         let (disk, cloud) = SmallDisk::with_cloud();
         let admin = User::admin(&cloud);
         disk.fill(free);
-        until("the VM is stopped", || cloud.run(&["stop", "web"]).status.success().then_some(()));
+        eventually("the VM is stopped", || cloud.run(&["stop", "web"]).status.success().then_some(()));
         until_printed(&cloud, "hosts", "is full.");
         // The ensemble's server needs a moment to notice the released space.
-        until("a start is refused", || {
+        eventually("a start is refused", || {
             cloud.line_err("start web").contains("1 host has a full disk").then_some(())
         });
         assert_eq!(cloud.line_ok("rm web"), "web  gone\n");
@@ -137,7 +138,7 @@ fn full_disk_pauses_vms_and_is_named_in_every_report() {
     // A program that Corral cannot pause takes the whole reserve.
     let admin = User::admin(&cloud);
     let mut number = 0;
-    let refusal = until("the cluster state cannot grow", || {
+    let refusal = eventually("the cluster state cannot grow", || {
         disk.fill(1 << 20);
         number += 1;
         admin.call("createAffinityGroup", &[("name", &format!("g{number}")), ("type", "host affinity")]).err()
@@ -195,7 +196,7 @@ fn vm_on_a_dead_host_is_not_reported_as_running() {
     assert_eq!(totals(), json!([0, 1, 64]));
 
     assert!(host.end("TERM"));
-    until("the host is gone", || (admin.ok("listHosts", &[])["host"][0]["state"] != "Up").then_some(()));
+    eventually("the host is gone", || (admin.ok("listHosts", &[])["host"][0]["state"] != "Up").then_some(()));
     assert_eq!(totals(), json!([1, 0, 0]));
     let unknown = "The state of web is unknown.";
     let why = printed_by(&ann, &["why", "web"]);
@@ -221,7 +222,9 @@ fn corral_chooses_no_destination_with_another_cpu() {
             store.client().set(&path, facts.to_string()).await.unwrap();
         }
     });
-    until("the API has the facts", || (cloud.line_ok("hosts").matches("hvm").count() == 2).then_some(()));
+    eventually("the API has the facts", || {
+        (cloud.line_ok("hosts").matches("hvm").count() == 2).then_some(())
+    });
 
     let refusal = cloud.line_err("move web");
     assert!(refusal.contains("1 host has a different CPU"), "{refusal}");

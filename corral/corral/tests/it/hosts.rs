@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use corral_model::{Host, Lease, Transaction, path};
 use corral_store::Store;
 use serde_json::Value;
-use zabra_testkit::{JvmOptions, ServerSpec, ZooKeeperInstall, free_ports};
+use zabra_testkit::{JvmOptions, ServerSpec, ZooKeeperInstall, eventually, free_ports};
 
 use crate::cloud::{Cloud, corral};
 
@@ -54,14 +54,6 @@ impl ClusterSetup {
     }
 }
 
-fn until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_true() {
-        assert!(start.elapsed() < FAILOVER_TIMEOUT, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
-
 #[test]
 fn vms_of_lost_host_restart_elsewhere_exactly_once() {
     let data = tempfile::tempdir().unwrap();
@@ -86,18 +78,18 @@ fn vms_of_lost_host_restart_elsewhere_exactly_once() {
     for _ in 0..5 {
         let job = second.api(&["startVirtualMachine", &format!("id={}", lost[0])]);
         let job = format!("jobid={}", job["jobid"].as_str().unwrap());
-        until("another host has the job's result", || {
+        eventually("another host has the job's result", || {
             third.api(&["queryAsyncJobResult", &job])["jobstatus"] == 2
         });
     }
 
     // Like `kill -9`: the other hosts get no notice.
     drop(first);
-    until("all VMs run on the other two", || {
+    eventually("all VMs run on the other two", || {
         let elsewhere = [plan.running_vms(1), plan.running_vms(2)].concat();
         elsewhere.len() == 3 && elsewhere.contains(&lost[0])
     });
-    until("the API says so", || third.api(&["listVirtualMachines", "state=Running"])["count"] == 3);
+    eventually("the API says so", || third.api(&["listVirtualMachines", "state=Running"])["count"] == 3);
     assert_eq!(plan.running_vms(0), lost, "the killed host cannot have stopped its VM");
     let why = third.run_ok(&["why", &lost[0]]);
     assert!(
@@ -106,7 +98,7 @@ fn vms_of_lost_host_restart_elsewhere_exactly_once() {
     );
 
     let first = plan.start(0).ready();
-    until("the lost host has stopped the VM that now runs elsewhere", || plan.running_vms(0).is_empty());
+    eventually("the lost host has stopped the VM that now runs elsewhere", || plan.running_vms(0).is_empty());
     assert_eq!(first.api(&["listVirtualMachines", "state=Running"])["count"], 3);
     assert_eq!([plan.running_vms(1), plan.running_vms(2)].concat().len(), 3);
 
@@ -186,9 +178,9 @@ fn vms_in_an_affinity_group_move_together_when_their_host_is_drained_or_lost() {
         cloud.api(&["listVirtualMachines", "state=Running", &format!("hostid={id}")])["count"] == 2
     };
     cloud.run_ok(&["host", "drain", &hosts.id("a")]);
-    until("both have left", || others.iter().any(|(_, id)| has_both(id)));
+    eventually("both have left", || others.iter().any(|(_, id)| has_both(id)));
     others.retain(|(_, id)| !has_both(id));
-    until("both run on the host that is left", || has_both(&others[0].1));
+    eventually("both run on the host that is left", || has_both(&others[0].1));
 
     assert!(cloud.run_err(&["down"]).contains("--all"));
     assert!(first.run_err(&["ls"]).contains("serves no API") && !first.greeting.contains("http"));
@@ -205,24 +197,24 @@ fn dead_host_can_be_removed_and_cli_reports_ensemble_outage() {
     cloud.run_ok(&["run", "hello", "--name", "web"]);
     assert!(cloud.run_err(&["host", "rm", &hosts.id("a")]).contains("Corral is still running on that host"));
     assert!(host.end("TERM"));
-    until("the VM's disk blocks the removal", || {
+    eventually("the VM's disk blocks the removal", || {
         cloud.run_err(&["host", "rm", &hosts.id("a")]).contains("--force")
     });
     cloud.run_ok(&["host", "rm", "--force", &hosts.id("a")]);
-    until("the loss is reported", || {
+    eventually("the loss is reported", || {
         cloud.run_ok(&["why", "web"]).contains("held the VM's disk was removed")
     });
     cloud.run_ok(&["rm", "web"]);
 
     let admin = &cloud.api(&["listUsers"])["user"][0]["id"];
     cloud.api(&["registerUserKeys", &format!("id={}", admin.as_str().unwrap())]);
-    until("the command line has the new keys", || cloud.run(&["ls"]).status.success());
+    eventually("the command line has the new keys", || cloud.run(&["ls"]).status.success());
     let elsewhere =
         corral(&hosts.data.path().join("none")).envs(cloud.environment()).arg("ls").output().unwrap();
     assert!(!elsewhere.status.success(), "the environment took precedence over the explicit data directory");
 
     drop(records);
-    until("lists come with a warning", || {
+    eventually("lists come with a warning", || {
         String::from_utf8_lossy(&cloud.run(&["ls"]).stderr).contains("out of date")
     });
     assert!(cloud.run_err(&["run", "hello"]).contains("nothing was changed"));
@@ -241,9 +233,9 @@ fn removed_host_rejoins_after_being_unreachable() {
             .run_err(&["api", "deleteHost", &id, "forcedestroylocalstorage=false"])
             .contains("does not support")
     );
-    until("it is removed", || cloud.run(&["host", "rm", "--force", &hosts.id("a")]).status.success());
+    eventually("it is removed", || cloud.run(&["host", "rm", "--force", &hosts.id("a")]).status.success());
     host.signal("CONT");
-    until("it is back", || cloud.run_ok(&["hosts"]).contains(" Up "));
+    eventually("it is back", || cloud.run_ok(&["hosts"]).contains(" Up "));
     cloud.run_ok(&["start", "web"]);
 }
 
@@ -253,11 +245,15 @@ fn why_command_reports_that_the_vms_host_was_removed() {
     let (cloud, host) = (hosts.start("records", "api,controller,storage"), hosts.start("a", "agent"));
     cloud.run_ok(&["run", "hello", "--name", "web"]);
     drop(host);
-    until("it is removed", || cloud.run(&["host", "rm", "--force", &hosts.id("a")]).status.success());
-    until("the reason is reported", || cloud.run_ok(&["why", "web"]).contains("The VM's host was removed"));
+    eventually("it is removed", || cloud.run(&["host", "rm", "--force", &hosts.id("a")]).status.success());
+    eventually("the reason is reported", || {
+        cloud.run_ok(&["why", "web"]).contains("The VM's host was removed")
+    });
     let _other = hosts.start("b", "agent");
     let there = format!("hostid={}", hosts.id("b"));
-    until("it runs again", || cloud.api(&["listVirtualMachines", "state=Running", &there])["count"] == 1);
+    eventually("it runs again", || {
+        cloud.api(&["listVirtualMachines", "state=Running", &there])["count"] == 1
+    });
 }
 
 #[test]
@@ -265,7 +261,7 @@ fn host_updates_its_name_on_startup() {
     let hosts = JoinedCloud::new();
     let (cloud, host) = (hosts.start("records", "api,controller"), hosts.start("a", "agent"));
     let listed = || cloud.api(&["listHosts"])["host"][0].clone();
-    until("it is listed", || listed()["name"].is_string());
+    eventually("it is listed", || listed()["name"].is_string());
     let first = listed();
     assert!(host.end("TERM"));
     let id = hosts.id("a").parse().unwrap();
@@ -276,9 +272,9 @@ fn host_updates_its_name_on_startup() {
         let renamed = Host { name: "its old name".into(), ..known.record.clone() };
         store.commit(&Transaction::default().set(path, known, &renamed)).await.unwrap();
     });
-    until("the old name is listed", || listed()["name"] == "its old name");
+    eventually("the old name is listed", || listed()["name"] == "its old name");
     let _host = hosts.start("a", "agent");
-    until("the new name is listed", || listed()["name"] == first["name"]);
+    eventually("the new name is listed", || listed()["name"] == first["name"]);
 }
 
 #[test]
@@ -294,7 +290,7 @@ fn damaged_vm_state_does_not_block_other_vms() {
         }
     });
     cloud.api(&["destroyVirtualMachine", &format!("id={}", web["id"].as_str().unwrap()), "expunge=true"]);
-    until("the VM has stopped", || cloud.api(&["listVirtualMachines", "state=Expunging"])["count"] == 1);
+    eventually("the VM has stopped", || cloud.api(&["listVirtualMachines", "state=Expunging"])["count"] == 1);
     std::thread::scope(|scope| {
         let other = scope.spawn(|| cloud.run(&["run", "hello", "--name", "db"]));
         let begun = Instant::now();
@@ -328,10 +324,10 @@ fn leftover_ip_address_lease_does_not_block_jobs_for_other_vms() {
         ]);
     }
     cloud.api(&["stopVirtualMachine", &given("id")]);
-    until("it has stopped", || {
+    eventually("it has stopped", || {
         cloud.api(&["listVirtualMachines", "name=web", "state=Stopped"])["count"] == 1
     });
-    until("the new VMs run", || cloud.api(&["listVirtualMachines", "state=Running"])["count"] == 2);
+    eventually("the new VMs run", || cloud.api(&["listVirtualMachines", "state=Running"])["count"] == 2);
     assert!(
         !cloud.run_ok(&["ls"]).contains("10.77.0.3"),
         "a VM missing from the cluster state may still have that address"
@@ -347,7 +343,7 @@ fn down_command_with_force_flag_times_out_if_a_host_is_unresponsive() {
     drop(silent);
     let mut down = corral(&hosts.data.path().join("records"));
     let mut down = down.args(["down", "--force", "--all"]).stderr(Stdio::piped()).spawn().unwrap();
-    until("corral down ends", || down.try_wait().unwrap().is_some());
+    eventually("corral down ends", || down.try_wait().unwrap().is_some());
     let output = down.wait_with_output().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && said.contains("gave up waiting for web"), "{said}");
@@ -364,10 +360,12 @@ fn down_command_waits_for_a_vm_that_is_already_stopping() {
         &cloud.api(&["listVirtualMachines", &format!("hostid={}", hosts.id("a"))])["virtualmachine"][0];
     slow.pause();
     cloud.api(&["stopVirtualMachine", &format!("id={}", there["id"].as_str().unwrap())]);
-    until("it is stopping", || cloud.api(&["listVirtualMachines", "state=Stopping"])["count"] == 1);
+    eventually("it is stopping", || cloud.api(&["listVirtualMachines", "state=Stopping"])["count"] == 1);
     std::thread::scope(|scope| {
         let down = scope.spawn(|| cloud.run_ok(&["down", "--all"]));
-        until("the other has stopped", || cloud.api(&["listVirtualMachines", "state=Stopped"])["count"] == 1);
+        eventually("the other has stopped", || {
+            cloud.api(&["listVirtualMachines", "state=Stopped"])["count"] == 1
+        });
         slow.signal("CONT");
         let said = down.join().unwrap();
         assert!(said.contains("web  Stopped") && said.contains("db  Stopped"), "{said}");
@@ -455,7 +453,7 @@ fn vms_migrate_and_fail_over_on_apache_zookeeper() {
     cloud.run_ok(&["move", "web", &b]);
     assert_eq!(counts(), [1, 1]);
     cloud.run_ok(&["host", "drain", &a]);
-    until("the host in maintenance is empty", || counts() == [0, 2]);
+    eventually("the host in maintenance is empty", || counts() == [0, 2]);
     cloud.run_ok(&["host", "return", &a]);
 
     // VMs that have just migrated are exempt from balancing for an hour. This new one is not.
@@ -465,7 +463,7 @@ fn vms_migrate_and_fail_over_on_apache_zookeeper() {
     cloud.run_ok(&["set", "placement.strategy", "spread"]);
     assert_eq!(counts(), [0, 3]);
     cloud.run_ok(&["set", "drs.automatic.enable", "true"]);
-    until("the hosts are evened out", || counts() == [1, 2]);
+    eventually("the hosts are evened out", || counts() == [1, 2]);
     cloud.run_ok(&["set", "drs.automatic.enable", "false"]);
 
     // Pause for longer than the session timeout, so that all sessions expire when the server resumes.
@@ -474,15 +472,15 @@ fn vms_migrate_and_fail_over_on_apache_zookeeper() {
     std::thread::sleep(Duration::from_secs(12));
     zookeeper.resume().unwrap();
     let tries = |words: &[&str]| corral(&data.path().join("s")).args(words).output().unwrap();
-    until("the controller answers jobs again", || {
+    eventually("the controller answers jobs again", || {
         String::from_utf8_lossy(&tries(&["start", "web"]).stderr).contains("only a stopped")
     });
     assert_eq!(guests(), before, "a VM was restarted");
 
     drop(second);
-    until("all VMs run on the host that is left", || counts()[0] == 3);
+    eventually("all VMs run on the host that is left", || counts()[0] == 3);
     drop(first);
-    until("the reason is reported", || {
+    eventually("the reason is reported", || {
         cloud
             .run_ok(&["why", "web"])
             .contains("no host can accept the VM: 2 hosts are unreachable. Add a host")
@@ -500,7 +498,7 @@ fn simulated_vm_migrates_with_local_disks_and_its_volumes_move_while_it_runs() {
     };
     let run_job = |words: &[&str]| {
         let job = format!("jobid={}", cloud.api(words)["jobid"].as_str().unwrap());
-        until("the job ends", || cloud.api(&["queryAsyncJobResult", &job])["jobstatus"] != 0);
+        eventually("the job ends", || cloud.api(&["queryAsyncJobResult", &job])["jobstatus"] != 0);
         let result = cloud.api(&["queryAsyncJobResult", &job]);
         assert_eq!(result["jobstatus"], 1, "{result}");
     };
@@ -532,7 +530,7 @@ fn storage_host_is_retired_without_losing_a_snapshot_or_an_image() {
     let hosts = JoinedCloud::new();
     let (cloud, storage) = (hosts.start("records", "agent,api,controller"), hosts.start("st", "storage"));
     let (host, pool) = (hosts.id("records"), hosts.id("st"));
-    until("the pool is up", || cloud.line_ok("pool ls").contains(" Up "));
+    eventually("the pool is up", || cloud.line_ok("pool ls").contains(" Up "));
     for line in ["run hello --name web", "snapshot create web old", "snapshot to-image old made", "rm web"] {
         cloud.line_ok(line);
     }
@@ -550,7 +548,7 @@ fn storage_host_is_retired_without_losing_a_snapshot_or_an_image() {
         cloud.line_ok(line);
     }
     assert!(cloud.line_ok("image ls --all").contains("storage"));
-    until("the old disks are erased", || cloud.line_ok("pool ls").contains(" 0 GiB "));
+    eventually("the old disks are erased", || cloud.line_ok("pool ls").contains(" 0 GiB "));
     assert!(storage.end("TERM"));
     cloud.line_ok(&format!("pool rm {pool}"));
     cloud.line_ok("run remade");

@@ -7,11 +7,12 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::full_account::longest_tags;
 use crate::networks::id;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 const KIB: usize = 1 << 10;
 const FORM: &str = "Content-Type: application/x-www-form-urlencoded\r\n";
@@ -92,7 +93,9 @@ fn client_at_connection_limit_is_refused_until_connections_close() {
     let open: Vec<_> = (0..5).map(|_| connect(&admin)).collect();
     assert_error(post(&admin, "/client/v1/command", ""), 503, "--max-connections-per-host");
     drop(open);
-    until("a connection is accepted", || (post(&admin, "/client/v1/command", "").0 != 503).then_some(()));
+    eventually("a connection is accepted", || {
+        (post(&admin, "/client/v1/command", "").0 != 503).then_some(())
+    });
 }
 
 #[test]
@@ -120,14 +123,14 @@ fn requests_beyond_the_share_of_an_account_wait_without_affecting_its_neighbour(
         stream.set_nonblocking(false).unwrap();
         has_data
     };
-    let refused = until("a request is refused", || waiting.iter().position(has_response));
+    let refused = eventually("a request is refused", || waiting.iter().position(has_response));
     assert_error(response(waiting.remove(refused)), 429, "at most 128 at a time");
     bob.send(&longest_tags("SecurityGroup", &group(&bob, 0)));
     assert!(!waiting.iter().any(has_response));
 
     // A request that gets its turn after its key was replaced is refused.
     waiting.truncate(100);
-    let user = id(&until("the queue has room", || ada.call("listUsers", &[]).ok())["user"][0]);
+    let user = id(&eventually("the queue has room", || ada.call("listUsers", &[]).ok())["user"][0]);
     admin.send("updateConfiguration name=api.account.write.rate value=0");
     let revoked = send(&ada, "/client/v1/command", &length(body.len()), &body);
     assert_eq!(admin.count("listSecurityGroups account=ada securitygroupname=late"), 0);
@@ -240,5 +243,5 @@ fn api_server_survives_request_floods_with_limited_memory() {
     assert!(statuses[0] == "200" && statuses.contains(&"503"), "{statuses:?}");
     assert_eq!(cloud.api(&["listZones"])["count"], 1);
     drop(unread);
-    until("the memory is free again", || (start_list().0 == "200").then_some(()));
+    eventually("the memory is free again", || (start_list().0 == "200").then_some(()));
 }

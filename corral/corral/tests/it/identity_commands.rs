@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::{Cloud, corral};
 use crate::user::{User, text};
@@ -77,7 +78,7 @@ fn account_is_added_locked_disabled_and_removed_only_when_it_owns_nothing() {
     assert!(cloud.line_ok("account enable ada").ends_with("enabled\n"));
     assert!(stdout(run_as(&ada, "ls")).contains("Running"));
     assert!(cloud.line_ok("account disable ada").ends_with("disabled\n"));
-    crate::user::until("the VM stops", || cloud.line_ok("ls --all").contains("Stopped").then_some(()));
+    eventually("the VM stops", || cloud.line_ok("ls --all").contains("Stopped").then_some(()));
 
     for line in ["account rm ada", "domain rm acme/web"] {
         assert!(cloud.line_err(line).contains("--delete-resources"), "{line}");

@@ -2,20 +2,11 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
-
-fn eventually<T>(expected: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    loop {
-        if let Some(found) = poll() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {expected}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-}
 
 /// Registers a template and returns its `id=` parameter.
 fn register(cloud: &Cloud, url: &str, more: &[&str]) -> String {

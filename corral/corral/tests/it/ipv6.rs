@@ -1,6 +1,7 @@
 //! Dual-stack networks in a simulated cloud, through the API and the command line.
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::user::User;
@@ -50,7 +51,7 @@ fn each_network_gets_its_own_subnet_until_it_is_deleted() {
     assert!(cloud.line_err(moved).contains("dual-stack networks"));
 
     let await_used = |count: u64| {
-        crate::user::until("the subnets are freed", || {
+        eventually("the subnets are freed", || {
             (printed(&cloud, "ip prefix ls --json")[0]["usedsubnets"] == count).then_some(())
         });
     };
@@ -132,7 +133,7 @@ fn port_that_was_opened_for_a_vm_closes_when_the_vm_is_expunged() {
     let vms = cloud.api(&["listVirtualMachines", "name=b"]);
     let id = vms["virtualmachine"][0]["id"].as_str().unwrap();
     cloud.line_ok(&format!("api destroyVirtualMachine id={id}"));
-    crate::user::until("the VM is destroyed", || {
+    eventually("the VM is destroyed", || {
         let vms = cloud.api(&["listVirtualMachines", &format!("id={id}"), "state=Destroyed"]);
         (vms["virtualmachine"][0]["state"] == "Destroyed").then_some(())
     });
@@ -158,7 +159,7 @@ fn tier_gets_a_subnet_and_is_filtered_by_its_acl() {
     assert!(cloud.line_ok("acl allow front 443").contains("0.0.0.0/0,::/0"));
     assert!(cloud.line_err("rule open6 web 80").contains("ACL"));
     cloud.line_ok("net rm web");
-    crate::user::until("the subnet is freed", || {
+    eventually("the subnet is freed", || {
         (printed(&cloud, "ip prefix ls --json")[0]["usedsubnets"] == 0).then_some(())
     });
 }

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::clients::play;
 use crate::cloud::Cloud;
 use crate::networks::id;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 /// Writes a dummy file, which is enough for simulated VMs, and returns its path.
 fn dummy_file(data: &Path) -> String {
@@ -22,7 +23,7 @@ impl User {
         let iso =
             id(&self.send(&format!("registerIso url=file://{} {parameters}", dummy_file(data)))["iso"][0]);
         let ready = format!("listIsos isofilter=all isready=true id={iso}");
-        until("the ISO is ready", || self.send(&ready).get("iso").map(drop));
+        eventually("the ISO is ready", || self.send(&ready).get("iso").map(drop));
         iso
     }
 

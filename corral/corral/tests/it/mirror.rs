@@ -11,9 +11,10 @@ use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use zabra_client::Client;
 use zabra_embedded::blocking::Server;
+use zabra_testkit::eventually;
 
 use crate::cloud::{Cloud, corral};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 /// The digest identity of the user `ann` with the password `pw`.
 const ANN: &str = "digest:ann:RYbu6l5aZwqon8VWmkcGvezdzfc=";
@@ -77,7 +78,7 @@ impl Site {
     }
 
     fn until_has(&self, path: &str, part: &str) -> String {
-        until(&format!("{path} has {part}"), || self.read(path).filter(|data| data.contains(part)))
+        eventually(&format!("{path} has {part}"), || self.read(path).filter(|data| data.contains(part)))
     }
 
     /// Returns the data of a znode and all its descendants.
@@ -139,7 +140,7 @@ fn corral_is_mirrored_and_accepts_a_setting_from_a_znode() {
     cloud.run_ok(&["lb", "rm", "front"]);
     cloud.run_ok(&["rm", "web"]);
     let is_gone = || ["/vms", "/services", "/balancers"].iter().all(|kind| site.children(kind).is_empty());
-    until("the standby has removed the VM", || is_gone().then_some(()));
+    eventually("the standby has removed the VM", || is_gone().then_some(()));
 }
 
 #[test]

@@ -9,13 +9,13 @@ use std::process::{Child, Command, Stdio};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
-use zabra_testkit::{free_port, free_ports};
+use zabra_testkit::{eventually, free_port, free_ports};
 use zabra_tls::rustls::{ClientConnection, StreamOwned};
 use zabra_tls::{TlsContext, TlsOptions};
 
 use crate::cloud::Cloud;
 use crate::encryption::{connect, pem};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 const CLOUD_KEY: &str = "ec01ec0189ab4def0123456789abcdef0123456789ab4def0123456789abcdef";
 
@@ -124,7 +124,7 @@ fn hosts_are_scraped_and_measured_without_writes_and_only_by_those_who_may() {
     let site = Site::start();
     let Site { admin, ada, .. } = &site;
     site.back_up_web();
-    let history = until("both VMs have a history", || {
+    let history = eventually("both VMs have a history", || {
         let rows = admin.send("listVirtualMachinesUsageHistory")["virtualmachine"].take();
         (0..2).all(|row| rows[row]["stats"][0].is_object()).then_some(rows)
     });
@@ -134,7 +134,7 @@ fn hosts_are_scraped_and_measured_without_writes_and_only_by_those_who_may() {
     let store = runtime.block_on(connect(&site.data.path().join("first"), &site.ensemble, CLOUD_KEY));
     let next_zxid = || runtime.block_on(async { store.client().set("/", &b""[..]).await.unwrap().mzxid });
     // The writes of the setup end at some point, whereas those of measuring would recur.
-    let (metrics, top, hosts) = until("a round of measuring writes nothing", || {
+    let (metrics, top, hosts) = eventually("a round of measuring writes nothing", || {
         let before = next_zxid();
         let (metrics, top) = (site.scrape().concat(), json(&admin.run(&["top", "--json"]).stdout));
         let hosts = admin.send("listHostsUsageHistory")["host"].take();
@@ -234,7 +234,7 @@ fn prometheus_accepts_the_files_finds_all_hosts_and_fills_the_dashboard() {
             agent.post(format!("http://{address}/api/v1/query")).send_form([("query", query)]).ok()?;
         json(&response.body_mut().read_to_vec().ok()?)["data"]["result"].as_array().map(Vec::len)
     };
-    until("both hosts are scraped", || (series("up == 1") == Some(2)).then_some(()));
+    eventually("both hosts are scraped", || (series("up == 1") == Some(2)).then_some(()));
 
     let dashboard = json(&fs::read(site.file("corral-dashboard.json")).unwrap());
     for panel in dashboard["panels"].as_array().unwrap() {
@@ -246,12 +246,12 @@ fn prometheus_accepts_the_files_finds_all_hosts_and_fills_the_dashboard() {
                 .fold(text(&target["expr"]).to_owned(), |it, (name, value)| it.replace(name, value));
             // A simulated host has no HAProxy.
             let needed = usize::from(!text(&panel["title"]).starts_with("HAProxy"));
-            until(&query, || series(&query).filter(|&found| found >= needed));
+            eventually(&query, || series(&query).filter(|&found| found >= needed));
         }
     }
 
     site.second = None;
     for alert in ["CorralScrapeFailing", "CorralHostDown"] {
-        until(alert, || (series(&format!("ALERTS{{alertname='{alert}'}}")) == Some(1)).then_some(()));
+        eventually(alert, || (series(&format!("ALERTS{{alertname='{alert}'}}")) == Some(1)).then_some(()));
     }
 }

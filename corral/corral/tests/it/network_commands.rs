@@ -1,9 +1,9 @@
 //! The `net`, `ip`, `rule`, `lb`, `sg`, `vpc` and `acl` commands. The tutorials cover their most common uses.
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
-use crate::user::until;
 
 fn rows(cloud: &Cloud, noun: &str) -> Vec<Value> {
     serde_json::from_str(&cloud.line_ok(&format!("{noun} ls --json"))).unwrap()
@@ -104,7 +104,7 @@ fn why_explains_the_network_restrictions_of_a_vm() {
     cloud.line_ok("set security.profile strict --yes");
     let parts =
         ["cannot reach the hosts", "for 192.0.2.5:443/tcp", "only from its own account", "web or web.admin"];
-    until("the restrictions are explained", || {
+    eventually("the restrictions are explained", || {
         let why = cloud.line_ok("why web");
         parts.iter().all(|part| why.contains(part)).then_some(())
     });

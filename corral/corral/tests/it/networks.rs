@@ -4,9 +4,10 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::{Cloud, corral};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 const CLOSED_EGRESS: &str = "00000000-0000-4000-8000-000000000101";
 const OPEN_EGRESS: &str = "00000000-0000-4000-8000-000000000102";
@@ -207,7 +208,7 @@ fn conflicting_rules_are_rejected_and_releasing_an_address_deletes_its_rules() {
     // The controller deletes this rule together with its VM, which must free the port.
     admin.send(&format!("{forward} protocol=tcp publicport=22 privateport=22"));
     admin.send(&format!("destroyVirtualMachine id={vm} expunge=true"));
-    until("the rule is deleted", || (admin.count("listPortForwardingRules") == 0).then_some(()));
+    eventually("the rule is deleted", || (admin.count("listPortForwardingRules") == 0).then_some(()));
     assert_eq!(admin.count("listFirewallRules"), 1);
     admin.send(&format!("{balance} publicport=22"));
     admin.send(&format!("disassociateIpAddress id={address}"));
@@ -333,7 +334,9 @@ fn public_addresses_are_allocated_from_configured_ip_ranges_when_an_uplink_is_se
     admin.refused("updateConfiguration name=network.uplink value=", 431, "in use");
 
     admin.send("disassociateIpAddress ipaddress=203.0.113.11");
-    until("the address is free", || (admin.count("listPublicIpAddresses state=Free") == 2).then_some(()));
+    eventually("the address is free", || {
+        (admin.count("listPublicIpAddresses state=Free") == 2).then_some(())
+    });
     admin.send(&format!("deleteVlanIpRange id={range}"));
     assert_eq!(admin.send("updateConfiguration name=network.uplink value=")["configuration"]["value"], "");
 }
@@ -578,7 +581,7 @@ fn only_one_of_many_concurrent_conflicting_rules_is_created() {
     let servers = clouds.each_ref().map(User::admin);
     let address = id(&servers[0].send("associateIpAddress")["ipaddress"]);
     let allocated = || servers[1].count("listPublicIpAddresses") == 1;
-    until("both servers know the address", || allocated().then_some(()));
+    eventually("both servers know the address", || allocated().then_some(()));
 
     // Four requests compete for each port, two on each server.
     let created = std::thread::scope(|scope| {
@@ -674,7 +677,9 @@ fn api_returns_the_responses_that_terraform_and_kubernetes_providers_rely_on() {
     let ip = text(&first["ipaddress"]);
     assert_eq!(admin.count(&format!("{free} ipaddress={ip}")), 1);
     admin.deploy_in(&format!("iptonetworklist[0].networkid={shared} iptonetworklist[0].ip={ip}"));
-    until("the address is taken", || (admin.count(&format!("{free} ipaddress={ip}")) == 0).then_some(()));
+    eventually("the address is taken", || {
+        (admin.count(&format!("{free} ipaddress={ip}")) == 0).then_some(())
+    });
 }
 
 #[test]
@@ -703,12 +708,12 @@ fn account_can_forward_only_a_limited_number_of_ports_to_different_port_numbers(
 fn only_root_administrators_see_why_a_network_job_failed() {
     let (_cloud, admin, _data) = start();
     let ada = admin.create_account("ada");
-    let host = until("the host is listed", || admin.send("listHosts")["host"].get(0).map(id));
+    let host = eventually("the host is listed", || admin.send("listHosts")["host"].get(0).map(id));
     admin.send(&format!("prepareHostForMaintenance id={host}"));
     let network = ada.create_network("name=app");
     let job = ada.call("restartNetwork", &[("id", &network)]).unwrap()["jobid"].clone();
     for (user, sees_reason) in [(&ada, false), (&admin, true)] {
-        let failure = until("the job fails", || {
+        let failure = eventually("the job fails", || {
             let answer = user.call("queryAsyncJobResult", &[("jobid", text(&job))]).unwrap();
             answer["jobresult"]["errortext"].as_str().map(str::to_owned)
         });
@@ -772,7 +777,7 @@ fn secondary_addresses_are_added_used_moved_and_released() {
     assert_eq!(admin.count("listEvents type=NIC.SECONDARY.IP.ASSIGN"), 2);
 
     // The API's cache can have a job's result before the address records. Until then, the controller refuses.
-    until("the API refuses the address", || {
+    eventually("the API refuses the address", || {
         let error = cloud.line_err("net add-ip one 10.9.0.4");
         assert!(error.contains("in use") || error.contains("not a free address"), "{error}");
         error.contains("in use").then_some(())

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::KEY;
 use crate::cloud::Cloud;
@@ -225,7 +226,7 @@ fn every_cloudstack_list_filter_is_applied_or_rejected() {
             "listZones" => (&newcomer, vec![]),
             _ => (&admin, vec![]),
         };
-        crate::user::until(command, || has_rows(&user.ok(command, &base)).then_some(()));
+        eventually(command, || has_rows(&user.ok(command, &base)).then_some(()));
         for (name, kind) in parameters.into_iter().filter(|(name, _)| !NOT_FILTERS.contains(name)) {
             // CloudStack ignores this filter too.
             if name == "forvirtualnetwork" && command.starts_with("listVirtualMachines") {

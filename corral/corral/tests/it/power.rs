@@ -5,10 +5,9 @@ use std::net::UdpSocket;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use zabra_testkit::free_ports;
+use zabra_testkit::{eventually, free_ports};
 
 use crate::cloud::Cloud;
 
@@ -38,14 +37,6 @@ case "$1 $2" in
     echo "$3" > power ;;
 esac
 "#;
-
-fn until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(90);
-    while !is_true() {
-        assert!(Instant::now() < deadline, "timed out until {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
-}
 
 /// A cloud whose first process has no agent.
 struct Site {
@@ -110,7 +101,7 @@ fn describe(cloud: &Cloud, host: &str) -> Value {
 }
 
 fn await_ha_state(cloud: &Cloud, host: &str, state: &str) {
-    until(state, || describe(cloud, host)["hostha"]["hastate"] == state);
+    eventually(state, || describe(cloud, host)["hostha"]["hastate"] == state);
 }
 
 #[test]
@@ -180,7 +171,9 @@ impl Simulator {
         let child = command.stdin(Stdio::null()).spawn();
         let simulator = Self(child.expect("ipmi_sim should be installed (package openipmi)"));
         let socket = format!("0100007F:{port:04X}");
-        until("the simulator listens", || fs::read_to_string("/proc/net/udp").unwrap().contains(&socket));
+        eventually("the simulator listens", || {
+            fs::read_to_string("/proc/net/udp").unwrap().contains(&socket)
+        });
         (simulator, port)
     }
 
@@ -232,7 +225,7 @@ fn frozen_host_is_powered_off_through_ipmi_although_its_bmc_first_hangs_and_then
     bmc.signal("STOP");
     site.write("pid", &frozen.pid().to_string());
     frozen.pause();
-    until("the VM has failed over", || {
+    eventually("the VM has failed over", || {
         let vm = &cloud.api(&["listVirtualMachines"])["virtualmachine"][0];
         vm["state"] == "Running" && vm["hostid"] == site.host_id("spare")
     });
@@ -241,10 +234,10 @@ fn frozen_host_is_powered_off_through_ipmi_although_its_bmc_first_hangs_and_then
     assert!(why().contains("did not answer within 3 seconds"), "{}", why());
 
     bmc.signal("CONT");
-    until("the BMC is found to stay on", || why().contains("still reports the power as on"));
+    eventually("the BMC is found to stay on", || why().contains("still reports the power as on"));
     assert_eq!(describe(&cloud, host)["hostha"]["hastate"], "Fencing");
 
-    until("the alert is raised", || cloud.line_ok("alerts").contains("power-fencing"));
+    eventually("the alert is raised", || cloud.line_ok("alerts").contains("power-fencing"));
 
     fs::remove_file(site.file("stuck")).unwrap();
     await_ha_state(&cloud, host, "Fenced");

@@ -1,11 +1,12 @@
 //! Tests of projects: their life cycle, members, quotas and events. `sharing.rs` tests the isolation of their resources.
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::KEY;
 use crate::cloud::{Cloud, corral};
 use crate::networks::{id, split};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 const ROOT: &str = "00000000-0000-4000-8000-000000000001";
 
@@ -41,7 +42,7 @@ fn suspended_project_stops_its_vms_and_stays_suspended_after_a_restart() {
     let root =
         id(&admin.send(&format!("listVolumes projectid={project} virtualmachineid={vm}"))["volume"][0]);
     assert_eq!(admin.send(&format!("suspendProject id={project}"))["project"]["state"], "Suspended");
-    until("the project's VMs have stopped", || {
+    eventually("the project's VMs have stopped", || {
         (admin.count(&format!("listVirtualMachines projectid={project} state=Stopped")) == 2).then_some(())
     });
     assert_eq!(admin.count(&format!("listVirtualMachines id={own} state=Running")), 1);
@@ -337,7 +338,7 @@ fn conflicting_requests_to_two_api_servers_have_one_winner() {
     let [first, second] = hosts.each_ref().map(User::admin);
     let created = |name: &str| {
         let find = |user: &User| Some(id(user.send(&format!("listProjects name={name}"))["project"].get(0)?));
-        until("both servers have the project", || find(&first).and(find(&second)))
+        eventually("both servers have the project", || find(&first).and(find(&second)))
     };
     let deploy = first.deploy_line();
     for round in 0..10 {

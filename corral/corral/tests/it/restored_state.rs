@@ -4,8 +4,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use zabra_testkit::eventually;
+
 use crate::cloud::Cloud;
-use crate::user::until;
 
 #[track_caller]
 fn assert_founds_no_cloud(data: &Path, options: &[&str]) {
@@ -22,7 +23,7 @@ fn host_that_has_lost_the_cluster_state_founds_no_empty_cloud() {
     let cloud = Cloud::start(&data);
     cloud.line_ok("run hello --name db");
     assert!(cloud.end("TERM"));
-    fs::rename(data.join("records/version-2"), &backup).unwrap();
+    zabra_system::file::rename(data.join("records/version-2"), &backup).unwrap();
     fs::remove_dir_all(data.join("records")).unwrap();
 
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -35,7 +36,7 @@ fn host_that_has_lost_the_cluster_state_founds_no_empty_cloud() {
     assert_founds_no_cloud(&data, &[&["--ensemble", &empty.connect_string()], &networked[..]].concat());
 
     fs::create_dir_all(data.join("records")).unwrap();
-    fs::rename(&backup, data.join("records/version-2")).unwrap();
+    zabra_system::file::rename(&backup, data.join("records/version-2")).unwrap();
     assert!(Cloud::start(&data).line_ok("ls").contains("Running"));
 }
 
@@ -78,18 +79,20 @@ fn vm_does_not_start_on_a_disk_that_was_replaced_after_the_backup() {
     shell("rm -r records && mv backup records");
 
     let [cloud, _host, _pool] = start_all();
-    let why = until("Corral has decided", || {
+    let why = eventually("Corral has decided", || {
         let why = cloud.line_ok("why db");
         (why.contains("is stopped") || why.contains("Restarted")).then_some(why)
     });
     assert!(why.contains("is stopped") && why.contains(&format!("corral volume adopt {id} {new}")), "{why}");
     assert!(cloud.line_err("start db").contains("corral volume adopt"));
-    until("an alert names the volume", || cloud.line_ok("alerts").contains("disk-conflict").then_some(()));
+    eventually("an alert names the volume", || {
+        cloud.line_ok("alerts").contains("disk-conflict").then_some(())
+    });
 
     cloud.line_ok(&format!("volume adopt db {new}"));
     cloud.line_ok("start db");
     assert_eq!(volume(&cloud)["path"], *new);
-    until("the old disk and its record are gone", || {
+    eventually("the old disk and its record are gone", || {
         let switches = fs::read_to_string(home.path().join("host/switches.json")).unwrap();
         (switches == "{}" && !home.path().join(format!("pool/volumes/{old}.qcow2")).exists()).then_some(())
     });

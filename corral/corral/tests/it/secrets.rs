@@ -7,11 +7,10 @@ use std::time::{Duration, Instant};
 
 use corral_store::Store;
 use serde_json::Value;
-use zabra_testkit::free_ports;
+use zabra_testkit::{eventually, free_ports};
 
 use crate::cloud::Cloud;
 use crate::encryption::connect;
-use crate::user::until;
 
 const KEY: &str = "the key of this test";
 
@@ -52,7 +51,7 @@ impl Stored {
         let template = ["name=private", "displaytext=a", "format=QCOW2", "hypervisor=KVM"];
         cloud.api(&[&["registerTemplate", &zone, &format!("url={url}")], &template[..]].concat());
 
-        let hello = until("the template hello is ready", || {
+        let hello = eventually("the template hello is ready", || {
             let ready = cloud.api(&["listTemplates", "templatefilter=all", "name=hello", "isready=true"]);
             ready["template"][0]["id"].as_str().map(|id| format!("templateid={id}"))
         });

@@ -5,10 +5,11 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 use zabra_client::{Acl, AddWatchMode, Client, ClientBuilder, Perms, Tls, TlsOptions};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::encryption::pem;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 const PASSWORD: &str = "a-password-for-readers";
 
@@ -27,7 +28,9 @@ fn settings_are_scoped_recorded_obeyed_and_published() {
 
     scopes_inherit_and_reset(&cloud, &admin, &host);
     cloud.line_ok(&format!("set log.level info --host {host}"));
-    until("the host logs more", || fs::read_to_string(&log).unwrap().contains("is now info").then_some(()));
+    eventually("the host logs more", || {
+        fs::read_to_string(&log).unwrap().contains("is now info").then_some(())
+    });
     outside_client_can_only_read(&admin, &data, &server, &host);
     outside_client_resumes_only_its_own_session(&data, &server);
     logins_are_throttled(&admin);
@@ -136,11 +139,11 @@ fn outside_client_can_only_read(admin: &User, data: &Path, server: &str, host: &
     let (reader, strategy) = (connect(PASSWORD), "/corral/settings/cloud/placement.strategy");
     assert!(get(&reader, strategy).unwrap_err().is_no_auth());
     admin.send(&format!("updateConfiguration name=settings.reader.password value={PASSWORD}"));
-    assert_eq!(until("the reader has access", || get(&reader, strategy).ok()), "spread");
+    assert_eq!(eventually("the reader has access", || get(&reader, strategy).ok()), "spread");
     let mut watcher =
         runtime.block_on(async { reader.add_watch("/", AddWatchMode::PersistentRecursive).await }).unwrap();
     admin.send("updateConfiguration name=placement.strategy value=pack");
-    until("the change is published", || get(&reader, strategy).ok().filter(|value| value == "pack"));
+    eventually("the change is published", || get(&reader, strategy).ok().filter(|value| value == "pack"));
     // The command also wrote the zone's record and the history, which a reader must not notice.
     let events: Vec<_> =
         std::iter::from_fn(|| watcher.try_next()).map(|event| format!("{event:?}")).collect();
@@ -168,7 +171,7 @@ fn outside_client_can_only_read(admin: &User, data: &Path, server: &str, host: &
         }
     });
     admin.send("resetConfiguration name=settings.reader.password");
-    until("the access ends", || get(&reader, strategy).err().filter(zabra_client::Error::is_no_auth));
+    eventually("the access ends", || get(&reader, strategy).err().filter(zabra_client::Error::is_no_auth));
 }
 
 fn logins_are_throttled(admin: &User) {

@@ -5,10 +5,11 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::networks::{id, split};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 impl User {
     /// Creates an account with further parameters, such as its role, and returns a client for its user.
@@ -230,7 +231,7 @@ fn check_events(cloud: &Cloud, admin: &User, ada: &User, vm: &str) {
     let login =
         |password| ada.call("login", &[("username", "ada"), ("domain", "acme/web"), ("password", password)]);
     assert!(login("wrong").is_err() && login("wrong").is_err() && login("s3cret-ada").is_ok());
-    until("the failed login is logged", || {
+    eventually("the failed login is logged", || {
         (ada.count("listEvents type=USER.LOGIN level=WARN") > 0).then_some(())
     });
     admin.send(&format!("createTags resourceids={vm} resourcetype=UserVm tags[0].a=b"));
@@ -288,16 +289,16 @@ fn quota_holds_under_concurrent_requests_to_several_api_servers() {
         admin.send(&format!("updateResourceLimit domainid={acme} resourcetype=0 max={limit}"));
         for host in &hosts {
             let shown = || User::admin(host).call("listResourceLimits", &[("domainid", &acme)]).ok();
-            until("each server has the limit", || {
+            eventually("each server has the limit", || {
                 (shown()?["resourcelimit"][0]["max"] == limit).then_some(())
             });
         }
         assert_eq!(race(&servers, &deploy, 60).len() as u64, limit - before);
-        until("the VMs are listed", || {
+        eventually("the VMs are listed", || {
             (admin.count("listVirtualMachines listall=true") == limit).then_some(())
         });
     }
-    until("each VM has one event", || {
+    eventually("each VM has one event", || {
         (admin.count("listEvents type=VM.CREATE listall=true") == 76).then_some(())
     });
 }

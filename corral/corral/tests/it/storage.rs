@@ -6,11 +6,12 @@ use std::net::TcpListener;
 use std::process::Command;
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::clients;
 use crate::cloud::{Cloud, corral};
 use crate::networks::{id, split};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 /// A cephx key that belongs to no Ceph cluster, in the URL-safe alphabet.
 const CEPH_KEY: &str = "AQAAAAAAAAAAABAA-_-_NoRealCephKeyAAAAA==";
@@ -34,7 +35,7 @@ impl User {
 
     fn finished_job(&self, answer: &Value) -> Value {
         let query = || self.call("queryAsyncJobResult", &[("jobid", text(&answer["jobid"]))]).unwrap();
-        until("the job ends", || Some(query()).filter(|job| job["jobstatus"] != 0))
+        eventually("the job ends", || Some(query()).filter(|job| job["jobstatus"] != 0))
     }
 
     fn disk_offering(&self, name: &str) -> String {
@@ -249,7 +250,7 @@ fn vm_snapshots_and_policies_can_be_created_listed_and_deleted() {
     admin.send(&format!("{create} schedule=0:2:1 maxsnaps=1 timezone=UTC"));
     let policy =
         id(&admin.send(&format!("{create} schedule=05:03:1 maxsnaps=2 timezone=UTC"))["snapshotpolicy"]);
-    let listed = until("the next time is known", || {
+    let listed = eventually("the next time is known", || {
         Some(admin.send("listSnapshotPolicies"))
             .filter(|it| it["snapshotpolicy"][0]["corralnext"].is_string())
     });
@@ -340,7 +341,7 @@ fn offerings_choose_pools_and_a_pool_is_removed_only_when_empty() {
 
     let volume = admin.create_volume(&format!("storageid={fast} virtualmachineid={}", local.0));
     admin.fails(&format!("resizeVolume id={volume} size=4"), "fast");
-    until("only the volume is left", || (pool()["disksizeallocated"] == GIB).then_some(()));
+    eventually("only the volume is left", || (pool()["disksizeallocated"] == GIB).then_some(()));
     assert_eq!(admin.count("listCapacity type=3"), 1);
     let delete = format!("deleteStoragePool id={fast}");
     admin.refused(&delete, 431, "not in maintenance");
@@ -357,7 +358,7 @@ fn offerings_choose_pools_and_a_pool_is_removed_only_when_empty() {
     assert_eq!(admin.send(&format!("{migrate} livemigrate=true"))["volume"]["storage"], "slow");
     let event = &admin.send("listEvents type=VOLUME.MIGRATE")["event"][0];
     assert!(!text(&event["description"]).contains("slow"), "the volume's owner can read {event}");
-    until("the old disk is deleted", || admin.call("deleteStoragePool", &[("id", &fast)]).ok());
+    eventually("the old disk is deleted", || admin.call("deleteStoragePool", &[("id", &fast)]).ok());
     assert_eq!(admin.count("listStoragePools"), 1);
     admin.create_pool("fast", "");
 }
@@ -525,7 +526,7 @@ fn cloud_of_an_earlier_release_refuses_storage_commands_until_they_are_turned_on
     assert_eq!(admin.count("listDiskOfferings"), 0);
 
     let switch = [("name", "storage.volumes"), ("value", "true")];
-    until("the host has reported its features", || admin.call("updateConfiguration", &switch).ok());
+    eventually("the host has reported its features", || admin.call("updateConfiguration", &switch).ok());
     assert_eq!(admin.ok("updateConfiguration", &switch)["configuration"]["value"], "true");
     assert_eq!(admin.count("listDiskOfferings"), 4);
     admin.create_volume("");
@@ -557,7 +558,7 @@ fn vm_migrates_with_its_local_volumes_and_a_host_with_volumes_is_removed_only_by
     let vm = id(&admin.deploy(&[]));
     let volume = admin.create_volume(&format!("virtualmachineid={vm}"));
     let second = start(1, "agent");
-    let host = until("the second host is suitable", || {
+    let host = eventually("the second host is suitable", || {
         let hosts = admin.send(&format!("findHostsForMigration virtualmachineid={vm}"));
         Some(hosts["host"][0].clone()).filter(|host| host["suitableformigration"] == true)
     });
@@ -572,7 +573,9 @@ fn vm_migrates_with_its_local_volumes_and_a_host_with_volumes_is_removed_only_by
 
     admin.send(&format!("destroyVirtualMachine id={vm} expunge=true"));
     assert!(second.end("TERM"));
-    until("the host is disconnected", || (admin.count("listHosts state=Disconnected") == 1).then_some(()));
+    eventually("the host is disconnected", || {
+        (admin.count("listHosts state=Disconnected") == 1).then_some(())
+    });
     admin.refused(&format!("deleteHost id={host}"), 530, "still stores volumes");
     admin.send(&format!("deleteHost id={host} forced=true"));
     assert!(text(&admin.volume(&volume)["corralreason"]).contains("was removed"));

@@ -3,6 +3,7 @@
 use std::fs;
 
 use serde_json::Value;
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 
@@ -110,7 +111,7 @@ fn ceph_pool_with_only_a_replaced_disk_keeps_its_url() {
     {
         cloud.line_ok(line);
     }
-    let id = crate::user::until("only the replaced disk is left", || {
+    let id = eventually("only the replaced disk is left", || {
         let pool = rows(&cloud, "pool ls").into_iter().find(|it| it["name"] == "one")?;
         (pool["disksizeallocated"] == 0).then(|| pool["id"].as_str().unwrap().to_owned())
     });

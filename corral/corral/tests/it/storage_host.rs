@@ -11,9 +11,9 @@ use corral_model::{
 };
 use corral_store::Store;
 use serde_json::json;
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
-use crate::user::until;
 
 const KEY: &str = "of this test";
 const DISK: DiskId = DiskId::from_bytes([7; 16]);
@@ -112,12 +112,12 @@ impl StorageHost {
     }
 
     fn await_export(&self, promise: WriteGrant) {
-        until("the disk is exported", || self.is_exported(promise).then_some(()));
+        eventually("the disk is exported", || self.is_exported(promise).then_some(()));
     }
 
     fn kill_daemon(&self) {
         kill_daemon(&self.data());
-        until("the daemon has ended", || {
+        eventually("the daemon has ended", || {
             let is_gone = std::net::TcpStream::connect(("127.0.0.1", self.port + 3)).is_err();
             (is_gone || self.data().join("exports.pid").exists()).then_some(())
         });
@@ -195,7 +195,7 @@ fn lost_export_of_an_earlier_release_is_not_opened_again_for_the_same_guest() {
     let _cloud = host.start();
     host.request(grant(1));
     let is_settled = |it: &VolumeReport| it.state == VolumeState::Open || it.promise.host.is_none();
-    let report = until("the storage host has decided", || host.report().filter(is_settled));
+    let report = eventually("the storage host has decided", || host.report().filter(is_settled));
     assert_eq!((report.promise.host, report.state), (None, VolumeState::Closed));
     assert!(!host.is_exported(grant(1)));
 
@@ -212,7 +212,7 @@ fn lost_write_back_export_is_not_opened_again_for_the_same_guest() {
     let _cloud = host.start();
     let await_revocation = |epoch| {
         let revoked = WriteGrant { host: None, ..grant(epoch) };
-        until("the grant is revoked", || host.report().filter(|it| it.promise == revoked));
+        eventually("the grant is revoked", || host.report().filter(|it| it.promise == revoked));
         assert!(!host.is_exported(grant(epoch)));
     };
     host.request_with(json!({ "promise": grant(1), "write_back": 1 }));
@@ -240,7 +240,7 @@ fn lost_write_back_export_is_not_opened_again_for_the_same_guest() {
     host.request_with(json!({ "promise": grant(2), "beside": grant(3), "write_back": 3 }));
     host.await_export(grant(3));
     host.request_with(json!({ "promise": grant(3), "write_back": 3 }));
-    until("the handover is complete", || host.report().filter(|it| it.promise == grant(3)));
+    eventually("the handover is complete", || host.report().filter(|it| it.promise == grant(3)));
     host.kill_daemon();
     host.request(grant(3));
     await_revocation(3);
@@ -268,7 +268,7 @@ fn daemon_of_a_replaced_data_directory_is_ended_once_it_has_no_clients() {
 
     let _cloud = host.start();
     let advice = format!("`kill {}`", fs::read_to_string(aside.0.join("exports.pid")).unwrap().trim());
-    until("the log names the process", || {
+    eventually("the log names the process", || {
         fs::read_to_string(host.home.path().join("log")).unwrap().contains(&advice).then_some(())
     });
     assert!(guest.run("write -P 2 0 512").contains("wrote"));
@@ -296,14 +296,14 @@ impl StorageHost {
 
     /// Waits for the token of a grant, and returns the URL with it.
     fn secret_url(&self, promise: WriteGrant) -> String {
-        let token = until("the storage host has published a token", || {
+        let token = eventually("the storage host has published a token", || {
             self.with_store(async |store, zone, pool| {
                 let records = store.read([path::excerpt(zone, promise.host?, pool)]).await.unwrap();
                 records.pools.status(pool)?.tokens.get(&format!("{DISK}@{promise}")).cloned()
             })
         });
         let url = format!("{}.{token}", self.url(promise));
-        until("the disk is exported", || opens(&url).then_some(()));
+        eventually("the disk is exported", || opens(&url).then_some(()));
         url
     }
 
@@ -338,7 +338,7 @@ fn export_needs_its_token_from_the_next_start_on_an_upgraded_host() {
     let arrived = host.secret_url(grant(3));
     assert!(!host.is_exported(grant(3)) && url[url.len() - 32..] != arrived[arrived.len() - 32..]);
     host.request(grant(3));
-    until("the first token has expired", || (!opens(&url)).then_some(()));
+    eventually("the first token has expired", || (!opens(&url)).then_some(()));
     host.kill_daemon();
     assert_eq!(host.secret_url(grant(3)), arrived);
 
@@ -369,12 +369,12 @@ fn daemon_of_an_earlier_release_serves_its_guests_and_is_replaced_once_it_is_idl
     let _cloud = host.start();
     host.announce(true);
     host.request(promise);
-    until("the export is reported", || host.report().filter(|it| it.state == VolumeState::Open));
+    eventually("the export is reported", || host.report().filter(|it| it.state == VolumeState::Open));
     assert!(guest.run("write -f -P 1 0 512").contains("wrote") && host.lists_exports());
 
     drop(guest);
     host.request(WriteGrant { host: None, ..promise });
-    until("the export is closed", || host.report().filter(|it| it.state == VolumeState::Closed));
+    eventually("the export is closed", || host.report().filter(|it| it.state == VolumeState::Closed));
     host.request(grant(2));
     assert!(Guest::open(&host.secret_url(grant(2))).run("read -P 1 0 512").contains("read 512/512"));
     assert!(!host.lists_exports());

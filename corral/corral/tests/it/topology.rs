@@ -1,6 +1,7 @@
 //! Tests of the zone, pods, clusters and the hosts in them.
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::clients::play;
 use crate::cloud::Cloud;
@@ -34,7 +35,7 @@ fn pods_and_clusters_group_hosts_and_decide_where_vms_start() {
     }
     let vm = id(&admin.deploy(&[("name", "web"), ("startvm", "false")]));
     let job = admin.call("startVirtualMachine", &[("id", &vm), ("clusterid", &fast)]).unwrap();
-    let failure = crate::user::until("the job fails", || {
+    let failure = eventually("the job fails", || {
         let job = admin.call("queryAsyncJobResult", &[("jobid", text(&job["jobid"]))]).unwrap();
         job["jobresult"]["errortext"].as_str().map(str::to_owned)
     });

@@ -5,10 +5,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 
 use corral_model::{Resource as _, UefiStore, path};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::networks::id;
-use crate::user::{User, until};
+use crate::user::User;
 
 const KEY: &str = "of this test";
 
@@ -84,10 +85,10 @@ fn variables_survive_restarts_and_a_failover_until_they_are_reset() {
     };
     let send = |command: &str| admin.send(&format!("{command} id={vm}"));
 
-    until("the defaults are saved", || hosts.saved_version(&vm));
+    eventually("the defaults are saved", || hosts.saved_version(&vm));
     set("a", 1);
     send("stopVirtualMachine");
-    until("the file is deleted", || (!hosts.file("a", &vm).exists()).then_some(()));
+    eventually("the file is deleted", || (!hosts.file("a", &vm).exists()).then_some(()));
     send("startVirtualMachine");
     assert_eq!(get("a"), 1);
     set("a", 2);
@@ -98,13 +99,13 @@ fn variables_survive_restarts_and_a_failover_until_they_are_reset() {
     let _second = hosts.start("b");
     let (version, lost) = (hosts.saved_version(&vm), host_of(&admin, &vm));
     set("a", 3);
-    until("the change is saved", || (hosts.saved_version(&vm) > version).then_some(()));
+    eventually("the change is saved", || (hosts.saved_version(&vm) > version).then_some(()));
     drop(first);
-    until("the VM fails over", || host_of(&admin, &vm).filter(|host| Some(host) != lost.as_ref()));
+    eventually("the VM fails over", || host_of(&admin, &vm).filter(|host| Some(host) != lost.as_ref()));
     assert_eq!(get("b"), 3);
     set("a", 7);
     let first = hosts.start("a");
-    until("the old instance has ended", || (!hosts.file("a", &vm).exists()).then_some(()));
+    eventually("the old instance has ended", || (!hosts.file("a", &vm).exists()).then_some(()));
     admin.send(&format!("prepareHostForMaintenance id={}", lost.unwrap()));
     send("rebootVirtualMachine");
     assert_eq!(get("b"), 3);
@@ -127,10 +128,10 @@ fn variables_survive_restarts_and_a_failover_until_they_are_reset() {
     admin.send(&format!("restoreVirtualMachine virtualmachineid={vm}"));
     assert_eq!(get("b"), DEFAULT);
 
-    until("the defaults are saved", || hosts.saved_version(&vm));
+    eventually("the defaults are saved", || hosts.saved_version(&vm));
     send("destroyVirtualMachine expunge=true");
-    until("the store is deleted", || hosts.saved_version(&vm).is_none().then_some(()));
-    until("the file is deleted", || (!hosts.file("b", &vm).exists()).then_some(()));
+    eventually("the store is deleted", || hosts.saved_version(&vm).is_none().then_some(()));
+    eventually("the file is deleted", || (!hosts.file("b", &vm).exists()).then_some(()));
 
     let bios = id(&admin.send(&format!("{deploy} startvm=false"))["virtualmachine"]);
     admin.refused(&format!("resetUefiVariablesForVirtualMachine id={bios}"), 431, "boots with a BIOS");

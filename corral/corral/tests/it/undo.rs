@@ -1,9 +1,10 @@
 //! `corral undo` and its API commands, on a simulated cloud.
 
 use serde_json::Value;
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 fn operations(cloud: &Cloud) -> Vec<Value> {
     serde_json::from_str(&cloud.line_ok("undo --list --json")).unwrap()
@@ -92,7 +93,7 @@ fn revert_of_a_vm_is_undone_and_only_by_its_owner() {
     cloud.line_ok("undo data --discard --yes");
     assert_eq!(operations(&cloud).len(), 1);
     cloud.line_ok("rm db");
-    until("only the data volume has a disk", || {
+    eventually("only the data volume has a disk", || {
         let files = std::fs::read_dir(data.path().join("disks")).unwrap().flatten();
         (files.filter(|it| it.path().is_file()).count() == 1).then_some(())
     });

@@ -4,22 +4,17 @@
 
 use std::fs::{self, File};
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use corral_model::{AccountId, Job, JobId, VmId, VolumeCommand, VolumeId, ZoneId, path};
 use corral_store::Store;
 use serde_json::{Value, json};
-use zabra_testkit::free_ports;
+use zabra_testkit::{free_ports, try_eventually};
 
 use crate::cloud::Cloud;
 use crate::encryption::{answers_plaintext, connect, plaintext_status};
 use crate::user::User;
 
 const KEY: &str = "the key of this test";
-
-/// How long the tests wait for each expected condition. It allows for a failover, which takes one session
-/// timeout (ten seconds).
-const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The log message that both the old and the new version print when they cannot decode a znode.
 const UNREADABLE: &str = "a record cannot be read";
@@ -125,16 +120,10 @@ impl TestCloud {
         self.with_store(async |store| store.client().set(path, record.to_string()).await.unwrap());
     }
 
-    fn until(&self, what: &str, mut is_true: impl FnMut() -> bool) {
-        let deadline = Instant::now() + TIMEOUT;
-        while !is_true() {
-            assert!(
-                Instant::now() < deadline,
-                "timed out until {what}\nold: {}\nnew: {}",
-                self.log(Old),
-                self.log(New)
-            );
-            std::thread::sleep(Duration::from_millis(100));
+    #[track_caller]
+    fn until(&self, what: &str, is_true: impl FnMut() -> bool) {
+        if let Err(message) = try_eventually(what, is_true) {
+            panic!("{message}\nold: {}\nnew: {}", self.log(Old), self.log(New));
         }
     }
 }

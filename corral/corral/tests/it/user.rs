@@ -2,9 +2,9 @@
 
 use std::path::Path;
 use std::process::Output;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use zabra_testkit::eventually;
 
 use crate::cloud::{Cloud, corral};
 
@@ -20,18 +20,6 @@ pub(crate) type Refusal = (u64, String);
 
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_else(|| panic!("{value} is not a string"))
-}
-
-/// Polls until `poll` returns `Some`.
-pub(crate) fn until<T>(what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(found) = poll() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 impl User {
@@ -79,7 +67,7 @@ impl User {
     pub(crate) fn ok(&self, command: &str, parameters: &[(&str, &str)]) -> Value {
         let answer = self.call(command, parameters).unwrap_or_else(|error| panic!("{command}: {error:?}"));
         let Some(id) = answer["jobid"].as_str() else { return answer };
-        let job = until("the job ends", || {
+        let job = eventually("the job ends", || {
             Some(self.call("queryAsyncJobResult", &[("jobid", id)]).unwrap())
                 .filter(|job| job["jobstatus"] != 0)
         });
@@ -98,7 +86,9 @@ impl User {
             ("serviceofferingid", id("listServiceOfferings", "serviceoffering", ("name", "tiny")).unwrap()),
             (
                 "templateid",
-                until("hello is ready", || id("listTemplates", "template", ("templatefilter", "executable"))),
+                eventually("hello is ready", || {
+                    id("listTemplates", "template", ("templatefilter", "executable"))
+                }),
             ),
         ]
     }
@@ -123,7 +113,7 @@ impl User {
         let made = self.ok("registerTemplate", &[&required[..], more].concat());
         let filters =
             [("templatefilter", "executable"), ("isready", "true"), ("id", text(&made["template"][0]["id"]))];
-        until("the template is ready", || self.ok("listTemplates", &filters)["template"].get(0).cloned())
+        eventually("the template is ready", || self.ok("listTemplates", &filters)["template"].get(0).cloned())
     }
 
     /// Runs the command line with this user's keys.

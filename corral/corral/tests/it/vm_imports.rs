@@ -6,9 +6,10 @@ use std::process::Stdio;
 
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::{Cloud, corral};
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 const VMWARE: &str = include_str!("../fixtures/import/vmware.ovf");
 
@@ -37,7 +38,7 @@ fn assert_nothing_is_left(cloud: &Cloud, data: &Path) {
         assert_eq!(cloud.api(&[command]), json!({}), "{command}");
     }
     let is_disk = |entry: &fs::DirEntry| entry.path().extension().is_some_and(|it| it == "qcow2");
-    until("the disks are deleted", || {
+    eventually("the disks are deleted", || {
         (!fs::read_dir(data.join("disks")).unwrap().flatten().any(|it| is_disk(&it))).then_some(())
     });
 }
@@ -117,7 +118,7 @@ fn interrupted_import_leaves_nothing_behind() {
         .spawn()
         .unwrap();
     let admin = User::admin(&cloud);
-    until("a data volume is being imported", || {
+    eventually("a data volume is being imported", || {
         admin.ok("listVolumes", &[("type", "DATADISK")])["count"].as_u64()
     });
     zabra_testkit::signal(import.id(), "INT").unwrap();

@@ -2,10 +2,9 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 
 use serde_json::Value;
-use zabra_testkit::free_ports;
+use zabra_testkit::{eventually, free_ports};
 
 use crate::cloud::{Cloud, corral};
 
@@ -60,7 +59,7 @@ impl Site {
     /// Waits until exactly the hosts `numbers` vote, and all of them are up.
     pub(crate) fn await_voters(&self, cloud: &Cloud, numbers: &[usize]) {
         let wanted: BTreeSet<_> = numbers.iter().map(|&number| (&*self.addresses[number], "Up")).collect();
-        until(cloud, |quorum| {
+        await_quorum(cloud, |quorum| {
             let voters = quorum["voter"].as_array().unwrap().iter();
             voters
                 .map(|it| (it["address"].as_str().unwrap(), it["state"].as_str().unwrap()))
@@ -75,21 +74,19 @@ impl Site {
 }
 
 /// Waits until the state of the voters satisfies `is_true`, and returns that state.
-fn until(cloud: &Cloud, mut is_true: impl FnMut(&Value) -> bool) -> Value {
-    let start = Instant::now();
-    loop {
+#[track_caller]
+fn await_quorum(cloud: &Cloud, mut is_true: impl FnMut(&Value) -> bool) -> Value {
+    eventually("the voters are as expected", || {
         let quorum: Value = serde_json::from_str(&cloud.line_ok("voters --json")).unwrap();
-        if is_true(&quorum) {
-            return quorum;
-        }
-        assert!(start.elapsed() < Duration::from_secs(60), "timed out at {quorum:#}");
-        std::thread::sleep(Duration::from_millis(400));
-    }
+        if is_true(&quorum) { Ok(quorum) } else { Err(format!("{quorum:#}")) }
+    })
 }
 
 /// Removes a lost host, as soon as its session has expired. Returns the command's stderr.
 fn remove(cloud: &Cloud, id: &str) -> String {
-    until(cloud, |_| cloud.api(&["listHosts", &format!("id={id}")])["host"][0]["state"] == "Disconnected");
+    await_quorum(cloud, |_| {
+        cloud.api(&["listHosts", &format!("id={id}")])["host"][0]["state"] == "Disconnected"
+    });
     let output = cloud.run(&["host", "rm", id]);
     let notice = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success(), "{notice}");
@@ -106,14 +103,14 @@ fn lost_founders_are_replaced_one_after_another_and_the_cloud_then_restarts_with
     let site = Site::new(6);
     let [first, second, third] = site.found();
     first.line_ok("size add before --cpus 1 --memory 1G");
-    until(&first, |_| {
+    await_quorum(&first, |_| {
         first.line_ok("voters").contains("3 of 3 voters are up, so the cloud tolerates 1 failure.")
     });
 
     drop(first);
     let notice = remove(&second, &site.id(0));
     assert!(notice.contains("2 of 3 voters are up, so the cloud stops if one more fails"), "{notice}");
-    until(&second, |quorum| {
+    await_quorum(&second, |quorum| {
         quorum["advice"].as_str().is_some_and(|it| it.contains("Add hosts with `--join"))
     });
     let fourth = site.spawn(3, "--join", &[0, 1, 2]).ready();
@@ -128,9 +125,9 @@ fn lost_founders_are_replaced_one_after_another_and_the_cloud_then_restarts_with
     let sixth = site.spawn(5, "--join", &[3]).ready();
     fifth.line_ok(&format!("set quorum.eligible false --host {}", site.id(2)));
     site.await_voters(&sixth, &[3, 4, 5]);
-    until(&third, |_| !site.has_copy(2));
+    await_quorum(&third, |_| !site.has_copy(2));
     third.line_ok("size add after --cpus 1 --memory 1G");
-    until(&sixth, |_| sixth.line_ok("events").matches("changed the voters").count() == 3);
+    await_quorum(&sixth, |_| sixth.line_ok("events").matches("changed the voters").count() == 3);
 
     // Each host restarts with its first command line, which may name only former voters.
     drop((third, fourth, fifth, sixth));
@@ -140,7 +137,7 @@ fn lost_founders_are_replaced_one_after_another_and_the_cloud_then_restarts_with
     let fifth = site.spawn(4, "--join", &[2]);
     let hosts = [second, third, fourth, fifth].map(Cloud::ready);
     assert!(hosts.iter().all(|host| sizes(host).contains("before") && sizes(host).contains("after")));
-    until(&hosts[0], |quorum| quorum["up"] == 2 && !site.has_copy(1) && !site.has_copy(2));
+    await_quorum(&hosts[0], |quorum| quorum["up"] == 2 && !site.has_copy(1) && !site.has_copy(2));
 }
 
 #[test]
@@ -158,12 +155,12 @@ fn voter_of_an_unencrypted_cloud_rejoins_without_its_data() {
     std::fs::remove_dir_all(site.directory(2)).unwrap();
     // The new server requires TLS until its host has read that the cloud is not encrypted.
     let third = site.spawn(2, "--join", &[0]).ready();
-    until(&third, |_| {
+    await_quorum(&third, |_| {
         std::net::TcpStream::connect(&site.addresses[2])
             .is_ok_and(|it| crate::encryption::status_over(it).contains("mode: follower"))
     });
     drop(second);
-    until(&third, |quorum| quorum["up"] == 2);
+    await_quorum(&third, |quorum| quorum["up"] == 2);
     third.line_ok("size add after --cpus 1 --memory 1G");
 }
 
@@ -179,13 +176,13 @@ fn standalone_cloud_grows_to_three_voters_and_survives_its_first_host() {
 
     let first = site.spawn(0, "--hosts", &[0]).ready();
     let [second, third] = [1, 2].map(|number| site.spawn(number, "--join", &[0])).map(Cloud::ready);
-    until(&first, |quorum| {
+    await_quorum(&first, |quorum| {
         quorum["advice"].as_str().is_some_and(|it| it.contains("corral set quorum.voters 3"))
     });
     first.line_ok("set quorum.voters 3");
     site.await_voters(&second, &[0, 1, 2]);
     drop(first);
-    until(&third, |quorum| quorum["up"] == 2 && quorum["tolerated"] == 0);
+    await_quorum(&third, |quorum| quorum["up"] == 2 && quorum["tolerated"] == 0);
     third.line_ok("size add after --cpus 1 --memory 1G");
     assert!(sizes(&third).contains("before"));
 
@@ -211,7 +208,7 @@ fn host_that_has_joined_founds_no_second_cloud_when_it_is_restarted_with_hosts()
     let first = site.spawn(0, "--hosts", &[0]).ready();
     let second = site.spawn(1, "--join", &[0]).ready();
     first.line_ok("size add before --cpus 1 --memory 1G");
-    until(&first, |_| site.directory(1).join("voters.json").exists());
+    await_quorum(&first, |_| site.directory(1).join("voters.json").exists());
     drop((first, second));
 
     let mut second = site.spawn(1, "--hosts", &[1]);
@@ -243,8 +240,8 @@ fn cloud_is_rebuilt_from_one_voter_and_old_voters_that_return_join_it() {
     drop((second, third));
     std::fs::remove_dir_all(site.directory(1)).unwrap();
     let second = site.spawn(1, "--hosts", &[0, 1, 2]);
-    until(&first, |_| first.line_err("voters recover").contains("nothing was changed"));
-    until(&first, |_| first.line_ok("voters").contains("cannot reach a quorum"));
+    await_quorum(&first, |_| first.line_err("voters recover").contains("nothing was changed"));
+    await_quorum(&first, |_| first.line_ok("voters").contains("cannot reach a quorum"));
     let quorum = &first.api(&["getQuorum"])["quorum"];
     assert!(quorum["up"] == 0 && quorum["tolerated"] == 0 && quorum["degraded"] == true, "{quorum}");
     assert!(quorum["voter"].as_array().unwrap().iter().all(|voter| voter["state"] == "Unknown"), "{quorum}");
@@ -252,13 +249,13 @@ fn cloud_is_rebuilt_from_one_voter_and_old_voters_that_return_join_it() {
     assert!(report.contains(&format!("{}  does not answer", site.addresses[2])), "{report}");
     let second = second.ready();
     second.line_ok("size add after --cpus 1 --memory 1G");
-    until(&second, |quorum| quorum["total"] == 1 && quorum["degraded"] == true);
+    await_quorum(&second, |quorum| quorum["total"] == 1 && quorum["degraded"] == true);
 
     let third = site.spawn(2, "--hosts", &[0, 1, 2]).ready();
     site.await_voters(&third, &[0, 1, 2]);
     assert!(site.directory(2).join("records/retired/version-2").exists());
     drop(first);
-    until(&third, |quorum| quorum["up"] == 2);
+    await_quorum(&third, |quorum| quorum["up"] == 2);
     assert!(sizes(&third).contains("before") && sizes(&third).contains("after"));
 }
 
@@ -268,13 +265,13 @@ fn majority_that_only_hung_yields_to_the_recovered_cloud() {
     let site = Site::new(3);
     let [first, second, third] = site.found();
     [&second, &third].into_iter().for_each(Cloud::pause);
-    until(&first, |_| first.run(&["voters", "recover", "--yes"]).status.success());
-    until(&first, |quorum| quorum["total"] == 1);
+    await_quorum(&first, |_| first.run(&["voters", "recover", "--yes"]).status.success());
+    await_quorum(&first, |quorum| quorum["total"] == 1);
     first.line_ok("size add after --cpus 1 --memory 1G");
     [&second, &third].into_iter().for_each(|host| host.signal("CONT"));
     site.await_voters(&first, &[0, 1, 2]);
     for host in [second, third] {
-        until(&host, |_| sizes(&host).contains("after"));
+        await_quorum(&host, |_| sizes(&host).contains("after"));
     }
 }
 
@@ -309,7 +306,9 @@ fn backup_on_hosts_that_had_only_joined_makes_one_cloud() {
     let first = site.spawn(0, "--hosts", &[0]).ready();
     let joined = [1, 2, 3].map(|number| site.spawn(number, "--join", &[0])).map(Cloud::ready);
     first.line_ok("size add before --cpus 1 --memory 1G");
-    until(&first, |_| [1, 2, 3].iter().all(|&number| site.directory(number).join("voters.json").exists()));
+    await_quorum(&first, |_| {
+        [1, 2, 3].iter().all(|&number| site.directory(number).join("voters.json").exists())
+    });
     drop(joined);
     assert!(first.end("INT"));
     for number in [1, 2, 3] {
@@ -328,6 +327,6 @@ fn backup_on_hosts_that_had_only_joined_makes_one_cloud() {
     assert!(third.end("INT"));
     let third = site.spawn(2, "--join", &[1]).ready();
     assert!(second.end("INT"));
-    until(&fourth, |quorum| quorum["up"] == 2);
+    await_quorum(&fourth, |quorum| quorum["up"] == 2);
     third.line_ok("size add after --cpus 1 --memory 1G");
 }

@@ -1,10 +1,11 @@
 //! Tests of VPCs, tiers and ACLs through the API.
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::networks::id;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 const TIER_OFFERING: &str = "00000000-0000-4000-8000-000000000103";
 
@@ -100,7 +101,7 @@ fn vpc_is_created_used_and_deleted() {
     admin.refused(&format!("deleteNetworkACLList id={acl}"), 536, "the tier web uses");
     admin.send(&format!("destroyVirtualMachine id={vm} expunge=true"));
     admin.send(&format!("deleteNetwork id={db}"));
-    until("the balancer of the deleted tier to go", || {
+    eventually("the balancer of the deleted tier to go", || {
         (admin.count("listLoadBalancerRules") == 0).then_some(())
     });
     let again = admin.create_tier(&vpc, "name=db gateway=10.30.9.1 netmask=255.255.255.0");

@@ -1,10 +1,11 @@
 //! The JSON API of the web console. `testing/console` tests the pages in a browser.
 
 use serde_json::{Value, json};
+use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
 use crate::http_limits;
-use crate::user::{User, text, until};
+use crate::user::{User, text};
 
 fn get(user: &User, route: &str) -> Value {
     let (status, body) = http_limits::get(user, &format!("/client/v1/{route}"));
@@ -121,7 +122,7 @@ fn console_reports_the_usage_of_vms_to_owners_and_that_of_hosts_to_administrator
 
     for order in ["cpu", "memory"] {
         // A host measures a new VM at its next interval.
-        let vms = until("the running VM has been measured", || {
+        let vms = eventually("the running VM has been measured", || {
             let vms = get(&ann, &format!("machines?sort={order}"))["machines"].take();
             (!vms[1]["usage"].is_null()).then_some(vms)
         });
@@ -129,8 +130,10 @@ fn console_reports_the_usage_of_vms_to_owners_and_that_of_hosts_to_administrator
     }
     let usage = get(&admin, "usage");
     assert!(usage["measuredHosts"] == 1 && usage["usedMemoryMib"].as_u64() > Some(0), "{usage}");
-    until("the history has a point", || get(&admin, "usage-history")["points"][0]["usedMemoryMib"].as_u64());
-    until("a VM's sample has its resident memory", || {
+    eventually("the history has a point", || {
+        get(&admin, "usage-history")["points"][0]["usedMemoryMib"].as_u64()
+    });
+    eventually("a VM's sample has its resident memory", || {
         let history = ann.ok("listVirtualMachinesUsageHistory", &[("name", "b-running")]);
         history["virtualmachine"][0]["stats"][0]["corralmemoryresidentkbs"].as_u64()
     });

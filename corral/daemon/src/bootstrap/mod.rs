@@ -4,16 +4,14 @@ pub(crate) mod hello;
 mod upgrade;
 
 use std::collections::BTreeSet;
-use std::fmt::Write as _;
 use std::net::SocketAddr;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use corral_agent::{Tunnel, detect_network_facts};
 use corral_model::settings::{HOST_RESERVED_MEM_MB, HOST_RESERVED_MEM_PERCENT};
 use corral_model::{
     AccessState, Account, AccountId, ApiKeys, Cloud, Domain, DomainId, Offering, OfferingId, Placement,
     Purpose, Resource as _, Role, Scope, SettingValues, Size, Transaction, User, UserId, Zone, ZoneId,
-    ZoneNetworking, path,
+    ZoneNetworking, hex, path,
 };
 use corral_planner::MemoryReserve;
 use corral_store::{Sealer, StateCache, Store};
@@ -105,7 +103,7 @@ pub(crate) async fn bootstrap(
     }
     let networking = networking.await?;
     let (zone, account): (ZoneId, AccountId) = (Uuid::new_v4().into(), Uuid::new_v4().into());
-    let created_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64);
+    let created_ms = corral_store::now_ms();
     store.create_missing_znodes(path::parents(zone)).await?;
     store.create_missing_znodes(std::iter::once(path::names(zone, account))).await?;
     let Network { first, prefix } = network.unwrap_or(Network { first: [10, 77, 0, 0].into(), prefix: 24 });
@@ -192,11 +190,5 @@ fn with_admin(records: Transaction, sealer: &Sealer, account: AccountId, created
 
 /// Returns a random secret of 64 hex digits.
 fn secret() -> String {
-    [Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat().iter().fold(
-        String::new(),
-        |mut text, byte| {
-            write!(text, "{byte:02x}").expect("writing to a String should not fail");
-            text
-        },
-    )
+    hex(&[Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat())
 }

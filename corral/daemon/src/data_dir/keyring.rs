@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use corral_agent::{KEYS_DIRECTORY, NEXT_KEY_FILE};
+use zabra_system::file::sync_dir_of;
 
 use crate::failure::Failure;
 use crate::files::{make_private, write_private};
@@ -71,15 +72,21 @@ impl Keyring {
         make_private(&self.earlier_directory())?;
         write_private(&file, &format!("{}\n", key.expose()))?;
         // The directory `earlier` must survive a power failure too.
-        fs::File::open(&self.0).and_then(|it| it.sync_all()).map_err(Failure::file("write", &self.0))
+        sync_dir_of(&self.earlier_directory()).map_err(Failure::file("write", &self.0))
     }
 
     pub(crate) fn earlier(&self) -> Result<Vec<String>, Failure> {
         let directory = self.earlier_directory();
         let read = || {
-            let keys =
-                fs::read_dir(&directory)?.map(|entry| Ok(fs::read_to_string(entry?.path())?.trim().into()));
-            keys.collect::<std::io::Result<Vec<String>>>()
+            let mut keys = Vec::new();
+            for entry in fs::read_dir(&directory)? {
+                let file = entry?.path();
+                // A crash can leave an incomplete temporary file.
+                if file.extension().is_none_or(|it| it != "tmp") {
+                    keys.push(fs::read_to_string(file)?.trim().to_owned());
+                }
+            }
+            Ok::<_, std::io::Error>(keys)
         };
         match read() {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
@@ -115,5 +122,14 @@ mod tests {
         assert!(keyring.next().is_none());
         assert_eq!(keyring.earlier().unwrap(), [old.expose()]);
         assert!(keyring.stage(&old).unwrap_err().to_string().contains("has had this key before"));
+    }
+
+    #[test]
+    fn temporary_file_of_an_interrupted_write_is_not_an_earlier_key() {
+        let data = tempfile::tempdir().unwrap();
+        let (keyring, old) = (Keyring::of(data.path()), CloudKey::generate());
+        keyring.keep(&old).unwrap();
+        fs::write(keyring.earlier_directory().join("1234.key.tmp"), "").unwrap();
+        assert_eq!(keyring.earlier().unwrap(), [old.expose()]);
     }
 }

@@ -16,12 +16,13 @@ use zabra_storage::{
     write_accepted_epoch, write_current_epoch,
 };
 use zabra_system::Clock;
+use zabra_system::file::{rename, sync_dir_of};
 use zabra_tree::{Tree, TreeOptions};
 use zabra_types::Zxid;
 
 use super::ROOT;
 use super::history::Position;
-use super::records::{Records, read_if_present, remove, sync_directory};
+use super::records::{Records, read_if_present, remove};
 use crate::failure::Failure;
 use crate::files::{make_private, write_private};
 
@@ -116,8 +117,7 @@ pub(super) fn rebuild(
     write_current_epoch(&RealDisk, &new, timeline.epoch).map_err(Failure::local)?;
     let roster = Roster { version: Zxid::new(timeline.epoch, 1).raw(), servers: [(id, address)].into() };
     write_private(&staging.join(ROSTER), &serde_json::json!(roster).to_string())?;
-    fs::rename(&staging, records.path().join(COMPLETE)).map_err(Failure::file("move", &staging))?;
-    sync_directory(records.path())?;
+    rename(&staging, records.path().join(COMPLETE)).map_err(Failure::file("move", &staging))?;
     finish(records).map(|()| roster)
 }
 
@@ -148,12 +148,12 @@ pub(super) fn finish(records: &Records) -> Result<(), Failure> {
         let new = complete.join(VERSION_DIR);
         if new.exists() {
             records.set_data_aside()?;
-            fs::rename(&new, records.path().join(VERSION_DIR)).map_err(Failure::file("move", &new))?;
+            rename(&new, records.path().join(VERSION_DIR)).map_err(Failure::file("move", &new))?;
         }
         roster.servers.keys().try_for_each(|&id| records.save(id, &roster))?;
         remove(&complete)?;
         // A result that came back after a crash would undo later changes of the voters.
-        sync_directory(records.path())?;
+        sync_dir_of(&complete).map_err(Failure::file("write", records.path()))?;
     }
     remove(&complete)
 }

@@ -11,13 +11,14 @@
 //! The directory can be a mount point, so it is never renamed.
 
 use std::collections::BTreeSet;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use corral_model::Roster;
 use zabra_config::properties::escape;
 use zabra_storage::{RealDisk, VERSION_DIR, list_logs, list_snapshots};
+use zabra_system::file::{rename, sync_dir_of};
 
 use super::roster;
 use crate::failure::Failure;
@@ -115,10 +116,7 @@ impl Records {
         let mut text = roster::lines(&roster.servers);
         if roster.version > 0 {
             let name = format!("{CONFIG}.dynamic.{:x}", roster.version);
-            // The temporary file of `write_private` would be the server's `.dynamic.next`, a change in progress.
-            let (file, staged) = (self.0.join(&name), self.0.join("voters"));
-            write_private(&staged, &text)?;
-            fs::rename(&staged, &file).map_err(Failure::file("write", &file))?;
+            write_private(&self.0.join(&name), &text)?;
             text = self.pointer_to(&name);
         }
         remove(&self.0.join(format!("{CONFIG}.dynamic.next")))?;
@@ -135,7 +133,7 @@ impl Records {
             remove(&file.path())?;
         }
         remove(&self.0.join("myid"))?;
-        sync_directory(&self.0)
+        sync_dir_of(&self.config_file()).map_err(Failure::file("write", &self.0))
     }
 
     /// Returns the names of the directories with retired data, beginning with the latest.
@@ -163,13 +161,11 @@ impl Records {
         }
         if retired.exists() {
             let number = self.retired_numbers().last().map_or(1, |&last| u64::from(last) + 1);
-            fs::rename(&retired, retired.with_extension(number.to_string()))
+            rename(&retired, retired.with_extension(number.to_string()))
                 .map_err(Failure::file("move", &retired))?;
         }
         make_private(&retired)?;
-        fs::rename(&data, retired.join(VERSION_DIR)).map_err(Failure::file("move", &data))?;
-        sync_directory(&retired)?;
-        sync_directory(&self.0)
+        rename(&data, retired.join(VERSION_DIR)).map_err(Failure::file("move", &data))
     }
 }
 
@@ -194,10 +190,6 @@ pub(super) fn remove(path: &Path) -> Result<(), Failure> {
     removed.or_else(ignore_absent).map_err(Failure::file("remove", path))
 }
 
-pub(super) fn sync_directory(directory: &Path) -> Result<(), Failure> {
-    File::open(directory).and_then(|open| open.sync_all()).map_err(Failure::file("write", directory))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -209,7 +201,7 @@ mod tests {
         for version in [0, 0x3_0000_0007] {
             let roster = Roster { version, ..Roster::of_founders(&[([10, 0, 0, 1], 8091).into()]) };
             Records::of(&before).save(1, &roster).unwrap();
-            fs::rename(&before, &after).unwrap();
+            rename(&before, &after).unwrap();
             let records = Records::of(&after);
             assert_eq!(records.saved().unwrap(), Some(Saved { id: 1, roster }));
             records.retire().unwrap();

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, Bytes};
@@ -99,7 +99,7 @@ impl Downloads {
     async fn find(&self, job: &str, token: &str) -> Option<Extract> {
         let job: JobId = job.parse().ok()?;
         let admitted = |world: &World| {
-            let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_millis() as i64;
+            let now_ms = corral_store::now_ms();
             let extract = self.sealer.opened(&world.extracts.get(&job)?.record).ok()?;
             extract.admits(token, now_ms).then_some(extract)
         };

@@ -11,6 +11,7 @@ use clap::Args;
 use tokio::net::TcpListener;
 use tokio::time::sleep;
 use zabra_net::transport::Security;
+use zabra_system::file::rename;
 use zabra_tls::rustls::pki_types::ServerName;
 use zabra_tls::{ClientAuth, TlsContext, TlsError, TlsOptions};
 
@@ -235,7 +236,7 @@ impl Certificate {
 
     fn activate(&self) -> Result<(), Failure> {
         let file = self.directory.join(IDENTITY);
-        std::fs::rename(self.directory.join(CANDIDATE), &file).map_err(Failure::file("write", file))
+        rename(self.directory.join(CANDIDATE), &file).map_err(Failure::file("write", file))
     }
 }
 

@@ -87,7 +87,7 @@ async fn metrics(State(exporter): Shared) -> Response {
     host::add_reading(&mut out, &reading, monitor.has_agent());
     balancers.iter().for_each(|balancer| host::add_balancer(&mut out, balancer));
     if is_leading {
-        cloud::add(&mut out, &cache.world(), jiff::Timestamp::now().as_millisecond());
+        cloud::add(&mut out, &cache.world(), corral_store::now_ms());
     }
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], out.finish()).into_response()
 }

@@ -1,12 +1,12 @@
 //! The cloud's secret key, and the keys and certificates that every host derives from it.
 
-use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use corral_model::hex;
 use p256::elliptic_curve::sec1::ToSec1Point as _;
 use rcgen::{
     BasicConstraints, CertificateParams, CertifiedIssuer, DistinguishedName, DnType, ExtendedKeyUsagePurpose,
@@ -66,10 +66,7 @@ impl CloudKey {
     pub fn generate() -> Self {
         let random = ring::rand::generate(&SystemRandom::new());
         let random: [u8; 32] = random.expect("the system should provide random numbers").expose();
-        Self(random[TLS_ONLY_PREFIX.len() / 2..].iter().fold(TLS_ONLY_PREFIX.into(), |mut text, byte| {
-            write!(text, "{byte:02x}").expect("writing to a String should not fail");
-            text
-        }))
+        Self(format!("{TLS_ONLY_PREFIX}{}", hex(&random[TLS_ONLY_PREFIX.len() / 2..])))
     }
 
     /// Returns the secret text.

@@ -7,9 +7,9 @@ use corral_mirror::pure::{Kind, Rules};
 use corral_mirror::{Access, Error, Options};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
 use zabra_client::Client;
 use zabra_embedded::Server;
+use zabra_testkit::eventually_async;
 
 use crate::mock::{Mock, error};
 
@@ -55,15 +55,6 @@ impl Running {
     }
 }
 
-async fn until(what: &str, mut check: impl AsyncFnMut() -> bool) {
-    let wait = async {
-        while !check().await {
-            sleep(TICK).await;
-        }
-    };
-    assert!(timeout(Duration::from_secs(60), wait).await.is_ok(), "timed out waiting until {what}");
-}
-
 async fn read(client: &Client, path: &str) -> Option<String> {
     let (data, _) = client.get(format!("/cloud{path}")).await.ok()?;
     Some(String::from_utf8(data.to_vec()).unwrap())
@@ -71,11 +62,11 @@ async fn read(client: &Client, path: &str) -> Option<String> {
 
 pub(crate) async fn until_has(client: &Client, path: &str, part: &str) {
     let what = format!("{path} has {part}");
-    until(&what, async || read(client, path).await.is_some_and(|data| data.contains(part))).await;
+    eventually_async(&what, async || read(client, path).await.is_some_and(|data| data.contains(part))).await;
 }
 
 async fn until_mirrors(client: &Client, count: usize) {
-    until("the mirrors have joined", async || {
+    eventually_async("the mirrors have joined", async || {
         client.children("/cloud/mirrors").await.is_ok_and(|all| all.len() == count)
     })
     .await;
@@ -84,7 +75,7 @@ async fn until_mirrors(client: &Client, count: usize) {
 /// Waits until a poll has begun and ended.
 async fn await_poll(mock: &Mock) {
     let before = mock.calls("listConfigurations");
-    until("the mirror polls", async || mock.calls("listConfigurations") >= before + 3).await;
+    eventually_async("the mirror polls", async || mock.calls("listConfigurations") >= before + 3).await;
 }
 
 /// Starts a server and a mock with one object of each kind. Returns a client for `ann`, and the VM's ID.
@@ -152,8 +143,10 @@ async fn event_updates_a_vm_before_the_next_poll() {
     let before = mock.calls("listVirtualMachines");
     mock.cloud().row(Kind::Vm, &vm)["state"] = "Stopped".into();
     mock.cloud().log(json!({ "type": "VM.STOP", "resourcetype": "VirtualMachine", "resourceid": vm }));
-    until("the VM is unregistered", async || ann.children("/cloud/services/web").await.unwrap().is_empty())
-        .await;
+    eventually_async("the VM is unregistered", async || {
+        ann.children("/cloud/services/web").await.unwrap().is_empty()
+    })
+    .await;
     assert_eq!(mock.calls("listVirtualMachines"), before + 1);
     mirror.stop().await;
 }

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use zabra_proto::FieldLimit;
 use zabra_storage::{TimelineOptions, begin_timeline, read_snapshot};
+use zabra_testkit::eventually;
 use zabra_tree::{Tree, TreeOptions};
 use zabra_types::{Epoch, WallTime, Zxid};
 
-use super::support::{Server, Site, encrypt, five_pieces, wait_until, zxid};
+use super::support::{Server, Site, encrypt, five_pieces, zxid};
 use crate::testing::Fault;
 use crate::{Archive, Error, Identities, Role, State, Store, StoreOptions, generate_identity};
 
@@ -191,7 +192,7 @@ fn follower_takes_over_archiving_until_the_leader_resumes() {
     second.wait_archived();
 
     leader.start();
-    wait_until("the follower yields", || {
+    eventually("the follower yields", || {
         let entries = leader.write(1);
         leader.wait_archived();
         second.replicate(&entries);

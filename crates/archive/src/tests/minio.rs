@@ -7,9 +7,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use tempfile::TempDir;
+use zabra_testkit::eventually;
 use zabra_types::Zxid;
 
-use super::support::{Site, encrypt, wait_until, zxid};
+use super::support::{Site, encrypt, zxid};
 use crate::{Archive, Error, Identities, State, Store, StoreOptions};
 
 const SECRET: &str = "minio-test-secret";
@@ -48,8 +49,8 @@ impl Minio {
             .stdout(Stdio::null())
             .spawn();
         self.process = Some(process.expect("minio should be on PATH; run .ci/install long"));
-        wait_until("MinIO listens", || TcpStream::connect(("127.0.0.1", self.port)).is_ok());
-        wait_until("MinIO serves", || {
+        eventually("MinIO listens", || TcpStream::connect(("127.0.0.1", self.port)).is_ok());
+        eventually("MinIO serves", || {
             matches!(open("s3://bucket/none", options), Error::NotAnArchive { .. })
         });
     }
@@ -118,7 +119,7 @@ fn two_competing_archivers_store_all_transactions_despite_an_s3_outage() {
     first.options.join_interval = Duration::from_millis(100);
     first.options.retention = Some(Duration::ZERO);
     first.start();
-    wait_until("the old log expires", || {
+    eventually("the old log expires", || {
         site.open().timelines().is_ok_and(|timelines| timelines[0].spans[0].after > Zxid::ZERO)
     });
     first.stop();

@@ -3,10 +3,11 @@
 use std::fs;
 use std::time::Duration;
 
+use zabra_testkit::eventually;
 use zabra_types::{Epoch, Zxid};
 
 use super::archiver::restored_tree;
-use super::support::{Server, Site, encrypt, five_pieces, wait_until, zxid};
+use super::support::{Server, Site, encrypt, five_pieces, zxid};
 use crate::{Error, VerifyOptions};
 
 /// Starts the server so that it combines log pieces immediately, and waits until the archived log consists of
@@ -14,7 +15,7 @@ use crate::{Error, VerifyOptions};
 pub(crate) fn join(site: &Site, server: &mut Server) {
     let usual = std::mem::replace(&mut server.options.join_interval, Duration::from_millis(10));
     server.start();
-    wait_until("the pieces are joined", || site.files("0000000000/log").len() == 2);
+    eventually("the pieces are joined", || site.files("0000000000/log").len() == 2);
     server.stop();
     server.options.join_interval = usual;
 }
@@ -34,7 +35,7 @@ pub(crate) fn expired() -> (Site, Server) {
     send_base(&mut server);
     server.options.retention = Some(Duration::ZERO);
     server.write_piece(3);
-    wait_until("the old pieces are deleted", || site.files("0000000000/log").len() == 2);
+    eventually("the old pieces are deleted", || site.files("0000000000/log").len() == 2);
     server.stop();
     (site, server)
 }
@@ -110,7 +111,7 @@ fn old_archive_timeline_is_deleted_once_its_successor_has_a_snapshot_older_than_
     server.source.replace(restored_tree(Epoch::new(0)));
     server.options.retention = Some(Duration::ZERO);
     server.begin();
-    wait_until("the old log is deleted", || site.files("0000000000/log").is_empty());
+    eventually("the old log is deleted", || site.files("0000000000/log").is_empty());
     let timelines = site.open().timelines().unwrap();
     assert_eq!((timelines[0].spans.len(), timelines[0].bytes, timelines[1].bases.len()), (0, 0, 1));
     site.assert_intact();

@@ -3,9 +3,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
+use zabra_testkit::eventually;
 use zabra_types::{Epoch, Zxid};
 
 use crate::testing::{Faults, MemorySource};
@@ -18,15 +19,6 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) fn zxid(epoch: u32, counter: u32) -> Zxid {
     Zxid::new(Epoch::new(epoch), counter)
-}
-
-#[track_caller]
-pub(crate) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(2));
-    }
 }
 
 pub(crate) fn copy_dir(from: &Path, to: &Path) {
@@ -153,15 +145,10 @@ impl Server {
 
     #[track_caller]
     pub(crate) fn wait(&self, what: &str, holds: impl Fn(&Status) -> bool) -> Status {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        eventually(what, || {
             let status = self.status();
-            if holds(&status) {
-                return status;
-            }
-            assert!(Instant::now() < deadline, "timed out waiting until {what}: {status:#?}");
-            std::thread::sleep(Duration::from_millis(2));
-        }
+            if holds(&status) { Ok(status) } else { Err(format!("{status:#?}")) }
+        })
     }
 
     #[track_caller]

@@ -75,7 +75,7 @@ fn verification_detects_missing_swapped_repeated_and_truncated_log_files_without
         (
             |site| {
                 for (from, to) in [(2, 9), (4, 2), (9, 4)] {
-                    fs::rename(site.piece(from), site.piece(to)).unwrap();
+                    zabra_system::file::rename(site.piece(from), site.piece(to)).unwrap();
                 }
             },
             4,
@@ -133,7 +133,7 @@ fn verification_reports_a_deleted_first_log_file_as_missing_instead_of_expired()
     fs::remove_file(site.piece(5)).unwrap();
     assert_finds(&site, &trusting(&server, &[]), None, "piece 5 is missing");
     let record = &site.files("0000000000/expired")[0];
-    fs::rename(record, record.with_file_name("000000000006")).unwrap();
+    zabra_system::file::rename(record, record.with_file_name("000000000006")).unwrap();
     assert_finds(&site, &trusting(&server, &[]), None, "does not match its signature");
 }
 

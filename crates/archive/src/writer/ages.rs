@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use zabra_system::Clock;
 use zabra_types::WallTime;
-
-use crate::codec::now;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The largest difference between two servers' clocks that is not taken for a wrong clock.
@@ -15,11 +14,11 @@ fn between(earlier: WallTime, later: WallTime) -> Duration {
 }
 
 pub(super) fn age(time: WallTime) -> Duration {
-    between(time, now())
+    between(time, Clock::wall())
 }
 
 pub(super) fn is_future(time: WallTime) -> bool {
-    between(now(), time) > SKEW_MAX
+    between(Clock::wall(), time) > SKEW_MAX
 }
 
 /// Decides which base snapshots are older than the retention period, from the newest to the oldest.

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use tracing::{error, info};
+use zabra_system::Clock;
 use zabra_types::{Epoch, WallTime, Zxid};
 
 use super::keys::is_encrypted;
@@ -13,7 +14,6 @@ use super::membership::{Comparison, Membership, compare, is_restored};
 use super::shared::{Phase, Shared, Task};
 use super::source::{Lookup, Origin, Position, Role, State};
 use crate::batch::Batch;
-use crate::codec::now;
 use crate::entry::{fingerprint, zxid_and_time};
 use crate::error::{Error, Result};
 use crate::layout::{self, Claim, Place};
@@ -224,10 +224,10 @@ impl Appender {
                     self.idle_at = (next.is_none() && applied.counter() == 0).then_some(applied);
                     next.map(|(_, time)| time)
                 } else {
-                    Some(now())
+                    Some(Clock::wall())
                 }
             }
-            (None, None) => Some(now()),
+            (None, None) => Some(Clock::wall()),
         };
         self.stalled_since = oldest.map(|_| self.stalled_since.unwrap_or_else(Instant::now));
         self.shared.update(|status| status.oldest_pending = oldest);
@@ -452,7 +452,7 @@ impl Appender {
                     self.last_write = Some(started);
                     return Ok(Next::Later);
                 }
-                if self.start_span(&view, position.applied, now())? {
+                if self.start_span(&view, position.applied, Clock::wall())? {
                     self.record_gap(&format!("from {} to {}", head.header.last, position.applied));
                 }
                 Ok(Next::Now)
@@ -546,7 +546,7 @@ impl Appender {
     /// starts with the restored data, however many transactions have followed.
     fn start_log(&mut self, view: &View, applied: Zxid) -> Result<Next> {
         if view.claim.parent().is_none() {
-            return self.start_span(view, applied, now()).map(|_| Next::Now);
+            return self.start_span(view, applied, Clock::wall()).map(|_| Next::Now);
         }
         if let Some(origin) = self.origin(applied)? {
             return self.start_span(view, origin.zxid, origin.time).map(|_| Next::Now);
@@ -555,7 +555,7 @@ impl Appender {
         if position.applied.epoch() != applied.epoch() || self.waits_for_members(position.role) {
             return Ok(Next::Later);
         }
-        if self.start_span(view, applied, now())? {
+        if self.start_span(view, applied, Clock::wall())? {
             self.record_gap(&format!("from the restore to {applied}"));
         }
         Ok(Next::Now)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tracing::{error, info, warn};
+use zabra_system::Clock;
 
 use super::ages::{Expiry, age, is_future};
 use super::membership::is_restored;
@@ -13,7 +14,6 @@ use super::schedule::Schedule;
 use super::shared::{Phase, Shared, Task};
 use super::source::{Origin, State, Verification};
 use crate::base::{Base, BaseWriter, Bases};
-use crate::codec::now;
 use crate::encryption::{Identities, key_ids};
 use crate::error::{Error, Result};
 use crate::layout::Place;
@@ -113,8 +113,12 @@ impl Upkeep {
         self.verification.record(result.is_ok(), options.poll);
         match &result {
             Ok(method) => {
-                let verified =
-                    Verification { timeline: place.timeline, zxid: end.last, time: now(), method: *method };
+                let verified = Verification {
+                    timeline: place.timeline,
+                    zxid: end.last,
+                    time: Clock::wall(),
+                    method: *method,
+                };
                 self.shared.update(|status| status.verified = Some(verified));
             }
             Err(Error::Store { .. }) => {}
@@ -141,7 +145,7 @@ impl Upkeep {
         // Listing the bases again replaces one that somebody has deleted.
         self.newest = None;
         let joined = join(place, options.join_interval / JOIN_AGE_DIVISOR);
-        let expiry = Expiry::new(options.retention, now(), self.seen.1.elapsed());
+        let expiry = Expiry::new(options.retention, Clock::wall(), self.seen.1.elapsed());
         let result = joined.and(expire(place, expiry, &options.signer));
         self.cleanup.record(result.is_ok(), options.poll);
         self.shared.record(Task::Cleanup, result.as_ref().err());
@@ -214,7 +218,7 @@ impl Upkeep {
         let mut writer = BaseWriter::new(place, name, self.shared.options.keys());
         let (meta, time, log_len) = match origin {
             Some(origin) => (source.origin_snapshot(&mut writer), origin.time, 0),
-            None => (source.snapshot(&mut writer), now(), end.log_len),
+            None => (source.snapshot(&mut writer), Clock::wall(), end.log_len),
         };
         let meta = meta.and_then(|meta| {
             let fits = end.span.after <= meta.zxid && !is_restored(end.last.epoch(), meta.last_zxid.epoch());

@@ -6,6 +6,7 @@ use super::Parse::{Bool, Family, Long, Path, Special, Text};
 use super::{Bound, InvalidValue, Key};
 use crate::draft::Draft;
 use crate::settings::Secret;
+use crate::units::parse_duration;
 
 /// The longest duration that a key accepts, which keeps arithmetic on times from overflowing.
 const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
@@ -13,15 +14,15 @@ const DURATION_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 /// Parses a positive duration. The unit is required, because assuming the wrong unit for the retention could
 /// delete archived data.
 pub(super) fn duration(text: &str) -> Result<Duration, InvalidValue> {
-    const UNITS: [(&str, u64); 5] =
-        [("ms", 1), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-    UNITS
-        .iter()
-        .find_map(|(unit, ms)| text.strip_suffix(unit)?.parse::<u64>().ok()?.checked_mul(*ms))
-        .map(Duration::from_millis)
-        .filter(|duration| !duration.is_zero() && *duration <= DURATION_MAX)
+    // The comma in `1,000h` would be read as a decimal point.
+    parse_duration(text, None)
+        .filter(|duration| {
+            !text.contains(',') && (Duration::from_millis(1)..=DURATION_MAX).contains(duration)
+        })
         .ok_or_else(|| {
-            InvalidValue::expected("expected a positive whole number with a unit: ms, s, m, h or d")
+            InvalidValue::expected(
+                "expected a positive duration with a unit, such as 500ms, 30s, 1h30m or 7d",
+            )
         })
 }
 
@@ -74,7 +75,7 @@ pub(super) static KEYS: &[Key] = &[
         .strict()
         .default("7d")
         .unit("duration, or forever")
-        .about("How far back the archive can be restored. A duration is a number with the unit `ms`, `s`, `m`, `h` or `d`."),
+        .about("How far back the archive can be restored."),
     // Hidden, because an operator may paste the private key by mistake.
     Key::new("archive.recipients", Special(recipients))
         .strict()

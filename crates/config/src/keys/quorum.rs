@@ -35,7 +35,7 @@ fn failover_timeout(draft: &mut Draft, value: &str) -> Result<(), InvalidValue> 
             .filter(|time| *time >= FAILOVER_TIMEOUT_MIN)
             .map(Failover::After)
             .ok_or_else(|| {
-                InvalidValue::expected("expected auto, off, or a whole number with a unit, such as 1500ms or 2s; the minimum is 50ms")
+                InvalidValue::expected("expected auto, off, or a duration with a unit, such as 1500ms or 2s; the minimum is 50ms")
             })?,
     };
     Ok(())

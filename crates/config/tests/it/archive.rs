@@ -21,7 +21,7 @@ fn archiving_can_be_enabled_with_a_single_setting_or_environment_variable() {
 fn archive_retention_period_must_include_a_time_unit() {
     assert_eq!(config("archive.retention=36h").archive.retention, Some(Duration::from_secs(36 * 3600)));
     assert_eq!(config("archive.retention=forever").archive.retention, None);
-    for value in ["7", "0d", "-1d", "1w", "99999999999999999d"] {
+    for value in ["7", "0d", "-1d", "1mo", "7M", "1ns", "1,000h", "99999999999999999d"] {
         assert!(problems(&format!("archive.retention={value}")).contains("with a unit"), "{value}");
     }
 }
@@ -45,4 +45,11 @@ fn archive_credentials_never_appear_in_output() {
     }
     let refusals = config("archive.url=s3://me:hunter2@bucket/prefix").refusals();
     assert!(refusals.len() == 1 && !refusals[0].to_string().contains("hunter2"));
+}
+
+#[test]
+fn own_keys_accept_the_durations_and_sizes_of_the_command_line() {
+    let archive = config("archive.retention=1h30m\narchive.keepLogBytes=1.5G").archive;
+    assert_eq!((archive.retention, archive.kept_log_bytes_max), (Some(Duration::from_secs(5400)), 3 << 29));
+    assert!(problems("autopurge.purgeInterval=1h30m").contains("whole number"));
 }

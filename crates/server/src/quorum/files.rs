@@ -14,12 +14,12 @@
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use tracing::warn;
 use zabra_config::properties::{Properties, escape, plain};
 use zabra_config::{Config, JOINING, Mode, Source, is_same_server_address};
+use zabra_system::file::{Access, sync_dir_of, with_suffix, write_atomically};
 use zabra_types::{Members, PeerAddress, PeerRole, ServerId, ServerSpec};
 use zabra_zab::Membership;
 
@@ -255,24 +255,10 @@ fn points_to_versioned_file(text: &[u8]) -> bool {
     matches!(version, Some(Ok(1..)))
 }
 
-fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(suffix);
-    PathBuf::from(name)
-}
-
 /// Replaces a file atomically, so that a crash leaves either the old or the new contents. The file gets the
 /// owner and permissions of `main` (`zoo.cfg`), because it may contain passwords.
 fn replace(path: &Path, contents: &[u8], main: &Path) -> io::Result<()> {
-    let new = with_suffix(path, ".tmp");
-    // A leftover temporary file may not be writable.
-    let _ = fs::remove_file(&new);
-    let written = write_like(&new, contents, main).and_then(|()| fs::rename(&new, path));
-    if written.is_err() {
-        let _ = fs::remove_file(&new);
-    }
-    written?;
-    sync_dir_of(path)
+    write_atomically(path, contents, Access::Like(main))
 }
 
 /// Overwrites a file in place, for cases where it cannot be replaced by renaming. The new contents are padded
@@ -287,22 +273,6 @@ fn overwrite(path: &Path, contents: &[u8]) -> io::Result<()> {
     file.sync_all()?;
     file.set_len(contents.len() as u64)?;
     file.sync_all()
-}
-
-/// Writes a new file with the same owner and permissions as the file `main`.
-fn write_like(new: &Path, contents: &[u8], main: &Path) -> io::Result<()> {
-    let main = fs::metadata(main)?;
-    let mut file = File::create_new(new)?;
-    // Only root may change the owner, so ignore a failure.
-    let _ = std::os::unix::fs::fchown(&file, Some(main.uid()), Some(main.gid()));
-    file.set_permissions(main.permissions())?;
-    file.write_all(contents)?;
-    file.sync_all()
-}
-
-fn sync_dir_of(path: &Path) -> io::Result<()> {
-    let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    File::open(dir)?.sync_all()
 }
 
 /// Formats a member list as the contents of a dynamic configuration file. The `version=` line is included

@@ -12,7 +12,7 @@
 use std::io;
 
 use simd_adler32::Adler32;
-use zabra_proto::FieldLimit;
+use zabra_proto::{FieldLimit, RECORD_LEN_MAX};
 use zabra_types::Zxid;
 
 use super::format::{
@@ -25,9 +25,6 @@ use crate::disk::read_full;
 
 /// The sector size in bytes. A disk writes a sector atomically.
 const SECTOR: u64 = 512;
-
-/// The longest entry that a member logs for its leader, even if the entry exceeds its own `jute.maxbuffer`.
-const OVERSIZED_LEN_MAX: usize = 64 << 20;
 
 /// Intact transactions found after an unreadable part of a log file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +65,7 @@ pub(crate) fn classify_tail(
         return Ok(Tail::Clean);
     }
     let oversized = match stop {
-        StopReason::BadLength(len) => usize::try_from(len).ok().filter(|&len| len <= OVERSIZED_LEN_MAX),
+        StopReason::BadLength(len) => usize::try_from(len).ok().filter(|&len| len <= RECORD_LEN_MAX),
         _ => None,
     };
     let limit = oversized.map_or(limit, FieldLimit);

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use simd_adler32::Adler32;
 use thiserror::Error;
-use zabra_proto::{DecodeError, DecodeReason, FieldLimit, Reader, TxnDigest};
+use zabra_proto::{DecodeError, DecodeReason, FieldLimit, RECORD_LEN_MAX, Reader, TxnDigest};
 use zabra_tree::{LoadError, Tree, TreeOptions};
 use zabra_types::Zxid;
 
@@ -22,10 +22,6 @@ const READ_LEN_MIN: usize = 16 << 10;
 
 /// The maximum read size.
 const READ_LEN_MAX: usize = 1 << 20;
-
-/// The maximum length in bytes of one snapshot record, such as an ACL or a znode. It protects the reader from
-/// corrupt length and count fields.
-pub(super) const RECORD_LEN_MAX: usize = 64 << 20;
 
 /// An upper bound on the size of the snapshot's trailer (checksums, digest and last zxid), allowing for the
 /// longer hexadecimal digest of old versions.

@@ -4,12 +4,12 @@
 
 use std::io::{self, BufRead, Write};
 
-use zabra_proto::{DecodeError, DecodeReason, FieldLimit, Put, Reader};
+use zabra_proto::{DecodeError, DecodeReason, FieldLimit, Put, RECORD_LEN_MAX, Reader};
 use zabra_tree::{Progress, Tree, TreeOptions};
 use zabra_types::Zxid;
 
 use super::body::Body;
-use super::read::{RECORD_LEN_MAX, SnapshotProblem};
+use super::read::SnapshotProblem;
 use super::write::{BodyCursor, SharedTree};
 
 /// The approximate number of bytes serialized from the tree at a time.

@@ -7,10 +7,10 @@ use serde_json::json;
 use zabra_archive::{Signer, create_private_file, generate_identity};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{print, print_stderr};
+use zabra_system::file::with_suffix;
 
 use super::arguments::KeygenArguments;
 use super::failure;
-use crate::server_files::with_suffix;
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {
     let path = path.display();

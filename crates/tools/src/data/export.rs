@@ -1,7 +1,5 @@
 //! `zabra data export`: exports a subtree of a snapshot in the format of the shell's `export` command.
 
-use std::time::SystemTime;
-
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::export::{TAIL, head, is_system, node_line};
 use zabra_cli::java_time;
@@ -19,8 +17,7 @@ pub(super) fn run(arguments: &ExportArguments) -> Result<(), Failure> {
     if tree.get(root).is_none() {
         return Err(Failure::new(Code::Invocation, format!("the snapshot has no node {root}")));
     }
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let now = i64::try_from(now.as_millis()).unwrap_or(i64::MAX);
+    let now = zabra_system::Clock::wall().millis();
     let mut page = BufferedStdout::new();
     page.line(format_args!("{}", head(root, &java_time::iso(now))))?;
     let mut separator = "";

@@ -13,9 +13,9 @@ use zabra_cli::local_ensemble::{Layout, Member, Ports, member, unusable};
 use zabra_cli::stdio::print_stderr;
 use zabra_config::properties::escape;
 use zabra_system::chain;
+use zabra_system::file::{Access, write_atomically};
 
-use super::{private_file, super_user};
-use crate::server_files::write_atomically;
+use super::super_user;
 
 /// The distance between the first client, quorum, election and admin ports of a local ensemble. The port
 /// ranges must not overlap, so this also limits the number of servers.
@@ -126,13 +126,13 @@ fn write_missing(layout: &mut Layout) -> Result<(), Failure> {
 fn write_files(layout: &Layout, member: &Member) -> io::Result<()> {
     let (data, file) = (member.data_dir(), member.config_file());
     fs::create_dir_all(&data)?;
-    write_atomically(&data.join("myid"), format!("{}\n", member.id).as_bytes())?;
+    write_atomically(&data.join("myid"), format!("{}\n", member.id).as_bytes(), Access::Umask)?;
     let mut text = config_of(layout, member);
     let config = super_user::load_settings(&file, text.as_bytes());
     let config = config.map_err(|error| io::Error::other(chain(&error)))?;
     text += &super_user::provide(&config, &layout.dir)?.unwrap_or_default();
     // Write `zoo.cfg` last, because its presence means that all of the server's files exist.
-    private_file::write(&file, text.as_bytes())
+    write_atomically(&file, text.as_bytes(), Access::Like(&file))
 }
 
 /// Returns the `zoo.cfg` of a server. It is also valid for ZooKeeper.

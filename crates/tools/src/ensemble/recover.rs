@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_storage::{RealDisk, Timeline};
+use zabra_system::file::{Access, write_atomically};
 use zabra_system::{chain, guard};
 use zabra_types::Zxid;
 
@@ -36,7 +37,7 @@ pub(crate) use self::restored::{NewServerOptions, restore_into_directory};
 use self::staging::Staging;
 use self::survey::{Medium, OldQuorum, Survivor};
 use super::children::quoted;
-use super::{format_ids, private_file, super_user};
+use super::{format_ids, super_user};
 
 /// Runs `zabra ensemble retire`.
 pub(super) fn retire(arguments: &RetireArguments) -> Result<(), Failure> {
@@ -232,7 +233,7 @@ fn add_super_user(dir: &Path) -> io::Result<()> {
     let text = fs::read(&file)?;
     let config = super_user::load_settings(&file, &text).map_err(|error| io::Error::other(chain(&error)))?;
     match super_user::provide(&config, dir)? {
-        Some(line) => private_file::write(&file, &[&text[..], line.as_bytes()].concat()),
+        Some(line) => write_atomically(&file, &[&text[..], line.as_bytes()].concat(), Access::Like(&file)),
         None => Ok(()),
     }
 }

@@ -8,8 +8,8 @@ use zabra_cli::credentials::CredentialArguments;
 use zabra_cli::local_ensemble::LOGIN_FILE;
 use zabra_config::properties::escape;
 use zabra_config::{self as config, Config, Flags};
+use zabra_system::file::{Access, write_atomically};
 
-use super::private_file;
 use crate::server_files::{MEMBER_KEYS, without_keys};
 
 /// The prefix of the super user's credentials, which is followed by the password.
@@ -67,7 +67,7 @@ fn stored_login(file: &Path) -> io::Result<String> {
             let mut random = [0; 16];
             fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
             let login = format!("{PREFIX}{:032x}", u128::from_ne_bytes(random));
-            private_file::write(file, format!("{login}\n").as_bytes())?;
+            write_atomically(file, format!("{login}\n").as_bytes(), Access::Like(file))?;
             Ok(login)
         }
         Err(error) => Err(error),

@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 
 use zabra_cli::exit::{Code, Failure};
 use zabra_storage::{RealDisk, VERSION_DIR, list_logs, list_snapshots};
+use zabra_system::file::{Access, write_atomically};
 use zabra_tools::ensemble;
-use zabra_tools::server_files::{without_keys, write_atomically};
+use zabra_tools::server_files::without_keys;
 use zabra_types::Members;
 
 use super::configuration::{StatefulSetMember, Variables};
@@ -149,7 +150,7 @@ pub(super) fn keep_compatible(variables: &Variables, directories: &Directories) 
     let mut lines = text.split(|byte| *byte == b'\n');
     let Some(line) = lines.rfind(|line| line.starts_with(DYNAMIC_FILE_KEY.as_bytes())) else { return Ok(()) };
     let moved = [&without_keys(&text, &[DYNAMIC_FILE_KEY]), line, b"\n"].concat();
-    write_atomically(file, &moved).map_err(|error| not_writable(file, &error))
+    write_atomically(file, &moved, Access::Umask).map_err(|error| not_writable(file, &error))
 }
 
 #[cfg(test)]

@@ -14,8 +14,9 @@ use tokio::time::sleep;
 use zabra_cli::exit::{Code, Failure};
 use zabra_config::Mode;
 use zabra_config::properties::escape;
+use zabra_system::file::{Access, sync_dir_of, with_suffix, write_atomically};
 use zabra_tools::ensemble;
-use zabra_tools::server_files::{sync_dir_of, with_suffix, without_keys, write_atomically};
+use zabra_tools::server_files::without_keys;
 use zabra_types::{Members, ServerId, Zxid};
 
 use super::directories::Directories;
@@ -87,13 +88,13 @@ fn install(directories: &Directories, members: &Members) -> Result<(), Failure> 
     let dynamic = std::path::absolute(&dynamic).unwrap_or(dynamic);
     // A dynamic configuration file carries its version in its name and must not contain a version line.
     let lines = without_keys(members.to_string().as_bytes(), &["version="]);
-    write_atomically(&dynamic, &lines).map_err(|error| not_writable(&dynamic, &error))?;
+    write_atomically(&dynamic, &lines, Access::Umask).map_err(|error| not_writable(&dynamic, &error))?;
     let before = fs::read(file).map_err(|error| not_writable(file, &error))?;
     let mut text = without_keys(&before, &["server.", "group.", "weight.", "dynamicConfigFile"]);
     text.extend(format!("dynamicConfigFile={}\n", escape(&dynamic.to_string_lossy())).bytes());
     // A file that is a mount point cannot be replaced.
     let in_place = |_| fs::write(file, &text).and_then(|()| fs::File::open(file)?.sync_all());
-    write_atomically(file, &text).or_else(in_place).map_err(|error| not_writable(file, &error))
+    write_atomically(file, &text, Access::Umask).or_else(in_place).map_err(|error| not_writable(file, &error))
 }
 
 #[cfg(test)]

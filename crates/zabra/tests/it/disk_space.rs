@@ -221,14 +221,14 @@ fn logs_are_freed_only_once_the_archive_has_them() {
         assert!(Instant::now() < deadline, "{}", server.log_tail(20));
         std::thread::sleep(Duration::from_millis(20));
     }
-    fs::rename(&store, &away).unwrap();
+    zabra_system::file::rename(&store, &away).unwrap();
     fs::write(&store, "not a directory").unwrap();
     churn_until_refused(&server);
     assert!(disk.has("log.1"));
     // After a restart, the archiver can get the transactions only from the log.
     server.kill().unwrap();
     fs::remove_file(&store).unwrap();
-    fs::rename(&away, &store).unwrap();
+    zabra_system::file::rename(&away, &store).unwrap();
     server.start().unwrap();
     write(&server, &mut client(&server), &RawRequest::create("/later", b"", 0));
     assert!(!disk.has("log.1") && metric(&server, "zk_archive_gaps\t0\n"), "{}", server.log_tail(20));

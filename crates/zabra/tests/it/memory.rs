@@ -3,12 +3,12 @@
 use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use zabra_proto::{ConnectRequest, OpCode};
 use zabra_testkit::{
     Blob, Connected, EnsembleSpec, Program, Proxy, RawClient, RawRequest, Received, ServerProcess,
-    ServerSpec, Shape, WatchLists, four_letter, new_session_request,
+    ServerSpec, Shape, WatchLists, four_letter, new_session_request, try_eventually,
 };
 use zabra_types::{KeeperError, SessionId};
 
@@ -37,10 +37,8 @@ fn metric(server: &ServerProcess, name: &str) -> Option<usize> {
 
 #[track_caller]
 fn wait_until(server: &ServerProcess, what: &str, is_done: impl Fn() -> bool) {
-    let begun = Instant::now();
-    while !is_done() {
-        assert!(begun.elapsed() < TIMEOUT, "timed out until {what}\n{}", server.log_tail(20));
-        std::thread::sleep(Duration::from_millis(20));
+    if let Err(message) = try_eventually(what, is_done) {
+        panic!("{message}\n{}", server.log_tail(20));
     }
 }
 

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use zabra_testkit::{ZooCfg, free_port};
+use zabra_testkit::{ZooCfg, eventually, free_port};
 
 /// The JVM flags with which earlier releases wrote the recorded test data.
 const FLAGS: &str = "-Dzookeeper.extendedTypesEnabled=true -Dzookeeper.admin.enableServer=false";
@@ -154,12 +154,9 @@ fn zabra(arguments: &[&str]) -> Output {
     Command::new(crate::zabra_bin()).args(arguments).output().unwrap()
 }
 
+#[track_caller]
 fn wait_until_serving(server: &str) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !zabra(&["status", server]).status.success() {
-        assert!(Instant::now() < deadline, "{server} did not start serving");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    eventually(&format!("{server} serves"), || zabra(&["status", server]).status.success());
 }
 
 /// Runs a shell command that must succeed, and returns its output.

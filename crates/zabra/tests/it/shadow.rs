@@ -20,7 +20,7 @@ use zabra_client::blocking::Client;
 use zabra_proto::OpCode;
 use zabra_testkit::{
     Ensemble, EnsembleSpec, JvmOptions, Program, RawClient, RawRequest, ServerSpec, Shape, ZooKeeperInstall,
-    four_letter, signal,
+    eventually, four_letter, signal,
 };
 
 type Hook = Arc<dyn Fn(&mut [u8]) + Send + Sync>;
@@ -54,14 +54,6 @@ fn fill(ensemble: &Ensemble) {
     client.send_all((1..).zip(&creates)).unwrap();
     for _ in &creates {
         assert_eq!(client.receive_reply(Shape::of(OpCode::Create.code())).unwrap().err, 0);
-    }
-}
-
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_done() {
-        assert!(start.elapsed() < TIMEOUT, "timed out waiting until {what}");
-        thread::sleep(Duration::from_millis(20));
     }
 }
 
@@ -211,7 +203,7 @@ fn follow_two_leaders(ensemble: &mut Ensemble) -> Value {
     assert_eq!(abandoned.call(&RawRequest::create("/ephemeral", b"", 1)).unwrap().err, 0);
     drop(abandoned);
     shadow.wait_for_write(&client, "/0");
-    wait_until("an abandoned session expires", || client.exists("/ephemeral").wait().unwrap().is_none());
+    eventually("an abandoned session expires", || client.exists("/ephemeral").wait().unwrap().is_none());
     assert_eq!((learners(ensemble), epoch()), (3, first_epoch), "the shadow must not cause an election");
 
     ensemble.server_mut(first).kill().unwrap();
@@ -221,7 +213,7 @@ fn follow_two_leaders(ensemble: &mut Ensemble) -> Value {
     let result = shadow.result();
     assert_eq!((&result["exit_code"], &result["leader_changes"]), (&0.into(), &1.into()), "{result}");
     host.assert_clean();
-    wait_until("the leader has no observer", || learners(ensemble) == 1);
+    eventually("the leader has no observer", || learners(ensemble) == 1);
     assert_eq!(client.session_id(), session);
     result
 }
@@ -258,7 +250,7 @@ fn fall_behind(ensemble: &Ensemble, during_snapshot: bool) {
         shadow.wait_following(ensemble.wait_leader().unwrap());
         is_slow.store(true, Relaxed);
     }
-    wait_until("the shadow leaves", || {
+    eventually("the shadow leaves", || {
         client.set("/0", [0; 10_000]).wait().unwrap();
         shadow.child.try_wait().unwrap().is_some()
     });
@@ -266,7 +258,7 @@ fn fall_behind(ensemble: &Ensemble, during_snapshot: bool) {
     assert_eq!((&result["ending"], &result["exit_code"]), (&"behind".into(), &6.into()), "{result}");
     assert_eq!(result["followed_seconds"].is_null(), during_snapshot);
     host.assert_clean();
-    wait_until("the leader has no observer", || learners(ensemble) == 2);
+    eventually("the leader has no observer", || learners(ensemble) == 2);
 }
 
 #[test]
@@ -309,14 +301,14 @@ fn suspended_killed_or_blocked_shadow_leaves_nothing_behind() {
     let mut blocked = Shadow::spawn(
         other.command(&config, &["--for", "1"]).env("ZABRA_LOG", "debug").stderr(OwnedFd::from(full)),
     );
-    wait_until("the blocked shadow starts", || other.has_scratch());
-    wait_until("the blocked shadow leaves", || !other.has_scratch());
+    eventually("the blocked shadow starts", || other.has_scratch());
+    eventually("the blocked shadow leaves", || !other.has_scratch());
     thread::spawn(move || reader.read_to_end(&mut Vec::new()));
     assert_eq!(blocked.result()["ending"], "finished");
 
-    wait_until("the watchdogs have cleaned up", || !host.has_scratch());
+    eventually("the watchdogs have cleaned up", || !host.has_scratch());
     assert_eq!(stopped.child.wait().unwrap().signal(), Some(9));
-    wait_until("the leader has no observer", || learners(&ensemble) == 2);
+    eventually("the leader has no observer", || learners(&ensemble) == 2);
 }
 
 #[test]

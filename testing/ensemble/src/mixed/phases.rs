@@ -6,7 +6,7 @@ mod weights;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use zabra_testkit::{Connected, RawRequest};
+use zabra_testkit::{Connected, RawRequest, try_eventually};
 
 use super::checks;
 use super::stage::{ALL, MixedEnsemble};
@@ -14,7 +14,6 @@ use super::upsets::{expect_refused, refused};
 use crate::Failure;
 use crate::client::expect;
 use crate::release::Feature;
-use crate::tapped::wait_for;
 
 /// A named test phase.
 pub(super) type Phase = (&'static str, fn(&mut MixedEnsemble) -> Result<(), Failure>);
@@ -240,7 +239,7 @@ fn trunc(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     refused("/zookeeper").iter().try_for_each(|request| client.send(request))?;
     client.send(&RawRequest::create("/never-committed", b"data", 0))?;
     let log = stage.version_dir(former);
-    wait_for("the transaction in the log", || find_in_files(&log, b"/never-committed"))?;
+    try_eventually("the transaction in the log", || find_in_files(&log, b"/never-committed"))?;
     stage.kill(&[former])?;
     stage.kill(&others)?;
     stage.start_and_wait(&others)?;

@@ -5,14 +5,14 @@ use std::fs;
 use zabra_proto::{AclEntry, OpCode};
 use zabra_testkit::{
     Connected, EnsembleSpec, HarnessError, JvmOptions, MultiBuilder, RawClient, RawRequest, ServerSpec,
-    ZooKeeperInstall, open_acl,
+    ZooKeeperInstall, open_acl, try_eventually,
 };
 use zabra_types::{Perms, SessionId};
 
 use super::learner::{Learner, LearnerRole};
 use crate::Failure;
 use crate::tap::{Capture, Side};
-use crate::tapped::{TappedEnsemble, wait_for};
+use crate::tapped::TappedEnsemble;
 use crate::transcript::Line;
 
 /// A session timeout that is longer than any scenario.
@@ -260,10 +260,10 @@ fn trunc() -> Result<Vec<Capture>, Failure> {
     it.tapped.taps.isolate(former);
     client.send(&RawRequest::create("/never-committed", b"data", 0))?;
     let log = it.tapped.ensemble.server(former).data_dir().join("version-2");
-    wait_for("the transaction in the log", || find_in_files(&log, b"/never-committed"))?;
+    try_eventually("the transaction in the log", || find_in_files(&log, b"/never-committed"))?;
     it.tapped.ensemble.server_mut(former).kill()?;
     it.tapped.taps.heal();
-    wait_for("another leader", || it.tapped.ensemble.leader())?;
+    try_eventually("another leader", || it.tapped.ensemble.leader())?;
     it.tapped.ensemble.server_mut(former).start()?;
     Ok(it.last_capture_of(former))
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use corral_model::{AccountId, Certificate, CertificateId, Resource as _, RuleId, World, ZoneId};
 use corral_store::Store;
 use tokio::time::{Instant, timeout};
+use zabra_system::file::rename;
 
 use super::daemon::Home;
 use super::haproxy::{self, CERTIFICATES, PROGRAM};
@@ -76,7 +77,7 @@ impl Certificates {
             } else if linked != Some(id) {
                 let next = link.with_extension("next");
                 let _ = fs::remove_file(&next);
-                let moved = symlink(file(&directory, id), &next).and_then(|()| fs::rename(&next, &link));
+                let moved = symlink(file(&directory, id), &next).and_then(|()| rename(&next, &link));
                 moved.map_err(Error::file("linking", &link))?;
             }
             used.extend(service.certificate.into_iter().flat_map(|id| [file(&directory, id), link.clone()]));
@@ -119,7 +120,7 @@ impl Certificates {
                 self.refuse(*id, format!("HAProxy rejects the certificate {id}; assign another one"));
                 continue;
             }
-            fs::rename(new, file(&directory, *id)).map_err(Error::file("renaming", new))?;
+            rename(new, file(&directory, *id)).map_err(Error::file("renaming", new))?;
             self.0.remove(id);
         }
         Ok(())

@@ -3,12 +3,14 @@
 
 use std::cmp::Reverse;
 use std::fs::{self, Permissions};
+use std::io::Write as _;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
+use zabra_system::file::{Access, AtomicFile};
 
 use super::dnsmasq;
 use crate::error::Error;
@@ -100,12 +102,13 @@ impl Home {
         if self.read(name).as_deref() == Some(text) {
             return Ok(false);
         }
-        let (file, next) = (self.directory.join(name), self.directory.join(format!("{name}.tmp")));
+        let file = self.directory.join(name);
         let write = || {
-            fs::write(&next, text)?;
-            fs::set_permissions(&next, Permissions::from_mode(0o400))?;
-            chown(&next, reader.map(|user| user.uid), None)?;
-            fs::rename(&next, &file)
+            let mut next = AtomicFile::create(&file, Access::Private)?;
+            next.as_file().set_permissions(Permissions::from_mode(0o400))?;
+            chown(next.path(), reader.map(|user| user.uid), None)?;
+            next.write_all(text.as_bytes())?;
+            next.commit()
         };
         write().map(|()| true).map_err(Error::file("writing", &file))
     }

@@ -11,6 +11,7 @@ use rustix::process::Pid;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
 use tokio::time::timeout;
+use zabra_system::file::rename;
 
 use super::certificates::Certificates;
 use super::daemon::{Home, User};
@@ -195,7 +196,7 @@ async fn start(home: &Home, config: &str, running: Option<Pid>) -> Result<Server
         }
         return Err(error);
     }
-    fs::rename(&file, home.path(CONFIG)).map_err(Error::file("renaming", &file))?;
+    rename(&file, home.path(CONFIG)).map_err(Error::file("renaming", &file))?;
     // The old process shares the runtime socket until it has handled its signal.
     let new = home.process(PROGRAM, PROGRAM).ok_or_else(|| failure("exited after starting".into()))?;
     let line = format!("Pid: {}", new.as_raw_nonzero());

@@ -99,6 +99,7 @@ impl Partial {
     }
 
     /// Syncs the file, and renames it to `name` while `rename` runs the renaming function that it is given.
+    #[expect(clippy::disallowed_methods, reason = "the directory is synced without blocking the runtime")]
     pub(in crate::storage) async fn commit_with(
         self,
         name: &Path,

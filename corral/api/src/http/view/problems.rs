@@ -2,7 +2,7 @@
 
 use corral_model::settings::FAILOVER_SHUTDOWN_DELAY;
 use corral_model::{
-    AlertSeverity, DesiredState, HostEntry, Role, Scope, TemplateState, VmId, VmState, World,
+    AlertSeverity, DesiredState, HostEntry, Role, Scope, TemplateState, VmId, VmState, World, counted,
 };
 use corral_planner::controller::alerts;
 use corral_planner::security_notice;
@@ -45,10 +45,6 @@ fn problem(severity: Severity, what: String, advice: impl Into<String>) -> Probl
     Problem { severity, what, advice: advice.into() }
 }
 
-fn count_with_noun(count: usize, thing: &str) -> String {
-    if count == 1 { format!("1 {thing}") } else { format!("{count} {thing}s") }
-}
-
 /// Adds the causes of alerts.
 fn alerts(world: &World, found: &mut Vec<Problem>) {
     found.extend(alerts::problems(world, now_ms()).into_iter().map(|it| {
@@ -80,7 +76,7 @@ fn hosts(world: &World, found: &mut Vec<Problem>) {
         let running = guests.filter(|guest| matches!(guest.wish, DesiredState::Run { .. })).count();
         found.push(problem(
             Severity::Notice,
-            format!("Corral was stopped on {}, leaving {} running.", host_name(world, id), count_with_noun(running, "VM")),
+            format!("Corral was stopped on {}, leaving {} running.", host_name(world, id), counted(running, "VM")),
             "Restart Corral on that host before failover.shutdown.delay (five minutes by default) has passed. Otherwise, its VMs whose disks are in a storage pool restart on other hosts.",
         ));
     }
@@ -111,7 +107,7 @@ fn machines(world: &World, caller: Caller, found: &mut Vec<Problem>) {
     if fallen.len() > NAMED_MAX {
         found.push(problem(
             Severity::Warning,
-            format!("{} stopped unexpectedly.", count_with_noun(fallen.len(), "VM")),
+            format!("{} stopped unexpectedly.", counted(fallen.len(), "VM")),
             "The VM list shows the reason for each affected VM.",
         ));
         return;
@@ -149,7 +145,7 @@ fn failed_images(failed: &[(&String, &String)], found: &mut Vec<Problem>) {
     if failed.len() > NAMED_MAX {
         found.push(problem(
             Severity::Notice,
-            format!("{} could not be downloaded.", count_with_noun(failed.len() - NAMED_MAX, "more image")),
+            format!("{} could not be downloaded.", counted(failed.len() - NAMED_MAX, "more image")),
             "Run corral image ls to see the reason for each failed download.",
         ));
     }

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 
 use corral_daemon::Failure;
+use corral_model::counted;
 use corral_responses::{Backup, BackupVolume};
 use serde::Deserialize;
 
 use super::select::{self, READY};
 use crate::client::{Client, wording};
-use crate::output::{Cell as _, aligned, counted, plain_time, print_json, print_notice, say, table};
+use crate::output::{Cell as _, aligned, plain_time, print_json, print_notice, say, table};
 use crate::size;
 
 /// An element of the JSON list in the API's `vmdetails.nics`.

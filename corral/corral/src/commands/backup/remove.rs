@@ -2,6 +2,7 @@
 
 use clap::Args;
 use corral_daemon::Failure;
+use corral_model::counted;
 use corral_responses::Backup;
 use zabra_cli::escape::one_field;
 
@@ -9,7 +10,7 @@ use super::select;
 use crate::client::lookup::id_filter;
 use crate::client::{Client, Named as _, Row};
 use crate::input::{can_ask, confirm, require_consent};
-use crate::output::{counted, print_notice, say};
+use crate::output::{print_notice, say};
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {

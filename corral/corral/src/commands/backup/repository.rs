@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use corral_daemon::Failure;
+use corral_model::counted;
 use corral_responses::{Backup, BackupOffering, BackupRepository, QueuedJob, VirtualMachine};
 use serde::de::IgnoredAny;
 use zabra_cli::escape::one_field;
@@ -14,7 +15,7 @@ use crate::client::lookup::require_root_admin;
 use crate::client::{Client, wording};
 use crate::commands::hosts::power::find_host;
 use crate::input::{parse_name, read_secret, require_consent};
-use crate::output::{counted, print_json, print_notice, say, table};
+use crate::output::{print_json, print_notice, say, table};
 use crate::{progress, size};
 
 #[derive(Debug, Subcommand)]

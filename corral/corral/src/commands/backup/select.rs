@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use corral_daemon::Failure;
+use corral_model::counted;
 use corral_responses::{Backup, VirtualMachine};
 use jiff::Timestamp;
 use zabra_cli::escape::one_field;
@@ -10,7 +11,7 @@ use zabra_cli::escape::one_field;
 use super::date;
 use crate::client::lookup::id_filter;
 use crate::client::{Client, Named as _, Row};
-use crate::output::{Cell as _, counted, plain_time, print_notice};
+use crate::output::{Cell as _, plain_time, print_notice};
 
 pub(super) const HELP: &str = "A backup's name or ID; a VM's name or ID for its latest backup; or VM@DATE for its latest \
     backup up to then, such as db@2027-01-05 or db@2027-01-05T14:30+01:00 (default time zone: UTC)";

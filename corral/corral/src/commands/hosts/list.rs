@@ -1,13 +1,14 @@
 //! `corral hosts`: lists the hosts, the pools and the problems of both.
 
 use corral_daemon::Failure;
+use corral_model::counted;
 use corral_responses::{Alert, Host, HostMetrics, StoragePool};
 use zabra_cli::escape::one_field;
 
 use super::{topology, voters};
 use crate::client::Client;
 use crate::commands::settings::{encryption_status, profile};
-use crate::output::{self, counted, plain_value, print_notice, say, table};
+use crate::output::{self, plain_value, print_notice, say, table};
 use crate::size;
 
 /// Prints the hosts. The table is followed by the pools, the problems that hosts report, and the other current alerts.

@@ -132,7 +132,7 @@ fn directory_of_a_device_is_not_searched() {
     std::os::unix::fs::symlink("/dev/null", &device).unwrap();
     let search = || children::find(&device, Header::default(), &home.path().join("1.conf")).files;
     assert!(search().is_empty());
-    fs::rename(home.path().join("dev/top"), home.path().join("top")).unwrap();
+    zabra_system::file::rename(home.path().join("dev/top"), home.path().join("top")).unwrap();
     assert_eq!(search(), [home.path().join("top")]);
 }
 

@@ -42,8 +42,7 @@ pub(crate) struct Arguments {
 
 /// Converts a period with a unit to its start. The API checks any other text.
 fn parse_since(text: &str) -> Result<String, &'static str> {
-    let period = zabra_cli::duration::parse(text).ok().filter(|_| text.ends_with(char::is_alphabetic));
-    let Some(period) = period else { return Ok(text.into()) };
+    let Some(period) = zabra_config::parse_duration(text, None) else { return Ok(text.into()) };
     let start = jiff::Timestamp::now().checked_sub(period).map_err(|_| "the period is too long")?;
     Ok(start.max(jiff::Timestamp::UNIX_EPOCH).strftime("%Y-%m-%d %H:%M:%S").to_string())
 }

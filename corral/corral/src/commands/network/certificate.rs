@@ -4,12 +4,13 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use corral_daemon::Failure;
+use corral_model::counted;
 use corral_responses::{LoadBalancer, SslCert};
 use zabra_cli::escape::one_field;
 
 use crate::client::{Client, Named as _};
 use crate::input::{ask_password, parse_name, read_secret_with};
-use crate::output::{counted, plain_time, print_notice, say, table};
+use crate::output::{plain_time, print_notice, say, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {

@@ -151,8 +151,8 @@ fn new_profile(value: Option<&str>) -> Result<&str, Failure> {
 /// Converts a duration with a unit to the number that the API expects, if the setting `name` takes seconds.
 fn in_seconds(name: &str, value: &str) -> Option<String> {
     let takes_seconds = matches!(settings::find(name)?.kind, Kind::Seconds(..));
-    let duration = zabra_cli::duration::parse(value).ok().filter(|it| it.subsec_nanos() == 0)?;
-    (takes_seconds && value.ends_with(char::is_alphabetic)).then(|| duration.as_secs().to_string())
+    let duration = zabra_config::parse_duration(value, None).filter(|it| it.subsec_nanos() == 0)?;
+    takes_seconds.then(|| duration.as_secs().to_string())
 }
 
 /// Returns the name of the setting that differs from `name` only in case, or else `name`.

@@ -1,11 +1,10 @@
 //! Saves the file behind a download URL of the API.
 
-use std::fs::{self, File};
 use std::io;
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 
 use corral_daemon::Failure;
+use zabra_system::file::{Access, AtomicFile};
 
 use crate::client::Client;
 use crate::progress;
@@ -34,18 +33,10 @@ pub(super) fn save(
     }
     let partial = target.with_extension(format!("{}.part", std::process::id()));
     // Create the file first, so that an unwritable directory is reported before the slow copy begins.
-    let created = File::options().write(true).create_new(true).mode(0o600).open(&partial);
+    let created = AtomicFile::create_at(&partial, target, Access::Private);
     let mut file = created.map_err(Failure::file("create", target))?;
-    let saved = prepare().and_then(|url| {
-        let body = client.download(&url)?;
-        let bar = progress::bytes(body.content_length());
-        let copied = io::copy(&mut bar.wrap_read(body.into_reader()), &mut file);
-        copied
-            .and_then(|bytes| file.sync_all().and_then(|()| fs::rename(&partial, target)).map(|()| bytes))
-            .map_err(Failure::file("download to", target))
-    });
-    if saved.is_err() {
-        let _ = fs::remove_file(&partial);
-    }
-    saved
+    let body = client.download(&prepare()?)?;
+    let bar = progress::bytes(body.content_length());
+    let copied = io::copy(&mut bar.wrap_read(body.into_reader()), &mut file);
+    copied.and_then(|bytes| file.commit().map(|()| bytes)).map_err(Failure::file("download to", target))
 }

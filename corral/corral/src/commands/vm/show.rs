@@ -1,6 +1,7 @@
 //! `corral show`: prints the details of one VM.
 
 use corral_daemon::Failure;
+use corral_model::counted;
 use corral_responses::{Backup, BackupSchedule, VirtualMachine, Volume};
 
 use super::status::{Changes, describe, is_simulated};
@@ -8,7 +9,7 @@ use crate::client::lookup::find_machine;
 use crate::client::{Client, Row, shell_word, wording};
 use crate::commands::network::limits;
 use crate::commands::storage::schedule::describe_backups;
-use crate::output::{Cell as _, aligned, counted, plain_time, plain_value, print_json, say};
+use crate::output::{Cell as _, aligned, plain_time, plain_value, print_json, say};
 use crate::size;
 
 pub(crate) fn run(client: &Client, name: &str, json: bool) -> Result<(), Failure> {

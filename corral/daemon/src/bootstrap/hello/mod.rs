@@ -7,7 +7,6 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use archive::Archive;
 use corral_agent::survey;
@@ -148,7 +147,7 @@ fn hello_template(world: &World, data: &Path, host: HostId) -> Option<(TemplateI
         is_iso: false,
         state: TemplateState::Fetching,
         download: corral_model::Download::default(),
-        created_ms: SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64),
+        created_ms: corral_store::now_ms(),
         notes: Notes::default(),
     };
     let is_new = world.templates.is_empty() && world.vms.is_empty();

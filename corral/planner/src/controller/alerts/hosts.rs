@@ -5,11 +5,11 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use corral_model::{
-    HostEntry, HostId, Hypervisor, PoolId, Scope, TargetState, VmAllocation, World, settings,
+    HostEntry, HostId, Hypervisor, PoolId, Scope, TargetState, VmAllocation, World, counted, settings,
 };
 
 use super::kinds::{HOST_DOWN, MEMORY_RESERVE_LOW, NO_FAILOVER_CAPACITY, SOFTWARE_EMULATION, STRAY_GUEST};
-use super::scan::{Scan, counted, listed};
+use super::scan::{Scan, listed};
 use super::storage;
 use crate::controller::host;
 use crate::ledger::MemoryReserve;

@@ -4,13 +4,13 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
-use corral_model::{RuleAction, VmId, VmState};
+use corral_model::{RuleAction, VmId, VmState, counted};
 
 use super::kinds::{
     ADDRESS_CONFLICT, ADDRESSES_LOW, BALANCER_DOWN, GATEWAY_CUT_OFF, HOST_NETWORK, NO_GATEWAY,
     PUBLIC_ADDRESSES_LOW,
 };
-use super::scan::{Scan, clause, counted, listed};
+use super::scan::{Scan, clause, listed};
 use crate::controller::{host, network};
 use crate::machines::machines;
 

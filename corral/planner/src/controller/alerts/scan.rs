@@ -94,11 +94,6 @@ impl<'a> Scan<'a> {
     }
 }
 
-/// Returns a phrase such as "1 VM" or "2 VMs".
-pub(super) fn counted(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
-}
-
 /// Returns a phrase such as "a, b, c and 2 more".
 pub(super) fn listed<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let mut names = names.into_iter();

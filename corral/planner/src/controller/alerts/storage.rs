@@ -5,13 +5,13 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use corral_model::{PoolId, PoolProbe, Scope, TargetState, VmId, VolumeLocation, settings};
+use corral_model::{PoolId, PoolProbe, Scope, TargetState, VmId, VolumeLocation, counted, settings};
 
 use super::kinds::{
     CEPH_POOL_DOWN, CEPH_POOL_SHARED, CEPH_UNREACHABLE, CEPH_WARNING, DISK_CONFLICT, EXPORTS_OPEN,
     LOCAL_STORAGE_FILLING, POOL_FILLING, STORAGE_HOST_DOWN, STORAGE_HOST_UNREACHABLE,
 };
-use super::scan::{Scan, clause, counted, listed};
+use super::scan::{Scan, clause, listed};
 use crate::controller::paths;
 use crate::health::{self, PoolState};
 use crate::ledger::VOLUMES_MAX;

@@ -7,14 +7,14 @@ use alloc::vec::Vec;
 
 use corral_model::{
     EventKind, HostId, Hypervisor, PoolId, PoolProbe, TargetState, Vm, VmAllocation, VmId, VmState,
-    VolumeLocation, World,
+    VolumeLocation, World, counted,
 };
 
 use super::kinds::{
     FENCING_BLOCKED, HARDWARE_PROFILE_UNSUPPORTED, Kind, NESTED_VIRTUALIZATION, NO_ROOM_FOR_RESTART,
     STATE_WENT_BACK, VM_CANNOT_START, VM_CRASHING, VM_STALLED,
 };
-use super::scan::{Scan, clause, counted, listed};
+use super::scan::{Scan, clause, listed};
 use crate::controller::vm::{self, OUTDATED, StopCause};
 use crate::controller::{host, timeline, volume};
 use crate::{hardware, health, profile};

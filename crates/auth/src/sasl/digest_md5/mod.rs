@@ -15,8 +15,8 @@ mod server;
 use alloc::borrow::ToOwned;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt::Write;
 use md5::{Digest, Md5};
+use zabra_types::hex;
 
 pub use client::ClientLogin;
 pub use server::{LoginRefused, ServerLogin, ServerStep};
@@ -166,15 +166,6 @@ fn hash(parts: &[&[u8]]) -> [u8; 16] {
         md5.update(part);
     }
     md5.finalize().into()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(2 * bytes.len());
-    for byte in bytes {
-        // Writing to a String does not fail.
-        let _ = write!(text, "{byte:02x}");
-    }
-    text
 }
 
 #[cfg(test)]

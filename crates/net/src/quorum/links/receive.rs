@@ -11,8 +11,8 @@ use tokio::sync::mpsc::{channel, error::SendError};
 use tokio::time::sleep;
 use tracing::{debug, warn};
 use zabra_proto::{
-    DecodeError, FieldLimit, PacketDecoder, PacketKind, PacketRun, QuorumPacket, ReceivedPacket,
-    TxnCompatibility, normalize_txn,
+    DecodeError, FieldLimit, PacketDecoder, PacketKind, PacketRun, QuorumPacket, RECORD_LEN_MAX,
+    ReceivedPacket, TxnCompatibility, normalize_txn,
 };
 use zabra_types::Zxid;
 use zabra_zab::{Input, LinkId};
@@ -33,8 +33,6 @@ const PACKET_LEN_TYPICAL: usize = 128;
 const BACKLOG_CHECK_LEN: usize = 1 << 20;
 const BACKLOG_POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-/// The size of the largest znode that can be read from a snapshot. The leader may always send this much.
-const STORABLE_LEN: usize = 64 << 20;
 /// The offset of the body's length in a packet.
 const BODY_LEN_OFFSET: usize = 12;
 /// The length of the session, xid and opcode at the start of a REQUEST packet's body.
@@ -65,7 +63,7 @@ pub(super) async fn run(
     // A quorum can commit the leader's transactions without this server, so refusing one would only keep this server
     // out of the ensemble. The buffer grows with the data that arrives, not with the announced length.
     let limit = match sender {
-        Sender::Leader => FieldLimit(inner.options.field_limit.0.max(STORABLE_LEN)),
+        Sender::Leader => FieldLimit(inner.options.field_limit.0.max(RECORD_LEN_MAX)),
         Sender::Learner | Sender::ObserverOfFollower => inner.options.field_limit,
     };
     let mut decoder = PacketDecoder::new(limit);

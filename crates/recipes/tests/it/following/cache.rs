@@ -6,8 +6,9 @@ use zabra_client::{Client, Error, WatcherType};
 use zabra_recipes::cache::{Cache, CacheEvents, CacheState};
 
 use zabra_recipes::persistent::{NodeState, PersistentNode};
+use zabra_testkit::eventually_async;
 
-use crate::support::{World, format_event, soon, until};
+use crate::support::{World, format_event, soon};
 
 async fn next(events: &mut CacheEvents, count: usize) -> Vec<String> {
     let mut received = Vec::new();
@@ -89,7 +90,10 @@ pub(crate) async fn cache_reports_missed_changes_after_reconnect(world: &World) 
     soon("the writer", writer.set("/t/a", "4").idempotent().send()).await.unwrap();
     writer.delete("/t/b").await.unwrap();
     create_all(&writer, &[("/t/d", "5"), ("/t/d/x", "6")]).await;
-    until("the changes", || contents(&cache) == ["/t=0", "/t/a=4", "/t/c=3", "/t/d=5", "/t/d/x=6"]).await;
+    eventually_async("the changes", async || {
+        contents(&cache) == ["/t=0", "/t/a=4", "/t/c=3", "/t/d=5", "/t/d/x=6"]
+    })
+    .await;
     soon("in step", cache.in_step()).await.unwrap();
     let mut received = next(&mut events, 5).await;
     received.sort();
@@ -122,7 +126,7 @@ pub(crate) async fn cache_converges_despite_repeated_connection_loss(world: &Wor
         let (data, _) = writer.get(&path).await.unwrap();
         expected.push(format!("{path}={}", String::from_utf8_lossy(&data)));
     }
-    until("the contents", || contents(&cache) == expected).await;
+    eventually_async("the contents", async || contents(&cache) == expected).await;
 }
 
 pub(crate) async fn cache_survives_session_expiry(world: &World) {
@@ -133,10 +137,10 @@ pub(crate) async fn cache_survives_session_expiry(world: &World) {
     let expired = follower.session_id();
     world.expire(expired).await;
     create_all(&writer, &[("/t/a", "1")]).await;
-    until("the node", || cache.get("/t/a").is_some()).await;
+    eventually_async("the node", async || cache.get("/t/a").is_some()).await;
     assert_ne!(follower.session_id(), expired);
     writer.set("/t/a", "2").await.unwrap();
-    until("the watch of the new session", || contents(&cache) == ["/t=0", "/t/a=2"]).await;
+    eventually_async("the watch of the new session", async || contents(&cache) == ["/t=0", "/t/a=2"]).await;
 }
 
 pub(crate) async fn cache_and_node_recover_despite_short_connect_within(world: &World) {
@@ -147,13 +151,13 @@ pub(crate) async fn cache_and_node_recover_despite_short_connect_within(world: &
     let node = PersistentNode::builder(&impatient, "/t/n", "1");
     let node = soon("the node", node.create()).await.unwrap();
     world.kill().await;
-    until("doubt", || matches!(node.state(), NodeState::InDoubt { .. })).await;
+    eventually_async("doubt", async || matches!(node.state(), NodeState::InDoubt { .. })).await;
     let set = tokio::spawn(async move { (node.set_data("2").await, node) });
     while !impatient.get("/t").await.is_err_and(|error| matches!(error, Error::NotConnected { .. })) {}
     world.restart().await;
     let (set, _node) = soon("the data", set).await.unwrap();
     set.unwrap();
-    until("the contents", || contents(&cache) == ["/t=0", "/t/n=2"]).await;
+    eventually_async("the contents", async || contents(&cache) == ["/t=0", "/t/n=2"]).await;
 }
 
 pub(crate) async fn cache_closes_with_its_client(world: &World) {

@@ -9,8 +9,9 @@ use zabra_client::Client;
 use zabra_embedded::Server;
 use zabra_recipes::Error;
 use zabra_recipes::configuration::{Configuration, ConfigurationState, Json, Past};
+use zabra_testkit::eventually_async;
 
-use crate::support::{Wire, World, soon, until};
+use crate::support::{Wire, World, soon};
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Limits {
@@ -57,24 +58,28 @@ pub(crate) async fn configuration_changes_reach_all_readers(world: &World) {
         soon("the update", writer.update(|old| limits(old.0.connections * 10))).await.unwrap().version,
         2
     );
-    until("the value", || in_force(&reader) == Some(20)).await;
+    eventually_async("the value", async || in_force(&reader) == Some(20)).await;
     assert_eq!(soon("a read", reader.read()).await.unwrap().unwrap().version, 2);
 
     // Invalid data does not take effect.
     one.set("/config/limits", "{").await.unwrap();
-    until("the refusal", || matches!(reader.state(), ConfigurationState::Invalid { version: 3, .. })).await;
+    eventually_async("the refusal", async || {
+        matches!(reader.state(), ConfigurationState::Invalid { version: 3, .. })
+    })
+    .await;
     assert_eq!(in_force(&reader), Some(20));
     assert!(matches!(reader.read().await, Err(Error::Malformed { .. })));
     assert!(matches!(writer.update(Clone::clone).await, Err(Error::Malformed { .. })));
     soon("another", writer.set(&limits(30))).await.unwrap();
-    until("the value", || in_force(&reader) == Some(30)).await;
+    eventually_async("the value", async || in_force(&reader) == Some(30)).await;
 
     assert!(!writer.delete(3).await.unwrap());
     assert!(writer.delete(4).await.unwrap());
-    until("the deletion", || matches!(reader.state(), ConfigurationState::Absent(Some(_)))).await;
+    eventually_async("the deletion", async || matches!(reader.state(), ConfigurationState::Absent(Some(_))))
+        .await;
     assert_eq!(in_force(&reader), Some(30));
     assert_eq!(soon("a new node", writer.set(&limits(40))).await.unwrap().version, 0);
-    until("the value", || in_force(&reader) == Some(40)).await;
+    eventually_async("the value", async || in_force(&reader) == Some(40)).await;
 
     two.close().await.unwrap();
     soon("the end", async { while changes.next().await.is_some() {} }).await;
@@ -129,15 +134,15 @@ pub(crate) async fn configuration_survives_expiry_and_restart(world: &World) {
         move || reader.current().is_some_and(|current| *current.value == text)
     };
     soon("the value", writer.set(&Bytes::from_static(b"1"))).await.unwrap();
-    until("the first", is("1")).await;
+    eventually_async("the first", async || is("1")()).await;
     world.expire(one.session_id()).await;
     soon("the value", writer.set(&Bytes::from_static(b"2"))).await.unwrap();
-    until("the second", is("2")).await;
+    eventually_async("the second", async || is("2")()).await;
     world.kill().await;
     assert!(is("2")());
     world.restart().await;
     soon("the value", writer.set(&Bytes::from_static(b"3"))).await.unwrap();
-    until("the third", is("3")).await;
+    eventually_async("the third", async || is("3")()).await;
 }
 
 pub(crate) async fn history_records_values_and_prunes_the_oldest(world: &World) {

@@ -8,8 +8,9 @@ use zabra_recipes::Error;
 use zabra_recipes::discovery::{
     Discovery, DownPolicy, LeastLoaded, RoundRobin, ServiceInstance, ServiceType, Sticky,
 };
+use zabra_testkit::eventually_async;
 
-use crate::support::{World, soon, until};
+use crate::support::{World, soon};
 
 fn discovery(client: &Client) -> Discovery {
     Discovery::new(client, "/services").unwrap()
@@ -67,13 +68,14 @@ pub(crate) async fn registrations_survive_expiry_and_a_restart(world: &World) {
 
     let expired = serving.session_id();
     world.expire(expired).await;
-    until("a new node", || serving.session_id() != expired && cache.instances().len() == 1).await;
+    eventually_async("a new node", async || serving.session_id() != expired && cache.instances().len() == 1)
+        .await;
     world.kill().await;
     assert_eq!(cache.instances().len(), 1);
     world.restart().await;
     // Both sessions survive the restart, so no registration is lost.
     soon("another instance", discovery(&asking).register(instance("b"))).await.map(std::mem::forget).unwrap();
-    until("both", || cache.instances().len() == 2).await;
+    eventually_async("both", async || cache.instances().len() == 2).await;
     assert_eq!(cache.instances()[0].port, Some(81));
 }
 
@@ -108,7 +110,7 @@ pub(crate) async fn provider_balances_across_available_instances(world: &World) 
     ] {
         registrations.push(soon("an instance", discovery.register(instance)).await.unwrap());
     }
-    until("the instances", || provider.instances().len() == 3).await;
+    eventually_async("the instances", async || provider.instances().len() == 3).await;
 
     let chosen: Vec<_> = (0..6).map(|_| provider.instance().unwrap()).collect();
     for id in ["a", "b", "c"] {
@@ -127,7 +129,7 @@ pub(crate) async fn provider_balances_across_available_instances(world: &World) 
     assert!(chosen.iter().all(|chosen| chosen.id != "b"));
 
     soon("leaving", registrations.swap_remove(0).unregister()).await.unwrap();
-    until("one is left", || provider.instances().len() == 1).await;
+    eventually_async("one is left", async || provider.instances().len() == 1).await;
     assert_eq!(provider.instance().unwrap().id, "c");
 }
 
@@ -143,5 +145,5 @@ pub(crate) async fn sticky_and_round_robin_follow_the_instances(world: &World) {
     let sticky = soon("a provider", sticky).await.unwrap();
     assert_eq!((sticky.instance().unwrap().id.as_str(), sticky.instance().unwrap().id.as_str()), ("a", "a"));
     soon("the end", a.unregister()).await.unwrap();
-    until("b", || sticky.instance().unwrap().id == "b").await;
+    eventually_async("b", async || sticky.instance().unwrap().id == "b").await;
 }

@@ -7,8 +7,9 @@ use zabra_client::Client;
 use zabra_embedded::Ensemble;
 use zabra_recipes::cache::{Cache, CacheEvent};
 use zabra_recipes::discovery::{Discovery, ServiceInstance};
+use zabra_testkit::eventually_async;
 
-use crate::support::{soon, until};
+use crate::support::soon;
 
 async fn connect(ensemble: &Ensemble) -> Client {
     soon("a session", Client::connect(&ensemble.connect_string())).await.unwrap()
@@ -83,7 +84,7 @@ async fn caches_and_service_registrations_survive_restart_of_each_server() {
     let contents = || {
         cache.nodes().iter().map(|node| (node.path.clone(), node.data.clone())).collect::<BTreeMap<_, _>>()
     };
-    until("the contents", || contents() == expected).await;
+    eventually_async("the contents", async || contents() == expected).await;
     // A panic in the listener would have poisoned the mutex.
     assert!(checker.lock().is_ok());
     let found =

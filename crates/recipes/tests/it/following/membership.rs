@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use zabra_recipes::membership::{GroupMember, Members, Party, PartyStyle};
+use zabra_testkit::eventually_async;
 
-use crate::support::{World, soon, until};
+use crate::support::{World, soon};
 
 fn payload(text: &'static str) -> Bytes {
     Bytes::from_static(text.as_bytes())
@@ -15,16 +16,16 @@ pub(crate) async fn members_see_joins_payload_changes_and_leaves(world: &World) 
     let b = soon("b", GroupMember::join(&two, "/group", "b", "2")).await.unwrap();
     let watcher = soon("the watcher", Members::of(&two, "/group")).await.unwrap();
     let both: Vec<_> = [("a", "1"), ("b", "2")].map(|(id, data)| (id.to_owned(), payload(data))).into();
-    until("both at a", || a.members().current().into_iter().eq(both.clone())).await;
+    eventually_async("both at a", async || a.members().current().into_iter().eq(both.clone())).await;
     assert!(watcher.current().into_iter().eq(both));
 
     soon("the payload", b.set_payload("3")).await.unwrap();
-    until("the payload", || a.members().current().get("b") == Some(&payload("3"))).await;
+    eventually_async("the payload", async || a.members().current().get("b") == Some(&payload("3"))).await;
 
     world.expire(one.session_id()).await;
-    until("a is back", || a.members().contains("a") && a.members().contains("b")).await;
+    eventually_async("a is back", async || a.members().contains("a") && a.members().contains("b")).await;
     soon("leaving", b.leave()).await.unwrap();
-    until("b is gone", || !a.members().contains("b") && !watcher.contains("b")).await;
+    eventually_async("b is gone", async || !a.members().contains("b") && !watcher.contains("b")).await;
     assert!(a.with_self().contains_key("a"));
     assert!(GroupMember::start(&one, "/group", "no/id", "").is_err());
 }

@@ -7,8 +7,9 @@ use zabra_embedded::Server;
 use zabra_recipes::Error;
 use zabra_recipes::discovery::{Discovery, ServiceInstance, ServiceType};
 use zabra_recipes::persistent::{NodeState, PersistentNode, PersistentTtlNode};
+use zabra_testkit::eventually_async;
 
-use crate::support::{Wire, World, soon, until};
+use crate::support::{Wire, World, soon};
 
 async fn text(client: &Client, path: &str) -> Option<String> {
     let data = client.get(path).await.ok().map(|(data, _)| data);
@@ -78,7 +79,7 @@ pub(crate) async fn node_keeps_its_data_across_expiry_and_restart(world: &World)
     assert_eq!((text(&other, "/n").await.as_deref(), &*node.data()), (Some("2"), &b"2"[..]));
 
     world.kill().await;
-    until("doubt", || matches!(node.state(), NodeState::InDoubt { .. })).await;
+    eventually_async("doubt", async || matches!(node.state(), NodeState::InDoubt { .. })).await;
     let set = node.set_data("3");
     let (written, ()) = soon("the restart", async { tokio::join!(set, world.restart()) }).await;
     written.unwrap();
@@ -92,7 +93,7 @@ pub(crate) async fn node_of_another_session_is_awaited_or_taken_over(world: &Wor
     let (one, two) = (world.client().await, world.client().await);
     let first = soon("the first", PersistentNode::builder(&one, "/n", "one").create()).await.unwrap();
     let second = PersistentNode::builder(&two, "/n", "two").start().unwrap();
-    until("waiting", || matches!(second.state(), NodeState::Waiting { .. })).await;
+    eventually_async("waiting", async || matches!(second.state(), NodeState::Waiting { .. })).await;
     assert_eq!(text(&two, "/n").await.as_deref(), Some("one"));
     first.leave().await;
     one.close().await.unwrap();
@@ -103,7 +104,7 @@ pub(crate) async fn node_of_another_session_is_awaited_or_taken_over(world: &Wor
     let third = PersistentNode::builder(&three, "/n", "three").take_over();
     let third = soon("the third", third.create()).await.unwrap();
     assert_eq!(text(&three, "/n").await.as_deref(), Some("three"));
-    until("the second waits", || matches!(second.state(), NodeState::Waiting { .. })).await;
+    eventually_async("the second waits", async || matches!(second.state(), NodeState::Waiting { .. })).await;
     // Closing must not delete another session's node.
     soon("the end", second.close()).await.unwrap();
     assert!(three.exists("/n").await.unwrap().is_some());
@@ -145,7 +146,7 @@ pub(crate) async fn persistent_node_closes_with_its_client(world: &World) {
     let kept = PersistentNode::builder(&client, "/kept", "").mode(CreateMode::Persistent);
     let kept = soon("the node", kept.create()).await.unwrap();
     client.close().await.unwrap();
-    until("the end", || node.state() == NodeState::Closed).await;
+    eventually_async("the end", async || node.state() == NodeState::Closed).await;
     assert!(
         matches!(soon("the end", kept.close()).await, Err(Error::Closed)),
         "a persistent node cannot be deleted after its client is closed"
@@ -235,14 +236,15 @@ pub(crate) async fn random_faults_neither_duplicate_nor_leak_a_node(world: &Worl
             let (registration, ()) = tokio::join!(discovery.register(instance), faults);
             let registration = registration.unwrap();
             soon("one node", async { while names().await.len() != 1 {} }).await;
-            until("in place", || matches!(registration.state(), NodeState::InPlace { .. })).await;
+            eventually_async("in place", async || matches!(registration.state(), NodeState::InPlace { .. }))
+                .await;
             assert_eq!(names().await.len(), 1);
             soon("the end", registration.unregister()).await.unwrap();
         } else {
             let node = node.start().unwrap();
             faults.await;
             soon("one node", async { while names().await.len() != 1 {} }).await;
-            until("in place", || matches!(node.state(), NodeState::InPlace { .. })).await;
+            eventually_async("in place", async || matches!(node.state(), NodeState::InPlace { .. })).await;
             assert_eq!(names().await.len(), 1);
             soon("the end", node.close()).await.unwrap();
         }
@@ -265,9 +267,9 @@ async fn persistent_node_reports_the_in_doubt_state_if_the_connection_breaks_dur
     // The watch event arrives, and the reply to the `exists` that follows it is lost.
     wire.break_after(1);
     other.set("/n", "2").await.unwrap();
-    until("doubt", || matches!(node.state(), NodeState::InDoubt { .. })).await;
+    eventually_async("doubt", async || matches!(node.state(), NodeState::InDoubt { .. })).await;
     wire.repair();
-    until("in place", || matches!(node.state(), NodeState::InPlace { .. })).await;
+    eventually_async("in place", async || matches!(node.state(), NodeState::InPlace { .. })).await;
 }
 
 #[tokio::test]
@@ -296,7 +298,10 @@ async fn lost_reply_neither_duplicates_nor_leaks_a_persistent_node() {
                 let instance = ServiceInstance::new("web").service_type(ServiceType::DynamicSequential);
                 let registration = soon("a registration", discovery.register(instance)).await.unwrap();
                 lost[0] += usize::from(wire.has_lost());
-                until("in place", || matches!(registration.state(), NodeState::InPlace { .. })).await;
+                eventually_async("in place", async || {
+                    matches!(registration.state(), NodeState::InPlace { .. })
+                })
+                .await;
                 assert_eq!(names().await.len(), 1, "after {answers} answers");
                 wire.lose_after(answers);
                 soon("the end", registration.unregister()).await.unwrap();
@@ -305,7 +310,8 @@ async fn lost_reply_neither_duplicates_nor_leaks_a_persistent_node() {
                 let node = node.mode(CreateMode::PersistentSequential).protected().create();
                 let node = soon("a node", node).await.unwrap();
                 lost[0] += usize::from(wire.has_lost());
-                until("in place", || matches!(node.state(), NodeState::InPlace { .. })).await;
+                eventually_async("in place", async || matches!(node.state(), NodeState::InPlace { .. }))
+                    .await;
                 assert_eq!(names().await.len(), 1, "after {answers} answers");
                 wire.lose_after(answers);
                 soon("the end", node.close()).await.unwrap();

@@ -5,9 +5,10 @@ use std::time::Duration;
 use zabra_client::CreateMode;
 use zabra_recipes::membership::{GroupMember, Party, PartyStyle};
 use zabra_recipes::persistent::{PersistentNode, PersistentTtlNode};
+use zabra_testkit::eventually_async;
 
 use crate::interop::peer::InteropSetup;
-use crate::support::{soon, until};
+use crate::support::soon;
 
 #[tokio::test]
 #[ignore = "needs Curator"]
@@ -17,7 +18,7 @@ async fn groups_and_persistent_nodes_interoperate_with_curator() {
     let ours = GroupMember::join(&client, "/group", "rust", "1").await.unwrap();
     curator.execute(&["join", "/group", "java", "2"]).await;
     curator.query_until(&["members"], "{java=2, rust=1}").await;
-    until("both", || ours.members().current().len() == 2).await;
+    eventually_async("both", async || ours.members().current().len() == 2).await;
     assert_eq!(ours.members().current()["java"], "2");
     ours.set_payload("3").await.unwrap();
     curator.query_until(&["members"], "{java=2, rust=3}").await;
@@ -58,7 +59,7 @@ async fn groups_and_persistent_nodes_interoperate_with_curator() {
         .create()
         .await
         .unwrap();
-    until("touching", || ours.data() == "ours").await;
+    eventually_async("touching", async || ours.data() == "ours").await;
     soon("touches by both", async {
         while client.exists("/ttl/touch").await.unwrap().is_none_or(|stat| stat.version <= 2) {
             tokio::time::sleep(Duration::from_millis(10)).await;

@@ -1,9 +1,9 @@
 //! Service discovery shared with Curator.
 
 use zabra_recipes::discovery::{Discovery, ServiceInstance, ServiceType, UriSpec};
+use zabra_testkit::eventually_async;
 
 use crate::interop::peer::InteropSetup;
-use crate::support::until;
 
 #[tokio::test]
 #[ignore = "needs Curator"]
@@ -44,11 +44,14 @@ async fn zabra_and_curator_clients_discover_the_services_that_the_other_register
     curator.query_until(&["up"], &format!("{{{java}, r=https://10.0.0.2:83 82 changed 8 DYNAMIC}}")).await;
 
     curator.execute(&["unregister"]).await;
-    until("Java's is gone", || provider.instances().len() == 1).await;
+    eventually_async("Java's is gone", async || provider.instances().len() == 1).await;
     registration.unregister().await.unwrap();
     curator.query_until(&["up"], "{}").await;
     curator.execute(&["register", "web", "n", "a", "1", "p", "DYNAMIC_SEQUENTIAL"]).await;
-    until("a numbered one", || provider.instances().iter().any(|instance| instance.id == "n")).await;
+    eventually_async("a numbered one", async || {
+        provider.instances().iter().any(|instance| instance.id == "n")
+    })
+    .await;
     let names = client.children("/services/web").await.unwrap();
     assert!(names.len() == 1 && names[0].len() == 11, "{names:?}");
 }

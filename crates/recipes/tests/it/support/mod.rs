@@ -27,16 +27,6 @@ pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     }
 }
 
-/// Polls until the condition is true, and fails the test if that times out.
-pub(crate) async fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    soon(what, async {
-        while !condition() {
-            tokio::time::sleep(Duration::from_millis(2)).await;
-        }
-    })
-    .await;
-}
-
 /// Starts a client and waits for its first connection. Use this for clients with a short connect timeout
 /// (`connect_within`), because the first connection can take longer than that on a loaded machine.
 pub(crate) async fn start_and_wait_connected(builder: ClientBuilder, server: &Server) -> Client {

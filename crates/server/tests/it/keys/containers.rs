@@ -1,7 +1,7 @@
 //! Deletion of empty containers and expired TTL znodes: `znode.container.*`.
 
 use zabra_proto::OpCode;
-use zabra_testkit::{RawClient, RawRequest, open_acl};
+use zabra_testkit::{RawClient, RawRequest, eventually, open_acl};
 
 use crate::keys::test_server::*;
 

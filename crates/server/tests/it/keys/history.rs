@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use zabra_proto::{FieldLimit, OpCode, Txn, TxnDigest, decode_txn};
 use zabra_storage::{LogReader, RealDisk};
-use zabra_testkit::RawRequest;
+use zabra_testkit::{RawRequest, eventually};
 use zabra_types::Zxid;
 
 use crate::keys::test_server::*;

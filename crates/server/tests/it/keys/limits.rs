@@ -2,7 +2,7 @@
 //! `connection_throttle_*`.
 
 use zabra_proto::{AclEntry, OpCode};
-use zabra_testkit::{RawClient, RawRequest};
+use zabra_testkit::{RawClient, RawRequest, eventually};
 use zabra_types::{KeeperError, Perms, SessionId};
 
 use crate::keys::test_server::*;

@@ -1,10 +1,10 @@
 //! Limit rules (`limit.NAME`), the disk reserve, and fair turns.
 
 use zabra_proto::OpCode;
-use zabra_testkit::{Body, RawClient, RawRequest, Received, Shape, new_session_request};
+use zabra_testkit::{Body, RawClient, RawRequest, Received, Shape, eventually, new_session_request};
 use zabra_types::KeeperError;
 
-use super::test_server::{TIMEOUT, TestServer, create, err, eventually, get, set};
+use super::test_server::{TIMEOUT, TestServer, create, err, get, set};
 
 const QUOTA_EXCEEDED: i32 = KeeperError::QuotaExceeded.code();
 const DISK_LOW: i32 = KeeperError::RuntimeInconsistency.code();

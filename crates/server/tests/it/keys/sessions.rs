@@ -1,7 +1,7 @@
 //! Session and connection timeout keys: `tickTime`, `minSessionTimeout`, `maxSessionTimeout`,
 //! `nio.sessionlessCnxnTimeout`, `clientTcpKeepAlive`.
 
-use zabra_testkit::RawClient;
+use zabra_testkit::{RawClient, eventually};
 
 use crate::keys::test_server::*;
 

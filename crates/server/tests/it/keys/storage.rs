@@ -6,7 +6,7 @@ use std::sync::Arc;
 use zabra_config::NoticeKind;
 use zabra_server::StartError;
 use zabra_storage::RealDisk;
-use zabra_testkit::Shape;
+use zabra_testkit::{Shape, eventually};
 
 use crate::keys::capture;
 use crate::keys::disk::BlockableDisk;

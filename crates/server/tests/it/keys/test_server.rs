@@ -4,7 +4,7 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -12,7 +12,7 @@ use zabra_config::{Config, Flags, Loaded, ReloadScope, Source};
 use zabra_proto::{AclEntry, OpCode};
 use zabra_server::{ReloadTrigger, Server, StartError, Stopped};
 use zabra_storage::{Disk, RealDisk};
-use zabra_testkit::{Body, RawClient, RawRequest, Received, Reply, ZooCfg, four_letter};
+use zabra_testkit::{Body, RawClient, RawRequest, Received, Reply, ZooCfg, eventually, four_letter};
 use zabra_types::Perms;
 
 /// The timeout for waiting in tests. It is generous enough for a busy machine, so only a failing test reaches
@@ -153,15 +153,6 @@ impl Drop for TestServer {
             let stopped = self.runtime.block_on(server.stop());
             assert!(stopped.is_ok() || std::thread::panicking(), "{stopped:?}");
         }
-    }
-}
-
-/// Polls until the condition holds, and panics on timeout.
-pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !condition() {
-        assert!(start.elapsed() < TIMEOUT, "timed out waiting until: {what}");
-        std::thread::sleep(Duration::from_millis(5));
     }
 }
 

@@ -2,7 +2,7 @@
 //! `globalOutstandingLimit`.
 
 use zabra_proto::OpCode;
-use zabra_testkit::{RawClient, RawRequest, Shape};
+use zabra_testkit::{RawClient, RawRequest, Shape, eventually};
 
 use crate::keys::capture;
 use crate::keys::disk::{BlockableDisk, FsyncBlockGuard};

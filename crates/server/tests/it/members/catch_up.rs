@@ -4,7 +4,7 @@ use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
-use zabra_testkit::{Direction, Proxy, Verdict};
+use zabra_testkit::{Direction, Proxy, Verdict, eventually};
 
 use super::*;
 
@@ -37,7 +37,7 @@ fn hold_link(members: &mut Members, leader: usize, link: Arc<HeldLink>) -> Proxy
                 if bytes.windows(17).any(is_new_leader) {
                     seen = None;
                     link.new_leaders.fetch_add(1, SeqCst);
-                    eventually(|| link.is_released.load(SeqCst).then_some(()));
+                    eventually("the link is released", || link.is_released.load(SeqCst).then_some(()));
                 }
             }
             Verdict::Forward
@@ -69,7 +69,7 @@ fn join_during_heavy_writes(role: PeerRole) {
     let link = Arc::new(HeldLink::default());
     let _proxy = hold_link(&mut members, leader, Arc::clone(&link));
     members.run(JOINER);
-    eventually(|| (link.new_leaders.load(SeqCst) > 0).then_some(()));
+    eventually("the leader sends NEWLEADER", || (link.new_leaders.load(SeqCst) > 0).then_some(()));
 
     let mut write = |number: usize, len| {
         let request = RawRequest::set_data(&*path(number), Some(&vec![number as u8; len]), -1);

@@ -10,7 +10,7 @@ mod sessions;
 mod size_limits;
 
 use std::net::{SocketAddr, TcpStream};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -19,14 +19,12 @@ use zabra_config::{
 };
 use zabra_proto::OpCode;
 use zabra_server::Server;
-use zabra_testkit::{Connected, RawClient, RawRequest, Received, Reply, free_port};
+use zabra_testkit::{Connected, RawClient, RawRequest, Received, Reply, eventually, free_port};
 use zabra_types::{ServerId, SessionId};
 
 /// The timeout for waiting in tests. It is generous enough for a busy machine, so only a failing test reaches
 /// it.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The interval between polls of a condition.
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// An in-process ensemble of three voters.
 struct Members {
@@ -105,18 +103,21 @@ impl Members {
 
     /// Connects a client with a new 10-second session, waiting until the member is serving.
     fn client(&self, at: usize) -> (RawClient, Connected) {
-        eventually(|| RawClient::connect(self.addr(at), 10_000).ok())
+        eventually("the server accepts a session", || RawClient::connect(self.addr(at), 10_000).ok())
     }
 
     /// Reconnects an existing session to the member, waiting until it is serving.
     fn resume_session(&self, at: usize, session: &Connected) -> RawClient {
         let id = SessionId::from_raw(session.session);
-        eventually(|| RawClient::renew(self.addr(at), 10_000, id, &session.password).ok()).0
+        eventually("the server renews the session", || {
+            RawClient::renew(self.addr(at), 10_000, id, &session.password).ok()
+        })
+        .0
     }
 
     /// Waits for a leader and returns its index.
     fn leader(&self) -> usize {
-        eventually(|| {
+        eventually("a leader is elected", || {
             let leads = |at: &usize| {
                 self.servers[*at].is_some()
                     && zabra_testkit::four_letter(self.addr(*at), "srvr", TIMEOUT)
@@ -132,19 +133,7 @@ impl Members {
 fn stop_member(runtime: &Runtime, server: Server) {
     let address = server.client_address().expect("the member serves clients");
     runtime.block_on(server.stop()).expect("the member stops cleanly");
-    eventually(|| TcpStream::connect(address).err());
-}
-
-/// Polls until the closure returns a value, and panics on timeout.
-fn eventually<T>(mut poll: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = poll() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for the condition");
-        std::thread::sleep(POLL_INTERVAL);
-    }
+    eventually("the port is closed", || TcpStream::connect(address).err());
 }
 
 fn call(client: &mut RawClient, request: &RawRequest) -> Reply {

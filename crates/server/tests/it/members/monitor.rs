@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use zabra_config::FourLetterWords;
+use zabra_testkit::eventually;
 
 use super::*;
 
@@ -68,7 +69,7 @@ fn metrics_that_are_nonzero_in_zookeeper_are_also_nonzero_in_zabra_unless_docume
         // A member counts an acknowledgement after its own fsync, but the other two can commit without it.
         for name in ["zk_cnt_proposal_ack_creation_latency", "zk_request_commit_queued"] {
             let count = || monitor(&members, at)[name].parse::<u64>().expect("a number");
-            eventually(|| (count() >= 522).then_some(()));
+            eventually("the count reaches 522", || (count() >= 522).then_some(()));
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Client-visible behaviour when members stop.
 
 use zabra_proto::ConnectRequest;
+use zabra_testkit::eventually;
 use zabra_types::Zxid;
 
 use super::*;
@@ -58,7 +59,8 @@ fn read_only_clients_are_served_without_quorum() {
     members.stop(1);
     members.stop(2);
     assert!(closes(&mut before));
-    let (mut reader, connected) = eventually(|| read_only_client(members.addr(0)));
+    let (mut reader, connected) =
+        eventually("the server accepts a read-only client", || read_only_client(members.addr(0)));
     assert_eq!(connected.read_only, Some(1));
     assert!(zabra_testkit::four_letter(members.addr(0), "isro", TIMEOUT).is_ok_and(|told| told == "ro"));
     assert_eq!(call(&mut reader, &RawRequest::read(OpCode::GetData, "/a", true)).err, 0);

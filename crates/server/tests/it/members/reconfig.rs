@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use zabra_config::Flags;
-use zabra_testkit::{Blob, Body, ZooCfg, ZooKeeperInstall, write_myid};
+use zabra_testkit::{Blob, Body, ZooCfg, ZooKeeperInstall, eventually, write_myid};
 
 use super::*;
 
@@ -77,7 +77,7 @@ impl Ensemble {
     }
 
     fn leader(&self) -> usize {
-        eventually(|| {
+        eventually("a leader is elected", || {
             (0..self.clients.len()).find(|at| {
                 let address = SocketAddr::from(([127, 0, 0, 1], self.clients[*at]));
                 zabra_testkit::four_letter(address, "srvr", TIMEOUT)
@@ -131,7 +131,7 @@ impl Ensemble {
 
     fn client(&self, at: usize) -> RawClient {
         let address = SocketAddr::from(([127, 0, 0, 1], self.clients[at]));
-        eventually(|| RawClient::connect(address, 10_000).ok()).0
+        eventually("the server accepts a session", || RawClient::connect(address, 10_000).ok()).0
     }
 
     /// Sends a reconfig to a running server, retrying until it succeeds. The connection may close when the
@@ -139,7 +139,7 @@ impl Ensemble {
     fn reconfigure(&self, joining: Option<&str>, leaving: Option<&str>) {
         let at = self.servers.iter().position(Option::is_some).expect("a server is running");
         let request = RawRequest::reconfig(joining, leaving, None, -1);
-        eventually(|| match self.client(at).call(&request) {
+        eventually("the reconfig succeeds", || match self.client(at).call(&request) {
             Ok(reply) if [0, -13, -14].contains(&reply.err) => (reply.err == 0).then_some(()),
             Ok(reply) => panic!("refused: {reply:?}"),
             Err(_) => None,
@@ -148,7 +148,7 @@ impl Ensemble {
 
     /// Waits until the server at `at` reports the `expected` members, and returns the configuration version.
     fn wait_for_members(&self, at: usize, expected: &[usize]) -> String {
-        eventually(|| {
+        eventually("the server has the expected members", || {
             let text = read_member_list(&mut self.client(at))?;
             let mut lines = text.lines().collect::<Vec<_>>();
             let version = lines.pop()?.strip_prefix("version=")?.to_owned();
@@ -186,7 +186,7 @@ fn spawn_writer(
                     Ok(reply) if reply.err == 0 => acknowledged.lock().unwrap().push(path),
                     _ => break,
                 }
-                std::thread::sleep(POLL_INTERVAL);
+                std::thread::sleep(Duration::from_millis(10));
             }
         }
     })
@@ -204,7 +204,7 @@ fn ensemble_members_can_be_added_and_removed_under_load() {
     // On a busy machine, the writer could otherwise miss a whole configuration.
     let wait_for_write = || {
         let before = acknowledged.lock().unwrap().len();
-        eventually(|| (acknowledged.lock().unwrap().len() > before).then_some(()));
+        eventually("a write is acknowledged", || (acknowledged.lock().unwrap().len() > before).then_some(()));
     };
     wait_for_write();
 
@@ -281,9 +281,9 @@ fn reconfig_can_change_client_port_and_turn_member_into_observer() {
     ensemble.lines[2] = moved;
     ensemble.wait_for_members(2, &[0, 1, 2]);
     // The role change disconnects existing clients.
-    eventually(|| closes(&mut kept).then_some(()));
+    eventually("the connection is closed", || closes(&mut kept).then_some(()));
     assert!(RawClient::connect(SocketAddr::from(([127, 0, 0, 1], before)), 5_000).is_err());
-    eventually(|| {
+    eventually("the observer serves the new port", || {
         let address = SocketAddr::from(([127, 0, 0, 1], port));
         let output = zabra_testkit::four_letter(address, "srvr", TIMEOUT).ok()?;
         output.contains("Mode: observer").then_some(())
@@ -301,11 +301,13 @@ fn reconfig_can_change_the_leaders_address_and_give_it_a_majority_of_the_voting_
         format!("server.{id}=127.0.0.2:{quorum}:{}:participant;127.0.0.1:{client}", port());
     ensemble.reconfigure(Some(&ensemble.lines[moves]), None);
     all.iter().for_each(|at| drop(ensemble.wait_for_members(*at, &all)));
-    eventually(|| TcpStream::connect(("127.0.0.2", quorum)).ok());
+    eventually("the new quorum port is open", || TcpStream::connect(("127.0.0.2", quorum)).ok());
 
     let list = format!("{},group.1=1:2:3,weight.{id}=3", ensemble.lines.join(","));
     let succeeds = |ensemble: &Ensemble, request: RawRequest| {
-        eventually(|| ensemble.client(moves).call(&request).ok().filter(|reply| reply.err == 0));
+        eventually("the request succeeds", || {
+            ensemble.client(moves).call(&request).ok().filter(|reply| reply.err == 0)
+        });
     };
     succeeds(&ensemble, RawRequest::reconfig(None, None, Some(&list), -1));
     all.iter().filter(|at| **at != moves).for_each(|at| ensemble.stop(*at));

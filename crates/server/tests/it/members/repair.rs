@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use zabra_config::FourLetterWords;
 use zabra_proto::FieldLimit;
 use zabra_storage::{DataDirs, Marker, RealDisk, list_logs, list_snapshots, load_snapshot};
-use zabra_testkit::Body;
+use zabra_testkit::{Body, eventually};
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn start(edit: impl Fn(&mut Config)) -> Members {
 
 /// Waits until a metric of the member is above 0.
 fn await_metric(members: &Members, at: usize, name: &str) {
-    eventually(|| {
+    eventually(&format!("{name} is reported"), || {
         let output = zabra_testkit::four_letter(members.addr(at), "mntr", TIMEOUT).ok()?;
         output
             .lines()
@@ -32,7 +32,7 @@ fn await_metric(members: &Members, at: usize, name: &str) {
 /// Starts a stopped member once its previous tasks, which end asynchronously, have closed the client port.
 fn run_again(members: &mut Members, at: usize) {
     let port = members.configs[at].listen.client.as_ref().expect("a client port").port;
-    eventually(|| std::net::TcpListener::bind(("127.0.0.1", port)).ok());
+    eventually("the port is free", || std::net::TcpListener::bind(("127.0.0.1", port)).ok());
     members.run(at);
 }
 
@@ -76,7 +76,7 @@ fn member_whose_data_differs_repairs_itself_and_keeps_its_old_files() {
     let kept = list_logs(&RealDisk, &data_dir.join("before-repair/version-2")).expect("a directory");
     let is_edited = |bytes: Vec<u8>| bytes.windows(8).any(|window| window == b"data-c`c");
     assert!(kept.iter().any(|log| fs::read(&log.path).is_ok_and(is_edited)));
-    eventually(|| (!data_dir.join("unconfirmed-copy").exists()).then_some(()));
+    eventually("the copy is confirmed", || (!data_dir.join("unconfirmed-copy").exists()).then_some(()));
     assert!(!data_dir.join("quarantined").exists());
     members.stop(at);
     run_again(&mut members, at);
@@ -92,10 +92,12 @@ fn quarantine_outlasts_a_restart_until_a_quorum_confirms_the_data() {
     let data_dir = members.configs[0].storage.data_dir.clone();
     Marker::Quarantined.set(&RealDisk, &data_dir).expect("the directory is writable");
     run_again(&mut members, 0);
-    let srvr = eventually(|| zabra_testkit::four_letter(members.addr(0), "srvr", TIMEOUT).ok());
+    let srvr = eventually("the server answers srvr", || {
+        zabra_testkit::four_letter(members.addr(0), "srvr", TIMEOUT).ok()
+    });
     assert!(srvr.contains("Quarantined: "), "{srvr}");
     (1..3).for_each(|at| run_again(&mut members, at));
-    eventually(|| (!Marker::Quarantined.is_set(&RealDisk, &data_dir)).then_some(()));
+    eventually("the quarantine ends", || (!Marker::Quarantined.is_set(&RealDisk, &data_dir)).then_some(()));
 }
 
 #[test]
@@ -122,7 +124,9 @@ fn scrub_replaces_a_damaged_snapshot() {
     bytes[60] ^= 1;
     fs::write(&path, bytes).expect("the snapshot is writable");
     await_metric(&members, 0, "zk_scrub_file_errors");
-    eventually(|| load_snapshot(&RealDisk, &newest()?.path, Default::default(), FieldLimit::default()).ok());
+    eventually("the newest snapshot loads", || {
+        load_snapshot(&RealDisk, &newest()?.path, Default::default(), FieldLimit::default()).ok()
+    });
 }
 
 #[test]
@@ -146,7 +150,7 @@ fn scrub_makes_a_damaged_log_unnecessary_for_the_next_start() {
     let offset = bytes.windows(8).position(|window| window == b"data-old").expect("the write is logged");
     let file = fs::OpenOptions::new().write(true).open(&log).expect("the log is writable");
     file.write_all_at(b"x", offset as u64).expect("the log is writable");
-    eventually(|| {
+    eventually("a new log and a snapshot exist", || {
         write();
         let dirs = dirs(&members, 0);
         let next = list_logs(&RealDisk, &dirs.logs).ok()?.pop().filter(|next| next.path != log)?;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use zabra_proto::FieldLimit;
 use zabra_storage::{DataDirs, Disk, RealDisk, SnapshotOptions, StagedRestore, read_snapshot, restored_zxid};
+use zabra_testkit::eventually;
 use zabra_tree::TreeOptions;
 use zabra_types::{Epoch, Zxid};
 
@@ -119,7 +120,7 @@ fn restore_interrupted_by_a_crash_takes_effect_everywhere_or_nowhere() {
         // The followers can commit the writes before the leader's own log has any of them.
         let is_settled =
             |survey: &serde_json::Value| survey["state"] == "looking" && survey["last_zxid"] != 0;
-        let leaderless = eventually(|| survey(&members, leader).filter(is_settled));
+        let leaderless = eventually("the survey settles", || survey(&members, leader).filter(is_settled));
         let epoch = Zxid::from_raw(leaderless["last_zxid"].as_i64().unwrap()).epoch();
         assert!(leaderless["last_write_ms"].is_i64() && leaderless["leader_id"].is_null(), "{leaderless}");
         members.stop(leader);

@@ -1,5 +1,7 @@
 //! Session handling across the members of an ensemble.
 
+use zabra_testkit::eventually;
+
 use super::*;
 
 const EPHEMERAL: i32 = 1;
@@ -44,7 +46,7 @@ fn ephemerals_of_an_expired_session_are_also_deleted_on_other_members() {
         let mut watcher = members.client((at + 1) % 3).0;
         assert!(exists(&mut watcher, path));
         drop(short);
-        eventually(|| (!exists(&mut watcher, path)).then_some(()));
+        eventually("the ephemeral znode is deleted", || (!exists(&mut watcher, path)).then_some(()));
     }
 }
 
@@ -60,7 +62,7 @@ fn session_stays_alive_when_its_client_pings_a_learner() {
     drop(measure);
     // Keep pinging while two idle sessions with the same timeout expire, one after the other.
     for path in ["/gone", "/gone-too"] {
-        eventually(|| {
+        eventually("the ephemeral znode is deleted", || {
             assert_eq!(call(&mut kept, &RawRequest::bare(OpCode::Ping)).err, 0);
             (!exists(&mut kept, path)).then_some(())
         });

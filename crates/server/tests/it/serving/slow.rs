@@ -4,6 +4,7 @@
 use std::time::Instant;
 
 use zabra_config::FourLetterWords;
+use zabra_testkit::eventually;
 
 use super::*;
 
@@ -111,12 +112,9 @@ fn single_connection_config(dir: &Path) -> Config {
 }
 
 /// Waits until the server accepts another client.
+#[track_caller]
 fn wait_until_connection_accepted(server: &TestServer) {
-    let start = Instant::now();
-    while RawClient::connect(server.addr(), 10_000).is_err() {
-        assert!(start.elapsed() < TIMEOUT, "the connection slot was never freed");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    eventually("a connection slot is free", || RawClient::connect(server.addr(), 10_000));
 }
 
 #[test]

@@ -1,16 +1,16 @@
 //! `export`: writes a subtree to a file.
 
-use std::fs::{self, File, OpenOptions};
 use std::io::{BufWriter, Write as _};
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
 use zabra_cli::export::{TAIL, head, is_system, node_line};
 use zabra_cli::java_time;
+use zabra_system::Clock;
+use zabra_system::file::{Access, AtomicFile, with_suffix};
 use zabra_types::{EphemeralOwner, SessionId};
 
 use super::progress::Progress;
-use super::show;
 use super::subtree::{Node, ReadOptions, Subtree, SubtreeItem};
 use crate::commands::{Argument, Call, Command, CommandFuture, Origin, SessionUse};
 use crate::fault::Fault;
@@ -63,7 +63,7 @@ fn export<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
             if nodes == 0 {
                 // Write the header only once the root is known to exist, so that an error leaves no partial
                 // document.
-                sink.line(&head(root, &java_time::iso(show::now())))?;
+                sink.line(&head(root, &java_time::iso(Clock::wall().millis())))?;
             } else {
                 // Finish the previous line with a comma, now that another node follows.
                 sink.write_text(",\n")?;
@@ -100,18 +100,7 @@ enum Sink {
     /// Writes the export to standard output, in the same format whether or not `--json` is given.
     Screen(Out),
     /// A temporary file that is renamed to `target` once it is complete.
-    File { out: BufWriter<File>, unfinished: PartialFile, target: PathBuf },
-}
-
-/// A temporary file that is removed on drop.
-#[derive(Debug)]
-struct PartialFile(PathBuf);
-
-impl Drop for PartialFile {
-    fn drop(&mut self) {
-        // After a successful export the file has already been renamed.
-        let _ = fs::remove_file(&self.0);
-    }
+    File { out: BufWriter<AtomicFile>, target: PathBuf },
 }
 
 impl Sink {
@@ -121,19 +110,17 @@ impl Sink {
                 .at(2)
                 .hint("use --force to overwrite it"));
         }
-        let mut name = target.file_name().unwrap_or_default().to_owned();
-        name.push(".part");
-        let part = target.with_file_name(name);
-        let file = OpenOptions::new().write(true).create(true).truncate(true).open(&part);
+        let part = with_suffix(target, ".part");
+        let file = AtomicFile::create_at(&part, target, Access::Umask);
         let file =
             file.map_err(|error| Fault::new(format!("cannot write {}: {error}", part.display())).at(2))?;
-        Ok(Self::File { out: BufWriter::new(file), unfinished: PartialFile(part), target: target.to_owned() })
+        Ok(Self::File { out: BufWriter::new(file), target: target.to_owned() })
     }
 
     fn write_text(&mut self, text: &str) -> Result<(), Fault> {
         match self {
             Self::Screen(out) => out.screen().write_without_newline(text),
-            Self::File { out, target, .. } => {
+            Self::File { out, target } => {
                 out.write_all(text.as_bytes()).map_err(|error| unwritable(target, &error))
             }
         }
@@ -145,10 +132,9 @@ impl Sink {
     }
 
     fn finish(self) -> Result<(), Fault> {
-        let Self::File { out, unfinished, target } = self else { return Ok(()) };
+        let Self::File { out, target } = self else { return Ok(()) };
         let file = out.into_inner().map_err(|error| unwritable(&target, error.error()))?;
-        let renamed = file.sync_all().and_then(|()| fs::rename(&unfinished.0, &target));
-        renamed.map_err(|error| unwritable(&target, &error))
+        file.commit().map_err(|error| unwritable(&target, &error))
     }
 }
 

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use zabra_admin_api::queues::{Claim, ClaimKind, holders, kind_of};
 use zabra_cli::java_time;
 use zabra_cli::table::padded;
+use zabra_system::Clock;
 use zabra_types::Stat;
 
 use super::show;
@@ -158,7 +159,7 @@ impl Row {
             since: format!(
                 "{} ({})",
                 java_time::sortable(since),
-                show::duration_text(show::now().saturating_sub(since))
+                show::duration_text(Clock::wall().millis().saturating_sub(since))
             ),
             data: data.map(|data| show::preview(data, PREVIEW)).unwrap_or_default(),
             node: contender.path.rsplit('/').next().unwrap_or_default().to_owned(),

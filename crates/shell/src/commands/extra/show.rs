@@ -1,7 +1,5 @@
 //! Human-readable formatting of nodes, sizes and times.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use zabra_types::Stat;
 
 /// Formats a byte count in the largest unit that keeps the value at 1 or more.
@@ -29,12 +27,6 @@ pub(super) fn duration_text(milliseconds: i64) -> String {
         (0, hours, minutes) => format!("{hours}h {minutes}m"),
         (days, hours, _) => format!("{days}d {hours}h"),
     }
-}
-
-/// Returns the local clock's time in milliseconds since the Unix epoch.
-pub(super) fn now() -> i64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }
 
 /// Formats a session id in hex, as ZooKeeper does.

@@ -4,6 +4,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep_until};
 use zabra_cli::java_time;
 use zabra_client::{AddWatchMode, Client, EventType, SessionState, WatchEvent};
+use zabra_system::Clock;
 use zabra_types::KeeperError;
 
 use super::show;
@@ -114,7 +115,7 @@ async fn print_event(client: &Client, call: &Call, event: &WatchEvent) -> Result
             Err(error) => return Err(fault_of(&error, Some(path))),
         }
     };
-    let now = show::now();
+    let now = Clock::wall().millis();
     let zxid = event.zxid.map(|zxid| format!("{:#x}", zxid.raw()));
     if call.out.is_json() {
         let mut value = json!({ "time": java_time::iso(now), "event": word, "path": path, "zxid": zxid });

@@ -9,10 +9,11 @@ use zabra_cli::local_ensemble::members_of;
 use zabra_config::properties::{Properties, escape, plain};
 use zabra_config::{Config, ConfigError, Flags, JOINING};
 use zabra_storage::VERSION_DIR;
+use zabra_system::file::{Access, rename, with_suffix, write_atomically};
 use zabra_types::{Members, PeerRole, ServerId, ServerSpec, chain};
 
-use crate::ensemble::{private_file, super_user};
-use crate::server_files::{MEMBER_KEYS, sync_dir_of, with_suffix, without_keys, write_atomically};
+use crate::ensemble::super_user;
+use crate::server_files::{MEMBER_KEYS, without_keys};
 
 /// The name of the marker file that records that a server has finished joining an ensemble. The [`JOINING`]
 /// marker file is renamed to this, and later starts then skip the join.
@@ -35,7 +36,8 @@ pub fn choose_line(data_dir: &Path, line: &str) -> Result<(), Failure> {
     if marker.exists() || data_dir.join(ID).exists() {
         return Ok(());
     }
-    write_atomically(&marker, format!("{line}\n").as_bytes()).map_err(|error| unusable(&marker, &error))
+    write_atomically(&marker, format!("{line}\n").as_bytes(), Access::Umask)
+        .map_err(|error| unusable(&marker, &error))
 }
 
 /// Returns whether the server with this data directory has started to join an ensemble but has not finished.
@@ -218,7 +220,7 @@ impl JoinFiles {
     pub(super) fn save_line(&self, own: &ServerSpec) -> Result<(), Failure> {
         fs::create_dir_all(&self.data_dir).map_err(|error| unusable(&self.data_dir, &error))?;
         let (marker, line) = (self.marker(), format!("server.{}={own}\n", own.id));
-        write_atomically(&marker, line.as_bytes()).map_err(|error| unusable(&marker, &error))
+        write_atomically(&marker, line.as_bytes(), Access::Umask).map_err(|error| unusable(&marker, &error))
     }
 
     /// Returns whether an earlier attempt to join was interrupted before the server ever started. In that
@@ -235,8 +237,7 @@ impl JoinFiles {
 
     /// Marks the join as complete.
     pub(super) fn mark_joined(&self) -> io::Result<()> {
-        fs::rename(self.marker(), self.data_dir.join(JOINED))?;
-        sync_dir_of(&self.marker())
+        rename(self.marker(), self.data_dir.join(JOINED))
     }
 
     /// Returns the `server.N` line saved by an earlier start, if any.
@@ -278,9 +279,9 @@ impl JoinFiles {
             (self.data_dir.join(ID), format!("{}\n", own.id).into_bytes()),
             (dynamic.clone(), lines.concat().into_bytes()),
         ] {
-            write_atomically(&path, &text).map_err(|error| unusable(&path, &error))?;
+            write_atomically(&path, &text, Access::Umask).map_err(|error| unusable(&path, &error))?;
         }
-        private_file::write(&self.file, &without_members(&self.text, &dynamic))
+        write_atomically(&self.file, &without_members(&self.text, &dynamic), Access::Like(&self.file))
             .map_err(|error| unusable(&self.file, &error))
     }
 }

@@ -8,12 +8,12 @@ use std::path::Path;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print;
 use zabra_storage::RealDisk;
+use zabra_system::file::{Access, write_atomically};
 use zabra_system::guard;
 use zabra_types::ServerId;
 
 use super::arguments::RetireArguments;
 use super::files::ServerFiles;
-use crate::server_files::write_atomically;
 
 /// The name of the server id file, without which a server cannot start. Retiring a server overwrites this
 /// file instead of deleting it, because container images and scripts recreate a missing one.
@@ -49,11 +49,11 @@ pub(super) fn retire(data_dir: &Path, reason: &str) -> io::Result<()> {
     match fs::read_to_string(&id) {
         // Already retired.
         Ok(text) if number(&text).is_none() && kept.exists() => return Ok(()),
-        Ok(text) => write_atomically(&kept, text.as_bytes())?,
+        Ok(text) => write_atomically(&kept, text.as_bytes(), Access::Umask)?,
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => return Err(error),
     }
-    write_atomically(&id, format!("{reason}; see {ID_BACKUP}\n").as_bytes())
+    write_atomically(&id, format!("{reason}; see {ID_BACKUP}\n").as_bytes(), Access::Umask)
 }
 
 /// Builds the error for a directory that cannot be retired.

@@ -1,14 +1,13 @@
 //! Builds a new server's directory under a temporary name, so that it appears complete or not at all.
 
-use std::fs::{self, File, Permissions};
+use std::fs::{self, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use zabra_cli::exit::{Code, Failure};
 use zabra_storage::VERSION_DIR;
-
-use crate::server_files::write_atomically;
+use zabra_system::file::{Access, rename, write_atomically};
 
 /// A directory that is being built. It is removed on drop unless it was committed.
 #[derive(Debug)]
@@ -66,14 +65,12 @@ impl Staging {
 
     pub(super) fn write(&self, name: &str, contents: &[u8]) -> Result<(), Failure> {
         let path = self.part.join(name);
-        write_atomically(&path, contents).map_err(unusable(&path))
+        write_atomically(&path, contents, Access::Umask).map_err(unusable(&path))
     }
 
     /// Gives the directory its final name, durably.
     pub(super) fn commit(self) -> Result<(), Failure> {
-        fs::rename(&self.part, &self.dir).map_err(unusable(&self.dir))?;
-        let parent = self.dir.parent().unwrap_or(Path::new("/"));
-        File::open(parent).and_then(|parent| parent.sync_all()).map_err(unusable(parent))
+        rename(&self.part, &self.dir).map_err(unusable(&self.dir))
     }
 }
 
@@ -99,7 +96,8 @@ fn is_mounted(dir: &Path) -> bool {
 /// Returns whether the directory `part` is the temporary directory of an interrupted recovery, meaning that
 /// it contains only files that a recovery writes.
 fn is_leftover_from_recovery(part: &Path) -> bool {
-    let ours = [VERSION_DIR, "myid", "zoo.cfg", "myid.new", "zoo.cfg.new"];
+    // Earlier releases named their temporary files `.new`.
+    let ours = [VERSION_DIR, "myid", "zoo.cfg", "myid.tmp", "zoo.cfg.tmp", "myid.new", "zoo.cfg.new"];
     fs::read_dir(part).is_ok_and(|entries| {
         entries.flatten().all(|entry| ours.iter().any(|name| entry.file_name() == *name))
     })

@@ -12,8 +12,8 @@ use zabra_cli::stdio::print_stderr;
 use zabra_config::JOINING;
 use zabra_config::properties::escape;
 use zabra_storage::{DataDirs, DirLock, RealDisk, VERSION_DIR, list_logs, list_snapshots};
+use zabra_system::file::{Access, rename, sync_dir_of, with_suffix, write_atomically};
 use zabra_tools::ensemble::in_place::NewDatabase;
-use zabra_tools::server_files::{sync_dir_of, with_suffix, write_atomically};
 
 use crate::container::directories::Directories;
 use crate::container::{membership, not_writable, write};
@@ -118,12 +118,11 @@ pub(super) fn finish(directories: &Directories) -> Result<(), Failure> {
     let steps = || {
         if !pending.join(CLEARED).exists() {
             move_old_files(directories, &pending)?;
-            write_atomically(&pending.join(CLEARED), b"")?;
+            write_atomically(&pending.join(CLEARED), b"", Access::Umask)?;
         }
         move_new_files(directories, &pending)?;
         // Deleting the files one by one could leave the directory without `CLEARED`.
-        fs::rename(&pending, &partial)?;
-        sync_dir_of(&pending)?;
+        rename(&pending, &partial)?;
         fs::remove_dir_all(&partial)
     };
     steps().map_err(|error| not_writable(&directories.data, &error))
@@ -136,7 +135,7 @@ fn move_old_files(directories: &Directories, pending: &Path) -> io::Result<()> {
             let mut names = (1..u32::MAX).map(|number| format!("before-recovery.{number}"));
             let name =
                 names.find(|name| !data.join(name).exists() && !log.join(name).exists()).unwrap_or_default();
-            write_atomically(&pending.join(ASIDE), name.as_bytes()).map(|()| name)?
+            write_atomically(&pending.join(ASIDE), name.as_bytes(), Access::Umask).map(|()| name)?
         }
         name => name?,
     };
@@ -150,7 +149,7 @@ fn move_old_files(directories: &Directories, pending: &Path) -> io::Result<()> {
     if list_snapshots(&RealDisk, &old_data.join(VERSION_DIR)).is_ok_and(|snapshots| !snapshots.is_empty()) {
         let path = |dir: &Path| escape(&dir.to_string_lossy());
         let text = format!("dataDir={}\ndataLogDir={}\n", path(&old_data), path(&old_log));
-        write_atomically(&old_data.join("zoo.cfg"), text.as_bytes())?;
+        write_atomically(&old_data.join("zoo.cfg"), text.as_bytes(), Access::Umask)?;
         print_stderr(&format!(
             "moved this pod's old data aside; `zabra history` and `zabra restore` can read it through {}",
             old_data.join("zoo.cfg").display()
@@ -180,16 +179,16 @@ fn move_file(from: &Path, to: &Path) -> io::Result<()> {
     let Some(dir) = to.parent().filter(|_| from.exists()) else { return Ok(()) };
     fs::create_dir_all(dir)?;
     sync_dir_of(dir)?;
-    match fs::rename(from, to) {
+    match rename(from, to) {
         Err(error) if error.kind() == ErrorKind::CrossesDevices => {
             fs::copy(from, to)?;
             File::open(to)?.sync_all()?;
             sync_dir_of(to)?;
             fs::remove_file(from)?;
+            sync_dir_of(from)
         }
-        renamed => renamed.and_then(|()| sync_dir_of(to))?,
+        renamed => renamed,
     }
-    sync_dir_of(from)
 }
 
 #[cfg(test)]

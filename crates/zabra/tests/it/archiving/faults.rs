@@ -79,7 +79,7 @@ impl Store {
             (Self::Directory(dir), _) => {
                 let target = if fault == StoreFault::Healthy { "healthy" } else { "broken" };
                 symlink(target, dir.path().join("next")).unwrap();
-                fs::rename(dir.path().join("next"), dir.path().join("link")).unwrap();
+                zabra_system::file::rename(dir.path().join("next"), dir.path().join("link")).unwrap();
             }
             (Self::Bucket { proxy, .. }, StoreFault::Healthy) => proxy.heal(),
             (Self::Bucket { proxy, .. }, StoreFault::Hangs) => proxy.black_hole(),

@@ -16,9 +16,9 @@ mod timelines;
 use std::ffi::OsStr;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use zabra_testkit::{Program, ServerProcess, ServerSpec, four_letter};
+use zabra_testkit::{Program, ServerProcess, ServerSpec, four_letter, try_eventually};
 
 /// A timeout that is long enough for any operation, even on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -66,11 +66,11 @@ fn metric(server: &ServerProcess, name: &str) -> Option<i64> {
 }
 
 /// Waits until `is_reached` returns true for the value of the metric `name`.
+#[track_caller]
 fn wait_for_metric(server: &ServerProcess, name: &str, is_reached: impl Fn(i64) -> bool) {
-    let deadline = Instant::now() + TIMEOUT;
-    while !metric(server, name).is_some_and(&is_reached) {
-        assert!(Instant::now() < deadline, "{name} is {:?}:\n{}", metric(server, name), server.log_tail(30));
-        std::thread::sleep(Duration::from_millis(20));
+    let reached = || metric(server, name).is_some_and(&is_reached);
+    if let Err(message) = try_eventually(name, reached) {
+        panic!("{message}, which is {:?}:\n{}", metric(server, name), server.log_tail(30));
     }
 }
 

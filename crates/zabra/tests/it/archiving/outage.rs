@@ -38,7 +38,7 @@ impl Site {
     }
 
     fn unmount(&self) {
-        fs::rename(self.path("volume"), self.path("away")).unwrap();
+        zabra_system::file::rename(self.path("volume"), self.path("away")).unwrap();
         // A running server may have created the directories again.
         while fs::write(self.path("volume"), "").is_err() {
             let _ = fs::remove_dir_all(self.path("volume"));
@@ -47,7 +47,7 @@ impl Site {
 
     fn mount(&self) {
         std::os::unix::fs::symlink("away", self.path("link")).unwrap();
-        fs::rename(self.path("link"), self.path("volume")).unwrap();
+        zabra_system::file::rename(self.path("link"), self.path("volume")).unwrap();
     }
 
     fn run(&self, command: &[&str], server: &ServerProcess) {

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use tempfile::TempDir;
 use zabra_client::blocking::Client;
-use zabra_testkit::four_letter;
+use zabra_testkit::{four_letter, try_eventually};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -126,12 +126,15 @@ impl Container {
         self.process.as_mut().unwrap().try_wait().unwrap().is_some()
     }
 
+    #[track_caller]
     fn wait_until(&mut self, what: &str, is_so: impl Fn(&Self) -> bool) {
-        let begun = Instant::now();
-        while !is_so(self) {
-            assert!(!self.has_exited(), "exited before {what}:\n{}", self.output());
-            assert!(begun.elapsed() < TIMEOUT, "timed out before {what}:\n{}", self.output());
-            std::thread::sleep(Duration::from_millis(50));
+        let poll = || {
+            let holds = is_so(self);
+            assert!(holds || !self.has_exited(), "exited before {what}:\n{}", self.output());
+            holds
+        };
+        if let Err(message) = try_eventually(what, poll) {
+            panic!("{message}\n{}", self.output());
         }
     }
 

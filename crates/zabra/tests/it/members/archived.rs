@@ -23,7 +23,7 @@ fn archive_settings(root: &TempDir) -> String {
 /// Waits until a change to the znode `path` has been archived, and returns that znode's history.
 fn wait_archived(root: &TempDir, server: &Server, path: &str) -> Vec<Value> {
     let mut lines = Vec::new();
-    eventually(server, || {
+    server.wait_until("the archive has the path", || {
         let output = zabra(&["history", path, "--json", "--from", &archive_url(root)]).output().unwrap();
         lines = output.stdout.lines().map(|line| serde_json::from_str(&line.unwrap()).unwrap()).collect();
         lines.iter().any(|line: &Value| line["path"] == path)
@@ -35,7 +35,7 @@ fn wait_archived(root: &TempDir, server: &Server, path: &str) -> Vec<Value> {
 /// made after that are archived as individual transactions rather than as part of a snapshot.
 fn wait_for_snapshot(root: &TempDir, server: &Server, marker: &str) {
     server.write(marker);
-    eventually(server, || {
+    server.wait_until("the archive has a snapshot with the marker", || {
         let preview = ["restore", &archive_url(root), "--path", marker, "-n", "-s", &server.client_address()];
         zabra(&preview).output().unwrap().status.success()
     });
@@ -94,7 +94,7 @@ fn recover_command_queries_running_servers_and_prefers_the_archive_if_it_has_new
     two.write("/on-two-and-three");
     wait_archived(&root, &two, "/on-two-and-three");
     three.kill();
-    eventually(&two, || two.mode().is_none());
+    two.wait_until("the server stops serving", || two.mode().is_none());
 
     let compare = ["ensemble", "recover", "one/zoo.cfg", &two.client_address(), "--no-archive"];
     let table = succeed(&root, &compare);
@@ -183,10 +183,10 @@ fn recover_follows_the_membership_changes_after_the_last_archived_snapshot() {
     one.wait_serving();
 
     two.join(&one, &[]);
-    eventually(&two, || two.dir.join("joined").exists());
+    two.wait_until("the server has joined", || two.dir.join("joined").exists());
     let both = format!("{},{}", one.client_address(), two.client_address());
     let warning = |words: &[&str]| output_text(&zabra(words).output().unwrap()).contains("no archive.url");
-    eventually(&two, || warning(&["status", &both]));
+    two.wait_until("the status shows the warning", || warning(&["status", &both]));
     assert!(warning(&["ensemble", "plan", "remove", "1", "-s", &both]));
     two.kill();
     add_archive(&two);

@@ -58,8 +58,10 @@ fn check_sessions_survive_server_replacement(
         .unwrap();
     assert!(kazoo.status.success(), "{}", output_text(&kazoo));
     assert_eq!(says.next(), Some(two.client_address()));
-    eventually(&two, || tracker.servers().iter().map(ToString::to_string).eq([two.client_address()]));
-    eventually(&two, || two.mode().as_deref() == Some("leader"));
+    two.wait_until("the tracker lists only server 2", || {
+        tracker.servers().iter().map(ToString::to_string).eq([two.client_address()])
+    });
+    two.wait_until("server 2 leads", || two.mode().as_deref() == Some("leader"));
     one.kill();
 
     ours.set("/ours", "the session lives").idempotent().wait().unwrap();

@@ -6,7 +6,7 @@
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use zabra_testkit::{Ensemble, EnsembleSpec, Program, ServerSpec, Shape};
+use zabra_testkit::{Ensemble, EnsembleSpec, Program, ServerSpec, Shape, eventually};
 use zabra_types::KeeperError;
 
 use super::*;
@@ -47,14 +47,6 @@ fn create(client: &mut RawClient, path: &str) -> i32 {
 fn transfer(ensemble: &Ensemble, to: &[&str]) -> Output {
     let all: Vec<_> = ensemble.members().map(|member| member.server().addr().to_string()).collect();
     super::ensemble(&[&["transfer-leader", "-s", &all.join(",")], to].concat())
-}
-
-fn wait_until(mut condition: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < TEST_TIMEOUT, "timed out waiting for the condition");
-        std::thread::sleep(Duration::from_millis(20));
-    }
 }
 
 #[test]
@@ -107,7 +99,9 @@ fn abandoned_write_does_not_overwrite_a_newer_one() {
         }
         ensemble.start().unwrap();
         let [leader, frozen, other] = roles(&ensemble);
-        wait_until(|| ensemble.server(frozen).log_tail(200).contains("fast failover is on"));
+        eventually("fast failover is on", || {
+            ensemble.server(frozen).log_tail(200).contains("fast failover is on")
+        });
         assert_eq!(create(&mut connect(&ensemble, frozen), "/x"), 0);
         let timeout_ms = if is_local { 4500 } else { SESSION_TIMEOUT_MS };
         let mut client = RawClient::connect(ensemble.server(frozen).addr(), timeout_ms).unwrap().0;
@@ -142,7 +136,7 @@ fn frozen_leader_is_replaced_and_its_clients_get_no_stale_answer() {
     ensemble.server(leader).pause().unwrap();
     assert_eq!(create(&mut client, "/after"), 0);
 
-    wait_until(|| create(&mut client, "/lock") == 0);
+    eventually("the lock is free", || create(&mut client, "/lock") == 0);
     stranded.send(&RawRequest::read(OpCode::Exists, "/lock", false)).unwrap();
     ensemble.server(leader).resume().unwrap();
     assert_eq!(stranded.receive(TEST_TIMEOUT).unwrap(), Received::Closed, "{session:?} has expired");
@@ -171,7 +165,9 @@ fn follower_without_contact_holds_its_replies() {
 fn member_without_a_quorum_keeps_the_clients_whose_leases_last() {
     let mut ensemble = started("1s");
     let [leader, follower, other] = roles(&ensemble);
-    wait_until(|| ensemble.server(follower).log_tail(200).contains("fast failover is on"));
+    eventually("fast failover is on", || {
+        ensemble.server(follower).log_tail(200).contains("fast failover is on")
+    });
     let mut patient = connect(&ensemble, follower);
     let (mut client, _) = RawClient::connect(ensemble.server(follower).addr(), 4000).unwrap();
     for id in [other, leader] {
@@ -222,7 +218,9 @@ fn one_voter_without_heartbeats_gives_the_ensemble_the_old_behaviour() {
     // Each follower has had a heartbeat that reports the old voter by the time that its write completes.
     std::thread::sleep(Duration::from_millis(300));
     let mut clients = [one, other].map(|id| connect(&ensemble, id));
-    wait_until(|| ensemble.server(leader).log_tail(500).contains("fast failover is off"));
+    eventually("fast failover is off", || {
+        ensemble.server(leader).log_tail(500).contains("fast failover is off")
+    });
     ensemble.server_mut(leader).kill().unwrap();
     for client in &mut clients {
         assert_eq!(client.receive(TEST_TIMEOUT).unwrap(), Received::Closed);
@@ -244,10 +242,10 @@ fn member_with_a_full_disk_sends_its_clients_away_unless_the_others_are_full_too
     let (mut sent_away, mut kept) = (connect(&ensemble, leader), connect(&ensemble, one));
     set_reserve(&mut ensemble, leader, WHOLE_DISK);
     assert_eq!(sent_away.receive(TEST_TIMEOUT).unwrap(), Received::Closed);
-    wait_until(|| ensemble.leader().is_some());
+    eventually("a leader is elected", || ensemble.leader().is_some());
     assert_eq!(create(&mut kept, "/a"), 0);
     let address = ensemble.server(leader).addr();
-    wait_until(|| {
+    eventually("the status reports the full disk", || {
         let status = Command::new(crate::zabra_bin()).args(["status", &address.to_string()]).output();
         output_text(&status.unwrap()).contains("not serving: its disk is nearly full")
     });
@@ -255,7 +253,7 @@ fn member_with_a_full_disk_sends_its_clients_away_unless_the_others_are_full_too
 
     let mut stays = connect(&ensemble, other);
     set_reserve(&mut ensemble, other, WHOLE_DISK);
-    wait_until(|| ensemble.server(leader).mode().is_some());
+    eventually("the old leader serves", || ensemble.server(leader).mode().is_some());
     assert_eq!(create(&mut connect(&ensemble, leader), "/b"), KeeperError::RuntimeInconsistency.code());
     assert_eq!(stays.call(&RawRequest::read(OpCode::Exists, "/a", false)).unwrap().err, 0);
 }

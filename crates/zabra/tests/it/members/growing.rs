@@ -9,10 +9,7 @@ use zabra_client::blocking::Client;
 use zabra_client::{Acl, Perms};
 use zabra_testkit::free_port;
 
-use super::{
-    SUPER_AUTH, Server, change, ensemble, eventually, first, output_text, start_static_ensemble, voters,
-    zabra,
-};
+use super::{SUPER_AUTH, Server, change, ensemble, first, output_text, start_static_ensemble, voters, zabra};
 
 /// Starts the first server of an ensemble.
 fn start_first(root: &TempDir) -> Server {
@@ -34,7 +31,7 @@ fn join(root: &TempDir, name: &str, member: &Server, auth: &str, options: &[&str
     let mut command = without_flags(server.join_command(member));
     command.env("ZABRA_AUTH", auth).args(options);
     server.run(command);
-    eventually(&server, || {
+    server.wait_until("the server has joined", || {
         assert!(!server.log().contains("full member yet"), "{}", server.log());
         server.dir.join("joined").exists()
     });
@@ -170,7 +167,7 @@ fn new_voter_can_join_servers_that_use_the_example_config_from_the_docs() {
         "--data",
         ".",
     ])));
-    eventually(&three, || {
+    three.wait_until("server 3 votes", || {
         assert!(!three.log().contains("reconfigEnabled"), "{}", three.log());
         three.log().contains("server 3 is a member of the ensemble and votes")
     });
@@ -213,7 +210,7 @@ fn server_removed_before_it_entered_the_member_list_does_not_join() {
     let mut two = Server::new(&root, "two");
     fs::write(two.dir.join("myid"), "2").unwrap();
     two.join(&one, &["--auth", "digest:ann:secret"]);
-    eventually(&two, || two.log().contains("full member yet"));
+    two.wait_until("the server waits to become a member", || two.log().contains("full member yet"));
     change(&["remove", "2"], &one);
     let client =
         Client::builder().auth("digest", "super:secret").connect_blocking(&one.client_address()).unwrap();
@@ -230,14 +227,16 @@ fn server_removed_during_promotion_to_second_voter_stays_removed() {
     let mut two = Server::new(&root, "two");
     fs::write(two.dir.join("myid"), "2").unwrap();
     two.join(&one, &[]);
-    eventually(&two, || two.log().contains("if this is interrupted"));
+    two.wait_until("the join has begun", || two.log().contains("if this is interrupted"));
     change(&["remove", "2"], &one);
     assert_stays_out(&one, &two);
 }
 
 fn assert_stays_out(member: &Server, joiner: &Server) {
-    eventually(joiner, || joiner.log().contains("was removed") || joiner.dir.join("joined").exists());
-    eventually(member, || !voters(member).is_empty());
+    joiner.wait_until("the server is removed or has joined", || {
+        joiner.log().contains("was removed") || joiner.dir.join("joined").exists()
+    });
+    member.wait_until("the member lists the voters", || !voters(member).is_empty());
     assert_eq!(voters(member), [1], "{}", joiner.log());
 }
 
@@ -306,7 +305,7 @@ fn server_validates_its_config_before_joining_and_does_not_require_init_limit_or
     }
     let valid = command("");
     two.run(valid);
-    eventually(&two, || two.dir.join("joined").exists());
+    two.wait_until("the server has joined", || two.dir.join("joined").exists());
     assert_eq!(voters(&one), [1, 2]);
 }
 
@@ -318,7 +317,7 @@ fn status_does_not_count_a_stopped_observer_as_a_voter() {
     let mut observer = join(&root, "observer", &one, SUPER_AUTH, &["--observer"]);
     observer.kill();
     let servers = [&one, &two, &observer].map(Server::client_address).join(",");
-    eventually(&one, || {
+    one.wait_until("both voters are up", || {
         output_text(&zabra(&["status", &servers]).output().unwrap()).contains("2 of 2 voters are up")
     });
 }

@@ -1,10 +1,12 @@
 //! Helpers for Zabra and mixed ensembles with static membership.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use zabra_client::RetryPolicy;
 use zabra_client::blocking::Client;
-use zabra_testkit::{Ensemble, EnsembleSpec, Program, ServerProcess, ServerSpec, four_letter};
+use zabra_testkit::{
+    Ensemble, EnsembleSpec, Program, ServerProcess, ServerSpec, four_letter, try_eventually,
+};
 
 use crate::members::TEST_TIMEOUT;
 
@@ -44,11 +46,10 @@ pub(crate) fn has(server: &ServerProcess, path: &str) -> bool {
     client.exists(path).wait().unwrap().is_some()
 }
 
+#[track_caller]
 pub(crate) fn wait_until(server: &ServerProcess, what: &str, condition: impl Fn(&ServerProcess) -> bool) {
-    let begun = Instant::now();
-    while !condition(server) {
-        assert!(begun.elapsed() < TEST_TIMEOUT, "timed out waiting for: {what}\n{}", server.log_tail(60));
-        std::thread::sleep(Duration::from_millis(100));
+    if let Err(message) = try_eventually(what, || condition(server)) {
+        panic!("{message}\n{}", server.log_tail(60));
     }
 }
 

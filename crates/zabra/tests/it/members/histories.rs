@@ -208,7 +208,7 @@ fn data_directory_of_another_ensemble_is_not_mixed_in() {
     found(&mut ensemble);
     empty_disk(ensemble.server(3));
     let [from, to] = [&other, &ensemble].map(|it| it.server(3).data_dir().join("version-2"));
-    fs::rename(from, to).unwrap();
+    zabra_system::file::rename(from, to).unwrap();
     spawn(&mut ensemble, &[1, 3]);
     wait_for_status(ensemble.server(1), "history differs from that of server 3");
     assert_eq!(ensemble.leader(), None);
@@ -287,7 +287,7 @@ fn one_of_three_histories_is_kept_although_there_is_no_leader() {
         let mut other = create(3);
         write_on(&mut other, [1, 2], &format!("/from-{id}"));
         let [from, to] = [other.server(1), ensemble.server(id)].map(|it| it.data_dir().join("version-2"));
-        fs::rename(from, to).unwrap();
+        zabra_system::file::rename(from, to).unwrap();
     }
     spawn(&mut ensemble, &[1, 2, 3]);
     wait_for_status(ensemble.server(1), "history differs from that of servers 2 and 3");

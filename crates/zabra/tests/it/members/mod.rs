@@ -31,7 +31,7 @@ use tempfile::TempDir;
 use zabra_proto::{ConnectRequest, OpCode};
 use zabra_testkit::{
     Body, RawClient, RawRequest, Received, ZooCfg, ZooKeeperInstall, four_letter, free_port,
-    new_session_request, write_myid,
+    new_session_request, try_eventually, write_myid,
 };
 use zabra_types::Zxid;
 
@@ -133,9 +133,16 @@ impl Server {
         response.lines().find_map(|line| line.strip_prefix("Mode: ")).map(str::to_owned)
     }
 
+    #[track_caller]
+    fn wait_until(&self, what: &str, condition: impl FnMut() -> bool) {
+        if let Err(message) = try_eventually(what, condition) {
+            panic!("{message}\n{}", self.log());
+        }
+    }
+
     /// Waits until the server is serving requests.
     fn wait_serving(&self) {
-        eventually(self, || self.mode().is_some());
+        self.wait_until("the server serves", || self.mode().is_some());
     }
 
     fn write(&self, path: &str) {
@@ -153,7 +160,7 @@ impl Server {
             File::open(entry.path()).unwrap().take(USED_BYTES).read_to_end(&mut start).unwrap();
             start.windows(path.len()).any(|bytes| bytes == path.as_bytes())
         };
-        eventually(self, || {
+        self.wait_until("the log contains the path", || {
             let entries = fs::read_dir(self.dir.join("version-2")).unwrap().map(Result::unwrap);
             entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("log.")).any(contains_path)
         });
@@ -179,14 +186,6 @@ impl Server {
 
     fn log(&self) -> String {
         fs::read_to_string(self.dir.with_extension("log")).unwrap_or_default()
-    }
-}
-
-fn eventually(server: &Server, mut condition: impl FnMut() -> bool) {
-    let begun = Instant::now();
-    while !condition() {
-        assert!(begun.elapsed() < TEST_TIMEOUT, "timed out waiting for the condition\n{}", server.log());
-        std::thread::sleep(Duration::from_millis(50));
     }
 }
 
@@ -251,18 +250,20 @@ fn grow_and_shrink(root: &TempDir, mut one: Server) {
         fs::write(server.dir.join("myid"), id.to_string()).unwrap();
     }
     two.join(&one, &[]);
-    eventually(&two, || voters(&one) == [1, 2]);
+    two.wait_until("there are two voters", || voters(&one) == [1, 2]);
     three.join(&one, &[]);
-    eventually(&three, || voters(&one) == [1, 2, 3]);
+    three.wait_until("there are three voters", || voters(&one) == [1, 2, 3]);
     // A joining server without permission to reconfigure still replicates the data, and logs the command with
     // which the super user can add it.
     four.join(&two, &["--auth", "digest:super:guess"]);
-    eventually(&four, || four.log().contains("run as the super user: zabra ensemble add"));
+    four.wait_until("the server asks to be added", || {
+        four.log().contains("run as the super user: zabra ensemble add")
+    });
     assert!(four.has("/before"));
     assert_eq!(voters(&one), [1, 2, 3]);
     let line = fs::read_to_string(four.dir.join("joining")).unwrap();
     assert_eq!(ids(&change(&["replace", "1", line.trim()], &two)), [2, 3, 4]);
-    eventually(&four, || !four.dir.join("joining").exists());
+    four.wait_until("the join ends", || !four.dir.join("joining").exists());
     one.kill();
     four.write("/after");
 
@@ -300,12 +301,12 @@ fn grow_and_shrink(root: &TempDir, mut one: Server) {
     // is missing and the server named in `--join` is gone.
     let port = four.client_port;
     four.kill();
-    fs::rename(four.dir.join("joined"), four.dir.join("joining")).unwrap();
+    zabra_system::file::rename(four.dir.join("joined"), four.dir.join("joining")).unwrap();
     four.join(&one, &[]);
     assert_eq!(four.client_port, port);
-    eventually(&four, || four.mode().as_deref() == Some("leader"));
+    four.wait_until("server 4 leads", || four.mode().as_deref() == Some("leader"));
     assert!(four.has("/after"));
-    eventually(&four, || four.dir.join("joined").exists());
+    four.wait_until("the server has joined", || four.dir.join("joined").exists());
     // A server with data from another ensemble is not allowed to join.
     let mut stray = Server::new(root, "stray");
     fs::create_dir(stray.dir.join("version-2")).unwrap();
@@ -346,16 +347,18 @@ fn add_command_promotes_an_observer_to_voter_and_can_be_rerun_if_interrupted() {
     let [mut two, mut three] = ["two", "three"].map(|name| Server::new(&root, name));
     fs::write(two.dir.join("myid"), "2").unwrap();
     two.join(&one, &["--observer"]);
-    eventually(&two, || members().contains("server.2=") && two.mode().as_deref() == Some("observer"));
+    two.wait_until("server 2 is an observer", || {
+        members().contains("server.2=") && two.mode().as_deref() == Some("observer")
+    });
     assert_eq!(ids(&change(&["promote", "2"], &one)), [1, 2]);
-    eventually(&two, || two.mode().as_deref() == Some("follower"));
+    two.wait_until("server 2 follows", || two.mode().as_deref() == Some("follower"));
 
     // Kill the command while it waits for a server that has not started yet.
     let line =
         format!("3=127.0.0.1:{}:{};{}", free_port().unwrap(), free_port().unwrap(), three.client_address());
     let mut command = Server::new(&root, "command");
     command.run(zabra(&["ensemble", "add", &line, "--yes", "-s", &one.client_address()]));
-    eventually(&command, || members().contains("server.3="));
+    command.wait_until("server 3 is listed", || members().contains("server.3="));
     command.kill();
     three.configure(3, &format!("{known}server.{}\n", line.replace(';', ":observer;")));
     three.run_zabra(&three.config());
@@ -372,7 +375,7 @@ fn server_removed_while_joining_does_not_rejoin() {
     let mut two = Server::new(&root, "two");
     fs::write(two.dir.join("myid"), "2").unwrap();
     two.join(&one, &[]);
-    eventually(&two, || two.dir.join("joined").exists());
+    two.wait_until("the server has joined", || two.dir.join("joined").exists());
     let members = || output_text(&zabra(&["shell", "-s", &one.client_address(), "config"]).output().unwrap());
     // Server 3 never catches up, because it requires SASL authentication, which the leader does not support.
     let mut three = Server::new(&root, "three");
@@ -386,10 +389,14 @@ fn server_removed_while_joining_does_not_rejoin() {
     let mut command = three.join_command(&one);
     command.env("SERVER_JVMFLAGS", format!("-Djava.security.auth.login.config={}", logins.display()));
     three.run(command);
-    eventually(&three, || three.log().contains("waiting until server 3 has caught up with the leader"));
+    three.wait_until("the server waits to catch up", || {
+        three.log().contains("waiting until server 3 has caught up with the leader")
+    });
     assert!(members().contains("server.3="));
     change(&["remove", "3"], &one);
-    eventually(&three, || three.log().contains("server 3 was removed while joining"));
+    three.wait_until("the server notices its removal", || {
+        three.log().contains("server 3 was removed while joining")
+    });
     let members = members();
     assert!(members.contains("server.2=") && !members.contains("server.3="), "{members}");
 }
@@ -403,13 +410,13 @@ fn interrupted_join_resumes_when_the_same_command_is_run_again() {
     let mut two = Server::new(&root, "two");
     let mut command = two.join_command(&one);
     // The server is added to the configuration, but then fails to write its `myid` file.
-    let obstacle = two.dir.join("myid.new");
+    let obstacle = two.dir.join("myid.tmp");
     fs::create_dir(&obstacle).unwrap();
     let ended = output_text(&command.output().unwrap());
     assert!(ended.contains("joins as an observer") && ended.contains("cannot use"), "{ended}");
     fs::remove_dir(obstacle).unwrap();
     two.run(command);
-    eventually(&two, || voters(&one).len() == 2);
+    two.wait_until("there are two voters", || voters(&one).len() == 2);
 }
 
 #[test]
@@ -425,11 +432,11 @@ fn interrupted_join_restarts_if_server_never_entered_member_list() {
     fs::create_dir(&foreign).unwrap();
     fs::write(foreign.join("log.1"), "").unwrap();
     two.join(&one, &[]);
-    eventually(&two, || two.log().contains("move it away"));
+    two.wait_until("the server refuses the old data", || two.log().contains("move it away"));
     two.kill();
     fs::remove_dir_all(foreign).unwrap();
     two.join(&one, &[]);
-    eventually(&two, || voters(&one).len() == 2);
+    two.wait_until("there are two voters", || voters(&one).len() == 2);
 }
 
 #[test]
@@ -644,7 +651,7 @@ fn lost_servers_return_after_recovery(zookeeper: Option<&ZooKeeperInstall>) {
 
     // The recovered server listens on the old server's client address.
     one.run_zabra(&new.join("zoo.cfg"));
-    eventually(&one, || one.mode().as_deref() == Some("leader"));
+    one.wait_until("server 1 leads", || one.mode().as_deref() == Some("leader"));
     assert!(one.has("/old"));
     one.write("/new");
     let seen = four_letter(one.addr(), "srvr", TEST_TIMEOUT).unwrap();

@@ -9,7 +9,7 @@ use zabra_client::RetryPolicy;
 use zabra_client::blocking::Client;
 use zabra_recipes::blocking::{Cache, Guard, Mutex, SharedValue};
 use zabra_recipes::{Loss, cache};
-use zabra_testkit::Connected;
+use zabra_testkit::{Connected, eventually};
 use zabra_types::SessionId;
 
 use super::*;
@@ -102,19 +102,12 @@ impl Holders {
         self
     }
 
+    #[track_caller]
     fn wait_for_cached(&self, data: &str) {
-        let begun = Instant::now();
-        loop {
+        eventually(&format!("the cache and the shared value have {data}"), || {
             let copies = [self.cache.get("/cfg").unwrap().data.clone(), self.shared.get()];
-            if copies == [data; 2] {
-                return;
-            }
-            assert!(
-                begun.elapsed() < TEST_TIMEOUT,
-                "the cache and the shared value have {copies:?}, not {data}"
-            );
-            std::thread::sleep(Duration::from_millis(20));
-        }
+            if copies == [data; 2] { Ok(()) } else { Err(format!("{copies:?}")) }
+        });
     }
 
     /// Checks that every client sees its session expire and continues with a new session.
@@ -158,7 +151,7 @@ fn check_durable(server: &mut Server, owner: &Connected, zookeeper: Option<&ZooK
         // ZooKeeper may never respond on a connection accepted during startup, so each attempt has a short
         // timeout.
         let status = || four_letter(server.addr(), "srvr", Duration::from_secs(1));
-        eventually(server, || status().is_ok_and(|status| status.contains("Mode: ")));
+        server.wait_until("the server serves", || status().is_ok_and(|status| status.contains("Mode: ")));
         check_ended(server, owner);
         assert!(server.has("/after"));
     }
@@ -337,8 +330,10 @@ fn recover(zookeeper: Option<&ZooKeeperInstall>) {
 
     let mut joiner = Server::new(&root, "joiner");
     joiner.join(&one, &[]);
-    eventually(&joiner, || voters(&one).len() == 2);
-    eventually(&joiner, || RawClient::connect(joiner.addr(), TIMEOUT_MS).is_ok());
+    joiner.wait_until("there are two voters", || voters(&one).len() == 2);
+    joiner.wait_until("the new server accepts a session", || {
+        RawClient::connect(joiner.addr(), TIMEOUT_MS).is_ok()
+    });
     check_ended(&joiner, &owner);
 }
 

@@ -6,14 +6,14 @@ use std::time::Duration;
 use zabra_client::blocking::Client;
 use zabra_testkit::ZooKeeperInstall;
 
-use super::{Server, TEST_TIMEOUT, change, ensemble, eventually, first, output_text, voters};
+use super::{Server, TEST_TIMEOUT, change, ensemble, first, output_text, voters};
 
 fn configure(server: &Server, lines: &str) {
     fs::write(server.config(), fs::read_to_string(server.config()).unwrap() + lines).unwrap();
 }
 
 fn create_ttl_znode(server: &Server, path: &str) {
-    eventually(server, || {
+    server.wait_until("the TTL znode is created", || {
         let client =
             Client::builder().connect_within(TEST_TIMEOUT).connect_blocking(&server.client_address());
         let created = client.unwrap().create(path, "").ttl(Duration::from_secs(3600)).wait();
@@ -35,7 +35,7 @@ fn joining_server_adopts_unset_settings_and_refuses_conflicting_ones() {
     let mut conflicting = two.join_command(&one);
     conflicting.env("SERVER_JVMFLAGS", "-Dzookeeper.enforceQuota=false");
     two.run(conflicting);
-    eventually(&two, || {
+    two.wait_until("the server reports the other setting", || {
         assert_eq!(two.mode(), None, "it joined with another setting");
         two.log().contains("enforceQuota is true on the members, but false here")
     });
@@ -43,7 +43,7 @@ fn joining_server_adopts_unset_settings_and_refuses_conflicting_ones() {
     assert_eq!(voters(&one), [1]);
 
     two.join(&one, &[]);
-    eventually(&two, || two.dir.join("joined").exists());
+    two.wait_until("the server has joined", || two.dir.join("joined").exists());
     change(&["remove", "1"], &two);
     create_ttl_znode(&two, "/ttl");
     assert!(fs::read_to_string(two.config()).unwrap().contains("enforceQuota=true"));

@@ -3,10 +3,10 @@
 use std::net::TcpListener;
 
 use zabra_client::TlsOptions;
-use zabra_testkit::{EnsembleSpec, JvmOptions, ServerSpec, ZooKeeperInstall};
+use zabra_testkit::{EnsembleSpec, JvmOptions, ServerSpec, ZooKeeperInstall, eventually};
 
 use crate::secure::test_ca::TestCa;
-use crate::secure::{builder, check_contains, eventually, zabra_program};
+use crate::secure::{builder, check_contains, zabra_program};
 
 pub(crate) const STAPLING: &str = "jdk.tls.server.enableStatusRequestExtension";
 
@@ -40,7 +40,7 @@ fn zabra_rejects_same_certificates_as_zookeeper_and_logs_why() {
     });
     for server in [&theirs, &ours] {
         for name in ["good", "delegated", "good-by-list"] {
-            eventually(|| {
+            eventually("the client connects", || {
                 server
                     .try_connect(ca.client(name))
                     .map_err(|error| format!("{name}: {error}\n{}", server.process.log_tail(30)))
@@ -53,7 +53,9 @@ fn zabra_rejects_same_certificates_as_zookeeper_and_logs_why() {
             security_properties: Some(ca.responder_override_file("nobody")),
             ..ca.client("good")
         };
-        eventually(|| builder(client.clone()).connect_blocking(&server.address.to_string()));
+        eventually("the client connects", || {
+            builder(client.clone()).connect_blocking(&server.address.to_string())
+        });
     }
     for (name, cause) in [
         ("revoked", "the certificate CN=revoked is revoked"),
@@ -68,7 +70,7 @@ fn zabra_rejects_same_certificates_as_zookeeper_and_logs_why() {
         ("for-servers", "CN=for-servers cannot be used by clients"),
     ] {
         assert!(theirs.try_connect(ca.client(name)).is_err(), "ZooKeeper accepted {name}");
-        eventually(|| {
+        eventually("the server logs the cause", || {
             assert!(ours.try_connect(ca.client(name)).is_err(), "Zabra accepted {name}");
             ours.has_logged(cause)
         });
@@ -85,7 +87,7 @@ fn configured_ocsp_responder_is_used_and_later_revocations_are_detected() {
             .with_property("java.security.properties", &ca.responder_override_file("ca"))
     });
     let with_ocsp = TlsOptions { ocsp: true, ..ca.client("app") };
-    eventually(|| server.try_connect(with_ocsp.clone()));
+    eventually("the client connects", || server.try_connect(with_ocsp.clone()));
     let refusal = |client| server.try_connect(client).unwrap_err().to_string();
     check_contains(
         &refusal(TlsOptions {
@@ -99,14 +101,16 @@ fn configured_ocsp_responder_is_used_and_later_revocations_are_detected() {
     // TLS session resumption does not bypass the revocation check.
     let resuming = builder(ca.client("app")).connect_within(std::time::Duration::from_secs(3));
     let connect = || resuming.clone().connect_blocking(&server.address.to_string());
-    eventually(connect);
+    eventually("the client connects", connect);
     ca.revoke("app");
-    eventually(|| {
+    eventually("the server logs the revocation", || {
         drop(connect());
         server.has_logged("the certificate CN=app is revoked")
     });
     ca.revoke("server");
-    eventually(|| check_contains(&refusal(with_ocsp.clone()), "the certificate CN=server is revoked"));
+    eventually("the client refuses the server", || {
+        check_contains(&refusal(with_ocsp.clone()), "the certificate CN=server is revoked")
+    });
 }
 
 #[test]
@@ -117,7 +121,7 @@ fn server_falls_back_to_the_crl_if_the_ocsp_responder_does_not_answer() {
     let asks = format!("authorityInfoAccess=OCSP;URI:http://{}/\n", silent.local_addr().unwrap());
     ca.issue("app", &(asks + &ca.crl_extension()));
     let server = ca.serve(zabra_program(), |spec| spec.with("ssl.ocsp", "true"));
-    eventually(|| server.try_connect(ca.client("app")));
+    eventually("the client connects", || server.try_connect(ca.client("app")));
 }
 
 #[test]
@@ -137,7 +141,9 @@ fn server_with_revoked_certificate_cannot_join_quorum() {
     *spec = spec.clone().with("ssl.quorum.keyStore.location", &ca.file("lost.store.pem"));
     (1..=3).for_each(|id| ensemble.server_mut(id).spawn().unwrap());
     ensemble.server_mut(1).wait_serving().unwrap();
-    eventually(|| check_contains(&ensemble.server(1).log_tail(100), "the certificate CN=lost is revoked"));
+    eventually("the member logs the revocation", || {
+        check_contains(&ensemble.server(1).log_tail(100), "the certificate CN=lost is revoked")
+    });
     assert_eq!(ensemble.server(3).mode(), None);
 }
 
@@ -158,7 +164,7 @@ fn reverse_dns_lookup_is_used_only_when_allowed() {
 
     let server = ca.serve(zabra_program(), checking);
     server.try_connect(lenient("named")).unwrap_err();
-    eventually(|| server.has_logged(&wrong));
+    eventually("the server logs the problem", || server.has_logged(&wrong));
 
     let server = ca.serve(zabra_program(), |spec| checking(spec).with("ssl.allowReverseDnsLookup", "true"));
     server.try_connect(lenient("named")).unwrap();
@@ -178,12 +184,12 @@ fn trusted_ca_is_rotated_without_downtime() {
     let knock = |name| server.try_connect(ca.client(name));
     knock("new").unwrap_err();
     trust(&["ca.pem", "next.pem"]);
-    eventually(|| {
+    eventually("the new CA is trusted", || {
         knock("old").unwrap();
         knock("new")
     });
     trust(&["next.pem"]);
-    eventually(|| {
+    eventually("the old CA is refused", || {
         knock("new").unwrap();
         knock("old").err().ok_or("the old CA is still trusted")
     });

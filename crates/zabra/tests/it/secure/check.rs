@@ -4,10 +4,10 @@ use std::fs;
 use std::net::SocketAddr;
 use std::process::Command;
 
-use zabra_testkit::{RawClient, free_port};
+use zabra_testkit::{RawClient, eventually, free_port};
 
 use crate::secure::joining::start;
-use crate::secure::{eventually, fixture, text};
+use crate::secure::{fixture, text};
 
 /// Runs `zabra server` with the arguments `words` and the JVM flags `flags`. Its `zoo.cfg` configures a key
 /// store with an EC key and then continues with `lines`. Returns the exit code and output.
@@ -73,7 +73,7 @@ fn unusable_cipher_suites_fail_config_check_but_server_still_starts() {
     fs::write(&config, paths + &lines).unwrap();
     let _server = start(&[config.to_str().unwrap()], &[], &log);
     let logged = || fs::read_to_string(&log).unwrap();
-    eventually(|| {
+    eventually("the plain port serves", || {
         RawClient::connect(SocketAddr::from(([127, 0, 0, 1], plain)), 10_000).map(drop).map_err(|_| logged())
     });
     assert!(logged().contains(cause) && logged().contains("every TLS handshake"), "{}", logged());

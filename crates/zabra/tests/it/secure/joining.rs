@@ -5,9 +5,9 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Child, Command};
 
-use zabra_testkit::{ZooCfg, free_port, write_myid};
+use zabra_testkit::{ZooCfg, eventually, free_port, write_myid};
 
-use crate::secure::{check_contains, eventually};
+use crate::secure::check_contains;
 
 /// A server process, which is killed at the end of the test.
 pub(super) struct Server(Child);
@@ -57,7 +57,7 @@ fn server_cannot_join_an_ensemble_that_requires_authentication_unless_it_also_re
         let output = crate::secure::zabra(&["shell", "-s", &member, "get", "/zookeeper/config"], &login);
         String::from_utf8(output.stdout).unwrap()
     };
-    eventually(|| {
+    eventually("the first server is listed", || {
         check_contains(&members(), "server.1=").map_err(|_| fs::read_to_string(path("1.log")).unwrap())
     });
 
@@ -71,7 +71,7 @@ fn server_cannot_join_an_ensemble_that_requires_authentication_unless_it_also_re
         format!("{open} -Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=digest");
     for flags in [open, &any_digest] {
         let mut refused = join(flags);
-        eventually(|| {
+        eventually("the server without authentication exits", || {
             refused.0.try_wait().unwrap().ok_or("the server without authentication is still running")
         });
         check_contains(&fs::read_to_string(&log).unwrap(), "the members require authentication").unwrap();
@@ -79,7 +79,7 @@ fn server_cannot_join_an_ensemble_that_requires_authentication_unless_it_also_re
     }
 
     let _joined = join(&closed);
-    eventually(|| {
+    eventually("the server has joined", || {
         check_contains(&fs::read_to_string(&log).unwrap(), "is a member of the ensemble and votes")
     });
 }

@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::process::{Child, Command};
 
 use serde_json::Value;
-use zabra_testkit::{ZooCfg, free_port, write_myid};
+use zabra_testkit::{ZooCfg, eventually, free_port, write_myid};
 
 use crate::secure::test_ca::TestCa;
-use crate::secure::{check_contains, eventually, text, zabra};
+use crate::secure::{check_contains, text, zabra};
 
 /// A server process on the local host. The process is killed on drop.
 struct Member {
@@ -69,12 +69,12 @@ fn membership_changes_never_open_a_plaintext_port() {
     let members = format!("server.1={}\nserver.2={}\n", address(), address());
     let [one, two] = [1, 2].map(|id| Member::start(&ca, id, &members, &[]));
     let both = format!("{},{}", one.address, two.address);
-    eventually(|| run(&["shell", "-s", &both, "create", "/kept"]));
+    eventually("the ensemble accepts a write", || run(&["shell", "-s", &both, "create", "/kept"]));
 
     let bare = run(&["server", "--join", &both, "--data", &ca.file("bare")]).unwrap_err();
     check_contains(&bare, "would accept plaintext clients").unwrap();
     let three = Member::start(&ca, 3, "", &["--join", &both, "--address", &address()]);
-    eventually(|| three.has_logged("server 3 is a member of the ensemble and votes"));
+    eventually("server 3 votes", || three.has_logged("server 3 is a member of the ensemble and votes"));
     let all = format!("{both},{}", three.address);
     let reported: Value =
         serde_json::from_str(&run(&["ensemble", "remove", "1", "--yes", "--json", "-s", &all]).unwrap())
@@ -87,7 +87,7 @@ fn membership_changes_never_open_a_plaintext_port() {
 
     let file = three.file.clone();
     drop([one, two]);
-    eventually(|| {
+    eventually("the quorum is lost", || {
         check_contains(
             &run(&["ensemble", "plan", "-s", &three.address]).unwrap_or_else(|error| error),
             "no quorum",
@@ -100,7 +100,7 @@ fn membership_changes_never_open_a_plaintext_port() {
         ["config", "clients"].map(|key| reported["server"][key].as_str().unwrap().to_owned());
     assert!(!fs::read_to_string(&file).unwrap().contains(';'));
     let renewed = Member::run(&ca, file, clients, &[]);
-    eventually(|| run(&["shell", "-s", &renewed.address, "get", "/kept"]));
+    eventually("the new ensemble has the data", || run(&["shell", "-s", &renewed.address, "get", "/kept"]));
 
     let plain = zabra(&["connection-check", &renewed.address], "");
     assert!(!plain.status.success());
@@ -120,7 +120,9 @@ fn a_tls_only_ensemble_is_backed_up_and_restored_by_its_super_user() {
     let members = format!("server.1={}\nserver.2={}\n", address(), address());
     let [one, two] = [1, 2].map(|id| Member::start(&ca, id, &members, &[]));
     let (both, file) = (format!("{},{}", one.address, two.address), ca.file("zk.backup"));
-    eventually(|| run(&["shell", "-s", &both, "create", "/secret", "old", "x509:CN=owner:cdrwa"]));
+    eventually("the ensemble accepts a write", || {
+        run(&["shell", "-s", &both, "create", "/secret", "old", "x509:CN=owner:cdrwa"])
+    });
 
     check_contains(
         &run_as("stranger", &["backup", &file, "-s", &both]).unwrap_err(),
@@ -139,7 +141,9 @@ fn a_tls_only_ensemble_is_backed_up_and_restored_by_its_super_user() {
         check_contains(&run_as("stranger", &restore).unwrap_err(), "super user").unwrap();
         run(&restore).unwrap();
         for member in [&one, &two] {
-            eventually(|| check_contains(&run(&["shell", "-s", &member.address, "get", "/secret"])?, "old"));
+            eventually("the member has the data", || {
+                check_contains(&run(&["shell", "-s", &member.address, "get", "/secret"])?, "old")
+            });
         }
     }
 

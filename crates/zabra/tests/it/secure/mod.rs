@@ -14,7 +14,9 @@ use std::process::{Command, Output};
 use std::time::Duration;
 
 use zabra_client::{Acl, Client, ClientBuilder, Perms, StoreOptions, Tls, TlsOptions};
-use zabra_testkit::{EnsembleSpec, JvmOptions, Program, ServerSpec, ZooCfg, ZooKeeperInstall, free_port};
+use zabra_testkit::{
+    EnsembleSpec, JvmOptions, Program, ServerSpec, ZooCfg, ZooKeeperInstall, eventually, free_port,
+};
 
 /// Returns the path of a test store or certificate. The `make` script in that directory generates them.
 fn fixture(name: &str) -> PathBuf {
@@ -41,19 +43,6 @@ fn zabra(words: &[&str], flags: &str) -> Output {
 /// Returns the command that runs a Zabra server.
 fn zabra_program() -> Program {
     Program::Native(vec![crate::zabra_bin().into(), "server".into()])
-}
-
-/// Retries `attempt` until it succeeds, with a timeout long enough for a busy machine.
-#[track_caller]
-fn eventually<T, E: std::fmt::Display>(mut attempt: impl FnMut() -> Result<T, E>) -> T {
-    let begun = std::time::Instant::now();
-    loop {
-        match attempt() {
-            Ok(done) => return done,
-            Err(error) => assert!(begun.elapsed() < Duration::from_secs(90), "{error}"),
-        }
-        std::thread::sleep(Duration::from_millis(200));
-    }
 }
 
 /// Returns an error unless `text` contains `words`.
@@ -147,7 +136,7 @@ fn check_tls_clients(port: u16) {
         ..TlsOptions::client()
     };
     // ZooKeeper opens the TLS port some time after the plaintext port.
-    let client = eventually(|| builder(known.clone()).connect_blocking(&server));
+    let client = eventually("the client connects", || builder(known.clone()).connect_blocking(&server));
     client.create("/hers", "x").acl([Acl::new(Perms::ALL, "x509", "CN=client")]).wait().unwrap();
     assert_eq!(client.get("/hers").wait().unwrap().0, "x");
     // A value that spans several TLS records.
@@ -224,7 +213,7 @@ fn check_tls_clients(port: u16) {
         let done = zabra(&line.split(' ').collect::<Vec<_>>(), &flags);
         assert!(done.status.success() && !text(&done.stdout).contains("ERRORS"), "{done:?}");
     }
-    let client = eventually(|| builder(known.clone()).connect_blocking(&server));
+    let client = eventually("the client connects", || builder(known.clone()).connect_blocking(&server));
     assert_eq!(client.get(zabra_load::node(1)).wait().unwrap().0.len(), 100);
     let done = zabra(&["ask", "--secure=false", "--server", &server, "ruok"], &flags);
     assert!(!done.status.success() && done.stdout.is_empty(), "{done:?}");

@@ -8,11 +8,12 @@ use std::time::Duration;
 use zabra_auth::DigestAlgorithm;
 use zabra_client::{Acl, Client, Perms};
 use zabra_testkit::{
-    EnsembleSpec, JvmOptions, Program, ServerSpec, ZooCfg, ZooKeeperInstall, four_letter, free_port,
+    EnsembleSpec, JvmOptions, Program, ServerSpec, ZooCfg, ZooKeeperInstall, eventually, four_letter,
+    free_port,
 };
 
 use crate::secure::test_ca::TestCa;
-use crate::secure::{builder, check_contains, eventually, text, zabra, zabra_program};
+use crate::secure::{builder, check_contains, text, zabra, zabra_program};
 
 #[test]
 #[ignore = "needs openssl and curl"]
@@ -50,17 +51,23 @@ fn server_reports_when_its_certificates_expire_and_records_certificate_logins() 
         ),
     ] {
         let words = ["-s", "-m", "30", "--noproxy", "*", "--cacert", &trusted, "--cert", &key, &url];
-        eventually(|| {
+        eventually("the response has the expected text", || {
             check_contains(text(&Command::new("curl").args(words).output().unwrap().stdout), expected)
         });
     }
 
-    let client = eventually(|| builder(ca.client("long")).connect_blocking(&server.address.to_string()));
+    let client = eventually("the client connects", || {
+        builder(ca.client("long")).connect_blocking(&server.address.to_string())
+    });
     client.create("/other", "").acl([Acl::new(Perms::ALL, "x509", "CN=other")]).wait().unwrap();
     client.get("/other").wait().expect("the super user bypasses every ACL");
     server.try_connect(ca.client("stranger")).unwrap_err();
-    eventually(|| server.has_logged("user=CN=long\tip=127.0.0.1\toperation=login\tresult=success"));
-    eventually(|| server.has_logged("ip=127.0.0.1\toperation=login\tresult=failure"));
+    eventually("the login is audited", || {
+        server.has_logged("user=CN=long\tip=127.0.0.1\toperation=login\tresult=success")
+    });
+    eventually("the failed login is audited", || {
+        server.has_logged("ip=127.0.0.1\toperation=login\tresult=failure")
+    });
 }
 
 #[test]
@@ -68,7 +75,7 @@ fn server_reports_when_its_certificates_expire_and_records_certificate_logins() 
 fn concurrent_tls_handshakes_are_limited() {
     let ca = TestCa::new();
     let server = ca.serve(zabra_program(), |spec| spec.with("netty.server.outstandingHandshake.limit", "1"));
-    eventually(|| {
+    eventually("a second handshake is refused", || {
         let _silent = TcpStream::connect(server.address).unwrap();
         server.try_connect(ca.client("server")).err().ok_or("a second concurrent handshake was accepted")
     });
@@ -76,7 +83,7 @@ fn concurrent_tls_handshakes_are_limited() {
     assert!(
         metrics.lines().any(|line| line.starts_with("zk_tls_handshake_exceeded") && !line.ends_with("\t0"))
     );
-    eventually(|| server.try_connect(ca.client("server")));
+    eventually("the client connects", || server.try_connect(ca.client("server")));
 }
 
 #[test]
@@ -100,7 +107,7 @@ fn super_user_password_can_be_changed_without_restarting_the_server() {
     ] {
         fs::write(&file, first.replace(&format!("{key}={old}"), &line)).unwrap();
         let pass = || ["super:old", "super:new"].map(|login| connect(login).get("/locked").wait().is_ok());
-        eventually(|| (pass() == expected).then_some(()).ok_or(&line));
+        eventually("the result is as expected", || (pass() == expected).then_some(()).ok_or(&line));
     }
     for result in ["success", "failure"] {
         check_contains(
@@ -133,7 +140,7 @@ fn ensemble_tools_connect_over_tls() {
     ensemble.start().unwrap();
     let output_of = |words: &[&str], flags: &str| format!("{:?}", zabra(words, flags));
     let flags = ca.flags("server");
-    eventually(|| {
+    eventually("a leader is elected", || {
         check_contains(
             &output_of(&["ensemble", "plan", "--json", "-s", &format!("127.0.0.1:{port}")], &flags),
             "leader",
@@ -151,7 +158,9 @@ fn ensemble_tools_connect_over_tls() {
     let copy = ca.write("copy.cfg", &format!("{lines}{overrides}"));
     let recover = ["ensemble", "recover", &copy, "--to", &ca.file("new")];
     check_contains(&output_of(&recover, ""), "cannot be queried for its status").unwrap();
-    eventually(|| check_contains(&output_of(&recover, &flags), "the ensemble is not lost"));
+    eventually("the recovery is refused", || {
+        check_contains(&output_of(&recover, &flags), "the ensemble is not lost")
+    });
 
     let check = ["server", "--check", &copy];
     assert!(!output_of(&check, "").contains("not for"));
@@ -194,7 +203,9 @@ fn check_snapshot_authorization(program: Program) {
                 &ca.concat_files("servers.pem", &["ca.pem", "namesake.pem"]),
             )
     });
-    let client = eventually(|| builder(ca.client("backup")).connect_blocking(&server.address.to_string()));
+    let client = eventually("the client connects", || {
+        builder(ca.client("backup")).connect_blocking(&server.address.to_string())
+    });
     client.set_acl("/", [Acl::new(Perms::ALL, "x509", "CN=backup")]).wait().unwrap();
     for (name, status) in [("backup", 200), ("app", 403), ("namesake", 401)] {
         let mut curl = Command::new("curl");
@@ -211,7 +222,9 @@ fn check_snapshot_authorization(program: Program) {
         ])
         .args(["--cert", &ca.file(&format!("{name}.store.pem"))])
         .arg(format!("https://127.0.0.1:{port}/commands/snapshot?streaming=false"));
-        eventually(|| check_contains(text(&curl.output().unwrap().stdout), &format!("HTTP/1.1 {status}")));
+        eventually("the response has the expected status", || {
+            check_contains(text(&curl.output().unwrap().stdout), &format!("HTTP/1.1 {status}"))
+        });
     }
 }
 

@@ -6,11 +6,11 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use zabra_testkit::{JvmOptions, Program, ZooKeeperInstall};
+use zabra_testkit::{JvmOptions, Program, ZooKeeperInstall, eventually};
 
 use crate::secure::certificates::STAPLING;
 use crate::secure::test_ca::{TestCa, TlsServer};
-use crate::secure::{builder, eventually, zabra_program};
+use crate::secure::{builder, zabra_program};
 
 const INTEROP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../testing/interop");
 const BOTH: &[&str] = &["sasl:bob", "x509:CN=app"];
@@ -33,7 +33,7 @@ impl InteropFixture {
                 .with_property("java.security.auth.login.config", &ca.write("jaas.conf", &sections))
                 .with_property(STAPLING, "true")
         });
-        eventually(|| server.try_connect(ca.client("app")));
+        eventually("the client connects", || server.try_connect(ca.client("app")));
         Self { server, ca }
     }
 
@@ -41,7 +41,8 @@ impl InteropFixture {
         let address = self.server.address.to_string();
         let done = client.args([&address, node]).current_dir(self.ca.file("")).output().unwrap();
         assert!(done.status.success(), "{node}: {done:?}\n{}", self.server.process.log_tail(30));
-        let reader = eventually(|| builder(self.ca.client("app")).connect_blocking(&address));
+        let reader =
+            eventually("the client connects", || builder(self.ca.client("app")).connect_blocking(&address));
         let (acl, _) = reader.acl(node).wait().unwrap();
         let mut found: Vec<_> = acl.iter().map(|entry| format!("{}:{}", entry.scheme, entry.id)).collect();
         found.sort();

@@ -3,7 +3,7 @@
 use zabra_proto::{ConnectRequest, OpCode};
 use zabra_testkit::{
     Connected, MultiBuilder, RECEIVE_TIMEOUT, RawClient, RawRequest, Received, four_letter,
-    new_session_request, open_acl,
+    new_session_request, open_acl, try_eventually,
 };
 use zabra_types::KeeperError;
 
@@ -11,7 +11,6 @@ use super::super::stage::{ALL, MixedEnsemble};
 use super::write_everywhere;
 use crate::Failure;
 use crate::client::expect;
-use crate::tapped::wait_for;
 
 /// Checks that a local session is bound to one server until it creates an ephemeral znode, and that it can
 /// move to another server afterwards.
@@ -54,7 +53,7 @@ pub(super) fn read_only(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     stage.kill(&[2, 3])?;
     for id in [1, 4] {
         let server = stage.tapped.ensemble.server(id);
-        wait_for("read-only service", || server.mode().filter(|mode| mode == "read-only"))?;
+        try_eventually("read-only service", || server.mode().filter(|mode| mode == "read-only"))?;
         let (mut client, session) = connect_read_only(stage, id)?.ok_or("a read-only client was rejected")?;
         expect(session.read_only == Some(1), || format!("{session:?} at {}", stage.name(id)))?;
         for request in reads() {
@@ -73,7 +72,7 @@ pub(super) fn read_only(stage: &mut MixedEnsemble) -> Result<(), Failure> {
     stage.start_and_wait(&[2, 3])?;
     for id in [1, 4] {
         let server = stage.tapped.ensemble.server(id);
-        wait_for("the end of read-only service", || server.mode().filter(|mode| mode != "read-only"))?;
+        try_eventually("the end of read-only service", || server.mode().filter(|mode| mode != "read-only"))?;
     }
     write_everywhere(stage, "/after-read-only")
 }

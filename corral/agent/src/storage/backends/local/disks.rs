@@ -18,6 +18,7 @@ use corral_model::{CaptureId, DiskId, Epoch, Restoration, Seed, SnapshotId, Task
 use corral_store::HostKey;
 use parking_lot::Mutex;
 use serde_json::json;
+use zabra_system::file::rename;
 
 pub(in crate::storage) use self::isos::stored_format;
 pub(in crate::storage) use self::marks::CREATED_ROOTS;
@@ -242,8 +243,7 @@ impl Disks {
         sandbox_with_new(&next)?.run(args).await?;
         let commit = || {
             File::open(&next)?.sync_all()?;
-            self.with_image(template, || std::fs::rename(&next, &disk))?;
-            File::open(self.directory.join(self.disks))?.sync_all()
+            self.with_image(template, || rename(&next, &disk))
         };
         commit().map_err(Error::file("creating", &disk))
     }
@@ -329,7 +329,7 @@ impl Disks {
         copied.inspect_err(|_| drop(std::fs::remove_file(&next)))?;
         // Without the sync, a power failure could leave an incomplete image under the final name.
         let settled = async {
-            tokio::fs::File::open(&next).await?.sync_all().await.and_then(|()| std::fs::rename(&next, &image))
+            tokio::fs::File::open(&next).await?.sync_all().await.and_then(|()| rename(&next, &image))
         };
         settled.await.map_err(Error::file("creating", &image))
     }

@@ -2,25 +2,24 @@
 
 mod s3;
 
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corral_model::{BackupRepository, RepositoryCredentials};
+use corral_model::{BackupRepository, RepositoryCredentials, hex};
 use hyper::Method;
 use hyper::body::Bytes;
 use rustix::io::Errno;
 use sha2::{Digest as _, Sha256};
 use tokio::fs;
-use tokio::io::AsyncWriteExt as _;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use zabra_system::file::{Access, AtomicFile};
 
 use self::s3::Bucket;
 use super::problem::Problem;
-use super::scratch::hex;
 use crate::storage::backends::local::disks::create_directory;
-use crate::storage::work::partial::sync;
 
 /// The directory in a repository that holds the files which a repair has set aside. restic ignores it.
 pub(super) const ASIDE: &str = "damaged";
@@ -42,7 +41,7 @@ pub(super) fn pack_path(id: &str) -> String {
 /// Returns whether a file has the contents that it was written with. restic names files by their SHA-256 digest.
 pub(super) async fn is_intact(path: &str, bytes: &Bytes) -> bool {
     let bytes = bytes.clone();
-    let digest = tokio::task::spawn_blocking(move || hex(&Sha256::digest(&bytes))).await;
+    let digest = spawn_blocking(move || hex(&Sha256::digest(&bytes))).await;
     path.ends_with(&digest.expect("hashing should not panic"))
 }
 
@@ -95,7 +94,7 @@ impl Raw {
             (Err(_), Self::Directory(root)) if self.has_bad_sector(path).await => root.join(path),
             (read, _) => return read,
         };
-        let read = tokio::task::spawn_blocking(move || {
+        let read = spawn_blocking(move || {
             let file = std::fs::File::open(file)?;
             let mut bytes = vec![0; FILE_BYTES_MAX.min(file.metadata()?.len() as usize)];
             for (offset, sector) in (0..).step_by(SECTOR_BYTES).zip(bytes.chunks_mut(SECTOR_BYTES)) {
@@ -113,8 +112,8 @@ impl Raw {
             let Self::Directory(root) = self else { return Err(ErrorKind::Unsupported.into()) };
             let file = root.join(ASIDE).join(path);
             create_parents(root, &file)?;
-            fs::rename(root.join(path), &file).await?;
-            sync(file.parent().unwrap_or(root)).await
+            let from = root.join(path);
+            spawn_blocking(move || zabra_system::file::rename(from, file)).await?
         };
         in_time("move", path, rename).await
     }
@@ -125,17 +124,17 @@ impl Raw {
             match self {
                 Self::S3(bucket) => bucket.send(Method::PUT, path, bytes).await.map(drop),
                 Self::Directory(root) => {
-                    let (file, next) = (root.join(path), root.join(path).with_extension("next"));
-                    let directories = create_parents(root, &file)?;
-                    let mut opened = fs::File::create(&next).await?;
-                    opened.write_all(&bytes).await?;
-                    opened.flush().await?;
-                    opened.sync_all().await?;
-                    fs::rename(&next, &file).await?;
-                    for directory in directories.into_iter().chain([root.as_path()]) {
-                        sync(directory).await?;
-                    }
-                    Ok(())
+                    let file = root.join(path);
+                    create_parents(root, &file)?;
+                    let written = spawn_blocking(move || {
+                        let mut next =
+                            AtomicFile::create_at(&file.with_extension("next"), &file, Access::Umask)?;
+                        next.write_all(&bytes)?;
+                        next.as_file().sync_all().map(|()| next)
+                    });
+                    // A write that has timed out must not replace the file later, so the commit is a second task.
+                    let next = written.await??;
+                    spawn_blocking(|| next.commit()).await?
                 }
             }
         };
@@ -173,12 +172,11 @@ fn is_io_error(error: &std::io::Error) -> bool {
     Errno::from_io_error(error) == Some(Errno::IO)
 }
 
-/// Creates the directories between `root` and `file`, and returns them.
-fn create_parents<'a>(root: &Path, file: &'a Path) -> std::io::Result<Vec<&'a Path>> {
+/// Durably creates the directories between `root` and `file`.
+fn create_parents(root: &Path, file: &Path) -> std::io::Result<()> {
     let mut directories: Vec<_> = file.ancestors().skip(1).take_while(|it| *it != root).collect();
     directories.reverse();
-    directories.iter().try_for_each(|it| create_directory(it))?;
-    Ok(directories)
+    directories.iter().try_for_each(|it| create_directory(it))
 }
 
 async fn in_time<T>(

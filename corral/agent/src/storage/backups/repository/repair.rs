@@ -9,6 +9,7 @@ use std::path::Path;
 
 use corral_model::{Damage, Findings};
 use hyper::body::Bytes;
+use zabra_system::file::rename;
 
 use super::catalog::{KEEP_TAG, is_digest};
 use super::check;
@@ -174,7 +175,7 @@ impl Repair<'_> {
         let source = self.session.scratch.join("salvage");
         let trees = self.restic.cache.join(&self.session.id).join("data");
         std::fs::create_dir(&source).map_err(Error::file("creating", &source))?;
-        std::fs::rename(&trees, source.join("data")).map_err(Error::file("moving", &trees))?;
+        rename(&trees, source.join("data")).map_err(Error::file("moving", &trees))?;
         let mut current = Vec::from_iter(broken.iter().map(|id| format!("snapshots/{id}")));
         current.push("config".into());
         for kind in ["keys", "index"] {

@@ -13,7 +13,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corral_model::{BackupRepository, RepositoryCredentials};
+use corral_model::{BackupRepository, RepositoryCredentials, hex};
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -258,7 +258,7 @@ impl Restic {
 
     /// Returns the SHA-256 digest of a snapshot's file. Fails if it has more than `bytes` bytes.
     pub(super) async fn digest(&self, file: (&str, &str), bytes: u64) -> Result<String, Problem> {
-        Ok(scratch::hex(&self.read(file, Output::Digest(bytes)).await?.stdout))
+        Ok(hex(&self.read(file, Output::Digest(bytes)).await?.stdout))
     }
 
     async fn read(&self, (snapshot, name): (&str, &str), output: Output<'_>) -> Result<Outcome, Problem> {

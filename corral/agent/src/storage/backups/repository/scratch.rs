@@ -5,6 +5,7 @@ use std::io::{Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
+use corral_model::hex;
 use sha2::{Digest as _, Sha256};
 
 use crate::error::Error;
@@ -28,10 +29,6 @@ pub(super) fn create(path: &Path) -> std::io::Result<std::fs::File> {
 /// Writes a file that only this user can read.
 pub(super) fn write(path: &Path, bytes: &[u8]) -> Result<(), Error> {
     create(path).and_then(|mut file| file.write_all(bytes)).map_err(Error::file("writing", path))
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
 }
 
 /// Returns the size of a file in bytes, and its SHA-256 digest.

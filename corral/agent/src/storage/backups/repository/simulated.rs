@@ -8,15 +8,16 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
-use corral_model::Damage;
+use corral_model::{Damage, hex};
 use corral_store::Sealer;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
+use zabra_system::file::rename;
 
 use super::catalog::{Catalog, Snapshot, is_digest};
 use super::problem::{Cause, Problem};
-use super::scratch::{self, hex};
+use super::scratch;
 use crate::error::Error;
 
 /// The file that marks a directory as a simulated repository.
@@ -110,7 +111,7 @@ impl Simulated {
                 fs::copy(from.join(name), next.join(name))?;
             }
             fs::write(next.join(DESCRIPTION), serde_json::to_vec(&snapshot)?)?;
-            fs::rename(&next, self.directory.join(&id))
+            rename(&next, self.directory.join(&id))
         };
         let written = write().inspect_err(|_| drop(fs::remove_dir_all(&next)));
         written.map_err(Error::file("writing to", &self.directory))?;

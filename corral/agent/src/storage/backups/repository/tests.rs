@@ -115,7 +115,7 @@ async fn repository_is_created_only_once_and_only_in_an_empty_directory() {
         refusal(stranger.open(true).await, "the password is wrong");
 
         // This is how an unmounted directory looks.
-        fs::rename(&directory, &moved).unwrap();
+        zabra_system::file::rename(&directory, &moved).unwrap();
         fs::create_dir(&directory).unwrap();
         refusal(cloud.open(true).await, "finds no repository");
         let message = cloud.run(Task::SaveState).await.unwrap_err().to_string();

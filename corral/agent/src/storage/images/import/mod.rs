@@ -35,6 +35,7 @@ pub(crate) use limits::Limits;
 pub(crate) use problem::ImportError;
 pub(crate) use queue::{Lane, Queue};
 use serde_json::{Value, json};
+use zabra_system::file::rename;
 
 use crate::error::Error;
 use crate::process::priority;
@@ -195,9 +196,7 @@ impl Import {
         }
         // The template is reported as ready next, so the image has to survive a power failure.
         tokio::fs::File::open(next.path()).await?.sync_all().await?;
-        std::fs::rename(next.path(), &self.image)?;
-        let directory = self.image.parent().unwrap_or(Path::new("."));
-        Ok(tokio::fs::File::open(directory).await?.sync_all().await?)
+        Ok(rename(next.path(), &self.image)?)
     }
 }
 

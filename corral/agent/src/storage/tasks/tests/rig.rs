@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use corral_model::{
     Cloud, Disk, DiskId, Epoch, HostId, HostPlan, HostStoragePlan, PoolId, PoolPlan, Task, TaskId,
@@ -17,6 +17,7 @@ use corral_store::{StateCache, Store};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
+pub(super) use zabra_testkit::eventually_async as eventually;
 
 use crate::storage::backends::export_names::volume_name;
 use crate::{Agent, Disks, Drivers, Exports, HostSetup, Images, PoolAgent, PoolSetup};
@@ -170,18 +171,6 @@ async fn run_agent(settings: Settings) {
             };
             Agent::start(setup, store, drivers, images, None).await.unwrap().run().await.unwrap();
         }
-    }
-}
-
-/// Polls until `probe` returns a value.
-pub(super) async fn eventually<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
-        if let Some(value) = probe().await {
-            return value;
-        }
-        assert!(Instant::now() < deadline, "timed out waiting for {what}");
-        tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 

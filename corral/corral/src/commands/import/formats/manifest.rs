@@ -21,7 +21,7 @@ pub(crate) struct Checksum {
 impl Checksum {
     pub(crate) fn matches(&self, bytes: &[u8]) -> bool {
         let actual = digest::digest(self.algorithm, bytes);
-        actual.as_ref().iter().fold(String::new(), |hex, byte| format!("{hex}{byte:02x}")) == self.hex
+        corral_model::hex(actual.as_ref()) == self.hex
     }
 
     pub(crate) fn for_api(&self) -> String {

@@ -1,12 +1,14 @@
 //! The files in which OpenSSH finds a VM's host keys. They are apart from the user's `~/.ssh/known_hosts`.
 
 use std::fs::DirBuilder;
+use std::io::Write as _;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use corral_api::PublicKey;
 use corral_daemon::Failure;
 use uuid::Uuid;
+use zabra_system::file::{Access, AtomicFile};
 
 /// The known host keys of one VM.
 pub(super) struct KnownHosts {
@@ -53,10 +55,9 @@ fn directory() -> Result<PathBuf, Failure> {
     Ok(state.ok_or_else(missing)?.join("corral/known_hosts"))
 }
 
-/// Replaces a file atomically, because another `ssh` may be reading it.
+/// Replaces a file atomically, because another `ssh` may be reading or writing it.
 fn replace(file: &Path, text: &str) -> Result<(), Failure> {
-    let next = file.with_extension(format!("{}.next", std::process::id()));
-    std::fs::write(&next, text)
-        .and_then(|()| std::fs::rename(&next, file))
+    AtomicFile::create_unique(".corral-", file, Access::Umask)
+        .and_then(|mut next| next.write_all(text.as_bytes()).and_then(|()| next.commit()))
         .map_err(Failure::file("write", file))
 }

@@ -20,6 +20,7 @@ use corral_model::SSH_SIMULATED;
 use corral_responses::VirtualMachine;
 use jiff::Timestamp;
 use uuid::Uuid;
+use zabra_system::file::rename;
 
 use self::known_hosts::KnownHosts;
 use self::settings::{Setting, parse_option, parse_user, quoted_path};
@@ -310,8 +311,7 @@ impl<'a> Session<'a> {
         let trial =
             self.try_connection(&[no_login, &file, "StrictHostKeyChecking=accept-new", "HashKnownHosts=no"])?;
         if next.exists() {
-            std::fs::rename(&next, &self.known.accepted)
-                .map_err(Failure::file("write", &self.known.accepted))?;
+            rename(&next, &self.known.accepted).map_err(Failure::file("write", &self.known.accepted))?;
             let (name, fingerprint) = (&self.vm.name, self.known.accepted_fingerprint());
             match fingerprint.filter(|it| Some(it) != self.vm.corralhostkeyfingerprint.as_ref()) {
                 Some(key) => print_notice(format_args!(

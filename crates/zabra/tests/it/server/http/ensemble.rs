@@ -4,14 +4,13 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use zabra_client::{Client, StoreOptions, Tls, TlsOptions, blocking};
 use zabra_testkit::{
     EnsembleSpec, JvmOptions, Program, RawClient, RawRequest, ServerSpec, ZooCfg, ZooKeeperInstall,
-    free_port, write_myid,
+    eventually, free_port, write_myid,
 };
 
 use super::{Response, TEST_TIMEOUT, head, send};
@@ -46,15 +45,11 @@ impl Console {
     /// Repeats a request until its response satisfies `is_expected`.
     #[track_caller]
     fn wait_for(self, target: &str, login: &str, is_expected: impl Fn(&Value) -> bool) -> Value {
-        let begun = Instant::now();
-        loop {
+        eventually(&format!("{target} is as expected"), || {
             let response = self.request(&format!("GET /api/v1/{target}"), login, "");
-            if response.status == 200 && is_expected(&response.json()) {
-                return response.json();
-            }
-            assert!(begun.elapsed() < TEST_TIMEOUT, "{response:?}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            let json = (response.status == 200).then(|| response.json());
+            json.filter(&is_expected).ok_or_else(|| format!("{response:?}"))
+        })
     }
 }
 
@@ -129,18 +124,13 @@ impl Secured {
         this
     }
 
+    #[track_caller]
     fn wait_for_log_line(&self, id: u8, text: &str) -> String {
-        let begun = Instant::now();
-        loop {
+        eventually(&format!("the log contains {text:?}"), || {
             let log = fs::read_to_string(self.dir.path().join(format!("{id}/log"))).unwrap();
-            if let Some(line) =
-                log.split_inclusive('\n').find(|line| line.contains(text) && line.ends_with('\n'))
-            {
-                return line.to_owned();
-            }
-            assert!(begun.elapsed() < TEST_TIMEOUT, "{text:?} is not in the log:\n{log}");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+            let line = log.split_inclusive('\n').find(|line| line.contains(text) && line.ends_with('\n'));
+            line.map(str::to_owned).ok_or(log)
+        })
     }
 
     fn connect(&self, id: usize) -> blocking::Client {

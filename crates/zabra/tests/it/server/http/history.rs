@@ -2,25 +2,16 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use zabra_proto::OpCode;
-use zabra_testkit::{RawClient, RawRequest};
+use zabra_testkit::{RawClient, RawRequest, eventually};
 
-use super::{Server, TEST_TIMEOUT};
+use super::Server;
 
 const ANN: &str = "Authorization: digest ann:secret\r\n";
 const SMALL_FILES: &str = "snapCount=20\npreAllocSize=64\nforceSync=no";
-
-fn wait_until(what: &str, mut is_done: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !is_done() {
-        assert!(began.elapsed() < TEST_TIMEOUT, "timed out waiting for {what}");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-}
 
 /// Returns the names in `dir` that contain `text`.
 fn names(dir: &Path, text: &str) -> Vec<String> {
@@ -33,7 +24,7 @@ impl Server {
     fn write_past_two_snapshots(&self) {
         let (mut client, _) = RawClient::connect(self.clients, 60_000).unwrap();
         client.call(&RawRequest::create("/a", b"first", 0)).unwrap();
-        wait_until("snapshots", || {
+        eventually("snapshots", || {
             for _ in 0..10 {
                 client.call(&RawRequest::create("/other-", b"", 2)).unwrap();
             }
@@ -57,10 +48,10 @@ fn history_continues_in_the_archive_and_names_the_client_from_it() {
     let archive = TempDir::new().unwrap();
     let url = format!("file://{}", archive.path().display());
     let server = Server::start("", &format!("{SMALL_FILES}\narchive.url={url}\narchive.interval=100ms"));
-    wait_until("the first base", || !names(&archive.path().join("0000000000/base"), ".manifest").is_empty());
+    eventually("the first base", || !names(&archive.path().join("0000000000/base"), ".manifest").is_empty());
     server.write_past_two_snapshots();
     let has_address = |history: Value| history["changes"][0]["author"]["address"].is_string();
-    wait_until("the archived author", || has_address(server.history()));
+    eventually("the archived author", || has_address(server.history()));
     server.remove("snapshot.0");
     server.remove("log.1");
     let history = server.history();
@@ -96,5 +87,5 @@ fn restore_through_the_console_is_audited_with_the_user() {
     assert_eq!(server.request("POST /api/v1/restore", ANN, &request.to_string()).json()["changed"], 1);
     assert!(server.wait_for_log_line("/api/v1/restore").contains("digest:ann"));
     let is_write_by_ann = |line: &str| line.contains("operation=setData\tznode=/a\t") && line.contains("ann");
-    wait_until("the audit line", || server.log().lines().any(is_write_by_ann));
+    eventually("the audit line", || server.log().lines().any(is_write_by_ann));
 }

@@ -14,11 +14,11 @@ use std::fs::{self, File};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use zabra_testkit::{ZooCfg, free_port};
+use zabra_testkit::{ZooCfg, eventually, free_port};
 
 /// A timeout that is long enough for any operation, even on a busy machine.
 const TEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -67,18 +67,13 @@ impl Server {
     }
 
     /// Waits for a line of the log that contains `text`.
+    #[track_caller]
     fn wait_for_log_line(&self, text: &str) -> String {
-        let begun = Instant::now();
-        loop {
+        eventually(&format!("the log contains {text:?}"), || {
             let log = self.log();
-            if let Some(line) =
-                log.split_inclusive('\n').find(|line| line.contains(text) && line.ends_with('\n'))
-            {
-                return line.to_owned();
-            }
-            assert!(begun.elapsed() < TEST_TIMEOUT, "{text:?} is not in the log:\n{log}");
-            std::thread::sleep(Duration::from_millis(10));
-        }
+            let line = log.split_inclusive('\n').find(|line| line.contains(text) && line.ends_with('\n'));
+            line.map(str::to_owned).ok_or(log)
+        })
     }
 
     fn log(&self) -> String {

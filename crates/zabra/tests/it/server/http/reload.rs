@@ -21,7 +21,7 @@ impl Server {
         let text = fs::read_to_string(&file).unwrap();
         let last = "maxSessionTimeout=600000\n";
         fs::write(&new, format!("{}{last}{lines}\n", text.split_once(last).unwrap().0)).unwrap();
-        fs::rename(new, file).unwrap();
+        zabra_system::file::rename(new, file).unwrap();
     }
 
     fn reload(&self, words: &[&str]) -> Output {

@@ -15,7 +15,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::{Child, Command};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
+pub(super) use zabra_testkit::eventually_async as eventually;
 
 use crate::disk_fence::Pending;
 use crate::error::Error;
@@ -41,18 +42,6 @@ pub(super) fn unique() -> [u8; 16] {
 
 pub(super) fn new_disk() -> Disk {
     Disk { id: DiskId::from_bytes(unique()), location: VolumeLocation::Pool(POOL) }
-}
-
-/// Waits until `holds` returns true.
-pub(super) async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
-    let poll = async {
-        while !holds().await {
-            sleep(Duration::from_millis(300)).await;
-        }
-    };
-    timeout(Duration::from_secs(120), poll)
-        .await
-        .unwrap_or_else(|_| panic!("timed out waiting until {what}"));
 }
 
 /// Templates whose first MiB is filled with [`TEMPLATE_BYTE`].

@@ -4,6 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use corral_model::TemplateId;
+use zabra_system::file::rename;
 
 use super::{Disks, sandbox_with_new};
 use crate::error::Error;
@@ -42,8 +43,7 @@ impl Disks {
         sandbox_with_new(&next)?.run(args).await?;
         let commit = || {
             std::fs::File::open(&next)?.sync_all()?;
-            std::fs::rename(&next, &image)?;
-            std::fs::File::open(self.directory.join("images"))?.sync_all()
+            rename(&next, &image)
         };
         commit().map_err(Error::file("creating", &image))
     }

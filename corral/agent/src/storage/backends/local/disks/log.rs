@@ -8,6 +8,7 @@ use std::io::{self, ErrorKind, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use corral_model::Epoch;
+use zabra_system::file::rename;
 
 use super::private;
 use crate::serial_log::{CopiedTail, FileId, Log, Start, starts_file};
@@ -48,7 +49,7 @@ pub(super) fn prepare(log: &Path, epoch: Epoch) -> io::Result<()> {
     // A follower that saw the new file before its start would print the copied output again.
     let json = serde_json::to_vec(&starts[starts.len().saturating_sub(KEPT_STARTS)..])?;
     private::replace(&starts_file(log), &json[..])?;
-    fs::rename(next, log)?;
+    rename(next, log)?;
     remove(backups(log))
 }
 
@@ -145,9 +146,9 @@ mod tests {
         fn rotate(&self) {
             let log = self.log();
             for number in [1, 0] {
-                let _ = fs::rename(backup(&log, number), backup(&log, number + 1));
+                let _ = rename(backup(&log, number), backup(&log, number + 1));
             }
-            fs::rename(&log, backup(&log, 0)).unwrap();
+            rename(&log, backup(&log, 0)).unwrap();
             fs::write(log, "").unwrap();
         }
 
@@ -208,7 +209,7 @@ mod tests {
         let old = vm.directory.path().join("old");
         fs::hard_link(vm.log(), &old).unwrap();
         vm.start_on(0);
-        fs::rename(old, vm.log()).unwrap();
+        rename(old, vm.log()).unwrap();
         vm.print("b");
         assert_eq!(vm.read(), "b");
         vm.start_on(0);

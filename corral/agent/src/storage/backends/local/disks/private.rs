@@ -6,12 +6,13 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Read};
-use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::Path;
 
 use rustix::fs::{XattrFlags, setxattr};
 use rustix::io::Errno;
 use rustix::process::geteuid;
+use zabra_system::file::{Access, AtomicFile};
 
 use crate::acl::Acl;
 
@@ -35,13 +36,10 @@ pub(in crate::storage) fn restrict(file: &Path) -> io::Result<()> {
 /// Atomically replaces `file` with a new file that holds `content` and that other users cannot access. Unlike
 /// writing in place, this works when another user owns the old file.
 pub(in crate::storage) fn replace(file: &Path, mut content: impl Read) -> io::Result<()> {
-    let next = file.with_extension("private");
-    let mut new = File::options().write(true).create(true).truncate(true).mode(0o600).open(&next)?;
-    let written = restrict(&next)
-        .and_then(|()| io::copy(&mut content, &mut new))
-        .and_then(|_| new.sync_all())
-        .and_then(|()| fs::rename(&next, file));
-    written.inspect_err(|_| drop(fs::remove_file(&next)))
+    let mut next = AtomicFile::create_at(&file.with_extension("private"), file, Access::Private)?;
+    restrict(next.path())?;
+    io::copy(&mut content, &mut next)?;
+    next.commit()
 }
 
 /// Removes other users' access to the files in a directory. If `are_read_only` is set, a file owned by

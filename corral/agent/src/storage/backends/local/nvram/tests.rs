@@ -51,12 +51,10 @@ impl Cloud {
     }
 
     async fn await_saved(&self, value: u8) {
-        let saved = async {
-            while self.saved().await != Some(value) {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), saved).await.unwrap();
+        zabra_testkit::eventually_async("the variables are saved", async || {
+            self.saved().await == Some(value)
+        })
+        .await;
     }
 
     async fn overwrite(&self, record: UefiStore, packed: Vec<u8>) {

@@ -3,12 +3,11 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 use std::process::Command;
-use std::time::Duration;
 
 use corral_model::{
     CaptureId, CaptureTask, Consistency, Disk, Epoch, Freeze, Instance, Manifest, VmId, VolumeId,
 };
-use tokio::time::{sleep, timeout};
+use zabra_testkit::eventually_async as eventually;
 
 use super::bench::{Bench, DISK_MIB, output, qemu_io, unique};
 use crate::LibvirtOptions;
@@ -110,15 +109,6 @@ impl Host {
     async fn release(&self, id: CaptureId) -> Result<Option<Consistency>, String> {
         self.bench.run(CaptureTask::Release { id, guest: self.guest }).await.map(|result| result.consistency)
     }
-}
-
-async fn eventually(what: &str, holds: impl AsyncFn() -> bool) {
-    let poll = async {
-        while !holds().await {
-            sleep(Duration::from_millis(100)).await;
-        }
-    };
-    timeout(Duration::from_secs(120), poll).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
 }
 
 #[tokio::test]

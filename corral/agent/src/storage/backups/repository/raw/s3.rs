@@ -3,7 +3,7 @@
 use std::io::Error;
 use std::path::{Path, PathBuf};
 
-use corral_model::RepositoryCredentials;
+use corral_model::{RepositoryCredentials, hex};
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use hyper::body::Bytes;
 use hyper::header::{AUTHORIZATION, CONTENT_LENGTH};
@@ -12,7 +12,6 @@ use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
 
 use super::FILE_BYTES_MAX;
-use crate::storage::backups::repository::scratch::hex;
 use crate::storage::images::download::exchange;
 
 const SIGNED_HEADERS: &str = "host;x-amz-content-sha256;x-amz-date";
