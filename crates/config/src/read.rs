@@ -540,7 +540,7 @@ fn apply(given: &SuppliedSetting, draft: &mut Draft) {
         }
         _ => "the invalid value is ignored, as in ZooKeeper, and the default is used".to_owned(),
     };
-    draft.report.notice(NoticeKind::BadValue, subject.clone(), format!("{}{hint}; {rest}", wrong.expected));
+    draft.report.bad_value(subject.clone(), format!("{}{hint}", wrong.expected), &rest);
 }
 
 fn parse(key: &Key, name: &str, value: &str, draft: &mut Draft) -> Result<(), InvalidValue> {

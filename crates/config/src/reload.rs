@@ -60,7 +60,7 @@ impl Config {
         let invalid: Vec<_> = (loaded.notices.iter())
             .filter(|notice| notice.kind == NoticeKind::BadValue)
             .filter(|notice| changed.contains(canonical(&notice.subject.key)))
-            .map(|notice| Problem { subject: notice.subject.clone(), text: without_fallback(&notice.text) })
+            .map(|notice| Problem { subject: notice.subject.clone(), text: notice.problem.clone() })
             .collect();
         if !invalid.is_empty() {
             return Err(ConfigError::Wrong(invalid));
@@ -140,12 +140,4 @@ impl Config {
 /// Returns the name of the key that a file line or a `-D` flag sets.
 fn canonical(written: &str) -> &str {
     written.strip_prefix("-D").map_or(written, |flag| flag.strip_prefix("zookeeper.").unwrap_or(flag))
-}
-
-/// Removes the clause of a notice that names the value used instead, because a failed reload uses none.
-fn without_fallback(text: &str) -> String {
-    match text.rsplit_once("; ") {
-        Some((problem, fallback)) if fallback.contains("as in ZooKeeper") => problem.to_owned(),
-        _ => text.to_owned(),
-    }
 }

@@ -94,6 +94,8 @@ pub struct Notice {
     pub subject: Subject,
     /// The message.
     pub text: String,
+    /// The message without the value that is used instead, because a failed reload uses none.
+    pub(crate) problem: String,
 }
 
 impl fmt::Display for Notice {
@@ -223,7 +225,13 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn notice(&mut self, kind: NoticeKind, subject: Subject, text: impl Into<String>) {
-        self.notices.push(Notice { kind, subject, text: text.into() });
+        let text = text.into();
+        self.notices.push(Notice { kind, subject, problem: text.clone(), text });
+    }
+
+    pub(super) fn bad_value(&mut self, subject: Subject, problem: String, fallback: &str) {
+        let text = format!("{problem}; {fallback}");
+        self.notices.push(Notice { kind: NoticeKind::BadValue, subject, text, problem });
     }
 
     /// Sorts messages by line number within each file. Files stay in the order in which they were read.

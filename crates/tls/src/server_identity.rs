@@ -66,7 +66,7 @@ fn reworded(input: &str, fault: StoreFault) -> UnusableIdentity {
                 "the private key does not belong to the certificate {subject}; give the key of that certificate"
             )
         }
-        StoreFault::Unsupported(text) => text.replace("private key key", "private key"),
+        StoreFault::Unsupported(text) => text,
         other => other.to_string(),
     })
 }
@@ -114,6 +114,7 @@ impl ServerIdentity {
         })?;
         // A key file can hold the certificate that this one replaces, so its certificates are not used.
         entry.certificates.clone_from(&pool);
+        entry.alias.clear();
         let label = match entry.key {
             PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
             PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",

@@ -39,7 +39,8 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(15);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 
 const LOGIN_ADVICE: &str = "Set ZABRA_AUTH=digest:USER:PASSWORD for the super user or a user to whom the ACL of / grants all \
-                            permissions, or pass the super user's certificate with --client-configuration";
+                            permissions, or pass the super user's certificate with --client-configuration. A local ensemble has \
+                            the value for ZABRA_AUTH in its file zabra-auth";
 
 /// Options for reaching a running server.
 #[derive(Args, Clone, Debug, Default)]
@@ -336,15 +337,11 @@ fn is_same_ensemble(leader: &Survey, member: &Survey) -> bool {
 fn refusal(status: StatusCode, answer: &Value) -> String {
     let text = answer["error"].as_str().map(|text| text.trim_end_matches('.'));
     match (status, text) {
-        // The server's advice about headers is meant for users of curl.
-        (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(text)) if text.contains("needs the super user") => {
+        // Only the client port reports the admin port. Its advice about headers is meant for users of curl.
+        (StatusCode::UNAUTHORIZED, _) if answer.get("admin_port").is_some() => {
             "this command needs the super user. Set ZABRA_AUTH=digest:super:PASSWORD, or pass the super user's certificate \
-             with --client-configuration. If you did, the server did not accept these credentials. A local \
-             ensemble has the value for ZABRA_AUTH in its file zabra-auth"
+             with --client-configuration. A local ensemble has the value for ZABRA_AUTH in its file zabra-auth"
                 .to_owned()
-        }
-        (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, Some(text)) if text.contains("Authorization header") => {
-            format!("access is denied. {LOGIN_ADVICE}")
         }
         (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
             format!("{}. {LOGIN_ADVICE}", text.unwrap_or("access is denied"))

@@ -110,8 +110,8 @@ impl Key {
         let named = named.ok_or(StoreFault::NoCertificate("certificate for its private key"))?;
         let key = private::load(&key).map_err(|kind| {
             let of = if own.is_some() { format!(" of {named}") } else { String::new() };
-            StoreFault::Unsupported(format!(
-                "the private key {alias}{of} is {kind}; use RSA with 2048 to 4096 bits, EC on P-256, P-384 or P-521, or \
+            let space = if alias.is_empty() { "" } else { " " };
+StoreFault::Unsupported(format!( "the private key{space}{alias}{of} is {kind}; use RSA with 2048 to 4096 bits, EC on P-256, P-384 or P-521, or \
                  Ed25519"
             ))
         })?;

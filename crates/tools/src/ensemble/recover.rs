@@ -80,7 +80,7 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
         ));
     };
     origin::check_common(&survivors)?;
-    let missing = survey::describe_missing_writes(&survivors, best);
+    let (missing, is_complete) = survey::describe_missing_writes(&survivors, best);
     let mut warnings = doubts::warnings(&survivors, best);
     let conflict = doubts::conflict(&survivors, best);
     warnings.extend(conflict.clone().filter(|_| arguments.to.is_none()));
@@ -95,8 +95,7 @@ pub(super) async fn run(arguments: &RecoverArguments) -> Result<(), Failure> {
         if let Some(conflict) = conflict {
             return Err(Failure::new(Code::Invocation, format!("nothing was changed: {conflict}")));
         }
-        let is_proved = missing.starts_with(survey::NOTHING_MISSING)
-            && survivors.iter().all(|survivor| survivor.medium != Medium::Running);
+        let is_proved = is_complete && survivors.iter().all(|survivor| survivor.medium != Medium::Running);
         if arguments.keep_sessions && !is_proved {
             return Err(Failure::new(
                 Code::Invocation,
@@ -132,7 +131,7 @@ async fn create_member(
     running::check_usable(survivors, best)?;
     let archived = archive.map(SurvivingArchive::opened).transpose()?.flatten();
     let target = std::path::absolute(to).unwrap_or_else(|_| to.to_owned());
-    let reason = format!("the ensemble of this server was recovered into {}", target.display());
+    let reason = format!("the ensemble of this server {} {}", retire::RECOVERED_INTO, target.display());
     check_unused(survivors, &reason, target.join("myid").exists())?;
     let configured = survey::configured(survivors, best);
     liveness::check_stopped(survivors, configured, &arguments.connect).await?;
@@ -189,7 +188,7 @@ fn member_json(member: &NewMember, last: Zxid, timeline: &Timeline) -> Value {
 fn check_unused(survivors: &[Survivor], reason: &str, is_complete: bool) -> Result<(), Failure> {
     for survivor in survivors {
         let dir = &survivor.files.data_dir;
-        let before = retire::reason_in(dir).filter(|before| before.contains("was recovered into"));
+        let before = retire::reason_in(dir).filter(|before| before.contains(retire::RECOVERED_INTO));
         // Allow rerunning the same command after an interruption.
         if let Some(before) = before.filter(|before| before != reason || is_complete) {
             let text = format!(

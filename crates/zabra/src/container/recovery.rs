@@ -145,10 +145,7 @@ impl Pod<'_> {
         }) {
             Outcome::Serving(epoch) => epoch,
             Outcome::Proceed(others) if is_source => {
-                // The chart's value names the request, so that it cannot apply to a later one.
-                let force = format!("recover.force={}", request.key.trim_end_matches('/'));
-                let advise = |failure: Failure| refusal(failure.text().replace("recover.force=true", &force));
-                return self.found(&peers, self.rebuild(&request, &others).map_err(advise)?, &request.key);
+                return self.found(&peers, self.rebuild(&request, &others)?, &request.key);
             }
             Outcome::Proceed(_) => {
                 volume::clear(self.directories)?;
@@ -188,13 +185,19 @@ impl Pod<'_> {
             )));
         }
         let known_epoch = others.iter().map(|(_, extent)| extent.epoch).max().unwrap_or_default();
-        let database =
-            volume.recover(request.identity, known_epoch, request.force, &volume::pending(self.directories));
+        // The chart's value names the request, so that it cannot apply to a later one.
+        let force = format!("recover.force={}", request.key.trim_end_matches('/'));
+        let database = volume.recover(
+            request.identity,
+            known_epoch,
+            (request.force, &force),
+            &volume::pending(self.directories),
+        );
         let database = database.map_err(|failure| explain("recover", &failure))?;
         match newest.filter(|(_, last)| *last > database.last_zxid() && !request.force) {
             Some((pod, last)) => Err(refusal(format!(
                 "cannot recover from {own}, whose data ends at zxid {}, because {pod} has writes up to {last}. Set \
-                 recover.fromPod={pod}, or recover.force=true to give up those writes, and delete all pods",
+                 recover.fromPod={pod}, or {force} to give up those writes, and delete all pods",
                 database.last_zxid()
             ))),
             None => Ok(database),
@@ -229,13 +232,9 @@ fn refusal(text: impl Into<String>) -> Failure {
     Failure::new(Code::Invocation, text)
 }
 
-/// Adapts an error of the restore commands to a pod, which has values instead of options.
 fn explain(values: &str, failure: &Failure) -> Failure {
-    let text = failure.text().replace("with --identity FILE", &format!("with {values}.identitySecret"));
-    let options = if text.contains(" --") {
-        ". A pod chooses the point with bootstrap.time or bootstrap.before"
-    } else {
-        ""
-    };
-    refusal(format!("cannot {values}: {text}{options}. After you have changed the values, delete all pods"))
+    refusal(format!(
+        "cannot {values}: {}. After you have changed the values, delete all pods",
+        failure.text()
+    ))
 }

@@ -26,8 +26,8 @@ const INVALID_CREDENTIALS: &str =
 const BAD_CERTIFICATE: &str = "Not authenticated: x509 requires the X509AuthenticationProvider and a certificate that \
                                ssl.trustStore.location also trusts";
 /// The error for an authenticated caller that lacks a permission on the root znode.
-const NOT_ALLOWED: &str = "Not authorized: the identity in the Authorization header must hold every permission on / \
-                           (run getAcl / to see the ACL)";
+const NOT_ALLOWED: &str =
+    "Not authorized: the caller must hold every permission on / (run getAcl / to see the ACL)";
 
 /// The error for a caller that has used up its attempts to log in.
 pub(super) const TOO_MANY_LOGINS: (StatusCode, &str) = (

@@ -118,7 +118,7 @@ fn authorize(
         return Err(access::TOO_MANY_LOGINS);
     }
     if !is_super {
-        return Err((StatusCode::FORBIDDEN, NOT_SUPER_USER));
+        return Err((StatusCode::FORBIDDEN, "wrong credentials: the client port needs the super user"));
     }
     if !core.live.config().access.is_authenticated(&identities) {
         return Err((StatusCode::FORBIDDEN, NOT_ENFORCED_SCHEME));

@@ -24,6 +24,9 @@ use crate::large_node::LargeNode;
 use crate::source::{Source, State};
 use crate::when;
 
+/// The chart's values for the options that the errors of a source may name.
+const POD_OPTIONS: &str = "In a pod, bootstrap.identitySecret provides a private key, and bootstrap.time or bootstrap.before chooses the point";
+
 /// The directories and settings of a stopped server.
 #[derive(Clone, Debug)]
 pub struct Volume {
@@ -128,8 +131,9 @@ impl Volume {
             check_gone(&members, &config)?;
         }
 
-        let mut source = Source::open(from.location, &access)?;
-        let mut state = source.rebuild(from.until)?;
+        let for_pod = |failure: Failure| refusal(format!("{}. {POD_OPTIONS}", failure.text()));
+        let mut source = Source::open(from.location, &access).map_err(for_pod)?;
+        let mut state = source.rebuild(from.until).map_err(for_pod)?;
         print_stderr(&format!("{} has {} znodes at {}", source.name, state.tree.node_count(), state.point()));
         source.provenance.iter().for_each(|provenance| print_stderr(provenance));
         check_settings(&state, &config)?;
@@ -151,7 +155,8 @@ impl Volume {
     }
 
     /// Builds a database for the directory `to` from this volume, or from its archive if that has later writes.
-    /// With `force`, the volume is used even if it is doubtful, and the archive is left out.
+    /// With `force`, the volume is used even if it is doubtful, and the archive is left out. Errors recommend
+    /// `force_setting` to set it.
     ///
     /// # Errors
     /// Fails if the volume has no usable data, or if the archive cannot be used.
@@ -159,12 +164,11 @@ impl Volume {
         &self,
         identity: Option<&Path>,
         known_epoch: Epoch,
-        force: bool,
+        (force, force_setting): (bool, &str),
         to: &Path,
     ) -> Result<NewDatabase, Failure> {
         let (config, files) = (self.config()?, self.files());
-        let doubt =
-            |text: &str| refusal(format!("{text}. To use only this pod's data, set recover.force=true"));
+        let doubt = |text: &str| refusal(format!("{text}. To use only this pod's data, set {force_setting}"));
         let disk = Survivor::inspect_with(files.clone(), true);
         if let survey::DirContents::Unusable(problem) = &disk.contents {
             return Err(refusal(format!("this pod has no usable data: {problem}. Name another pod")));
@@ -196,14 +200,14 @@ impl Volume {
         survivors.extend(configured.as_ref().filter(|_| archived.is_some()).map(|it| it.inspect(&survivors)));
         let best = survey::best(&survivors).unwrap_or(&survivors[0]);
         print_stderr(&survey::table(&survivors));
-        print_stderr(&survey::describe_missing_writes(&survivors, best));
+        print_stderr(&survey::describe_missing_writes(&survivors, best).0);
 
         let staging = Staging::begin(to)?;
         let tree = match archived.filter(|_| best.medium == Medium::Archive) {
             Some(archived) => {
                 let mut tree =
                     archived::rebuild(archived, survey::best_disk(&survivors)).map_err(|error| {
-                        doubt(&format!("the archive has later writes, but they cannot be read: {error}"))
+                        doubt(&format!("the archive has later writes, but they cannot be read: {error}. In a pod, recover.identitySecret provides a private key"))
                     })?;
                 create::write_tree(&mut tree, &staging, &files)?;
                 tree

@@ -42,6 +42,9 @@ pub(super) fn run(arguments: &RetireArguments) -> Result<(), Failure> {
     Ok(())
 }
 
+/// Marks the `myid` of a recovered server. Releases have stored only this text, so it must not change.
+pub(super) const RECOVERED_INTO: &str = "was recovered into";
+
 /// Overwrites the server's `myid` file with the text `reason`. Both Zabra and Apache ZooKeeper then refuse to
 /// start and print that text.
 pub(super) fn retire(data_dir: &Path, reason: &str) -> io::Result<()> {

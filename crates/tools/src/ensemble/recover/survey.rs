@@ -26,10 +26,6 @@ const CONFIG_NODE: &str = "/zookeeper/config";
 /// transaction of any length.
 const ANY_LEN: FieldLimit = FieldLimit(i32::MAX as usize);
 
-/// The text with which the report from [`describe_missing_writes`] starts when no acknowledged write was
-/// lost. Callers check for this prefix.
-pub(super) const NOTHING_MISSING: &str = "Nothing that was acknowledged is missing";
-
 /// The result of inspecting a surviving data directory.
 #[derive(Debug)]
 pub(super) struct Survivor {
@@ -315,9 +311,10 @@ pub(super) fn quorum_among(survivors: &[Survivor], is_among: impl Fn(ServerId) -
     pairs.find_map(|members| among(members).pop()).filter(|_| told != Some(false)).map(OldQuorum::WithOracle)
 }
 
-/// Describes the writes that may have been acknowledged to clients but are in none of the directories.
-pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -> String {
-    let Some(database) = best.contents.database() else { return String::new() };
+/// Describes the writes that may have been acknowledged to clients but are in none of the directories. Also returns
+/// whether it is proved that there are none.
+pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -> (String, bool) {
+    let Some(database) = best.contents.database() else { return (String::new(), false) };
     let mut text = String::new();
     if let DirContents::Damaged(_, plan) = &best.contents {
         // Writing to a string cannot fail.
@@ -331,8 +328,8 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
     }
     let when = database.written.map_or_else(String::new, |at| format!(" ({})", java_time::sortable(at)));
     if members(survivors).is_none() {
-        return text
-            + "The old members are unknown, so writes after the last write that was found may be missing";
+        text += "The old members are unknown, so writes after the last write that was found may be missing";
+        return (text, false);
     }
     let is_here = |id: ServerId| {
         survivors.iter().any(|survivor| {
@@ -369,10 +366,9 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
                 .to_owned()
         }
         (None, _) => {
-            return text
-                + NOTHING_MISSING
-                + ", provided that these directories are as the servers left them and not older \
-                   copies: every majority included one of these servers";
+            text += "Nothing that was acknowledged is missing, provided that these directories are as the servers left \
+                     them and not older copies: every majority included one of these servers";
+            return (text, matches!(best.contents, DirContents::Intact(_)));
         }
     };
     let _ = write!(
@@ -380,7 +376,7 @@ pub(super) fn describe_missing_writes(survivors: &[Survivor], best: &Survivor) -
         "Writes after {}{when} may be missing. {who} may have acknowledged more writes",
         database.last
     );
-    text
+    (text, false)
 }
 
 /// Formats a table with one row per surviving data directory, showing its epoch, last zxid and state.
@@ -460,7 +456,7 @@ mod tests {
     /// log ends in `epoch` and records the member list `logged`, and its `zoo.cfg` contains `settings`.
     fn missing_beside(logged: &str, epoch: u32, settings: Option<&str>) -> String {
         let survivors = [survivor(1, logged, epoch, settings)];
-        describe_missing_writes(&survivors, &survivors[0])
+        describe_missing_writes(&survivors, &survivors[0]).0
     }
 
     fn survivor(id: u8, logged: &str, epoch: u32, settings: Option<&str>) -> Survivor {
@@ -514,12 +510,12 @@ mod tests {
         };
         let survivors = [survivor(1, PAIR, 1, Some(PAIR)), archive(later)];
         assert!(members(&survivors).unwrap().contains(ServerId::new(4)));
-        let said = describe_missing_writes(&survivors, &survivors[1]);
+        let said = describe_missing_writes(&survivors, &survivors[1]).0;
         assert!(said.contains("Servers 2, 3 and 4 were a majority"), "{said}");
 
         // The archive's last snapshot predates the change.
         let survivors = [survivor(1, PAIR, 1, Some(PAIR)), archive(PAIR)];
-        let said = describe_missing_writes(&survivors, &survivors[1]);
+        let said = describe_missing_writes(&survivors, &survivors[1]).0;
         assert!(said.contains("The archive is ahead of every directory"), "{said}");
     }
 
@@ -529,7 +525,7 @@ mod tests {
             |last| (1..=last).map(|id| format!("server.{id}=h{id}:1:2\n")).collect::<Vec<_>>().concat();
         let (four, five) = (format!("{}version=100000009", servers(4)), servers(5));
         let survivors = [survivor(1, &four, 1, Some(&five)), survivor(2, &five, 2, Some(&five))];
-        let said = describe_missing_writes(&survivors, &survivors[1]);
+        let said = describe_missing_writes(&survivors, &survivors[1]).0;
         assert!(said.contains("Servers 3, 4 and 5 were a majority"), "{said}");
     }
 }
