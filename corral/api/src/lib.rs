@@ -7,6 +7,9 @@
 //!
 //! This crate never talks to hypervisors and never decides VM placement.
 
+#[macro_use]
+mod error;
+
 mod auth;
 #[cfg(test)]
 mod backup_checks;
@@ -16,7 +19,6 @@ mod context;
 mod derived_id;
 mod describe;
 mod dispatch;
-mod error;
 mod fuzz;
 mod http;
 mod list_limit;

@@ -160,9 +160,11 @@ impl Share {
     ) -> Result<T, ApiError> {
         let Some(queues) = &self.queues else { return Ok(work.await) };
         let places = if self.has_places { 1 + bytes / PLACE_BYTES } else { 0 };
-        let _places = queues.places.try_acquire_many(places as u32).map_err(|_| ApiError {
-            code: 429,
-            text: format!("your account has too many requests in progress; send at most {PLACES} at a time"),
+        let _places = queues.places.try_acquire_many(places as u32).map_err(|_| {
+            ApiError::new(
+                429,
+                format!("your account has too many requests in progress; send at most {PLACES} at a time"),
+            )
         })?;
         let mut turn = queues.turns[lane as usize].acquire().await.ok();
         // Only the start of a request is delayed. Later on, it may hold a lock for which other accounts wait.
@@ -220,7 +222,7 @@ impl Share {
             let answer = read(world, limit.clone());
             if limit.is_too_large() {
                 return Some(Err(ApiError::parameter(
-                    "the list is too large; pass page and a smaller pagesize",
+                    "the list is too large; list it in pages, with the API's page and a smaller pagesize",
                 )));
             }
             (!limit.is_late()).then_some(answer)

@@ -83,4 +83,4 @@ export function machineList({ host, state = "" }) {
 }
 
 /** Whether a VM's state needs no explanation in a list. @param {Row} vm */
-export const isRoutine = ({ state, why }) => !why || ["Migrating", "Stopping", "Destroyed"].includes(state) || why.startsWith("Stopped by a user");
+export const isRoutine = ({ state, why, stoppedByUser }) => !why || ["Migrating", "Stopping", "Destroyed"].includes(state) || stoppedByUser;

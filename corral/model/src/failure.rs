@@ -11,6 +11,16 @@ pub struct Failure {
     pub kind: FailureKind,
     /// A message that says what failed and how to fix it.
     pub text: String,
+    /// The API command or parameter with which to follow the advice at the end of `text`. Earlier releases ignore it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hint: Option<String>,
+}
+
+impl Failure {
+    /// Creates an error without a hint.
+    pub const fn new(kind: FailureKind, text: String) -> Self {
+        Self { kind, text, hint: None }
+    }
 }
 
 /// The category of a job's error.

@@ -71,6 +71,7 @@ mod quorum;
 mod quota;
 mod rebalance;
 mod record;
+pub mod released_text;
 mod resource;
 mod restoration;
 mod revision_cache;

@@ -127,7 +127,7 @@ impl TaskReport {
     /// Returns whether `task` has failed for lack of space in its agent's file system, and not in a repository.
     pub fn is_out_of_space(&self, task: &Task) -> bool {
         let Self::Failed(reason) = self else { return false };
-        reason.contains(Self::NO_SPACE)
+        crate::released_text::does_not_fit(reason)
             || reason.contains("No space left on device") && !matches!(task, Task::Repository(..))
     }
 }

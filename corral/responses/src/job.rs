@@ -47,7 +47,12 @@ pub struct Job {
 #[serde(untagged)]
 pub enum JobResult {
     /// The job failed.
-    Failed { errorcode: u16, errortext: String },
+    Failed {
+        errorcode: u16,
+        errortext: String,
+        #[serde(flatten)]
+        details: ErrorDetails,
+    },
     /// The command's response: either a [`Success`], or an object whose only member is the resource, such as
     /// `{"volume": {...}}`.
     Succeeded(Value),
@@ -74,4 +79,34 @@ pub struct ErrorResponse {
     pub errorcode: u16,
     pub cserrorcode: u16,
     pub errortext: String,
+    #[serde(flatten)]
+    pub details: ErrorDetails,
+}
+
+/// The parts of an error, for a client that acts on the error or has its own names for parameters and commands.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ErrorDetails {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralkind: Option<ErrorKind>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralparameter: Option<String>,
+    /// The message without the hint. For [`ErrorKind::Invalid`], it is the part after the parameter's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralproblem: Option<String>,
+    /// The command, parameter or `parameter=value` with which to follow the advice at the end of the message.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralhint: Option<String>,
+}
+
+/// Distinguishes errors that have the same `errorcode`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ErrorKind {
+    Invalid,
+    NotFound,
+    UnknownParameter,
+    /// The same request may succeed later.
+    Busy,
+    #[serde(other)]
+    Other,
 }

@@ -56,7 +56,7 @@ pub use host::{
 };
 pub use identity::{Account, Domain, Login, Owner, Role, SshKeyPair, User, UserKeys};
 pub use ipv6::{Ipv6Prefix, Ipv6Route, NetworkIpv6, NicIpv6};
-pub use job::{ErrorResponse, Job, JobResult, Nothing, QueuedJob, Success};
+pub use job::{ErrorDetails, ErrorKind, ErrorResponse, Job, JobResult, Nothing, QueuedJob, Success};
 pub use metrics::{
     ClusterMetrics, GroupUsage, HostMetrics, ManagementServerLoad, ManagementServerMetrics,
     StoragePoolMetrics, VirtualMachineMetrics, VmUsage, VolumeMetrics, ZoneMetrics,
@@ -118,8 +118,14 @@ mod tests {
     #[test]
     fn job_result_is_a_failure_only_if_it_has_an_error() {
         let result = |result| from_value::<Job>(json!({ "jobresult": result })).unwrap().jobresult.unwrap();
-        let failure = JobResult::Failed { errorcode: 533, errortext: "no room".into() };
-        assert_eq!(result(json!({ "errorcode": 533, "errortext": "no room" })), failure);
+        let failure = |corralkind| JobResult::Failed {
+            errorcode: 533,
+            errortext: "no room".into(),
+            details: ErrorDetails { corralkind, ..ErrorDetails::default() },
+        };
+        assert_eq!(result(json!({ "errorcode": 533, "errortext": "no room" })), failure(None));
+        let of_later_release = json!({ "errorcode": 533, "errortext": "no room", "corralkind": "new" });
+        assert_eq!(result(of_later_release), failure(Some(ErrorKind::Other)));
         assert_eq!(result(json!({ "success": true })), JobResult::Succeeded(json!({ "success": true })));
     }
 }

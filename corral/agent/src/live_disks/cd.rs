@@ -27,7 +27,7 @@ impl LiveDisks {
                 // libvirt has no error code for a tray that stays closed.
                 Err(error) if ["tray", "is locked"].iter().any(|text| error.to_string().contains(text)) => {
                     return Err(Error::Storage(
-                        "the guest has locked its CD drive; unmount the CD in the guest, or force the change"
+                        "the guest has locked its CD drive; unmount the CD in the guest, or add --force (forced=true in the API)"
                             .into(),
                     ));
                 }

@@ -31,7 +31,7 @@ impl LoginQueue {
         let mut waiting = self.waiting();
         if waiting.len() >= if waiting.contains(&account) { OPEN_PLACES } else { 2 * OPEN_PLACES } {
             let text = format!("{} other logins are waiting; try again in a few seconds", waiting.len());
-            return Err(ApiError { code: 429, text });
+            return Err(ApiError::new(429, text));
         }
         waiting.push(account.clone());
         Ok(LoginPlace { queue: self, account })

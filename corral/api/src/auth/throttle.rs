@@ -145,7 +145,7 @@ fn refuse_unless_zero(wait: Duration, what: &str) -> Result<(), ApiError> {
     if wait.is_zero() {
         return Ok(());
     }
-    Err(ApiError { code: 429, text: format!("too many {what}; try again in {} seconds", wait.as_secs() + 1) })
+    Err(ApiError::new(429, format!("too many {what}; try again in {} seconds", wait.as_secs() + 1)))
 }
 
 impl Throttle {

@@ -157,9 +157,8 @@ impl Api {
         let id = id.expect("the response should contain a job ID");
         let outcome = |world: &World| world.jobs.get(&id).and_then(|job| job.outcome.clone());
         timeout(JOB_TIMEOUT, self.cache.until(|world| outcome(world).is_some())).await.map_err(|_| {
-            ApiError::internal(format_args!(
-                "the command is still running as job {id}; call queryAsyncJobResult for its result"
-            ))
+            ApiError::internal(format_args!("the command is still running as job {id}; get its result"))
+                .with_hint("queryAsyncJobResult")
         })??;
         outcome(&self.cache.world())
             .and_then(|outcome| outcome.failure)

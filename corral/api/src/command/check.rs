@@ -1,6 +1,7 @@
 //! Checks a request's parameters against the declaration of its command, before the handler runs.
 
 use corral_model::World;
+use corral_responses::ErrorKind;
 
 use super::declaration::Command;
 use super::narrowing::Circumstances;
@@ -100,10 +101,8 @@ fn reject_unknown(command: &Command, request: Circumstances<'_>) -> Result<(), A
                 Some(nearest) => format!("did you mean {nearest}?"),
                 None => format!("omit it, or see listApis name={}", command.name),
             };
-            return Err(ApiError::parameter(format_args!(
-                "{} has no parameter {name}; {advice}",
-                command.name
-            )));
+            let text = format!("{} has no parameter {name}; {advice}", command.name);
+            return Err(ApiError::parameter(&text).about(ErrorKind::UnknownParameter, &name, &text));
         }
     }
     Ok(())
@@ -132,9 +131,7 @@ fn check_value(parameter: &Parameter, request: Circumstances<'_>) -> Result<(), 
     };
     match parameter.kind {
         Kind::Flag if parameter.is_protecting || is_own_flag => match parameters.text(name)? {
-            Some(text) if !is_flag(text) => {
-                Err(ApiError::parameter(format_args!("{name}={text} is not valid; pass true or false")))
-            }
+            Some(text) if !is_flag(text) => Err(invalid!(name = text, "is not valid; pass true or false")),
             _ => Ok(()),
         },
         Kind::Map

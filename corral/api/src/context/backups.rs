@@ -89,10 +89,8 @@ impl<'a> Request<'a> {
         let assignment = self.world.backup_assignments.get(&id);
         let found = assignment.and_then(|it| Some((it, self.world.backup_offerings.get(&it.offering)?)));
         let (assignment, offering) = found.ok_or_else(|| {
-            ApiError::parameter(format_args!(
-                "the VM {} has no backup offering; call assignVirtualMachineToBackupOffering first",
-                vm.name
-            ))
+            ApiError::parameter(format_args!("the VM {} has no backup offering; choose one first", vm.name))
+                .with_hint("assignVirtualMachineToBackupOffering")
         })?;
         self.check_user_driven(offering)?;
         Ok((assignment, offering))

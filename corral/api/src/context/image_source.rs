@@ -16,7 +16,7 @@ pub(crate) fn image_url(request: &Request<'_>, action: &str) -> Result<String, A
     url[..scheme_length].make_ascii_lowercase();
     if !["http://", "https://", "file:///"].iter().any(|scheme| url.starts_with(scheme)) {
         // The URL is not quoted, because it may contain a password or a Ceph key.
-        return Err(ApiError::parameter("url must begin with http://, https:// or file:///"));
+        return Err(invalid!("url", "must begin with http://, https:// or file:///"));
     }
     if url.starts_with("file:") && request.caller.role != Role::Admin {
         return Err(ApiError::denied(format_args!(
@@ -34,6 +34,6 @@ pub(crate) fn image_format(name: &str) -> Result<ImageFormat, ApiError> {
         "QCOW2" => Ok(ImageFormat::Qcow2),
         "RAW" => Ok(ImageFormat::Raw),
         other if CONVERTED_FORMATS.contains(&other) => Ok(ImageFormat::Qcow2),
-        other => Err(ApiError::parameter(format_args!("format={other} must be QCOW2, RAW, VMDK or VHDX"))),
+        other => Err(invalid!("format" = other, "must be QCOW2, RAW, VMDK or VHDX")),
     }
 }

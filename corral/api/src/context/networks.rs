@@ -2,9 +2,10 @@
 
 use std::net::Ipv4Addr;
 
+use corral_model::released_text::network_timeout;
 use corral_model::{
-    AccountId, Cidr, Failure, FailureKind, Gateway, GatewayReport, Job, Lease, Network, NetworkEntry,
-    NetworkId, NetworkSpec, PublicAddress, Resource as _, Role, Rule, RuleId, SecurityGroup, SecurityGroupId,
+    AccountId, Cidr, Failure, Gateway, GatewayReport, Job, Lease, Network, NetworkEntry, NetworkId,
+    NetworkSpec, PublicAddress, Resource as _, Role, Rule, RuleId, SecurityGroup, SecurityGroupId,
     Transaction, Versioned, Vm, VmId, World, ZoneId,
 };
 
@@ -151,9 +152,8 @@ pub(crate) fn is_held(world: &World, address: &PublicAddress) -> bool {
 /// only the first sentence is safe for all users. The rest contains host names and host errors, which can
 /// concern other accounts.
 pub(crate) fn failure_text(role: Role, job: &Job, failure: &Failure) -> String {
-    let is_delay = job.target.id::<NetworkId>().is_some() && matches!(failure.kind, FailureKind::Unavailable);
-    match failure.text.split_once(". ") {
-        Some((outcome, _)) if is_delay && role != Role::Admin => {
+    match network_timeout(job, failure) {
+        Some(outcome) if role != Role::Admin => {
             format!("{outcome}. A root administrator can see the reason.")
         }
         _ => failure.text.clone(),
@@ -192,8 +192,9 @@ impl<'a> Request<'a> {
             return Ok(());
         }
         Err(ApiError::parameter(format_args!(
-            "{feature} need overlay networking, which is turned off; ask an administrator to set network.overlay=true"
-        )))
+            "{feature} need overlay networking, which is turned off; ask an administrator to turn it on"
+        ))
+        .with_hint("network.overlay=true"))
     }
 
     pub(crate) fn shared_network(&self) -> Result<NetworkView<'a>, ApiError> {

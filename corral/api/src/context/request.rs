@@ -178,9 +178,9 @@ impl<'a> Request<'a> {
                 Ok(implied)
             }
             (Some(name), domain) => self.account(name, domain.unwrap_or(self.caller.domain)),
-            (None, Some(domain)) if record.is_none_or(|it| it.domain != domain) => Err(ApiError::parameter(
-                "domainid requires account; pass the name of an account in that domain",
-            )),
+            (None, Some(domain)) if record.is_none_or(|it| it.domain != domain) => {
+                Err(invalid!("domainid", "requires account; pass the name of an account in that domain"))
+            }
             (None, _) => Ok(implied),
         }
     }

@@ -27,13 +27,10 @@ pub(crate) fn read(request: &Request<'_>) -> Result<Option<Secret>, ApiError> {
 fn normalize(text: &str) -> Result<String, ApiError> {
     // Some clients URL-encode the value twice.
     let data = lenient_base64::decode(&percent_decode_str(text).decode_utf8_lossy()).ok_or_else(|| {
-        ApiError::parameter(
-            "userdata is not valid base64; encode the whole file, for example with `base64 -w0`",
-        )
+        invalid!("userdata", "is not valid base64; encode the whole file, for example with `base64 -w0`")
     })?;
     if data.len() > USER_DATA_MAX {
-        let text = format!("userdata has {} bytes; at most {USER_DATA_MAX} are allowed", data.len());
-        return Err(ApiError::parameter(text));
+        return Err(invalid!("userdata", "has {} bytes; at most {USER_DATA_MAX} are allowed", data.len()));
     }
     Ok(STANDARD.encode(data))
 }

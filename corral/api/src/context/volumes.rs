@@ -165,7 +165,7 @@ pub(crate) fn is_occupying(job: &Job) -> bool {
 pub(crate) fn size_mib(parameters: &Parameters, name: &str) -> Result<Option<u64>, ApiError> {
     match parameters.read::<u64>(name)?.filter(|gib| *gib > 0) {
         Some(gib) if gib > SIZE_MAX_GIB => {
-            Err(ApiError::parameter(format_args!("{name} is in GiB, and must be at most {SIZE_MAX_GIB}")))
+            Err(invalid!(name, "is in GiB, and must be at most {SIZE_MAX_GIB}"))
         }
         gib => Ok(gib.map(|gib| gib * 1024)),
     }
@@ -221,7 +221,7 @@ impl<'a> Request<'a> {
     pub(crate) fn owner_of_copy(&self, source: AccountId) -> Result<AccountId, ApiError> {
         if self.owner_or(source)? != source {
             return Err(ApiError::denied(
-                "a copy must belong to the same account as its source; omit account, domainid and projectid",
+                "a copy must belong to the same account as its source; do not name another account or project",
             ));
         }
         Ok(source)

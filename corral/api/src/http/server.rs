@@ -147,7 +147,7 @@ async fn answer(
     let mut pairs = if is_form { pairs(&body) } else { Vec::new() };
     let of_query = self::pairs(uri.query().unwrap_or_default().as_bytes());
     if pairs.len() + of_query.len() > PARAMETERS_MAX {
-        let ApiError { code, text } = ApiError::too_many_parameters(PARAMETERS_MAX);
+        let ApiError { code, text, .. } = ApiError::too_many_parameters(PARAMETERS_MAX);
         return refusal(&uri, &body, code, text);
     }
     // Query parameters override body parameters of the same name. Names that differ in case are all signed.
@@ -222,7 +222,7 @@ fn origin(is_https: bool, uri: &Uri, headers: &HeaderMap) -> String {
 /// Builds an error response in the format used by the route in `uri`. `body` is all or part of the request
 /// body, which may contain parameters that select the format. `code` is an HTTP status.
 pub fn refusal(uri: &Uri, body: &[u8], code: u16, text: String) -> Response {
-    let error = ApiError { code, text };
+    let error = ApiError::new(code, text);
     if ![PATH, PATH_WITH_SLASH].contains(&uri.path()) {
         return view::respond::<()>(Err(error));
     }

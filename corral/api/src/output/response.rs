@@ -63,6 +63,7 @@ pub(crate) fn respond(form: ResponseFormat, command: &str, result: Result<Answer
             errorcode: error.code,
             cserrorcode: error.cs_error_code(),
             errortext: error.text,
+            details: error.details,
         })
     });
     let (kind, mut body) = match form {

@@ -184,11 +184,7 @@ pub(crate) fn period(parameters: &Parameters) -> Result<RangeInclusive<i64>, Api
         let has_year = text.bytes().take_while(u8::is_ascii_digit).count() == 4;
         let found = forms.iter().filter(|_| has_year).find_map(|form| parse_timestamp(form));
         let found = found.map(|at| at.as_millisecond());
-        found.ok_or_else(|| {
-            ApiError::parameter(format_args!(
-                "{name}={text} is not a date like 2026-01-31 or 2026-01-31 12:00:00"
-            ))
-        })
+        found.ok_or_else(|| invalid!(name = text, "is not a date like 2026-01-31 or 2026-01-31 12:00:00"))
     };
     Ok(bound("startdate", ["00:00:00", "00"], i64::MIN)?
         ..=bound("enddate", ["23:59:59.999", "59.999"], i64::MAX)?)
@@ -260,9 +256,9 @@ impl Page {
                 size: size as usize,
                 list_limit,
             }),
-            (Some(_), Some(_)) => Err(ApiError::parameter(format_args!(
-                "page must be at least 1, and pagesize must be at most {PAGE_MAX}"
-            ))),
+            (Some(_), Some(_)) => {
+                Err(invalid!("page", "must be at least 1, and pagesize must be at most {PAGE_MAX}"))
+            }
             _ => Err(ApiError::parameter("page and pagesize must be passed together")),
         }
     }

@@ -14,7 +14,7 @@ const RANGES_MAX: usize = 50;
 
 /// Parses an IPv4 address. `name` is the API parameter's name, used in error messages.
 pub(crate) fn parse_address(name: &str, text: &str) -> Result<Ipv4Addr, ApiError> {
-    let invalid = |_| ApiError::parameter(format_args!("{name}={text} is not an IPv4 address like 10.1.1.5"));
+    let invalid = |_| invalid!(name = text, "is not an IPv4 address like 10.1.1.5");
     text.trim().parse().map_err(invalid)
 }
 
@@ -41,14 +41,13 @@ pub(crate) fn subnet(
     if range.netmask() != netmask || !prefixes.contains(&range.prefix()) {
         let [widest, narrowest] =
             [prefixes.start(), prefixes.end()].map(|&bits| Cidr::new(router, bits).netmask());
-        return Err(ApiError::parameter(format_args!(
-            "netmask={netmask} must be a subnet mask from {widest} to {narrowest}"
-        )));
+        return Err(invalid!("netmask" = netmask, "must be a subnet mask from {widest} to {narrowest}"));
     }
     if !is_host_address(range, router) {
-        return Err(ApiError::parameter(format_args!(
-            "gateway={router} is the first or last address of {range}; choose another address in that range"
-        )));
+        return Err(invalid!(
+            "gateway" = router,
+            "is the first or last address of {range}; choose another address in that range"
+        ));
     }
     Ok(Some((range, router)))
 }
@@ -63,7 +62,7 @@ fn parse_range(text: &str) -> Option<Cidr> {
 pub(crate) fn ranges(parameters: &Parameters, name: &str) -> Result<Vec<Cidr>, ApiError> {
     let texts = parameters.list(name);
     if texts.len() > RANGES_MAX {
-        return Err(ApiError::parameter(format_args!("{name} can have at most {RANGES_MAX} ranges")));
+        return Err(invalid!(name, "can have at most {RANGES_MAX} ranges"));
     }
     let mut ranges = Vec::new();
     for text in texts {
@@ -115,11 +114,9 @@ pub(crate) fn bounded(
     allowed: RangeInclusive<i64>,
 ) -> Result<Option<i64>, ApiError> {
     match parameters.read::<i64>(name)? {
-        Some(value) if !allowed.contains(&value) => Err(ApiError::parameter(format_args!(
-            "{name}={value} must be from {} to {}",
-            allowed.start(),
-            allowed.end()
-        ))),
+        Some(value) if !allowed.contains(&value) => {
+            Err(invalid!(name = value, "must be from {} to {}", allowed.start(), allowed.end()))
+        }
         value => Ok(value),
     }
 }
@@ -139,9 +136,7 @@ pub(crate) fn ports(
     match (port(first)?, port(last)?) {
         (None, None) => Ok(None),
         (None, Some(_)) => Err(ApiError::parameter(format_args!("{last} requires {first}"))),
-        (Some(start), Some(end)) if end < start => {
-            Err(ApiError::parameter(format_args!("{last}={end} is lower than {first}={start}")))
-        }
+        (Some(start), Some(end)) if end < start => Err(invalid!(last = end, "is lower than {first}={start}")),
         (Some(start), end) => Ok(Some(Ports { first: start as u16, last: end.unwrap_or(start) as u16 })),
     }
 }
@@ -184,18 +179,19 @@ fn read_traffic(parameters: &Parameters, lowest: u16, takes_numbers: bool) -> Re
         (_, Ok(number)) if takes_numbers => Traffic::Protocol(number),
         (other, _) => {
             let rest = if takes_numbers { ", all or a number from 0 to 255" } else { " or all" };
-            return Err(ApiError::parameter(format_args!("protocol={other} must be tcp, udp, icmp{rest}")));
+            return Err(invalid!("protocol" = other, "must be tcp, udp, icmp{rest}"));
         }
     };
     if ports.is_some() && !matches!(traffic, Traffic::Ports { .. }) {
-        return Err(ApiError::parameter("startport and endport require protocol=tcp or protocol=udp"));
+        return Err(ApiError::parameter("ports require the protocol tcp or udp"));
     }
     if kind.or(code).is_some() && !matches!(traffic, Traffic::Icmp { .. }) {
         return Err(ApiError::parameter("icmptype and icmpcode require protocol=icmp"));
     }
     if kind.is_none() && code.is_some() {
-        return Err(ApiError::parameter(
-            "icmpcode requires a specific icmptype; pass icmptype too, or omit icmpcode",
+        return Err(invalid!(
+            "icmpcode",
+            "requires a specific icmptype; pass icmptype too, or omit icmpcode"
         ));
     }
     Ok(traffic)

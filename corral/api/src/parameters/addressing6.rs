@@ -20,8 +20,7 @@ fn parse_range(name: &str, text: &str) -> Result<Cidr6, ApiError> {
 
 pub(crate) fn address(parameters: &Parameters, name: &str) -> Result<Option<Ipv6Addr>, ApiError> {
     let parse = |text: &str| {
-        let invalid =
-            |_| ApiError::parameter(format_args!("{name}={text} is not an IPv6 address like 2001:db8::1"));
+        let invalid = |_| invalid!(name = text, "is not an IPv6 address like 2001:db8::1");
         text.trim().parse().map_err(invalid)
     };
     parameters.text(name)?.map(parse).transpose()
@@ -30,7 +29,7 @@ pub(crate) fn address(parameters: &Parameters, name: &str) -> Result<Option<Ipv6
 /// Parses a range of global or unique local addresses, whose prefix length must be within `lengths`.
 pub(crate) fn routable(name: &str, text: &str, lengths: RangeInclusive<u8>) -> Result<Cidr6, ApiError> {
     let range = parse_range(name, text)?;
-    let refuse = |problem: &str| Err(ApiError::parameter(format_args!("{name}={text} {problem}")));
+    let refuse = |problem: &str| Err(invalid!(name = text, "{problem}"));
     if !lengths.contains(&range.prefix()) {
         return refuse(&match (lengths.start(), lengths.end()) {
             (only, last) if only == last => format!("must be a /{only}"),
@@ -51,7 +50,7 @@ pub(crate) fn routable(name: &str, text: &str, lengths: RangeInclusive<u8>) -> R
 pub(crate) fn ranges(parameters: &Parameters, name: &str) -> Result<Option<Vec<Cidr6>>, ApiError> {
     let texts = parameters.list(name);
     if texts.len() > RANGES_MAX {
-        return Err(ApiError::parameter(format_args!("{name} can have at most {RANGES_MAX} ranges")));
+        return Err(invalid!(name, "can have at most {RANGES_MAX} ranges"));
     }
     let mut ranges = Vec::new();
     for text in texts {

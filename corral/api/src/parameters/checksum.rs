@@ -16,10 +16,11 @@ pub(crate) fn normalize(checksum: &str) -> Result<String, ApiError> {
     let is_named =
         |known: &str| name.eq_ignore_ascii_case(known) || name.eq_ignore_ascii_case(&known.replace('-', ""));
     let Some((algorithm, digits)) = ALGORITHMS.into_iter().find(|(known, _)| is_named(known)) else {
-        return Err(ApiError::parameter(format_args!(
-            "the checksum parameter specifies the unknown algorithm {name}; use one of {}",
+        return Err(invalid!(
+            "checksum",
+            "has the unknown algorithm {name}; use one of {}",
             ALGORITHMS.map(|(known, _)| known).join(", ")
-        )));
+        ));
     };
     if digest.len() != digits || !digest.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         let hint = if prefixed.is_some() {
@@ -27,9 +28,7 @@ pub(crate) fn normalize(checksum: &str) -> Result<String, ApiError> {
         } else {
             "; to use another algorithm, put its name before the digits, as in {SHA-256}HEX"
         };
-        return Err(ApiError::parameter(format_args!(
-            "checksum must have {digits} hexadecimal digits for {algorithm}{hint}"
-        )));
+        return Err(invalid!("checksum", "must have {digits} hexadecimal digits for {algorithm}{hint}"));
     }
     Ok(format!("{{{algorithm}}}{}", digest.to_ascii_lowercase()))
 }

@@ -114,9 +114,7 @@ impl Parameters {
         match self.values.get(name).map(|given| given.value.as_str()).filter(|value| !value.is_empty()) {
             Some(value) if value.chars().count() > max => {
                 let len = value.chars().count();
-                Err(ApiError::parameter(format_args!(
-                    "{name} has {len} characters; at most {max} are allowed"
-                )))
+                Err(invalid!(name, "has {len} characters; at most {max} are allowed"))
             }
             value => Ok(value),
         }
@@ -136,9 +134,8 @@ impl Parameters {
     /// Parses a parameter, such as a number or a date.
     pub(crate) fn read<T: FromStr>(&self, name: &str) -> Result<Option<T>, ApiError> {
         let value = self.text(name)?;
-        let read = value.map(|value| {
-            value.trim().parse().map_err(|_| ApiError::parameter(format_args!("{name}={value} is not valid")))
-        });
+        let read =
+            value.map(|value| value.trim().parse().map_err(|_| invalid!(name = value, "is not valid")));
         read.transpose()
     }
 
@@ -212,9 +209,7 @@ impl Parameters {
                 return Err(ApiError::map(text));
             };
             if field.chars().count().max(given.value.chars().count()) > TEXT_MAX {
-                return Err(ApiError::parameter(format_args!(
-                    "{name} has a key or value longer than {TEXT_MAX} characters"
-                )));
+                return Err(invalid!(name, "has a key or value longer than {TEXT_MAX} characters"));
             }
             rows.entry(index).or_default().insert(field, &given.value);
         }
@@ -225,7 +220,7 @@ impl Parameters {
     pub(crate) fn ids<T: FromStr>(&self, name: &str, max: usize) -> Result<Vec<T>, ApiError> {
         let ids = self.list(name);
         if ids.len() > max {
-            return Err(ApiError::parameter(format_args!("{name} can have at most {max} items")));
+            return Err(invalid!(name, "can have at most {max} items"));
         }
         ids.into_iter().map(|id| id.parse().map_err(|_| ApiError::no_such(name, id))).collect()
     }
@@ -264,9 +259,10 @@ impl Parameters {
             let has_required = row.keys().any(|field| field.eq_ignore_ascii_case(required));
             for (field, value) in row {
                 if has_required && ![required, optional].iter().any(|it| it.eq_ignore_ascii_case(field)) {
-                    return Err(ApiError::parameter(format_args!(
-                        "{name} has no field {field}; its fields are {required} and {optional}"
-                    )));
+                    return Err(invalid!(
+                        name,
+                        "has no field {field}; its fields are {required} and {optional}"
+                    ));
                 }
                 if value.is_empty() {
                     return Err(ApiError::parameter(format_args!(
@@ -285,14 +281,14 @@ impl Parameters {
             None => false,
         };
         match names.iter().find(|name| is_empty(name)) {
-            Some(name) => Err(ApiError::parameter(format_args!("{name} is empty; pass a value or omit it"))),
+            Some(name) => Err(invalid!(name, "is empty; pass a value or omit it")),
             None => Ok(()),
         }
     }
 }
 
 fn missing(name: &str) -> ApiError {
-    ApiError::parameter(format_args!("the parameter {name} is missing"))
+    ApiError { text: format!("the parameter {name} is missing"), ..invalid!(name, "is missing") }
 }
 
 #[cfg(test)]

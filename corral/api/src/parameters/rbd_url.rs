@@ -17,12 +17,12 @@ const MONITORS_MAX: usize = 9;
 /// The maximum length of a Ceph user or pool name.
 const NAME_MAX: usize = 100;
 
-/// Parses `rbd://USER:KEY@MONITOR[,MONITOR...][:PORT]/POOL`.
+const FORMAT: &str = "url=rbd://USER:KEY@MONITOR[,MONITOR...][:PORT]/POOL";
+
+/// Parses a URL of the form [`FORMAT`].
 pub(crate) fn parse(url: &str) -> Result<CephAccess, ApiError> {
     parse_parts(url).map_err(|problem| {
-        ApiError::parameter(format_args!(
-            "url is not valid: {problem}. The format is rbd://USER:KEY@MONITOR[,MONITOR...][:PORT]/POOL"
-        ))
+        invalid!("url", "is not valid: {problem}. Give the pool's address and key").with_hint(FORMAT)
     })
 }
 

@@ -21,17 +21,19 @@ pub(crate) const fn interval_name(interval: Option<Interval>) -> &'static str {
 
 /// Parses the value `text` of the parameter `name`.
 pub(crate) fn parse_interval(name: &str, text: &str) -> Result<Interval, ApiError> {
-    INTERVALS.into_iter().find(|it| interval_name(Some(*it)).eq_ignore_ascii_case(text)).ok_or_else(|| {
-        ApiError::parameter(format_args!("{name}={text} must be one of HOURLY, DAILY, WEEKLY, MONTHLY"))
-    })
+    INTERVALS
+        .into_iter()
+        .find(|it| interval_name(Some(*it)).eq_ignore_ascii_case(text))
+        .ok_or_else(|| invalid!(name = text, "must be one of HOURLY, DAILY, WEEKLY, MONTHLY"))
 }
 
 pub(crate) fn check_time_zone(name: &str) -> Result<&str, ApiError> {
     if !TimeZone::get(name).is_ok_and(|found| !found.is_unknown()) {
-        return Err(ApiError::parameter(format_args!(
-            "timezone={name} is unknown; use UTC or a name such as Europe/Zurich, which needs the package \
+        return Err(invalid!(
+            "timezone" = name,
+            "is unknown; use UTC or a name such as Europe/Zurich, which needs the package \
              tzdata on the hosts"
-        )));
+        ));
     }
     Ok(name)
 }
@@ -46,9 +48,7 @@ pub(crate) fn parse_schedule(interval: Interval, text: &str) -> Result<[u8; 3], 
     };
     let invalid = || {
         let interval = interval_name(Some(interval));
-        ApiError::parameter(format_args!(
-            "schedule={text} is not valid; {interval} schedules take {expected}"
-        ))
+        invalid!("schedule" = text, "is not valid; {interval} schedules take {expected}")
     };
     let (mut parts, mut schedule) = (text.split(':'), [0; 3]);
     for (number, range) in schedule.iter_mut().zip(ranges) {

@@ -275,23 +275,22 @@ pub(super) fn check_owns_nothing(world: &World, id: AccountId, owner: &str) -> R
         || world.templates.values().any(|template| template.account == id)
         || world.key_pairs.values().any(|pair| pair.account == id)
         || world.groups.values().any(|group| group.account == id);
+    let refuse = |things: &str| {
+        Err(ApiError::in_use(format_args!(
+            "{owner} still has {things}; remove them first, or delete them too"
+        ))
+        .with_hint("cleanup=true"))
+    };
     if has_things {
-        let text = format!(
-            "{owner} still has VMs, templates, SSH key pairs or affinity groups; remove them first, or pass cleanup=true"
-        );
-        return Err(ApiError::in_use(text));
+        return refuse("VMs, templates, SSH key pairs or affinity groups");
     }
     if world.data_volumes.specs().any(|(_, volume)| volume.account == id)
         || world.snapshots.specs().any(|(_, snapshot)| snapshot.account == id)
     {
-        return Err(ApiError::in_use(format_args!(
-            "{owner} still has volumes or snapshots; delete them first, or pass cleanup=true"
-        )));
+        return refuse("volumes or snapshots");
     }
     if world.certificates.values().any(|certificate| certificate.account == id) {
-        return Err(ApiError::in_use(format_args!(
-            "{owner} still has certificates; delete them first, or pass cleanup=true"
-        )));
+        return refuse("certificates");
     }
     let has_networking = NetworkView::all_owned(world).any(|network| network.account == Some(id))
         || world
@@ -300,9 +299,7 @@ pub(super) fn check_owns_nothing(world: &World, id: AccountId, owner: &str) -> R
             .any(|(_, address)| address.account == id && is_held(world, address))
         || security_groups(world).any(|(_, group)| group.account == id);
     if has_networking {
-        return Err(ApiError::in_use(format_args!(
-            "{owner} still has networks, public addresses or security groups; remove them first, or pass cleanup=true"
-        )));
+        return refuse("networks, public addresses or security groups");
     }
     Ok(())
 }
@@ -314,7 +311,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         // This account owns everything that was created with the hosts' own command line.
         if known.domain == DomainId::ROOT && known.name == "admin" && known.role == Role::Admin {
             return Err(ApiError::parameter(
-                "cleanup=true cannot delete the built-in account admin; remove its resources one by one",
+                "the built-in account admin cannot be deleted together with its resources; remove its resources one by one",
             ));
         }
         let scope = DeletionScope::of_account(world, id);

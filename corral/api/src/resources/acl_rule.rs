@@ -153,7 +153,7 @@ fn is_other(parameters: &Parameters, name: &str, [usual, other]: [&str; 2]) -> R
     match parameters.text(name)?.unwrap_or(usual) {
         text if text.eq_ignore_ascii_case(usual) => Ok(false),
         text if text.eq_ignore_ascii_case(other) => Ok(true),
-        text => Err(ApiError::parameter(format_args!("{name}={text} must be {usual} or {other}"))),
+        text => Err(invalid!(name = text, "must be {usual} or {other}")),
     }
 }
 

@@ -103,7 +103,7 @@ fn selected<'a>(request: &Request<'a>) -> Result<Vec<(AlertId, &'a Versioned<Ale
     let (ids, wanted) = (parameters.ids::<AlertId>("ids", CHANGED_MAX)?, parameters.text("type")?);
     let (has_start, has_end) = (parameters.is_set("startdate"), parameters.is_set("enddate"));
     if has_start && !has_end {
-        return Err(ApiError::parameter("startdate requires enddate"));
+        return Err(invalid!("startdate", "requires enddate"));
     }
     if ids.is_empty() && wanted.is_none() && !has_end {
         return Err(ApiError::parameter("no alerts are selected; pass ids, type or enddate"));

@@ -78,17 +78,18 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
             "a webhook's name may contain only letters, digits, periods, underscores and hyphens, and at most {NAME_MAX} of them"
         )));
     }
-    let origin = origin(url).ok_or_else(|| ApiError::parameter("url must be an http:// or https:// URL"))?;
+    let origin = origin(url).ok_or_else(|| invalid!("url", "must be an http:// or https:// URL"))?;
     if webhook_key(secret).is_none() {
-        return Err(ApiError::parameter("secret must be whsec_ followed by 24 to 64 bytes in base64"));
+        return Err(invalid!("secret", "must be whsec_ followed by 24 to 64 bytes in base64"));
     }
     // The id follows from the name, so the ensemble refuses a second webhook with that name.
     let id: WebhookId = derived_id(&format!("webhook {name}")).into();
     let known = world.webhooks.get(&id);
     if known.is_some() && !parameters.flag("replace", false) {
         return Err(ApiError::parameter(format_args!(
-            "a webhook named {name} already exists; remove it, or pass --replace (replace=true in the API)"
-        )));
+            "a webhook named {name} already exists; remove it, or replace it"
+        ))
+        .with_hint("replace=true"));
     }
     if known.is_none() && world.webhooks.len() >= WEBHOOKS_MAX {
         return Err(ApiError::parameter(format_args!(

@@ -157,7 +157,7 @@ fn choice<T: Copy>(
     let found = choices.iter().find(|(known, _)| known.eq_ignore_ascii_case(text.trim()));
     found.map(|(_, value)| Some(*value)).ok_or_else(|| {
         let names: Vec<_> = choices.iter().map(|(known, _)| *known).collect();
-        ApiError::parameter(format_args!("{name}={text} must be one of {}", names.join(", ")))
+        invalid!(name = text, "must be one of {}", names.join(", "))
     })
 }
 
@@ -173,8 +173,9 @@ pub(super) fn check_supported(balancer: &Balancer) -> Result<(), ApiError> {
     }
     if balancer.protocol == BalancerProtocol::Udp && balancer.algorithm == Algorithm::LeastConnections {
         return Err(ApiError::parameter(
-            "a UDP load balancer needs algorithm=roundrobin or algorithm=source",
-        ));
+            "a UDP load balancer needs the algorithm roundrobin or source; choose one",
+        )
+        .with_hint("algorithm"));
     }
     Ok(())
 }
@@ -246,9 +247,10 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (address, parameters) = (Address::requested(request, "publicipid")?, request.parameters);
     if parameters.is_set("account") && request.owner_or(address.spec.account)? != address.spec.account {
         return Err(ApiError::denied(format_args!(
-            "the address {} belongs to another account; use an address of the account that you passed in the account parameter",
+            "the address {} belongs to another account; list the addresses of the load balancer's account",
             address.ip
-        )));
+        ))
+        .with_hint("listPublicIpAddresses"));
     }
     let mut action = Balancer {
         name: parameters.required("name")?.into(),

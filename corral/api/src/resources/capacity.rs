@@ -45,7 +45,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     capacities.extend(describe::storage_capacity(world, pools, &hosts));
     if parameters.is_set("sortby") {
         if !parameters.allows("sortby", "usage") {
-            return Err(ApiError::parameter("sortby must be usage"));
+            return Err(invalid!("sortby", "must be usage"));
         }
         capacities.sort_by(|a, b| describe::percent_used(b).total_cmp(&describe::percent_used(a)));
     }

@@ -135,7 +135,8 @@ fn upload(request: &Request<'_>) -> Result<Change, ApiError> {
     let (parameters, account, (zone, _)) = (request.parameters, request.owner()?, request.zone()?);
     let name = parameters.required("name")?;
     if name.contains("-----BEGIN") {
-        return Err(ApiError::parameter("name holds PEM text; pass that as certificate or privatekey"));
+        return Err(ApiError::parameter("the name holds PEM text; pass certificates and keys")
+            .with_hint("certificate,privatekey"));
     }
     let ServerIdentity { leaf, leaf_der, chain, key, summary } = identity(parameters, None)?;
     if leaf.len() + chain.len() > STORED_MAX {
@@ -245,13 +246,14 @@ fn assign(request: &Request<'_>) -> Result<Change, ApiError> {
     // CloudStack accepts only `ssl`, which Terraform's provider refuses to send.
     if !matches!(found.action.protocol, BalancerProtocol::Ssl | BalancerProtocol::Tcp) {
         return Err(ApiError::parameter(format_args!(
-            "the load balancer {name} uses UDP or the PROXY protocol; a certificate needs protocol=ssl"
+            "the load balancer {name} uses UDP or the PROXY protocol; a certificate needs plain TCP, which the API calls ssl"
         )));
     }
     if found.action.certificate.is_some() && !request.parameters.flag("forced", false) {
         return Err(ApiError::parameter(format_args!(
-            "the load balancer {name} already has a certificate; pass forced=true to replace it"
-        )));
+            "the load balancer {name} already has a certificate; replace it"
+        ))
+        .with_hint("forced=true"));
     }
     if validity(known, now_ms()) == Validity::Expired {
         return Err(ApiError::parameter(format_args!(

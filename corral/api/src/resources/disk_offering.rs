@@ -171,7 +171,7 @@ pub(super) fn chosen<'a>(
 pub(super) fn size_with(offering: &DiskOffering, asked_mib: Option<u64>) -> Result<Option<u64>, ApiError> {
     match offering.size_mib.zip(asked_mib) {
         Some((fixed_mib, asked_mib)) if fixed_mib != asked_mib => Err(ApiError::parameter(format_args!(
-            "the disk offering {} has the fixed size {} GiB; for another size, choose a customized offering",
+            "the disk offering {} has the fixed size {} GiB; for another size, choose an offering without a fixed size",
             offering.name,
             fixed_mib / 1024
         ))),
@@ -193,7 +193,7 @@ pub(super) fn storage_needs(parameters: &Parameters) -> Result<StorageNeeds, Api
     let is_local = match parameters.text("storagetype")? {
         Some(kind) if kind.eq_ignore_ascii_case("local") => true,
         Some(kind) if !kind.eq_ignore_ascii_case("shared") => {
-            return Err(ApiError::parameter(format_args!("storagetype={kind} must be one of local, shared")));
+            return Err(invalid!("storagetype" = kind, "must be one of local, shared"));
         }
         _ => false,
     };
@@ -283,7 +283,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     match parameters.text("state")?.map(str::to_lowercase).as_deref() {
         None => {}
         Some(state @ ("active" | "inactive")) => set_active(&mut offering, state == "active"),
-        Some(_) => return Err(ApiError::parameter("state must be Active or Inactive")),
+        Some(_) => return Err(invalid!("state", "must be Active or Inactive")),
     }
     for settings in [CACHE_MODE, SORT_KEY] {
         recorded::store(&mut offering.notes, settings, parameters)?;

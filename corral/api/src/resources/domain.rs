@@ -112,9 +112,10 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     if is_used {
         return Err(ApiError::in_use(format_args!(
-            "the domain {} still has accounts, projects or subdomains; remove them first, or pass cleanup=true",
+            "the domain {} still has accounts, projects or subdomains; remove them first, or delete them too",
             known.name
-        )));
+        ))
+        .with_hint("cleanup=true"));
     }
     let transaction = Transaction::default()
         .check(path::domain(id), known)

@@ -237,7 +237,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 fn edit(request: &Request<'_>, change: fn(&LogEntry) -> LogEntry) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
     if parameters.is_set("startdate") && !parameters.is_set("enddate") {
-        return Err(ApiError::parameter("startdate requires enddate"));
+        return Err(invalid!("startdate", "requires enddate"));
     }
     let ids: BTreeSet<Uuid> = parameters.ids("ids", SELECTED_MAX)?.into_iter().collect();
     let (kind, period) = (parameters.text("type")?, period(parameters)?);

@@ -183,9 +183,8 @@ fn delete_ingress(request: &Request<'_>) -> Result<Change, ApiError> {
 fn create_egress(request: &Request<'_>) -> Result<Change, ApiError> {
     let (network, parameters) = (request.network("networkid")?, request.parameters);
     let account = network.account.ok_or_else(|| {
-        ApiError::parameter(
-            "the shared network has no egress rules; use authorizeSecurityGroupEgress instead",
-        )
+        ApiError::parameter("the shared network has no egress rules; allow the traffic in a security group")
+            .with_hint("authorizeSecurityGroupEgress")
     })?;
     if network.parent(request.world).is_some() {
         return Err(ApiError::parameter(

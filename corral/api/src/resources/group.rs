@@ -81,7 +81,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let known = TYPES.iter().find(|(name, ..)| name.eq_ignore_ascii_case(kind));
     let (_, affinity, is_strict) = *known.ok_or_else(|| {
         let names: Vec<_> = TYPES.iter().map(|(name, ..)| *name).collect();
-        ApiError::parameter(format_args!("type={kind} must be one of: {}", names.join(", ")))
+        invalid!("type" = kind, "must be one of: {}", names.join(", "))
     })?;
     if request.world.groups.values().any(|group| group.account == account && group.name == name) {
         return Err(ApiError::parameter(format_args!("an affinity group named {name} already exists")));

@@ -85,9 +85,10 @@ fn requested_check(request: &Request<'_>) -> Result<HealthCheck, ApiError> {
     let is_allowed =
         |character: char| character.is_ascii_alphanumeric() || PATH_PUNCTUATION.contains(character);
     if !path.starts_with('/') || !path.chars().all(is_allowed) {
-        return Err(ApiError::parameter(format_args!(
-            "pingpath={path:?} must begin with / and contain only letters, digits and these characters: {PATH_PUNCTUATION}"
-        )));
+        return Err(invalid!(
+            "pingpath" = format_args!("{path:?}"),
+            "must begin with / and contain only letters, digits and these characters: {PATH_PUNCTUATION}"
+        ));
     }
     // As in CloudStack, 0 selects the default.
     let number = |name, max, default| {

@@ -154,22 +154,22 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
         let is_needed = guest.pool.is_none() || matches!(guest.wish, DesiredState::Run { .. });
         if is_needed && !request.parameters.flag("forced", false) {
             return Err(ApiError::internal(
-                "the host still has VMs or their disks. If the host is permanently gone, abandon the VMs and disks with forced=true (--force)",
-            ));
+                "the host still has VMs or their disks. If the host is permanently gone, abandon the VMs and disks",
+            ).with_hint("forced=true"));
         }
     }
     if !request.parameters.flag("forced", false) {
         let location = VolumeLocation::Host(id);
         if let Some(names) = stored::volumes_and_snapshots(request.world, location) {
             return Err(ApiError::internal(format_args!(
-                "the host still stores volumes or snapshots: {names}. If the host is permanently gone, abandon them with forced=true (--force)"
-            )));
+                "the host still stores volumes or snapshots: {names}. If the host is permanently gone, abandon them"
+            )).with_hint("forced=true"));
         }
         // An image that was imported can be imported again from its source.
         if let Some(names) = stored::images(request.world, location, |image| image.url.is_empty()) {
             return Err(ApiError::internal(format_args!(
-                "the host may have the only copy of these images: {names}. Recreate them elsewhere and delete them, or abandon them with forced=true (--force)"
-            )));
+                "the host may have the only copy of these images: {names}. Recreate them elsewhere and delete them, or abandon them"
+            )).with_hint("forced=true"));
         }
     }
     let mut as_seen =

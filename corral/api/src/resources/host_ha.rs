@@ -81,7 +81,7 @@ fn resources(request: &Request<'_>) -> Result<Answer, ApiError> {
 fn configure(request: &Request<'_>) -> Result<Change, ApiError> {
     let mut edit = Edit::new(request, "hostid")?;
     if !request.parameters.required("provider")?.eq_ignore_ascii_case(HA_PROVIDER) {
-        return Err(ApiError::parameter("provider must be kvmhaprovider; Corral has no other provider"));
+        return Err(invalid!("provider", "must be kvmhaprovider; Corral has no other provider"));
     }
     edit.spec.has_ha_provider = true;
     complete(request, &edit, "configuring HA for")

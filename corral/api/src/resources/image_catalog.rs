@@ -94,9 +94,8 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
 fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, name, owner) = (request.world, request.parameters.required("name")?, request.owner()?);
     let entry = entries(world)?.into_iter().find(|entry| entry.is(name)).ok_or_else(|| {
-        ApiError::parameter(format_args!(
-            "the catalog has no image named {name}; `corral image catalog` and listCatalogImages list its images"
-        ))
+        ApiError::parameter(format_args!("the catalog has no image named {name}; list its images"))
+            .with_hint("listCatalogImages")
     })?;
     let mut copies = copies(world, &entry, owner);
     let existing = if request.parameters.flag("refresh", false) {

@@ -143,9 +143,8 @@ pub(super) fn allocate(
     let uplink = world.ipv6_uplinks.get(&zone).filter(|_| record.networking.uplink.is_some());
     let uplink = uplink.ok_or_else(|| {
         ApiError::no_capacity(
-            "the zone has no public IPv6 range; ask an administrator to set network.uplink, and to add a range with \
-             ip6cidr and ip6gateway",
-        )
+            "the zone has no public IPv6 range; ask an administrator to set network.uplink, and to add a range",
+        ).with_hint("ip6cidr,ip6gateway")
     })?;
     let mut held = world
         .nets
@@ -165,9 +164,8 @@ pub(super) fn allocate(
         .specs()
         .filter_map(|(id, prefix)| Some((prefix.subnets().find(|range| !taken.contains(range))?, id)));
     let (range, prefix) = free.min().ok_or_else(|| {
-        ApiError::no_capacity(
-            "no IPv6 subnet is free; ask an administrator to add a prefix with createGuestNetworkIpv6Prefix",
-        )
+        ApiError::no_capacity("no IPv6 subnet is free; ask an administrator to add a prefix")
+            .with_hint("createGuestNetworkIpv6Prefix")
     })?;
     let subnet = Ipv6Subnet { prefix, range, uplink: uplink.record };
     spec.ipv6 = Some(subnet);

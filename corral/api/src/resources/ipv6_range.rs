@@ -20,9 +20,12 @@ pub(super) fn is_meant(request: &Request<'_>) -> bool {
 
 fn stored<'a>(request: &Request<'a>) -> Result<&'a Versioned<Ipv6Uplink>, ApiError> {
     let id: PublicRangeId = request.parameters.required_id("id")?;
-    request.world.ipv6_uplinks.values().find(|uplink| uplink.id == id).ok_or_else(|| {
-        ApiError::parameter(format_args!("id={id} is not an IPv6 range; omit ip6cidr and ip6gateway"))
-    })
+    request
+        .world
+        .ipv6_uplinks
+        .values()
+        .find(|uplink| uplink.id == id)
+        .ok_or_else(|| invalid!("id" = id, "is not an IPv6 range; omit ip6cidr and ip6gateway"))
 }
 
 pub(super) fn create(request: &Request<'_>) -> Result<Change, ApiError> {
@@ -90,9 +93,10 @@ fn requested(request: &Request<'_>, before: Option<&Ipv6Uplink>) -> Result<Ipv6U
         .zip(router)
         .ok_or_else(|| ApiError::parameter("ip6cidr and ip6gateway must be passed together"))?;
     if !router.is_unicast_link_local() && (!subnet.contains(router) || router == subnet.address()) {
-        return Err(ApiError::parameter(format_args!(
-            "ip6gateway={router} must be a host address of {subnet}, or a link-local address"
-        )));
+        return Err(invalid!(
+            "ip6gateway" = router,
+            "must be a host address of {subnet}, or a link-local address"
+        ));
     }
     if let Some(prefix) = request.world.ipv6_prefixes.values().find(|prefix| prefix.range.overlaps(subnet)) {
         return Err(ApiError::parameter(format_args!(

@@ -92,7 +92,7 @@ fn is_egress(parameters: &Parameters) -> Result<Option<bool>, ApiError> {
         None => Ok(None),
         Some(text) if text.eq_ignore_ascii_case("Ingress") => Ok(Some(false)),
         Some(text) if text.eq_ignore_ascii_case("Egress") => Ok(Some(true)),
-        Some(text) => Err(ApiError::parameter(format_args!("traffictype={text} must be Ingress or Egress"))),
+        Some(text) => Err(invalid!("traffictype" = text, "must be Ingress or Egress")),
     }
 }
 
@@ -160,9 +160,10 @@ fn check(network: &NetworkView<'_>, id: RuleId, action: &Ipv6Rule) -> Result<(),
     }
     let subnet = network.spec().and_then(|spec| spec.ipv6).ok_or_else(|| {
         ApiError::parameter(format_args!(
-            "the network {} has no IPv6; use an isolated network with a DualStack offering",
+            "the network {} has no IPv6; use an isolated network that was created",
             network.name
         ))
+        .with_hint("internetprotocol=DualStack")
     })?;
     let (inner, side) = match action.is_egress {
         true => (&action.sources, "source of outgoing"),

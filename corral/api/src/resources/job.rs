@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use corral_model::{
-    AccountId, BackupCommand, Job, JobId, NetworkCommand, NetworkId, PowerCommand, Receipt, ResourceId,
-    SnapshotCommand, VmCommand, VmId, VmState, VolumeCommand, World, path,
+    AccountId, BackupCommand, Failure, Job, JobId, NetworkCommand, NetworkId, PowerCommand, Receipt,
+    ResourceId, SnapshotCommand, VmCommand, VmId, VmState, VolumeCommand, World, path,
 };
 use corral_planner::controller::backups::is_periodic;
 use corral_planner::controller::progress;
@@ -239,19 +239,25 @@ fn with_job(id: JobId, mut result: JobResult) -> JobResult {
 /// Returns a job's result, or `None` while the job is still running.
 fn job_result(request: &Request<'_>, id: JobId, job: &Job) -> Option<JobResult> {
     let (world, caller, outcome) = (request.world, request.caller, job.outcome.as_ref()?);
+    let failed = |failure: &Failure, text| {
+        let ApiError { code, text, details } = (&Failure { text, ..failure.clone() }).into();
+        Some(JobResult::Failed { errorcode: code, errortext: text, details })
+    };
     if let Some(failure) = &outcome.failure {
-        let errortext = hide_host_names(world, caller.role, &failure_text(caller.role, job, failure));
-        return Some(JobResult::Failed { errorcode: ApiError::from(failure).code, errortext });
+        return failed(
+            failure,
+            hide_host_names(world, caller.role, &failure_text(caller.role, job, failure)),
+        );
     }
     for (_, follow_up) in follow_ups(world, id) {
         // A detach fails if expunging the VM has already detached the volume. The next job decides.
         let is_detach = matches!(follow_up.decode(), Some((_, VolumeCommand::Detach)));
         if let Some(failure) = follow_up.outcome.as_ref()?.failure.as_ref().filter(|_| !is_detach) {
-            let errortext = format!(
+            let text = format!(
                 "the VM's job succeeded, but the job of its data volume failed: {}",
                 hide_host_names(world, caller.role, &failure.text)
             );
-            return Some(JobResult::Failed { errorcode: ApiError::from(failure).code, errortext });
+            return failed(failure, text);
         }
     }
     if let Some(((_, command), receipt)) = job.decode::<PowerCommand>().zip(world.receipts.get(&id)) {

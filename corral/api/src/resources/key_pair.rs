@@ -81,8 +81,7 @@ fn register(request: &Request<'_>) -> Result<Change, ApiError> {
 /// Stores the public key. The private key appears only in the response.
 fn store_public_key(request: &Request<'_>, key: &str, private_key: Option<&str>) -> Result<Change, ApiError> {
     let (name, account) = (request.parameters.required("name")?, request.owner()?);
-    let key: PublicKey =
-        key.parse().map_err(|error| ApiError::parameter(format_args!("publickey is {error}")))?;
+    let key: PublicKey = key.parse().map_err(|error| invalid!("publickey", "is {error}"))?;
     let pair = KeyPair {
         name: name.into(),
         account,

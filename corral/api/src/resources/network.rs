@@ -175,9 +175,10 @@ fn networks(request: &Request<'_>) -> Result<Answer, ApiError> {
             // This filter selects networks that one account shares with another, which Corral does not allow.
             "shared" => (false, false),
             other => {
-                return Err(ApiError::parameter(format_args!(
-                    "networkfilter={other} must be one of account, domain, accountdomain, shared, all"
-                )));
+                return Err(invalid!(
+                    "networkfilter" = other,
+                    "must be one of account, domain, accountdomain, shared, all"
+                ));
             }
         };
     let is_shown = |owner| shows_isolated && owners.include(owner);
@@ -320,7 +321,10 @@ fn unused_range(world: &World, account: AccountId) -> Result<(Cidr, Ipv4Addr), A
         .find(|(range, _)| {
             !used.iter().any(|used| used.overlaps(*range)) && check_range(world, *range).is_ok()
         })
-        .ok_or_else(|| ApiError::parameter("all default address ranges for new networks are in use; pass gateway and netmask to choose a range"))
+        .ok_or_else(|| {
+            ApiError::parameter("all default address ranges for new networks are in use; choose a range")
+                .with_hint("gateway,netmask")
+        })
 }
 
 /// Looks up the isolated network given by the `id` parameter.

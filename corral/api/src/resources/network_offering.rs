@@ -292,8 +292,7 @@ impl<'a> OfferingView<'a> {
         }
         if !record.is_enabled && describe::recorded(&spec.notes, KEY) != Some(id) {
             return Err(ApiError::parameter(format_args!(
-                "the network offering {} is disabled; ask an administrator to call updateNetworkOffering with \
-                 state=Enabled",
+                "the network offering {} is disabled; ask an administrator to run `corral api updateNetworkOffering id=ID state=Enabled`",
                 record.name
             )));
         }
@@ -408,7 +407,7 @@ fn is_dual_stack(parameters: &Parameters) -> Result<bool, ApiError> {
     match parameters.text("internetprotocol")?.unwrap_or("IPv4") {
         text if text.eq_ignore_ascii_case("IPv4") => Ok(false),
         text if text.eq_ignore_ascii_case("DualStack") => Ok(true),
-        text => Err(ApiError::parameter(format_args!("internetprotocol={text} must be IPv4 or DualStack"))),
+        text => Err(invalid!("internetprotocol" = text, "must be IPv4 or DualStack")),
     }
 }
 
@@ -427,9 +426,10 @@ fn chosen_services(parameters: &Parameters) -> Result<Vec<String>, ApiError> {
     let has_acls =
         parameters.list("supportedservices").iter().any(|it| it.trim().eq_ignore_ascii_case(ACL_SERVICE));
     if parameters.flag("forvpc", has_acls) != has_acls {
-        return Err(ApiError::parameter(format_args!(
-            "supportedservices must include {ACL_SERVICE} with forvpc=true, and only then, because all tiers have ACLs"
-        )));
+        return Err(invalid!(
+            "supportedservices",
+            "must include {ACL_SERVICE} with forvpc=true, and only then, because all tiers have ACLs"
+        ));
     }
     let mut available = [&COMMON_SERVICES[..], &["SourceNat", "UserData", ACL_SERVICE]].concat();
     available.retain(|&service| service != if has_acls { "Firewall" } else { ACL_SERVICE });
@@ -448,17 +448,19 @@ fn chosen_services(parameters: &Parameters) -> Result<Vec<String>, ApiError> {
     services.sort_unstable();
     services.dedup();
     if !services.iter().any(|name| name == "SourceNat") {
-        return Err(ApiError::parameter(
-            "supportedservices must include SourceNat, because every isolated network has a gateway with source NAT",
+        return Err(invalid!(
+            "supportedservices",
+            "must include SourceNat, because every isolated network has a gateway with source NAT"
         ));
     }
     for row in parameters.rows("serviceproviderlist")? {
         let [service, provider] =
             ["service", "provider"].map(|field| row.get(field).copied().unwrap_or_default());
         if !services.iter().any(|name| name.eq_ignore_ascii_case(service)) {
-            return Err(ApiError::parameter(format_args!(
-                "serviceproviderlist has the service '{service}', which is not in supportedservices"
-            )));
+            return Err(invalid!(
+                "serviceproviderlist",
+                "has the service '{service}', which is not in supportedservices"
+            ));
         }
         if !provider.eq_ignore_ascii_case(expected) {
             return Err(ApiError::parameter(format_args!(
@@ -503,7 +505,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         Some(state) if state.eq_ignore_ascii_case("Enabled") => true,
         Some(state) if state.eq_ignore_ascii_case("Disabled") => false,
         Some(state) => {
-            return Err(ApiError::parameter(format_args!("state={state} must be Enabled or Disabled")));
+            return Err(invalid!("state" = state, "must be Enabled or Disabled"));
         }
     };
     recorded::store(&mut offering.notes, SORT_KEY, parameters)?;

@@ -15,9 +15,10 @@ pub(super) fn requested(request: &Request<'_>) -> Result<(Option<u32>, Transacti
         return Ok((None, Transaction::default()));
     };
     let max = TrafficLimits::RATE_MAX;
-    let rate = u32::try_from(rate).ok().filter(|&rate| rate <= max).ok_or_else(|| {
-        ApiError::parameter(format_args!("networkrate is in Mbit/s, and must be from 1 to {max}, not {rate}"))
-    })?;
+    let rate = u32::try_from(rate)
+        .ok()
+        .filter(|&rate| rate <= max)
+        .ok_or_else(|| invalid!("networkrate", "is in Mbit/s, and must be from 1 to {max}, not {rate}"))?;
     request.require_overlay("network rates")?;
     Ok((Some(rate), require_format_4(request.world, "network rates").map_err(ApiError::parameter)?))
 }

@@ -69,7 +69,7 @@ fn requested_networks<'a>(
     let (ids, rows) = (parameters.ids("networkids", NICS_MAX)?, parameters.rows("iptonetworklist")?);
     let default_address = addressing::address(parameters, "ipaddress")?;
     if !rows.is_empty() && (!ids.is_empty() || default_address.is_some()) {
-        return Err(ApiError::parameter("iptonetworklist cannot be combined with networkids or ipaddress"));
+        return Err(invalid!("iptonetworklist", "cannot be combined with networkids or ipaddress"));
     }
     let mut networks = Vec::new();
     for id in ids {

@@ -230,12 +230,12 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let parameters = request.parameters;
     request.check_zone()?;
     let size = |name: &str| match parameters.read::<u32>(name)? {
-        Some(0) | None => Err(ApiError::parameter(format_args!("{name} must be a number above 0"))),
+        Some(0) | None => Err(invalid!(name, "must be a number above 0")),
         Some(number) => Ok(number),
     };
     let disk_gib = parameters.read::<u32>("rootdisksize")?.unwrap_or(0);
     if size("memory")? < MEMORY_MIN {
-        return Err(ApiError::parameter(format_args!("memory is in MiB, and must be at least {MEMORY_MIN}")));
+        return Err(invalid!("memory", "is in MiB, and must be at least {MEMORY_MIN}"));
     }
     let mut notes = Notes::default();
     recorded::store(&mut notes, RECORDED, parameters)?;
@@ -320,7 +320,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
             world.require_format_3("inactive service offerings").map_err(ApiError::parameter)?;
             offering.notes.settings.insert("state".into(), "Inactive".into());
         }
-        Some(_) => return Err(ApiError::parameter("state must be Active or Inactive")),
+        Some(_) => return Err(invalid!("state", "must be Active or Inactive")),
     }
     match parameters.text("zoneid")? {
         None => {}

@@ -110,8 +110,9 @@ fn private_ports(parameters: &Parameters, public: Ports) -> Result<Option<Ports>
     match addressing::ports(parameters, ["privateport", "privateendport"], 1)? {
         Some(private) if private.last - private.first != public.last - public.first => {
             Err(ApiError::parameter(
-                "the public and private port ranges must have the same length; check publicendport and privateendport",
-            ))
+                "the public and private port ranges must have the same length; set the private range",
+            )
+            .with_hint("privateport,privateendport"))
         }
         private => Ok(private),
     }
@@ -141,9 +142,9 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let transport = match parameters.required("protocol")?.trim().to_lowercase().as_str() {
         "tcp" => Transport::Tcp,
         "udp" => Transport::Udp,
-        other => return Err(ApiError::parameter(format_args!("protocol={other} must be tcp or udp"))),
+        other => return Err(invalid!("protocol" = other, "must be tcp or udp")),
     };
-    let missing = || ApiError::parameter("publicport and privateport are required");
+    let missing = || ApiError::parameter("a forwarding rule needs a public port and a private port");
     let public = addressing::ports(parameters, ["publicport", "publicendport"], 1)?.ok_or_else(missing)?;
     let private = private_ports(parameters, public)?.ok_or_else(missing)?;
     let vm = parameters.required_id("virtualmachineid")?;

@@ -140,19 +140,19 @@ fn configure(request: &Request<'_>) -> Result<Change, ApiError> {
 fn read_bmc(request: &Request<'_>) -> Result<Bmc, ApiError> {
     let parameters = request.parameters;
     if !parameters.required("driver")?.eq_ignore_ascii_case(BMC_DRIVER) {
-        return Err(ApiError::parameter("driver must be ipmitool; Corral has no other driver"));
+        return Err(invalid!("driver", "must be ipmitool; Corral has no other driver"));
     }
     let address = normalize_address(parameters.required("address")?)
-        .ok_or_else(|| ApiError::parameter("address must be a host name or an IP address, without a port"))?;
+        .ok_or_else(|| invalid!("address", "must be a host name or an IP address, without a port"))?;
     let port = parameters.required("port")?.parse::<u16>().ok().filter(|port| *port > 0);
-    let port =
-        port.ok_or_else(|| ApiError::parameter("port must be a number from 1 to 65535; IPMI uses 623"))?;
+    let port = port.ok_or_else(|| invalid!("port", "must be a number from 1 to 65535; IPMI uses 623"))?;
     let limited = |name: &str, max: usize| {
         let value = parameters.required(name)?;
         if value.len() > max || value.contains(char::is_control) {
-            return Err(ApiError::parameter(format_args!(
-                "{name} must have at most {max} bytes, which is IPMI's limit, and no control characters"
-            )));
+            return Err(invalid!(
+                name,
+                "must have at most {max} bytes, which is IPMI's limit, and no control characters"
+            ));
         }
         Ok(value)
     };
@@ -183,34 +183,33 @@ fn disable(request: &Request<'_>) -> Result<Change, ApiError> {
 fn set_enabled(request: &Request<'_>, is_enabled: bool, action: &str) -> Result<Change, ApiError> {
     let mut edit = Edit::new(request, "hostid")?;
     if edit.spec.bmc.is_none() {
-        return Err(ApiError::internal(NOT_CONFIGURED));
+        return Err(not_configured());
     }
     edit.spec.is_enabled = is_enabled;
     let answer = edit.answer(if is_enabled { "The BMC is enabled" } else { "The BMC is disabled" });
     edit.operation(action).complete(request, edit.transaction()?, Answer::named(KEY, &answer))
 }
 
-const NOT_CONFIGURED: &str =
-    "the host has no BMC; configure one with configureOutOfBandManagement (`corral host power setup`)";
+fn not_configured() -> ApiError {
+    ApiError::internal("the host has no BMC; configure one").with_hint("configureOutOfBandManagement")
+}
 
 fn issue(request: &Request<'_>) -> Result<Change, ApiError> {
     let (edit, world, parameters) = (Edit::new(request, "hostid")?, request.world, request.parameters);
     let name = parameters.required("action")?;
     let action = PowerAction::ALL.into_iter().find(|action| action.name().eq_ignore_ascii_case(name));
-    let action =
-        action.ok_or_else(|| ApiError::parameter("action must be ON, OFF, CYCLE, RESET, SOFT or STATUS"))?;
+    let action = action.ok_or_else(|| invalid!("action", "must be ON, OFF, CYCLE, RESET, SOFT or STATUS"))?;
     let usual = world.setting(&settings::OUTOFBANDMANAGEMENT_ACTION_TIMEOUT, Scope::Host(edit.host));
     let timeout_s = parameters.read("timeout")?.unwrap_or(usual.as_secs());
     if !(1..=TIMEOUT_MAX).contains(&timeout_s) {
-        return Err(ApiError::parameter(format_args!("timeout must be from 1 to {TIMEOUT_MAX} seconds")));
+        return Err(invalid!("timeout", "must be from 1 to {TIMEOUT_MAX} seconds"));
     }
     if edit.spec.bmc.is_none() {
-        return Err(ApiError::internal(NOT_CONFIGURED));
+        return Err(not_configured());
     }
     if !edit.spec.is_enabled {
-        return Err(ApiError::internal(
-            "the host's BMC is disabled; enable it with enableOutOfBandManagementForHost (`corral host power enable`)",
-        ));
+        return Err(ApiError::internal("the host's BMC is disabled; enable it")
+            .with_hint("enableOutOfBandManagementForHost"));
     }
     if action.interrupts() && is_needed_for_quorum(world, edit.host) {
         return Err(ApiError::internal(

@@ -104,9 +104,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     // The error must not reveal whether another account has a user of this name.
     let user = parameters.text("username")?.map(|name| {
         let found = user_named(world, name, home).ok().filter(|(account, _)| caller.may_use(world, *account));
-        found.ok_or_else(|| {
-            ApiError::parameter(format_args!("username={name} names no user that you may see"))
-        })
+        found.ok_or_else(|| invalid!("username" = name, "names no user that you may see"))
     });
     let user = user.transpose()?;
     let is_wide = parameters.flag("listall", false)
@@ -155,8 +153,9 @@ fn first_admin(request: &Request<'_>) -> Result<(ProjectMember, DomainId), ApiEr
     }
     if domain.is_some_and(|domain| domain != record.domain) {
         return Err(ApiError::parameter(
-            "a project is in the domain of its administrator; pass an account of the domain in domainid",
-        ));
+            "a project is in the domain of its administrator; pass an account of the domain that you chose",
+        )
+        .with_hint("domainid"));
     }
     Ok((ProjectMember { account, user, role: ProjectRole::Admin }, record.domain))
 }
@@ -166,9 +165,9 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     world.require_format_3("projects").map_err(ApiError::parameter)?;
     if !may_create(world, request.caller) {
         return Err(ApiError::denied(
-            "only administrators can create projects; ask one to create the project, or to set \
-             allow.user.create.projects=true",
-        ));
+            "only administrators can create projects; ask one to create the project, or to allow it",
+        )
+        .with_hint("allow.user.create.projects=true"));
     }
     let (name, (admin, domain)) = (parameters.required("name")?, first_admin(request)?);
     let id: AccountId = Uuid::new_v4().into();

@@ -90,9 +90,7 @@ fn requested_role(request: &Request<'_>) -> Result<Option<ProjectRole>, ApiError
     let found = [ProjectRole::Regular, ProjectRole::Admin]
         .into_iter()
         .find(|&it| role_name(it).eq_ignore_ascii_case(name));
-    found
-        .map(Some)
-        .ok_or_else(|| ApiError::parameter(format_args!("roletype={name} must be Admin or Regular")))
+    found.map(Some).ok_or_else(|| invalid!("roletype" = name, "must be Admin or Regular"))
 }
 
 /// Looks up a user by name, and returns the IDs of the user's account and of the user.
@@ -154,9 +152,10 @@ fn add(
         }
         Some(known) if role.is_some_and(|role| role != known.role) => {
             return Err(ApiError::parameter(format_args!(
-                "the member already has the role {} in the project {name}; change it with updateProject",
+                "the member already has the role {} in the project {name}; change it",
                 role_name(known.role)
-            )));
+            ))
+            .with_hint("updateProject"));
         }
         // As in CloudStack, adding a member again succeeds.
         Some(_) => {}
@@ -179,10 +178,8 @@ fn position(request: &Request<'_>, view: &ProjectView<'_>, name: &str) -> Result
         members.position(|member| member.user == Some(user))
     };
     found.ok_or_else(|| {
-        ApiError::parameter(format_args!(
-            "{name}={value} is not a member of the project {}; listProjectAccounts shows the members",
-            view.account.name
-        ))
+        invalid!(name = value, "is not a member of the project {}; list the members", view.account.name)
+            .with_hint("listProjectAccounts")
     })
 }
 

@@ -255,11 +255,12 @@ pub(super) fn new(
     if !free_addresses(world).any(|(ip, _)| requested.is_none_or(|requested| requested == ip)) {
         return Err(match requested {
             Some(ip) => ApiError::no_capacity(format_args!(
-                "{ip} is not a free public address; list the free ones with listPublicIpAddresses allocatedonly=false"
+                "{ip} is not a free public address; omit the address to get a free one"
             )),
             None => ApiError::no_capacity(
-                "no public address is free; release one, or ask an administrator to add some with createVlanIpRange",
-            ),
+                "no public address is free; release one, or ask an administrator to add some",
+            )
+            .with_hint("createVlanIpRange"),
         });
     }
     let id = requested.map_or_else(|| Uuid::new_v4().into(), |ip| id_of_free(network.zone, ip));
@@ -348,8 +349,9 @@ fn enable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
         |spec: &PublicAddress| (spec.static_nat, spec.static_nat_address) == (Some(vm), secondary);
     if address.spec.static_nat.is_some() && !has_target(address.spec) {
         return Err(ApiError::conflict(format_args!(
-            "{ip} already has static NAT to another VM or address; call disableStaticNat first"
-        )));
+            "{ip} already has static NAT to another VM or address; remove it first"
+        ))
+        .with_hint("disableStaticNat"));
     }
     if let Some((rule, _)) = address.rules().find(|(_, rule)| public_ports(&rule.action).is_some()) {
         return Err(ApiError::conflict(format_args!(
@@ -370,8 +372,9 @@ fn enable_nat(request: &Request<'_>) -> Result<Change, ApiError> {
     for (id, other) in siblings {
         if has_target(other) {
             return Err(ApiError::conflict(
-                "the VM already has static NAT from another address; call disableStaticNat for that address first",
-            ));
+                "the VM already has static NAT from another address; remove it first",
+            )
+            .with_hint("disableStaticNat"));
         }
         transaction = transaction.check(PublicAddress::path(address.network.zone, id), other);
     }

@@ -153,7 +153,7 @@ fn requested_range(request: &Request<'_>, before: Option<&PublicRange>) -> Resul
     }
     if first > last || ![first, last].iter().all(|&end| addressing::is_host_address(subnet, end)) {
         return Err(ApiError::parameter(format_args!(
-            "startip={first} and endip={last} must be host addresses of {subnet}, in ascending order"
+            "the first address {first} and the last address {last} must be host addresses of {subnet}, in ascending order"
         )));
     }
     if (first..=last).contains(&router) {
@@ -171,7 +171,7 @@ fn check_conflicts(request: &Request<'_>, id: PublicRangeId, range: &PublicRange
     for other in others().filter(|other| other.subnet.overlaps(range.subnet)) {
         if (other.subnet, other.router) != (range.subnet, range.router) {
             return Err(ApiError::parameter(format_args!(
-                "{} overlaps the public subnet {}; use the same netmask and the gateway {}",
+                "{} overlaps the public subnet {}; use the same subnet and the gateway {}",
                 range.subnet, other.subnet, other.router
             )));
         }

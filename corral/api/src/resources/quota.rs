@@ -135,7 +135,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         .ok_or_else(|| ApiError::parameter("pass projectid, domainid, or account and domainid"))?;
     let kind = chosen_types(request, holder)?[0];
     let limit = match (parameters.read::<i64>("max")?, parameters.flag("corralreset", false)) {
-        (Some(..-1), _) => return Err(ApiError::parameter("max must be at least 0, or -1 for no limit")),
+        (Some(..-1), _) => return Err(invalid!("max", "must be at least 0, or -1 for no limit")),
         (Some(_), true) => return Err(ApiError::parameter("pass either max or corralreset")),
         (None, true) => None,
         (limit, false) => Some(limit.unwrap_or(-1)),

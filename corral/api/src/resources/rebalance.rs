@@ -117,8 +117,9 @@ fn requested_steps(request: &Request<'_>, cluster: ClusterId) -> Result<Vec<Reba
     let (world, rows, mut seen) = (request.world, request.parameters.rows("migrateto")?, BTreeSet::new());
     if !(1..=STEPS_MAX).contains(&rows.len()) {
         return Err(ApiError::parameter(format_args!(
-            "migrateto must have 1 to {STEPS_MAX} rows; generateClusterDrsPlan proposes them"
-        )));
+            "a plan must have 1 to {STEPS_MAX} migrations; generate one"
+        ))
+        .with_hint("generateClusterDrsPlan"));
     }
     let steps = rows.iter().map(|row| {
         // The Go SDK sends each row as a key and a value.

@@ -31,10 +31,7 @@ pub(super) fn store(
         if let Some((_, choices)) = CHOICES.iter().find(|(known, _)| *known == name)
             && !choices.iter().any(|choice| choice.eq_ignore_ascii_case(text))
         {
-            return Err(ApiError::parameter(format_args!(
-                "{name}={text} must be one of {}",
-                choices.join(", ")
-            )));
+            return Err(invalid!(name = text, "must be one of {}", choices.join(", ")));
         }
         let value = match kind {
             Kind::Flag => Value::from(parameters.flag(name, false)),

@@ -92,9 +92,10 @@ impl<'a> Address<'a> {
     pub(super) fn tier(&self) -> Result<Option<NetworkId>, ApiError> {
         if self.inner.is_vpc() {
             return Err(ApiError::parameter(format_args!(
-                "{} belongs to the VPC {}; pass the tier that receives its connections as networkid",
+                "{} belongs to the VPC {}; name the tier that receives its connections",
                 self.ip, self.network.name
-            )));
+            ))
+            .with_hint("networkid"));
         }
         Ok(Some(self.inner.id).filter(|_| self.network.is_vpc()))
     }
@@ -278,9 +279,9 @@ impl<'a> Address<'a> {
         };
         if let Some(other) = guest_ip.filter(|other| *other != ip && !is_secondary(*other)) {
             return Err(ApiError::parameter(format_args!(
-                "the VM {} has the address {ip} in the network {}, not {other} as requested; add a secondary address with addIpToNic first",
+                "the VM {} has the address {ip} in the network {}, not {other} as requested; first add a secondary address",
                 vm.name, self.inner.name
-            )));
+            )).with_hint("addIpToNic"));
         }
         Ok(transaction.check(path::vm(self.network.zone, id), vm))
     }

@@ -172,9 +172,7 @@ pub(super) fn for_vm(
         return Err(ApiError::parameter("securitygroupids and securitygroupnames are mutually exclusive"));
     }
     if names.len() > VM_GROUPS_MAX {
-        return Err(ApiError::parameter(format_args!(
-            "securitygroupnames can have at most {VM_GROUPS_MAX} items"
-        )));
+        return Err(invalid!("securitygroupnames", "can have at most {VM_GROUPS_MAX} items"));
     }
     let by_id = ids.into_iter().map(|id| {
         let own = find_security_group(world, id).filter(|group| group.account == account);

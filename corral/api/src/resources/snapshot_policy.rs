@@ -103,8 +103,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let schedule = parameters.required("schedule")?;
     let [minute, hour, day] = parse_schedule(interval, schedule)?;
     let keep = parameters.read("maxsnaps")?.filter(|keep| (1..=KEEP_MAX).contains(keep));
-    let keep =
-        keep.ok_or_else(|| ApiError::parameter(format_args!("maxsnaps must be from 1 to {KEEP_MAX}")))?;
+    let keep = keep.ok_or_else(|| invalid!("maxsnaps", "must be from 1 to {KEEP_MAX}"))?;
     let time_zone = check_time_zone(parameters.required("timezone")?)?;
     // Concurrent requests derive the same ID, so a volume never gets two policies for one interval.
     let id: SnapshotPolicyId =

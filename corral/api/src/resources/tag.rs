@@ -195,7 +195,7 @@ fn change(
         // The request could otherwise build a transaction of hundreds of megabytes.
         if transaction_size(&edit.transaction) > TRANSACTION_MAX {
             return Err(ApiError::parameter(
-                "the resources and their tags exceed 1 MiB; pass fewer resourceids",
+                "the resources and their tags exceed 1 MiB; tag fewer resources at once",
             ));
         }
     }

@@ -187,10 +187,7 @@ fn rows<'a>(
     let (world, caller, parameters) = (request.world, request.caller, request.parameters);
     let filter = filter.to_lowercase();
     if !FILTERS.contains(&filter.as_str()) {
-        return Err(ApiError::parameter(format_args!(
-            "{name}={filter} must be one of {}",
-            FILTERS.join(", ")
-        )));
+        return Err(invalid!(name = filter, "must be one of {}", FILTERS.join(", ")));
     }
     if filter == "all" && caller.role != Role::Admin {
         return Err(ApiError::denied("only root administrators can list all templates and ISOs"));
@@ -529,9 +526,10 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let mut machines = request.world.vms.values().filter_map(|entry| entry.spec.as_ref());
     if !request.parameters.flag("forced", true) && machines.any(|vm| vm.template == id) {
         return Err(ApiError::parameter(format_args!(
-            "template {} is in use by VMs; expunge those VMs first or pass forced=true",
+            "template {} is in use by VMs; expunge those VMs first, or delete it anyway",
             known.name
-        )));
+        ))
+        .with_hint("forced=true"));
     }
     let kept = Tombstone::of_template(known, now_ms());
     let transaction = tombstone::for_template(request.world, id, &kept)

@@ -27,9 +27,10 @@ pub(super) fn subnet(request: &Request<'_>, vpc: &NetworkView<'_>) -> Result<(Ci
             routers.map(|router| (Cidr::new(router, prefix), router)).find(|it| obstacle(it.0).is_none());
         return free.ok_or_else(|| {
             ApiError::parameter(format_args!(
-                "the VPC {} has no free /{prefix} in {}; pass gateway and netmask to choose a smaller range",
+                "the VPC {} has no free /{prefix} in {}; choose a smaller range",
                 vpc.name, vpc.range
             ))
+            .with_hint("gateway,netmask")
         });
     };
     if range.prefix() < vpc.range.prefix() || !vpc.range.contains(router) {

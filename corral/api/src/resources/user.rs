@@ -243,7 +243,7 @@ fn update<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
                     let attempt = api.throttle.password_change(caller.user, Limits::of(&api.cache.world()));
                     attempt.begin(Instant::now())?;
                     if !password::verify(current, hash).await {
-                        return Err(ApiError::parameter("currentpassword is incorrect"));
+                        return Err(ApiError::parameter("the current password is incorrect"));
                     }
                     attempt.succeed(Instant::now());
                 }

@@ -158,9 +158,7 @@ fn vpcs(request: &Request<'_>) -> Result<Answer, ApiError> {
 fn requested_range(request: &Request<'_>) -> Result<Cidr, ApiError> {
     match addressing::ranges(request.parameters, "cidr")?[..] {
         [range] if range.prefix() <= 28 => check_range(request.world, range).map(|()| range),
-        _ => {
-            Err(ApiError::parameter("cidr must be one range of at least 16 addresses, such as 10.20.0.0/16"))
-        }
+        _ => Err(invalid!("cidr", "must be one range of at least 16 addresses, such as 10.20.0.0/16")),
     }
 }
 

@@ -1,11 +1,11 @@
 //! The CLI's client for the Corral API. It uses the same public API as any other client.
 
+mod error;
 pub(crate) mod lookup;
 mod project;
 mod resources;
 mod response;
 pub(crate) mod scope;
-pub(crate) mod wording;
 
 use std::path::{Path, PathBuf};
 use std::sync::Once;
@@ -21,7 +21,6 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use ureq::Body;
 use ureq::http::Response;
-use zabra_cli::escape::one_field;
 
 pub(crate) use self::project::PROJECT_ID;
 pub(crate) use self::resources::{Listed, Named};
@@ -43,9 +42,6 @@ const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The maximum response size in bytes, enough for a list of a few hundred thousand VMs.
 const RESPONSE_MAX: u64 = 1 << 30;
-
-/// The API's error code for a command that is unknown, or that the caller's role does not allow.
-const COMMAND_UNAVAILABLE: u16 = 432;
 
 /// Ensures that the warning about possibly outdated API responses is printed only once.
 static WARNED: Once = Once::new();
@@ -213,14 +209,20 @@ impl Client {
 
     /// Like [`send_raw`](Self::send_raw), with errors in the words of the command line.
     fn send(&self, command: &str, parameters: &Parameters) -> Result<Value, Failure> {
-        self.send_raw(command, parameters).map_err(|failure| match failure {
-            Failure::Refused(text) => Failure::Refused(wording::translate(&text)),
-            other => other,
-        })
+        self.exchange(command, parameters)?
+            .map_err(|it| error::explain(it.errorcode, &it.errortext, &it.details))
     }
 
     /// Sends a signed CloudStack API command, and returns the JSON object under the response's root key.
     pub(crate) fn send_raw(&self, command: &str, parameters: &Parameters) -> Result<Value, Failure> {
+        self.exchange(command, parameters)?.map_err(|it| error::verbatim(it.errorcode, &it.errortext))
+    }
+
+    fn exchange(
+        &self,
+        command: &str,
+        parameters: &Parameters,
+    ) -> Result<Result<Value, ErrorResponse>, Failure> {
         let is_implied =
             project::COMMANDS.contains(&command) && parameters.iter().all(|(name, _)| *name != PROJECT_ID);
         let project = self.project().filter(|_| is_implied).map(|project| (PROJECT_ID, &*project.id));
@@ -232,14 +234,8 @@ impl Client {
         if root["errorcode"] == UNAUTHORIZED {
             return Err(self.keys_rejected(root["errortext"].as_str().unwrap_or_default()));
         }
-        match response::parse::<ErrorResponse>(&root).ok().filter(|error| !error.errortext.is_empty()) {
-            Some(error) if error.errorcode == COMMAND_UNAVAILABLE => Err(Failure::Refused(format!(
-                "{}. Some commands need an administrator's API keys, and a read-only account can only list",
-                one_field(&error.errortext)
-            ))),
-            Some(error) => Err(Failure::Refused(one_field(&error.errortext))),
-            None => Ok(root),
-        }
+        let error = response::parse::<ErrorResponse>(&root).ok().filter(|error| !error.errortext.is_empty());
+        Ok(error.map_or(Ok(root), Err))
     }
 
     /// Adds the source of this client's keys to the API's reason for rejecting them.
@@ -322,8 +318,8 @@ impl Client {
                 }
                 (1, Some(JobResult::Succeeded(result))) => response::resource(&result).map(Some),
                 (1, None) => response::resource(&Value::Null).map(Some),
-                (_, Some(JobResult::Failed { errortext, .. })) => {
-                    Err(Failure::Refused(wording::translate(&one_field(&errortext))))
+                (_, Some(JobResult::Failed { errorcode, errortext, details })) => {
+                    Err(error::explain(errorcode, &errortext, &details))
                 }
                 _ => Err(Failure::Refused("the job failed".into())),
             }

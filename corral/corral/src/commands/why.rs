@@ -8,7 +8,6 @@ use super::hosts::power;
 use super::network::{acl, balancer, limits, net, secondary, vpc};
 use super::vm::status::{Changes, describe, headline, is_simulated};
 use crate::client::lookup::{id_filter, pick};
-use crate::client::wording::translate;
 use crate::client::{Client, Listed, Named, Row};
 use crate::output::{plain_value, say};
 use crate::size;
@@ -84,7 +83,7 @@ fn explain_vm(client: &Client, name: &str, id: &str) -> Result<(), Failure> {
     say!("{}", headline(name, &machine));
     if let Some(reason) = reason {
         let what = if state == "Running" { "Restarted" } else { "Reason" };
-        say!("  {what}: {}.", one_field(&translate(reason)));
+        say!("  {what}: {}.", one_field(reason));
     } else if state == "Stopped" && obstacle.is_none() {
         match power {
             Some(event) if event.kind == "VM.CREATE" => say!("  It has never been started."),
@@ -93,7 +92,7 @@ fn explain_vm(client: &Client, name: &str, id: &str) -> Result<(), Failure> {
         }
     }
     if let Some(obstacle) = obstacle {
-        say!("  {}", translate(obstacle));
+        say!("  {obstacle}");
     }
     if is_simulated(&machine) {
         say!("  It is simulated, and runs no guest.");
@@ -136,7 +135,7 @@ fn explain_volume(client: &Client, id: &str) -> Result<(), Failure> {
         _ => say!("Volume {name} is {state}."),
     }
     for reason in [&volume.status, &volume.corralreason].into_iter().flatten() {
-        say!("  Reason: {}.", one_field(translate(reason).trim_end_matches('.')));
+        say!("  Reason: {}.", one_field(reason.trim_end_matches('.')));
     }
     let storage = volume.disk.as_ref().and_then(|disk| disk.storage.as_deref());
     let place = storage.map(|it| format!(" on {}", one_field(it))).unwrap_or_default();

@@ -134,6 +134,8 @@ fn vm_crash_is_recorded_as_a_system_event() {
         let vms = admin.ok("listVirtualMachines", &[]);
         [0, 1].iter().all(|&index| vms["virtualmachine"][index]["details"]["why"].is_string()).then_some(())
     });
+    let why = cloud.run_ok(&["why", "stays-off"]);
+    assert!(why.contains("HA is turned off for this VM") && !why.contains("offering"), "{why}");
     for (kind, start) in [("VM.START", "restarts was restarted: "), ("VM.STOP", "stays-off stopped: ")] {
         let found = admin.ok("listEvents", &[("type", kind)]);
         let event = &found["event"][0];

@@ -193,7 +193,7 @@ fn account_above_its_quota_of_cluster_state_keeps_using_its_resources() {
     let rule =
         id(&ada.send(&format!("createEgressFirewallRule networkid={network} protocol=all"))["firewallrule"]);
 
-    ada.refused(&longest_tags("SecurityGroup", &groups.join(",")), 431, "pass fewer resourceids");
+    ada.refused(&longest_tags("SecurityGroup", &groups.join(",")), 431, "tag fewer resources");
     cloud.line_ok("quota set cluster-state 1M --account ada");
     ada.send(&longest_tags("SecurityGroup", &groups[..12].join(",")));
     let more = longest_tags("SecurityGroup", &groups[12..].join(","));

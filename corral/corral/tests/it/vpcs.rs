@@ -87,7 +87,7 @@ fn vpc_is_created_used_and_deleted() {
     let balance = format!(
         "createLoadBalancerRule publicipid={address} name=a algorithm=source publicport=80 privateport=80"
     );
-    admin.refused(&balance, 431, "as networkid");
+    admin.refused(&balance, 431, "with networkid");
     let balancer = id(&admin.send(&format!("{balance} networkid={db}"))["loadbalancer"]);
     admin.send(&format!("assignToLoadBalancerRule id={balancer} virtualmachineids={vm}"));
     admin.lists(&format!("listLoadBalancerRuleInstances id={balancer}"), &["corralstate"], &json!([["up"]]));

@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::pinned::Pinned;
-use crate::tls::https::{Trust, VERIFY_ADVICE, agent, agent_with};
+use crate::tls::https::{HandshakeError, Trust, agent, agent_with};
 
 /// The time limit of one attempt, from the name lookup to the response's headers.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -102,9 +102,12 @@ fn describe(error: &ureq::Error) -> String {
         ureq::Error::Timeout(_) => {
             format!("the receiver did not answer within {} seconds", TIMEOUT.as_secs())
         }
-        ureq::Error::Io(error) => {
-            error.to_string().replace(VERIFY_ADVICE, "Corral trusts the CAs of the host's operating system")
-        }
+        ureq::Error::Io(error) => match error.get_ref().and_then(|cause| cause.downcast_ref()) {
+            Some(HandshakeError(reason)) => {
+                format!("{reason}. Corral trusts the CAs of the host's operating system")
+            }
+            None => error.to_string(),
+        },
         other => other.to_string(),
     }
 }

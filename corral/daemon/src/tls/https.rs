@@ -16,9 +16,10 @@ use zabra_tls::{TlsContext, TlsOptions};
 use super::keys::pem_store;
 use crate::failure::Failure;
 
-/// The advice that follows the error of a TLS handshake.
-pub(crate) const VERIFY_ADVICE: &str =
-    "To choose which CA to trust, set CLOUDSTACK_VERIFY to its certificate file";
+/// The reason why a TLS handshake failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}. To choose which CA to trust, set CLOUDSTACK_VERIFY to its certificate file")]
+pub(crate) struct HandshakeError(pub(crate) String);
 
 /// The server certificates that a client accepts.
 #[derive(Clone, Debug)]
@@ -98,10 +99,9 @@ impl<In: Transport> Connector<In> for Tls {
         let mut session = ClientConnection::new(Arc::clone(&self.0), name).map_err(std::io::Error::other)?;
         let mut socket = TransportAdapter::new(socket.boxed(), Arc::clone(&details.current_time));
         socket.set_timeout(details.timeout);
-        session.complete_io(&mut socket).map_err(|error| {
-            let reason = zabra_tls::explain(&error);
-            std::io::Error::other(format!("{reason}. {VERIFY_ADVICE}"))
-        })?;
+        session
+            .complete_io(&mut socket)
+            .map_err(|error| std::io::Error::other(HandshakeError(zabra_tls::explain(&error))))?;
         let buffers =
             LazyBuffers::new(details.config.input_buffer_size(), details.config.output_buffer_size());
         Ok(Some(Either::B(TlsTransport { stream: StreamOwned::new(session, socket), buffers })))

@@ -3,9 +3,9 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use corral_model::released_text::network_timeout;
 use corral_model::{
-    AccountId, FailureKind, Job, JobId, LogEntry, LogEntryId, NetworkId, Resource as _, Scope, Transaction,
-    World, settings,
+    AccountId, Job, JobId, LogEntry, LogEntryId, Resource as _, Scope, Transaction, World, settings,
 };
 use uuid::Uuid;
 
@@ -62,9 +62,7 @@ pub(super) fn keep_failure(round: &Round<'_>, id: JobId, job: &Job) -> Transacti
     let key = LogEntryId::of(job.created_ms, id.into());
     let known = round.world.events.get(&key).filter(|entry| !entry.is_deleted);
     let Some((failure, known)) = failure.zip(known) else { return Transaction::default() };
-    // The rest of a network job's timeout names hosts, which only root administrators may see.
-    let is_delay = job.target.id::<NetworkId>().is_some() && failure.kind == FailureKind::Unavailable;
-    let text = failure.text.split_once(". ").filter(|_| is_delay).map_or(&*failure.text, |(first, _)| first);
+    let text = network_timeout(job, failure).unwrap_or(&failure.text);
     let entry = LogEntry { failure: Some(text.into()), ..known.record.clone() };
     Transaction::default().set(LogEntry::path(round.zone, key), known, &entry)
 }

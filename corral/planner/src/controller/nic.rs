@@ -36,9 +36,10 @@ pub(super) fn allocate(
 ) -> Result<(Vec<AllocatedNic>, Transaction), Refusal> {
     let (mut nics, mut new) = (Vec::<AllocatedNic>::new(), Vec::new());
     for request in spec.requested_nics(round.zone, vm) {
-        let refusal = |guard, kind, text| Refusal { nic: request.id, failure: Failure { kind, text }, guard };
+        let refusal =
+            |guard, kind, text| Refusal { nic: request.id, failure: Failure::new(kind, text), guard };
         if !round.has_overlay && !spec.nics.is_empty() {
-            let text = "choosing a VM's networks or addresses needs the setting network.overlay=true".into();
+            let text = "choosing a VM's networks or addresses needs the setting network.overlay (`corral set network.overlay true`)".into();
             return Err(refusal(Transaction::default(), FailureKind::Refused, text));
         }
         if nics.iter().any(|nic| nic.network == request.network || nic.id == request.id) {
@@ -75,7 +76,7 @@ fn choose_or_refuse(
     choose_address(round, vm, request).map_err(|(kind, text)| {
         let guard = check_network(round, Transaction::default(), request.network);
         let guard = check_requested_page(round, guard, request);
-        Refusal { nic: request.id, failure: Failure { kind, text }, guard }
+        Refusal { nic: request.id, failure: Failure::new(kind, text), guard }
     })
 }
 

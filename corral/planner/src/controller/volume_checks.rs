@@ -21,7 +21,7 @@ const CDROM_DEVICE: u8 = 3;
 type Check<T = ()> = Result<T, Failure>;
 
 fn refusal(text: impl Into<String>) -> Failure {
-    Failure { kind: FailureKind::Refused, text: text.into() }
+    Failure::new(FailureKind::Refused, text.into())
 }
 
 fn require(condition: bool, text: &str) -> Check {

@@ -43,19 +43,19 @@ pub(super) enum Halt {
 
 impl Halt {
     pub(super) fn refused(text: impl Into<String>) -> Self {
-        Self::Fail(Failure { kind: FailureKind::Refused, text: text.into() })
+        Self::Fail(Failure::new(FailureKind::Refused, text.into()))
     }
 
     pub(super) fn unavailable(text: impl Into<String>) -> Self {
-        Self::Fail(Failure { kind: FailureKind::Unavailable, text: text.into() })
+        Self::Fail(Failure::new(FailureKind::Unavailable, text.into()))
     }
 
     pub(super) fn no_room(text: impl Into<String>) -> Self {
-        Self::Fail(Failure { kind: FailureKind::NoRoom, text: text.into() })
+        Self::Fail(Failure::new(FailureKind::NoRoom, text.into()))
     }
 
     pub(super) fn failed(text: impl Into<String>) -> Self {
-        Self::Fail(Failure { kind: FailureKind::Host, text: text.into() })
+        Self::Fail(Failure::new(FailureKind::Host, text.into()))
     }
 }
 

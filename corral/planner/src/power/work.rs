@@ -155,9 +155,11 @@ impl Work {
             return findings;
         };
         let state = outcome.and_then(|outcome| outcome.read.as_ref().ok().copied());
-        let failure = failure.map(|reason| Failure {
-            kind: FailureKind::Host,
-            text: format!("the power action {} failed: {reason}", command.power_action.name()),
+        let failure = failure.map(|reason| {
+            Failure::new(
+                FailureKind::Host,
+                format!("the power action {} failed: {reason}", command.power_action.name()),
+            )
         });
         let mut finished = job.with_command(&PowerCommand { state, ..command });
         finished.outcome = Some(JobOutcome { at_ms: now_ms, failure, remains: None });

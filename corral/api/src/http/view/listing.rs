@@ -81,7 +81,7 @@ impl Listing {
 }
 
 fn invalid(name: &str, expected: &str) -> ApiError {
-    ApiError { code: 400, text: format!("The parameter {name} must be {expected}.") }
+    ApiError::new(400, format!("The parameter {name} must be {expected}."))
 }
 
 /// Compares names with their numbers by value, so that `web-2` comes before `web-10`.

@@ -136,9 +136,8 @@ async fn machines(State(view): State<View>, headers: HeaderMap, RawQuery(query):
 async fn machine(State(view): State<View>, headers: HeaderMap, RawQuery(query): RawQuery) -> Response {
     let id = query_parameter(query, "id").parse::<VmId>().ok();
     let answer = |world: &World, caller| {
-        id.and_then(|id| responses::details(world, caller, id, &view.journal)).ok_or_else(|| ApiError {
-            code: 404,
-            text: "The VM does not exist, or you do not have permission to see it.".into(),
+        id.and_then(|id| responses::details(world, caller, id, &view.journal)).ok_or_else(|| {
+            ApiError::new(404, "The VM does not exist, or you do not have permission to see it.")
         })
     };
     view.respond_authenticated(&headers, answer).await
@@ -180,7 +179,7 @@ async fn command(
 ) -> Response {
     let answer = async {
         let caller = view.api.authenticate(&headers)?;
-        let bad = |error| ApiError { code: 400, text: format!("Invalid request body: {error}.") };
+        let bad = |error| ApiError::new(400, format!("Invalid request body: {error}."));
         let Command { command, parameters } = parse(&body).map_err(bad)?;
         if parameters.len() > PARAMETERS_MAX {
             return Err(ApiError::too_many_parameters(PARAMETERS_MAX));
@@ -213,7 +212,7 @@ async fn enter(State(view): State<View>, body: Bytes) -> Response {
         warn!("a login ticket for the web console was refused");
         let text =
             "This login ticket was already used or has expired. Run `corral console` to get a new one.";
-        return respond::<CommandAnswer>(Err(ApiError { code: 401, text: text.into() }));
+        return respond::<CommandAnswer>(Err(ApiError::new(401, text)));
     };
     match view.api.open_session(user, |_| true).await {
         Ok((session, answer)) => {
@@ -230,7 +229,7 @@ impl View {
         if self.api.authenticate(headers)?.role == Role::Admin {
             return Ok(());
         }
-        Err(ApiError { code: 403, text: "Only root administrators can see the usage of hosts.".into() })
+        Err(ApiError::new(403, "Only root administrators can see the usage of hosts."))
     }
 
     async fn respond_authenticated<T: Serialize>(
@@ -300,7 +299,7 @@ impl Api {
 pub(crate) fn respond<T: Serialize>(answer: Result<T, ApiError>) -> Response {
     let (status, body) = match answer {
         Ok(answer) => (200, serde_json::to_vec(&answer)),
-        Err(ApiError { code, text }) => (code, serde_json::to_vec(&Failure { error: text, code: None })),
+        Err(ApiError { code, text, .. }) => (code, serde_json::to_vec(&Failure { error: text, code: None })),
     };
     match body {
         // Convert to a boxed slice to release spare capacity, because the server's memory budget counts only

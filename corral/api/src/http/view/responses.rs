@@ -204,6 +204,8 @@ pub(super) fn machine(world: &World, caller: Caller, names: &HostNames, id: VmId
         name: vm.name.clone(),
         state: VmState::of(world, id).to_string(),
         why: place.and_then(|place| explain_state(world, caller, id, place)),
+        stopped_by_user: VmState::of(world, id) == VmState::Stopped
+            && place.is_none_or(|it| it.remark.is_none()),
         host: host.map(|host| names.get(host).map_or_else(|| host.to_string(), str::to_owned)),
         host_id: host.map(|host| host.to_string()),
         storage_host: pool.map(|pool| pool.name.clone()),

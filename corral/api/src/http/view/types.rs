@@ -269,6 +269,8 @@ pub(crate) struct Machine {
     pub(crate) state: String,
     /// A sentence that explains the state, if it needs an explanation.
     pub(crate) why: Option<String>,
+    /// Whether the VM is stopped because a user has stopped it or has never started it.
+    pub(crate) stopped_by_user: bool,
     /// The host on which the VM last started. Visible only to administrators.
     pub(crate) host: Option<String>,
     /// The ID of that host.

@@ -114,9 +114,10 @@ fn import(request: &Request<'_>) -> Result<Change, ApiError> {
     let known = known.ok_or_else(|| ApiError::no_such("externalid", repository))?;
     if known.is_read_only {
         return Err(ApiError::parameter(format_args!(
-            "the backup repository {} is read-only; choose another one, or update it with corralreadonly=false",
+            "the backup repository {} is read-only; choose another one, or update it",
             known.name
-        )));
+        ))
+        .with_hint("corralreadonly=false"));
     }
     let id: BackupOfferingId = Uuid::new_v4().into();
     let offering = BackupOffering {

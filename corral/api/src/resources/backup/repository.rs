@@ -231,7 +231,10 @@ fn update<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
         });
         // The repository counts as unusable until this check has ended.
         let _ = await_check(api, &undone.await?).await?;
-        Err(ApiError { text: format!("the earlier settings stay in effect: {}", failure.text), ..failure })
+        Err(ApiError::new(
+            failure.code,
+            format_args!("the earlier settings stay in effect: {}", failure.text),
+        ))
     })
 }
 

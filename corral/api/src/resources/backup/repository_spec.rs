@@ -51,16 +51,15 @@ pub(super) fn read(
     };
     let backend = Backend::of(&address);
     if !parameters.allows("type", backend.name()) {
-        return Err(ApiError::parameter(format_args!(
-            "type must be {} for this address. Corral mounts no file system, so mount an NFS, CIFS or CephFS share on \
+        return Err(invalid!(
+            "type",
+            "must be {} for this address. Corral mounts no file system, so mount an NFS, CIFS or CephFS share on \
              every host and pass its path",
             backend.name()
-        )));
+        ));
     }
     if let Some(name) = S3_ONLY.iter().find(|name| backend != Backend::S3 && parameters.is_set(name)) {
-        return Err(ApiError::parameter(format_args!(
-            "{name} applies only to S3, but the address is a directory"
-        )));
+        return Err(invalid!(name, "applies only to S3, but the address is a directory"));
     }
     let in_s3 = known.filter(|_| backend == Backend::S3);
     let setting = |name, max, kept: Option<&String>| -> Result<_, ApiError> {
@@ -105,9 +104,9 @@ fn credentials(
 ) -> Result<RepositoryCredentials, ApiError> {
     let secret = |name: &str| match request.parameters.long_text(name, VALUE_MAX)? {
         // restic trims a password that it reads from a file, so such a password would not work everywhere.
-        Some(value) if value.contains(char::is_control) || value.trim() != value => Err(ApiError::parameter(
-            format_args!("{name} must be one line that does not begin or end with a space"),
-        )),
+        Some(value) if value.contains(char::is_control) || value.trim() != value => {
+            Err(invalid!(name, "must be one line that does not begin or end with a space"))
+        }
         value => Ok(value.map(str::to_owned)),
     };
     let opened =
@@ -116,7 +115,9 @@ fn credentials(
         opened.and_then(|json| serde_json::from_str(&json).ok()).unwrap_or_default();
     let password = secret(PASSWORD.name)?.unwrap_or(kept.password);
     if password.is_empty() {
-        return Err(ApiError::parameter("the backup repository has no password; pass corralpassword"));
+        return Err(
+            ApiError::parameter("the backup repository has no password; set one").with_hint("corralpassword")
+        );
     }
     let (access_key, secret_key) = match (secret("corralaccesskey")?, secret("corralsecretkey")?) {
         (None, None) if backend == Backend::S3 => (kept.access_key, kept.secret_key),
@@ -124,8 +125,9 @@ fn credentials(
     };
     if backend == Backend::S3 && (access_key.is_none() || secret_key.is_none()) {
         return Err(ApiError::parameter(
-            "a backup repository in S3 needs both corralaccesskey and corralsecretkey",
-        ));
+            "a backup repository in S3 needs both an access key and a secret key; pass them",
+        )
+        .with_hint("corralaccesskey,corralsecretkey"));
     }
     Ok(RepositoryCredentials { password, access_key, secret_key })
 }
@@ -142,20 +144,18 @@ fn pruner(request: &Request<'_>) -> Result<Option<HostId>, ApiError> {
 fn check(world: &World, id: BackupRepositoryId, repository: &BackupRepository) -> Result<(), ApiError> {
     let BackupRepository { name, address, region, ca, .. } = repository;
     if name.contains("://") || name.contains(char::is_control) {
-        return Err(ApiError::parameter("name must not be a URL or have control characters"));
+        return Err(invalid!("name", "must not be a URL or have control characters"));
     }
     let is_word = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte));
     if region.as_deref().is_some_and(|region| !is_word(region) || region.starts_with('-')) {
-        return Err(ApiError::parameter("corralregion must be a name such as eu-central-1"));
+        return Err(invalid!("corralregion", "must be a name such as eu-central-1"));
     }
     if let Some(ca) = ca {
         if !ca.contains("-----BEGIN CERTIFICATE-----") || ca.contains("PRIVATE KEY") {
-            return Err(ApiError::parameter(
-                "corralcacert must hold certificates in PEM, and no private key",
-            ));
+            return Err(invalid!("corralcacert", "must hold certificates in PEM, and no private key"));
         }
         if !address.starts_with("s3:https:") {
-            return Err(ApiError::parameter("corralcacert needs an address that begins with s3:https://"));
+            return Err(invalid!("corralcacert", "needs an address that begins with s3:https://"));
         }
     }
     for (_, other) in world.backup_repositories.specs().filter(|(other, _)| *other != id) {

@@ -50,9 +50,10 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
     let ((id, backup), (zone, _)) = (request.backup("id")?, request.zone()?);
     let vm = request.world.vms.spec(backup.vm).ok_or_else(|| {
         ApiError::parameter(format_args!(
-            "the VM {} does not exist in this cloud; create a new one with createVMFromBackup",
+            "the VM {} does not exist in this cloud; create a new one",
             backup.vm_name
         ))
+        .with_hint("createVMFromBackup")
     })?;
     request.check_access(vm.account)?;
     request.check_restore_owner(backup, request.manifest(id)?, vm.account)?;
@@ -69,9 +70,10 @@ fn restore_volume(request: &Request<'_>) -> Result<Change, ApiError> {
     let (manifest, wanted) = (request.manifest(id)?, parameters.required_id::<Uuid>("volumeid")?);
     let saved = manifest.volumes.iter().find(|volume| volume_api_id(volume) == wanted).ok_or_else(|| {
         ApiError::parameter(format_args!(
-            "the backup {} has no volume {wanted}; listBackups shows its volumes",
+            "the backup {} has no volume {wanted}; list its volumes",
             backup.name
         ))
+        .with_hint("listBackups")
     })?;
     let vm = parameters.is_set("virtualmachineid").then(|| request.vm("virtualmachineid")).transpose()?;
     let account = vm.map_or(backup.account, |(_, vm)| vm.account);

@@ -85,9 +85,8 @@ fn save(request: &Request<'_>) -> Result<Change, ApiError> {
     let time_zone = check_time_zone(parameters.required("timezone")?)?;
     let keep = parameters.read("maxbackups")?.unwrap_or(0);
     if keep > KEEP_MAX {
-        return Err(ApiError::parameter(format_args!(
-            "maxbackups must be at most {KEEP_MAX}, or 0 to keep all"
-        )));
+        return Err(invalid!("maxbackups", "must be at most {KEEP_MAX}; to have no limit, keep all backups")
+            .with_hint("maxbackups=0"));
     }
     // Concurrent requests derive the same ID, so a VM never gets two schedules for one interval.
     let id: BackupScheduleId =

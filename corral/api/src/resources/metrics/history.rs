@@ -57,7 +57,7 @@ impl<Id: FromStr + PartialEq> Filter<Id> {
         }
         let (from_ms, to_ms) = period(parameters)?.into_inner();
         if from_ms > to_ms {
-            return Err(ApiError::parameter("startdate must not be after enddate"));
+            return Err(invalid!("startdate", "must not be after enddate"));
         }
         let ids =
             parameters.list("ids").into_iter().map(|id| id.parse().map_err(|_| ApiError::no_such("ids", id)));

@@ -139,7 +139,7 @@ fn new_name<'a>(request: &Request<'a>) -> Result<&'a str, ApiError> {
     let name = request.parameters.required("name")?;
     if name.contains("://") {
         // Swapped arguments would put the Ceph key into the name, which responses and events show.
-        return Err(ApiError::parameter("name must not be a URL; pass the URL as url"));
+        return Err(invalid!("name", "must not be a URL; pass the name and the URL separately"));
     }
     if request.world.pools.specs().any(|(_, other)| other.name == name) {
         return Err(ApiError::parameter(format_args!("a storage pool named {name} already exists")));
@@ -171,9 +171,10 @@ fn ceph_access(request: &Request<'_>, id: PoolId) -> Result<CephAccess, ApiError
 fn capacity_mib(parameters: &Parameters) -> Result<Option<u64>, ApiError> {
     match parameters.read::<i64>("capacitybytes")? {
         None | Some(0) => Ok(None),
-        Some(bytes) if bytes < 1 << 20 => {
-            Err(ApiError::parameter("capacitybytes must be at least 1048576, or 0 for the detected capacity"))
-        }
+        Some(bytes) if bytes < 1 << 20 => Err(invalid!(
+            "capacitybytes",
+            "must be at least 1 MiB (1048576 bytes), unless the capacity is to be detected"
+        )),
         Some(bytes) => Ok(Some(bytes.unsigned_abs() >> 20)),
     }
 }
@@ -196,7 +197,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let is_renamed = parameters.text("name")?.is_some_and(|name| name != known.name);
     if known.ceph.is_none() && (is_renamed || parameters.is_set("url")) {
         return Err(ApiError::parameter(
-            "a storage host takes its name and address from `corral up`; omit name and url",
+            "a storage host takes its name and address from `corral up`; omit the name and the URL",
         ));
     }
     if is_renamed {
@@ -207,10 +208,11 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         let ceph = ceph_access(request, id)?;
         let (usage, location) = (StorageUsage::of(request.world), VolumeLocation::Pool(id));
         if ceph.pool != before.pool && (!usage.is_unused(location) || usage.kept_mib(location) > 0) {
-            return Err(ApiError::parameter(format_args!(
-                "url must still name the Ceph pool {}, because that pool holds disks",
+            return Err(invalid!(
+                "url",
+                "must still name the Ceph pool {}, because that pool holds disks",
                 before.pool
-            )));
+            ));
         }
         (pool.address, pool.ceph) = (monitor_hosts(&ceph), Some(ceph));
     }
@@ -257,19 +259,17 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     {
         return Err(ApiError::internal(format_args!(
             "the storage host {name} may have the only copy of these images: {names}. Recreate them elsewhere and \
-             delete them, or abandon them with forced=true (--force)"
-        )));
+             delete them, or abandon them"
+        )).with_hint("forced=true"));
     }
     if !request.parameters.flag("forced", false) && !StorageUsage::of(world).is_unused(location) {
         return Err(ApiError::internal(format_args!(
             "Corral is still creating or deleting disks in the storage pool {name}; try again later. If the pool is \
-             permanently gone, pass forced=true"
-        )));
+             permanently gone, remove it" )).with_hint("forced=true").busy());
     }
     if entry.alive {
         return Err(ApiError::internal(format_args!(
-            "Corral is still running on the storage host {name}; stop it there, or restart it without the storage role"
-        )));
+            "Corral is still running on the storage host {name}; stop it there, or restart it without the storage role" )).busy());
     }
     let mut transaction = Transaction::default();
     if let Some(plan) = &entry.plan {

@@ -115,9 +115,8 @@ fn target(request: &Request<'_>) -> Result<(&'static Definition, Scope), ApiErro
     let name = request.parameters.required("name")?;
     let setting = settings::find(name).ok_or_else(|| {
         let hint = nearest_setting(name).map(|meant| format!(" (did you mean {meant}?)")).unwrap_or_default();
-        ApiError::parameter(format_args!(
-            "there is no setting {name}{hint}; `corral set` and listConfigurations list the settings"
-        ))
+        ApiError::parameter(format_args!("there is no setting {name}{hint}; list the settings"))
+            .with_hint("listConfigurations")
     })?;
     let scope = scope::requested(request)?.unwrap_or(Scope::Cloud);
     if !setting.allows(scope.kind()) {

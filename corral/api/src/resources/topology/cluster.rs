@@ -163,10 +163,10 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let cluster = world.clusters.get(&id).ok_or_else(|| ApiError::no_such("id", id))?;
     if let Some((_, host)) = world.hosts.specs().find(|(_, host)| host.cluster == Some(id)) {
         return Err(ApiError::internal(format_args!(
-            "the cluster {} still has the host {}; move its hosts to another cluster first, with addHost \
-             (`corral cluster assign`)",
+            "the cluster {} still has the host {}; move its hosts to another cluster first",
             cluster.name, host.name
-        )));
+        ))
+        .with_hint("addHost"));
     }
     let transaction = Transaction::default()
         .delete_unchanged(Cluster::path(zone, id), cluster)

@@ -88,7 +88,7 @@ fn find_host(world: &World, url: &str) -> Result<HostId, ApiError> {
     match (found.next(), found.next()) {
         (Some((id, _)), None) => Ok(id),
         (Some(_), Some(_)) => {
-            Err(ApiError::parameter("several hosts have the name or address in url; pass url=http://HOST-ID"))
+            Err(ApiError::parameter("several hosts have that name or address; use the host's ID instead"))
         }
         (None, _) => Err(ApiError::internal(
             "no host has the name or address in url, and Corral does not log in to machines to install itself; \
@@ -135,7 +135,7 @@ fn destination(
     }
     let [(clusterid, cluster)] = &candidates[..] else {
         return Err(ApiError::parameter(format_args!(
-            "the pod {podname} has {} clusters; pass clusterid or clustername",
+            "the pod {podname} has {} clusters; name one of them",
             candidates.len()
         )));
     };

@@ -50,7 +50,7 @@ pub(super) fn is_disabled(parameters: &Parameters) -> Result<Option<bool>, ApiEr
     match text.to_ascii_lowercase().as_str() {
         "enable" | "enabled" => Ok(Some(false)),
         "disable" | "disabled" => Ok(Some(true)),
-        _ => Err(ApiError::parameter(format_args!("allocationstate={text} must be Enabled or Disabled"))),
+        _ => Err(invalid!("allocationstate" = text, "must be Enabled or Disabled")),
     }
 }
 

@@ -116,9 +116,10 @@ fn range(parameters: &Parameters, before: Option<PublicRange>) -> Result<Option<
     let last =
         addressing::address(parameters, "endip")?.or(before.map(|before| before.last)).unwrap_or(highest);
     if first > last || ![first, last].iter().all(|&end| addressing::is_host_address(subnet, end)) {
-        return Err(ApiError::parameter(format_args!(
-            "startip={first} and endip={last} must be host addresses of {subnet}, in ascending order"
-        )));
+        return Err(invalid!(
+            "startip" = first,
+            "and endip={last} must be host addresses of {subnet}, in ascending order"
+        ));
     }
     Ok(Some(PublicRange { subnet, router, first, last }))
 }

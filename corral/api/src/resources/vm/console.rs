@@ -92,7 +92,7 @@ fn kind(parameters: &Parameters) -> Result<ConsoleKind, ApiError> {
     let Some(name) = parameters.text("type")? else { return Ok(ConsoleKind::Vnc) };
     let mut kinds = [ConsoleKind::Vnc, ConsoleKind::Serial, ConsoleKind::Log, ConsoleKind::Ssh].into_iter();
     let found = kinds.find(|kind| name.eq_ignore_ascii_case(kind.name()));
-    found.ok_or_else(|| ApiError::parameter(format_args!("type={name} must be vnc, serial, log or ssh")))
+    found.ok_or_else(|| invalid!("type" = name, "must be vnc, serial, log or ssh"))
 }
 
 /// Returns a new ticket, or the reason why the console is not available.

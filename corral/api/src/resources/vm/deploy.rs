@@ -190,7 +190,7 @@ fn boots_with_uefi(request: &Request<'_>, template: TemplateId) -> Result<bool, 
         Some(kind) if kind.eq_ignore_ascii_case("UEFI") => {
             request.require_volumes("VMs with UEFI").map(|()| true)
         }
-        Some(kind) => Err(ApiError::parameter(format_args!("boottype={kind} must be BIOS or UEFI"))),
+        Some(kind) => Err(invalid!("boottype" = kind, "must be BIOS or UEFI")),
     }
 }
 
@@ -313,9 +313,10 @@ pub(super) fn disk_mib(
     let asked_mib = asked_gib.map(|gib| u64::from(gib) * 1024);
     if asked_mib.is_some_and(|asked| asked < image_mib) {
         return Err(ApiError::parameter(format_args!(
-            "the root volume must be at least as large as the template, which has {}; raise rootdisksize (--disk)",
+            "the root volume must be at least as large as the template, which has {}; choose a larger size",
             Mib(image_mib)
-        )));
+        ))
+        .with_hint("rootdisksize"));
     }
     Ok(asked_mib.unwrap_or_else(|| usual_mib.max(image_mib)))
 }

@@ -156,9 +156,9 @@ fn sizing(request: &Request<'_>, saved: &SavedVm, account: AccountId) -> Result<
     if chosen == custom {
         if custom_size::offered(world, account).is_none() {
             return Err(ApiError::parameter(format_args!(
-                "this cloud has no service offering {} and allow.custom.vm.sizes is false; pass serviceofferingid",
+                "this cloud has no service offering {} and allow.custom.vm.sizes is false; choose an offering",
                 saved.offering.name
-            )));
+            )).with_hint("serviceofferingid"));
         }
         let values = [size.cpus, size.mhz.max(custom_size::MHZ_MIN), size.memory_mib];
         let omitted = custom_size::KEYS.into_iter().zip(values).filter(|(key, _)| !is_given(key));
@@ -195,7 +195,7 @@ fn networks(request: &Request<'_>, manifest: &Manifest, account: AccountId) -> R
     let keeps_addresses = parameters.flag("preserveip", false);
     let choices = ["networkids", "iptonetworklist", "ipaddress"];
     if let Some(name) = choices.iter().find(|name| keeps_addresses && parameters.is_set(name)) {
-        return Err(ApiError::parameter(format_args!("preserveip cannot be combined with {name}")));
+        return Err(invalid!("preserveip", "cannot be combined with {name}"));
     }
     if choices[..2].iter().any(|name| parameters.is_set(name)) {
         return Ok(Pairs::new());
@@ -212,10 +212,9 @@ fn networks(request: &Request<'_>, manifest: &Manifest, account: AccountId) -> R
                     ("several networks", "rename all but one")
                 };
                 return Err(ApiError::parameter(format_args!(
-                    "the VM's owner has {problem} named {}; {fix}, choose others with \
-                     networkids, or use the shared network with corraldefaultnetwork=true",
+                    "the VM's owner has {problem} named {}; {fix}, choose other networks, or use the shared network",
                     nic.network.name
-                )));
+                )).with_hint("corraldefaultnetwork=true"));
             }
         };
         match nics.iter_mut().find(|(other, _)| *other == id) {
@@ -304,19 +303,18 @@ fn add_security_groups(
         return Ok(());
     }
     let parameters = &Parameters::new(&[("securitygroupnames".into(), saved.security_groups.join(","))]);
-    vm.security_groups = security_group::for_vm(&Request { parameters, ..*request }, vm.account, checks).map_err(|it| {
-        it.with_advice(
-            "the backup names security groups, so create them, choose others with securitygroupnames, or omit them \
-             with corralnosecuritygroups=true",
-        )
-    })?;
+    vm.security_groups = security_group::for_vm(&Request { parameters, ..*request }, vm.account, checks)
+        .map_err(|it| {
+            it.with_advice("the backup names security groups, so create them, choose others, or omit them")
+                .with_hint("corralnosecuritygroups=true")
+        })?;
     Ok(())
 }
 
 fn ssh_key(key: &SshKey) -> Result<SshKey, ApiError> {
     let parsed = key.public_key.parse::<PublicKey>().ok().filter(|_| key.name.chars().count() <= 255);
     let parsed =
-        parsed.ok_or_else(|| ApiError::parameter("the backup has an invalid SSH key; pass keypairs"))?;
+        parsed.ok_or_else(|| ApiError::parameter("the backup has an invalid SSH key; pass other keys in the API's keypairs, or restore its volumes one by one"))?;
     Ok(SshKey { name: key.name.clone(), public_key: parsed.to_string() })
 }
 

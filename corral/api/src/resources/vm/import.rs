@@ -131,7 +131,7 @@ fn import_volume(request: &Request<'_>) -> Result<Change, ApiError> {
             let checks = Transaction::default().check_exists(path::vm(request.zone()?.0, id));
             create::add(request, Uuid::new_v4().into(), spec, Some(id), checks)
         }
-        other => Err(ApiError::parameter(format_args!("type={other} must be ROOT or DATADISK"))),
+        other => Err(invalid!("type" = other, "must be ROOT or DATADISK")),
     }
 }
 

@@ -1,7 +1,7 @@
 //! The life cycle of VMs.
 
 use corral_model::{
-    AccessState, JobId, Restore, Transaction, VmCommand, VmId, VmState, VolumeId, World, path,
+    AccessState, Failure, JobId, Restore, Transaction, VmCommand, VmId, VmState, VolumeId, World, path,
 };
 use corral_responses as responses;
 use serde_json::Value;
@@ -305,7 +305,7 @@ fn recover<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
         match outcome.and_then(|outcome| outcome.failure.as_ref()) {
             Some(failure) => {
                 let text = hide_host_names(&world, caller.role, &failure.text);
-                Err(ApiError { text, ..failure.into() })
+                Err((&Failure { text, ..failure.clone() }).into())
             }
             None => {
                 let vm = parameters.required_id("id")?;

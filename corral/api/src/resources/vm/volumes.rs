@@ -47,8 +47,9 @@ pub(super) fn add_data_volume(
     }
     let Some(mut spec) = create::blank(request, vm.account)? else {
         if size_mib(request.parameters, "size")?.is_some() {
-            return Err(ApiError::parameter(
-                "size is the size of a data volume and needs diskofferingid; for the root volume, pass rootdisksize",
+            return Err(invalid!(
+                "size",
+                "is the size of a data volume and needs diskofferingid; for the root volume, pass rootdisksize"
             ));
         }
         return Ok(transaction);

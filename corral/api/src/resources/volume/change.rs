@@ -77,9 +77,10 @@ fn attach(request: &Request<'_>) -> Result<Change, ApiError> {
     check_same_account(view.volume.account, known.account)?;
     let device = request.parameters.read::<u8>("deviceid")?;
     if device.is_some_and(|device| !(1..=MAX_DEVICE).contains(&device)) {
-        return Err(ApiError::parameter(format_args!(
-            "deviceid must be from 1 to {MAX_DEVICE}; device 0 is the root volume, which cannot be replaced"
-        )));
+        return Err(invalid!(
+            "deviceid",
+            "must be from 1 to {MAX_DEVICE}; device 0 is the root volume, which cannot be replaced"
+        ));
     }
     let mut operation = operation(&view, "attaching");
     operation.description = format!("{} to {}", operation.description, known.name);

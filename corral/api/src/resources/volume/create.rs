@@ -88,7 +88,7 @@ pub(crate) fn blank(request: &Request<'_>, account: AccountId) -> Result<Option<
     let size_mib = disk_offering::size_with(offering, size_mib(request.parameters, "size")?)?;
     let size_mib = size_mib.ok_or_else(|| {
         ApiError::parameter(format_args!(
-            "the disk offering {} has no fixed size; pass size in GiB",
+            "the disk offering {} has no fixed size; pass a size",
             offering.name
         ))
     })?;
@@ -142,9 +142,11 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     if let Some(id) = parameters.id("storageid")? {
         let location = request.location("storageid", id)?;
         let VolumeLocation::Pool(pool) = location else {
-            return Err(ApiError::parameter(
-                "storageid must be a shared pool; for a local volume, use a disk offering with storagetype=local",
-            ));
+            return Err(invalid!(
+                "storageid",
+                "must be a shared pool; for a local volume, use a disk offering that was added"
+            )
+            .with_hint("storagetype=local"));
         };
         disk_offering::check_allows(request.world, &spec.storage, location)?;
         spec.storage = StorageNeeds { pool: Some(pool), ..spec.storage };

@@ -96,8 +96,7 @@ fn extract(request: &Request<'_>) -> Result<Change, ApiError> {
     let (view, (zone, record)) = (request.volume("id")?, request.zone()?);
     if request.caller.role != Role::Admin && !view.is_extractable(request.world) {
         return Err(ApiError::denied(format_args!(
-            "the volume {} was created from a template that is not extractable; ask the template's owner to set \
-             isextractable=true",
+            "the volume {} was created from a template that is not extractable; ask the template's owner to run `corral api updateTemplatePermissions id=ID isextractable=true`",
             view.name()
         )));
     }

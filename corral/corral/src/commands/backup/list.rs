@@ -8,7 +8,7 @@ use corral_responses::{Backup, BackupVolume};
 use serde::Deserialize;
 
 use super::select::{self, READY};
-use crate::client::{Client, wording};
+use crate::client::Client;
 use crate::output::{Cell as _, aligned, plain_time, print_json, print_notice, say, table};
 use crate::size;
 
@@ -65,7 +65,7 @@ pub(super) fn show(client: &Client, text: &str, json: bool) -> Result<(), Failur
     add("id", Some(backup.id.clone()));
     add("description", Some(backup.description.clone()).filter(|text| !text.is_empty()));
     add("state", Some(state(&backup).into()));
-    add("reason", backup.corralreason.as_deref().or(backup.corraldamage.as_deref()).map(wording::translate));
+    add("reason", backup.corralreason.as_deref().or(backup.corraldamage.as_deref()).map(str::to_owned));
     add("vm", Some(vm_label(&backup)));
     add("vm id", Some(backup.virtualmachineid.clone()));
     let saved = |key: &str| backup.vmdetails.as_ref()?.get(key).filter(|it| !it.is_empty()).cloned();

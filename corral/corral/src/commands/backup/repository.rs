@@ -11,8 +11,8 @@ use zabra_cli::escape::one_field;
 
 use super::credentials::{read_keys, read_password};
 use super::select;
+use crate::client::Client;
 use crate::client::lookup::require_root_admin;
-use crate::client::{Client, wording};
 use crate::commands::hosts::power::find_host;
 use crate::input::{parse_name, read_secret, require_consent};
 use crate::output::{print_json, print_notice, say, table};
@@ -271,7 +271,7 @@ fn list(client: &Client, json: bool) -> Result<(), Failure> {
                 } else {
                     "unusable"
                 },
-                wording::translate(reason)
+                reason
             ));
         }
     }

@@ -217,12 +217,7 @@ fn restore_volume(
 ) -> Result<(), Failure> {
     let saved = pick_volume(&backup.corralvolumes, wanted)?;
     let name = arguments.name.clone().unwrap_or_else(|| format!("{}-restored", saved.name));
-    volume::check_name_is_free(client, &name).map_err(|failure| match failure {
-        Failure::Refused(reason) => {
-            Failure::Refused(reason.replace("another name", "another name with --as"))
-        }
-        other => other,
-    })?;
+    volume::check_name(client, &name, "choose another name with --as")?;
     let vm = arguments.attach.as_deref().map(|vm| find_machine(client, vm)).transpose()?;
     let parameters = given(&[
         ("backupid", Some(&backup.id)),

@@ -16,9 +16,6 @@ impl Removal {
     /// Runs the API's `command` for the owner with this ID.
     pub(super) fn run(&self, client: &Client, command: &str, id: &str) -> Result<(), Failure> {
         let parameters = given(&[("id", Some(id)), ("cleanup", self.delete_resources.then_some("true"))]);
-        client.wait(command, &parameters).map_err(|failure| match failure {
-            Failure::Refused(text) => Failure::Refused(text.replace("cleanup=true", "--delete-resources")),
-            other => other,
-        })
+        client.wait(command, &parameters)
     }
 }

@@ -7,8 +7,8 @@ use corral_daemon::Failure;
 use corral_responses::{Event, EventType, VirtualMachine};
 
 use crate::client::lookup::{PAGE_SIZE, pick};
-use crate::client::{Client, Parameters, Row, given, wording};
-use crate::output::{Cell as _, is_terminal, print_notice, table};
+use crate::client::{Client, Parameters, Row, given};
+use crate::output::{Cell as _, print_notice, table};
 
 #[derive(Debug, Args)]
 pub(crate) struct Arguments {
@@ -75,7 +75,7 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     events.reverse();
     table!(events, json, |it| {
         "created" => it.created, "level" => it.level, "type" => it.kind, "user" => it.username, "account" => it.owner,
-        "description" => if is_terminal() { wording::translate(&it.description) } else { it.description.clone() },
+        "description" => it.description,
     });
     Ok(())
 }

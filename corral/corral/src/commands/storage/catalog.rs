@@ -102,6 +102,7 @@ impl Choice {
         if exists(name) {
             return existing(name);
         }
+        let is_miscased = |it: &Row<Template>| it.name != name && it.name.eq_ignore_ascii_case(name);
         let entries = entries(client)?;
         match find(&entries, name) {
             Some(entry) if exists(&entry.name) => existing(&entry.name),
@@ -111,8 +112,7 @@ impl Choice {
                     "{name} is an ISO, not an image; boot its installer with `corral run --iso {}`",
                     shell_word(name)
                 )),
-                Failure::Refused(text) if text.ends_with('?') => Failure::Refused(text),
-                Failure::Refused(text) if !entries.is_empty() => {
+                Failure::Refused(text) if !entries.is_empty() && !usable.iter().any(is_miscased) => {
                     let similar = suggestion(name, &usable, &entries);
                     Failure::Refused(format!(
                         "{text}{similar}; `corral image catalog` lists the images that Corral can download"

@@ -146,10 +146,7 @@ impl Drive {
         }
         let mut parameters = vec![("virtualmachineid", &*vm.id), ("corraldrive", &*self.drive)];
         parameters.extend(self.force.then_some(("forced", "true")));
-        client.wait_for(command, &[&parameters, more].concat()).map_err(|failure| match failure {
-            Failure::Refused(text) => Failure::Refused(text.replace("force the change", "add --force")),
-            other => other,
-        })
+        client.wait_for(command, &[&parameters, more].concat())
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use corral_daemon::Failure;
+use corral_model::released_text::is_pool_busy;
 use corral_responses::StoragePool;
 use serde::Deserialize;
 use zabra_cli::escape::one_field;
@@ -18,8 +19,6 @@ use crate::size;
 
 /// How long `corral pool rm` waits for deleted disks to be erased.
 const ERASE_TIMEOUT: Duration = Duration::from_secs(30);
-
-const URL_ADVICE: &str = "write the pool's URL like rbd://USER@MONITOR1,MONITOR2/POOL";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -94,7 +93,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             ];
             parameters.extend(tags.as_deref().map(|tags| ("tags", tags)));
             parameters.extend(capacity.as_deref().map(|capacity| ("capacitybytes", capacity)));
-            let added: StoragePool = client.call_for("createStoragePool", &parameters).map_err(reword)?;
+            let added: StoragePool = client.call_for("createStoragePool", &parameters)?;
             await_probe(client, &added.id)?;
         }
         Command::Ls { hosts, json } => list(client, hosts, json)?,
@@ -105,7 +104,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
                 [("enabled", enabled), ("tags", tags), ("capacitybytes", bytes(capacity)), ("url", url)];
             let mut parameters = vec![("id", &*id)];
             parameters.extend(changes.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
-            client.call("updateStoragePool", &parameters).map_err(reword)?;
+            client.call("updateStoragePool", &parameters)?;
             let changed = client.get::<StoragePool>(&id)?;
             print_settings(&changed);
         }
@@ -117,23 +116,6 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-/// Rewords the API's refusals that do not fit the command line, where the key is not a part of the URL.
-fn reword(failure: Failure) -> Failure {
-    let Failure::Refused(text) = &failure else { return failure };
-    if text.ends_with("is not available for you") {
-        return Failure::Refused(
-            "only administrators can manage storage pools, choose a pool or move volumes".into(),
-        );
-    }
-    match text.strip_prefix("url is not valid: ").and_then(|rest| rest.split_once(". The format is")) {
-        Some((problem, _)) if problem.starts_with("the key ") => {
-            Failure::Refused(format!("--key-file: {problem}"))
-        }
-        Some((problem, _)) => Failure::Refused(format!("{problem}; {URL_ADVICE}")),
-        None => failure,
-    }
 }
 
 /// Waits until a host has probed a new pool. Removes the pool again if the probe failed, so that the command
@@ -158,17 +140,18 @@ fn remove(client: &Client, id: &str, force: bool) -> Result<(), Failure> {
     let began = Instant::now();
     // The disks of volumes that were just deleted or moved away are erased in the background, and the session of
     // a storage host that was just stopped takes a moment to end.
-    let may_pass = |text: &str| text.starts_with("Corral is still ") && began.elapsed() < ERASE_TIMEOUT;
+    let may_wait = || began.elapsed() < ERASE_TIMEOUT;
     let removed = poll(|| {
         // Replaced disks do not prevent the removal, but nothing would delete them afterwards.
         let pool = client.get::<StoragePool>(id)?;
         let is_erasing =
             pool.corralreplacedsize.is_some() && pool.disksizeallocated == 0 && pool.corralreason.is_none();
-        if is_erasing && began.elapsed() < ERASE_TIMEOUT {
+        if is_erasing && may_wait() {
             return Ok(None);
         }
         match client.call("deleteStoragePool", &[("id", id), ("forced", &force.to_string())]) {
-            Err(Failure::Refused(text)) if may_pass(&text) => Ok(None),
+            Err(Failure::Interrupted(_)) if may_wait() => Ok(None),
+            Err(Failure::Refused(text)) if is_pool_busy(&text) && may_wait() => Ok(None),
             result => result.map(Some),
         }
     });
@@ -192,8 +175,7 @@ fn print_settings(pool: &StoragePool) {
 }
 
 fn list(client: &Client, of_hosts: bool, json: bool) -> Result<(), Failure> {
-    let pools =
-        client.list::<StoragePool>(of_hosts.then_some(("scope", "HOST")).as_slice()).map_err(reword)?;
+    let pools = client.list::<StoragePool>(of_hosts.then_some(("scope", "HOST")).as_slice())?;
     table!(pools, json, |pool| {
         "name" => pool.name, "type" => pool.kind, "state" => pool.state,
         "allocated" => size::show(pool.disksizeallocated), "capacity" => size::show(pool.disksizetotal),
@@ -214,7 +196,7 @@ fn list(client: &Client, of_hosts: bool, json: bool) -> Result<(), Failure> {
 }
 
 pub(super) fn find_pool(client: &Client, name: &str) -> Result<String, Failure> {
-    client.find_id::<StoragePool>(name).map_err(reword)
+    client.find_id::<StoragePool>(name)
 }
 
 /// The fields that storage pools and hosts share.
@@ -238,7 +220,7 @@ impl Named for Location {
 
 /// Returns the ID of a storage pool, or else of a host.
 pub(super) fn find_location(client: &Client, name: &str) -> Result<String, Failure> {
-    let mut rows = client.list_with::<Location>("listStoragePools", &[]).map_err(reword)?;
+    let mut rows = client.list_with::<Location>("listStoragePools", &[])?;
     if !rows.iter().any(|pool| pool.is(name)) {
         rows.extend(client.list_with("listHosts", &[])?);
     }
@@ -268,7 +250,7 @@ fn split_url(url: &str) -> Result<(&str, &str), &'static str> {
             Err("remove the key from the URL, where other users can see it, and pass it with --key-file")
         }
         Some((user, rest)) => Ok((user.strip_prefix("client.").unwrap_or(user), rest)),
-        None => Err(URL_ADVICE),
+        None => Err("write the pool's URL like rbd://USER@MONITOR1,MONITOR2/POOL"),
     }
 }
 
@@ -309,16 +291,6 @@ mod tests {
         assert_eq!(split_url("RBD://client.corral@a,b:3300/vms"), Ok(("corral", "a,b:3300/vms")));
         assert!(split_url("rbd://corral:AQB=@a/vms").unwrap_err().contains("--key-file"));
         assert!(split_url("nfs://a/vms").is_err());
-    }
-
-    #[test]
-    fn refusal_never_recommends_a_key_in_the_url() {
-        let reworded = |problem: &str| {
-            let text = format!("url is not valid: {problem}. The format is rbd://USER:KEY@MONITOR/POOL");
-            reword(Failure::Refused(text)).to_string()
-        };
-        assert_eq!(reworded("the key is not a cephx key"), "--key-file: the key is not a cephx key");
-        assert!(reworded("the Ceph pool is missing").ends_with(URL_ADVICE));
     }
 
     proptest! {

@@ -217,20 +217,22 @@ pub(crate) fn finish_creation<T: DeserializeOwned>(
 
 /// The API accepts duplicate names, but the other commands could then select the volume only by ID.
 pub(crate) fn check_name_is_free(client: &Client, name: &str) -> Result<(), Failure> {
+    check_name(client, name, "choose another name")
+}
+
+pub(crate) fn check_name(client: &Client, name: &str, advice: &str) -> Result<(), Failure> {
     match client.list::<Volume>(&[])?.iter().find(|volume| volume.name == name || is_root_of(volume, name)) {
         Some(volume) if volume.name != name => Err(Failure::Refused(format!(
-            "a VM is named {name}, and that name stands for its root volume; choose another name"
+            "a VM is named {name}, and that name stands for its root volume; {advice}"
         ))),
         Some(volume) if volume.state == "UploadOp" => Err(Failure::Refused(format!(
             "an upload to the volume {name} is still running, even if its command was interrupted; \
              `corral volume ls` shows when it is ready"
         ))),
         Some(volume) if volume.state == "Destroy" => Err(Failure::Refused(format!(
-            "a destroyed volume is named {name}; choose another name, or run `corral volume rm {name} --expunge`"
+            "a destroyed volume is named {name}; {advice}, or run `corral volume rm {name} --expunge`"
         ))),
-        Some(_) => {
-            Err(Failure::Refused(format!("a volume named {name} already exists; choose another name")))
-        }
+        Some(_) => Err(Failure::Refused(format!("a volume named {name} already exists; {advice}"))),
         None => Ok(()),
     }
 }

@@ -6,7 +6,7 @@ use corral_responses::{Backup, BackupSchedule, VirtualMachine, Volume};
 
 use super::status::{Changes, describe, is_simulated};
 use crate::client::lookup::find_machine;
-use crate::client::{Client, Row, shell_word, wording};
+use crate::client::{Client, Row, shell_word};
 use crate::commands::network::limits;
 use crate::commands::storage::schedule::describe_backups;
 use crate::output::{Cell as _, aligned, plain_time, plain_value, print_json, say};
@@ -49,7 +49,7 @@ pub(crate) fn run(client: &Client, name: &str, json: bool) -> Result<(), Failure
     add("name", vec![vm.name.clone()]);
     add("id", vec![vm.id.clone()]);
     add("state", vec![state(&vm)]);
-    add("reason", reasons.map(|reason| wording::translate(reason)).collect());
+    add("reason", reasons.cloned().collect());
     add("host", Vec::from_iter(vm.hostname.clone()));
     add("size", vec![describe_size(&vm)]);
     add("image", Vec::from_iter(vm.templatename.clone()));
@@ -113,7 +113,7 @@ pub(super) fn cpus_and_memory(vm: &VirtualMachine) -> String {
 fn describe_backup(backup: &Backup) -> String {
     let time = plain_time(&backup.created);
     if backup.status == "Failed" {
-        return format!("the attempt at {time} failed: {}", wording::translate(&backup.corralreason.text()));
+        return format!("the attempt at {time} failed: {}", backup.corralreason.text());
     }
     let mut text = format!("{time} in {}", backup.corralrepositoryname.text());
     text.extend(backup.corralverification.as_ref().map(|it| format!(", restore test {}", it.to_lowercase())));

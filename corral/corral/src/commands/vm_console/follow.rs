@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use corral_agent::{LogChunk, LogCursor};
 use corral_daemon::Failure;
+use corral_model::released_text::has_never_run;
 use corral_responses::VirtualMachine;
 use tokio::time::timeout;
 
@@ -55,11 +56,13 @@ pub(crate) fn run(client: &Client, name: &str) -> Result<(), Failure> {
             Err(failure) => {
                 let problem = failure.to_string();
                 let is_waiting = follower.cursor.is_some() || follower.problem.is_some();
-                let is_simulated = problem.contains("simulated");
-                if is_simulated || !is_waiting && !problem.ends_with("because it has never run") {
+                if !is_waiting && !has_never_run(&problem) {
                     return Err(failure);
                 }
                 match client.first::<VirtualMachine>(&[("id", &machine.id)]) {
+                    Ok(Some(vm)) if vm.corralsimulated == Some(true) && !has_never_run(&problem) => {
+                        return Err(failure);
+                    }
                     Ok(Some(_)) | Err(Failure::Unreachable { .. }) => {}
                     Ok(None) => {
                         print_notice(format_args!("{name} has been deleted"));

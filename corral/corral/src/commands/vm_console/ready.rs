@@ -4,7 +4,8 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use corral_daemon::Failure;
-use corral_model::{ConsoleKind, SSH_NO_ANSWER, SSH_NO_ROUTE};
+use corral_model::ConsoleKind;
+use corral_model::released_text::{is_booting, lacks_tunnels};
 use corral_responses::VirtualMachine;
 use tokio::time::timeout;
 
@@ -39,12 +40,6 @@ fn is_running(vm: &VirtualMachine) -> Result<bool, Failure> {
             "{name} is in the state {state}; `corral why {name}` gives the reason"
         ))),
     }
-}
-
-/// Returns whether the server has refused a tunnel for a reason that ends when the guest has booted.
-fn is_temporary(failure: &Failure) -> bool {
-    let is_reason = |reason: &str| failure.to_string().ends_with(reason.trim_start_matches("the VM"));
-    is_reason(SSH_NO_ANSWER) || is_reason(SSH_NO_ROUTE)
 }
 
 /// Returns the time at which a wait ends.
@@ -94,14 +89,14 @@ pub(super) async fn open_tunnel(
     loop {
         let vm = wait_for_start(client, id, deadline)?;
         match Machine::of(client, &vm).open(ConsoleKind::Ssh, false).await {
-            Err(failure) if is_temporary(&failure) && Instant::now() >= deadline => {
+            Err(failure) if is_booting(&failure.to_string()) && Instant::now() >= deadline => {
                 return Err(Failure::Refused(format!(
                     "{failure}. Check the guest with `corral log {}`, or wait longer with --timeout",
                     vm.name
                 )));
             }
-            Err(failure) if is_temporary(&failure) => tokio::time::sleep(POLL_INTERVAL).await,
-            Err(Failure::Refused(reason)) if reason.starts_with("type=ssh ") => {
+            Err(failure) if is_booting(&failure.to_string()) => tokio::time::sleep(POLL_INTERVAL).await,
+            Err(Failure::Refused(reason)) if lacks_tunnels(&reason) => {
                 let endpoint = client.endpoint();
                 return Err(Failure::Refused(format!(
                     "the API server at {endpoint} runs a release without SSH tunnels; upgrade it"
@@ -134,7 +129,7 @@ pub(crate) fn answers(client: &Client, vm: &VirtualMachine) -> Result<bool, Fail
             Ok((mut output, _input)) => {
                 Ok(matches!(timeout(GREETING_TIMEOUT, output.next()).await, Ok(Ok(Some(_)))))
             }
-            Err(failure) if is_temporary(&failure) => Ok(false),
+            Err(failure) if is_booting(&failure.to_string()) => Ok(false),
             Err(failure) => Err(failure),
         }
     })

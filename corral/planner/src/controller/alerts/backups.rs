@@ -3,9 +3,10 @@
 use alloc::collections::BTreeMap;
 use alloc::format;
 
+use corral_model::released_text::is_damage;
 use corral_model::settings::{BACKUP_CHECK_INTERVAL, BACKUP_STATE_INTERVAL};
 use corral_model::{
-    BackupRepositoryId, Damage, FailedAttempts, RepositoryCommand, RepositoryStatus, Scope, VmId, World,
+    BackupRepositoryId, FailedAttempts, RepositoryCommand, RepositoryStatus, Scope, VmId, World,
 };
 
 use super::kinds::{
@@ -217,7 +218,7 @@ fn failed(scan: &mut Scan<'_>, catalog: &Catalog<'_>) {
     }
     for (vm, reason) in reasons {
         let Some(name) = name(world, vm) else { continue };
-        let advice = if reason.contains(Damage::SIGN) {
+        let advice = if is_damage(reason) {
             "Repair the VM's backup repository with `corral backup repo repair`.".into()
         } else {
             format!(

@@ -5,6 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use corral_model::released_text::{has_failed_starts, is_crash};
 use corral_model::{
     EventKind, HostId, Hypervisor, PoolId, PoolProbe, TargetState, Vm, VmAllocation, VmId, VmState,
     VolumeLocation, World, counted,
@@ -15,7 +16,7 @@ use super::kinds::{
     STATE_WENT_BACK, VM_CANNOT_START, VM_CRASHING, VM_STALLED,
 };
 use super::scan::{Scan, clause, listed};
-use crate::controller::vm::{self, OUTDATED, StopCause};
+use crate::controller::vm::{self, OUTDATED};
 use crate::controller::{host, timeline, volume};
 use crate::{hardware, health, profile};
 
@@ -199,15 +200,15 @@ pub(super) fn failing(scan: &mut Scan<'_>) {
 fn failure<'a>(scan: &Scan<'_>, id: VmId, allocation: &'a VmAllocation) -> Option<(&'static Kind, &'a str)> {
     let (remark, now_ms) = (allocation.remark.as_deref()?, scan.round.now_ms);
     let stops = || allocation.history.iter().filter(|event| event.kind == EventKind::Stopped);
-    let kind = match (allocation.wanted, StopCause::of(remark)) {
-        (TargetState::Running, _) if allocation.failures < 2 || now_ms - allocation.failed_ms > STABLE_MS => {
+    let kind = match allocation.wanted {
+        TargetState::Running if allocation.failures < 2 || now_ms - allocation.failed_ms > STABLE_MS => {
             return None;
         }
-        (TargetState::Running, StopCause::Crash) => &VM_CRASHING,
-        (TargetState::Running, _) if VmState::of(scan.world, id) == VmState::Starting => &VM_CANNOT_START,
+        TargetState::Running if is_crash(remark) => &VM_CRASHING,
+        TargetState::Running if VmState::of(scan.world, id) == VmState::Starting => &VM_CANNOT_START,
         _ if !stops().any(|event| now_ms - event.at_ms < ABANDONED_MS) => return None,
-        (TargetState::Stopped, StopCause::Crash) => &VM_CRASHING,
-        (TargetState::Stopped, StopCause::FailedStarts) => &VM_CANNOT_START,
+        TargetState::Stopped if is_crash(remark) => &VM_CRASHING,
+        TargetState::Stopped if has_failed_starts(remark) => &VM_CANNOT_START,
         _ => return None,
     };
     Some((kind, remark))

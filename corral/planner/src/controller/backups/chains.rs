@@ -3,9 +3,10 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
+use corral_model::released_text::is_damage;
 use corral_model::{
-    Backup, BackupId, BackupRepositoryId, BackupState, BackupStatus, Damage, Manifest, ReadBack,
-    Verification, VmId, World,
+    Backup, BackupId, BackupRepositoryId, BackupState, BackupStatus, Manifest, ReadBack, Verification, VmId,
+    World,
 };
 
 use super::writers::{Writer, writer};
@@ -195,7 +196,7 @@ pub fn last_tested<'w>(backups: &[CatalogEntry<'w>]) -> Option<(CatalogEntry<'w>
     tested.max_by_key(|(_, test)| test.ended_ms).filter(|(tested, test)| {
         let replaces =
             |it: &CatalogEntry<'_>| it.time_ms() > tested.time_ms() && it.intact_ms() > Some(test.ended_ms);
-        test.failure.as_ref().is_none_or(|text| !text.contains(Damage::SIGN)) || !backups.iter().any(replaces)
+        test.failure.as_ref().is_none_or(|text| !is_damage(text)) || !backups.iter().any(replaces)
     })
 }
 

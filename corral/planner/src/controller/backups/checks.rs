@@ -38,7 +38,7 @@ pub fn check_backup(world: &World, vm: VmId, repository: BackupRepositoryId) -> 
     let known = world.backup_repositories.spec(repository).ok_or("the backup repository no longer exists")?;
     if known.is_read_only {
         return Err(format!(
-            "the backup repository {} is read-only; a root administrator can update it with corralreadonly=false",
+            "the backup repository {} is read-only; a root administrator can run `corral backup repo update` with --read-only false (corralreadonly=false in the API)",
             known.name
         ));
     }
@@ -346,7 +346,7 @@ fn repository(world: &World, id: BackupRepositoryId) -> Result<&BackupRepository
 fn check_writable(repository: &BackupRepository) -> Result<(), String> {
     if repository.is_read_only {
         return Err(format!(
-            "the backup repository {} is read-only in this cloud; a root administrator can update it with corralreadonly=false",
+            "the backup repository {} is read-only in this cloud; a root administrator can run `corral backup repo update` with --read-only false (corralreadonly=false in the API)",
             repository.name
         ));
     }

@@ -8,6 +8,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use corral_model::released_text::is_damage;
 use corral_model::settings::BACKUP_CHECK_PARTS;
 use corral_model::{
     Backup, BackupId, BackupRepositoryId, BackupStatus, Damage, Findings, Maintenance, ReadBack,
@@ -139,10 +140,8 @@ pub(super) fn read_back(access: &mut Access<'_, '_>, step: u8, id: BackupId) -> 
 /// Returns the backups that have not been read back since a restore met damaged data in them.
 pub(super) fn suspects(world: &World, now_ms: i64) -> Vec<(BackupRepositoryId, BackupId)> {
     let suspects = world.jobs.values().filter_map(|job| {
-        let outcome = job
-            .outcome
-            .as_ref()
-            .filter(|it| it.failure.as_ref().is_some_and(|it| it.text.contains(Damage::SIGN)))?;
+        let outcome =
+            job.outcome.as_ref().filter(|it| it.failure.as_ref().is_some_and(|it| is_damage(&it.text)))?;
         let id = match job.decode()? {
             (_, VolumeCommand::RestoreVm(id)) => id,
             (volume, VolumeCommand::Create { .. }) => match &world.data_volumes.spec(volume)?.origin {

@@ -196,7 +196,7 @@ fn admit(op: &mut Operation<'_, '_>, targets: &[Target<'_>]) -> Step {
         ]);
     }
     quota::admit(op.round, op.volume.account, growth).map_err(|refusal| match refusal {
-        Refusal::Exceeded(text) => Halt::Fail(Failure { kind: FailureKind::OverQuota, text }),
+        Refusal::Exceeded(text) => Halt::Fail(Failure::new(FailureKind::OverQuota, text)),
         Refusal::Stale => Halt::Wait,
     })
 }

@@ -4,6 +4,7 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 
+use corral_model::released_text::is_defect;
 use corral_model::{
     Backup, BackupAssignment, BackupCommand, BackupId, BackupSchedule, BackupScheduleId, Interval, Job,
     JobId, LogEntry, Notes, RepositoryCommand, Resource as _, TargetState, Transaction, Versioned, Vm, VmId,
@@ -12,10 +13,10 @@ use corral_model::{
 
 use super::chains::{self, Catalog, CatalogEntry};
 use super::checks::check_backup;
+use super::retention;
 use super::retention::Pending;
 use super::take::request_backup;
 use super::writers::{Writer, writer};
-use super::{retention, verify};
 use crate::controller::calendar::{self, DAY_MS, HOUR_MS, Recurrence};
 use crate::controller::round::Round;
 use crate::controller::{job, quota};
@@ -251,7 +252,7 @@ impl<'c> Draft<'_, '_, 'c> {
         match &outcome.failure {
             None => {}
             // The next backup is a full one, and shows whether the defect is in the VM.
-            Some(failure) if verify::found_defect(failure) => progress.next_test_ms = self.schedule.next_ms,
+            Some(failure) if is_defect(&failure.text) => progress.next_test_ms = self.schedule.next_ms,
             Some(failure) => {
                 progress.test_error = Some(failure.text.clone());
                 progress.next_test_ms = progress.next_test_ms.min(self.round.now_ms + HOUR_MS);

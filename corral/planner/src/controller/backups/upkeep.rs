@@ -4,12 +4,13 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
+use corral_model::released_text::is_damage;
 use corral_model::settings::{
     BACKUP_CHECK_INTERVAL, BACKUP_PRUNE_INTERVAL, BACKUP_STATE_INTERVAL, BACKUP_SYNC_INTERVAL, Setting,
 };
 use corral_model::{
-    BackupRepository, BackupRepositoryId, Damage, Job, JobId, RepositoryCommand, RepositoryStatus,
-    Resource as _, Scope, Transaction, World, derive_id,
+    BackupRepository, BackupRepositoryId, Job, JobId, RepositoryCommand, RepositoryStatus, Resource as _,
+    Scope, Transaction, World, derive_id,
 };
 
 use super::chains::Catalog;
@@ -52,7 +53,7 @@ pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, pending: &Pendi
     {
         let latest_ms = failed_ms.entry(entry.spec.repository).or_insert(entry.spec.created_ms);
         *latest_ms = entry.spec.created_ms.max(*latest_ms);
-        if entry.failure().is_some_and(|reason| reason.contains(Damage::SIGN)) {
+        if entry.failure().is_some_and(is_damage) {
             let latest_ms = suspected_ms.entry(entry.spec.repository).or_insert(entry.spec.created_ms);
             *latest_ms = entry.spec.created_ms.max(*latest_ms);
         }
@@ -174,7 +175,7 @@ impl State<'_> {
 
     /// A check is due at once after a task has met damaged data. `backup_ms` is the time of the latest such backup.
     fn check_ms(&self, backup_ms: Option<i64>) -> Option<i64> {
-        let failures = self.status.failures.values().filter(|it| it.reason.contains(Damage::SIGN));
+        let failures = self.status.failures.values().filter(|it| is_damage(&it.reason));
         let suspected_ms =
             failures.map(|it| it.at_ms).filter(|&at_ms| at_ms <= self.now_ms).chain(backup_ms).max();
         if !self.is_writable() || self.status.damage.is_some() {

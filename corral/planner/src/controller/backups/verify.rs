@@ -4,10 +4,11 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use corral_model::released_text::DEFECT;
 use corral_model::{
     AccountId, Agent, Backup, BackupCommand, BackupId, BackupRepository, BackupRepositoryId, BackupStatus,
-    BootTest, Failure, Findings, HostId, Manifest, RepositoryTask, Resource as _, Task, Transaction,
-    Verification, VolumeLocation,
+    BootTest, Findings, HostId, Manifest, RepositoryTask, Resource as _, Task, Transaction, Verification,
+    VolumeLocation,
 };
 
 use super::{access, chains, damage, readers};
@@ -23,14 +24,6 @@ const VERIFY: u8 = 0;
 
 /// The space for the writes of the booted guest, in MiB.
 const OVERLAY_MIB: u64 = 1024;
-
-/// The start of the error of a test that ran and found a defect.
-const DEFECT: &str = "the restore test failed: ";
-
-/// Returns whether a failed test found a defect. Otherwise, the test could not run.
-pub(super) fn found_defect(failure: &Failure) -> bool {
-    failure.text.starts_with(DEFECT)
-}
 
 pub(super) fn verify(round: &mut Round<'_>, job: &CurrentJob<'_, BackupCommand>, boot: Option<&BootTest>) {
     let mut work = JobRun::of(job);

@@ -159,7 +159,7 @@ pub(super) fn delete(round: &mut Round<'_>, job: &CurrentJob<'_, SnapshotCommand
     };
     if spec.vm_snapshot.is_some() {
         let text = "the snapshot is a part of a VM snapshot; delete the VM snapshot".into();
-        return job.finish(round, Transaction::default(), Some(Failure { kind: FailureKind::Refused, text }));
+        return job.finish(round, Transaction::default(), Some(Failure::new(FailureKind::Refused, text)));
     }
     if is_unused(round, in_use, id, job.record.created_ms) && records::claim(round, [id]) {
         let removal = records::delete(round, Transaction::default(), id);

@@ -66,7 +66,7 @@ pub(in crate::controller) fn undo(op: &mut Operation<'_, '_>, disks: &BTreeSet<D
     let growth_mib = prepared.iter().map(|&(_, growth_mib)| growth_mib).sum();
     let growth = Amounts::new(&[(ResourceType::PrimaryStorage, growth_mib)]);
     quota::admit(op.round, op.volume.account, growth).map_err(|refusal| match refusal {
-        Refusal::Exceeded(text) => Halt::Fail(Failure { kind: FailureKind::OverQuota, text }),
+        Refusal::Exceeded(text) => Halt::Fail(Failure::new(FailureKind::OverQuota, text)),
         Refusal::Stale => Halt::Wait,
     })?;
     if let Some(root) = replaced.iter().find(|disk| disk.kept.system.is_some()) {

@@ -53,7 +53,7 @@ pub(in crate::controller) fn revert(op: &mut Operation<'_, '_>, snapshot: Snapsh
 
 /// Adds the reason why a revert needs space.
 fn explain_revert(mut halt: Halt) -> Halt {
-    if let Halt::Fail(Failure { kind: FailureKind::NoRoom, text }) = &mut halt {
+    if let Halt::Fail(Failure { kind: FailureKind::NoRoom, text, .. }) = &mut halt {
         text.insert_str(0, "a revert keeps the volume's current disk until the new one is complete, so ");
     }
     halt
@@ -92,7 +92,7 @@ pub(in crate::controller) fn upload(op: &mut Operation<'_, '_>, upload: &Upload)
     let growth =
         Amounts::new(&[(ResourceType::PrimaryStorage, new.size_mib.saturating_sub(size_mib.max(1)))]);
     quota::admit(op.round, account, growth).map_err(|refusal| match refusal {
-        Refusal::Exceeded(text) => Halt::Fail(Failure { kind: FailureKind::OverQuota, text }),
+        Refusal::Exceeded(text) => Halt::Fail(Failure::new(FailureKind::OverQuota, text)),
         Refusal::Stale => Halt::Wait,
     })?;
     op.switch_disk(op.volume.id, new.disk, new.size_mib, None);

@@ -53,7 +53,7 @@ fn advance<C: JobCommand>(
             all.set(path::account(id), known, &Account { is_deleting: false, ..known.record.clone() })
         });
         let text = format!("the deletion stopped, and must be repeated to finish: {reason}");
-        job.finish(round, unmarked, Some(Failure { kind: FailureKind::Refused, text }));
+        job.finish(round, unmarked, Some(Failure::new(FailureKind::Refused, text)));
     }
     round.end_decision_about(job.target);
 }

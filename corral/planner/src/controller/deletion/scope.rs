@@ -73,7 +73,7 @@ impl<'a> DeletionScope<'a> {
             |notes: &Notes| notes.settings.get("deleteprotection").is_some_and(|it| *it == true);
         let refuse = |resource: &str, name: &str, command: &str| {
             Err(format!(
-                "{resource} {name} is protected from deletion; call {command} with deleteprotection=false first"
+                "{resource} {name} is protected from deletion; run `corral api {command} id=ID deleteprotection=false` first"
             ))
         };
         for (_, vm) in self.world.vms.specs().filter(|(_, vm)| self.has(vm.account)) {

@@ -103,7 +103,7 @@ impl<C: JobCommand> Stages<'_, '_, '_, C> {
             None => State::Busy,
             // The API filters a job's error for the caller's role, so the error is not repeated here.
             Some(outcome) if outcome.failure.is_some() => State::Failed(format!(
-                "the {} {} could not be deleted; queryAsyncJobResult jobid={id} shows the reason",
+                "the {} {} could not be deleted; `corral api queryAsyncJobResult jobid={id}` shows the reason",
                 item.kind.noun, item.name
             )),
             Some(_) => State::Done,

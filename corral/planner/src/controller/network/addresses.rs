@@ -30,7 +30,7 @@ impl NetworkPlanner<'_, '_> {
                 && let Err(text) = self.choose_address(network, request.spec)
             {
                 let removal = self.free(request);
-                job.finish(self.round, removal, Some(Failure { kind: FailureKind::NoRoom, text }));
+                job.finish(self.round, removal, Some(Failure::new(FailureKind::NoRoom, text)));
             }
         }
         self.round.has_decided()
@@ -117,12 +117,12 @@ impl NetworkPlanner<'_, '_> {
         let (found, remedy) = if has_uplink {
             (
                 self.find_on_uplink(network, spec),
-                "release a public address, or add a range with createVlanIpRange",
+                "release a public address, or add a range with `corral ip range` (createVlanIpRange in the API)",
             )
         } else {
             (
                 self.find_in_shared(spec),
-                "release a public address, or set network.uplink and add a range with createVlanIpRange",
+                "release a public address, or set network.uplink and add a range with `corral ip range` (createVlanIpRange in the API)",
             )
         };
         found.ok_or_else(|| match spec.requested {

@@ -39,7 +39,7 @@ impl NetworkPlanner<'_, '_> {
             }
             let failure = match self.progress(network, job.command) {
                 Progress::Done => self.balancer_failure(network.id, job),
-                Progress::Refused(text) => Some(Failure { kind: FailureKind::Refused, text: text.into() }),
+                Progress::Refused(text) => Some(Failure::new(FailureKind::Refused, text.into())),
                 Progress::Waiting if job.record.deadline_ms.is_none() => {
                     job.begin_waiting(self.round, Transaction::default(), Epoch(0));
                     continue;
@@ -49,10 +49,7 @@ impl NetworkPlanner<'_, '_> {
                     if let NetworkCommand::Associate(id) = job.command {
                         released = network.requests.iter().find(|request| request.id == id);
                     }
-                    Some(Failure {
-                        kind: FailureKind::Unavailable,
-                        text: self.explain_delay(network.id, job.command),
-                    })
+                    Some(Failure::new(FailureKind::Unavailable, self.explain_delay(network.id, job.command)))
                 }
             };
             job.finish(self.round, unchanged, failure);
@@ -112,7 +109,7 @@ impl NetworkPlanner<'_, '_> {
         let rule = self.world.receipts.get(&job.id)?.event.as_ref()?.resource.into();
         let reason = current_report(self.world, network)?.failed_balancers.get(&rule)?;
         let text = format!("the change is stored, but the load balancer has a problem: {reason}");
-        Some(Failure { kind: FailureKind::Refused, text })
+        Some(Failure::new(FailureKind::Refused, text))
     }
 
     fn explain_delay(&self, network: NetworkId, command: NetworkCommand) -> String {
@@ -149,7 +146,7 @@ impl NetworkPlanner<'_, '_> {
                 return;
             }
             let removes = matches!(job.command, NetworkCommand::Delete | NetworkCommand::Release(_));
-            let failure = Failure { kind: FailureKind::Refused, text: "the network no longer exists".into() };
+            let failure = Failure::new(FailureKind::Refused, "the network no longer exists".into());
             job.finish(self.round, Transaction::default(), (!removes).then_some(failure));
         }
     }

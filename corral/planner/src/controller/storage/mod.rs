@@ -104,7 +104,7 @@ fn finish_without_volume(round: &mut Round<'_>, job: &VolumeJob<'_>) {
     let is_gone = Transaction::default()
         .check_absent(VolumeSpec::path(round.zone, job.target))
         .check_absent(path::vm(round.zone, job.target.vm_if_root()));
-    job.finish(round, is_gone, (!removes).then_some(Failure { kind: FailureKind::Refused, text }));
+    job.finish(round, is_gone, (!removes).then_some(Failure::new(FailureKind::Refused, text)));
 }
 
 /// Unlocks the volumes whose job was deleted before it finished.

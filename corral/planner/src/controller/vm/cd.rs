@@ -18,7 +18,7 @@ impl VmPlanner<'_, '_> {
     pub(super) fn change_cd(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, change: CdChange) {
         if let Some(iso) = change.iso.filter(|iso| !self.world.templates.contains_key(iso)) {
             let is_gone = self.check_allocation(vm).check_absent(path::template(iso));
-            let failure = Failure { kind: FailureKind::Refused, text: "the ISO was deleted".into() };
+            let failure = Failure::new(FailureKind::Refused, "the ISO was deleted".into());
             return self.finish_cd_change(job, vm, is_gone, Some(failure));
         }
         match (VmState::of(self.world, vm.id), vm.allocation.host) {
@@ -82,7 +82,7 @@ impl VmPlanner<'_, '_> {
     }
 
     fn fail_cd_change(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, kind: FailureKind, text: String) {
-        self.finish_cd_change(job, vm, self.check_allocation(vm), Some(Failure { kind, text }));
+        self.finish_cd_change(job, vm, self.check_allocation(vm), Some(Failure::new(kind, text)));
     }
 
     /// Ends the job, and withdraws its request from the VM's host.

@@ -1,13 +1,10 @@
 //! Finds the VMs that do not work although their state is `Running`. That state only says that the VM's host has
 //! started the VM and has not reported its end.
 
-use corral_model::{PoolProbe, TargetState, VmId, VmState, World};
+use corral_model::{PoolProbe, TargetState, VmId, VmState, World, released_text};
 
 use crate::controller::{host, network, volume};
 use crate::health;
-
-/// The beginning of a host's report on a VM that is paused by a disk error.
-const PAUSED: &str = "The VM is paused because ";
 
 /// The way in which a VM in the state `Running` or `Migrating` fails its user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +55,7 @@ pub fn impairment(world: &World, vm: VmId) -> Option<(Impairment, &str)> {
         return Some((Impairment::Stalled, "The VM's host cannot reach the VM's storage."));
     }
     match entry.report.as_ref()?.troubles.get(&vm) {
-        Some(trouble) if trouble.starts_with(PAUSED) => Some((Impairment::Paused, trouble.as_str())),
+        Some(trouble) if released_text::is_paused(trouble) => Some((Impairment::Paused, trouble.as_str())),
         Some(_) => Some((Impairment::Degraded, "The hypervisor does not carry out a request for the VM.")),
         None => world
             .nics_of(vm)

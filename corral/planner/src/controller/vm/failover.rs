@@ -169,10 +169,11 @@ impl VmPlanner<'_, '_> {
             return self.restart_anywhere(vm);
         }
         let name = host::name(self.world, lost);
-        self.give_up(
-            vm,
-            format!("its host {name} was lost, and its service offering does not enable automatic restarts"),
-        );
+        let cause = match self.offering_lacks_ha(vm) {
+            true => "its service offering does not enable automatic restarts",
+            false => "HA is turned off for this VM",
+        };
+        self.give_up(vm, format!("its host {name} was lost, and {cause}"));
     }
 
     /// Restarts the VM on the best available host, with a higher epoch (start number). Does nothing while the

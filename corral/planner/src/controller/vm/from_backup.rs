@@ -30,7 +30,7 @@ impl VmPlanner<'_, '_> {
             match (outcome.and_then(|it| it.failure.clone()), job::check_gone(self.round, id)) {
                 (Some(failure), _) => (Transaction::default(), failure),
                 (None, Some(is_gone)) => {
-                    (is_gone, Failure { kind: FailureKind::Host, text: "its job was deleted".into() })
+                    (is_gone, Failure::new(FailureKind::Host, "its job was deleted".into()))
                 }
                 (None, None) => return,
             };

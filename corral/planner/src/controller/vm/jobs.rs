@@ -28,7 +28,7 @@ impl VmPlanner<'_, '_> {
         let unallocated = Transaction::default().check_absent(allocation_path.clone());
         let VmCommand::Deploy { start, host } = job.command else {
             let text = "the VM was never deployed".into();
-            return job.finish(self.round, unallocated, Some(Failure { kind: FailureKind::Refused, text }));
+            return job.finish(self.round, unallocated, Some(Failure::new(FailureKind::Refused, text)));
         };
         let (nics, guard) = match nic::allocate(self.round, id, spec, &[]) {
             Ok(allocated) => allocated,
@@ -91,7 +91,7 @@ impl VmPlanner<'_, '_> {
                 let refused =
                     VmAllocation { wanted: TargetState::Refused, nameless: true, remark, ..stopped };
                 let transaction = guard.create(allocation_path, &refused).delete(name_path);
-                job.finish(self.round, transaction, Some(Failure { kind: FailureKind::NoRoom, text }));
+                job.finish(self.round, transaction, Some(Failure::new(FailureKind::NoRoom, text)));
             }
         }
     }
@@ -243,7 +243,7 @@ impl VmPlanner<'_, '_> {
     pub(super) fn finish_without_vm(&mut self, job: &VmJob<'_>) {
         let removes = matches!(job.command, VmCommand::Destroy { .. } | VmCommand::Expunge);
         let text = "the VM no longer exists".into();
-        let failure = (!removes).then_some(Failure { kind: FailureKind::Refused, text });
+        let failure = (!removes).then_some(Failure::new(FailureKind::Refused, text));
         let is_gone = Transaction::default().check_absent(path::vm(self.round.zone, job.target));
         job.finish(self.round, is_gone, failure);
     }
@@ -301,7 +301,7 @@ impl VmPlanner<'_, '_> {
             let location = vm.allocation.host.map(|host| Location { host, pool: vm.allocation.pool });
             return self.run_new_epoch(job, vm, location, DesiredState::Run { abrupt: forced });
         }
-        if let Err(Failure { kind, text }) = self.check_restart_possible(vm) {
+        if let Err(Failure { kind, text, .. }) = self.check_restart_possible(vm) {
             return self.fail(job, vm, kind, text);
         }
         // Starting a new epoch now would cut off the guest's disk access while it shuts down. `keep_running`
@@ -350,8 +350,14 @@ impl VmPlanner<'_, '_> {
 
     fn begin_migration_job(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, only: Option<HostId>) {
         if vm.allocation.is_tied_to_host() {
-            let text = "the VM has a disk that is local to its host; use migrateVirtualMachineWithVolume, or move the volume to a storage pool";
-            return self.fail(job, vm, FailureKind::Refused, text.into());
+            let text = "the VM has a disk that is local to its host; move the volume to a storage pool, or migrate the VM and its disks";
+            let hint = Some("migrateVirtualMachineWithVolume".into());
+            let unchanged = self.check_allocation(vm);
+            return job.finish(
+                self.round,
+                unchanged,
+                Some(Failure { kind: FailureKind::Refused, text: text.into(), hint }),
+            );
         }
         if only == vm.allocation.host {
             return self.fail(job, vm, FailureKind::Refused, "the VM already runs on that host".into());
@@ -454,12 +460,14 @@ impl VmPlanner<'_, '_> {
 
     /// Returns an error if there is no host on which the VM could be started again after it is stopped.
     pub(super) fn check_restart_possible(&self, vm: DeployedVm<'_>) -> Result<(), Failure> {
-        self.find_host(vm, None, None).map(drop).map_err(|refusals| Failure {
-            kind: FailureKind::NoRoom,
-            text: format!(
-                "the VM was not stopped, because starting it again would fail: {}",
-                refusals.explain()
-            ),
+        self.find_host(vm, None, None).map(drop).map_err(|refusals| {
+            Failure::new(
+                FailureKind::NoRoom,
+                format!(
+                    "the VM was not stopped, because starting it again would fail: {}",
+                    refusals.explain()
+                ),
+            )
         })
     }
 
@@ -537,7 +545,7 @@ impl VmPlanner<'_, '_> {
     /// it was read.
     pub(super) fn fail(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, kind: FailureKind, text: String) {
         let unchanged = self.check_allocation(vm);
-        job.finish(self.round, unchanged, Some(Failure { kind, text }));
+        job.finish(self.round, unchanged, Some(Failure::new(kind, text)));
     }
 }
 

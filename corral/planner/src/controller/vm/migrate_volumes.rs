@@ -36,7 +36,7 @@ pub fn check_migration_with_volumes(
     host: Option<HostId>,
     placements: &BTreeMap<VolumeId, VolumeLocation>,
 ) -> Result<Option<HostId>, Failure> {
-    let refuse = |text: String| Err(Failure { kind: FailureKind::Refused, text });
+    let refuse = |text: String| Err(Failure::new(FailureKind::Refused, text));
     if world.cloud.as_ref().is_none_or(|cloud| cloud.layout <= Cloud::OLDEST_LAYOUT) {
         return refuse(
             "this cloud does not support volumes yet; run `corral set storage.volumes true`".into(),
@@ -110,7 +110,7 @@ impl VmPlanner<'_, '_> {
                 .and_then(|_| {
                     search.run(self.world, &self.round.ledger.hosts).map_err(|refusals| refusals.explain())
                 })
-                .map_err(|text| Failure { kind, text })
+                .map_err(|text| Failure::new(kind, text))
         });
         match host {
             Ok(host) => {
@@ -120,7 +120,7 @@ impl VmPlanner<'_, '_> {
                 let unchanged = self.check_allocation(vm);
                 job.write(self.round, unchanged, record);
             }
-            Err(Failure { kind, text }) => self.fail(job, vm, kind, text),
+            Err(Failure { kind, text, .. }) => self.fail(job, vm, kind, text),
         }
     }
 

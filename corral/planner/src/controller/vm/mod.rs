@@ -41,7 +41,7 @@ pub use self::migrate_volumes::{check_migration_with_volumes, destinations_with_
 pub(super) use self::planner::has_ended;
 use self::planner::{DeployedVm, VmJob, VmPlanner};
 pub(super) use self::recovery::OUTDATED;
-pub(super) use self::supervise::StopCause;
+
 pub use self::survival::{FailoverObstacle, failover_obstacle};
 use self::system_user::UserIds;
 use super::queue::Queue;

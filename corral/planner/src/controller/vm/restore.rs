@@ -23,7 +23,7 @@ impl VmPlanner<'_, '_> {
     /// Begins a restore job by powering off the VM. Fails the job instead if the VM's disk cannot be
     /// replaced.
     pub(super) fn begin_restore(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, restore: Restore) {
-        if let Err(Failure { kind, text }) = self.check_restore(vm, restore) {
+        if let Err(Failure { kind, text, .. }) = self.check_restore(vm, restore) {
             return self.fail(job, vm, kind, text);
         }
         let command =
@@ -92,10 +92,10 @@ impl VmPlanner<'_, '_> {
         }
         let outcome = match self.replace_root(&mut work, vm, restore) {
             Ok(()) | Err(Halt::Wait) => Halt::Wait,
-            Err(Halt::Fail(Failure { kind, text })) => Halt::Fail(Failure {
+            Err(Halt::Fail(Failure { kind, text, .. })) => Halt::Fail(Failure::new(
                 kind,
-                text: format!("the disk was not replaced, and the VM is stopped: {text}"),
-            }),
+                format!("the disk was not replaced, and the VM is stopped: {text}"),
+            )),
         };
         work.guard(self.check_allocation(vm));
         work.commit(self.round, job, Err(outcome));
@@ -182,7 +182,7 @@ impl VmPlanner<'_, '_> {
     }
 
     fn check_restore(&self, vm: DeployedVm<'_>, restore: Restore) -> Result<(), Failure> {
-        let failure = |kind| move |text| Failure { kind, text };
+        let failure = |kind| move |text| Failure::new(kind, text);
         let root = vm.root_volume();
         if vm.allocation.epoch != restore.epoch {
             return Err(failure(FailureKind::Refused)(

@@ -50,7 +50,7 @@ impl VmPlanner<'_, '_> {
                 let transaction = self.set_allocation(vm, &allocation);
                 job.finish(self.round, transaction, None);
             }
-            Err(Refusal { failure: Failure { kind, text }, guard, .. }) => {
+            Err(Refusal { failure: Failure { kind, text, .. }, guard, .. }) => {
                 self.round.push(guard);
                 self.fail(job, vm, kind, text);
             }

@@ -3,6 +3,7 @@
 use alloc::format;
 use alloc::string::String;
 
+use corral_model::released_text::{CRASHED, CRASHED_WITHOUT_RESTART, STARTS_FAILED};
 use corral_model::settings::VM_RESTART_LIMIT;
 use corral_model::{DesiredState, Ending, EventKind, GuestState, HostId, Scope, TargetState, VmAllocation};
 
@@ -12,33 +13,6 @@ use crate::profile;
 
 /// The time without a failure after which the count of failures is reset, in milliseconds: one hour.
 const FAILURES_RESET_MS: i64 = 60 * 60 * 1000;
-
-// The remarks are stored, and `StopCause` recognizes them by their text.
-const CRASHED: &str = "the VM stopped unexpectedly";
-const CRASHED_WITHOUT_RESTART: &str =
-    "the VM crashed or was killed, and its service offering does not enable automatic restarts";
-const STARTS_FAILED: &str = "starts in a row failed; last error";
-
-/// The kind of reason that the remark of a VM's allocation gives.
-#[derive(Clone, Copy)]
-pub(in crate::controller) enum StopCause {
-    Crash,
-    /// The controller gave up after starts that failed for another reason than a crash.
-    FailedStarts,
-    Other,
-}
-
-impl StopCause {
-    pub(in crate::controller) fn of(remark: &str) -> Self {
-        if remark.ends_with(CRASHED) || remark == CRASHED_WITHOUT_RESTART {
-            Self::Crash
-        } else if remark.contains(STARTS_FAILED) {
-            Self::FailedStarts
-        } else {
-            Self::Other
-        }
-    }
-}
 
 impl VmPlanner<'_, '_> {
     /// Handles the state that the VM's host or storage pool last reported, for example by restarting a VM
@@ -63,11 +37,12 @@ impl VmPlanner<'_, '_> {
             }
             (TargetState::Running, GuestState::Off(ending)) => {
                 let remark = match ending {
-                    Ending::ShutDown => "the guest shut itself down",
-                    Ending::Lost => CRASHED_WITHOUT_RESTART,
-                    Ending::Asked => "the VM was stopped on its host",
+                    Ending::ShutDown => "the guest shut itself down".into(),
+                    Ending::Lost if self.offering_lacks_ha(vm) => CRASHED_WITHOUT_RESTART.into(),
+                    Ending::Lost => format!("HA is turned off for this VM, and {CRASHED}"),
+                    Ending::Asked => "the VM was stopped on its host".into(),
                 };
-                self.give_up(vm, remark.into());
+                self.give_up(vm, remark);
             }
             (TargetState::Running, GuestState::Running) => self.restart_if_outranked(vm, host),
             (TargetState::Running, GuestState::Failed(reason)) => self.retry_start(vm, reason),
@@ -77,6 +52,11 @@ impl VmPlanner<'_, '_> {
             }
             _ => {}
         }
+    }
+
+    /// Returns whether a VM without HA has that setting from its offering. Otherwise, a user has turned HA off.
+    pub(super) fn offering_lacks_ha(&self, vm: DeployedVm<'_>) -> bool {
+        self.world.offerings.get(&vm.spec.offering).is_some_and(|offering| !offering.restart)
     }
 
     /// Records a crash or failed start and restarts the VM. Gives up and leaves the VM stopped after too many

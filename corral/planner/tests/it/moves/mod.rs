@@ -327,7 +327,7 @@ fn impossible_moves_are_refused_with_the_reason() {
         (cloud.begin_migration(&[(DATA, LOCAL)]), "already runs on that host"),
         (cloud.begin_migration(&[(ROOT, LOCAL), (DATA, OTHER_HOST)]), "only on the VM's destination host"),
         (cloud.begin_migration(&[(VolumeId::from_bytes([9; 16]), EXPORTED)]), "is not attached to the VM"),
-        (cloud.submit(VM, &VmCommand::Migrate { host: None }), "use migrateVirtualMachineWithVolume"),
+        (cloud.submit(VM, &VmCommand::Migrate { host: None }), "migrate the VM and its disks"),
     ];
     cloud.settle();
     for (job, expected) in jobs {

@@ -37,7 +37,7 @@ fn details_for(world: &World, role: Role) -> MachineDetails {
 #[test]
 fn only_a_root_administrator_sees_why_a_migration_failed() {
     let mut job = JobRecord::new(ID.into(), &VmCommand::Migrate { host: None }, Uuid::nil().into(), None, 1);
-    let failure = Failure { kind: FailureKind::Host, text: "cannot connect to 192.0.2.9".into() };
+    let failure = Failure::new(FailureKind::Host, "cannot connect to 192.0.2.9".into());
     job.outcome = Some(JobOutcome { at_ms: 2, failure: Some(failure), remains: None });
     let world = world_with((job.znode(ID.into(), ID.into()), json!(job)));
     for role in [Role::User, Role::DomainAdmin, Role::Admin] {

@@ -16,7 +16,6 @@ use std::time::{Duration, Instant};
 
 use clap::{ArgAction, Args};
 use corral_daemon::Failure;
-use corral_model::SSH_SIMULATED;
 use corral_responses::VirtualMachine;
 use jiff::Timestamp;
 use uuid::Uuid;
@@ -166,7 +165,7 @@ impl<'a> Session<'a> {
         let name = &vm.name;
         if is_hello(&vm) {
             return Err(Failure::Refused(match vm.corralsimulated {
-                Some(true) => format!("{name}{}", SSH_SIMULATED.trim_start_matches("the VM")),
+                Some(true) => format!("{name} is simulated, so it runs no guest and has no SSH server"),
                 _ => format!(
                     "{name} runs the image hello, which has no SSH server; `corral attach {name}` opens its shell"
                 ),

@@ -33,7 +33,7 @@ pub(super) fn mark_begun(round: &mut Round<'_>, work: &mut JobRun, id: BackupId)
 
 /// Returns the failure of a backup that a user has cancelled.
 pub(super) fn cancelled() -> Failure {
-    Failure { kind: FailureKind::Refused, text: "the backup was cancelled".into() }
+    Failure::new(FailureKind::Refused, "the backup was cancelled".into())
 }
 
 /// Sets the time of the next attempt, without counting the latest one as a failure.
