@@ -12,6 +12,7 @@ use zabra_testkit::{
 
 /// The time that a command may take for up to a million znodes. Larger trees get proportionally more.
 const SECONDS_PER_MILLION: f64 = 30.0;
+const LOAD_TIMEOUT: Duration = Duration::from_secs(900);
 
 #[derive(Debug, clap::Args)]
 pub(crate) struct Args {
@@ -60,7 +61,13 @@ fn start(args: &Args, znodes: u64) -> Result<Ensemble, Failure> {
         ensemble.member_mut(id).set_program(zookeeper.clone());
     }
     Tree::generate(znodes as usize, args.width as usize, &std::env::temp_dir())?.copy_to(&mut ensemble)?;
-    ensemble.start()?;
+    ensemble.members_mut().try_for_each(|member| member.server_mut().spawn())?;
+    // ZooKeeper needs minutes to load and rewrite a large tree, which is longer than the test rig waits.
+    let (start, first) = (Instant::now(), ensemble.server_mut(1));
+    while first.mode().is_none() && first.exited()?.is_none() && start.elapsed() < LOAD_TIMEOUT {
+        std::thread::sleep(Duration::from_secs(1));
+    }
+    ensemble.wait_serving()?;
     Ok(ensemble)
 }
 
