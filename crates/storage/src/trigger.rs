@@ -1,17 +1,22 @@
 //! Decides when to take the next snapshot. Mirrors `SyncRequestProcessor.shouldSnapshot`.
 
-/// Limits how often a large tree is snapshotted: a snapshot waits until the log has grown by
-/// `tree size / TREE_SIZE_DIVISOR` bytes. More frequent snapshots would cost more time than they save at
-/// startup.
-const TREE_SIZE_DIVISOR: u64 = 4;
+/// A snapshot waits until the log has grown by the snapshot's length divided by this number. Snapshots then
+/// write at most twice as much as the log, and a restart replays at most half as much as it loads.
+const SNAPSHOT_LEN_DIVISOR: u64 = 2;
 
-/// Limits how long a snapshot of a large tree can be postponed. After `DEFERRAL_FACTOR_MAX * snapCount`
-/// transactions, a snapshot is taken regardless of the tree's size.
-const DEFERRAL_FACTOR_MAX: u64 = 8;
+/// The most transactions in a log file while a snapshot waits, as a multiple of `snapCount`. Finding a
+/// transaction means reading its file from the start.
+const FILE_FACTOR_MAX: u64 = 8;
+
+/// The default `snapCount`. A lower value asks for frequent snapshots, so each log file then gets one.
+const COUNT_DEFAULT: u64 = 100_000;
 
 /// The minimum number of log bytes replayed at startup that triggers a snapshot. A shorter log replays so
 /// quickly that a snapshot is not worthwhile.
 const REPLAY_MIN: u64 = 32 << 20;
+
+/// In a large tree, the replayed log must also reach the tree's size divided by this number.
+const REPLAY_DIVISOR: u64 = 4;
 
 /// Counts what has been logged since the last snapshot and decides when the next is due. The threshold is
 /// between half and all of the configured transaction count or size, chosen at random so that servers do not
@@ -48,19 +53,24 @@ impl SnapshotTrigger {
         self.bytes += bytes;
     }
 
-    /// Returns whether a snapshot is due for a tree of about `tree_size` bytes. The caller must roll the log
-    /// before taking it.
-    pub fn is_due(&self, tree_size: u64) -> bool {
-        let worthwhile = self.bytes >= tree_size / TREE_SIZE_DIVISOR
-            || self.entries > self.count_max * DEFERRAL_FACTOR_MAX;
+    /// Returns whether the last `entries` transactions have filled a log file, so that the log should roll.
+    pub fn has_filled_a_file(&self, entries: u64) -> bool {
+        self.entries % (self.count_max * FILE_FACTOR_MAX) < entries
+    }
+
+    /// Returns whether a snapshot of about `snapshot_len` bytes is due. The caller must roll the log before
+    /// taking it.
+    pub fn is_due(&self, snapshot_len: u64) -> bool {
+        let worthwhile = self.bytes >= snapshot_len / SNAPSHOT_LEN_DIVISOR
+            || self.count_max < COUNT_DEFAULT && self.entries >= self.count_max * FILE_FACTOR_MAX;
         self.entries > self.entries_due && worthwhile || self.bytes_due.is_some_and(|due| self.bytes > due)
     }
 
     /// Returns whether the server should take a snapshot now because it replayed a long log at startup.
-    /// `tree_size` is the tree's approximate size in bytes. The log is measured in bytes, because a few large
+    /// `tree_size` is the size of the tree's paths and data. The log is measured in bytes, because a few large
     /// transactions can take as long to replay as many small ones. ZooKeeper takes a snapshot at every start.
     pub fn is_long_to_replay(&self, tree_size: u64) -> bool {
-        self.bytes >= REPLAY_MIN.max(tree_size / TREE_SIZE_DIVISOR)
+        self.bytes >= REPLAY_MIN.max(tree_size / REPLAY_DIVISOR)
     }
 
     /// Resets the counts of logged transactions and bytes, and uses `random` to choose the thresholds for the
@@ -119,17 +129,28 @@ mod tests {
         trigger.logged(1, REPLAY_MIN - 1);
         assert!(!trigger.is_long_to_replay(0));
         trigger.logged(0, 1);
-        assert!(trigger.is_long_to_replay(REPLAY_MIN * TREE_SIZE_DIVISOR));
-        assert!(!trigger.is_long_to_replay((REPLAY_MIN + 1) * TREE_SIZE_DIVISOR));
+        assert!(trigger.is_long_to_replay(REPLAY_MIN * REPLAY_DIVISOR));
+        assert!(!trigger.is_long_to_replay((REPLAY_MIN + 1) * REPLAY_DIVISOR));
         trigger.restart([0, 0]);
         assert!(!trigger.is_long_to_replay(0));
     }
 
     #[test]
-    fn snapshots_of_a_large_tree_are_postponed_but_not_indefinitely() {
+    fn snapshot_of_a_large_tree_waits_for_a_log_of_half_its_length() {
+        let mut trigger = SnapshotTrigger::new(100_000, None, [0, 0]);
+        let mut files = 0;
+        while !trigger.is_due(2_000_000_000) {
+            trigger.logged(1000, 200_000);
+            files += u32::from(trigger.has_filled_a_file(1000));
+        }
+        assert_eq!((trigger.bytes(), files), (1_000_000_000, 6));
+    }
+
+    #[test]
+    fn low_snap_count_limits_how_long_a_snapshot_waits() {
         let trigger = || SnapshotTrigger::new(100, None, [0, 0]);
-        assert_eq!(due_after(trigger(), 10, 400 * 10), 100);
-        assert_eq!(due_after(trigger(), 10, u64::MAX), 801);
+        assert_eq!(due_after(trigger(), 10, 200 * 10), 100);
+        assert_eq!(due_after(trigger(), 10, u64::MAX), 800);
         let mut restarted = trigger();
         restarted.logged(500, 5000);
         restarted.restart([9, 9]);

@@ -100,7 +100,7 @@ pub(crate) struct SnapshotScheduler {
     trigger: SnapshotTrigger,
     /// The time at which the last snapshot was triggered, or the server's start time if there has been none.
     last_due: Instant,
-    /// The tree's size at the last check, and the number of transactions logged until then.
+    /// A snapshot's length at the last check, and the number of transactions logged until then.
     last_size: (u64, u64),
     /// The `snapCount` and `snapSizeLimitInKb` of `trigger`.
     limits: (u32, Option<u64>),
@@ -148,6 +148,9 @@ impl SnapshotScheduler {
             self.reconfigure(&core.live);
         }
         self.trigger.logged(flushed.entries, flushed.bytes);
+        if self.trigger.has_filled_a_file(flushed.entries) {
+            log.roll()?;
+        }
         // Lock the tree only if a snapshot may be due, because a batch is probably being applied right now.
         let (size, checked_at) = self.last_size;
         let is_recent = self.trigger.entries() < checked_at + SIZE_CHECK_INTERVAL;
@@ -156,14 +159,14 @@ impl SnapshotScheduler {
         }
         // The snapshot should cover the whole log file that is about to be closed.
         completion::complete_all(core);
-        let data_size = core.db.tree.read().approximate_data_size();
-        self.last_size = (data_size, self.trigger.entries());
-        if !self.trigger.is_due(data_size) || core.lifecycle.has_failed() {
+        let len = estimated_len(&core.db);
+        self.last_size = (len, self.trigger.entries());
+        if !self.trigger.is_due(len) || core.lifecycle.has_failed() {
             return Ok(());
         }
         let interval = self.last_due.elapsed();
-        let len = estimated_len(&core.db) as f64;
-        let rate = (len / (interval.as_secs_f64() * SHARE_OF_TIME).max(f64::MIN_POSITIVE)).max(RATE_MIN);
+        let rate =
+            (len as f64 / (interval.as_secs_f64() * SHARE_OF_TIME).max(f64::MIN_POSITIVE)).max(RATE_MIN);
         self.begin(core, log, rate)
     }
 
