@@ -13,6 +13,7 @@ mod long;
 mod markdown;
 mod product;
 mod quick_start;
+mod release;
 mod rust_only;
 mod steps;
 mod test;
@@ -36,6 +37,10 @@ enum Task {
     Long(long::Args),
     /// Build the manual as a book with search, in `target/book`. Needs mdBook.
     Book(book::Args),
+    /// Set the version in all manifests, lock files and docs, and date the release.
+    Release(release::Args),
+    /// Create the Git tags of the releases that CHANGELOG.md lists.
+    Tags,
 }
 
 fn main() -> ExitCode {
@@ -45,6 +50,8 @@ fn main() -> ExitCode {
         Task::Check(args) => check::run(&workspace, &args),
         Task::Long(args) => long::run(&workspace, &args),
         Task::Book(args) => book::build(&workspace, &args),
+        Task::Release(args) => release::set_version(&workspace, &args),
+        Task::Tags => release::create_tags(&workspace),
     });
     match result {
         Ok(()) => ExitCode::SUCCESS,

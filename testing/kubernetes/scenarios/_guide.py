@@ -18,9 +18,9 @@ def blocks(k: Context, page: str, heading: str, language: str) -> list[str]:
 
 def shell(k: Context, commands: str, check: bool = True) -> Result:
     """Runs commands in the scenario's namespace, in a directory that has the chart under its released name."""
-    chart = k.dir / "zabra-0.1.0-chart.tgz"
-    if not chart.exists():
-        chart.symlink_to(k.chart)
+    for name in re.findall(r"zabra-[\w.]+-chart\.tgz", commands):
+        if not (k.dir / name).exists():
+            (k.dir / name).symlink_to(k.chart)
     setup = [
         f"cd {shlex.quote(str(k.dir))}",
         f"export HELM_NAMESPACE={k.namespace}",

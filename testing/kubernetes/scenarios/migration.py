@@ -32,7 +32,7 @@ def write_values(k: Context, page: str, replicas: int = 3, migrate: str = "", mo
 
 
 def upgrade(k: Context, flags: str, check: bool = True) -> Result:
-    return shell(k, f"helm upgrade zoo zabra-0.1.0-chart.tgz --values zabra-values.yaml {flags}", check)
+    return shell(k, f"helm upgrade zoo zabra-current-chart.tgz --values zabra-values.yaml {flags}", check)
 
 
 def expect_refusal(result: Result, *texts: str) -> None:

@@ -78,6 +78,13 @@ fn every_recorded_release_has_a_date() {
 }
 
 #[test]
+fn changelog_names_the_commit_of_every_recorded_release() {
+    let changelog = read("CHANGELOG.md");
+    let commits = crate::release::releases(&changelog).into_iter().map(|(_, commit)| commit);
+    assert_same(release::ALL.map(|release| release.commit), commits.filter(|commit| !commit.is_empty()));
+}
+
+#[test]
 fn release_flag_repeats_eighteen_pieces() {
     let Task::Long(args) = Task::parse_from(["xtask", "long", "--release"]) else { unreachable!() };
     let table = pieces(&workspace());
