@@ -92,7 +92,9 @@ pub(crate) fn directory(workspace: &Workspace) -> PathBuf {
 /// Runs `cargo build` and returns its JSON messages.
 fn build(workspace: &Workspace, arguments: &str) -> Result<Vec<Value>> {
     eprintln!("$ cargo build --locked {arguments}");
+    // Committing a check's result must not cause another release build.
     let output = workspace
+        .with_env("ZABRA_OMIT_COMMIT", "1")
         .output(&format!("cargo build --locked {arguments} --message-format json-render-diagnostics"))?;
     let messages = output.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
     refuse_test_features(&messages)?;

@@ -36,7 +36,8 @@ use crate::server::ServerArguments;
 
 /// A drop-in replacement for Apache ZooKeeper, written in Rust.
 #[derive(Debug, Parser)]
-#[command(name = "zabra", version, about, long_about = None, propagate_version = true)]
+#[command(name = "zabra", about, long_about = None)]
+#[command(version = env!("VERSION_WITH_COMMIT"), propagate_version = true)]
 pub(crate) struct Cli {
     /// The subcommand to run.
     #[command(subcommand)]

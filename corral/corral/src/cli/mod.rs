@@ -25,7 +25,7 @@ use crate::input::parse_name;
 
 /// Runs VMs through a CloudStack-compatible API, and never runs the same VM twice.
 #[derive(Debug, Parser)]
-#[command(name = "corral", version)]
+#[command(name = "corral", version = env!("VERSION_WITH_COMMIT"))]
 pub(crate) struct Cli {
     /// The data directory of the local cloud (default: ./corral-data). Takes precedence over
     /// CLOUDSTACK_ENDPOINT.
