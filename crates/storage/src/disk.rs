@@ -11,7 +11,6 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
-use rustix::fs::{Advice, fadvise};
 use rustix::io::Errno;
 use tracing::warn;
 
@@ -256,7 +255,10 @@ impl DiskFile for File {
 
     fn drop_cache(&self, offset: u64, len: u64) {
         if let Some(len) = NonZeroU64::new(len) {
-            let _ = fadvise(self, offset, Some(len), Advice::DontNeed);
+            #[cfg(target_os = "linux")]
+            let _ = rustix::fs::fadvise(self, offset, Some(len), rustix::fs::Advice::DontNeed);
+            #[cfg(not(target_os = "linux"))]
+            let _ = (offset, len);
         }
     }
 
