@@ -25,6 +25,12 @@ mod pages {
     mod embedded {}
     #[doc = include_str!("../../../docs/develop/recipes.md")]
     mod recipes {}
+    #[doc = include_str!("../../client/README.md")]
+    mod client_readme {}
+    #[doc = include_str!("../../embedded/README.md")]
+    mod embedded_readme {}
+    #[doc = include_str!("../README.md")]
+    mod readme {}
 }
 
 pub mod atomic;
