@@ -87,3 +87,17 @@ jobs:
           if cargo xtask long --list --shard "$SHARD" ${AREA:+"$AREA"}; then
             cargo xtask long --force --shard "$SHARD" ${AREA:+"$AREA"}
           fi
+
+  macos:
+    name: libraries on macOS
+    if: github.event_name == 'push' || github.event_name == 'pull_request'
+    runs-on: macos-15
+    timeout-minutes: 35
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install 1.95 --profile minimal --no-self-update
+      - run: cargo +1.95 check --locked -p zabra-shell
+      # The examples in the docs run the client and the recipes against embedded servers.
+      - run: cargo +1.95 test --locked --doc -p zabra-client -p zabra-recipes -p zabra-embedded

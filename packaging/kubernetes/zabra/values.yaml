@@ -31,7 +31,7 @@ podLabels: {}
 podAnnotations: {}
 
 image:
-  # The repository to which you pushed the image built by packaging/build.
+  # The repository of the image. If you built the packages yourself, push the image and name its repository here.
   repository: zabra
   # Defaults to the chart's version. Quote a tag such as "1.10", which YAML would read as a number.
   tag: ""

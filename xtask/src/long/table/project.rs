@@ -109,18 +109,31 @@ fn console() -> Vec<Piece> {
 fn packages(workspace: &Workspace) -> Vec<Piece> {
     let excluded: String =
         workspace.tool_packages().iter().map(|name| format!(" --exclude {name}")).collect();
-    let crates =
-        format!("cargo package --locked --no-verify --allow-dirty --workspace --exclude corral*{excluded}");
+    let crates = format!("cargo package --locked --allow-dirty --workspace --exclude corral*{excluded}");
     let arguments = "--binary {built}/dist/zabra --corral-binary {built}/dist/corral \
-        corral-tarball corral-debian tarball debian image kubernetes";
+        corral-tarball corral-debian tarball debian image kubernetes installer";
     let built = Piece::template()
         .root()
         .programs(&["python3", "dpkg-deb", "helm", "ip"])
         .build(Build::DistZabra)
         .build(Build::DistCorral)
         .prepare(format!("packaging/build {arguments}"));
+    let examples = debug_products().root().programs(&["git", "ip", "python3", "unshare"]);
+    let from_git = |part| {
+        examples.run(format!("packages/examples/git-{part}"), format!("packaging/examples git {part}"))
+    };
     vec![
-        Piece::template().run("packages/crates", crates),
+        Piece::template()
+            .run("packages/installer", "packaging/installer/test")
+            .programs(&["python3", "curl", "wget"]),
+        built
+            .run("packages/examples/files", "packaging/examples dist zabra corral python")
+            .prepare("packaging/build python"),
+        from_git("zabra"),
+        from_git("corral"),
+        from_git("client"),
+        from_git("python"),
+        compile("packages/crates", &crates),
         built.run("packages/reproduce", format!("packaging/reproduce {arguments}")).needs(
             Prerequisite::Probe {
                 command: format!("git diff --quiet HEAD -- . :!{}", record::PATH),

@@ -1,0 +1,94 @@
+# Builds and publishes a release when its tag is pushed. CONTRIBUTING.md has the steps.
+name: Release
+
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  build:
+    strategy:
+      matrix:
+        include:
+          # All package types.
+          - runner: ubuntu-24.04
+            files: dist/*
+            examples: zabra corral python
+          # Corral runs only on x86-64. The files without an architecture come from the other job.
+          - runner: ubuntu-24.04-arm
+            kinds: tarball debian image python installer
+            examples: zabra python
+            files: |
+              dist/*aarch64*
+              dist/*arm64*
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 180
+    container:
+      # Debian 12 determines the oldest glibc that the packages need.
+      image: rust:1.95-bookworm
+      # The examples run in namespaces.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0
+          persist-credentials: false
+      - name: Set up the build
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get update -qq
+          DEBIAN_FRONTEND=noninteractive apt-get install -y -qq iproute2 libgssapi-krb5-2 python3-venv
+      - name: Check that the tag names the released version
+        run: |
+          grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+          grep -Fx "## ${GITHUB_REF_NAME#v}" CHANGELOG.md
+      - name: Build the packages
+        env:
+          RELEASE_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
+        run: IMAGE_REPOSITORY=ghcr.io/${GITHUB_REPOSITORY,,} packaging/build ${{ matrix.kinds }}
+      - name: Install the packages and run their examples
+        run: packaging/examples dist ${{ matrix.examples }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.runner }}
+          path: ${{ matrix.files }}
+          if-no-files-found: error
+
+  publish:
+    needs: build
+    runs-on: ubuntu-24.04
+    permissions:
+      attestations: write
+      contents: write
+      id-token: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - uses: actions/download-artifact@v5
+        with:
+          path: dist
+          merge-multiple: true
+      - run: packaging/checksums
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-path: dist/*
+      - name: Push the images and the chart
+        run: |
+          buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
+          helm registry login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
+          packaging/publish "${GITHUB_REF_NAME#v}" "ghcr.io/${GITHUB_REPOSITORY,,}"
+      - name: Publish the files
+        run: |
+          notes="Read the upgrade steps in the [changelog]($GITHUB_SERVER_URL/$GITHUB_REPOSITORY/blob/$GITHUB_REF_NAME/CHANGELOG.md)."
+          gh release create "$GITHUB_REF_NAME" --verify-tag --title "${GITHUB_REF_NAME#v}" --notes "$notes" dist/*
