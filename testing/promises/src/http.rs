@@ -19,7 +19,7 @@ pub(crate) struct Client {
 #[derive(PartialEq, Eq)]
 pub(crate) struct Response {
     pub(crate) status: u16,
-    body: String,
+    pub(crate) body: String,
 }
 
 impl Client {

@@ -13,7 +13,7 @@ fn unrecorded(surface: &str) -> &'static [&'static str] {
     match surface {
         "rust" => &[],
         "piped-zabra" => &["6a37474", "e200f0f"],
-        "piped-corral" => &["6a37474", "e200f0f", "2d030332"],
+        "metrics" | "piped-corral" => &["6a37474", "e200f0f", "2d030332"],
         _ => &["6a37474"],
     }
 }

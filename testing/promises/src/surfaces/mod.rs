@@ -8,6 +8,7 @@ mod config;
 mod container;
 mod exit_codes;
 mod json;
+mod metrics;
 mod piped;
 mod python;
 mod routes;
@@ -40,6 +41,8 @@ pub(crate) enum Surface {
     PipedCorral,
     /// Routes of the admin server, the console and Corral
     Http,
+    /// Names and types of Prometheus metrics
+    Metrics,
     /// CloudStack commands, parameters and response fields
     Cloudstack,
     /// Configuration keys
@@ -66,6 +69,7 @@ impl Surface {
             Self::PipedZabra => piped::observe_zabra(subject, recorded.is_none()),
             Self::PipedCorral => piped::observe_corral(subject, recorded.is_none()),
             Self::Http => routes::observe(subject),
+            Self::Metrics => metrics::observe(subject),
             Self::Cloudstack => cloudstack::observe(subject),
             Self::Config => config::observe(subject, recorded),
             Self::Container => container::observe(subject),
