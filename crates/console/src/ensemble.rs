@@ -13,7 +13,7 @@ use zabra_admin_api::peers::{Answer, Question, Report};
 use zabra_admin_api::problems::{problems, problems_of_server};
 use zabra_admin_api::{Election, Ensemble, Member, MemberState, Problem, Resolution, Role, Severity};
 use zabra_config::Endpoint;
-use zabra_probe::{NEEDS_TLS, ProbeResult, REFUSED, Release, SrvrFields};
+use zabra_probe::{NEEDS_TLS, ProbeResult, REFUSED, SrvrFields, release_warning};
 use zabra_server::inspect::{Inspector, KnownMember};
 
 use crate::fallback::{Probe, is_zookeeper};
@@ -135,9 +135,9 @@ async fn collect_status(
     Ensemble { server, problems, members, may_fail, role_changes, health, elections }
 }
 
-/// Returns a warning if a member runs a release of ZooKeeper that must not be restarted one server at a time.
+/// Returns a warning if a member runs a release with a known fault that endangers the ensemble.
 fn release_problem(member: &Member) -> Option<Problem> {
-    let (what, advice) = Release::of(member.version.as_deref()?)?.warning()?;
+    let (what, advice) = release_warning(member.version.as_deref()?)?;
     let what = format!("Server {} {what}", member.id);
     Some(Problem { severity: Severity::Warning, what, advice: advice.to_owned() })
 }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use zabra_client::{ConnectString, Dial, Host, Stream};
 
-pub use self::release::Release;
+pub use self::release::{Release, release_warning};
 
 /// The timeout for connecting to a server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);

@@ -1,4 +1,4 @@
-//! The releases of Apache ZooKeeper, and which of them can share an ensemble with Zabra.
+//! The releases of Apache ZooKeeper that can share an ensemble with Zabra, and the releases that can lose data.
 
 use std::fmt;
 
@@ -26,15 +26,24 @@ impl Release {
             None
         }
     }
+}
 
-    /// Returns a warning about a member that runs this release, and the advice that goes with it.
-    pub fn warning(self) -> Option<(String, &'static str)> {
-        let what = format!("runs ZooKeeper {self}, and {}.", self.stop_reason()?);
-        Some((
-            what,
-            "To replace or upgrade this release, stop all members before you start any of them again.",
-        ))
+/// Returns a warning about a member that reports `version` in its `srvr` response, and the advice that goes with it.
+pub fn release_warning(version: &str) -> Option<(String, &'static str)> {
+    // Releases 0.1.0 to 0.1.3 all report this version, and share the fault.
+    if version.split(',').next()?.ends_with("-zabra-0.1.0") {
+        return Some((
+            "runs Zabra 0.1.3 or earlier, which can lose acknowledged writes if a voter starts with an empty or old \
+             dataDir."
+                .to_owned(),
+            "Upgrade all members, one at a time, before you replace a disk or bring back an old server.",
+        ));
     }
+    let release = Release::of(version)?;
+    Some((
+        format!("runs ZooKeeper {release}, and {}.", release.stop_reason()?),
+        "To replace or upgrade this release, stop all members before you start any of them again.",
+    ))
 }
 
 impl fmt::Display for Release {
@@ -64,6 +73,16 @@ mod tests {
             ("", None),
         ] {
             assert_eq!(Release::of(version), release, "{version}");
+        }
+    }
+
+    #[test]
+    fn only_zabra_before_0_1_4_gets_a_warning() {
+        let warning =
+            |own: &str| release_warning(&format!("3.9.5-zabra-{own}, built on 2026-11-21 00:00 UTC"));
+        assert!(warning("0.1.0").unwrap().0.starts_with("runs Zabra 0.1.3 or earlier"));
+        for version in ["0.1.4", "0.1.10", "10.1.0", env!("CARGO_PKG_VERSION")] {
+            assert_eq!(warning(version), None, "{version}");
         }
     }
 

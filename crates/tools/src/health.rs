@@ -17,7 +17,7 @@ pub(crate) async fn query(dial: &dyn Dial, server: &str, answer: &ProbeResult) -
     }
 }
 
-/// Shortens a server's version string to its product and release, such as `Zabra 0.1.0` or `ZooKeeper 3.9.5`.
+/// Shortens a server's version string to its product and release, such as `Zabra 0.1.4` or `ZooKeeper 3.9.5`.
 pub(crate) fn product(version: &str) -> String {
     let version = version.split(',').next().unwrap_or_default();
     match version.split_once("-zabra-") {

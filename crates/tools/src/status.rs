@@ -14,7 +14,7 @@ use zabra_cli::stdio::{print, print_stderr};
 use zabra_cli::table::aligned;
 use zabra_cli::target::Target;
 use zabra_client::Dial;
-use zabra_probe::{self as probe, ProbeResult, Release};
+use zabra_probe::{self as probe, ProbeResult};
 use zabra_types::{Members, PeerAddress, ServerId};
 
 use crate::ensemble::read_members;
@@ -291,10 +291,10 @@ fn table(servers: &[String], answers: &[ProbeResult], is_terminal: bool) -> Stri
     aligned(&rows)
 }
 
-/// Returns a warning if a member runs a release of ZooKeeper that must not be restarted one server at a time.
+/// Returns a warning if a member runs a release with a known fault that endangers the ensemble.
 fn release_problem(answer: &ProbeResult) -> Option<String> {
     let facts = answer.srvr_fields().filter(|_| answer.is_member())?;
-    let (what, advice) = Release::of(&facts.version)?.warning()?;
+    let (what, advice) = probe::release_warning(&facts.version)?;
     Some(format!("This server {what} {advice}"))
 }
 

@@ -630,6 +630,30 @@ fn resource_that_is_set_aside_is_named_and_does_not_count_as_a_stall() {
 }
 
 #[test]
+fn host_with_an_outdated_release_is_reported_until_it_is_upgraded() {
+    use corral_model::Member;
+    let mut watched = Watched::with_vms(2, 0, 0);
+    let [first, second] = [0, 1].map(|number| watched.host(number));
+    let write = |watched: &mut Watched, host, has_hardware_profiles| {
+        let member = Member { name: "member".into(), has_hardware_profiles, ..Member::default() };
+        let record = Transaction::default().overwrite(Member::path(ZONE, host), &member);
+        watched.commit(&record);
+    };
+    let connect = |watched: &mut Watched, host| {
+        let record = Transaction::default().create(Member::path(ZONE, host), &Member::default());
+        watched.commit(&record.create(path::member_alive(ZONE, host), &7));
+    };
+    connect(&mut watched, first);
+    write(&mut watched, first, true);
+    assert!(watched.summary("release-outdated").unwrap().contains("1 host (h1)"), "no record");
+    connect(&mut watched, second);
+    write(&mut watched, second, false);
+    assert!(watched.summary("release-outdated").unwrap().contains("1 host (member)"));
+    write(&mut watched, second, true);
+    assert_eq!(watched.summary("release-outdated"), None);
+}
+
+#[test]
 fn earlier_release_raises_an_alert_once_a_vm_has_a_hardware_profile() {
     let mut watched = Watched::with_vms(1, 1, 100);
     assert_eq!(watched.summary("hardware-profile-unsupported"), None);

@@ -45,6 +45,7 @@ pub(super) const NO_ROOM_FOR_RESTART: Kind = kind("no-room-for-restart", 30, Cri
 pub(super) const NO_FAILOVER_CAPACITY: Kind = kind("no-failover-capacity", 0, Warning, 60, 60);
 pub(super) const MEMORY_RESERVE_LOW: Kind = kind("memory-reserve-low", 0, Warning, 60, 5);
 pub(super) const STATE_WENT_BACK: Kind = kind("state-went-back", 14, Warning, 0, 0);
+pub(super) const RELEASE_OUTDATED: Kind = kind("release-outdated", 14, Warning, 60, 30);
 pub(super) const STRAY_GUEST: Kind = kind("stray-guest", 7, Warning, 30, 30);
 pub(super) const SOFTWARE_EMULATION: Kind = kind("software-emulation", 7, Warning, 30, 30);
 pub(super) const NESTED_VIRTUALIZATION: Kind = kind("nested-virtualization", 8, Warning, 30, 30);
@@ -100,6 +101,7 @@ pub const KINDS: &[&Kind] = &[
     &NO_FAILOVER_CAPACITY,
     &MEMORY_RESERVE_LOW,
     &STATE_WENT_BACK,
+    &RELEASE_OUTDATED,
     &STRAY_GUEST,
     &SOFTWARE_EMULATION,
     &NESTED_VIRTUALIZATION,

@@ -42,6 +42,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     hosts::emulation,
     hosts::spare_capacity,
     hosts::memory_reserve,
+    hosts::outdated_releases,
     power::problems,
     storage::storage_hosts,
     storage::broken_paths,
