@@ -71,12 +71,6 @@ impl ApiError {
         Self::new(401, "unable to verify user credentials and/or request signature")
     }
 
-    /// Returns the error for a login request that does not use POST. Such requests are rejected because they
-    /// put the password in the URL.
-    pub(crate) fn only_by_post() -> Self {
-        Self::new(405, "the login command must be sent as an HTTP POST request")
-    }
-
     /// The command does not exist, or the caller's role does not allow it.
     pub(crate) fn unknown_command(name: &str) -> Self {
         Self::new(432, format!("The given command '{name}' does not exist or is not available for you"))

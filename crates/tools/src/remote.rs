@@ -339,9 +339,7 @@ fn refusal(status: StatusCode, answer: &Value) -> String {
     match (status, text) {
         // Only the client port reports the admin port. Its advice about headers is meant for users of curl.
         (StatusCode::UNAUTHORIZED, _) if answer.get("admin_port").is_some() => {
-            "this command needs the super user. Set ZABRA_AUTH=digest:super:PASSWORD, or pass the super user's certificate \
-             with --client-configuration. A local ensemble has the value for ZABRA_AUTH in its file zabra-auth"
-                .to_owned()
+            format!("on the client port, this command needs the super user. {LOGIN_ADVICE}")
         }
         (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
             format!("{}. {LOGIN_ADVICE}", text.unwrap_or("access is denied"))

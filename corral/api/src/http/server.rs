@@ -162,7 +162,11 @@ async fn answer(
     let began = Instant::now();
     let response = match command.as_str() {
         // URLs end up in logs, so a password must not be sent in one.
-        "login" if method != Method::POST => respond(form, &command, Err(ApiError::only_by_post())),
+        "login" if method != Method::POST => respond(
+            form,
+            &command,
+            Err(ApiError::new(405, "the login command must be sent as an HTTP POST request")),
+        ),
         "login" => match api.log_in(&parameters, source).await {
             Ok((session, answer)) => {
                 let mut response = respond(form, &command, Ok(answer));

@@ -17,12 +17,11 @@ const MONITORS_MAX: usize = 9;
 /// The maximum length of a Ceph user or pool name.
 const NAME_MAX: usize = 100;
 
-const FORMAT: &str = "url=rbd://USER:KEY@MONITOR[,MONITOR...][:PORT]/POOL";
-
-/// Parses a URL of the form [`FORMAT`].
+/// Parses `rbd://USER:KEY@MONITOR[,MONITOR...][:PORT]/POOL`.
 pub(crate) fn parse(url: &str) -> Result<CephAccess, ApiError> {
     parse_parts(url).map_err(|problem| {
-        invalid!("url", "is not valid: {problem}. Give the pool's address and key").with_hint(FORMAT)
+        invalid!("url", "is not valid: {problem}. Give the pool's address and key")
+            .with_hint("url=rbd://USER:KEY@MONITOR[,MONITOR...][:PORT]/POOL")
     })
 }
 

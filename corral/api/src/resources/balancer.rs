@@ -172,10 +172,7 @@ pub(super) fn check_supported(balancer: &Balancer) -> Result<(), ApiError> {
         return Err(ApiError::parameter("a UDP load balancer cannot have a health check policy"));
     }
     if balancer.protocol == BalancerProtocol::Udp && balancer.algorithm == Algorithm::LeastConnections {
-        return Err(ApiError::parameter(
-            "a UDP load balancer needs the algorithm roundrobin or source; choose one",
-        )
-        .with_hint("algorithm"));
+        return Err(ApiError::parameter("a UDP load balancer needs the algorithm roundrobin or source"));
     }
     Ok(())
 }
@@ -247,10 +244,9 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (address, parameters) = (Address::requested(request, "publicipid")?, request.parameters);
     if parameters.is_set("account") && request.owner_or(address.spec.account)? != address.spec.account {
         return Err(ApiError::denied(format_args!(
-            "the address {} belongs to another account; list the addresses of the load balancer's account",
+            "the address {} belongs to another account; use an address of the load balancer's account",
             address.ip
-        ))
-        .with_hint("listPublicIpAddresses"));
+        )));
     }
     let mut action = Balancer {
         name: parameters.required("name")?.into(),

@@ -135,8 +135,9 @@ fn upload(request: &Request<'_>) -> Result<Change, ApiError> {
     let (parameters, account, (zone, _)) = (request.parameters, request.owner()?, request.zone()?);
     let name = parameters.required("name")?;
     if name.contains("-----BEGIN") {
-        return Err(ApiError::parameter("the name holds PEM text; pass certificates and keys")
-            .with_hint("certificate,privatekey"));
+        return Err(ApiError::parameter(
+            "the name holds PEM text; pass the certificate and the key separately",
+        ));
     }
     let ServerIdentity { leaf, leaf_der, chain, key, summary } = identity(parameters, None)?;
     if leaf.len() + chain.len() > STORED_MAX {

@@ -153,9 +153,8 @@ fn first_admin(request: &Request<'_>) -> Result<(ProjectMember, DomainId), ApiEr
     }
     if domain.is_some_and(|domain| domain != record.domain) {
         return Err(ApiError::parameter(
-            "a project is in the domain of its administrator; pass an account of the domain that you chose",
-        )
-        .with_hint("domainid"));
+            "a project is in the domain of its administrator; pass an account of the chosen domain",
+        ));
     }
     Ok((ProjectMember { account, user, role: ProjectRole::Admin }, record.domain))
 }

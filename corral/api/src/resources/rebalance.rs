@@ -116,10 +116,7 @@ fn execute(request: &Request<'_>) -> Result<Change, ApiError> {
 fn requested_steps(request: &Request<'_>, cluster: ClusterId) -> Result<Vec<RebalanceStep>, ApiError> {
     let (world, rows, mut seen) = (request.world, request.parameters.rows("migrateto")?, BTreeSet::new());
     if !(1..=STEPS_MAX).contains(&rows.len()) {
-        return Err(ApiError::parameter(format_args!(
-            "a plan must have 1 to {STEPS_MAX} migrations; generate one"
-        ))
-        .with_hint("generateClusterDrsPlan"));
+        return Err(ApiError::parameter(format_args!("a plan must have 1 to {STEPS_MAX} migrations")));
     }
     let steps = rows.iter().map(|row| {
         // The Go SDK sends each row as a key and a value.

@@ -526,10 +526,9 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     let mut machines = request.world.vms.values().filter_map(|entry| entry.spec.as_ref());
     if !request.parameters.flag("forced", true) && machines.any(|vm| vm.template == id) {
         return Err(ApiError::parameter(format_args!(
-            "template {} is in use by VMs; expunge those VMs first, or delete it anyway",
+            "template {} is in use by VMs; expunge those VMs first, or pass forced=true in the API",
             known.name
-        ))
-        .with_hint("forced=true"));
+        )));
     }
     let kept = Tombstone::of_template(known, now_ms());
     let transaction = tombstone::for_template(request.world, id, &kept)

@@ -139,7 +139,7 @@ fn certificate_is_assigned_replaced_and_deleted_and_its_key_is_never_shown_or_st
     admin.refused(
         &format!("assignCertToLoadBalancer lbruleid={datagrams} certid={second}"),
         431,
-        "protocol=ssl",
+        "needs plain TCP",
     );
     admin.send(&replacement);
     admin.send(&format!("deleteLoadBalancerRule id={rule}"));

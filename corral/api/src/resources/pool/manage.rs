@@ -265,11 +265,13 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
     if !request.parameters.flag("forced", false) && !StorageUsage::of(world).is_unused(location) {
         return Err(ApiError::internal(format_args!(
             "Corral is still creating or deleting disks in the storage pool {name}; try again later. If the pool is \
-             permanently gone, remove it" )).with_hint("forced=true").busy());
+             permanently gone, remove it"
+        )).with_hint("forced=true").busy());
     }
     if entry.alive {
         return Err(ApiError::internal(format_args!(
-            "Corral is still running on the storage host {name}; stop it there, or restart it without the storage role" )).busy());
+            "Corral is still running on the storage host {name}; stop it there, or restart it without the storage role"
+        )).busy());
     }
     let mut transaction = Transaction::default();
     if let Some(plan) = &entry.plan {

@@ -56,13 +56,12 @@ pub(crate) fn run(client: &Client, name: &str) -> Result<(), Failure> {
             Err(failure) => {
                 let problem = failure.to_string();
                 let is_waiting = follower.cursor.is_some() || follower.problem.is_some();
-                if !is_waiting && !has_never_run(&problem) {
+                let has_run = !has_never_run(&problem);
+                if !is_waiting && has_run {
                     return Err(failure);
                 }
                 match client.first::<VirtualMachine>(&[("id", &machine.id)]) {
-                    Ok(Some(vm)) if vm.corralsimulated == Some(true) && !has_never_run(&problem) => {
-                        return Err(failure);
-                    }
+                    Ok(Some(vm)) if has_run && vm.corralsimulated == Some(true) => return Err(failure),
                     Ok(Some(_)) | Err(Failure::Unreachable { .. }) => {}
                     Ok(None) => {
                         print_notice(format_args!("{name} has been deleted"));

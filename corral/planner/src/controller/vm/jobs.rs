@@ -351,13 +351,10 @@ impl VmPlanner<'_, '_> {
     fn begin_migration_job(&mut self, job: &VmJob<'_>, vm: DeployedVm<'_>, only: Option<HostId>) {
         if vm.allocation.is_tied_to_host() {
             let text = "the VM has a disk that is local to its host; move the volume to a storage pool, or migrate the VM and its disks";
-            let hint = Some("migrateVirtualMachineWithVolume".into());
-            let unchanged = self.check_allocation(vm);
-            return job.finish(
-                self.round,
-                unchanged,
-                Some(Failure { kind: FailureKind::Refused, text: text.into(), hint }),
-            );
+            let (hint, unchanged) =
+                (Some("migrateVirtualMachineWithVolume".into()), self.check_allocation(vm));
+            let failure = Failure { kind: FailureKind::Refused, text: text.into(), hint };
+            return job.finish(self.round, unchanged, Some(failure));
         }
         if only == vm.allocation.host {
             return self.fail(job, vm, FailureKind::Refused, "the VM already runs on that host".into());

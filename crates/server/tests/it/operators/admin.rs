@@ -247,7 +247,7 @@ fn protected_admin_commands_require_all_permissions_on_the_root_znode() {
     succeed(&mut client, &RawRequest::set_acl("/", Some(&acl), -1));
     assert_eq!(ask("digest a:b").0, 200);
     let (status, error) = ask("digest a:c");
-    assert!(status == 403 && error.contains("Not authorized: the identity"), "{error}");
+    assert!(status == 403 && error.contains("Not authorized: the caller"), "{error}");
     assert_eq!(ask("ip").0, 403);
     let each = [Perms::READ, Perms::WRITE, Perms::CREATE, Perms::DELETE, Perms::ADMIN];
     for lacking in each {
