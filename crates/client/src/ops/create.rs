@@ -41,6 +41,7 @@ struct CreateParams {
     protection: Option<Uuid>,
     parents: Option<CreateMode>,
     idempotent: bool,
+    needs_stat: bool,
 }
 
 impl Client {
@@ -74,6 +75,7 @@ impl Client {
             protection: None,
             parents: None,
             idempotent: false,
+            needs_stat: true,
         })
     }
 }
@@ -156,6 +158,13 @@ impl Create {
         self.0.idempotent = true;
         self
     }
+
+    /// Sends `create` instead of `create2`, as `zkCli.sh` does. [`Created::stat`] is then meaningless.
+    #[doc(hidden)]
+    pub const fn without_stat(mut self) -> Self {
+        self.0.needs_stat = false;
+        self
+    }
 }
 
 impl Operation for Create {
@@ -219,14 +228,14 @@ impl CreateParams {
             None => view.acl_entries(),
         };
         let request = Request::Create(zabra_proto::Create {
-            kind: kind_of(mode),
+            kind: kind_of(mode, self.needs_stat),
             path: Some(full),
             data: self.data.as_deref(),
             acl: Some(acl),
             flags: mode.flags(),
             ttl_ms,
         });
-        Ok(self.client.call(&path, &request, created))
+        Ok(self.client.call(&path, &request, if self.needs_stat { created } else { created_path }))
     }
 
     /// Retries a create that failed because a parent node is missing, after creating the parents. Applies
@@ -264,17 +273,23 @@ impl CreateParams {
     }
 }
 
-/// Returns the variant of the create request (`create2`, `createContainer` or `createTTL`) to send for
-/// `mode`. All three return a `Stat`.
-pub(crate) const fn kind_of(mode: CreateMode) -> CreateKind {
+/// Returns the variant of the create request to send for `mode`. Only plain `create` returns no `Stat`. It is
+/// preferred, because ZooKeeper 3.4 supports no other variant, in a request or in its transaction log.
+pub(crate) const fn kind_of(mode: CreateMode, needs_stat: bool) -> CreateKind {
     match mode {
         CreateMode::Container => CreateKind::Container,
         CreateMode::PersistentWithTtl | CreateMode::PersistentSequentialWithTtl => CreateKind::Ttl,
-        _ => CreateKind::Create2,
+        _ if needs_stat => CreateKind::Create2,
+        _ => CreateKind::Create,
     }
 }
 
 fn created(reply: &Reply, context: &mut RequestContext) -> Result<Created, Error> {
     let made = context.read(reply, zabra_proto::Created::decode)?;
     Ok(Created { path: context.view.strip(&made.path).to_owned(), stat: made.stat })
+}
+
+fn created_path(reply: &Reply, context: &mut RequestContext) -> Result<Created, Error> {
+    let path = context.read(reply, |reader| reader.required_text("path"))?;
+    Ok(Created { path: context.view.strip(&path).to_owned(), stat: Stat::default() })
 }

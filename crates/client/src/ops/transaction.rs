@@ -223,7 +223,7 @@ impl TransactionOp {
                 } else {
                     view.full(&self.path)?
                 };
-                let kind: CreateKind = kind_of(mode);
+                let kind: CreateKind = kind_of(mode, true);
                 let acl = Some(acl.iter().map(AclEntry::of).collect());
                 MultiOp::Create(zabra_proto::Create {
                     kind,

@@ -115,7 +115,7 @@ impl Operation for EnsureNode {
             Err(error) => return Pending::failed(error),
         };
         let request = Request::Create(zabra_proto::Create {
-            kind: kind_of(self.mode),
+            kind: kind_of(self.mode, false),
             path: Some(full),
             data: Some(&[]),
             acl: Some(self.client.view.acl_entries()),

@@ -93,7 +93,7 @@ fn create<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
         }
         let client = shell.client()?;
         let parents = call.has("p") || call.has("parents");
-        let mut request = client.create(path, data.unwrap_or_default()).mode(mode).acl(acl);
+        let mut request = client.create(path, data.unwrap_or_default()).mode(mode).acl(acl).without_stat();
         if parents {
             request = request.parents();
         }

@@ -236,11 +236,11 @@ async fn store(
         limits.set(none, -1);
     }
     limits.set(key, value);
-    client.create(&limits_path, limits.to_string()).await.map_err(failed(&limits_path))?;
+    client.create(&limits_path, limits.to_string()).without_stat().await.map_err(failed(&limits_path))?;
     let mut nothing = StatsTrack::default();
     nothing.set(COUNT, 0);
     nothing.set(BYTES, 0);
-    client.create(&stats_path, nothing.to_string()).await.map_err(failed(&stats_path))?;
+    client.create(&stats_path, nothing.to_string()).without_stat().await.map_err(failed(&stats_path))?;
     // The server computes the subtree's usage when the stats node is created, so read the node back.
     let (data, _) = client.get(&stats_path).await.map_err(failed(&stats_path))?;
     Ok((limits, StatsTrack::parse(&data)?))
@@ -253,7 +253,7 @@ async fn create_missing(client: &Client, path: &str) -> Result<(), Fault> {
     for node in ends.map(|at| &path[..at]) {
         let failed = |error| fault_of(&error, Some(node));
         if client.exists(node).await.map_err(failed)?.is_none() {
-            match client.create(node, "").null().await {
+            match client.create(node, "").null().without_stat().await {
                 Err(error) if !error.is_node_exists() => return Err(failed(error)),
                 _ => {}
             }
