@@ -48,6 +48,7 @@ def install_debian(host: Host) -> None:
         )
     write(host, "/etc/zookeeper/conf/zoo.cfg", f"{SETTINGS}\ndataDir=/var/lib/zookeeper")
     write(host, "/etc/zookeeper/conf/myid", str(host.number))
+    host.run("chmod 600 /etc/default/zookeeper" if host.number == 3 else "touch /etc/zookeeper/conf/java.env")
     file = "/etc/default/zookeeper" if host.number == 3 else "/etc/zookeeper/conf/environment"
     host.run(f"echo 'JAVA_OPTS=\"{DIGEST_FLAGS}\"' >>{file} && /etc/init.d/zookeeper start")
 

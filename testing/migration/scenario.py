@@ -15,7 +15,7 @@ from kazoo.client import KazooClient  # type: ignore[import-not-found]
 from kazoo.exceptions import KazooException  # type: ignore[import-not-found]
 
 from .hosts import Host
-from .installations import PASSWORD, Installation, install_tarball
+from .installations import PASSWORD, Installation, install_debian, install_tarball
 
 GUIDE = REPOSITORY / "docs/start/migrate.md"
 STEP = re.compile(r"^\d+\. (.*(?:\n {3}\S.*)*)\n\n((?: {5}.*\n?)+)", re.MULTILINE)
@@ -88,6 +88,9 @@ def check_findings(host: Host) -> None:
 def check_host(host: Host, installation: Installation, product: str) -> None:
     expect(f"Zabra on host {host.number}", "zabra" in srvr(host), product == "zabra")
     expect("the server's user", host.run(f"ps -o user:20= -C {product}").split(), [installation.user])
+    if installation.install is install_debian and product == "zabra":
+        mode = host.run("stat -c %a /etc/zookeeper/conf/java.env").strip()
+        expect(f"the mode of java.env on host {host.number}", mode, "640" if host.number == 3 else "644")
     anonymous = host.attempt("env -u ZABRA_AUTH -u CLIENT_JVMFLAGS zabra shell -s localhost:2181 create /anonymous")
     expect(f"an anonymous write on host {host.number}", anonymous.returncode == 0, False)
 
