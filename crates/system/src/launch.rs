@@ -19,9 +19,9 @@ pub struct Launch {
     pub environment: BTreeMap<String, OsString>,
     /// The current working directory.
     pub directory: PathBuf,
-    /// The effective user id.
+    /// The real user id, or the effective one if root has started the process.
     pub uid: u32,
-    /// The effective group id.
+    /// The group id, chosen in the same way.
     pub gid: u32,
     /// The supplementary group ids.
     pub groups: Vec<u32>,
@@ -43,8 +43,8 @@ impl Launch {
     pub fn of(pid: u32) -> io::Result<Self> {
         let file = |name: &str| format!("/proc/{pid}/{name}");
         let status = String::from_utf8_lossy(&fs::read(file("status"))?).into_owned();
-        let effective = |key| ids(&status, key).get(1).copied().ok_or(io::ErrorKind::InvalidData);
-        let uid = effective("Uid:")?;
+        let owner = |key| owner(&status, key).ok_or(io::ErrorKind::InvalidData);
+        let uid = owner("Uid:")?;
         let parent =
             ids(&status, "PPid:").first().and_then(|pid| fs::read(format!("/proc/{pid}/cmdline")).ok());
         let umask = status.lines().find_map(|line| line.strip_prefix("Umask:"));
@@ -56,7 +56,7 @@ impl Launch {
             environment: variables(&fs::read(file("environ"))?),
             directory: fs::read_link(file("cwd"))?,
             uid,
-            gid: effective("Gid:")?,
+            gid: owner("Gid:")?,
             groups: ids(&status, "Groups:"),
             user: fs::read_to_string("/etc/passwd").ok().and_then(|accounts| name_in(&accounts, uid)),
         })
@@ -88,6 +88,12 @@ fn variables(bytes: &[u8]) -> BTreeMap<String, OsString> {
     strings(bytes).filter_map(variable).collect()
 }
 
+/// Prefers the real id, because any user can give a set-user-ID program a server's command line.
+fn owner(status: &str, key: &str) -> Option<u32> {
+    let [real, effective, ..] = ids(status, key)[..] else { return None };
+    Some(if real == 0 { effective } else { real })
+}
+
 /// Returns the numbers in the line of `/proc/PID/status` that starts with `key`.
 fn ids(status: &str, key: &str) -> Vec<u32> {
     let line = status.lines().find_map(|line| line.strip_prefix(key)).unwrap_or_default();
@@ -113,5 +119,11 @@ mod tests {
     fn value_of_a_variable_may_contain_an_equals_sign() {
         let found = variables(b"A=-Db=c\0junk\0B=\0");
         assert_eq!(Vec::from_iter(found), [("A".into(), "-Db=c".into()), ("B".into(), OsString::new())]);
+    }
+
+    #[test]
+    fn process_belongs_to_root_only_if_both_ids_say_so() {
+        let owners = ["Uid: 7 0 0 0", "Uid: 0 7 0 7", "Uid: 0 0 0 0"].map(|line| owner(line, "Uid:"));
+        assert_eq!(owners, [Some(7), Some(7), Some(0)]);
     }
 }

@@ -8,6 +8,7 @@ mod prepare;
 pub mod shadow;
 mod stop;
 mod verify;
+mod wait;
 
 use clap::Subcommand;
 use zabra_cli::exit::Failure;
@@ -25,6 +26,8 @@ pub enum MigrateCommand {
     Prepare(prepare::PrepareArguments),
     /// Stop a ZooKeeper or Zabra server, and wait until it has ended
     Stop(stop::StopArguments),
+    /// Wait until all members are up
+    Wait(wait::WaitArguments),
     /// Compare the members' znodes while clients write, and name the next server to replace
     Verify(Box<verify::VerifyArguments>),
 }
@@ -36,6 +39,7 @@ pub fn run(command: &MigrateCommand, check_files: CheckFiles) -> Result<(), Fail
         MigrateCommand::Check(arguments) => check::run(arguments, check_files),
         MigrateCommand::Prepare(arguments) => prepare::run(arguments),
         MigrateCommand::Stop(arguments) => stop::run(arguments),
+        MigrateCommand::Wait(arguments) => wait::run(arguments),
         MigrateCommand::Verify(arguments) => verify::run(arguments),
     }
 }

@@ -27,7 +27,7 @@ use zabra_cli::signals::ShutdownSignals;
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_config::{Config, Flags};
 use zabra_server::{Server, chain, check_logins, secured_ports};
-use zabra_tools::migrate::installation::{self, Installation};
+use zabra_tools::migrate::installation::{self, Identity, Installation};
 use zabra_tools::migrate::shadow::ShadowArguments;
 
 use crate::krb5_conf;
@@ -49,10 +49,13 @@ pub(crate) fn run(arguments: &ShadowArguments) -> Result<(), Failure> {
     if arguments.watchdog {
         return watchdog::run(&parent);
     }
-    let (member, members) = find_ensemble(arguments)?;
+    let (member, members, owner) = find_ensemble(arguments)?;
     let mut config = observer::config(&member, observer::free_address().map_err(cannot_start)?)?;
-    secured_ports(&config).map_err(|error| Failure::new(Code::Invocation, chain(&error)))?;
-    check_logins(&config).map_err(|error| Failure::new(Code::Invocation, chain(&error)))?;
+    let loaded = owner.run(|| {
+        secured_ports(&config).map_err(|error| chain(&error))?;
+        check_logins(&config).map(drop).map_err(|error| chain(&error))
+    });
+    loaded.map_err(|text| Failure::new(Code::Invocation, text))?;
     let runtime = Builder::new_current_thread().enable_all().build().map_err(cannot_start)?;
     let facts = runtime.block_on(survey::gather(&member, &members, &parent))?;
     let plan = Plan::new(facts, &config, arguments);
@@ -85,17 +88,17 @@ fn scratch_parent(arguments: &ShadowArguments) -> Result<PathBuf, Failure> {
     })
 }
 
-/// Returns the configuration of a member, and the means to query all members.
-fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members), Failure> {
+/// Returns the configuration of a member, the means to query all members, and the owner of the member's files.
+fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members, Identity), Failure> {
     let selection = &arguments.selection;
     let mut connect = arguments.connect.clone();
     connect.client_configuration =
         connect.client_configuration.map(|file| std::path::absolute(&file).unwrap_or(file));
-    let (loaded, is_local) = match (Installation::find(selection), &selection.config, selection.pid) {
+    let (loaded, owner) = match (Installation::find(selection), &selection.config, selection.pid) {
         (Ok(installation), ..) => {
             krb5_conf::export_from_flags(&installation.flags)?;
             installation.enter()?;
-            (installation.load(), true)
+            (installation.load(), Some(installation.identity))
         }
         (Err(_), Some(file), None) => {
             let flags = Flags::from_env();
@@ -107,7 +110,7 @@ fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members), Failu
                     file.display()
                 ));
             }
-            (loaded, false)
+            (loaded, None)
         }
         (Err(failure), None, None) => {
             let text = format!("{}\nOn another host, give a copy of a member's zoo.cfg.", failure.text());
@@ -116,7 +119,8 @@ fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members), Failu
         (Err(failure), ..) => return Err(failure),
     };
     let mut config = loaded.map_err(|error| Failure::new(Code::Invocation, chain(&error)))?.config;
-    observer::replace_wildcards(&mut config, is_local)?;
+    observer::replace_wildcards(&mut config, owner.is_some())?;
+    let owner = owner.unwrap_or_default();
     let mut addresses = arguments.members.clone();
     for address in &addresses {
         zabra_cli::target::validate_connect_string(address, "--members")?;
@@ -127,8 +131,8 @@ fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members), Failu
     if addresses.is_empty() {
         addresses.extend(installation::members(&config).into_iter().filter_map(|member| member.client));
     }
-    let members = Members { dial: installation::dial(&config, &connect)?, addresses };
-    Ok((config, members))
+    let members = Members { dial: installation::dial(&config, &connect, &owner)?, addresses };
+    Ok((config, members, owner))
 }
 
 /// Runs the observer until there is a reason to leave, removes its data, and prints the result.

@@ -37,7 +37,7 @@ pub use request::{MultiBuilder, RawRequest, Text, WatchLists, open_acl, put_acl_
 pub use rng::Rng;
 pub use rounds::rounds;
 pub use server::{HarnessError, Program, ServerProcess, ServerSpec, profile, zabra_program};
-pub use snapshot::{SnapshotNode, write_snapshot};
+pub use snapshot::{SNAPSHOT_SESSION, SnapshotNode, write_snapshot};
 #[cfg(feature = "async")]
 pub use wait::eventually_async;
 pub use wait::{Outcome, eventually, try_eventually};

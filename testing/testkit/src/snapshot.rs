@@ -11,6 +11,9 @@ use zabra_types::{Acl, StatPersisted};
 const ZXID: i64 = 0x1_7fff_ffff;
 const ADLER_MODULUS: u64 = 65_521;
 
+/// The session in each snapshot, which can own ephemeral znodes. Its timeout is an hour.
+pub const SNAPSHOT_SESSION: i64 = 0x0100_0000_0000_0001;
+
 /// A znode for [`write_snapshot`].
 #[derive(Clone, Debug)]
 pub struct SnapshotNode {
@@ -70,7 +73,9 @@ pub fn write_snapshot(
     let mut out = b"ZKSN".to_vec();
     out.put_i32(2); // The format version.
     out.put_i64(-1); // The database id.
-    out.put_count(0); // The sessions.
+    out.put_count(1); // The sessions.
+    out.put_i64(SNAPSHOT_SESSION);
+    out.put_i32(3_600_000);
     out.put_count(acls.len());
     for (id, acl) in (1..).zip(acls) {
         out.put_i64(id);

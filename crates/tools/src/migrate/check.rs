@@ -100,20 +100,26 @@ fn gather(
     program: String,
     check_files: CheckFiles,
 ) -> Result<Facts, Failure> {
-    let Installation { process, launch, flags, .. } = installation;
+    let Installation { process, launch, identity, flags, .. } = installation;
     let peers = peers::survey(installation, &config, &arguments.members, connect)?;
     let applied = peers.iter().find(|peer| peer.member.is_local).and_then(facts::Peer::zxid);
-    let variable = |name: &str| launch.variable(name);
-    let unused = UnreadFlags::new(&config, flags, &variable).of_start_scripts(false);
+    let host = host(installation, &config, connect, program);
+    let unused = if matches!(host.launcher, Launcher::Debian { .. }) {
+        // Zabra's package reads the flags as root, from fixed paths.
+        UnreadFlags::new(&config, flags, &|_| None).of_start_scripts(false)
+    } else {
+        identity
+            .run(|| UnreadFlags::new(&config, flags, &|name| launch.variable(name)).of_start_scripts(false))
+    };
     let settings = flags.iter().filter(|flag| setting_of_flag(&flag.name).is_some());
     Ok(Facts {
         notices,
         flag_names: settings.map(|flag| flag.name.clone()).collect::<BTreeSet<_>>(),
         debian_flag_names: debian_flag_names(),
         unused_flags: unused.into_iter().filter(|flag| flag.name.is_some()).collect(),
-        files_error: check_files(&config).err(),
-        inaccessible: inaccessible(launch, &config),
-        data: data::scan(&config, applied),
+        files_error: identity.run(|| check_files(&config)).err(),
+        inaccessible: identity.run(|| inaccessible(launch, &config)),
+        data: identity.run(|| data::scan(&config, applied)),
         peers,
         opens_admin_port: config.admin.enabled
             && config.admin.listen.port != 0
@@ -121,7 +127,7 @@ fn gather(
         memory_available: zabra_system::process::memory().free,
         memory_limit: cgroup::memory_limit_of(&launch.cgroups),
         wants_offline: arguments.offline,
-        host: host(installation, &config, connect, program),
+        host,
         config,
     })
 }

@@ -14,7 +14,7 @@ use zabra_system::launch::Launch;
 use zabra_system::processes::ServerProcess;
 use zabra_types::{PeerRole, ServerId};
 
-use super::permissions::read_as;
+pub use super::permissions::Identity;
 use crate::top::client_addresses;
 
 /// The options that select one of several servers on a host.
@@ -35,6 +35,8 @@ pub struct Installation {
     pub process: ServerProcess,
     /// The process's command line, environment, working directory and user.
     pub launch: Launch,
+    /// The identity for opening the files that the process names.
+    pub identity: Identity,
     /// The `-D` flags that are in effect.
     pub flags: Flags,
     /// The arguments for [`Config::from_command_line`]. The path of a configuration file is absolute.
@@ -67,11 +69,15 @@ impl Installation {
                 "cannot inspect {process}: {error}; run this command as the server's user or as root"
             ))
         })?;
+        let identity = Identity::of(&launch).map_err(|error| {
+            invalid(format!("cannot act as the user of {process}: {error}; run this command as that user"))
+        })?;
         let variable = |name: &str| launch.environment.get(name).cloned();
         let flags = if process.is_zookeeper {
             let end = launch.words.len().saturating_sub(process.arguments.len());
             let options = launch.words[..end].iter().map(|word| word.to_string_lossy().into_owned());
-            let access = FlagFiles { directory: &launch.directory, read: &|file| read_as(&launch, file) };
+            let read = |file: &Path| identity.run(|| std::fs::read(file));
+            let access = FlagFiles { directory: &launch.directory, read: &read };
             Flags::of_java_process(options.collect(), variable, access)
         } else {
             Flags::from_variables(variable)
@@ -81,7 +87,7 @@ impl Installation {
             arguments => arguments.to_vec(),
         };
         let arguments = arguments.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-        Ok(Self { process, launch, flags, arguments })
+        Ok(Self { process, launch, identity, flags, arguments })
     }
 
     /// Like [`Self::find`], but fails for a Zabra server.
@@ -111,7 +117,7 @@ impl Installation {
 
     /// Loads the configuration with the server's flags. Call [`Self::enter`] first.
     pub fn load(&self) -> Result<Loaded, ConfigError> {
-        Config::from_command_line(&self.arguments, &self.flags)
+        self.identity.run(|| Config::from_command_line(&self.arguments, &self.flags))
     }
 }
 
@@ -170,8 +176,8 @@ pub fn members(config: &Config) -> Vec<Member> {
 }
 
 /// Returns a dialer for the addresses from [`members`]. If the server has no plaintext port and the user has not
-/// configured TLS, the dialer uses the server's own key store and trust store.
-pub fn dial(config: &Config, connect: &ConnectArguments) -> Result<Arc<dyn Dial>, Failure> {
+/// configured TLS, the dialer uses the server's own key store and trust store, which it opens as `owner`.
+pub fn dial(config: &Config, connect: &ConnectArguments, owner: &Identity) -> Result<Arc<dyn Dial>, Failure> {
     if config.listen.client.is_some()
         || config.listen.secure_client.is_none()
         || connect.tls_options()?.is_some()
@@ -181,7 +187,7 @@ pub fn dial(config: &Config, connect: &ConnectArguments) -> Result<Arc<dyn Dial>
     let mut options = config.client_tls.clone();
     // The certificate names the hosts that clients use, which need not be those of the `server.N` lines.
     options.hostname_verification = false;
-    Ok(Arc::new(Tls::new(options).map_err(|error| invalid(chain(&error)))?))
+    Ok(Arc::new(owner.run(|| Tls::new(options)).map_err(|error| invalid(chain(&error)))?))
 }
 
 /// The memory of a server without data, with its buffers and recent transactions.

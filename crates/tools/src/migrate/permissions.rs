@@ -3,9 +3,8 @@
 use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::process::CommandExt as _;
 use std::path::Path;
-use std::process::Command;
+use std::{panic, thread};
 
 use zabra_system::launch::Launch;
 
@@ -30,20 +29,44 @@ pub(super) fn allows(launch: &Launch, path: &Path, wanted: u32) -> bool {
         || rustix::fs::getxattr(path, "system.posix_acl_access", &mut [0_u8; 0][..]).is_ok()
 }
 
-/// Reads a file with the permissions of the user of `launch`. The server names its flag files, and receives their
-/// contents in its start scripts, so root must not open them on its behalf.
-pub(super) fn read_as(launch: &Launch, path: &Path) -> io::Result<Vec<u8>> {
-    if launch.uid == 0 || !rustix::process::geteuid().is_root() {
-        return fs::read(path);
+/// The identity with which a server's files are opened. Any user can start a process that looks like a server and
+/// names any file, so root must not open files on its behalf. The default is the caller's own identity.
+#[derive(Clone, Debug, Default)]
+pub struct Identity(Option<(u32, u32, Vec<u32>)>);
+
+impl Identity {
+    /// Returns the identity of `launch` if the caller is root. Fails if the caller cannot assume it.
+    pub(super) fn of(launch: &Launch) -> io::Result<Self> {
+        let is_other = launch.uid != 0 && rustix::process::geteuid().is_root();
+        let identity = Self(is_other.then(|| (launch.uid, launch.gid, launch.groups.clone())));
+        identity.try_run(|| ())?;
+        Ok(identity)
     }
-    // The child has no supplementary groups, so choose the one that matters.
-    let group = Some(fs::metadata(path)?.gid()).filter(|group| launch.groups.contains(group));
-    let output = Command::new("cat").arg(path).uid(launch.uid).gid(group.unwrap_or(launch.gid)).output()?;
-    if output.status.success() {
-        Ok(output.stdout)
-    } else {
-        Err(io::Error::other("the server's user cannot read it"))
+
+    /// Runs `action` with this identity's permissions.
+    pub fn run<T: Send>(&self, action: impl FnOnce() -> T + Send) -> T {
+        self.try_run(action).expect("the constructor has assumed the same identity")
     }
+
+    fn try_run<T: Send>(&self, action: impl FnOnce() -> T + Send) -> io::Result<T> {
+        let Some((uid, gid, groups)) = &self.0 else { return Ok(action()) };
+        let assumed = || assume(*uid, *gid, groups).map(|()| action());
+        thread::scope(|scope| scope.spawn(assumed).join()).unwrap_or_else(|panic| panic::resume_unwind(panic))
+    }
+}
+
+/// Changes the effective ids of this thread only. The real ids stay, so that the user cannot send it signals.
+#[cfg(target_os = "linux")]
+fn assume(uid: u32, gid: u32, groups: &[u32]) -> io::Result<()> {
+    use rustix::process::{Gid, Uid};
+    rustix::thread::set_thread_groups(&groups.iter().copied().map(Gid::from_raw).collect::<Vec<_>>())?;
+    rustix::thread::set_thread_res_gid(None, Gid::from_raw(gid), None)?;
+    Ok(rustix::thread::set_thread_res_uid(None, Uid::from_raw(uid), None)?)
+}
+
+#[cfg(not(target_os = "linux"))]
+fn assume(_: u32, _: u32, _: &[u32]) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]
@@ -56,10 +79,13 @@ mod tests {
     #[ignore = "needs root"]
     fn root_reads_only_files_that_the_servers_user_can_read() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let other = Launch { uid: 65534, gid: 65534, ..Launch::default() };
-        assert!(read_as(&other, file.path()).is_err());
-        fs::set_permissions(file.path(), fs::Permissions::from_mode(0o644)).unwrap();
-        assert!(read_as(&other, file.path()).is_ok());
+        fs::set_permissions(file.path(), fs::Permissions::from_mode(0o640)).unwrap();
+        let can_read = |groups| {
+            let other = Identity::of(&Launch { uid: 65534, gid: 65534, groups, ..Launch::default() });
+            other.unwrap().run(|| fs::read(file.path())).is_ok()
+        };
+        assert!(!can_read(vec![7]) && can_read(vec![7, 0]));
+        assert!(fs::read(file.path()).is_ok());
     }
 
     #[test]

@@ -58,16 +58,18 @@ pub(super) fn run(arguments: &PrepareArguments) -> Result<(), Failure> {
     if let Some(refusal) = config.refusals().first() {
         return Err(Failure::new(Code::Invocation, refusal.to_string()));
     }
-    let scripts = [
-        (
-            START_ZABRA,
-            [preamble(&installation, &config, "zabra"), zabra_start(&installation, &config, &program)],
-        ),
-        (
-            START_ZOOKEEPER,
-            [preamble(&installation, &config, "zookeeper"), zookeeper_start(&installation.launch)],
-        ),
-    ];
+    let scripts = installation.identity.run(|| {
+        [
+            (
+                START_ZABRA,
+                [preamble(&installation, &config, "zabra"), zabra_start(&installation, &config, &program)],
+            ),
+            (
+                START_ZOOKEEPER,
+                [preamble(&installation, &config, "zookeeper"), zookeeper_start(&installation.launch)],
+            ),
+        ]
+    });
     for (name, parts) in scripts {
         write_private(&dir, name, &parts.concat(), &installation.launch).map_err(failed)?;
         print_stderr(&format!("wrote {}", dir.join(name).display()));

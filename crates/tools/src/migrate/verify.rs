@@ -40,7 +40,8 @@ use crate::source::Source;
 #[command(after_help = "\
 Reads the data, ACL and Stat of every znode on every member, and changes no znode. Clients may keep writing.
 Exits with 0 if nothing differs and the next server can be replaced, or none is left. Exits with 1 if znodes differ, a member
-is down or lags, or the quorum would not survive. Exits with 5 instead of 0 if ACLs kept some znodes from being compared.")]
+is down, lags or reports problems, or the quorum would not survive. Exits with 5 instead of 0, and names no server, if ACLs
+kept some znodes from being compared.")]
 pub struct VerifyArguments {
     /// Client addresses as host:port, or the zoo.cfg of a running server; further members are found where possible
     /// [default: the server on this host]
@@ -55,6 +56,12 @@ pub struct VerifyArguments {
     /// Name the next Zabra server to replace with ZooKeeper
     #[arg(long, conflicts_with = "backup")]
     rollback: bool,
+    /// Succeed even if ACLs keep some znodes from being compared
+    #[arg(long)]
+    allow_unreadable: bool,
+    /// Name the next server even if another member reports problems, such as a nearly full disk
+    #[arg(long)]
+    ignore_problems: bool,
     /// Read at most this many znodes per second on each member
     #[arg(long, value_name = "ZNODES")]
     max_rate: Option<NonZeroU32>,
@@ -178,8 +185,17 @@ async fn verify(
     let serving = survey.members.iter().map(|member| Serving {
         id: member.id,
         mode: &member.status.mode,
+        is_zabra: Release::of(&member.status.version).is_none(),
         release: Release::of(&member.status.version),
+        has_problems: !member.problems.is_empty() && !arguments.ignore_problems,
     });
+    let serving = serving.chain(survey.hidden_leader.iter().map(|leader| Serving {
+        id: leader.id,
+        mode: "leader",
+        is_zabra: leader.is_zabra,
+        release: None,
+        has_problems: !leader.problems.is_empty() && !arguments.ignore_problems,
+    }));
     let facts = Facts {
         serving: &serving.collect::<Vec<_>>(),
         unreachable: &survey.unreachable,
@@ -188,18 +204,25 @@ async fn verify(
         has_differences: findings.different.count > 0,
         is_rollback: arguments.rollback,
     };
-    let verdict = backup.is_none().then(|| verdict::decide(&facts));
+    let mut verdict = backup.is_none().then(|| verdict::decide(&facts));
+    let has_failed = facts.has_differences || matches!(verdict, Some(Verdict::Blocked(_)));
+    let is_incomplete = findings.unreadable.count > 0 && !arguments.allow_unreadable;
+    if is_incomplete && matches!(verdict, Some(Verdict::Replace(_))) {
+        let text = "not all znodes were compared; to accept that, pass --allow-unreadable";
+        verdict = Some(Verdict::Blocked(vec![text.to_owned()]));
+    }
     let report = Report {
         survey,
         findings: is_comparable.then_some(&findings),
         backup: backup.map(Tree::last_zxid),
         verdict: verdict.as_ref(),
+        has_credentials: connector.credentials.is_some() || connector.configuration.logs_in(),
         is_rollback: arguments.rollback,
     };
     print(&if arguments.json { report.json().to_string() } else { report.text() })?;
-    if facts.has_differences || matches!(verdict, Some(Verdict::Blocked(_))) {
+    if has_failed {
         Err(Failure::new(Code::Unexpected, "the verification failed").mark_reported())
-    } else if findings.unreadable.count > 0 {
+    } else if is_incomplete {
         Err(Failure::new(Code::Incomplete, "not all znodes could be read").mark_reported())
     } else {
         Ok(())
@@ -215,7 +238,8 @@ fn check_servers(survey: &Survey, has_backup: bool) -> Result<(), Failure> {
         let reasons: Vec<_> =
             survey.unreachable.iter().map(|(address, why)| format!("{address}: {why}")).collect();
         let text = format!(
-            "no server accepts a session ({}); check the addresses and credentials",
+            "no server accepts a session ({}); check the addresses and credentials. For a TLS port, pass --secure, and \
+             the zookeeper.ssl.* settings of a client in --client-configuration or CLIENT_JVMFLAGS",
             reasons.join("; ")
         );
         return Err(Failure::new(Code::Unexpected, text));

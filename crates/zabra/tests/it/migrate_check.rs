@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 
@@ -38,7 +39,10 @@ struct StandIn(Child);
 
 impl StandIn {
     fn start(flags: &str, file: &Path) -> Self {
-        let mut command = Command::new("sh");
+        Self::start_with(&mut Command::new("sh"), flags, file)
+    }
+
+    fn start_with(command: &mut Command, flags: &str, file: &Path) -> Self {
         command.args(["-c", "echo; read line", "java"]).args(flags.split_whitespace());
         command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(file.file_name().unwrap());
         command.current_dir(file.parent().unwrap()).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -180,6 +184,39 @@ fn secrets_reach_only_the_private_start_scripts() {
     assert!(fs::read_to_string(&script).unwrap().contains(SECRET));
     let output = Command::new("sh").arg(script).arg("--check").output().unwrap();
     assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+#[ignore = "needs root"]
+fn root_shows_nothing_that_the_servers_user_cannot_read() {
+    let server = zabra_spec().with("extendedTypesEnabled", "true").start().unwrap();
+    create(&server, "/confidential", 0, &["-t", "3600000"]);
+    let dir = tempfile::tempdir().unwrap();
+    let chmod = |path: &Path, mode| fs::set_permissions(path, fs::Permissions::from_mode(mode)).unwrap();
+    chmod(dir.path(), 0o755);
+    chmod(&server.data_dir(), 0o700);
+    let (file, data) = (dir.path().join("zoo.cfg"), server.data_dir().display().to_string());
+    for (line, mode) in [("confidential=1", 0o600), ("extendedTypesEnabled=false", 0o644)] {
+        fs::write(&file, format!("dataDir={data}\nclientPort={}\n{line}\n", server.addr().port())).unwrap();
+        chmod(&file, mode);
+        let shown = |id| {
+            let process = StandIn::start_with(Command::new("sh").uid(id).gid(id), "", &file);
+            printed(&migrate("check", process.0.id(), &[]))
+        };
+        let (own, other) = (shown(0), shown(65534));
+        assert!(own.contains("confidential"), "{own}");
+        assert!(other.contains("denied") && !other.contains("confidential"), "{other}");
+    }
+}
+
+#[test]
+fn shell_writes_no_transaction_that_release_3_4_cannot_read() {
+    let server = zabra_spec().start().unwrap();
+    create(&server, "/a/b", 0, &["-p", "-s"]);
+    let quota = ["shell", "-s", &server.addr().to_string(), "setquota", "-n", "5"];
+    assert!(zabra(&quota, "/a".as_ref()).output().unwrap().status.success());
+    let log = printed(&zabra(&["data", "log"], &server.data_dir().join("version-2/log.1")).output().unwrap());
+    assert!(log.contains(" create /a/b0000000000,") && !log.contains("create2"), "{log}");
 }
 
 #[test]

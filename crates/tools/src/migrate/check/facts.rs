@@ -10,6 +10,7 @@ use zabra_types::Zxid;
 use super::data::DataSummary;
 use crate::migrate::installation::{Member, memory_needed};
 use crate::migrate::launcher::Launcher;
+use crate::migrate::wait::has_hidden_leader;
 
 pub(super) struct Facts {
     /// The configuration that Zabra gets from ZooKeeper's file and flags.
@@ -114,6 +115,12 @@ impl Peer {
 }
 
 impl Facts {
+    /// Returns whether `peer` is a leader with `leaderServes=no`.
+    pub(super) fn is_hidden_leader(&self, peer: &Peer) -> bool {
+        let answers: Option<Vec<_>> = self.peers.iter().map(|peer| peer.state.clone()).collect();
+        peer.mode().is_none() && answers.is_some_and(|answers| has_hidden_leader(&answers))
+    }
+
     /// Returns whether the other servers keep serving while any one is replaced.
     pub(super) fn survives_a_stop(&self) -> bool {
         let Mode::Ensemble(ensemble) = &self.config.mode else { return false };

@@ -212,7 +212,13 @@ impl Findings {
         };
         let is_serving =
             if peer.member.id.is_some() { state.is_member() } else { state.mode() == Some("standalone") };
-        if !is_serving {
+        if facts.is_hidden_leader(peer) {
+            let text = format!(
+                "The leader, {name}, serves no clients (leaderServes=no), so it does not report its release. Make sure \
+                 that it runs the same release as the other members."
+            );
+            self.note("member", text);
+        } else if !is_serving {
             let state = peer.condition();
             let text = format!(
                 "All servers must be serving, but {name} ({address}) is not: {state}. If the address is wrong, pass --members."

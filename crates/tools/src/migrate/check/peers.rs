@@ -47,7 +47,7 @@ pub(super) fn survey(
     let runtime =
         runtime.map_err(|error| Failure::new(Code::Unexpected, format!("cannot start: {error}")))?;
     let known: Vec<_> = peers.iter().filter_map(|peer| peer.member.client.clone()).collect();
-    let states = match dial(config, connect) {
+    let states = match dial(config, connect, &installation.identity) {
         Ok(dial) => runtime.block_on(query_srvr_all(&dial, &known)),
         Err(failure) if connect.dial().is_err() => return Err(failure),
         // The server's own key store cannot be loaded, which is reported as a blocker.

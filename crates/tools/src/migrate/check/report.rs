@@ -138,7 +138,7 @@ fn members(facts: &Facts) -> String {
             if peer.member.is_local { format!("{id} (this)") } else { id },
             peer.member.client.clone().unwrap_or_else(|| "unknown".to_owned()),
             version,
-            peer.condition(),
+            if facts.is_hidden_leader(peer) { "leader".to_owned() } else { peer.condition() },
         ]
         .map(|cell| one_field(&cell))
     };

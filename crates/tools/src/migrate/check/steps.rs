@@ -54,18 +54,19 @@ pub(super) fn plan(facts: &Facts) -> Plan {
     let is_standalone = facts.config.mode == Mode::Standalone;
     let (zabra, server) = (quote(&host.program), quote(&host.server));
     let mut peers: Vec<_> = facts.peers.iter().collect();
-    peers.sort_by_key(|peer| {
-        ["observer", "follower", "leader"].iter().position(|mode| peer.mode() == Some(*mode))
-    });
+    // The leader has no mode if it serves no clients.
+    peers.sort_by_key(|peer| (peer.mode() != Some("observer"), peer.mode() != Some("follower")));
     let order: Vec<_> = peers.iter().filter_map(|peer| Some(peer.member.id?.get())).collect();
     let addresses: Vec<_> = facts.peers.iter().filter_map(|peer| peer.member.client.clone()).collect();
     let clients = words([addresses.join(",")].iter().chain(&host.client_options));
-    let wait = format!("until {zabra} status {clients}; do sleep 2; done");
+    let wait = format!("{zabra} migrate wait {clients}");
     let verify = format!("{zabra} migrate verify {clients}");
     let backup = match &host.directory {
         Some(dir) => format!("(cd {} && {zabra} backup {BACKUP} --from {server})", quote(dir)),
         None => format!("{zabra} backup {BACKUP} --from {server}"),
     };
+    // A repeated step must not replace the state from before the migration.
+    let backup = format!("if [ -e {BACKUP} ]; then echo keeping the earlier {BACKUP}; else {backup}; fi");
     let step = |scope, text: &str, commands| Step { scope, text: text.to_owned(), commands };
 
     let mut forward = Vec::from_iter(preparation(host));
@@ -75,7 +76,7 @@ pub(super) fn plan(facts: &Facts) -> Plan {
         to_zabra.stop.insert(0, host.script(START_ZABRA, "--check"));
     }
     if is_live && !is_standalone && !to_zabra.stop.is_empty() {
-        to_zabra.stop.insert(0, format!("{zabra} status {clients}"));
+        to_zabra.stop.insert(0, format!("{wait} --timeout 0"));
     }
     if facts.has_room_for_a_copy() {
         forward.push(step(Scope::One, "Take a backup.", vec![backup]));
@@ -144,7 +145,7 @@ fn login_hint(facts: &Facts) -> String {
     } else if access.enforced.is_some() {
         " To log in, first export ZABRA_AUTH=digest:USER:PASSWORD."
     } else {
-        " If ACLs hide znodes, the exit code is 5; then export ZABRA_AUTH=digest:USER:PASSWORD, for a user who may read them all."
+        " If ACLs hide znodes, the exit code is 5; then export ZABRA_AUTH=digest:USER:PASSWORD, for a user who may read them all, or add --allow-unreadable."
     }
     .to_owned();
     if facts.host.client_options == ["--secure"] {
@@ -316,11 +317,11 @@ mod tests {
         let plan = plan(&Facts::example(""));
         assert_eq!((plan.is_live, &*plan.order), (true, &[1, 3, 2][..]));
         let expected = [
-            "zabra status 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7",
+            "zabra migrate wait 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7 --timeout 0",
             "runuser -u zk -- sh /c/zoo.cfg.zabra/start-zabra --check",
             "zabra migrate stop /c/zoo.cfg",
             "runuser -u zk -- sh /c/zoo.cfg.zabra/start-zabra --daemon",
-            "until zabra status 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7; do sleep 2; done",
+            "zabra migrate wait 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7",
             "zabra migrate verify 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7",
         ];
         assert_eq!(plan.forward.last().unwrap().commands, expected);
@@ -347,6 +348,17 @@ mod tests {
         let commands = commands(&plan.forward);
         let at = |word: &str| commands.iter().position(|command| command.contains(word));
         assert!(at("shadow").is_none() && at("migrate stop") < at("backup"), "{commands:?}");
+    }
+
+    #[test]
+    fn repeated_step_keeps_the_first_backup() {
+        let (plan, home) = (plan(&Facts::example("")), tempfile::tempdir().unwrap());
+        let backup = commands(&plan.forward).into_iter().find(|command| command.contains("backup")).unwrap();
+        let script = format!("zabra() {{ echo $run >$2; }}; for run in 1 2; do {backup}; done");
+        assert!(
+            Command::new("sh").args(["-c", &script]).env("HOME", home.path()).status().unwrap().success()
+        );
+        assert_eq!(std::fs::read(home.path().join("before-zabra.backup")).unwrap(), b"1\n");
     }
 
     #[test]

@@ -6,11 +6,12 @@ use zabra_cli::client_configuration::ClientConfiguration;
 use zabra_cli::credentials::Credentials;
 use zabra_cli::exit::{Code, Failure};
 use zabra_client::Client;
-use zabra_probe::{self as probe, Release, SrvrFields};
+use zabra_probe::{self as probe, ProbeResult, Release, SrvrFields};
 use zabra_tree::CONFIG_PATH;
 use zabra_types::{Members, ServerId};
 
 use crate::health;
+use crate::migrate::wait::has_hidden_leader;
 use crate::source::parse_members;
 use crate::top::client_addresses;
 
@@ -22,7 +23,9 @@ const SPARE_SESSIONS: usize = 3;
 /// A server that is serving clients, with a session that stays on it.
 pub(super) struct Member {
     pub(super) address: String,
+    /// Only the low byte, until `is_identified` is set.
     pub(super) id: ServerId,
+    is_identified: bool,
     pub(super) status: SrvrFields,
     /// The problems that a Zabra server reports about itself.
     pub(super) problems: Vec<String>,
@@ -49,11 +52,20 @@ impl Member {
     }
 }
 
+/// A leader with `leaderServes=no`, whose data cannot be read.
+pub(super) struct HiddenLeader {
+    pub(super) address: String,
+    pub(super) id: ServerId,
+    pub(super) is_zabra: bool,
+    pub(super) problems: Vec<String>,
+}
+
 /// The servers that were found.
 #[derive(Default)]
 pub(super) struct Survey {
-    /// The reachable servers, each once, by id.
+    /// The reachable servers. After [`Connector::complete`], each appears once, in the order of the ids.
     pub(super) members: Vec<Member>,
+    pub(super) hidden_leader: Option<HiddenLeader>,
     /// The other addresses that were tried, each with the reason why it has no session.
     pub(super) unreachable: Vec<(String, String)>,
     /// The ensemble's member list. ZooKeeper 3.4 does not publish it.
@@ -77,6 +89,44 @@ impl Survey {
             }
         }
     }
+
+    /// Completes the members' ids, and keeps one address for each server.
+    async fn identify(&mut self, uses_tls: bool) {
+        for mut member in std::mem::take(&mut self.members) {
+            let id = match self.list.as_ref().filter(|_| !member.is_identified) {
+                Some(list) => full_id(list, member.id, &member.address, uses_tls),
+                None => Some(member.id),
+            };
+            let reason = match (id, self.members.iter().find(|known| Some(known.id) == id)) {
+                (Some(id), None) => {
+                    (member.id, member.is_identified) = (id, true);
+                    self.members.push(member);
+                    continue;
+                }
+                // One server can have several addresses, but not several modes.
+                (_, Some(known)) => (known.status.mode != member.status.mode)
+                    .then(|| format!("has the same id as {}", known.address)),
+                (None, None) => Some(
+                    "its id equals another modulo 256; pass the address from its server.N line".to_owned(),
+                ),
+            };
+            self.unreachable.extend(reason.map(|reason| (member.address.clone(), reason)));
+            member.close().await;
+        }
+        self.members.sort_by_key(|member| member.id);
+    }
+}
+
+/// Returns the listed id with this low byte. If there are several, the server's `address` must decide.
+fn full_id(list: &Members, low_byte: ServerId, address: &str, uses_tls: bool) -> Option<ServerId> {
+    let mut alike = client_addresses(list, address, uses_tls);
+    alike.retain(|(id, _)| id & 0xff == low_byte.get());
+    if alike.is_empty() {
+        return Some(low_byte);
+    } else if alike.len() > 1 {
+        alike.retain(|(_, listed)| listed.as_deref() == Some(address));
+    }
+    if let [(id, _)] = alike[..] { Some(ServerId::new(id)) } else { None }
 }
 
 /// How to connect and log in.
@@ -100,41 +150,52 @@ impl Connector {
     pub(super) async fn complete(&self, survey: &mut Survey, configured: impl FnOnce() -> Option<Members>) {
         survey.read_lists().await;
         survey.list = survey.list.take().or_else(configured);
+        let uses_tls = self.configuration.tls_options().is_some();
+        survey.identify(uses_tls).await;
         let (Some(list), Some(seed)) = (survey.list.clone(), survey.members.first()) else { return };
-        let addresses = client_addresses(&list, &seed.address, self.configuration.tls_options().is_some());
-        for (id, address) in addresses {
+        for (id, address) in client_addresses(&list, &seed.address, uses_tls) {
             // A given address that failed may be this member's, under another name.
             let lacking = list.servers.len().saturating_sub(survey.members.len() + survey.unreachable.len());
-            let is_found = survey.members.iter().any(|member| member.id.get() & 0xff == id & 0xff);
+            let is_found = survey.members.iter().any(|member| member.id.get() == id);
             if let Some(address) = address.filter(|_| !is_found && lacking > 0) {
                 self.add(survey, &address).await;
+                survey.identify(uses_tls).await;
             }
         }
         survey.read_lists().await;
-        for member in &mut survey.members {
-            let listed = list.servers.keys().find(|id| id.get() & 0xff == member.id.get());
-            member.id = listed.copied().unwrap_or(member.id);
+        survey.hidden_leader = self.hidden_leader(survey).await;
+        if survey.hidden_leader.is_some() {
+            survey.unreachable.clear();
         }
-        survey.members.sort_by_key(|member| member.id);
+    }
+
+    async fn hidden_leader(&self, survey: &Survey) -> Option<HiddenLeader> {
+        let is_lacking = |id: &&ServerId| survey.members.iter().all(|member| member.id != **id);
+        let lacking: Vec<_> = survey.list.as_ref()?.servers.keys().filter(is_lacking).copied().collect();
+        let (&[id], [(address, _)]) = (&lacking[..], &survey.unreachable[..]) else { return None };
+        let dial = self.configuration.dial();
+        let answer = probe::query_srvr(&*dial, address).await;
+        let report = health::query(&*dial, address, &answer).await;
+        let others = survey.members.iter().map(|member| ProbeResult::Serving(member.status.clone()));
+        let (reported, problems) = (health::server_id(&report), health::problems(&report));
+        let is_leader = has_hidden_leader(&others.chain([answer]).collect::<Vec<_>>())
+            && reported.is_none_or(|reported| reported == id.get());
+        is_leader.then(|| HiddenLeader {
+            address: address.clone(),
+            id,
+            is_zabra: reported.is_some(),
+            problems,
+        })
     }
 
     async fn add(&self, survey: &mut Survey, address: &str) {
         if survey.unreachable.iter().any(|(tried, _)| tried == address) {
             return;
         }
-        let member = match self.open(address).await {
-            Ok(member) => member,
-            Err(reason) => return survey.unreachable.push((address.to_owned(), reason)),
-        };
-        let Some(known) = survey.members.iter().find(|known| known.id == member.id) else {
-            return survey.members.push(member);
-        };
-        // One server can have several addresses, but not several modes.
-        if known.status.mode != member.status.mode {
-            let reason = format!("has the same id as {}", known.address);
-            survey.unreachable.push((member.address.clone(), reason));
+        match self.open(address).await {
+            Ok(member) => survey.members.push(member),
+            Err(reason) => survey.unreachable.push((address.to_owned(), reason)),
         }
-        member.close().await;
     }
 
     /// Fails if a member's mode is not the one that it had at the start.
@@ -157,7 +218,8 @@ impl Connector {
         let answer = probe::query_srvr(&*dial, address).await;
         let status = answer.srvr_fields().filter(|status| status.mode != "read-only").cloned();
         let status = status.ok_or_else(|| probe::table_state(&answer.to_string(), true))?;
-        let problems = health::problems(&health::query(&*dial, address, &answer).await);
+        let report = health::query(&*dial, address, &answer).await;
+        let (reported, problems) = (health::server_id(&report), health::problems(&report));
         let client = self.session(address).await?;
         // Every release starts its session ids with the low byte of its server id.
         let hint = client.session_id().server_hint();
@@ -173,8 +235,8 @@ impl Connector {
             }
             spares.push(spare);
         }
-        let id = ServerId::new(hint.into());
-        Ok(Member { address: address.to_owned(), id, status, problems, client, spares })
+        let (id, is_identified) = (ServerId::new(reported.unwrap_or(hint.into())), reported.is_some());
+        Ok(Member { address: address.to_owned(), id, is_identified, status, problems, client, spares })
     }
 
     async fn session(&self, address: &str) -> Result<Client, String> {
@@ -183,5 +245,18 @@ impl Connector {
             builder = builder.auth(scheme, auth.as_bytes());
         }
         builder.renew_expired(false).connect(address).await.map_err(|error| error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_tells_ids_with_the_same_low_byte_apart() {
+        let list = Members::parse("server.1=a:1:2\nserver.257=b:1:2\nserver.258=c:1:2\n").unwrap();
+        let id = |low, address| full_id(&list, ServerId::new(low), address, false).map(ServerId::get);
+        assert_eq!([id(1, "a:7"), id(1, "b:7"), id(2, "alias:7")], [1, 257, 258].map(Some));
+        assert_eq!(id(1, "alias:7"), None);
     }
 }

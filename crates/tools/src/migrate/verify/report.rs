@@ -6,7 +6,7 @@ use zabra_cli::table::aligned;
 use zabra_types::{ServerId, Zxid};
 
 use super::findings::{Findings, Sample};
-use super::members::Survey;
+use super::members::{HiddenLeader, Survey};
 use super::reading::Mismatch;
 use super::verdict::Verdict;
 use crate::health;
@@ -19,34 +19,36 @@ pub(super) struct Report<'a> {
     pub(super) backup: Option<Zxid>,
     /// `None` if the server was compared with a backup.
     pub(super) verdict: Option<&'a Verdict>,
+    pub(super) has_credentials: bool,
     pub(super) is_rollback: bool,
 }
 
 impl Report<'_> {
     pub(super) fn text(&self) -> String {
-        let Survey { members, unreachable, .. } = self.survey;
+        let Survey { members, hidden_leader, unreachable, .. } = self.survey;
         let mut rows = vec![["id", "server", "version", "mode"].map(str::to_owned)];
         rows.extend(members.iter().map(|member| {
             let id = if member.status.mode == "standalone" { "-".to_owned() } else { member.id.to_string() };
             [id, member.address.clone(), health::product(&member.status.version), member.status.mode.clone()]
+        }));
+        rows.extend(hidden_leader.iter().map(|leader| {
+            let mode = "leader; not compared, because it serves no clients";
+            [&*leader.id.to_string(), &*leader.address, product(leader), mode].map(str::to_owned)
         }));
         rows.extend(unreachable.iter().map(|(address, why)| ["-", address, "-", why].map(str::to_owned)));
         let mut lines = vec![aligned(&rows)];
         if let Some(findings) = self.findings {
             self.add_findings(findings, &mut lines);
         }
-        for member in members {
-            lines.extend(
-                member.problems.iter().map(|problem| format!("Warning from {}: {problem}", member.address)),
-            );
+        let reports = members.iter().map(|it| (&it.address, &it.problems));
+        for (address, problems) in reports.chain(hidden_leader.iter().map(|it| (&it.address, &it.problems))) {
+            lines.extend(problems.iter().map(|problem| format!("Problem on {address}: {problem}")));
         }
         match self.verdict {
             Some(Verdict::Replace(ids)) => {
-                let is_partial = self.findings.is_some_and(|findings| findings.unreadable.count > 0);
-                let condition = if is_partial { ", if a partial comparison is enough for you" } else { "" };
                 let names: Vec<_> =
                     ids.iter().map(|id| format!("server {id} ({})", self.address(*id))).collect();
-                lines.push(format!("Next{condition}: replace {}.", names.join(" or ")));
+                lines.push(format!("Next: replace {}.", names.join(" or ")));
             }
             Some(Verdict::Done) => {
                 lines.push(format!(
@@ -95,19 +97,24 @@ impl Report<'_> {
             ));
         }
         if unreadable.count > 0 {
-            lines.push(format!(
-                "ACLs protect {} of them. To compare those fully, authenticate as the super user, with ZABRA_AUTH or --client-configuration.",
-                unreadable.count
-            ));
+            let advice = if self.has_credentials {
+                "Your credentials do not grant access: either the password is wrong, or that user lacks the permissions."
+            } else {
+                "To compare those fully, authenticate as the super user, with ZABRA_AUTH or --client-configuration."
+            };
+            lines.push(format!("ACLs protect {} of them. {advice}", unreadable.count));
         }
     }
 
     pub(super) fn json(&self) -> Value {
-        let Survey { members, unreachable, .. } = self.survey;
+        let Survey { members, hidden_leader, unreachable, .. } = self.survey;
         let members = members.iter().map(|member| {
             let (status, id) = (&member.status, (member.status.mode != "standalone").then_some(member.id.get()));
             json!({ "id": id, "server": member.address, "version": health::product(&status.version), "mode": status.mode, "problems": member.problems })
         });
+        let members = members.chain(hidden_leader.iter().map(|leader| {
+            json!({ "id": leader.id.get(), "server": leader.address, "version": product(leader), "mode": "leader", "problems": leader.problems })
+        }));
         let unreachable =
             unreachable.iter().map(|(address, why)| json!({ "server": address, "mode": null, "state": why }));
         let (empty, sides) = (Findings::new(0), self.sides());
@@ -152,8 +159,13 @@ impl Report<'_> {
     }
 
     fn address(&self, id: ServerId) -> &str {
-        self.survey.members.iter().find(|member| member.id == id).map_or("", |member| &member.address)
+        let member = self.survey.members.iter().find(|member| member.id == id).map(|member| &member.address);
+        member.or(self.survey.hidden_leader.as_ref().map(|leader| &leader.address)).map_or("", String::as_str)
     }
+}
+
+fn product(leader: &HiddenLeader) -> &'static str {
+    if leader.is_zabra { "Zabra" } else { "ZooKeeper" }
 }
 
 /// Formats a mismatch as in `version: 1 on a:2181, b:2181; 2 on c:2181`.

@@ -3,14 +3,17 @@
 use zabra_probe::Release;
 use zabra_types::{Members, ServerId};
 
-/// A member that is serving clients.
+/// A member that leads or follows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Serving<'a> {
     pub(super) id: ServerId,
     /// `leader`, `follower` or `observer`.
     pub(super) mode: &'a str,
-    /// The ZooKeeper release, or `None` for Zabra.
+    pub(super) is_zabra: bool,
+    /// The ZooKeeper release, if the member reports one.
     pub(super) release: Option<Release>,
+    /// Whether the member reports problems that the operator has not accepted.
+    pub(super) has_problems: bool,
 }
 
 /// The facts on which the decision rests.
@@ -59,7 +62,7 @@ pub(super) fn decide(facts: &Facts<'_>) -> Verdict {
     if lists_disagree || serving.iter().any(is_unlisted) {
         blockers.push("the members disagree about the voters; give them the same server.N lines".to_owned());
     }
-    let remaining: Vec<_> = serving.iter().filter(|member| member.release.is_some() != is_rollback).collect();
+    let remaining: Vec<_> = serving.iter().filter(|member| member.is_zabra == is_rollback).collect();
     if !is_rollback {
         blockers.extend(remaining.iter().find_map(|member| {
             let release = member.release?;
@@ -84,10 +87,16 @@ pub(super) fn decide(facts: &Facts<'_>) -> Verdict {
     let keeps_quorum = |stopped: &Serving<'_>| list.is_quorum_of(|id| id != stopped.id && votes(id));
     // The leader comes last, so that the clients see only one election.
     let candidates = remaining.iter().filter(|member| member.mode != "leader" || remaining.len() == 1);
-    let safe: Vec<_> = candidates.filter(|member| keeps_quorum(member)).map(|member| member.id).collect();
+    let mut safe: Vec<_> = candidates.filter(|member| keeps_quorum(member)).map(|member| member.id).collect();
     if safe.is_empty() {
         let text =
             "the ensemble would lose its quorum; add a voter, or accept an outage while the server restarts";
+        return Verdict::Blocked(vec![text.to_owned()]);
+    }
+    // The servers that stay must carry the ensemble. A rollback may replace the one that has the problems.
+    safe.retain(|id| serving.iter().all(|member| member.id == *id || !member.has_problems));
+    if safe.is_empty() {
+        let text = "a server that would keep running reports problems; solve them, or pass --ignore-problems";
         return Verdict::Blocked(vec![text.to_owned()]);
     }
     Verdict::Replace(safe)
@@ -106,7 +115,9 @@ mod tests {
         let member = |(id, release): (i64, &Option<Release>)| Serving {
             id: ServerId::new(id),
             mode: if id == 1 { "leader" } else { "follower" },
+            is_zabra: release.is_none(),
             release: *release,
+            has_problems: false,
         };
         (1..).zip(releases).map(member).collect()
     }
@@ -174,5 +185,13 @@ mod tests {
     #[test]
     fn release_that_needs_a_stop_is_not_replaced_live() {
         assert_blocked(&verdict(&[ZOOKEEPER, Some(Release(3, 9, 3)), ZOOKEEPER], THREE), "3.9.3");
+    }
+
+    #[test]
+    fn member_with_problems_is_the_only_one_that_may_stop() {
+        let (mut members, list) = (serving(&[None, None, ZOOKEEPER]), Members::parse(THREE).unwrap());
+        members[1].has_problems = true;
+        assert_blocked(&decide(&facts(&members, Some(&list))), "--ignore-problems");
+        assert_eq!(decide(&Facts { is_rollback: true, ..facts(&members, Some(&list)) }), replace(&[2]));
     }
 }
