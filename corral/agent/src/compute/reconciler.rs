@@ -343,7 +343,7 @@ impl ComputeReconciler {
                 }
                 self.mirrors.save(vm, Some(saved));
             }
-            MirrorAction::CallFuture(saved) => {
+            MirrorAction::Work(saved) => {
                 let target = target.unwrap_or_else(|| Err(Error::records_gone()));
                 self.mirrors.work(
                     vm,

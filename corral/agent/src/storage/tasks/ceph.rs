@@ -4,7 +4,6 @@ use corral_model::TemplateId;
 use serde_json::Value;
 
 use crate::disk_fence::Pending;
-use crate::error::Error;
 use crate::storage::backends::ceph::TemplateImporter;
 use crate::storage::images::Images;
 use crate::storage::work::progress::Progress;
