@@ -196,7 +196,7 @@ fn invalid_commands_print_helpful_errors() {
     stranger.env_remove("CORRAL_DATA").envs(cloud.environment()).env("CLOUDSTACK_SECRET", "wrong");
     let rejected = String::from_utf8(stranger.arg("ls").output().unwrap().stderr).unwrap();
     assert!(rejected.contains("unable to verify") && rejected.contains("CLOUDSTACK_SECRET"), "{rejected}");
-    std::fs::remove_file(data.path().join("api.json")).unwrap();
+    fs::remove_file(data.path().join("api.json")).unwrap();
     assert!(cloud.run_err(&["ls"]).contains("api.json is missing"));
 }
 
