@@ -23,6 +23,9 @@ use tokio::time::{Instant, timeout};
 /// The number of bytes that are kept at the start and at the end of stderr.
 pub(crate) const STDERR_KEPT: usize = 16 << 10;
 
+/// How long to read the remaining output of a program that has exited by its time limit.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Returns a command without stdin, whose output is piped and in English, and whose process is killed when it is dropped.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
@@ -109,10 +112,10 @@ impl Process {
         limit: Duration,
         mut is_progress: impl FnMut(&mut Self, Event) -> bool,
     ) -> io::Result<Output> {
-        let mut since = Instant::now();
+        let (mut since, mut grace) = (Instant::now(), None::<Duration>);
         loop {
             // A program that never stops printing must reach its limit too.
-            let event = match limit.checked_sub(since.elapsed()) {
+            let event = match grace.unwrap_or(limit).checked_sub(since.elapsed()) {
                 Some(remaining) => self.next(remaining).await?,
                 None => Event::Silence,
             };
@@ -121,6 +124,9 @@ impl Process {
                 return Ok(Output { status, stdout, stderr });
             } else if is_progress(&mut self, event) {
                 since = Instant::now();
+            } else if event == Event::Silence && grace.is_none() && self.child().try_wait()?.is_some() {
+                // The program may have ended in time while this process was stalled.
+                (since, grace) = (Instant::now(), Some(DRAIN_TIMEOUT));
             } else if event == Event::Silence {
                 let message = format!("timed out after {} s", limit.as_secs());
                 return Err(io::Error::new(ErrorKind::TimedOut, message));

@@ -29,6 +29,13 @@ async fn timeout_kills_a_silent_or_noisy_program() {
 }
 
 #[tokio::test]
+async fn program_that_has_exited_does_not_time_out() {
+    let mut process = Process::spawn(&mut shell("echo done")).unwrap();
+    process.child().wait().await.unwrap();
+    assert_eq!(process.output(Duration::ZERO).await.unwrap().stdout, b"done\n");
+}
+
+#[tokio::test]
 async fn drop_kills_the_program_before_its_task_ends() {
     let programs = TaskPrograms::default();
     let mut process = programs.spawn(&mut shell("exec sleep 600")).await.unwrap();
