@@ -33,7 +33,12 @@ fn host_that_has_lost_the_cluster_state_founds_no_empty_cloud() {
     let networked = ["--address", &address, "--key", key.to_str().unwrap()];
     assert_founds_no_cloud(&data, &[]);
     assert_founds_no_cloud(&data, &[&["--hosts", &address], &networked[..]].concat());
-    assert_founds_no_cloud(&data, &[&["--ensemble", &empty.connect_string()], &networked[..]].concat());
+    let servers = empty.connect_string();
+    let external = [&["--ensemble", &servers], &networked[..]].concat();
+    assert_founds_no_cloud(&data, &external);
+    let founder = Cloud::start_with(&home.path().join("new"), |up| up.arg("--pretend").args(&external));
+    assert!(founder.end("TERM"));
+    assert_founds_no_cloud(&data, &external);
 
     fs::create_dir_all(data.join("records")).unwrap();
     zabra_system::file::rename(&backup, data.join("records/version-2")).unwrap();

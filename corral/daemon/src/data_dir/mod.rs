@@ -8,7 +8,7 @@ use std::fs::{self, File};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use corral_model::HostId;
+use corral_model::{HostId, ZoneId};
 use rustix::fs::{FlockOperation, Mode, flock};
 use rustix::process::umask;
 
@@ -65,6 +65,29 @@ pub(crate) fn state_is_missing(place: impl Display) -> Failure {
          servers have the state, name them with --join or --ensemble. Otherwise restore the cluster state from a backup \
          (docs/corral/restore-state.md). For a new cloud without the old VMs, choose another --data"
     ))
+}
+
+/// Saves the ID of this host's zone. Fails if an external ensemble has another zone than the saved one, because a new
+/// host has then founded an empty cloud there. The embedded ensemble compares histories instead.
+pub(crate) fn remember_zone(data: &Path, zone: ZoneId, is_external: bool) -> Result<(), Failure> {
+    let file = data.join("zone.id");
+    let saved: Option<ZoneId> = fs::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok());
+    if saved == Some(zone) {
+        return Ok(());
+    }
+    if saved.is_some() && is_external {
+        return Err(Failure::Local(
+            "the ensemble holds another cloud, and has no cluster state for the one that this host belongs to. Correct \
+             --ensemble, or restore the cluster state from a backup (docs/corral/restore-state.md). To join the other \
+             cloud without the old VMs, choose another --data"
+                .into(),
+        ));
+    }
+    // A host with a full disk must keep starting.
+    if let Err(error) = write_private(&file, &zone.to_string()) {
+        tracing::warn!(%error, "failed to save the ID of this host's zone");
+    }
+    Ok(())
 }
 
 /// Returns whether a data directory holds a cloud's state or belongs to one of its hosts.

@@ -75,6 +75,8 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
         let (store, cache) = join::connect(&ensemble, hosts, key).await?;
         Keyring::of(data).finish(key)?;
         join::ensure_cloud(data, &store, &cache, options, own).await?;
+        let zone = cache.world().zone().map(|(id, _)| id);
+        zone.map_or(Ok(()), |zone| data_dir::remember_zone(data, zone, hosts.ensemble.is_some()))?;
         // Save this before the host's id. A data directory with only an id is taken for that of an earlier release.
         join::commit_to_encryption(&ensemble, &cache, hosts)?;
         let find_host = async || {
