@@ -43,10 +43,10 @@ pub struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// Creates `TARGET.tmp`. The name is fixed, so the next attempt removes a file that a crash left behind. The target
-    /// must have only one writer at a time.
+    /// Creates `TARGET.unfinished.tmp`. The name is fixed, so the next attempt removes a file that a crash left behind. The
+    /// target must have only one writer at a time.
     pub fn create(target: &Path, access: Access<'_>) -> io::Result<Self> {
-        Self::create_at(&with_suffix(target, ".tmp"), target, access)
+        Self::create_at(&with_suffix(target, ".unfinished.tmp"), target, access)
     }
 
     /// Like [`Self::create`], with another name for the temporary file.
@@ -129,10 +129,13 @@ pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
 
 /// Makes the creation or removal of `path` durable.
 pub fn sync_dir_of(path: &Path) -> io::Result<()> {
-    match File::open(dir_of(path)).and_then(|dir| dir.sync_all()) {
-        // A write-only directory cannot be opened, and some network file systems cannot sync a directory.
-        Err(error) if matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::InvalidInput) => Ok(()),
-        result => result,
+    use ErrorKind::{InvalidInput, NotFound, PermissionDenied, Unsupported};
+    match File::open(dir_of(path)).map(|dir| dir.sync_all()) {
+        // A write-only directory cannot be opened.
+        Err(error) if error.kind() == PermissionDenied => Ok(()),
+        // Some network file systems cannot sync a directory, and each has its own error for that.
+        Ok(Err(error)) if matches!(error.kind(), InvalidInput | NotFound | Unsupported) => Ok(()),
+        result => result?,
     }
 }
 
@@ -194,7 +197,7 @@ mod tests {
     fn leftover_temporary_file_is_removed_and_not_followed() {
         let (dir, path) = target();
         let other = dir.path().join("other");
-        symlink(&path, with_suffix(&other, ".tmp")).unwrap();
+        symlink(&path, with_suffix(&other, ".unfinished.tmp")).unwrap();
         write_atomically(&other, b"new", Access::Private).unwrap();
         assert_eq!([state(&path), state(&other)], [("old".into(), 2), ("new".into(), 2)]);
     }

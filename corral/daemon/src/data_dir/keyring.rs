@@ -129,7 +129,7 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let (keyring, old) = (Keyring::of(data.path()), CloudKey::generate());
         keyring.keep(&old).unwrap();
-        fs::write(keyring.earlier_directory().join("1234.key.tmp"), "").unwrap();
+        fs::write(keyring.earlier_directory().join("1234.key.unfinished.tmp"), "").unwrap();
         assert_eq!(keyring.earlier().unwrap(), [old.expose()]);
     }
 }

@@ -7,7 +7,7 @@ use serde_json::json;
 use zabra_cli::export::{TAIL, head, is_system, node_line};
 use zabra_cli::java_time;
 use zabra_system::Clock;
-use zabra_system::file::{Access, AtomicFile, with_suffix};
+use zabra_system::file::{Access, AtomicFile};
 use zabra_types::{EphemeralOwner, SessionId};
 
 use super::progress::Progress;
@@ -110,10 +110,8 @@ impl Sink {
                 .at(2)
                 .hint("use --force to overwrite it"));
         }
-        let part = with_suffix(target, ".part");
-        let file = AtomicFile::create_at(&part, target, Access::Umask);
-        let file =
-            file.map_err(|error| Fault::new(format!("cannot write {}: {error}", part.display())).at(2))?;
+        let file = AtomicFile::create_unique(".zabra-export-", target, Access::Umask);
+        let file = file.map_err(|error| unwritable(target, &error).at(2))?;
         Ok(Self::File { out: BufWriter::new(file), target: target.to_owned() })
     }
 

@@ -97,7 +97,15 @@ fn is_mounted(dir: &Path) -> bool {
 /// it contains only files that a recovery writes.
 fn is_leftover_from_recovery(part: &Path) -> bool {
     // Earlier releases named their temporary files `.new`.
-    let ours = [VERSION_DIR, "myid", "zoo.cfg", "myid.tmp", "zoo.cfg.tmp", "myid.new", "zoo.cfg.new"];
+    let ours = [
+        VERSION_DIR,
+        "myid",
+        "zoo.cfg",
+        "myid.unfinished.tmp",
+        "zoo.cfg.unfinished.tmp",
+        "myid.new",
+        "zoo.cfg.new",
+    ];
     fs::read_dir(part).is_ok_and(|entries| {
         entries.flatten().all(|entry| ours.iter().any(|name| entry.file_name() == *name))
     })

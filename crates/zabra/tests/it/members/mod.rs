@@ -410,7 +410,7 @@ fn interrupted_join_resumes_when_the_same_command_is_run_again() {
     let mut two = Server::new(&root, "two");
     let mut command = two.join_command(&one);
     // The server is added to the configuration, but then fails to write its `myid` file.
-    let obstacle = two.dir.join("myid.tmp");
+    let obstacle = two.dir.join("myid.unfinished.tmp");
     fs::create_dir(&obstacle).unwrap();
     let ended = output_text(&command.output().unwrap());
     assert!(ended.contains("joins as an observer") && ended.contains("cannot use"), "{ended}");

@@ -18,7 +18,7 @@ use corral_model::{CaptureId, DiskId, Epoch, Restoration, Seed, SnapshotId, Task
 use corral_store::HostKey;
 use parking_lot::Mutex;
 use serde_json::json;
-use zabra_system::file::rename;
+use zabra_system::file::sync_dir_of;
 
 pub(in crate::storage) use self::isos::stored_format;
 pub(in crate::storage) use self::marks::CREATED_ROOTS;
@@ -241,9 +241,11 @@ impl Disks {
             size.as_ref(),
         ];
         sandbox_with_new(&next)?.run(args).await?;
+        #[expect(clippy::disallowed_methods, reason = "the directory is synced after the lock is released")]
         let commit = || {
             File::open(&next)?.sync_all()?;
-            self.with_image(template, || rename(&next, &disk))
+            self.with_image(template, || std::fs::rename(&next, &disk))?;
+            sync_dir_of(&disk)
         };
         commit().map_err(Error::file("creating", &disk))
     }
@@ -327,11 +329,7 @@ impl Disks {
             Err(error) => Err(spawn_failure(error)),
         };
         copied.inspect_err(|_| drop(std::fs::remove_file(&next)))?;
-        // Without the sync, a power failure could leave an incomplete image under the final name.
-        let settled = async {
-            tokio::fs::File::open(&next).await?.sync_all().await.and_then(|()| rename(&next, &image))
-        };
-        settled.await.map_err(Error::file("creating", &image))
+        install(&next, &image).await.map_err(Error::file("creating", &image))
     }
 
     /// Returns the templates whose images exist on this host.
@@ -409,6 +407,16 @@ pub(in crate::storage) fn create_directory(path: &Path) -> std::io::Result<()> {
     // The umask may have removed the hypervisor's access.
     std::fs::set_permissions(path, Permissions::from_mode(0o711))?;
     File::open(path.join(".."))?.sync_all()
+}
+
+/// Durably gives a finished image its final name. The rename is not asynchronous, so that it cannot happen after the
+/// caller has been cancelled.
+#[expect(clippy::disallowed_methods, reason = "the directory is synced without blocking the runtime")]
+pub(in crate::storage) async fn install(finished: &Path, image: &Path) -> std::io::Result<()> {
+    tokio::fs::File::open(finished).await?.sync_all().await?;
+    std::fs::rename(finished, image)?;
+    let image = image.to_owned();
+    tokio::task::spawn_blocking(move || sync_dir_of(&image)).await?
 }
 
 /// Returns the backing file named in a qcow2 header. Bytes 8 to 15 hold the name's offset, and the next four

@@ -127,12 +127,11 @@ impl Raw {
                     let file = root.join(path);
                     create_parents(root, &file)?;
                     let written = spawn_blocking(move || {
-                        let mut next =
-                            AtomicFile::create_at(&file.with_extension("next"), &file, Access::Umask)?;
+                        let mut next = AtomicFile::create_unique("next-", &file, Access::Umask)?;
                         next.write_all(&bytes)?;
                         next.as_file().sync_all().map(|()| next)
                     });
-                    // A write that has timed out must not replace the file later, so the commit is a second task.
+                    // A write that has timed out continues. It has its own temporary file, and does not reach the commit.
                     let next = written.await??;
                     spawn_blocking(|| next.commit()).await?
                 }

@@ -35,11 +35,10 @@ pub(crate) use limits::Limits;
 pub(crate) use problem::ImportError;
 pub(crate) use queue::{Lane, Queue};
 use serde_json::{Value, json};
-use zabra_system::file::rename;
 
 use crate::error::Error;
 use crate::process::priority;
-use crate::storage::backends::local::disks::stored_format;
+use crate::storage::backends::local::disks::{install, stored_format};
 use crate::storage::sandbox::{Access, Program, Sandbox, check_exit, is_own_failure};
 
 /// The extensions of the temporary files for each level of unpacking an imported image. Two levels are enough
@@ -195,8 +194,7 @@ impl Import {
             });
         }
         // The template is reported as ready next, so the image has to survive a power failure.
-        tokio::fs::File::open(next.path()).await?.sync_all().await?;
-        Ok(rename(next.path(), &self.image)?)
+        Ok(install(next.path(), &self.image).await?)
     }
 }
 
