@@ -39,7 +39,7 @@ impl Quorum {
             return None;
         }
         let is_silent =
-            |answer: &&ProbeResult| matches!(answer, ProbeResult::Unreachable(_)) && !answer.is_unknown();
+            |answer: &&ProbeResult| matches!(answer, ProbeResult::Unreachable(..)) && !answer.is_unknown();
         let silent = answers.iter().filter(is_silent).count();
         Some(Self {
             voters,
@@ -161,8 +161,8 @@ mod tests {
 
     fn answers(states: &[&str]) -> Vec<ProbeResult> {
         let answer = |state: &&str| match *state {
-            "gone" => ProbeResult::Unreachable("nobody listens".to_owned()),
-            "tls" => ProbeResult::Unreachable(probe::NEEDS_TLS.to_owned()),
+            "gone" => ProbeResult::Unreachable("nobody listens".to_owned(), probe::Cause::Refused),
+            "tls" => ProbeResult::Unreachable(probe::NEEDS_TLS.to_owned(), probe::Cause::NeedsTls),
             "looking" => ProbeResult::NotServing,
             mode => ProbeResult::Serving(SrvrFields { mode: mode.to_owned(), ..SrvrFields::default() }),
         };

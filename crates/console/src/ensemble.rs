@@ -13,7 +13,7 @@ use zabra_admin_api::peers::{Answer, Question, Report};
 use zabra_admin_api::problems::{problems, problems_of_server};
 use zabra_admin_api::{Election, Ensemble, Member, MemberState, Problem, Resolution, Role, Severity};
 use zabra_config::Endpoint;
-use zabra_probe::{NEEDS_TLS, ProbeResult, REFUSED, SrvrFields, release_warning};
+use zabra_probe::{Cause, ProbeResult, SrvrFields, release_warning};
 use zabra_server::inspect::{Inspector, KnownMember};
 
 use crate::fallback::{Probe, is_zookeeper};
@@ -202,10 +202,10 @@ fn with_probe(shown: Member, why: &str, probe: Option<Probe>) -> Member {
         Some(Probe { srvr, .. }) if srvr.refuses_clients() => {
             return Member { role: Some(Role::Looking), state: MemberState::Up, ..limited };
         }
-        Some(Probe { srvr: ProbeResult::Unreachable(why), .. }) if why != NEEDS_TLS => {
-            return down(shown, if why == REFUSED { "connection refused" } else { &why });
+        Some(Probe { srvr: ProbeResult::Unreachable(why, cause), .. }) if cause != Cause::NeedsTls => {
+            return down(shown, if cause == Cause::Refused { "connection refused" } else { &why });
         }
-        Some(Probe { srvr: ProbeResult::Unreachable(_), .. }) => "its client port requires TLS".to_owned(),
+        Some(Probe { srvr: ProbeResult::Unreachable(..), .. }) => "its client port requires TLS".to_owned(),
         Some(Probe { srvr, .. }) => srvr.to_string(),
         None => "no plaintext client address is known for it".to_owned(),
     };
@@ -288,11 +288,11 @@ mod tests {
 
     #[test]
     fn member_that_shares_nothing_is_described_by_its_answer_to_srvr() {
-        let unreachable = |why: &str| Some(ProbeResult::Unreachable(why.to_owned()));
+        let unreachable = |cause| Some(ProbeResult::Unreachable(String::new(), cause));
         for (srvr, state, why) in [
-            (unreachable("nobody listens"), MemberState::Down, Some("connection refused")),
+            (unreachable(Cause::Refused), MemberState::Down, Some("connection refused")),
             (
-                unreachable(NEEDS_TLS),
+                unreachable(Cause::NeedsTls),
                 MemberState::Unknown,
                 Some("it is old, and its client port requires TLS"),
             ),

@@ -27,7 +27,7 @@ impl Probe {
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        !matches!(self.srvr, ProbeResult::Unreachable(_))
+        !matches!(self.srvr, ProbeResult::Unreachable(..))
     }
 }
 

@@ -29,9 +29,6 @@ const CONNECT_TIMED_OUT: &str = "timed out";
 /// The error message for a refused connection. Scripts match it in the output of `zabra status`.
 pub const REFUSED: &str = "nobody listens";
 
-/// The start of the operating system's message for a host on the local network that is off.
-const NO_ROUTE: &str = "No route to host";
-
 /// The error message for a server that does not respond in time.
 pub const NO_ANSWER: &str = "no answer";
 
@@ -55,7 +52,22 @@ pub enum ProbeResult {
     /// The server rejects `srvr`, because it is not in `4lw.commands.whitelist`.
     NotWhitelisted,
     /// The server could not be reached or sent an unrecognised response. Holds the reason.
-    Unreachable(String),
+    Unreachable(String, Cause),
+}
+
+/// The kind of failure behind [`ProbeResult::Unreachable`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cause {
+    /// The host has refused the connection.
+    Refused,
+    /// The host is on the local network, and is off.
+    NoRoute,
+    /// The connection or the response took too long.
+    TimedOut,
+    /// The port accepts only TLS.
+    NeedsTls,
+    /// Any other failure.
+    Other,
 }
 
 /// The fields of a `srvr` response.
@@ -78,6 +90,17 @@ pub struct SrvrFields {
 }
 
 impl ProbeResult {
+    /// Describes a query that has failed with `error`.
+    pub fn failed(error: &io::Error) -> Self {
+        let cause = match error.kind() {
+            io::ErrorKind::ConnectionRefused => return Self::Unreachable(REFUSED.to_owned(), Cause::Refused),
+            io::ErrorKind::HostUnreachable => Cause::NoRoute,
+            io::ErrorKind::TimedOut => Cause::TimedOut,
+            _ => Cause::Other,
+        };
+        Self::Unreachable(error.to_string(), cause)
+    }
+
     /// Returns the server's role, if it is serving.
     pub fn mode(&self) -> Option<&str> {
         self.srvr_fields().map(|facts| facts.mode.as_str())
@@ -90,7 +113,7 @@ impl ProbeResult {
 
     /// Returns whether the query timed out, in which case a server may or may not be running.
     pub fn is_timeout(&self) -> bool {
-        matches!(self, Self::Unreachable(why) if why == CONNECT_TIMED_OUT || why == NO_ANSWER)
+        matches!(self, Self::Unreachable(_, Cause::TimedOut))
     }
 
     /// Returns whether the query failed for a reason that says nothing about the server's health, such as wrong TLS
@@ -99,7 +122,7 @@ impl ProbeResult {
         match self {
             Self::Serving(_) | Self::NotServing | Self::Quarantined | Self::Shedding(_) => false,
             Self::NotWhitelisted => true,
-            Self::Unreachable(why) => why != REFUSED && !why.starts_with(NO_ROUTE) && !self.is_timeout(),
+            Self::Unreachable(_, cause) => matches!(cause, Cause::NeedsTls | Cause::Other),
         }
     }
 
@@ -127,7 +150,7 @@ impl fmt::Display for ProbeResult {
             Self::Quarantined => "not serving: its data is wrong and awaits repair",
             Self::Shedding(why) => return write!(f, "not serving: {why}"),
             Self::NotWhitelisted => "srvr is not in its 4lw.commands.whitelist",
-            Self::Unreachable(why) => why,
+            Self::Unreachable(why, _) => why,
         })
     }
 }
@@ -139,13 +162,11 @@ pub fn table_state(state: &str, is_terminal: bool) -> String {
 
 /// Sends `srvr` to the server at `address` (`host:port`).
 pub async fn query_srvr(dial: &dyn Dial, address: &str) -> ProbeResult {
-    match timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, send_word(dial, address, "srvr")).await {
-        Ok(Ok(text)) => parse_srvr(&text),
-        Ok(Err(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
-            ProbeResult::Unreachable(REFUSED.to_owned())
-        }
-        Ok(Err(error)) => ProbeResult::Unreachable(error.to_string()),
-        Err(_) => ProbeResult::Unreachable(NO_ANSWER.to_owned()),
+    match timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, exchange(dial, address, "srvr")).await {
+        Ok(Ok(Some(text))) => parse_srvr(&text),
+        Ok(Ok(None)) => ProbeResult::Unreachable(NEEDS_TLS.to_owned(), Cause::NeedsTls),
+        Ok(Err(error)) => ProbeResult::failed(&error),
+        Err(_) => ProbeResult::Unreachable(NO_ANSWER.to_owned(), Cause::TimedOut),
     }
 }
 
@@ -160,7 +181,9 @@ pub async fn query_srvr_all(dial: &Arc<dyn Dial>, addresses: &[String]) -> Vec<P
         .collect();
     let mut answers = Vec::new();
     for answer in asked {
-        answers.push(answer.await.unwrap_or_else(|error| ProbeResult::Unreachable(error.to_string())));
+        answers.push(
+            answer.await.unwrap_or_else(|error| ProbeResult::Unreachable(error.to_string(), Cause::Other)),
+        );
     }
     answers
 }
@@ -185,9 +208,10 @@ pub async fn find_leader(dial: &Arc<dyn Dial>, addresses: &[String]) -> Option<u
 /// Sends a four-letter word to the server at `address` (`host:port`) and returns the response. Mirrors
 /// `FourLetterWordMain`.
 pub async fn send_four_letter_word(dial: &dyn Dial, address: &str, word: &str) -> io::Result<String> {
-    timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, send_word(dial, address, word))
+    timeout(CONNECT_TIMEOUT + RESPONSE_TIMEOUT, exchange(dial, address, word))
         .await
-        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, NO_ANSWER)))
+        .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, NO_ANSWER))??
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, NEEDS_TLS))
 }
 
 /// Opens a connection to the server at `address`, given as `host:port`. Fails if it takes longer than the
@@ -203,16 +227,14 @@ pub async fn open(dial: &dyn Dial, address: &str) -> io::Result<Box<dyn Stream>>
     connect.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, CONNECT_TIMED_OUT))?
 }
 
-async fn send_word(dial: &dyn Dial, address: &str, word: &str) -> io::Result<String> {
+/// Returns `None` if the port accepts only TLS.
+async fn exchange(dial: &dyn Dial, address: &str, word: &str) -> io::Result<Option<String>> {
     let mut stream = open(dial, address).await?;
     stream.write_all(word.as_bytes()).await?;
     stream.flush().await?;
     let mut text = Vec::new();
     stream.take(RESPONSE_LEN_MAX).read_to_end(&mut text).await?;
-    if text.starts_with(&TLS_ALERT) {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, NEEDS_TLS));
-    }
-    Ok(String::from_utf8_lossy(&text).into_owned())
+    Ok((!text.starts_with(&TLS_ALERT)).then(|| String::from_utf8_lossy(&text).into_owned()))
 }
 
 /// Connects to the first reachable address of a host.
@@ -255,7 +277,7 @@ pub fn parse_srvr(text: &str) -> ProbeResult {
         ProbeResult::NotWhitelisted
     } else {
         let line = text.lines().next().unwrap_or("connection closed without a response");
-        ProbeResult::Unreachable(line.to_owned())
+        ProbeResult::Unreachable(line.to_owned(), Cause::Other)
     }
 }
 
@@ -285,8 +307,8 @@ mod tests {
                 ProbeResult::Quarantined,
             ),
             ("srvr is not executed because it is not in the whitelist.\n", ProbeResult::NotWhitelisted),
-            ("SSH-2.0-OpenSSH\r\n", ProbeResult::Unreachable("SSH-2.0-OpenSSH".to_owned())),
-            ("", ProbeResult::Unreachable("connection closed without a response".to_owned())),
+            ("SSH-2.0-OpenSSH\r\n", ProbeResult::Unreachable("SSH-2.0-OpenSSH".to_owned(), Cause::Other)),
+            ("", ProbeResult::Unreachable("connection closed without a response".to_owned(), Cause::Other)),
         ] {
             assert_eq!(parse_srvr(text), answer);
         }
@@ -306,6 +328,9 @@ mod tests {
         });
         assert_eq!(query_srvr(&Tcp, &address).await.mode(), Some("observer"));
         talk.await.unwrap();
-        assert_eq!(query_srvr(&Tcp, &address).await, ProbeResult::Unreachable("nobody listens".to_owned()));
+        assert_eq!(
+            query_srvr(&Tcp, &address).await,
+            ProbeResult::Unreachable("nobody listens".to_owned(), Cause::Refused)
+        );
     }
 }

@@ -374,7 +374,10 @@ mod tests {
             nodes: "9".to_owned(),
         };
         let servers = ["a:2181".to_owned(), "b:2181".to_owned()];
-        let answers = [ProbeResult::Serving(facts), ProbeResult::Unreachable("nobody listens".to_owned())];
+        let answers = [
+            ProbeResult::Serving(facts),
+            ProbeResult::Unreachable("nobody listens".to_owned(), probe::Cause::Refused),
+        ];
         assert_eq!(
             table(&servers, &answers, false),
             "server  zxid         nodes  connections  outstanding  latency ms   mode\n\

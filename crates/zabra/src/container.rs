@@ -29,7 +29,7 @@ use zabra_cli::signals;
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_client::{Dial, Tcp};
 use zabra_config::{Config, Endpoint, Flags, Members, Mode};
-use zabra_probe::{self as probe, NEEDS_TLS, ProbeResult};
+use zabra_probe::{self as probe, Cause, ProbeResult};
 use zabra_system::chain;
 use zabra_system::file::{Access, write_atomically};
 use zabra_tools::ensemble::{self, JoinArguments};
@@ -410,9 +410,7 @@ fn load(file: &Path) -> Result<Config, Failure> {
 fn health(file: &Path) -> Result<(), Failure> {
     let port = ClientPort::of(&load(file)?)?;
     match port.probe(&Tcp)? {
-        ProbeResult::Unreachable(why) if why != NEEDS_TLS => {
-            Err(port.failure(&ProbeResult::Unreachable(why)))
-        }
+        answer @ ProbeResult::Unreachable(_, cause) if cause != Cause::NeedsTls => Err(port.failure(&answer)),
         answer => print(&format!("{}: {answer}", port.address)),
     }
 }

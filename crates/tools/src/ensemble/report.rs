@@ -22,7 +22,7 @@ impl StatusRow {
     pub(super) fn new(member: &Member, pid: Option<u32>, answer: &ProbeResult) -> Self {
         let serves = answer.mode().is_some();
         let state = match answer {
-            ProbeResult::Unreachable(_) if pid.is_some() => "starting".to_owned(),
+            ProbeResult::Unreachable(..) if pid.is_some() => "starting".to_owned(),
             answer => answer.to_string(),
         };
         Self { member: member.clone(), pid, state, serves }
@@ -105,7 +105,7 @@ mod tests {
             .collect();
         let rows = members.iter().zip(states).map(|(member, state)| {
             let answer = match *state {
-                "gone" => ProbeResult::Unreachable("nobody listens".to_owned()),
+                "gone" => ProbeResult::Unreachable("nobody listens".to_owned(), zabra_probe::Cause::Refused),
                 "looking" => ProbeResult::NotServing,
                 mode => ProbeResult::Serving(SrvrFields { mode: mode.to_owned(), ..SrvrFields::default() }),
             };
@@ -154,7 +154,7 @@ mod tests {
         let row = StatusRow::new(
             &layout.members[0],
             Some(7),
-            &ProbeResult::Unreachable("nobody listens".to_owned()),
+            &ProbeResult::Unreachable("nobody listens".to_owned(), zabra_probe::Cause::Refused),
         );
         assert_eq!((row.state.as_str(), row.serves), ("starting", false));
     }

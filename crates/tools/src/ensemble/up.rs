@@ -143,7 +143,9 @@ async fn rows(layout: &Layout, servers: &[Server]) -> Vec<StatusRow> {
         .collect();
     let mut rows = Vec::new();
     for (member, answer) in layout.members.iter().cloned().zip(asked) {
-        let answer = answer.await.unwrap_or_else(|error| ProbeResult::Unreachable(error.to_string()));
+        let answer = answer
+            .await
+            .unwrap_or_else(|error| ProbeResult::Unreachable(error.to_string(), probe::Cause::Other));
         let server = servers.iter().find(|server| server.member.id == member.id);
         rows.push(match server.map(|server| &server.state) {
             Some(State::Running { pid, .. }) => StatusRow::new(&member, Some(*pid), &answer),

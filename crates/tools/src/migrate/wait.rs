@@ -84,7 +84,7 @@ mod tests {
     fn ensemble_is_complete_with_exactly_one_leader() {
         let answer = |mode| match mode {
             "closed" => ProbeResult::NotServing,
-            "down" => ProbeResult::Unreachable(String::new()),
+            "down" => ProbeResult::Unreachable(String::new(), zabra_probe::Cause::Other),
             mode => zabra_probe::parse_srvr(&format!("Mode: {mode}")),
         };
         let check = |modes: &'static str| is_complete(&modes.split(' ').map(answer).collect::<Vec<_>>());

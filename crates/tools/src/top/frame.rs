@@ -243,7 +243,7 @@ fn fill_in<'a>(
 }
 
 fn has_answered(reading: &Reading) -> bool {
-    reading.console.is_ok() || !matches!(reading.probe, None | Some(ProbeResult::Unreachable(_)))
+    reading.console.is_ok() || !matches!(reading.probe, None | Some(ProbeResult::Unreachable(..)))
 }
 
 fn compute_lag(servers: &mut [Server]) {
@@ -335,7 +335,9 @@ mod tests {
         );
         let readings = given.iter().map(|&(mode, id)| {
             let probe = Some(match mode {
-                "down" => ProbeResult::Unreachable(zabra_probe::REFUSED.to_owned()),
+                "down" => {
+                    ProbeResult::Unreachable(zabra_probe::REFUSED.to_owned(), zabra_probe::Cause::Refused)
+                }
                 _ => ProbeResult::Serving(SrvrFields { mode: mode.to_owned(), ..SrvrFields::default() }),
             });
             Reading { id, probe, packet_rate: None, console: Err(String::new()), memory: Default::default() }

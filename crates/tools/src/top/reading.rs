@@ -108,7 +108,7 @@ impl Access {
         let before = reading.memory.received.take().filter(|(then, _)| then.elapsed() >= RATE_INTERVAL_MIN);
         let text = match probe::send_four_letter_word(&*self.dial, address, "srvr").await {
             Ok(text) => text,
-            Err(error) => return ProbeResult::Unreachable(describe(&error)),
+            Err(error) => return ProbeResult::failed(&error),
         };
         let received = text.lines().find_map(|line| line.strip_prefix("Received:")?.trim().parse().ok());
         reading.memory.received = received.map(|count| (Instant::now(), count));
@@ -127,7 +127,7 @@ impl Access {
         memory: &mut Memory,
     ) -> Result<Console, String> {
         match answer {
-            ProbeResult::Unreachable(why) => {
+            ProbeResult::Unreachable(why, _) => {
                 *memory = Memory::default();
                 return Err(why.clone());
             }

@@ -166,6 +166,7 @@ fn notes(frame: &Frame) -> Vec<(Tone, String)> {
     let mut incomplete: Vec<(&String, Vec<String>)> = Vec::new();
     for server in &frame.servers {
         if let Some(why) = &server.unreachable {
+            // Members of any release report the reason only as text.
             let why = why.replace(zabra_probe::REFUSED, "connection refused");
             let only_here = if server.role.is_some() { " from here, but answers other members" } else { "" };
             notes.push((Tone::Error, format!("Server {} is unreachable{only_here}: {why}", name(server))));

@@ -57,7 +57,7 @@ pub(super) async fn have_ensemble(
             matches!(answer, ProbeResult::Serving(_) | ProbeResult::Quarantined | ProbeResult::Shedding(_))
         };
         if founders.iter().any(has_data)
-            || later.iter().any(|answer| !matches!(answer, ProbeResult::Unreachable(_)))
+            || later.iter().any(|answer| !matches!(answer, ProbeResult::Unreachable(..)))
         {
             return true;
         }
@@ -92,7 +92,7 @@ pub(super) async fn have_ensemble(
 }
 
 fn has_no_data(answer: &ProbeResult) -> bool {
-    matches!(answer, ProbeResult::Unreachable(text) if text == NO_DATA)
+    matches!(answer, ProbeResult::Unreachable(text, _) if text == NO_DATA)
 }
 
 /// Waits until one of `servers` serves clients, so that this pod can join through it.

@@ -53,7 +53,7 @@ fn query_mode(address: &str, is_secure: bool, flags: &Flags) -> Result<String, F
     let text = match runtime.block_on(probe::query_srvr(&*dial, address)) {
         ProbeResult::Serving(facts) => return Ok(facts.mode),
         // If the port accepts a TCP connection, the server is running and TLS is the cause.
-        ProbeResult::Unreachable(why) if is_secure && is_listening(&runtime, address) => format!(
+        ProbeResult::Unreachable(why, _) if is_secure && is_listening(&runtime, address) => format!(
             "TLS with {address} failed: {why}. This command takes its key store and trust store from the flags \
              -Dzookeeper.ssl.* in CLIENT_JVMFLAGS, SERVER_JVMFLAGS and JVMFLAGS, not from zoo.cfg"
         ),

@@ -100,7 +100,7 @@ mod tests {
             };
             let answer = match id.get() {
                 1 => serving("leader"),
-                2 => ProbeResult::Unreachable("nobody listens".to_owned()),
+                2 => ProbeResult::Unreachable("nobody listens".to_owned(), zabra_probe::Cause::Refused),
                 _ => serving("follower"),
             };
             (id, (server, Some(answer)))

@@ -183,7 +183,7 @@ impl EnsembleSession {
             if sync_status(answer.as_ref()) == SyncStatus::InSync
                 && let Some(who) = identity_mismatch(builder, *id, server, &members).await
             {
-                *answer = Some(ProbeResult::Unreachable(who));
+                *answer = Some(ProbeResult::Unreachable(who, probe::Cause::Other));
             }
         }
         Ok(EnsembleView {
@@ -334,7 +334,8 @@ fn standalone() -> String {
 /// list omits them.
 fn forget_wrong_guesses(members: &Members, answers: &mut Answers) {
     let is_guess = |id: &ServerId| members.servers.get(id).is_some_and(|server| server.client.is_none());
-    let is_silent = |answer: &Option<ProbeResult>| matches!(answer, None | Some(ProbeResult::Unreachable(_)));
+    let is_silent =
+        |answer: &Option<ProbeResult>| matches!(answer, None | Some(ProbeResult::Unreachable(..)));
     if !answers.iter().any(|(id, (_, answer))| is_guess(id) && !is_silent(answer)) {
         for (_, (_, answer)) in
             answers.iter_mut().filter(|(id, (_, answer))| is_guess(id) && is_silent(answer))
@@ -551,8 +552,11 @@ mod tests {
         let members = members.unwrap();
         let serving =
             |mode: &str| ProbeResult::Serving(SrvrFields { mode: mode.to_owned(), ..SrvrFields::default() });
-        let told =
-            [Some(serving("leader")), Some(ProbeResult::Unreachable("nobody listens".to_owned())), None];
+        let told = [
+            Some(serving("leader")),
+            Some(ProbeResult::Unreachable("nobody listens".to_owned(), probe::Cause::Refused)),
+            None,
+        ];
         let answers =
             members.servers.clone().into_iter().zip(told).map(|((id, server), told)| (id, (server, told)));
         let view = EnsembleView::new(members.clone(), answers.collect());
@@ -609,7 +613,7 @@ mod tests {
     #[test]
     fn unreachable_server_at_a_guessed_address_is_reported_down_only_if_another_guessed_address_responds() {
         let members = Members::parse("server.1=zoo1:2888:3888\nserver.2=zoo2:2888:3888").unwrap();
-        let silent = || Some(ProbeResult::Unreachable("nobody listens".to_owned()));
+        let silent = || Some(ProbeResult::Unreachable("nobody listens".to_owned(), probe::Cause::Refused));
         let pulses = |first: Option<ProbeResult>| {
             let told = [first, silent()];
             let answers = members.servers.clone().into_iter().zip(told);

@@ -81,7 +81,7 @@ pub(super) async fn find_running(members: &Members, ports: Vec<String>) -> Optio
         probe::query_srvr_all(&dial, &clients)
     );
     let servers =
-        clients.into_iter().zip(answers).filter(|(_, it)| !matches!(it, probe::ProbeResult::Unreachable(_)));
+        clients.into_iter().zip(answers).filter(|(_, it)| !matches!(it, probe::ProbeResult::Unreachable(..)));
     servers.map(|(address, _)| address).chain(open).next()
 }
 
@@ -119,7 +119,7 @@ async fn check_not_serving_tls(
     let answers = probe::query_srvr_all(&dial, &addresses).await;
     check_answers(members, &addresses, &answers)?;
     for (address, answer) in addresses.iter().zip(&answers) {
-        if let probe::ProbeResult::Unreachable(why) = answer
+        if let probe::ProbeResult::Unreachable(why, _) = answer
             && let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await
         {
             let text = format!(

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use zabra_config::{Config, Mode, Notice, UnreadFlag};
-use zabra_probe::{ProbeResult, REFUSED, Release};
+use zabra_probe::{Cause, ProbeResult, Release};
 use zabra_types::Zxid;
 
 use super::data::DataSummary;
@@ -94,7 +94,7 @@ impl Peer {
     pub(super) fn condition(&self) -> String {
         match &self.state {
             None => "unknown".to_owned(),
-            Some(ProbeResult::Unreachable(why)) if why == REFUSED => "down".to_owned(),
+            Some(ProbeResult::Unreachable(_, Cause::Refused)) => "down".to_owned(),
             Some(state) => state.to_string(),
         }
     }

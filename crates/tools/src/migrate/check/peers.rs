@@ -51,7 +51,10 @@ pub(super) fn survey(
         Ok(dial) => runtime.block_on(query_srvr_all(&dial, &known)),
         Err(failure) if connect.dial().is_err() => return Err(failure),
         // The server's own key store cannot be loaded, which is reported as a blocker.
-        Err(_) => vec![ProbeResult::Unreachable("no usable key store".to_owned()); known.len()],
+        Err(_) => vec![
+            ProbeResult::Unreachable("no usable key store".to_owned(), zabra_probe::Cause::Other);
+            known.len()
+        ],
     };
     for (peer, state) in peers.iter_mut().filter(|peer| peer.member.client.is_some()).zip(states) {
         peer.state = Some(state);

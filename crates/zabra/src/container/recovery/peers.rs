@@ -64,7 +64,7 @@ fn parse(prefix: &str, answer: &ProbeResult) -> Peer {
             let zxid = i64::from_str_radix(fields.zxid.strip_prefix("0x")?, 16).ok()?;
             Some(Peer::Serving(Zxid::from_raw(zxid).epoch()))
         }
-        ProbeResult::Unreachable(line) => {
+        ProbeResult::Unreachable(line, _) => {
             let [word, epoch, last] = line.strip_prefix(prefix)?.split(' ').collect::<Vec<_>>()[..] else {
                 return None;
             };
@@ -180,7 +180,7 @@ mod tests {
 
         #[test]
         fn malformed_status_is_not_taken_for_a_waiting_pod(rest in "(empty )?([0-9]+ )?[^0-9]*") {
-            prop_assert!(matches!(parse("a: ", &ProbeResult::Unreachable("a: ".to_owned() + &rest)), Peer::Other(_)));
+            prop_assert!(matches!(parse("a: ", &ProbeResult::Unreachable("a: ".to_owned() + &rest, probe::Cause::Other)), Peer::Other(_)));
         }
     }
 }
