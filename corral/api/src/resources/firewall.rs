@@ -131,12 +131,13 @@ fn have_common_range(one: &[Cidr], other: &[Cidr]) -> bool {
     one == other || one.iter().any(|range| other.contains(range))
 }
 
-/// Builds the error for a rule that conflicts with an existing one. The message must contain
-/// `conflicts with rule`: the Kubernetes Cluster API provider resubmits existing rules, and relies on that
-/// text to ignore the resulting errors.
+/// Builds the error for a rule that conflicts with an existing one. The message must contain `conflicts with rule`,
+/// `new rule conflicts with existing rule` and `there is already`: the Kubernetes Cluster API provider resubmits
+/// existing rules, and relies on these texts to ignore the resulting errors.
 fn conflict(new: Traffic, id: RuleId, existing: Traffic) -> ApiError {
     ApiError::conflict(format_args!(
-        "the rule for {} conflicts with rule {id}, which already covers {} for the same addresses; delete that rule first",
+        "the new rule conflicts with existing rules: {} conflicts with rule {id}, and there is already a rule for {} \
+         and the same addresses; delete that rule first",
         describe_traffic(new),
         describe_traffic(existing)
     ))

@@ -107,7 +107,12 @@ pub(super) fn explain(code: u16, text: &str, details: &ErrorDetails) -> Failure 
         (_, Some((name, problem))) if details.corralkind == Some(ErrorKind::Invalid) => {
             format!("{} {problem}", own_name(name))
         }
-        _ => problem.unwrap_or(text).to_owned(),
+        _ => match released_text::pool_url_fault(text) {
+            Some(fault) => {
+                format!("{fault}; use a URL like rbd://USER@MONITOR1,MONITOR2/POOL, and --key-file")
+            }
+            None => problem.unwrap_or(text).to_owned(),
+        },
     };
     message.extend(details.corralhint.iter().flat_map(|hint| [" with ", own_name(hint)]));
     match details.corralkind {
@@ -161,6 +166,13 @@ mod tests {
         let unknown = json!({ "corralkind": "unknown_parameter", "corralparameter": "corralx" });
         assert!(explained("unused", unknown).to_string().contains("does not support corralx;"));
         assert!(matches!(explained("wait", json!({ "corralkind": "busy" })), Failure::Interrupted(_)));
+    }
+
+    #[test]
+    fn released_server_never_recommends_a_key_in_the_url() {
+        let text = "url is not valid: the Ceph pool is missing. The format is rbd://USER:KEY@MONITOR/POOL";
+        let message = explained(text, json!({})).to_string();
+        assert!(message.contains("--key-file") && !message.contains("KEY@"), "{message}");
     }
 
     #[test]

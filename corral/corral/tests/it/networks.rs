@@ -198,7 +198,9 @@ fn conflicting_rules_are_rejected_and_releasing_an_address_deletes_its_rules() {
     admin.send(&format!("{open} cidrlist=198.51.100.0/24"));
     let egress = format!("createEgressFirewallRule networkid={network} protocol=udp startport=53");
     assert_has(&admin.send(&egress)["firewallrule"], &json!({"cidrlist": "10.1.1.0/24", "endport": 53}));
-    admin.refused(&egress, 537, "conflicts with rule");
+    for phrase in ["conflicts with rule", "new rule conflicts with existing rule", "there is already"] {
+        admin.refused(&egress, 537, phrase);
+    }
 
     let update = format!("updatePortForwardingRule id={} privateport=30 privateendport=39", id(&rule));
     assert_eq!(admin.send(&update)["portforwardingrule"]["privateendport"], "39");

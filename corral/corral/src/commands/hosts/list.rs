@@ -53,15 +53,20 @@ pub(crate) fn run(client: &Client, json: bool) -> Result<(), Failure> {
         let state = if pool.state == "Up" { "up" } else { "down" };
         say!("storage pool {} at {} is {state}", pool.name, pool.ipaddress);
     }
-    let reasons: Vec<_> = hosts.iter().filter_map(|host| host.corralreason.as_deref()).collect();
-    for reason in &reasons {
+    for reason in hosts.iter().filter_map(|host| host.corralreason.as_deref()) {
         say!("{}", one_field(reason));
     }
     profile::print_notices(client);
     // A server of an earlier release has no alerts.
     for alert in client.list::<Alert>(&[]).unwrap_or_default() {
-        let mut printed = reasons.iter().copied().chain(quorum.iter().map(|quorum| &*quorum.summary));
-        if !printed.any(|text| text.contains(&alert.summary)) {
+        let is_printed = match &*alert.kind {
+            "quorum-degraded" => quorum.iter().any(|quorum| quorum.degraded),
+            "host-disk-full" | "host-disk-low" | "nat-lost" | "uplink-down" => hosts
+                .iter()
+                .any(|host| host.corralreason.is_some() && alert.resourceid.as_ref() == Some(&host.id)),
+            _ => false,
+        };
+        if !is_printed {
             print_notice(format_args!("alert: {}", one_field(&alert.summary)));
         }
     }

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use corral_api::CONSOLE_PATH;
 use corral_daemon::Failure;
 use corral_daemon::websocket::{Duplex, SILENCE_TIMEOUT, Socket, accept_key, socket};
-use corral_model::ConsoleKind;
+use corral_model::{ConsoleKind, released_text};
 use corral_responses::{ConsoleEndpoint, VirtualMachine};
 use futures_util::stream::{SplitSink, SplitStream};
 use futures_util::{SinkExt as _, StreamExt as _};
@@ -152,7 +152,7 @@ impl Machine {
 
     /// Puts the VM's name into a reason from the server.
     fn refusal(&self, reason: &str) -> Failure {
-        Failure::Refused(one_field(&match reason.strip_prefix("the VM ") {
+        Failure::Refused(one_field(&match released_text::about_vm(reason) {
             Some(rest) => format!("{} {rest}", self.name),
             None => format!("{}: {reason}", self.name),
         }))

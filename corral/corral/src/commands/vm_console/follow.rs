@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use corral_agent::{LogChunk, LogCursor};
 use corral_daemon::Failure;
-use corral_model::released_text::has_never_run;
+use corral_model::released_text::{has_never_run, may_be_simulated};
 use corral_responses::VirtualMachine;
 use tokio::time::timeout;
 
@@ -56,12 +56,10 @@ pub(crate) fn run(client: &Client, name: &str) -> Result<(), Failure> {
             Err(failure) => {
                 let problem = failure.to_string();
                 let is_waiting = follower.cursor.is_some() || follower.problem.is_some();
-                let has_run = !has_never_run(&problem);
-                if !is_waiting && has_run {
+                if may_be_simulated(&problem) || !is_waiting && !has_never_run(&problem) {
                     return Err(failure);
                 }
                 match client.first::<VirtualMachine>(&[("id", &machine.id)]) {
-                    Ok(Some(vm)) if has_run && vm.corralsimulated == Some(true) => return Err(failure),
                     Ok(Some(_)) | Err(Failure::Unreachable { .. }) => {}
                     Ok(None) => {
                         print_notice(format_args!("{name} has been deleted"));
