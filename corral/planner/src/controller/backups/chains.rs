@@ -199,8 +199,3 @@ pub fn last_tested<'w>(backups: &[CatalogEntry<'w>]) -> Option<(CatalogEntry<'w>
         test.failure.as_ref().is_none_or(|text| !is_damage(text)) || !backups.iter().any(replaces)
     })
 }
-
-/// Returns the newest [good](is_good) backup of a VM.
-pub fn last_good(world: &World, vm: VmId) -> Option<BackupId> {
-    newest_good(world, catalog(world).get(&vm)?).map(|entry| entry.id)
-}

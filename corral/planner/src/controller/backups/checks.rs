@@ -115,19 +115,6 @@ pub fn check_restore(world: &World, vm: VmId, backup: BackupId) -> Result<(), St
     Ok(())
 }
 
-/// Returns a volume of a backup that can be restored to a new volume.
-///
-/// # Errors
-/// The reason why it cannot be restored, for the user.
-pub fn check_volume_restore(
-    world: &World,
-    backup: BackupId,
-    volume: VolumeId,
-) -> Result<&SavedVolume, String> {
-    let saved = ready_manifest(world, backup)?.volumes.iter().find(|saved| saved.id == volume);
-    saved.ok_or_else(|| format!("the backup does not include volume {volume}"))
-}
-
 /// Returns for each volume of `manifest` the VM's volume that a restore replaces with it. This is the same volume if it is
 /// still attached, or else one that an earlier restore of the VM created in its place. No volume occurs twice.
 pub(super) fn counterparts(

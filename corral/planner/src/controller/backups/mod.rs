@@ -45,11 +45,11 @@ use corral_model::BackupCommand;
 
 pub use self::bitmaps::release_bitmaps;
 pub use self::chains::{
-    Catalog, CatalogEntry, catalog, damaged_backups, defect, is_good, last_good, last_tested, newest_good,
+    Catalog, CatalogEntry, catalog, damaged_backups, defect, is_good, last_tested, newest_good,
 };
 pub use self::checks::{
     backups_in_use, check_backup, check_deletion, check_offering_removal, check_repository_command,
-    check_repository_idle, check_restore, check_verification, check_volume_restore, ready_manifest,
+    check_repository_idle, check_restore, check_verification, ready_manifest,
 };
 pub(super) use self::checks::{first_lost, repair_advice};
 pub use self::copies::source_repository;
