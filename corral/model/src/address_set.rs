@@ -1,7 +1,7 @@
 //! Ranges and sets of IPv4 and IPv6 addresses.
 
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -111,19 +111,7 @@ impl FromStr for IpRange {
     }
 }
 
-impl TryFrom<String> for IpRange {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<IpRange> for String {
-    fn from(range: IpRange) -> Self {
-        range.to_string()
-    }
-}
+crate::record::stored_as_text!(IpRange);
 
 /// A set of addresses, stored as sorted ranges that neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -199,6 +187,8 @@ impl FromStr for AddressSet {
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString as _;
+
     use super::*;
 
     #[test]

@@ -1,7 +1,7 @@
 //! IPv4 address ranges in CIDR notation.
 
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use core::fmt;
 use core::net::Ipv4Addr;
 use core::str::FromStr;
@@ -71,16 +71,4 @@ impl FromStr for Cidr {
     }
 }
 
-impl TryFrom<String> for Cidr {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<Cidr> for String {
-    fn from(range: Cidr) -> Self {
-        range.to_string()
-    }
-}
+crate::record::stored_as_text!(Cidr);

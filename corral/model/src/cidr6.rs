@@ -1,7 +1,7 @@
 //! IPv6 address ranges in CIDR notation.
 
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
 use core::fmt;
 use core::net::Ipv6Addr;
 use core::str::FromStr;
@@ -67,22 +67,12 @@ impl FromStr for Cidr6 {
     }
 }
 
-impl TryFrom<String> for Cidr6 {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<Cidr6> for String {
-    fn from(range: Cidr6) -> Self {
-        range.to_string()
-    }
-}
+crate::record::stored_as_text!(Cidr6);
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString as _;
+
     use super::*;
 
     #[test]

@@ -1,7 +1,7 @@
 //! MAC addresses that are not derived from an IP address.
 
 use alloc::format;
-use alloc::string::{String, ToString as _};
+use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 use core::net::Ipv4Addr;
@@ -62,16 +62,4 @@ impl fmt::Display for MacAddress {
     }
 }
 
-impl TryFrom<String> for MacAddress {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
-    }
-}
-
-impl From<MacAddress> for String {
-    fn from(address: MacAddress) -> Self {
-        address.to_string()
-    }
-}
+crate::record::stored_as_text!(MacAddress);

@@ -13,7 +13,7 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use crate::id::HostId;
-use crate::resource::{Directory, Managed, Resource};
+use crate::resource::{Directory, managed_resource};
 use crate::secret::{Purpose, Secret};
 use crate::target::JobCommand;
 
@@ -42,14 +42,7 @@ impl PowerSpec {
     }
 }
 
-impl Resource for PowerSpec {
-    type Id = HostId;
-    type Spec = Self;
-    type Status = PowerStatus;
-    type Entry = Managed<Self, PowerStatus>;
-
-    const DIRECTORY: Directory = Directory::Zone("power");
-}
+managed_resource!(PowerSpec, HostId, PowerStatus, Directory::Zone("power"));
 
 /// The address and credentials of a baseboard management controller (BMC), which switches a host's power by IPMI.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

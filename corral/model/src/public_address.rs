@@ -9,7 +9,7 @@ use crate::cidr::Cidr;
 use crate::id::{AccountId, NetworkId, PublicAddressId, PublicRangeId, RuleId, VmId};
 use crate::network::Lease;
 use crate::notes::Notes;
-use crate::resource::{Directory, Managed, Resource, plain_resource};
+use crate::resource::{Directory, managed_resource, plain_resource};
 
 plain_resource!(PublicRange, PublicRangeId, Directory::Catalog("publicranges"));
 
@@ -78,11 +78,4 @@ pub struct PublicAllocation {
     pub range: Option<PublicRangeId>,
 }
 
-impl Resource for PublicAddress {
-    type Id = PublicAddressId;
-    type Spec = Self;
-    type Status = PublicAllocation;
-    type Entry = Managed<Self, PublicAllocation>;
-
-    const DIRECTORY: Directory = Directory::Zone("public");
-}
+managed_resource!(PublicAddress, PublicAddressId, PublicAllocation, Directory::Zone("public"));

@@ -21,6 +21,26 @@ pub trait Record: Serialize + DeserializeOwned + PartialEq {}
 
 impl<T: Serialize + DeserializeOwned + PartialEq> Record for T {}
 
+/// Implements the conversions for `#[serde(try_from = "String", into = "String")]` with `FromStr` and `Display`.
+macro_rules! stored_as_text {
+    ($type:ty) => {
+        impl TryFrom<alloc::string::String> for $type {
+            type Error = alloc::string::String;
+
+            fn try_from(text: alloc::string::String) -> Result<Self, Self::Error> {
+                text.parse()
+            }
+        }
+
+        impl From<$type> for alloc::string::String {
+            fn from(value: $type) -> Self {
+                alloc::string::ToString::to_string(&value)
+            }
+        }
+    };
+}
+pub(crate) use stored_as_text;
+
 /// A decoded record and the version that its znode had when it was read. Writes pass this version to detect
 /// concurrent changes.
 #[derive(Clone, Debug)]

@@ -65,6 +65,21 @@ macro_rules! plain_resource {
 }
 pub(crate) use plain_resource;
 
+/// Implements [`Resource`] for a type that has a status record, and is stored in memory as [`Managed`].
+macro_rules! managed_resource {
+    ($record:ty, $id:ty, $status:ty, $directory:expr) => {
+        impl $crate::resource::Resource for $record {
+            type Id = $id;
+            type Spec = Self;
+            type Status = $status;
+            type Entry = $crate::resource::Managed<Self, $status>;
+
+            const DIRECTORY: $crate::resource::Directory = $directory;
+        }
+    };
+}
+pub(crate) use managed_resource;
+
 /// Implements [`Resource`] for a type whose agent keeps the ephemeral child znode `alive`, and [`Entry`] for the
 /// struct that holds its records. That struct has the fields `alive` and `session`. If the type has a status, the
 /// struct also has one field for each of the other children, of which the first is the status.

@@ -13,7 +13,7 @@ use crate::id::{
     VmSnapshotId, VolumeId,
 };
 use crate::notes::Notes;
-use crate::resource::{Directory, Managed, Resource, plain_resource};
+use crate::resource::{Directory, managed_resource, plain_resource};
 use crate::secret::Secret;
 use crate::target::JobCommand;
 
@@ -79,14 +79,7 @@ pub enum SnapshotState {
     Failed(String),
 }
 
-impl Resource for Snapshot {
-    type Id = SnapshotId;
-    type Spec = Self;
-    type Status = SnapshotAllocation;
-    type Entry = Managed<Self, SnapshotAllocation>;
-
-    const DIRECTORY: Directory = Directory::Sharded("snapshots");
-}
+managed_resource!(Snapshot, SnapshotId, SnapshotAllocation, Directory::Sharded("snapshots"));
 
 /// The command of a job that targets a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -248,14 +241,7 @@ pub struct VmSnapshotAllocation {
     pub state: SnapshotState,
 }
 
-impl Resource for VmSnapshot {
-    type Id = VmSnapshotId;
-    type Spec = Self;
-    type Status = VmSnapshotAllocation;
-    type Entry = Managed<Self, VmSnapshotAllocation>;
-
-    const DIRECTORY: Directory = Directory::Zone("vmsnapshots");
-}
+managed_resource!(VmSnapshot, VmSnapshotId, VmSnapshotAllocation, Directory::Zone("vmsnapshots"));
 
 /// The command of a job that targets a VM snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

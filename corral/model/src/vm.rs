@@ -23,7 +23,7 @@ use crate::live_move::LiveMove;
 use crate::migration::{Destination, Migration, MigrationState};
 use crate::network::Lease;
 use crate::notes::Notes;
-use crate::resource::{Directory, Managed, Resource};
+use crate::resource::{Directory, Managed, managed_resource};
 use crate::secondary_address::{SecondaryAddress, SecondaryRequest};
 use crate::secret::Secret;
 use crate::ssh_key::SshKey;
@@ -309,14 +309,7 @@ pub enum TargetState {
 /// The records of a VM: its spec and its allocation.
 pub type VmEntry = Managed<Vm, VmAllocation>;
 
-impl Resource for Vm {
-    type Id = VmId;
-    type Spec = Self;
-    type Status = VmAllocation;
-    type Entry = VmEntry;
-
-    const DIRECTORY: Directory = Directory::Sharded("vms");
-}
+managed_resource!(Vm, VmId, VmAllocation, Directory::Sharded("vms"));
 
 /// The command of a job that targets a VM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

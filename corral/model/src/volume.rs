@@ -16,7 +16,7 @@ use crate::id::{
     VolumeId, derive,
 };
 use crate::notes::Notes;
-use crate::resource::{Directory, Managed, Resource, plain_resource};
+use crate::resource::{Directory, managed_resource, plain_resource};
 use crate::snapshot::DownloadToken;
 use crate::storage_needs::StorageNeeds;
 use crate::target::JobCommand;
@@ -147,14 +147,7 @@ pub struct Attachment {
     pub since_ms: i64,
 }
 
-impl Resource for VolumeSpec {
-    type Id = VolumeId;
-    type Spec = Self;
-    type Status = VolumeAllocation;
-    type Entry = Managed<Self, VolumeAllocation>;
-
-    const DIRECTORY: Directory = Directory::Sharded("volumes");
-}
+managed_resource!(VolumeSpec, VolumeId, VolumeAllocation, Directory::Sharded("volumes"));
 
 /// The command of a job that targets a root or data volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::manifest::Manifest;
 use crate::id::{AccountId, BackupId, BackupOfferingId, BackupRepositoryId, BackupScheduleId, JobId, VmId};
 use crate::notes::Notes;
-use crate::resource::{Directory, Managed, Resource};
+use crate::resource::{Directory, managed_resource};
 use crate::snapshot::Interval;
 use crate::target::JobCommand;
 
@@ -136,14 +136,7 @@ pub struct BootTest {
     pub timeout_seconds: u32,
 }
 
-impl Resource for Backup {
-    type Id = BackupId;
-    type Spec = Self;
-    type Status = BackupStatus;
-    type Entry = Managed<Self, BackupStatus>;
-
-    const DIRECTORY: Directory = Directory::Sharded("backups");
-}
+managed_resource!(Backup, BackupId, BackupStatus, Directory::Sharded("backups"));
 
 /// The command of a job that targets a backup. Jobs that take or restore a backup target a volume instead.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@ use alloc::string::String;
 use serde::{Deserialize, Serialize};
 
 use crate::id::{BackupId, BackupOfferingId, BackupRepositoryId, HostId};
-use crate::resource::{Directory, Managed, Resource, plain_resource};
+use crate::resource::{Directory, managed_resource, plain_resource};
 use crate::secret::Secret;
 use crate::target::JobCommand;
 
@@ -141,14 +141,12 @@ pub struct FailedAttempts {
     pub reason: String,
 }
 
-impl Resource for BackupRepository {
-    type Id = BackupRepositoryId;
-    type Spec = Self;
-    type Status = RepositoryStatus;
-    type Entry = Managed<Self, RepositoryStatus>;
-
-    const DIRECTORY: Directory = Directory::Zone("backuprepositories");
-}
+managed_resource!(
+    BackupRepository,
+    BackupRepositoryId,
+    RepositoryStatus,
+    Directory::Zone("backuprepositories")
+);
 
 /// The command of a job that targets a repository.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
