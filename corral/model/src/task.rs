@@ -105,6 +105,18 @@ pub enum Task {
     Repository(BackupRepositoryId, RepositoryTask),
 }
 
+impl Task {
+    /// Returns whether the task offers data or pauses a guest's writes for as long as the plan lists it.
+    pub const fn is_lasting(&self) -> bool {
+        matches!(
+            self,
+            Self::Share(_)
+                | Self::Extract(_)
+                | Self::Capture(CaptureTask::Stage(_) | CaptureTask::Hold { .. })
+        )
+    }
+}
+
 /// The state of a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -21,6 +21,16 @@ pub enum Transport {
     Udp,
 }
 
+impl Transport {
+    /// Returns the protocol's name in lower case.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Tcp => "tcp",
+            Self::Udp => "udp",
+        }
+    }
+}
+
 /// The protocol, and the ports or ICMP messages, that a filtering rule matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -4,7 +4,7 @@
 
 use std::fmt::Display;
 
-use corral_model::{Ports, Traffic, Transport};
+use corral_model::{Ports, Traffic};
 
 /// The match for a packet that opens a TCP connection. It always counts as a request, because a single ACK is enough to
 /// make a connection count as established.
@@ -34,10 +34,7 @@ impl Side {
             Traffic::All => String::new(),
             Traffic::Protocol(number) => format!(" meta l4proto {number}"),
             Traffic::Ports { transport, ports } => {
-                let protocol = match transport {
-                    Transport::Tcp => "tcp",
-                    Transport::Udp => "udp",
-                };
+                let protocol = transport.name();
                 match ports {
                     None => format!(" meta l4proto {protocol}"),
                     Some(ports) if ports.first > ports.last => return None,
@@ -64,10 +61,15 @@ pub(super) fn range(Ports { first, last }: Ports) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
+/// Renders an anonymous set.
+pub(super) fn braced(values: impl IntoIterator<Item = impl Display>) -> String {
+    format!("{{ {} }}", values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", "))
+}
+
 /// Returns an anonymous set, or `None` if there are no values, because nftables refuses an empty one.
 pub(super) fn set(values: impl IntoIterator<Item = impl Display>) -> Option<String> {
-    let values: Vec<_> = values.into_iter().map(|value| value.to_string()).collect();
-    (!values.is_empty()).then(|| format!("{{ {} }}", values.join(", ")))
+    let values: Vec<_> = values.into_iter().collect();
+    (!values.is_empty()).then(|| braced(values))
 }
 
 /// Returns the script that deletes a table, if it exists.

@@ -3,8 +3,6 @@
 use corral_model::Traffic;
 use corral_responses as responses;
 
-use crate::parameters::addressing::transport_name;
-
 pub(crate) fn traffic(traffic: Traffic) -> responses::Traffic {
     let all = responses::Traffic {
         protocol: "all".into(),
@@ -18,7 +16,7 @@ pub(crate) fn traffic(traffic: Traffic) -> responses::Traffic {
         Traffic::All => all,
         Traffic::Protocol(number) => responses::Traffic { protocol: number.to_string(), ..all },
         Traffic::Ports { transport, ports } => responses::Traffic {
-            protocol: transport_name(transport).into(),
+            protocol: transport.name().into(),
             startport: ports.map(|ports| ports.first),
             endport: ports.map(|ports| ports.last),
             ..all

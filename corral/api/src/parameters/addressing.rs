@@ -145,13 +145,6 @@ pub(crate) const fn ports_overlap(one: Ports, other: Ports) -> bool {
     one.first <= other.last && other.first <= one.last
 }
 
-pub(crate) const fn transport_name(transport: Transport) -> &'static str {
-    match transport {
-        Transport::Tcp => "tcp",
-        Transport::Udp => "udp",
-    }
-}
-
 /// Reads the protocol, ports and ICMP parameters of a firewall or egress rule, for which CloudStack accepts no
 /// other protocols. `lowest` is the lowest valid port.
 pub(crate) fn traffic(parameters: &Parameters, lowest: u16) -> Result<Traffic, ApiError> {
@@ -219,12 +212,12 @@ pub(crate) fn describe_traffic(traffic: Traffic) -> String {
     match traffic {
         Traffic::All => "all protocols".into(),
         Traffic::Protocol(number) => format!("protocol {number}"),
-        Traffic::Ports { transport, ports: None } => format!("all {} ports", transport_name(transport)),
+        Traffic::Ports { transport, ports: None } => format!("all {} ports", transport.name()),
         Traffic::Ports { transport, ports: Some(Ports { first, last }) } if first == last => {
-            format!("{} {first}", transport_name(transport))
+            format!("{} {first}", transport.name())
         }
         Traffic::Ports { transport, ports: Some(Ports { first, last }) } => {
-            format!("{} {first}-{last}", transport_name(transport))
+            format!("{} {first}-{last}", transport.name())
         }
         Traffic::Icmp { kind: None, .. } => "icmp".into(),
         Traffic::Icmp { kind: Some(kind), .. } => format!("icmp type {kind}"),

@@ -17,7 +17,7 @@ use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{Page, keep, search, to_rows};
 use crate::parameters::Parameters;
-use crate::parameters::addressing::{self, describe_traffic, transport_name};
+use crate::parameters::addressing::{self, describe_traffic};
 
 /// The maximum number of ports, per account and network, that port range rules may forward to different port
 /// numbers. The limit exists because the gateway needs a table entry for each such port, and all accounts use
@@ -216,7 +216,7 @@ fn describe_rule(
     let (vm, network) = (world.vms.spec(action.vm), rule.tier.unwrap_or(network));
     responses::PortForwardingRule {
         id: id.to_string(),
-        protocol: transport_name(action.transport).into(),
+        protocol: action.transport.name().into(),
         publicport: action.public.first.to_string(),
         publicendport: action.public.last.to_string(),
         privateport: action.private.first.to_string(),

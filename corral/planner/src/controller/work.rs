@@ -215,7 +215,7 @@ impl JobRun {
             Some(TaskReport::Done(result)) => assigned.result = Some(result.clone()),
             Some(TaskReport::Running { .. }) | None => {}
         }
-        if let Some(result) = assigned.result.clone().filter(|_| !is_standing(&assigned.task)) {
+        if let Some(result) = assigned.result.clone().filter(|_| !assigned.task.is_lasting()) {
             self.transaction = task::withdraw(round, take(&mut self.transaction), agent, id);
             return Ok(result);
         }
@@ -284,7 +284,7 @@ impl JobRun {
                 disk == other && size_mib == other_mib
             }
             (Task::Snapshot { snapshot, .. }, Task::Snapshot { snapshot: other, .. }) => snapshot == other,
-            (earlier, task) => earlier == task && !is_standing(task),
+            (earlier, task) => earlier == task && !task.is_lasting(),
         };
         assigned.result.clone().filter(|_| has_same_effect)
     }
@@ -447,14 +447,6 @@ impl JobRun {
         self.state.issued += 1;
         derive_id(self.job, self.state.issued.into())
     }
-}
-
-/// Returns whether a task has an effect only for as long as the plan lists it.
-const fn is_standing(task: &Task) -> bool {
-    matches!(
-        task,
-        Task::Share(_) | Task::Extract(_) | Task::Capture(CaptureTask::Stage(_) | CaptureTask::Hold { .. })
-    )
 }
 
 /// Runs steps side by side. Stops at the first failure, and waits if any step waits.

@@ -6,7 +6,7 @@
 use corral_model::{AclRule, Direction, Traffic};
 
 use super::plan::{GatewayPlan, INNER, Inner};
-use super::ruleset::{chain, ports, protocol, set, traffic};
+use super::ruleset::{chain, ports, set, traffic};
 
 /// Returns the script that atomically replaces the table, or nothing if the gateway is not a VPC's.
 pub(super) fn render(plan: &GatewayPlan) -> String {
@@ -80,7 +80,7 @@ fn rules(tier: &Inner, direction: Direction) -> impl Iterator<Item = String> {
     let render = move |rule: &AclRule| {
         let matched = match rule.traffic {
             Traffic::Ports { transport, ports: Some(range) } => {
-                format!("meta l4proto {} {port} {} ", protocol(transport), ports(range))
+                format!("meta l4proto {} {port} {} ", transport.name(), ports(range))
             }
             other => traffic(other),
         };

@@ -8,7 +8,7 @@
 use corral_model::{BalancerProtocol, Cidr, Traffic};
 
 use super::plan::{Address, GatewayPlan, INNER};
-use super::ruleset::{chain, matching, ports, protocol};
+use super::ruleset::{chain, matching, ports};
 
 /// The rules that let all packets pass except replies. ICMP is only ever sent in answer to another packet.
 const ONLY_REPLIES: [&str; 3] =
@@ -59,7 +59,7 @@ fn rule(sources: &[Cidr], destinations: &[Cidr], traffic: Traffic, verdict: &str
         Traffic::Protocol(number) => format!("meta l4proto {number} "),
         Traffic::Ports { transport, ports: range } => {
             let range = range.map(|range| format!("ct original proto-dst {} ", ports(range)));
-            format!("meta l4proto {} {}", protocol(transport), range.unwrap_or_default())
+            format!("meta l4proto {} {}", transport.name(), range.unwrap_or_default())
         }
     };
     let (from, to) =

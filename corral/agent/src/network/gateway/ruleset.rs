@@ -5,10 +5,11 @@
 
 use std::fmt::Display;
 
-use corral_model::{Algorithm, BalancerProtocol, Cidr, Ports, Traffic, Transport};
+use corral_model::{Algorithm, BalancerProtocol, Cidr, Ports, Traffic};
 
 use super::plan::{Address, GatewayPlan, Guest, Inner, Service, Translation};
 use crate::network::names::{METADATA_LISTEN_PORT, METADATA_PORT, PASSWORD_PORT, TUNNEL_PORT, VXLAN_PORT};
+pub(super) use crate::network::side::{braced as set, range as ports};
 
 /// Returns the script that atomically replaces the gateway's table.
 pub(super) fn render(plan: &GatewayPlan) -> String {
@@ -97,7 +98,7 @@ fn destination_nat(plan: &GatewayPlan) -> Vec<String> {
     for address in &plan.addresses {
         let ip = address.ip;
         for (rule, private) in &address.forwards {
-            let (protocol, Ports { first, last }) = (protocol(rule.transport), rule.public);
+            let (protocol, Ports { first, last }) = (rule.transport.name(), rule.public);
             let target = if rule.public == rule.private {
                 private.to_string()
             } else if first == last {
@@ -253,20 +254,9 @@ pub(super) fn forget(translation: Translation) -> Vec<String> {
             // translation again with the client's next packet.
             let port =
                 if ports.first == ports.last { format!(" --dport {}", ports.first) } else { String::new() };
-            vec![format!("-D --orig-dst {public} --reply-src {private} -p {}{port}", protocol(transport))]
+            vec![format!("-D --orig-dst {public} --reply-src {private} -p {}{port}", transport.name())]
         }
     }
-}
-
-pub(super) const fn protocol(transport: Transport) -> &'static str {
-    match transport {
-        Transport::Tcp => "tcp",
-        Transport::Udp => "udp",
-    }
-}
-
-pub(super) fn ports(Ports { first, last }: Ports) -> String {
-    if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
 /// Returns the match for `traffic`, with a trailing space unless it is empty.
@@ -274,9 +264,9 @@ pub(super) fn traffic(traffic: Traffic) -> String {
     match traffic {
         Traffic::All => String::new(),
         Traffic::Protocol(number) => format!("meta l4proto {number} "),
-        Traffic::Ports { transport, ports: None } => format!("meta l4proto {} ", protocol(transport)),
+        Traffic::Ports { transport, ports: None } => format!("meta l4proto {} ", transport.name()),
         Traffic::Ports { transport, ports: Some(range) } => {
-            format!("{} dport {} ", protocol(transport), ports(range))
+            format!("{} dport {} ", transport.name(), ports(range))
         }
         Traffic::Icmp { kind, code } => {
             let field =
@@ -289,8 +279,4 @@ pub(super) fn traffic(traffic: Traffic) -> String {
 /// Returns a match of `field` against `values` with a trailing space, or nothing if there are no values.
 pub(super) fn matching(field: &str, values: &[impl Display]) -> String {
     if values.is_empty() { String::new() } else { format!("{field} {} ", set(values)) }
-}
-
-pub(super) fn set(values: impl IntoIterator<Item = impl Display>) -> String {
-    format!("{{ {} }}", values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", "))
 }

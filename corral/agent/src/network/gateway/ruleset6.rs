@@ -7,7 +7,7 @@
 use corral_model::{Cidr6, Direction, Ports, Traffic};
 
 use super::plan::{GatewayPlan, INNER, Inner, OUTER};
-use super::ruleset::{self, chain, ports, protocol, set};
+use super::ruleset::{self, chain, ports, set};
 
 /// The metadata services of cloud providers that are not link-local. The hosts may be VMs of such a provider.
 const PROVIDER_METADATA: [&str; 2] = ["fd00:ec2::254", "fd20:ce::254"];
@@ -102,7 +102,7 @@ fn rules(plan: &GatewayPlan, network: &Inner, direction: Direction) -> Vec<Strin
 fn rule(sources: &[Cidr6], destinations: &[Cidr6], traffic: Traffic, allows: bool) -> String {
     let traffic = match traffic {
         Traffic::Ports { transport, ports: Some(range) } => {
-            format!("meta l4proto {} ct original proto-dst {} ", protocol(transport), ports(range))
+            format!("meta l4proto {} ct original proto-dst {} ", transport.name(), ports(range))
         }
         Traffic::Icmp { .. } => ruleset::traffic(traffic).replace("icmp", "icmpv6"),
         _ => ruleset::traffic(traffic),

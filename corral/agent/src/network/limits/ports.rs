@@ -6,12 +6,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use corral_model::NetworkEntry;
 
 use super::shaping::{self, Commands};
-use super::table::{Table, by_limit, set};
+use super::table::{Table, by_limit};
 use crate::error::Error;
 use crate::network::devices::DeviceChanges;
 use crate::network::layout::{Layout, Role};
 use crate::network::links::Links;
 use crate::network::mac::Mac;
+use crate::network::side::braced;
 use crate::network::{groups, program};
 use crate::xml::NETWORK;
 
@@ -41,7 +42,7 @@ impl PortLimits {
     fn table(&self, selector: &str) -> Table {
         let mut table = Table::default();
         for (limit, macs) in by_limit(self.connections.values().map(|&(mac, limit)| (mac, Some(limit)))) {
-            table.limit_senders(&format!("{selector}ether saddr {}", set(macs)), "ether saddr", limit);
+            table.limit_senders(&format!("{selector}ether saddr {}", braced(macs)), "ether saddr", limit);
         }
         table
     }

@@ -4,8 +4,9 @@
 //! An element keeps the limit with which it was created, so each limit has a set of its own.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
 use std::net::Ipv4Addr;
+
+use crate::network::side::braced;
 
 /// The name of the table in every namespace.
 const TABLE: &str = "inet corral_limits";
@@ -43,7 +44,7 @@ impl Table {
 
     /// Limits the connections to each of `addresses`.
     pub(in crate::network) fn limit_receivers(&mut self, addresses: &BTreeSet<Ipv4Addr>, limit: u32) {
-        let selector = format!("ip daddr {}", set(addresses));
+        let selector = format!("ip daddr {}", braced(addresses));
         self.count("receivers", "ipv4_addr", &selector, ("ip daddr", "ip daddr"), limit);
     }
 
@@ -66,7 +67,7 @@ impl Table {
 
     /// Drops the packets to and from each of `addresses` that exceed a rate in Mbit/s.
     pub(in crate::network) fn limit_rate(&mut self, addresses: &BTreeSet<Ipv4Addr>, rate: u32) {
-        let (addresses, bytes) = (set(addresses), u64::from(rate) * 125_000);
+        let (addresses, bytes) = (braced(addresses), u64::from(rate) * 125_000);
         for (rules, field) in [(&mut self.arriving, "daddr"), (&mut self.leaving, "saddr")] {
             let name = format!("{field}_{rate}");
             rules.push(format!(
@@ -118,11 +119,6 @@ table {TABLE} {{
 
 fn expiring(kind: &str, timeout: &str) -> String {
     format!("type {kind}; size {SET_SIZE}; flags dynamic, timeout; timeout {timeout};")
-}
-
-/// Renders an anonymous set.
-pub(super) fn set(values: impl IntoIterator<Item = impl Display>) -> String {
-    format!("{{ {} }}", values.into_iter().map(|value| value.to_string()).collect::<Vec<_>>().join(", "))
 }
 
 /// Groups keys by their limit, so that the number of rules does not grow with the number of keys.

@@ -20,7 +20,7 @@ use crate::storage::work::progress::Progress;
 /// The interval between two progress reports of a task.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often a finished [lasting](is_lasting) task checks that its data is still on offer.
+/// How often a finished [lasting](Task::is_lasting) task checks that its data is still on offer.
 const KEEP_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The maximum number of characters in a failure message. All reports of an agent share one znode.
@@ -47,7 +47,7 @@ pub(crate) trait Perform: Debug + Send + Sync + 'static {
     /// Performs the task. The future is dropped to cancel the task.
     fn run(&self, attempt: &Attempt) -> impl Future<Output = Result<TaskResult, Error>> + Send;
 
-    /// Offers the data of a finished [lasting](is_lasting) task again if necessary. Fails if the data is gone.
+    /// Offers the data of a finished [lasting](Task::is_lasting) task again if necessary. Fails if the data is gone.
     fn keep(
         &self,
         attempt: &Attempt,
@@ -132,7 +132,7 @@ impl StorageTasks {
         let (sender, report) = watch::channel(first.clone());
         let earlier = match first {
             TaskReport::Running { .. } => None,
-            TaskReport::Done(result) if is_lasting(task) => Some(result),
+            TaskReport::Done(result) if task.is_lasting() => Some(result),
             TaskReport::Done(_) | TaskReport::Failed(_) => return Entry { task: task.clone(), report },
         };
         let (progress, programs, captures) =
@@ -143,14 +143,6 @@ impl StorageTasks {
         tokio::spawn(run.drive(earlier));
         Entry { task: task.clone(), report }
     }
-}
-
-/// Returns whether a task offers data or pauses a guest's writes for as long as the plan lists it.
-pub(super) const fn is_lasting(task: &Task) -> bool {
-    matches!(
-        task,
-        Task::Share(_) | Task::Extract(_) | Task::Capture(CaptureTask::Stage(_) | CaptureTask::Hold { .. })
-    )
 }
 
 /// Counts a disk as locked until this value is dropped.
@@ -196,7 +188,7 @@ impl<W: Perform> Run<W> {
                 if admission.is_some() { self.perform().await } else { None }
             }
         };
-        if let Some(Ok(result)) = outcome.take_if(|outcome| outcome.is_ok() && is_lasting(&self.attempt.task))
+        if let Some(Ok(result)) = outcome.take_if(|outcome| outcome.is_ok() && self.attempt.task.is_lasting())
         {
             let release = async {
                 if let Task::Capture(CaptureTask::Stage(capture)) = &self.attempt.task {

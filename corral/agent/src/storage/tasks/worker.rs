@@ -12,7 +12,7 @@ use corral_store::Store;
 
 use super::ceph::Importer;
 use super::claims::{disk_of, original, target};
-use super::runner::{Attempt, Perform, is_lasting};
+use super::runner::{Attempt, Perform};
 use super::simulated::Simulation;
 use crate::error::Error;
 use crate::live_disks::LiveDisks;
@@ -469,7 +469,7 @@ impl Perform for Worker {
             guests.end_earlier_tests().await;
         }
         let lasting: Vec<TaskId> =
-            tasks.iter().filter(|(_, task)| is_lasting(task)).map(|(&id, _)| id).collect();
+            tasks.iter().filter(|(_, task)| task.is_lasting()).map(|(&id, _)| id).collect();
         if let Some(exports) = self.setup.images.exports() {
             insist(|| exports.end_leftovers(self.owner(), lasting.clone())).await;
         }
