@@ -112,3 +112,8 @@ impl Error {
         move |source| Self::File { doing, path, source }
     }
 }
+
+/// Treats the absence of the file that an operation was to remove or change as success.
+pub(crate) fn unless_missing(result: std::io::Result<()>) -> std::io::Result<()> {
+    result.or_else(|error| if error.kind() == std::io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}

@@ -1,7 +1,7 @@
 //! Small values that are stored durably, so that they survive restarts and power failures.
 
 use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -27,13 +27,7 @@ impl<T> std::ops::Deref for Saved<T> {
 impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Saved<T> {
     /// Loads the value from `file`, or uses the default if the file does not exist.
     pub(crate) fn open(file: PathBuf) -> Result<Self, Error> {
-        let value = match std::fs::read(&file) {
-            Ok(bytes) => serde_json::from_slice(&bytes)
-                .map_err(|error| Error::Image(format!("{} cannot be read: {error}", file.display())))?,
-            Err(error) if error.kind() == ErrorKind::NotFound => T::default(),
-            Err(error) => return Err(Error::file("reading", file)(error)),
-        };
-        Ok(Self { file, value })
+        Ok(Self { value: load(&file)?, file })
     }
 
     /// Applies `change` and saves the result. On error, the value is unchanged.
@@ -43,11 +37,26 @@ impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> Saved<T> {
         if changed == self.value {
             return Ok(());
         }
-        let bytes = serde_json::to_vec(&changed).expect("map keys should serialize as strings");
-        write_atomically(&self.file, &bytes, Access::Umask).map_err(Error::file("writing", &self.file))?;
+        store(&self.file, &changed)?;
         self.value = changed;
         Ok(())
     }
+}
+
+/// Reads the JSON value in `file`, or returns the default if the file does not exist.
+pub(crate) fn load<T: Default + DeserializeOwned>(file: &Path) -> Result<T, Error> {
+    match std::fs::read(file) {
+        Ok(bytes) => serde_json::from_slice(&bytes)
+            .map_err(|error| Error::Image(format!("{} cannot be read: {error}", file.display()))),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(T::default()),
+        Err(error) => Err(Error::file("reading", file)(error)),
+    }
+}
+
+/// Replaces `file` durably with the JSON of `value`.
+pub(crate) fn store(file: &Path, value: &impl Serialize) -> Result<(), Error> {
+    let bytes = serde_json::to_vec(value).expect("map keys should serialize as strings");
+    write_atomically(file, &bytes, Access::Umask).map_err(Error::file("writing", file))
 }
 
 #[cfg(test)]

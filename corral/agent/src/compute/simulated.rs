@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use corral_model::{Epoch, Facts, Hypervisor, VmId};
-use zabra_system::file::{Access, write_atomically};
 
 use super::namespace_guests::{NamespaceGuest, has_namespace_guests};
 use super::types::RunningGuest;
 use crate::error::Error;
+use crate::saved;
 
 /// Simulated VMs, which have states but run no code. They are saved in a file, so they survive a restart of
 /// Corral as real VMs do.
@@ -25,12 +25,7 @@ impl SimulatedHypervisor {
     /// Loads the VMs that are saved in `directory`.
     pub(crate) fn open(directory: &Path) -> Result<Self, Error> {
         let file = directory.join("pretended.json");
-        let guests = match std::fs::read(&file) {
-            Ok(bytes) => serde_json::from_slice(&bytes)
-                .map_err(|error| Error::Image(format!("{} cannot be read: {error}", file.display())))?,
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
-            Err(error) => return Err(Error::file("reading", file)(error)),
-        };
+        let guests = saved::load(&file)?;
         Ok(Self { file, guests, arrivals: BTreeMap::new(), paused: BTreeSet::new() })
     }
 
@@ -92,7 +87,6 @@ impl SimulatedHypervisor {
     }
 
     fn save(&self) -> Result<(), Error> {
-        let bytes = serde_json::to_vec(&self.guests).expect("VM ids should serialize as strings");
-        write_atomically(&self.file, &bytes, Access::Umask).map_err(Error::file("writing", &self.file))
+        saved::store(&self.file, &self.guests)
     }
 }

@@ -3,14 +3,14 @@
 //! The entries name the group, because systemd-logind removes the entries for users from `/dev/kvm`.
 
 use std::collections::BTreeSet;
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
 
 use crate::acl::{Acl, READ, SEARCH, WRITE};
-use crate::error::Error;
+use crate::error::{Error, unless_missing};
 
 /// QEMU reads a key from a directory below this one, which Debian opens only to libvirt's own user.
 const LIBVIRT_DIRECTORY: &str = "/var/lib/libvirt/qemu";
@@ -38,10 +38,8 @@ pub(super) fn allow_host(data: &Path, user: u32, uses_kvm: bool) -> Result<(), E
 pub(super) fn revoke(data: &Path, user: u32) -> Result<(), Error> {
     let images = data.join("images").read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
     for path in images.chain(directories(data)).chain([KVM.into()]) {
-        match change(&path, |acl| acl.remove_group(user)) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {}
-            changed => changed.map_err(Error::file("changing the ACL of", path))?,
-        }
+        unless_missing(change(&path, |acl| acl.remove_group(user)))
+            .map_err(Error::file("changing the ACL of", path))?;
     }
     Ok(())
 }

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
-use std::io::ErrorKind;
 use std::os::unix::fs::{DirBuilderExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,7 +17,7 @@ use zabra_system::file::rename;
 use super::daemon::Home;
 use super::haproxy::{self, CERTIFICATES, PROGRAM};
 use super::plan::Service;
-use crate::error::Error;
+use crate::error::{Error, unless_missing};
 
 /// How long the ensemble may take to return certificates.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,12 +43,8 @@ impl Certificates {
             services.iter().filter_map(|it| Some((it.certificate?, it.account))).collect();
         self.0.retain(|id, _| wanted.contains_key(id));
         if wanted.is_empty() {
-            return match fs::remove_dir_all(&directory) {
-                Err(error) if error.kind() != ErrorKind::NotFound => {
-                    Err(Error::file("removing", &directory)(error))
-                }
-                _ => Ok(BTreeMap::new()),
-            };
+            unless_missing(fs::remove_dir_all(&directory)).map_err(Error::file("removing", &directory))?;
+            return Ok(BTreeMap::new());
         }
         wanted.retain(|id, _| {
             !file(&directory, *id).exists()

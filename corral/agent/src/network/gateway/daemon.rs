@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use zabra_system::file::{Access, AtomicFile};
 
 use super::dnsmasq;
-use crate::error::Error;
+use crate::error::{Error, unless_missing};
 use crate::network::program;
 
 /// The directory for the gateways' runtime files. Like their network namespaces, it does not survive a
@@ -86,10 +86,7 @@ impl Home {
     }
 
     pub(super) fn remove_directory(&self) -> Result<(), Error> {
-        match fs::remove_dir_all(&self.directory) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
-            removed => removed.map_err(Error::file("removing", &self.directory)),
-        }
+        unless_missing(fs::remove_dir_all(&self.directory)).map_err(Error::file("removing", &self.directory))
     }
 
     /// Returns the contents of a file in the directory, or nothing if it cannot be read.

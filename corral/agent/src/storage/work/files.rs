@@ -11,7 +11,7 @@ use super::context::TaskContext;
 use super::partial::{Partial, sync};
 use super::progress::Progress;
 use super::qemu_img::{Input, MIB};
-use crate::error::Error;
+use crate::error::{Error, unless_missing};
 use crate::storage::backends::local::disks::Disks;
 use crate::storage::backends::storage_host::exports::{BackupJob, BackupState, Exports};
 
@@ -180,8 +180,6 @@ pub(in crate::storage) fn find(
 
 /// Removes a file durably. Succeeds if the file does not exist.
 pub(in crate::storage) async fn remove(file: &Path) -> Result<(), Error> {
-    let is_absent =
-        |error: std::io::Error| if error.kind() == ErrorKind::NotFound { Ok(()) } else { Err(error) };
-    tokio::fs::remove_file(file).await.or_else(is_absent).map_err(Error::file("removing", file))?;
-    sync(file.parent().unwrap_or(file)).await.or_else(is_absent).map_err(Error::file("removing", file))
+    unless_missing(tokio::fs::remove_file(file).await).map_err(Error::file("removing", file))?;
+    unless_missing(sync(file.parent().unwrap_or(file)).await).map_err(Error::file("removing", file))
 }

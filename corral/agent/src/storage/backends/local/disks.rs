@@ -23,7 +23,7 @@ use zabra_system::file::sync_dir_of;
 pub(in crate::storage) use self::isos::stored_format;
 pub(in crate::storage) use self::marks::CREATED_ROOTS;
 pub(in crate::storage) use self::private::{replace, restrict};
-use crate::error::Error;
+use crate::error::{Error, unless_missing};
 use crate::process::{Event, Process};
 use crate::storage::backends::export_names::image_name;
 use crate::storage::backends::local::seed;
@@ -283,12 +283,7 @@ impl Disks {
 
     fn remove_files(paths: impl IntoIterator<Item = PathBuf>) -> Result<(), Error> {
         for path in paths {
-            match std::fs::remove_file(&path) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(Error::file("removing", path)(error));
-                }
-                _ => {}
-            }
+            unless_missing(std::fs::remove_file(&path)).map_err(Error::file("removing", path))?;
         }
         Ok(())
     }
@@ -362,10 +357,7 @@ impl Disks {
             let template = file.file_stem().and_then(OsStr::to_str).and_then(|name| name.parse().ok());
             if template.is_some_and(|template| !templates.contains(&template)) && !self.is_used(&file)? {
                 // The file may already be gone, because a cancelled import removes its own temporary files.
-                match std::fs::remove_file(&file) {
-                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-                    removed => removed.map_err(Error::file("removing", file))?,
-                }
+                unless_missing(std::fs::remove_file(&file)).map_err(Error::file("removing", file))?;
             }
         }
         Ok(())

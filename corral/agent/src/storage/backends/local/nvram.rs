@@ -9,7 +9,6 @@ mod stored;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
 use std::path::Path;
 
 use corral_model::{Epoch, Instance, VmId, ZoneId};
@@ -22,7 +21,7 @@ use tokio::task::JoinSet;
 use self::saver::Saver;
 pub(crate) use self::stored::Image;
 use self::stored::{RESET_ADVICE, Stored};
-use crate::error::Error;
+use crate::error::{Error, unless_missing};
 use crate::firmware::{self, Firmware, Installed};
 use crate::guest::nvram_file;
 use crate::presence::BOOT_ID_PATH;
@@ -143,12 +142,8 @@ impl Nvram {
             self.saver.save(Instance { vm, epoch }).await?;
         }
         let file = self.saver.file(vm);
-        match std::fs::remove_file(&file) {
-            Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(Error::file("removing", file)(error));
-            }
-            _ => self.set_owner(vm, None)?,
-        }
+        unless_missing(std::fs::remove_file(&file)).map_err(Error::file("removing", file))?;
+        self.set_owner(vm, None)?;
         self.vms.remove(&vm);
         Ok(())
     }

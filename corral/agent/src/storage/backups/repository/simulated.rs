@@ -18,7 +18,7 @@ use zabra_system::file::rename;
 use super::catalog::{Catalog, Snapshot, is_digest};
 use super::problem::{Cause, Problem};
 use super::scratch;
-use crate::error::Error;
+use crate::error::{Error, unless_missing};
 
 /// The file that marks a directory as a simulated repository.
 pub(super) const MARKER: &str = "corral-simulated.json";
@@ -133,10 +133,7 @@ impl Simulated {
 
     pub(super) fn forget(&self, snapshots: &[String]) -> Result<(), Problem> {
         for directory in snapshots.iter().map(|id| self.directory.join(id)) {
-            match fs::remove_dir_all(&directory) {
-                Err(error) if error.kind() == ErrorKind::NotFound => {}
-                removed => removed.map_err(Error::file("removing", directory))?,
-            }
+            unless_missing(fs::remove_dir_all(&directory)).map_err(Error::file("removing", directory))?;
         }
         Ok(())
     }

@@ -11,6 +11,7 @@ use corral_model::Epoch;
 use zabra_system::file::rename;
 
 use super::private;
+use crate::error::unless_missing;
 use crate::serial_log::{CopiedTail, FileId, Log, Start, starts_file};
 
 /// The maximum number of bytes of serial output that are kept from a VM's earlier runs.
@@ -60,10 +61,7 @@ pub(super) fn remove_companions(log: &Path) -> io::Result<()> {
 
 fn remove(files: impl Iterator<Item = PathBuf>) -> io::Result<()> {
     for file in files {
-        match fs::remove_file(file) {
-            Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        unless_missing(fs::remove_file(file))?;
     }
     Ok(())
 }
