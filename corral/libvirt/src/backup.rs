@@ -60,14 +60,6 @@ impl Connection {
             running => Ok(running),
         }
     }
-
-    /// Aborts a domain's backup, and returns once the hypervisor has been told to.
-    ///
-    /// # Errors
-    /// Fails if no job is in progress or the connection breaks.
-    pub async fn abort_backup(&self, domain: &Domain) -> Result<(), Error> {
-        self.call(procedure_ids::DOMAIN_ABORT_JOB, encode_domain(domain)).await.map(drop)
-    }
 }
 
 /// Decodes a job's `virDomainJobType` and its typed parameters.

@@ -114,12 +114,12 @@ impl Connection {
         read_cookie(&mut Decoder::new(&answer))
     }
 
-    /// Aborts the transfer on the source host, which makes [`perform_migration`](Self::perform_migration)
-    /// fail.
+    /// Aborts a domain's backup, or its transfer on the source host, and returns once the hypervisor has been told to.
+    /// Aborting a transfer makes [`perform_migration`](Self::perform_migration) fail.
     ///
     /// # Errors
-    /// Fails if no transfer is in progress or the connection breaks.
-    pub async fn abort_migration(&self, domain: &Domain) -> Result<(), Error> {
+    /// Fails if no job is in progress or the connection breaks.
+    pub async fn abort_job(&self, domain: &Domain) -> Result<(), Error> {
         self.call(procedure_ids::DOMAIN_ABORT_JOB, encode_domain(domain)).await.map(drop)
     }
 

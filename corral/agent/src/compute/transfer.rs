@@ -201,7 +201,7 @@ impl Transfer {
             Err(error) => loop {
                 // QEMU is hung. Closing the connection leaves the cleanup to libvirt, as when the agent is
                 // killed.
-                if let Err(corral_libvirt::Error::Timeout(_)) = libvirt.abort_migration(domain).await {
+                if let Err(corral_libvirt::Error::Timeout(_)) = libvirt.abort_job(domain).await {
                     return Err(error);
                 }
                 match timeout(ABORT_RETRY_INTERVAL, &mut sending).await {

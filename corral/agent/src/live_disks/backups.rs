@@ -165,7 +165,7 @@ impl LiveGuest {
                 Err(error) if !error.is(Refusal::NO_DOMAIN) => return Err(error.into()),
                 _ => return Ok(()),
             }
-            match self.libvirt.abort_backup(&self.domain).await {
+            match self.libvirt.abort_job(&self.domain).await {
                 // libvirt refuses if the backup has just ended or is already being aborted.
                 Ok(()) | Err(corral_libvirt::Error::Refused(_)) => sleep(POLL_INTERVAL).await,
                 Err(error) => return Err(error.into()),

@@ -59,24 +59,35 @@ fn parse_range(text: &str) -> Option<Cidr> {
 }
 
 /// Reads a comma-separated list of ranges, keeping their order and dropping duplicates.
-pub(crate) fn ranges(parameters: &Parameters, name: &str) -> Result<Vec<Cidr>, ApiError> {
+pub(super) fn distinct_ranges<T: PartialEq>(
+    parameters: &Parameters,
+    name: &str,
+    parse: impl Fn(&str) -> Result<T, ApiError>,
+) -> Result<Vec<T>, ApiError> {
     let texts = parameters.list(name);
     if texts.len() > RANGES_MAX {
         return Err(invalid!(name, "can have at most {RANGES_MAX} ranges"));
     }
     let mut ranges = Vec::new();
     for text in texts {
-        let range = parse_range(text).ok_or_else(|| {
-            let shown: String = text.chars().take(50).collect();
-            ApiError::parameter(format_args!(
-                "{name}: {shown:?} is not an IPv4 range like 10.1.0.0/16; use /32 for a single address"
-            ))
-        })?;
+        let range = parse(text)?;
         if !ranges.contains(&range) {
             ranges.push(range);
         }
     }
     Ok(ranges)
+}
+
+/// Reads a list of IPv4 ranges with [`distinct_ranges`].
+pub(crate) fn ranges(parameters: &Parameters, name: &str) -> Result<Vec<Cidr>, ApiError> {
+    distinct_ranges(parameters, name, |text| {
+        parse_range(text).ok_or_else(|| {
+            let shown: String = text.chars().take(50).collect();
+            ApiError::parameter(format_args!(
+                "{name}: {shown:?} is not an IPv4 range like 10.1.0.0/16; use /32 for a single address"
+            ))
+        })
+    })
 }
 
 /// Stores the text of the parameter `name` if one of its [`ranges`] has host bits. Terraform and the Kubernetes provider

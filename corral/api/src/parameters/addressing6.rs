@@ -8,9 +8,6 @@ use corral_model::Cidr6;
 use crate::error::ApiError;
 use crate::parameters::Parameters;
 
-/// The maximum number of ranges in one API parameter.
-const RANGES_MAX: usize = 50;
-
 fn parse_range(name: &str, text: &str) -> Result<Cidr6, ApiError> {
     text.parse().map_err(|_| {
         let shown: String = text.chars().take(50).collect();
@@ -48,17 +45,7 @@ pub(crate) fn routable(name: &str, text: &str, lengths: RangeInclusive<u8>) -> R
 /// Reads a comma-separated list of ranges, keeping their order and dropping duplicates. As in CloudStack, host bits
 /// are ignored.
 pub(crate) fn ranges(parameters: &Parameters, name: &str) -> Result<Option<Vec<Cidr6>>, ApiError> {
-    let texts = parameters.list(name);
-    if texts.len() > RANGES_MAX {
-        return Err(invalid!(name, "can have at most {RANGES_MAX} ranges"));
-    }
-    let mut ranges = Vec::new();
-    for text in texts {
-        let range = parse_range(name, text)?;
-        if !ranges.contains(&range) {
-            ranges.push(range);
-        }
-    }
+    let ranges = super::addressing::distinct_ranges(parameters, name, |text| parse_range(name, text))?;
     Ok(Some(ranges).filter(|ranges| !ranges.is_empty()))
 }
 
