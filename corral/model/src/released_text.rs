@@ -1,7 +1,7 @@
 //! The only place that recognizes Corral's own messages. Released hosts store, send or read these facts only as text,
 //! so the wording is a part of the format and must not change. A new fact needs a field instead.
 
-use crate::{Damage, Failure, FailureKind, Job, NetworkId, SSH_NO_ANSWER, SSH_NO_ROUTE, TaskReport};
+use crate::{Damage, Failure, FailureKind, Job, NetworkId, SSH_NO_ANSWER, SSH_NO_ROUTE, Task, TaskReport};
 
 /// The end of the remark on a VM that has crashed.
 pub const CRASHED: &str = "the VM stopped unexpectedly";
@@ -37,8 +37,17 @@ pub fn is_damage(error: &str) -> bool {
 }
 
 /// Returns whether a copy has failed before it filled its file system.
-pub(crate) fn does_not_fit(error: &str) -> bool {
+fn does_not_fit(error: &str) -> bool {
     error.contains(TaskReport::NO_SPACE)
+}
+
+impl TaskReport {
+    /// Returns whether `task` has failed for lack of space in its agent's file system, and not in a repository.
+    pub fn is_out_of_space(&self, task: &Task) -> bool {
+        let Self::Failed(reason) = self else { return false };
+        does_not_fit(reason)
+            || reason.contains("No space left on device") && !matches!(task, Task::Repository(..))
+    }
 }
 
 /// Returns whether a failed restore test found a defect. Otherwise, the test could not run.

@@ -135,13 +135,6 @@ pub enum TaskReport {
 impl TaskReport {
     /// The start of the reason with which a copy fails before it fills its file system.
     pub const NO_SPACE: &str = "the copy does not fit into the free disk space";
-
-    /// Returns whether `task` has failed for lack of space in its agent's file system, and not in a repository.
-    pub fn is_out_of_space(&self, task: &Task) -> bool {
-        let Self::Failed(reason) = self else { return false };
-        crate::released_text::does_not_fit(reason)
-            || reason.contains("No space left on device") && !matches!(task, Task::Repository(..))
-    }
 }
 
 /// The result of a successful task.
