@@ -6,7 +6,6 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use core::fmt;
 use core::str::FromStr;
 use sha2::Digest;
 
@@ -59,7 +58,8 @@ const NAMES: [(DigestAlgorithm, &str, &[&str]); 12] = [
 ];
 
 /// The error for an unsupported digest algorithm name.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{name:?} is not a supported digest algorithm; {advice}", name = .0, advice = Self::advice())]
 pub struct UnknownAlgorithm(pub String);
 
 impl UnknownAlgorithm {
@@ -71,14 +71,6 @@ impl UnknownAlgorithm {
         )
     }
 }
-
-impl fmt::Display for UnknownAlgorithm {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} is not a supported digest algorithm; {}", self.0, Self::advice())
-    }
-}
-
-impl core::error::Error for UnknownAlgorithm {}
 
 impl FromStr for DigestAlgorithm {
     type Err = UnknownAlgorithm;

@@ -79,26 +79,17 @@ impl fmt::Debug for AuthOptions {
 }
 
 /// The reason why an auth packet was rejected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AuthRejection {
     /// The scheme is unknown, the credentials are invalid, or the connection's identities would exceed 64
     /// KiB. The server responds with `AuthFailed` and closes the connection.
+    #[error("authentication failed")]
     Failed,
     /// The client expects a different ensemble. The server closes the connection without a response, so that
     /// the client tries the next server.
+    #[error("the client expects a different ensemble")]
     WrongEnsemble,
 }
-
-impl fmt::Display for AuthRejection {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Failed => "authentication failed",
-            Self::WrongEnsemble => "the client expects a different ensemble",
-        })
-    }
-}
-
-impl core::error::Error for AuthRejection {}
 
 /// The registered providers.
 ///

@@ -22,53 +22,31 @@ pub struct ConnectString {
 }
 
 /// An error from parsing a connect string.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConnectStringError {
     /// The connect string contains no server.
+    #[error("the connect string names no server; expected host:port,host:port/chroot")]
     NoHost,
     /// The text after an entry's last colon is not a valid port.
+    #[error("invalid port in {entry:?}; expected host:port with a port up to 65535")]
     BadPort {
         /// The invalid entry.
         entry: String,
     },
     /// An entry is not a valid host.
+    #[error("invalid host {entry:?}; expected host:port, or [address]:port for IPv6")]
     BadHost {
         /// The invalid entry.
         entry: String,
     },
     /// The chroot, which starts at the first slash, is not a valid path.
+    #[error("invalid chroot path {chroot:?}")]
     BadChroot {
         /// The chroot as written.
         chroot: String,
         /// The reason the path is invalid.
         source: PathError,
     },
-}
-
-impl fmt::Display for ConnectStringError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::NoHost => {
-                f.write_str("the connect string names no server; expected host:port,host:port/chroot")
-            }
-            Self::BadPort { entry } => {
-                write!(f, "invalid port in {entry:?}; expected host:port with a port up to 65535")
-            }
-            Self::BadHost { entry } => {
-                write!(f, "invalid host {entry:?}; expected host:port, or [address]:port for IPv6")
-            }
-            Self::BadChroot { chroot, .. } => write!(f, "invalid chroot path {chroot:?}"),
-        }
-    }
-}
-
-impl std::error::Error for ConnectStringError {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            Self::BadChroot { source, .. } => Some(source),
-            _ => None,
-        }
-    }
 }
 
 impl FromStr for ConnectString {

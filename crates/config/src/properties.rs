@@ -10,7 +10,7 @@
 //!
 //! ZooKeeper also trims keys and values.
 
-use std::fmt::{self, Write as _};
+use std::fmt::Write as _;
 
 use super::text::{NotText, TextFile};
 
@@ -56,19 +56,12 @@ pub struct Properties {
 
 /// A `\u` that is not followed by four hexadecimal digits. This is the only possible syntax error in a
 /// properties file.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: \\u must be followed by four hexadecimal digits")]
 pub struct MalformedEscape {
     /// The line on which the entry begins, counted from 1.
     pub line: usize,
 }
-
-impl fmt::Display for MalformedEscape {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}: \\u must be followed by four hexadecimal digits", self.line)
-    }
-}
-
-impl std::error::Error for MalformedEscape {}
 
 /// An error from reading a properties file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

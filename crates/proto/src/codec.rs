@@ -4,7 +4,6 @@
 use alloc::borrow::Cow;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 
 /// The maximum length in bytes of a znode, ACL or transaction that a server stores, whatever its own [`FieldLimit`] is.
 /// A member accepts this much from its leader, and treats a longer record on its disk as corrupt.
@@ -22,7 +21,8 @@ impl Default for FieldLimit {
 }
 
 /// An error in decoding a record.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{field}: {reason}")]
 pub struct DecodeError {
     /// The field being read.
     pub field: &'static str,
@@ -31,9 +31,10 @@ pub struct DecodeError {
 }
 
 /// The reason why a field could not be decoded.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeReason {
     /// The input ends before the end of the field.
+    #[error("the field being decoded needs {needed} bytes, but only {left} are left in the input")]
     Ended {
         /// The number of bytes required.
         needed: usize,
@@ -42,42 +43,24 @@ pub enum DecodeReason {
     },
     /// A length prefix is invalid: below -1 (which encodes null) or above the size limit. Contains the length
     /// that was read.
+    #[error("unreasonable length {0}")]
     UnreasonableLength(i32),
     /// A required value is null.
+    #[error("is null")]
     Null,
     /// A field has an unrecognized numeric code, such as an unknown opcode. Contains the code.
+    #[error("unknown value {0}")]
     Unknown(i32),
     /// A multi mixes read and write operations.
+    #[error("the multi request mixes reads and writes, which is not allowed")]
     Mixed,
     /// A string is not in the expected format.
+    #[error("is malformed")]
     Malformed,
     /// Bytes are left after the last field.
+    #[error("{0} unexpected bytes follow the last field")]
     Trailing(usize),
 }
-
-impl fmt::Display for DecodeError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: ", self.field)?;
-        match self.reason {
-            DecodeReason::Ended { needed, left } => {
-                write!(
-                    f,
-                    "the field being decoded needs {needed} bytes, but only {left} are left in the input"
-                )
-            }
-            DecodeReason::UnreasonableLength(len) => write!(f, "unreasonable length {len}"),
-            DecodeReason::Null => f.write_str("is null"),
-            DecodeReason::Unknown(value) => write!(f, "unknown value {value}"),
-            DecodeReason::Mixed => {
-                f.write_str("the multi request mixes reads and writes, which is not allowed")
-            }
-            DecodeReason::Malformed => f.write_str("is malformed"),
-            DecodeReason::Trailing(len) => write!(f, "{len} unexpected bytes follow the last field"),
-        }
-    }
-}
-
-impl core::error::Error for DecodeError {}
 
 /// A bounds-checked reader over the bytes of one frame or record.
 #[derive(Clone, Debug)]

@@ -1,7 +1,6 @@
 //! Framing: a four-byte length prefix followed by the payload.
 
 use alloc::vec::Vec;
-use core::fmt;
 
 /// The default value of `jute.maxbuffer`.
 pub const FRAME_LEN_MAX_DEFAULT: usize = 0xF_FFFF;
@@ -32,25 +31,16 @@ impl Default for FrameLimits {
 }
 
 /// The error for a frame whose length is negative or too large.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid length: a frame of {len} bytes was announced, but only 0 to {max} are allowed (jute.maxbuffer)"
+)]
 pub struct FrameError {
     /// The length prefix that was received.
     pub len: i32,
     /// The maximum allowed length.
     pub max: usize,
 }
-
-impl fmt::Display for FrameError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "invalid length: a frame of {} bytes was announced, but only 0 to {} are allowed (jute.maxbuffer)",
-            self.len, self.max
-        )
-    }
-}
-
-impl core::error::Error for FrameError {}
 
 /// A frame's payload and the bytes that follow the frame.
 pub type SplitFrame<'a> = (&'a [u8], &'a [u8]);

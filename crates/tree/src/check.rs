@@ -8,30 +8,33 @@ use crate::{Tree, node_digest};
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 use zabra_types::EphemeralOwner;
 
 /// An internal inconsistency in the data tree. It indicates a bug, because no input from a client, file or
 /// peer should be able to cause one.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BrokenInvariant {
     /// A child listed by its parent cannot be found by its path.
+    #[error("{path} is in its parent's list of children, but cannot be found by its path")]
     UnreachableChild {
         /// The node's path.
         path: String,
     },
     /// A node's stored digest does not match its contents.
+    #[error("the cached digest of {path} is stale")]
     Digest {
         /// The node's path.
         path: String,
     },
     /// An ephemeral, container or TTL node is missing from the index of such nodes.
+    #[error("{path} is missing from the index of znodes by ephemeral owner")]
     Owner {
         /// The node's path.
         path: String,
     },
     /// A total that the tree maintains incrementally, such as its node count or data size, differs from the
     /// value recomputed from the nodes.
+    #[error("{what}: stored {kept}, recomputed {found}")]
     Total {
         /// The name of the mismatched total, such as `nodes` or `data size`.
         what: &'static str,
@@ -41,23 +44,6 @@ pub enum BrokenInvariant {
         found: u64,
     },
 }
-
-impl fmt::Display for BrokenInvariant {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::UnreachableChild { path } => {
-                write!(f, "{path} is in its parent's list of children, but cannot be found by its path")
-            }
-            Self::Digest { path } => write!(f, "the cached digest of {path} is stale"),
-            Self::Owner { path } => {
-                write!(f, "{path} is missing from the index of znodes by ephemeral owner")
-            }
-            Self::Total { what, kept, found } => write!(f, "{what}: stored {kept}, recomputed {found}"),
-        }
-    }
-}
-
-impl core::error::Error for BrokenInvariant {}
 
 impl Tree {
     /// Checks the indexes and totals against every node. Intended for tests and simulations, because it takes

@@ -10,41 +10,31 @@ use crate::{QUOTA_PATH, Tree, TreeOptions, ZOOKEEPER_PATH, node_digest};
 use alloc::borrow::ToOwned;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 use zabra_proto::{AclList, TxnDigest};
 use zabra_types::{SessionId, StatPersisted, Zxid};
 
 /// The reason why a snapshot's node records do not form a valid tree.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
     /// A node's parent is missing or comes after it.
+    #[error("node {path:?} appears before its parent")]
     MissingParent {
         /// The node's path.
         path: String,
     },
     /// A path occurs twice.
+    #[error("node {path:?} appears twice")]
     Duplicate {
         /// The duplicate path.
         path: String,
     },
     /// A path is neither empty (the root) nor a parent path followed by a slash and a name.
+    #[error("{path:?} is not a valid znode path")]
     InvalidPath {
         /// The invalid path.
         path: String,
     },
 }
-
-impl fmt::Display for LoadError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::MissingParent { path } => write!(f, "node {path:?} appears before its parent"),
-            Self::Duplicate { path } => write!(f, "node {path:?} appears twice"),
-            Self::InvalidPath { path } => write!(f, "{path:?} is not a valid znode path"),
-        }
-    }
-}
-
-impl core::error::Error for LoadError {}
 
 /// A node's path hash and digest. They can be computed before the node is inserted, for example on another
 /// thread.

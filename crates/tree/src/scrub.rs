@@ -4,7 +4,6 @@
 //! damage to data that nobody writes. A mismatch found here proves the damage without any other member.
 
 use alloc::string::String;
-use core::fmt;
 use core::ops::Range;
 
 use crate::arena::{NodeView, Slot};
@@ -15,28 +14,18 @@ use crate::{Progress, Tree, node_digest};
 const VISIT_COST: usize = 256;
 
 /// Data in memory that no longer matched its checksum.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemoryDamage {
     /// The path, data or Stat of the znode with this path.
+    #[error("the znode {0:?} has changed in memory without a transaction")]
     Znode(String),
     /// The ACL of some znode.
+    #[error("an ACL has changed in memory without a transaction")]
     Acls,
     /// The table of sessions.
+    #[error("a session has changed in memory without a transaction")]
     Sessions,
 }
-
-impl fmt::Display for MemoryDamage {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Znode(path) => write!(f, "the znode {path:?}")?,
-            Self::Acls => f.write_str("an ACL")?,
-            Self::Sessions => f.write_str("a session")?,
-        }
-        f.write_str(" has changed in memory without a transaction")
-    }
-}
-
-impl core::error::Error for MemoryDamage {}
 
 /// A walk through a tree that checks all data in small steps. The tree may change or be replaced between steps.
 #[derive(Debug, Default)]

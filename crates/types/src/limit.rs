@@ -55,16 +55,9 @@ pub struct AddressRange {
 }
 
 /// The reason why a limit rule is invalid.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
 pub struct LimitError(String);
-
-impl fmt::Display for LimitError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl core::error::Error for LimitError {}
 
 impl AddressRange {
     fn parse(text: &str) -> Option<Self> {

@@ -5,36 +5,27 @@ use alloc::boxed::Box;
 use core::fmt;
 
 /// The reason why a znode path is invalid.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
     /// The path is empty.
+    #[error("a path must not be empty")]
     Empty,
     /// The path does not start with `/`.
+    #[error("a path must start with /")]
     NotAbsolute,
     /// The path ends with `/` and is not the root.
+    #[error("a path other than / must not end in /")]
     TrailingSlash,
     /// The path contains two consecutive slashes.
+    #[error("a path must not have an empty component (//)")]
     EmptyComponent,
     /// A component is `.` or `..`.
+    #[error("a path must not have . or .. as a component")]
     RelativeComponent,
     /// The path contains a forbidden character.
+    #[error("a path must not contain the character U+{code:04X}", code = u32::from(*.0))]
     BadCharacter(char),
 }
-
-impl fmt::Display for PathError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Empty => f.write_str("a path must not be empty"),
-            Self::NotAbsolute => f.write_str("a path must start with /"),
-            Self::TrailingSlash => f.write_str("a path other than / must not end in /"),
-            Self::EmptyComponent => f.write_str("a path must not have an empty component (//)"),
-            Self::RelativeComponent => f.write_str("a path must not have . or .. as a component"),
-            Self::BadCharacter(c) => write!(f, "a path must not contain the character U+{:04X}", *c as u32),
-        }
-    }
-}
-
-impl core::error::Error for PathError {}
 
 /// Validates a path as ZooKeeper does (`PathUtils.validatePath`).
 ///

@@ -35,19 +35,12 @@ impl fmt::Display for TextEncoding {
 }
 
 /// The error returned when a file is not text because it contains a zero byte.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the file is binary or corrupt: byte {offset} is zero (NUL)")]
 pub struct NotText {
     /// The offset of the first zero byte.
     pub offset: usize,
 }
-
-impl fmt::Display for NotText {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the file is binary or corrupt: byte {} is zero (NUL)", self.offset)
-    }
-}
-
-impl core::error::Error for NotText {}
 
 impl<'a> TextFile<'a> {
     /// Detects the encoding of a file's contents and decodes them.

@@ -71,21 +71,14 @@ impl LoginModule {
 }
 
 /// An error in a JAAS file.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("line {line}: expected {expected}")]
 pub struct JaasError {
     /// The 1-based line number.
     pub line: usize,
     /// A description of what the parser expected.
     pub expected: &'static str,
 }
-
-impl fmt::Display for JaasError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}: expected {}", self.line, self.expected)
-    }
-}
-
-impl core::error::Error for JaasError {}
 
 /// Returns the login modules of the section `name`, or `None` if the file has no such section. As in Java,
 /// `${name}` in a value expands to a system property, which `property` looks up.

@@ -106,7 +106,8 @@ struct Substitution {
 }
 
 /// An invalid `auth_to_local` rule.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("the rule {rule} {why}")]
 pub struct RuleError {
     /// The text of the `auth_to_local` setting, starting at the invalid rule and including any rules after
     /// it.
@@ -114,14 +115,6 @@ pub struct RuleError {
     /// A description of the problem, such as "has a $ without a number". It is printed after the rule's text.
     pub why: String,
 }
-
-impl fmt::Display for RuleError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the rule {} {}", self.rule, self.why)
-    }
-}
-
-impl core::error::Error for RuleError {}
 
 impl PrincipalNames {
     /// Parses the rules of `security.auth_to_local`. The first rule that applies to a principal is used.

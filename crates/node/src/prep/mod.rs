@@ -19,7 +19,6 @@ use crate::acl::{self, AclCheckCache};
 use crate::outstanding::{ChangeOrigin, Outstanding, PathLookup, PendingNode, ProjectedNode};
 use crate::{LiveSessions, NodeOptions, Owner};
 use alloc::vec::Vec;
-use core::fmt;
 use zabra_proto::{
     DecodeError, FieldLimit, OpClass, OpCode, Reader, Request, SetData, TXN_HEADER_LEN, Txn, TxnDigest,
     TxnHeader, TxnType, encode_txn, put_sub_txn, put_txn_digest, put_txn_header, put_txn_record,
@@ -93,16 +92,9 @@ pub enum Prepared {
 
 /// The error returned when the current epoch has run out of zxids and the server may not start a new epoch by
 /// itself. The leader must step down.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("epoch {0} has no transaction numbers left: its zxid counter is exhausted")]
 pub struct EpochExhausted(pub Epoch);
-
-impl fmt::Display for EpochExhausted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "epoch {} has no transaction numbers left: its zxid counter is exhausted", self.0)
-    }
-}
-
-impl core::error::Error for EpochExhausted {}
 
 /// Turns requests into transactions (`PrepRequestProcessor`).
 ///

@@ -4,20 +4,22 @@
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::fmt;
 
 use super::{Endpoint, Host, PeerAddress, PeerRole, ServerSpec};
 use crate::ServerId;
 
 /// An error in parsing a membership configuration or one of its lines.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
     /// The role in a `server.N` line is neither `participant` nor `observer`. Contains the invalid role text.
+    #[error("{0} is not a role; expected participant or observer")]
     Role(String),
     /// A number is missing, out of range or not numeric.
+    #[error("{0}")]
     Number(String),
     /// Any other syntax error in the membership configuration. Contains a message that describes what was
     /// expected.
+    #[error("{0}")]
     Malformed(String),
 }
 
@@ -26,17 +28,6 @@ impl MemberError {
         Self::Malformed(expected.into())
     }
 }
-
-impl fmt::Display for MemberError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Role(found) => write!(f, "{found} is not a role; expected participant or observer"),
-            Self::Number(expected) | Self::Malformed(expected) => f.write_str(expected),
-        }
-    }
-}
-
-impl core::error::Error for MemberError {}
 
 const FORM: &str = "expected host:quorumPort:electionPort[:role][;[clientHost:]clientPort]";
 

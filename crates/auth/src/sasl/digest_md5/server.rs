@@ -5,7 +5,6 @@ use alloc::borrow::ToOwned;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
 use subtle::ConstantTimeEq as _;
 
 /// The maximum size in bytes of a client's response.
@@ -44,21 +43,14 @@ pub enum ServerStep {
 }
 
 /// A failed authentication. The details are not sent to the client.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{why}")]
 pub struct LoginRefused {
     /// The user name that the client sent, or `None` if authentication failed before a name was read.
     pub user: Option<String>,
     /// The reason, for the server's log.
     pub why: &'static str,
 }
-
-impl fmt::Display for LoginRefused {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.why)
-    }
-}
-
-impl core::error::Error for LoginRefused {}
 
 impl ServerLogin {
     /// Starts an authentication. `nonce` must be unpredictable and must never be reused.
