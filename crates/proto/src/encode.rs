@@ -218,7 +218,7 @@ fn put_multi(out: &mut Vec<u8>, ops: &[MultiOp<'_>]) {
     write_multi_end(out);
 }
 
-pub(crate) fn put_multi_op(out: &mut Vec<u8>, op: &MultiOp<'_>) {
+fn put_multi_op(out: &mut Vec<u8>, op: &MultiOp<'_>) {
     match op {
         MultiOp::Create(create) => create.encode(out),
         MultiOp::Delete(delete) => delete.encode(out),

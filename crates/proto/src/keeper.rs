@@ -1,6 +1,6 @@
 //! Requests beyond ZooKeeper's: ClickHouse Keeper's operations and LinkedIn's paged `getChildren`.
 
-use crate::encode::{put_multi_header, put_multi_op};
+use crate::encode::put_multi_header;
 use crate::multi::{next_header, read_multi_op, unknown};
 use crate::{Check, Create, CreateKind, Delete, MultiOp, OpCode, PathWatch};
 use crate::{DecodeError, DecodeReason, Put, Reader, get_stat, put_stat, write_multi_end};
@@ -242,27 +242,6 @@ impl<'a> KeeperWrite<'a> {
             Self::Plain(MultiOp::Create(create)) | Self::CreateIfNotExists(create) => Some(create),
             _ => None,
         }
-    }
-
-    /// Appends the body, without a header.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        match self {
-            Self::Plain(op) => put_multi_op(out, op),
-            Self::CheckNotExists(check) => check.encode(out),
-            Self::CreateIfNotExists(create) => create.encode(out),
-            Self::RemoveRecursive(subtree) => subtree.encode(out),
-            Self::CheckStat(check) => check.encode(out),
-            Self::TryRemove(delete) => delete.encode(out),
-        }
-    }
-
-    /// Appends the body of a multi in Keeper's dialect.
-    pub fn encode_multi(parts: &[Self], out: &mut Vec<u8>) {
-        for part in parts {
-            put_multi_header(out, part.op());
-            part.encode(out);
-        }
-        write_multi_end(out);
     }
 }
 

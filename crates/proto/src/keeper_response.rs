@@ -1,6 +1,6 @@
 //! Responses to the listings that ZooKeeper does not have, and the paths that announce the extensions.
 
-use crate::{Children, DecodeError, Put, Reader, get_stat, put_stat};
+use crate::{Children, DecodeError, Reader, get_stat};
 use alloc::vec::Vec;
 use zabra_types::Stat;
 
@@ -43,15 +43,6 @@ impl<'a> Listing<'a> {
         let data = (0..count).map(|_| reader.buffer("data"));
         Ok(Self { children, stats, data: data.collect::<Result<_, _>>()? })
     }
-
-    /// Appends the record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        self.children.encode(out);
-        out.put_count(self.stats.len());
-        self.stats.iter().for_each(|stat| put_stat(out, stat));
-        out.put_count(self.data.len());
-        self.data.iter().for_each(|data| out.put_buffer(*data));
-    }
 }
 
 impl<'a> Page<'a> {
@@ -60,13 +51,5 @@ impl<'a> Page<'a> {
         let children = Children::decode(reader)?;
         let next = (reader.i64("nextPageCzxid")?, reader.i32("nextPageCzxidOffset")?);
         Ok(Self { children, next: (next != (-1, -1)).then_some(next) })
-    }
-
-    /// Appends the record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        self.children.encode(out);
-        let (czxid, offset) = self.next.unwrap_or((-1, -1));
-        out.put_i64(czxid);
-        out.put_i32(offset);
     }
 }

@@ -61,8 +61,7 @@ pub use request_body::{
 };
 pub use response::{
     Children, ClientInfo, Created, Data, GetAclResponse, MultiResult, ReadResult, WatcherEvent,
-    put_multi_read_results, put_multi_results, read_client_infos, read_multi_read_results,
-    read_multi_results, read_names,
+    read_client_infos, read_multi_read_results, read_multi_results, read_names,
 };
 pub use txn::{
     CreateTxn, SubTxn, TXN_HEADER_LEN, Txn, TxnDigest, TxnHeader, TxnType, decode_txn, encode_txn,

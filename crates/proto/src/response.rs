@@ -1,8 +1,7 @@
 //! Response bodies, as decoded by clients. Like all ZooKeeper clients, the decoders ignore bytes after the
 //! last field.
 
-use crate::{AclList, DecodeError, DecodeReason, MultiHeader, OpCode, Put, Reader, get_stat, put_stat};
-use crate::{put_error_result, write_multi_end};
+use crate::{AclList, DecodeError, DecodeReason, MultiHeader, OpCode, Reader, get_stat};
 use alloc::borrow::Cow;
 use alloc::vec::Vec;
 use zabra_types::{Acl, EventType, Stat};
@@ -98,24 +97,12 @@ impl<'a> Created<'a> {
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { path: reader.required_text("path")?, stat: get_stat(reader)? })
     }
-
-    /// Appends the record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_text(&self.path);
-        put_stat(out, &self.stat);
-    }
 }
 
 impl<'a> Data<'a> {
     /// Reads the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { data: reader.buffer("data")?, stat: get_stat(reader)? })
-    }
-
-    /// Appends the record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_buffer(self.data);
-        put_stat(out, &self.stat);
     }
 }
 
@@ -124,24 +111,12 @@ impl<'a> Children<'a> {
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { names: read_names(reader)?, stat: get_stat(reader)? })
     }
-
-    /// Appends the record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        put_names(out, &self.names);
-        put_stat(out, &self.stat);
-    }
 }
 
 impl GetAclResponse {
     /// Reads the record.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(Self { acl: AclList::decode(reader)?.to_acls(), stat: get_stat(reader)? })
-    }
-
-    /// Appends the record.
-    pub fn encode(&self, out: &mut Vec<u8>) {
-        out.extend_from_slice(&AclList::encode_entries(&self.acl));
-        put_stat(out, &self.stat);
     }
 }
 
@@ -214,61 +189,12 @@ pub fn read_multi_read_results<'a>(reader: &mut Reader<'a>) -> Result<Vec<ReadRe
     Ok(results)
 }
 
-/// Appends a multi response.
-pub fn put_multi_results(out: &mut Vec<u8>, results: &[MultiResult<'_>]) {
-    for result in results {
-        match result {
-            MultiResult::Create(path) => {
-                MultiHeader::result(OpCode::Create).encode(out);
-                out.put_text(path);
-            }
-            MultiResult::Create2(created) => {
-                MultiHeader::result(OpCode::Create2).encode(out);
-                created.encode(out);
-            }
-            MultiResult::Delete => MultiHeader::result(OpCode::Delete).encode(out),
-            MultiResult::SetData(stat) => {
-                MultiHeader::result(OpCode::SetData).encode(out);
-                put_stat(out, stat);
-            }
-            MultiResult::Check => MultiHeader::result(OpCode::Check).encode(out),
-            MultiResult::Error(code) => put_error_result(out, *code),
-        }
-    }
-    write_multi_end(out);
-}
-
-/// Appends a multiRead response.
-pub fn put_multi_read_results(out: &mut Vec<u8>, results: &[ReadResult<'_>]) {
-    for result in results {
-        match result {
-            ReadResult::GetData(data) => {
-                MultiHeader::result(OpCode::GetData).encode(out);
-                data.encode(out);
-            }
-            ReadResult::GetChildren(names) => {
-                MultiHeader::result(OpCode::GetChildren).encode(out);
-                put_names(out, names);
-            }
-            ReadResult::Error(code) => put_error_result(out, *code),
-        }
-    }
-    write_multi_end(out);
-}
-
 fn next_result(reader: &mut Reader<'_>) -> Result<Option<OpCode>, DecodeError> {
     let header = MultiHeader::decode(reader)?;
     if header.done {
         return Ok(None);
     }
     OpCode::from_code(header.op).map(Some).ok_or_else(|| unknown(header.op))
-}
-
-fn put_names(out: &mut Vec<u8>, names: &[Cow<'_, str>]) {
-    out.put_count(names.len());
-    for name in names {
-        out.put_text(name);
-    }
 }
 
 const fn unknown(code: i32) -> DecodeError {

@@ -10,10 +10,11 @@ use zabra_proto::{
     AclEntry, AddWatch, Auth, Check, Children, Create, CreateKind, Created, Data, DecodeError, Delete,
     GetAclResponse, MultiOp, MultiRead, MultiResult, PathOnly, PathWatch, Put, ReadResult, Reader, Reconfig,
     ReplyHeader, Request, SetAcl, SetData, SetWatches, WatchQuery, WatcherEvent, get_stat, put_event,
-    put_multi_read_results, put_multi_results, put_stat, read_client_infos, read_multi_read_results,
-    read_multi_results, read_names,
+    put_stat, read_client_infos, read_multi_read_results, read_multi_results, read_names,
 };
 use zabra_types::{Acl, EventType, Perms, Stat, Zxid};
+
+use crate::responses::{Encode, put_multi_read_results, put_multi_results};
 
 /// Random field values from which any request or response can be built.
 #[derive(Clone, Debug)]

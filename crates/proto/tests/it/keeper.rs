@@ -3,14 +3,39 @@
 use proptest::prelude::*;
 use zabra_proto::{
     AclEntry, Check, CheckStat, Children, Create, CreateKind, Delete, KeeperRead, KeeperWrite, List,
-    ListFilter, Listing, MultiOp, OpCode, Page, PageRequest, PathWatch, Reader, Subtree,
+    ListFilter, Listing, MultiHeader, MultiOp, OpCode, Page, PageRequest, PathWatch, Reader, Request,
+    Subtree, write_multi_end,
 };
 use zabra_types::Stat;
+
+use crate::responses::Encode;
 
 fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = Vec::new();
     encode(&mut out);
     out
+}
+
+/// Appends the body of a multi in Keeper's dialect. Each part has the layout of another request.
+fn put_writes(parts: &[KeeperWrite<'_>], out: &mut Vec<u8>) {
+    for part in parts {
+        MultiHeader { op: part.op().code(), done: false, err: -1 }.encode(out);
+        match part.clone() {
+            KeeperWrite::Plain(MultiOp::Create(create)) | KeeperWrite::CreateIfNotExists(create) => {
+                Request::Create(create).encode(out)
+            }
+            KeeperWrite::Plain(MultiOp::Delete(delete)) | KeeperWrite::TryRemove(delete) => {
+                Request::Delete(delete).encode(out)
+            }
+            KeeperWrite::Plain(MultiOp::SetData(set)) => Request::SetData(set).encode(out),
+            KeeperWrite::Plain(MultiOp::Check(check)) | KeeperWrite::CheckNotExists(check) => {
+                KeeperRead::CheckNotExists(check).encode(out)
+            }
+            KeeperWrite::RemoveRecursive(subtree) => KeeperRead::ListRecursive(subtree).encode(out),
+            KeeperWrite::CheckStat(check) => KeeperRead::CheckStat(check).encode(out),
+        }
+    }
+    write_multi_end(out);
 }
 
 proptest! {
@@ -49,7 +74,7 @@ proptest! {
             KeeperWrite::RemoveRecursive(subtree),
             KeeperWrite::CheckStat(check_stat),
         ];
-        let bytes = encoded(|out| KeeperWrite::encode_multi(&writes, out));
+        let bytes = encoded(|out| put_writes(&writes, out));
         let decode = |bytes| KeeperWrite::decode_parts(OpCode::KeeperMulti, &mut Reader::new(bytes));
         prop_assert_eq!(decode(&bytes), Ok(writes));
         prop_assert!(decode(&bytes[..cut.index(bytes.len())]).is_err());

@@ -4,4 +4,5 @@ mod client_records;
 mod keeper;
 mod quorum;
 mod recorded;
+mod responses;
 mod round_trip;
