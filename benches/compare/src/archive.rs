@@ -13,9 +13,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use crate::filled::{fill, filled_node};
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use zabra_load::{Engine, Queue, RunConfig, StopCondition, drive, fill, filled_node, prepare, requests};
+use zabra_load::{Engine, Queue, RunConfig, StopCondition, drive, prepare, requests};
 use zabra_testkit::{
     EnsembleSpec, Program, RawClient, RawRequest, ServerProcess, ServerSpec, four_letter, signal,
     zabra_program,

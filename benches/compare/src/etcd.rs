@@ -6,11 +6,12 @@ mod grpc;
 pub(crate) use cluster::{Cluster, command_line, version};
 pub(crate) use grpc::{Connection, Progress};
 
+use crate::filled::filled_node;
 use grpc::{Calls, Count};
 use std::io;
 use std::net::SocketAddr;
 use std::time::SystemTime;
-use zabra_load::{Op, StopCondition, WorkloadSpec, filled_node, node};
+use zabra_load::{Op, StopCondition, WorkloadSpec, node};
 
 pub(crate) const RANGE: &str = "/etcdserverpb.KV/Range";
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
@@ -78,7 +79,7 @@ pub(crate) fn prepare(addr: SocketAddr, spec: WorkloadSpec) -> io::Result<()> {
     write_all(addr, PUT, |out| keys.next().map(|key| put_request(out, &key, &value)).is_some())
 }
 
-/// Writes `count` keys with the paths and the data of [`zabra_load::fill`].
+/// Writes `count` keys with the paths and the data of [`crate::filled::fill`].
 pub(crate) fn fill(addr: SocketAddr, count: usize, data_len: usize) -> io::Result<()> {
     let value = vec![b'x'; data_len];
     let mut keys = (0..count).map(filled_node).peekable();

@@ -121,7 +121,7 @@ fn measure(args: &Args, out: &mut impl Write) -> Result<Results, Failure> {
     contenders.dedup();
     build_zabra()?;
     // The servers inherit the limit on open files that this raises.
-    zabra_load::connections_max();
+    crate::limits::connections_max();
     let programs = Programs::find(&contenders, args.baseline.as_deref(), &args.data_root)?;
     let spinner = args.keep_awake.then(Spinner::start).transpose()?;
     if let Some(spinner) = &spinner {

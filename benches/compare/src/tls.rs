@@ -1,14 +1,14 @@
 //! Measures the cost of TLS: handshakes, gets and sets on each server's secure port, compared with its
 //! plaintext port.
 
-use crate::Failure;
 use crate::side::{HEAP_MIB, Side};
+use crate::{Failure, handshakes};
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 use zabra_load::{
-    Op, Process, Route, Row, RunConfig, WorkloadSpec, drive, drive_handshakes, micros_exact, prepare,
+    Op, Process, Route, Row, RunConfig, WorkloadSpec, drive, drive_with, micros_exact, prepare,
 };
 use zabra_testkit::{ServerProcess, ServerSpec, free_port};
 use zabra_tls::{StoreOptions, TlsOptions};
@@ -141,7 +141,9 @@ impl TlsServer {
         let row = match load {
             Load::Plain(op) => drive(self.server.addr(), &process, &of(op)),
             Load::Secure(op) => drive(&self.secure, &process, &of(op)),
-            Load::Handshakes => drive_handshakes(&self.secure, &process, HANDSHAKES_AT_ONCE, measure),
+            Load::Handshakes => {
+                drive_with(&process, || handshakes::run(&self.secure, HANDSHAKES_AT_ONCE, measure))
+            }
         }?;
         if row.errors > 0 {
             return Err(format!("{} requests failed", row.errors).into());

@@ -1,13 +1,13 @@
 //! Watch fan-out: many sessions watch the same znode, and one session changes it.
 
 use crate::Failure;
+use crate::filled::fill_flat;
+use crate::limits::require_connections;
 use crate::waves::in_waves;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use zabra_load::requests::{get, set};
-use zabra_load::{
-    Engine, Handshake, Process, Queue, StopCondition, connect, fill_flat, node, require_connections,
-};
+use zabra_load::{Engine, Handshake, Process, Queue, StopCondition, connect, node};
 
 /// A session timeout longer than any measurement.
 const SESSION_TIMEOUT_MS: i32 = 3_600_000;

@@ -74,7 +74,8 @@ pub struct Sample {
 }
 
 impl Sample {
-    pub(crate) fn new() -> io::Result<Self> {
+    /// Creates an empty sample.
+    pub fn new() -> io::Result<Self> {
         let histogram =
             || Histogram::new_with_bounds(100, LATENCY_MAX.as_nanos() as u64, 3).map_err(io::Error::other);
         Ok(Self {

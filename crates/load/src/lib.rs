@@ -8,14 +8,10 @@
 
 mod engine;
 mod floor;
-mod handshakes;
-mod limits;
 mod link;
 mod measure;
 pub mod paced;
-mod random_access;
 pub mod requests;
-mod restart;
 mod route;
 mod row;
 mod wire;
@@ -23,14 +19,13 @@ mod workload;
 
 pub use engine::{Engine, LATENCY_MAX, RequestClass, Sample, StopCondition, Workload};
 pub use floor::BaselineServer;
-pub use limits::{connections_max, require_connections};
 pub use link::Link;
 pub use measure::{Process, busy, sync_time};
-pub use random_access::RandomAccess;
-pub use restart::renew_after_restart;
 pub use route::{Login, Route};
 pub use row::{
-    Percentiles, Row, RunConfig, drive, drive_handshakes, drive_on, drive_paced, label, micros, micros_exact,
+    Percentiles, Row, RunConfig, drive, drive_on, drive_paced, drive_with, label, micros, micros_exact,
 };
-pub use wire::{Handshake, Template, connect, put_request};
-pub use workload::{Op, Queue, WorkloadSpec, fill, fill_flat, filled_node, node, prepare, workload};
+pub use wire::{
+    CONNECTED_LEN, Handshake, Template, connect, parse_connect_response, put_connect_request, put_request,
+};
+pub use workload::{Op, Queue, ROOT, WorkloadSpec, node, prepare, workload};

@@ -73,7 +73,7 @@ impl Route {
     }
 
     /// Opens a connection without creating a session.
-    pub(crate) fn open(&self) -> io::Result<Link> {
+    pub fn open(&self) -> io::Result<Link> {
         let socket = TcpStream::connect(self.addr)?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;

@@ -1,7 +1,6 @@
 //! Runs one measurement of a workload and formats the result.
 
 use crate::engine::{Engine, Sample, StopCondition, Workload};
-use crate::handshakes;
 use crate::measure::{Process, busy};
 use crate::paced::{self, Schedule};
 use crate::route::Route;
@@ -154,16 +153,10 @@ pub fn drive_paced(
     row(servers, before?, &sample)
 }
 
-/// Benchmarks connection setup by repeatedly opening and closing connections, without creating sessions.
-/// `at_once` connections are open concurrently. The server must allow the `ruok` command.
-pub fn drive_handshakes(
-    route: &Route,
-    servers: &[Process],
-    at_once: usize,
-    time: Duration,
-) -> io::Result<Row> {
+/// Measures the CPU time and memory of `servers` under the load that `run` generates.
+pub fn drive_with(servers: &[Process], run: impl FnOnce() -> io::Result<Sample>) -> io::Result<Row> {
     let before = CpuUsage::now(servers)?;
-    row(servers, before, &handshakes::run(route, at_once, time)?)
+    row(servers, before, &run()?)
 }
 
 fn row(servers: &[Process], before: CpuUsage, sample: &Sample) -> io::Result<Row> {

@@ -9,7 +9,7 @@ use zabra_types::{SessionId, SessionPassword, Zxid};
 /// The maximum size in bytes of a response during SASL authentication.
 const TOKEN_LEN_MAX: u64 = 1 << 20;
 /// The size in bytes of a connect response frame, including its length prefix.
-pub(crate) const CONNECTED_LEN: usize = 41;
+pub const CONNECTED_LEN: usize = 41;
 
 /// Options for opening sessions.
 #[derive(Clone, Copy, Debug)]
@@ -85,7 +85,7 @@ fn exchange_sasl_token(stream: &mut Link, token: &[u8]) -> io::Result<Vec<u8>> {
 }
 
 /// Appends a connect request that creates a session ([`SessionId::NONE`]) or resumes an existing one.
-pub(crate) fn put_connect_request(out: &mut Vec<u8>, session: SessionId, timeout_ms: i32) {
+pub fn put_connect_request(out: &mut Vec<u8>, session: SessionId, timeout_ms: i32) {
     let password = match session {
         SessionId::NONE => SessionPassword::ZERO,
         _ => SessionPassword::of(session),
@@ -104,7 +104,7 @@ pub(crate) fn put_connect_request(out: &mut Vec<u8>, session: SessionId, timeout
 }
 
 /// Parses the response to [`put_connect_request`] and returns the session id.
-pub(crate) fn parse_connect_response(frame: &[u8; CONNECTED_LEN]) -> io::Result<SessionId> {
+pub fn parse_connect_response(frame: &[u8; CONNECTED_LEN]) -> io::Result<SessionId> {
     let connected = ConnectResponse::decode(&mut Reader::new(&frame[4..])).map_err(io::Error::other)?;
     if connected.session != SessionId::NONE && connected.timeout_ms > 0 {
         Ok(connected.session)

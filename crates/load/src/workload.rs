@@ -1,24 +1,17 @@
 //! The built-in workloads, and functions that create the znodes for them.
 
 use crate::engine::{Engine, RequestClass, StopCondition, Workload};
-use crate::requests::{
-    EPHEMERAL_SEQUENTIAL, children, create, delete, exists, get, multi_create, multi_set, set,
-};
+use crate::requests::{EPHEMERAL_SEQUENTIAL, children, create, delete, exists, get, multi_set, set};
 use crate::route::Route;
 use crate::wire::{Template, put_request};
 use fastrand::Rng;
 use std::io;
-use std::net::SocketAddr;
 use zabra_proto::Request;
 
 /// The parent of all benchmark znodes.
-const ROOT: &str = "/bench";
+pub const ROOT: &str = "/bench";
 /// The number of requests in flight while preparing znodes.
 const PREPARE_DEPTH: usize = 64;
-/// The number of znodes per parent in the large benchmark tree that `fill` creates.
-const DIRECTORY_LEN: usize = 1000;
-/// The number of creates per multi request when populating the benchmark tree.
-const FILL_MULTI_LEN: usize = 100;
 /// A fixed seed, so that every run makes the same random choices.
 const SEED: u64 = 1;
 
@@ -76,46 +69,6 @@ pub fn prepare(route: impl Into<Route>, shape: WorkloadSpec) -> io::Result<()> {
     let mut queue = Queue { requests: parents.into_iter().chain(nodes) };
     let mut engine = Engine::connect(route, 1, PREPARE_DEPTH)?;
     engine.run(&mut queue, StopCondition::Done, || ())?;
-    Ok(())
-}
-
-/// Creates `count` empty znodes directly under `/bench`, for the built-in workloads to read and write.
-pub fn fill_flat(addr: SocketAddr, count: usize) -> io::Result<()> {
-    prepare(addr, WorkloadSpec { nodes: count, data_len: 0, ..WorkloadSpec::of(Op::Get) })
-}
-
-/// Returns the path of znode `n` in a tree created by [`fill`]. It has at least 27 bytes: `/bench/fill/d00000/n0000000`.
-pub fn filled_node(n: usize) -> String {
-    format!("{}/n{n:07}", filled_directory(n / DIRECTORY_LEN))
-}
-
-fn filled_directory(n: usize) -> String {
-    format!("{ROOT}/fill/d{n:05}")
-}
-
-/// Returns the ancestors of the first `count` znodes of the benchmark tree. Each parent comes before its children.
-fn filled_parents(count: usize) -> impl Iterator<Item = String> {
-    let directories = (0..count.div_ceil(DIRECTORY_LEN)).map(filled_directory);
-    [ROOT.to_owned(), format!("{ROOT}/fill")].into_iter().chain(directories)
-}
-
-/// Creates `count` znodes of `data_len` bytes, 1,000 per parent.
-pub fn fill(addr: SocketAddr, count: usize, data_len: usize) -> io::Result<()> {
-    let mut engine = Engine::connect(addr, 1, 8)?;
-    let parents = filled_parents(count).map(|path| create(path, b"", 0));
-    engine.run(&mut Queue { requests: parents }, StopCondition::Done, || ())?;
-    let data = vec![b'x'; data_len];
-    let multis = (0..count).step_by(FILL_MULTI_LEN).map(|from| {
-        let nodes = from..(from + FILL_MULTI_LEN).min(count);
-        Request::Multi(nodes.map(|n| multi_create(filled_node(n), &data)).collect())
-    });
-    let sample = engine.run(&mut Queue { requests: multis }, StopCondition::Done, || ())?;
-    if sample.errors > 0 {
-        return Err(io::Error::other(format!(
-            "{} requests failed while filling the tree with the benchmark's znodes",
-            sample.errors
-        )));
-    }
     Ok(())
 }
 
@@ -279,18 +232,6 @@ mod tests {
         assert_eq!(ops, [OpCode::Create, OpCode::Create, OpCode::Delete, OpCode::Create, OpCode::Delete]);
         let names: Vec<&str> = seen[1..].iter().map(|(_, name)| name.as_str()).collect();
         assert_eq!(names, ["lock-", "lock-0000000000", "lock-", "lock-0000000001"]);
-    }
-
-    #[test]
-    fn benchmark_tree_lists_parents_before_their_children() {
-        let parents: Vec<String> = filled_parents(1001).collect();
-        assert_eq!(parents, ["/bench", "/bench/fill", "/bench/fill/d00000", "/bench/fill/d00001"]);
-        let mut made = std::collections::HashSet::from([String::new()]);
-        for path in filled_parents(3000).chain((0..3000).map(filled_node)) {
-            let parent = path.rsplit_once('/').unwrap().0.to_owned();
-            assert!(made.contains(&parent), "{path} has no parent");
-            assert!(made.insert(path), "duplicate path below {parent}");
-        }
     }
 
     #[test]

@@ -15,6 +15,7 @@ use super::servers::{Programs, Servers};
 use super::usage::{Meter, Usage, wait_until_idle};
 use crate::Failure;
 use crate::availability::writer::Product;
+use crate::limits::require_connections;
 use crate::series::{Round, median};
 use clients::{BURST, Clients, Outcome, Reply, SLOW_WRITE};
 use mix::{Call, Mix, SESSIONS, prerequisites};
@@ -23,7 +24,7 @@ use slow_disk::{FsyncProbe, SlowDisk};
 use std::io;
 use std::time::{Duration, Instant};
 use timing::in_real_time;
-use zabra_load::{Route, micros, require_connections};
+use zabra_load::{Route, micros};
 
 /// The round trips between the members.
 pub(super) const BETWEEN_ZONES: Duration = Duration::from_millis(1);

@@ -1,11 +1,12 @@
 //! Thousands of clients that connect, set their watches and reconnect together.
 
 use crate::Failure;
+use crate::limits::require_connections;
 use socket2::{Domain, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
-use zabra_load::{node, require_connections};
+use zabra_load::node;
 use zabra_proto::{OpCode, Request, SetWatches};
 use zabra_testkit::{Connected, RECEIVE_TIMEOUT, RawClient, RawRequest, Received, new_session_request};
 use zabra_types::{SessionId, Zxid};

@@ -7,9 +7,10 @@ use super::rounds::Rounds;
 use super::servers::Servers;
 use super::usage::{Meter, wait_until_idle};
 use crate::Failure;
+use crate::limits::require_connections;
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
-use zabra_load::{connect, put_request, require_connections};
+use zabra_load::{connect, put_request};
 use zabra_proto::Request;
 
 const SESSIONS: u32 = 1000;

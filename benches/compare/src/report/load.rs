@@ -5,13 +5,14 @@ use super::servers::Servers;
 use super::usage::{Meter, wait_until_idle};
 use crate::Failure;
 use crate::etcd;
+use crate::filled::filled_node;
 use crate::series::Round;
 use std::io;
 use std::time::Duration;
 use zabra_load::requests::{create, multi_set};
 use zabra_load::{
     Engine, Handshake, Op, Percentiles, Queue, RequestClass, Route, StopCondition, Workload, WorkloadSpec,
-    connect, filled_node, prepare, put_request, workload,
+    connect, prepare, put_request, workload,
 };
 use zabra_proto::{Delete, MultiOp, Request};
 
@@ -85,7 +86,7 @@ impl Load {
         self.measure_in(0, servers, routes, time)
     }
 
-    /// Like [`Self::measure`], but multis write to any of the `filled` znodes that [`zabra_load::fill`] has created.
+    /// Like [`Self::measure`], but multis write to any of the `filled` znodes that [`crate::filled::fill`] has created.
     pub(super) fn measure_in(
         self,
         filled: usize,

@@ -8,11 +8,12 @@ use super::servers::{Programs, Servers};
 use super::usage::wait_until_idle;
 use crate::Failure;
 use crate::etcd;
+use crate::filled::{fill, fill_flat};
 use crate::memory::live_heap;
 use crate::series::Round;
 use serde_json::json;
 use std::time::Duration;
-use zabra_load::{Process, fill, fill_flat};
+use zabra_load::Process;
 
 const DATA_LEN: usize = 100;
 const SESSIONS: usize = 5000;

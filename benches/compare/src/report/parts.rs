@@ -10,9 +10,10 @@ use super::servers::{Programs, Servers};
 use super::usage::wait_until_idle;
 use super::{cloud, fairness, idle, listing, memory, restart, sessions, snapshots, stalls};
 use crate::Failure;
+use crate::filled::fill;
 use crate::series::Round;
 use std::time::Duration;
-use zabra_load::{Op, Route, fill};
+use zabra_load::{Op, Route};
 
 /// A round in a large tree lasts this many ordinary rounds, so that it includes the snapshots that it causes.
 const LARGE_ROUND: u32 = 5;

@@ -6,12 +6,14 @@ use super::rounds::Rounds;
 use super::servers::Programs;
 use super::usage::{Meter, wait_until_idle};
 use crate::Failure;
+use crate::filled::{fill, filled_node};
+use crate::reconnect::renew_after_restart;
 use crate::series::Round;
 use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use zabra_load::requests::get;
-use zabra_load::{Engine, Process, Queue, StopCondition, fill, filled_node, micros, renew_after_restart};
+use zabra_load::{Engine, Process, Queue, StopCondition, micros};
 use zabra_testkit::ServerProcess;
 use zabra_types::SessionId;
 

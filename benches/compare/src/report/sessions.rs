@@ -7,11 +7,12 @@ use super::rounds::Rounds;
 use super::servers::{Programs, Servers};
 use super::usage::{Meter, wait_until_idle};
 use crate::Failure;
+use crate::limits::require_connections;
 use crate::series::Round;
 use crate::watchers::WatcherGroup;
 use std::io::{Read, Write};
 use std::time::{Duration, Instant};
-use zabra_load::{Handshake, connect, micros, put_request, require_connections};
+use zabra_load::{Handshake, connect, micros, put_request};
 use zabra_proto::Request;
 
 const SESSIONS: usize = 2000;

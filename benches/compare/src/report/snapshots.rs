@@ -6,11 +6,12 @@ use super::rounds::Rounds;
 use super::servers::Programs;
 use super::usage::Meter;
 use crate::Failure;
+use crate::filled::{RandomAccess, fill};
 use crate::series::Round;
 use serde_json::json;
 use std::time::Duration;
 use zabra_load::paced::{self, Schedule};
-use zabra_load::{Op, Percentiles, Process, RandomAccess, RunConfig, WorkloadSpec, drive_on, fill, micros};
+use zabra_load::{Op, Percentiles, Process, RunConfig, WorkloadSpec, drive_on, micros};
 use zabra_testkit::{ServerProcess, ServerSpec, four_letter};
 
 /// The ZooKeeper heap size: twice what a million znodes and the load need.

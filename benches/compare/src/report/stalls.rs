@@ -9,6 +9,7 @@ use super::rounds::Rounds;
 use super::servers::{Programs, Servers};
 use super::usage::wait_until_idle;
 use crate::Failure;
+use crate::filled::{fill, fill_flat};
 use crate::series::Round;
 use crate::tree::Tree;
 use std::collections::BTreeMap;
@@ -16,8 +17,8 @@ use std::collections::btree_map::Entry;
 use std::ops::Range;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
+use zabra_load::Route;
 use zabra_load::requests::EPHEMERAL;
-use zabra_load::{Route, fill, fill_flat};
 use zabra_proto::OpCode;
 use zabra_testkit::{MultiBuilder, RECEIVE_TIMEOUT, RawClient, RawRequest, four_letter};
 

@@ -3,10 +3,9 @@
 //! Each connection sends `ruok`. The response proves that the server accepted the client's certificate and,
 //! unlike creating a session, costs no write.
 
-use crate::engine::Sample;
-use crate::route::Route;
 use std::io::{self, Read, Write};
 use std::time::{Duration, Instant};
+use zabra_load::{Route, Sample};
 
 /// Measures how fast connections can be set up. Each of `at_once` threads repeatedly connects, sends `ruok`
 /// and disconnects, until `time` has elapsed.

@@ -8,7 +8,7 @@ const OTHER_FILES: u64 = 200;
 
 /// Raises the soft limit on open files to the hard limit, and returns the maximum number of simultaneous
 /// connections. The result applies to this process and to each server process that it starts later.
-pub fn connections_max() -> usize {
+pub(crate) fn connections_max() -> usize {
     let limit = getrlimit(Resource::Nofile);
     if limit.current != limit.maximum {
         // A failure to raise the limit can be ignored, because the effective limit is read again below.
@@ -23,7 +23,7 @@ pub fn connections_max() -> usize {
 ///
 /// # Errors
 /// Fails if the limit on open files is too low. The error says how to raise it.
-pub fn require_connections(count: usize) -> io::Result<()> {
+pub(crate) fn require_connections(count: usize) -> io::Result<()> {
     let most = connections_max();
     if count <= most {
         return Ok(());

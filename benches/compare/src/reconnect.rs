@@ -1,9 +1,9 @@
 //! Connects to a server that is restarting.
 
-use crate::wire::{CONNECTED_LEN, parse_connect_response, put_connect_request};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
+use zabra_load::{CONNECTED_LEN, parse_connect_response, put_connect_request};
 use zabra_types::SessionId;
 
 /// How long to wait for a server to restart before failing.
@@ -16,7 +16,7 @@ const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 ///
 /// # Errors
 /// Fails if the session is rejected or is not resumed within a minute.
-pub fn renew_after_restart(
+pub(crate) fn renew_after_restart(
     addr: SocketAddr,
     session: SessionId,
     timeout_ms: i32,
