@@ -8,7 +8,7 @@ pub(super) fn parse_integer(text: &str) -> Option<i64> {
 
 /// Parses like `Integer.decode` and `Long.decode`, which `Integer.getInteger` uses. After an optional sign,
 /// `0x`, `0X` or `#` starts a hexadecimal number and a leading zero starts an octal one.
-pub(super) fn decode_integer(text: &str) -> Option<i64> {
+pub fn decode_integer(text: &str) -> Option<i64> {
     let (negative, digits) = match text.as_bytes().first()? {
         b'-' => (true, &text[1..]),
         b'+' => (false, &text[1..]),

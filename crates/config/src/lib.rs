@@ -41,6 +41,7 @@ pub use conflicts::is_loopback;
 pub use finish::WORDS as FOUR_LETTER_WORDS;
 pub use flags::Flags;
 pub use identity::{JOINING, is_same_host, is_same_server_address, resolve};
+pub use java::decode_integer;
 pub use keys::is_secret;
 pub use keys::reload::ReloadClass;
 pub use load::Loaded;

@@ -6,7 +6,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use zabra_config::{Config, EffectiveSource, Flags};
+use zabra_config::{Config, EffectiveSource, Flags, properties};
 
 use crate::Error;
 use crate::port::Port;
@@ -159,18 +159,8 @@ impl Builder {
 
 /// Escapes a value for a Java properties file, which is read as ISO-8859-1.
 fn escape(value: &str) -> String {
-    let mut escaped = String::new();
-    for unit in value.encode_utf16() {
-        match u8::try_from(unit) {
-            Ok(b'\\') => escaped.push_str("\\\\"),
-            Ok(byte @ 0x21..=0x7e) => escaped.push(char::from(byte)),
-            // Escape spaces too, because a leading space would be skipped.
-            _ => {
-                let _ = write!(escaped, "\\u{unit:04x}");
-            }
-        }
-    }
-    escaped
+    // Escape spaces too, because a leading space would be skipped.
+    properties::escape(value).replace(' ', "\\u0020")
 }
 
 /// Escapes a key for a Java properties file. Unlike in a value, `=`, `:`, `#` and `!` also need a backslash.

@@ -1,5 +1,7 @@
 //! Path validation with zkCli's error messages.
 
+pub(crate) use zabra_types::child_path as child;
+
 use super::fault::Fault;
 
 /// Validates a path before sending it, using the Java client's messages (`PathUtils.validatePath`).
@@ -13,11 +15,6 @@ pub(crate) fn check(path: &str) -> Result<(), Fault> {
 /// Like [`check`], but for a sequential node, to which the server appends a number.
 pub(crate) fn check_sequential(path: &str) -> Result<(), Fault> {
     check(&format!("{path}1")).map_err(|fault| fault.about(path))
-}
-
-/// Joins a parent path and a child name.
-pub(crate) fn child(parent: &str, name: &str) -> String {
-    if parent == "/" { format!("/{name}") } else { format!("{parent}/{name}") }
 }
 
 fn path_error(path: &str) -> Option<String> {

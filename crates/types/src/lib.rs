@@ -31,7 +31,9 @@ pub use id::{Epoch, ServerId, SessionId, Xid, Zxid};
 pub use limit::{AddressRange, LimitError, LimitRule, LimitScope};
 pub use members::{Endpoint, Host, MemberError, Members, PeerAddress, PeerRole, ServerSpec};
 pub use owner::{CreateMode, EphemeralOwner, OwnerRules, TTL_MS_MAX};
-pub use path::{PathError, SEQUENCE_MARKER, ZnodePath, contains_nul, last_slash, parent_of, validate_path};
+pub use path::{
+    PathError, SEQUENCE_MARKER, ZnodePath, child_path, contains_nul, last_slash, parent_of, validate_path,
+};
 pub use session::{SESSION_PASSWORD_LEN, SessionPassword};
 pub use stat::{Stat, StatPersisted};
 pub use time::{Now, WallTime};

@@ -2,6 +2,8 @@
 
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
+use alloc::format;
+use alloc::string::String;
 use core::fmt;
 
 /// The reason why a znode path is invalid.
@@ -147,6 +149,11 @@ pub fn parent_of(path: &str) -> Option<&str> {
         0 => Some("/"),
         at => Some(&path[..at]),
     }
+}
+
+/// Returns the path of the child `name` of `parent`.
+pub fn child_path(parent: &str, name: &str) -> String {
+    if parent == "/" { format!("/{name}") } else { format!("{parent}/{name}") }
 }
 
 /// The znode name prefix with which the super user can raise a parent's sequence counter. Creating a znode

@@ -38,7 +38,7 @@ pub(crate) async fn find(
     };
     sync.await?;
     let Some(name) = names.iter().find(|name| name.starts_with(&mark)) else { return Ok(None) };
-    let path = if parent == "/" { format!("/{name}") } else { format!("{parent}/{name}") };
+    let path = zabra_types::child_path(parent, name);
     let found = client.exists(&path).send().await?;
     let is_own = |owner| !ephemeral || owner == client.session.session_id().raw();
     Ok(found.filter(|stat| is_own(stat.ephemeral_owner)).map(|stat| Created { path, stat }))

@@ -1,5 +1,7 @@
 //! Path helpers.
 
+pub(crate) use zabra_types::child_path as join;
+
 use super::{Error, Result};
 
 /// Validates a znode path and returns it.
@@ -8,11 +10,6 @@ pub(crate) fn checked(path: String) -> Result<String> {
         Ok(()) => Ok(path),
         Err(source) => Err(Error::BadPath { path, source }),
     }
-}
-
-/// Returns the path of the child `name` of `parent`.
-pub(crate) fn join(parent: &str, name: &str) -> String {
-    if parent == "/" { format!("/{name}") } else { format!("{parent}/{name}") }
 }
 
 /// Returns the last component of a path.

@@ -5,10 +5,10 @@ use zabra_cli::export::{TAIL, head, is_system, node_line};
 use zabra_cli::java_time;
 use zabra_cli::stdio::BufferedStdout;
 use zabra_tree::NodeAcl;
-use zabra_types::{Acl, Perms};
+use zabra_types::{Acl, Perms, child_path};
 
 use super::arguments::ExportArguments;
-use super::open::{child_path, open};
+use super::open::open;
 
 /// Writes the subtree to standard output.
 pub(super) fn run(arguments: &ExportArguments) -> Result<(), Failure> {

@@ -45,8 +45,3 @@ pub(super) fn open(file: &Path) -> Result<(Tree, Option<Zxid>), Failure> {
         .map_err(|error| Failure::new(Code::Unexpected, chain(&error)))?;
     Ok((loaded.tree, named))
 }
-
-/// Joins a parent path and a child name.
-pub(super) fn child_path(parent: &str, name: &str) -> String {
-    if parent == "/" { format!("/{name}") } else { format!("{parent}/{name}") }
-}

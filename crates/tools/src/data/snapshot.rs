@@ -8,11 +8,11 @@ use zabra_cli::exit::Failure;
 use zabra_cli::java_time;
 use zabra_cli::stdio::BufferedStdout;
 use zabra_tree::Tree;
-use zabra_types::{StatPersisted, Zxid};
+use zabra_types::{StatPersisted, Zxid, child_path};
 
 use super::arguments::SnapshotArguments;
 use super::java_order;
-use super::open::{child_path, open};
+use super::open::open;
 
 /// Prints the snapshot as text or as ncdu JSON.
 pub(super) fn run(arguments: &SnapshotArguments) -> Result<(), Failure> {

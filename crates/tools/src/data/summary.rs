@@ -4,10 +4,11 @@
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::BufferedStdout;
 use zabra_tree::Tree;
+use zabra_types::child_path;
 
 use super::arguments::SummaryArguments;
 use super::java_order;
-use super::open::{child_path, open};
+use super::open::open;
 
 /// Prints the descendant count and total data size of each znode that has children, down to the requested
 /// depth.

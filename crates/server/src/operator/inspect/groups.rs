@@ -2,11 +2,10 @@
 
 use serde_json::Value;
 use zabra_admin_api::{Group, GroupKind, GroupMember, Groups};
-use zabra_types::{Identity, Perms};
+use zabra_types::{Identity, Perms, child_path};
 
 use super::ephemerals::{Ephemeral, largest};
 use super::queues::{ABOUT_LEN, CONTENDERS_MAX, READY};
-use super::walk::join;
 use super::{Inspector, session_text};
 
 impl Inspector {
@@ -26,7 +25,7 @@ impl Inspector {
             let (mut is_service, mut is_barrier) = (false, true);
             let member = |ephemeral: &Ephemeral| {
                 let Ephemeral { node, session, .. } = ephemeral;
-                let found = tree.get(&join(path, node))?;
+                let found = tree.get(&child_path(path, node))?;
                 let data = found.data().filter(|_| self.allows(found, Perms::READ, who));
                 let reached = data.and_then(advertised_address);
                 is_service |= reached.is_some();
@@ -41,7 +40,7 @@ impl Inspector {
                 })
             };
             let members: Vec<_> = members.into_iter().take(CONTENDERS_MAX).filter_map(member).collect();
-            let kind = if tree.get(&join(path, READY)).is_some() {
+            let kind = if tree.get(&child_path(path, READY)).is_some() {
                 GroupKind::OpenBarrier
             } else if is_service {
                 GroupKind::Service

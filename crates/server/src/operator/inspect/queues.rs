@@ -5,10 +5,9 @@ use std::collections::HashMap;
 use zabra_admin_api::queues::{Claim, ClaimKind, holders, kind_of};
 use zabra_admin_api::{Contender, Queue, Queues};
 use zabra_tree::Tree;
-use zabra_types::{EphemeralOwner, Identity, Perms, SessionId};
+use zabra_types::{EphemeralOwner, Identity, Perms, SessionId, child_path};
 
 use super::ephemerals::largest;
-use super::walk::join;
 use super::{Inspector, session_text};
 
 /// Maximum number of holders and waiters returned per lock, semaphore or election.
@@ -29,7 +28,7 @@ fn waits_for_lease(tree: &Tree, leases: &str) -> Option<SessionId> {
     let locks = format!("{}/locks", leases.strip_suffix("/leases")?);
     let claims = tree.get(&locks)?.children().filter_map(|name| Some((Claim::of(name)?.sequence, name)));
     let (_, first) = claims.min()?;
-    match tree.get(&join(&locks, first))?.owner() {
+    match tree.get(&child_path(&locks, first))?.owner() {
         EphemeralOwner::Session(session) => Some(session),
         _ => None,
     }
@@ -66,7 +65,7 @@ impl Inspector {
         // Skip znodes that have been deleted in the meantime.
         let with_stat = |claimant| {
             let Claimant { node, .. } = claimant;
-            let node = tree.get(&join(path, node))?;
+            let node = tree.get(&child_path(path, node))?;
             Some((claimant, node))
         };
         let mut line: Vec<_> = claimants.into_iter().filter_map(with_stat).collect();

@@ -7,9 +7,9 @@ use zabra_admin_api::{
     SavedNode, Stat,
 };
 use zabra_tree::{NodeAcl, NodeRef};
-use zabra_types::{Acl, EphemeralOwner, Identity, KeeperError, Perms};
+use zabra_types::{Acl, EphemeralOwner, Identity, KeeperError, Perms, child_path};
 
-use super::walk::{Names, join, names, walk};
+use super::walk::{Names, names, walk};
 use super::{Inspector, hex, session_text};
 
 /// Maximum number of matches in one page of search results.
@@ -83,7 +83,7 @@ impl Inspector {
         }
         let Names { names, matching: fitting } = names(node, after, prefix, limit);
         let child = |name: &str| {
-            let node = tree.get(&join(path, name)).filter(|node| self.allows(*node, Perms::READ, who));
+            let node = tree.get(&child_path(path, name)).filter(|node| self.allows(*node, Perms::READ, who));
             let details = node.map(|node| {
                 let stat = node.stat();
                 ChildDetails {

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use std::vec::IntoIter;
 
 use zabra_tree::{NodeRef, Tree};
+use zabra_types::child_path;
 
 /// How long a tree walk may run before it pauses to let writes proceed. For a znode with very many children,
 /// the limit is extended to twice the time needed to fetch their names.
@@ -42,11 +43,6 @@ pub(super) fn names<'t>(node: NodeRef<'t>, after: &str, prefix: &str, limit: usi
     }
     names.sort_unstable();
     Names { names, matching: matching_count }
-}
-
-/// Joins a parent path and a child name.
-pub(super) fn join(parent: &str, name: &str) -> String {
-    if parent == "/" { format!("/{name}") } else { format!("{parent}/{name}") }
 }
 
 /// One level of the walk: the children of a znode that have not been visited yet.
@@ -113,7 +109,7 @@ pub(super) fn walk(
     for name in below.split('/').filter(|name| !name.is_empty()) {
         let Some(level) = levels.last_mut() else { break };
         name.clone_into(&mut level.last);
-        let path = join(&level.path, name);
+        let path = child_path(&level.path, name);
         match tree.get(&path) {
             Some(node) if enter(&path, node) => levels.push(Level::new(path, node, "")),
             _ => break,
@@ -130,7 +126,7 @@ pub(super) fn walk(
             levels.pop();
             continue;
         };
-        let path = join(&level.path, name);
+        let path = child_path(&level.path, name);
         // The tree lock is held throughout, so the child still exists.
         let Some(node) = tree.get(&path) else { continue };
         visited += 1;

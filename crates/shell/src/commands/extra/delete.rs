@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use serde_json::json;
 use zabra_client::{Client, Error, MultiResult, Pending};
-use zabra_types::{KeeperError, Perms};
+use zabra_types::{KeeperError, Perms, parent_of};
 
 use super::progress::Progress;
 use super::subtree::{ReadOptions, read_all};
@@ -101,7 +101,7 @@ async fn check_permissions(client: &Client, nodes: &[String]) -> Result<(), Faul
     // parent of the subtree's root.
     let mut parents = BTreeMap::new();
     for node in nodes {
-        parents.entry(parent_of(node)).or_insert(node.as_str());
+        parents.entry(parent_of(node).unwrap_or("/")).or_insert(node.as_str());
     }
     let parents: Vec<_> = parents.into_iter().collect();
     for some in parents.chunks(MAX_IN_FLIGHT) {
@@ -120,7 +120,7 @@ async fn check_permissions(client: &Client, nodes: &[String]) -> Result<(), Faul
                 Err(error) if error.is_no_auth() => drop(doubtful.insert(child.to_owned(), child)),
                 // The node was deleted in the meantime.
                 Err(error) if error.is_no_node() => {}
-                Err(error) => return Err(fault_of(&error, Some(parent_of(child)))),
+                Err(error) => return Err(fault_of(&error, parent_of(child).or(Some("/")))),
             }
         }
     }
@@ -131,13 +131,6 @@ async fn check_permissions(client: &Client, nodes: &[String]) -> Result<(), Faul
         }
     }
     Ok(())
-}
-
-fn parent_of(path: &str) -> &str {
-    match path.rfind('/') {
-        Some(0) | None => "/",
-        Some(at) => &path[..at],
-    }
 }
 
 /// The state of a running `deleteall`: its client, progress display and count of deleted nodes.

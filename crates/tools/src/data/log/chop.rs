@@ -108,15 +108,7 @@ fn unwritable(target: &Path, error: &std::io::Error) -> Failure {
 
 /// Parses a zxid like Java's `Long.decode`: decimal, hexadecimal after `0x` or `#`, or octal after `0`.
 fn parse_zxid(text: &str) -> Option<Zxid> {
-    let lower = text.to_ascii_lowercase();
-    let raw = if let Some(digits) = lower.strip_prefix("0x").or_else(|| lower.strip_prefix('#')) {
-        i64::from_str_radix(digits, 16)
-    } else if let Some(digits) = lower.strip_prefix('0').filter(|digits| !digits.is_empty()) {
-        i64::from_str_radix(digits, 8)
-    } else {
-        lower.parse()
-    };
-    raw.ok().filter(|raw| *raw >= 0 && !text.contains(['+', '-'])).map(Zxid::from_raw)
+    zabra_config::decode_integer(text).filter(|_| !text.starts_with(['+', '-'])).map(Zxid::from_raw)
 }
 
 #[cfg(test)]
