@@ -213,9 +213,4 @@ impl ClientLogin {
             )),
         }
     }
-
-    /// Returns whether the client has finished its side of the GSSAPI authentication.
-    pub fn is_done(&self) -> bool {
-        self.stage == ClientLoginState::Done
-    }
 }

@@ -389,11 +389,6 @@ impl Server {
         self.core.endpoints.metrics_address.get().copied()
     }
 
-    /// Returns the address of the HTTPS metrics port (`metricsProvider.httpsPort`), if configured.
-    pub fn secure_metrics_address(&self) -> Option<SocketAddr> {
-        self.core.endpoints.secure_metrics_address.get().copied()
-    }
-
     /// Describes the server's ports, and what a caller without credentials can do on each.
     pub fn ports(&self) -> Vec<zabra_admin_api::OpenPort> {
         crate::operator::exposure::open_ports(&self.core)

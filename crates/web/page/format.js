@@ -79,19 +79,6 @@ export function version(text) {
   return own ? `Zabra ${own}` : `ZooKeeper ${release}`;
 }
 
-/** @type {Record<string, string>} */
-const PERMISSIONS = { r: "read", w: "write", c: "create children", d: "delete children", a: "change the ACL" };
-
-/**
- * Describes the permission letters of an ACL entry.
- * @param {string} letters
- */
-export function permissionWords(letters) {
-  if ("cdrwa".split("").every((letter) => letters.includes(letter))) return "do everything";
-  const words = "rwcda".split("").filter((letter) => letters.includes(letter)).map((letter) => PERMISSIONS[letter]);
-  return words.length === 0 ? "do nothing" : words.join(", ").replace(/, ([^,]*)$/, " and $1");
-}
-
 /**
  * Describes the subject of an ACL entry.
  * @param {{scheme: string, id: string}} entry

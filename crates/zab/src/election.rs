@@ -114,6 +114,7 @@ impl Election {
     }
 
     /// Returns the state that this server reports to its peers.
+    #[cfg(test)]
     pub(crate) fn state(&self) -> ServerState {
         self.state
     }

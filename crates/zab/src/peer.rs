@@ -19,7 +19,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
-use zabra_proto::{Notification, PacketKind, QuorumPacket, ServerState};
+use zabra_proto::{Notification, PacketKind, QuorumPacket};
 use zabra_types::{Epoch, Members, Now, ServerId, Zxid};
 
 use crate::context::{Context, State};
@@ -426,11 +426,6 @@ impl Peer {
     /// Returns this server's current vote, or the result of the last election.
     pub fn vote(&self) -> Vote {
         self.election.vote()
-    }
-
-    /// Returns the state that this server reports to its peers.
-    pub fn server_state(&self) -> ServerState {
-        self.election.state()
     }
 
     /// Returns the highest epoch accepted from a prospective leader (`acceptedEpoch`). The write to disk may
