@@ -2,7 +2,6 @@
 
 use std::fs::{self, File};
 use std::io::{self, Seek, SeekFrom, Write};
-use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -19,22 +18,6 @@ impl Process {
     /// Returns the current process.
     pub fn own() -> Self {
         Self(std::process::id())
-    }
-
-    /// Finds the local process that listens on the port of `addr`, if it can be determined.
-    pub fn listening_at(addr: SocketAddr) -> Option<Self> {
-        let inode = ["/proc/net/tcp", "/proc/net/tcp6"]
-            .iter()
-            .find_map(|table| listening_inode(&fs::read_to_string(table).ok()?, addr.port()))?;
-        let socket = format!("socket:[{inode}]");
-        fs::read_dir("/proc").ok()?.flatten().find_map(|entry| {
-            let pid: u32 = entry.file_name().to_str()?.parse().ok()?;
-            let mut files = fs::read_dir(entry.path().join("fd")).ok()?.flatten();
-            let found = files.any(|file| {
-                fs::read_link(file.path()).is_ok_and(|target| target.as_os_str() == socket.as_str())
-            });
-            found.then_some(Self(pid))
-        })
     }
 
     /// Returns the CPU time that the process has used in user and kernel mode.
@@ -75,17 +58,6 @@ impl Process {
 pub fn busy() -> io::Result<Duration> {
     let stat = fs::read_to_string("/proc/stat")?;
     busy_ticks(&stat).map(ticks).ok_or_else(|| unreadable("/proc/stat"))
-}
-
-/// Returns the inode of the socket that listens on `port`, given the contents of `/proc/net/tcp` or `tcp6`.
-fn listening_inode(table: &str, port: u16) -> Option<u64> {
-    const LISTEN: &str = "0A";
-    table.lines().skip(1).find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        let (_, hex) = fields.get(1)?.rsplit_once(':')?;
-        let found = u16::from_str_radix(hex, 16) == Ok(port) && *fields.get(3)? == LISTEN;
-        found.then(|| fields.get(9)?.parse().ok())?
-    })
 }
 
 /// Returns the sum of utime and stime from the contents of `/proc/<pid>/stat`. The command name that precedes
@@ -141,27 +113,20 @@ pub fn sync_time(directory: &Path) -> io::Result<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::net::TcpListener;
 
     #[test]
-    fn cpu_times_and_socket_inodes_are_parsed_from_proc_files() {
+    fn cpu_times_are_parsed_from_proc_files() {
         assert_eq!(process_ticks("7 (a b) c) S 1 1 1 0 -1 4194560 1 2 3 4 50 60 0 0 20 0 1 0"), Some(110));
         assert_eq!(busy_ticks("cpu  10 20 30 400 500 6 7 8 0 0\ncpu0 1 1 1 1"), Some(81));
         assert_eq!(schedstat_cpu_nanos("3108363 77 1\n"), Some(3_108_363));
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n\
-            0: 0100007F:0885 00000000:0000 0A 00000000:00000000 00:00000000 00000000     0        0 4711 1 0";
-        assert_eq!(listening_inode(table, 2181), Some(4711));
-        assert_eq!(listening_inode(table, 2182), None);
     }
 
     #[test]
-    fn current_process_can_be_found_by_its_listening_port() {
-        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let found = Process::listening_at(listener.local_addr().unwrap()).unwrap();
-        assert_eq!(found.0, std::process::id());
-        assert!(found.resident().unwrap() > 0);
-        found.cpu().unwrap();
-        assert!(found.cpu_exact().unwrap() > Duration::ZERO);
+    fn current_process_has_memory_and_cpu_time() {
+        let own = Process::own();
+        assert!(own.resident().unwrap() > 0);
+        own.cpu().unwrap();
+        assert!(own.cpu_exact().unwrap() > Duration::ZERO);
         busy().unwrap();
     }
 }

@@ -145,10 +145,15 @@ pub fn bind_hint(error: &io::Error, port: u16) -> String {
     }
 }
 
+/// Returns the id of the process that listens on a TCP port.
+pub fn pid_listening_on(port: u16) -> Option<u32> {
+    let sockets = sockets_on(port);
+    if sockets.is_empty() { None } else { pids().find(|&pid| has_one_of(pid, &sockets)) }
+}
+
 /// Describes the process that listens on a TCP port.
 fn listener_on(port: u16) -> Option<String> {
-    let sockets = sockets_on(port);
-    let pid = if sockets.is_empty() { None } else { pids().find(|&pid| has_one_of(pid, &sockets)) }?;
+    let pid = pid_listening_on(port)?;
     Some(match ServerProcess::find(pid) {
         Some(server) => server.to_string(),
         None => format!("process {pid} ({})", format_command_line(&command_line(pid).unwrap_or_default())),

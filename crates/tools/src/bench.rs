@@ -19,6 +19,7 @@ use zabra_load::{
     BaselineServer, Op, Process, Route, Row, RunConfig, WorkloadSpec, drive, drive_paced, label, micros,
     prepare, sync_time,
 };
+use zabra_system::processes::pid_listening_on;
 
 /// The `zabra bench` subcommands.
 #[derive(Debug, Subcommand)]
@@ -113,7 +114,8 @@ pub fn run(command: &BenchCommand) -> Result<(), Failure> {
         BenchCommand::Run(arguments) => {
             let server = arguments.named.as_ref().unwrap_or(&arguments.server);
             let route = resolve(server, &arguments.connect)?;
-            let servers: Vec<Process> = Process::listening_at(route.addr()).into_iter().collect();
+            let servers: Vec<Process> =
+                pid_listening_on(route.addr().port()).map(Process::new).into_iter().collect();
             arguments.loads.run_against(&route, &servers, server)
         }
         BenchCommand::Floor(arguments) => {

@@ -211,7 +211,6 @@ mod tests {
             }
         }
     }
-    use alloc::string::String;
 
     #[test]
     fn validate_path_accepts_only_valid_paths() {
