@@ -49,13 +49,10 @@ pub(crate) fn run(arguments: &ShadowArguments) -> Result<(), Failure> {
     if arguments.watchdog {
         return watchdog::run(&parent);
     }
-    let (member, members, owner) = find_ensemble(arguments)?;
+    let (member, members) = find_ensemble(arguments)?;
     let mut config = observer::config(&member, observer::free_address().map_err(cannot_start)?)?;
-    let loaded = owner.run(|| {
-        secured_ports(&config).map_err(|error| chain(&error))?;
-        check_logins(&config).map(drop).map_err(|error| chain(&error))
-    });
-    loaded.map_err(|text| Failure::new(Code::Invocation, text))?;
+    secured_ports(&config).map_err(|error| Failure::new(Code::Invocation, chain(&error)))?;
+    check_logins(&config).map_err(|error| Failure::new(Code::Invocation, chain(&error)))?;
     let runtime = Builder::new_current_thread().enable_all().build().map_err(cannot_start)?;
     let facts = runtime.block_on(survey::gather(&member, &members, &parent))?;
     let plan = Plan::new(facts, &config, arguments);
@@ -88,17 +85,25 @@ fn scratch_parent(arguments: &ShadowArguments) -> Result<PathBuf, Failure> {
     })
 }
 
-/// Returns the configuration of a member, the means to query all members, and the owner of the member's files.
-fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members, Identity), Failure> {
+/// Returns the configuration of a member, and the means to query all members.
+fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members), Failure> {
     let selection = &arguments.selection;
     let mut connect = arguments.connect.clone();
     connect.client_configuration =
         connect.client_configuration.map(|file| std::path::absolute(&file).unwrap_or(file));
-    let (loaded, owner) = match (Installation::find(selection), &selection.config, selection.pid) {
+    let (loaded, is_local) = match (Installation::find(selection), &selection.config, selection.pid) {
+        // The observer opens the key stores and Kerberos files that the process names.
+        (Ok(installation), ..) if installation.launch.uid != 0 && rustix::process::geteuid().is_root() => {
+            let user = installation.launch.user.as_deref().unwrap_or("USER");
+            let text = format!(
+                "run the shadow as the server's user: put `runuser -u {user} --` before this command"
+            );
+            return Err(Failure::new(Code::Invocation, text));
+        }
         (Ok(installation), ..) => {
             krb5_conf::export_from_flags(&installation.flags)?;
             installation.enter()?;
-            (installation.load(), Some(installation.identity))
+            (installation.load(), true)
         }
         (Err(_), Some(file), None) => {
             let flags = Flags::from_env();
@@ -110,7 +115,7 @@ fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members, Identi
                     file.display()
                 ));
             }
-            (loaded, None)
+            (loaded, false)
         }
         (Err(failure), None, None) => {
             let text = format!("{}\nOn another host, give a copy of a member's zoo.cfg.", failure.text());
@@ -119,8 +124,7 @@ fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members, Identi
         (Err(failure), ..) => return Err(failure),
     };
     let mut config = loaded.map_err(|error| Failure::new(Code::Invocation, chain(&error)))?.config;
-    observer::replace_wildcards(&mut config, owner.is_some())?;
-    let owner = owner.unwrap_or_default();
+    observer::replace_wildcards(&mut config, is_local)?;
     let mut addresses = arguments.members.clone();
     for address in &addresses {
         zabra_cli::target::validate_connect_string(address, "--members")?;
@@ -131,8 +135,8 @@ fn find_ensemble(arguments: &ShadowArguments) -> Result<(Config, Members, Identi
     if addresses.is_empty() {
         addresses.extend(installation::members(&config).into_iter().filter_map(|member| member.client));
     }
-    let members = Members { dial: installation::dial(&config, &connect, &owner)?, addresses };
-    Ok((config, members, owner))
+    let members = Members { dial: installation::dial(&config, &connect, &Identity::default())?, addresses };
+    Ok((config, members))
 }
 
 /// Runs the observer until there is a reason to leave, removes its data, and prints the result.

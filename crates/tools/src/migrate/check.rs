@@ -180,6 +180,7 @@ fn host(installation: &Installation, config: &Config, connect: &ConnectArguments
         directory: is_relative.then(|| text(&launch.directory)),
         log: text(&log_file(installation, config, "zabra")),
         client_options,
+        pid: installation.process.pid,
         user: launch.user.clone(),
         uid: launch.uid,
         gid: launch.gid,

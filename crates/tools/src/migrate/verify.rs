@@ -62,6 +62,9 @@ pub struct VerifyArguments {
     /// Name the next server even if another member reports problems, such as a nearly full disk
     #[arg(long)]
     ignore_problems: bool,
+    /// Take the only member that is not serving for a leader with leaderServes=no
+    #[arg(long, conflicts_with = "backup")]
+    hidden_leader: bool,
     /// Read at most this many znodes per second on each member
     #[arg(long, value_name = "ZNODES")]
     max_rate: Option<NonZeroU32>,
@@ -100,6 +103,9 @@ pub(super) fn run(arguments: &VerifyArguments) -> Result<(), Failure> {
         let mut survey = connector.connect(&addresses).await;
         if backup.is_none() {
             connector.complete(&mut survey, || configured.or_else(|| local_list(&addresses))).await;
+        }
+        if arguments.hidden_leader {
+            connector.find_hidden_leader(&mut survey).await;
         }
         let result = verify(arguments, &connector, &survey, backup.as_ref()).await;
         for member in &survey.members {
@@ -205,6 +211,10 @@ async fn verify(
         is_rollback: arguments.rollback,
     };
     let mut verdict = backup.is_none().then(|| verdict::decide(&facts));
+    if !is_comparable && matches!(verdict, Some(Verdict::Replace(_))) {
+        let text = "only one member serves clients, so nothing was compared";
+        verdict = Some(Verdict::Blocked(vec![text.to_owned()]));
+    }
     let has_failed = facts.has_differences || matches!(verdict, Some(Verdict::Blocked(_)));
     let is_incomplete = findings.unreadable.count > 0 && !arguments.allow_unreadable;
     if is_incomplete && matches!(verdict, Some(Verdict::Replace(_))) {

@@ -14,8 +14,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Arguments of `zabra migrate wait`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Exits with 0 once one server leads and all others follow it, or a standalone server is serving. Exits with 1 after the timeout.
-Unlike `zabra status`, it accepts a leader with leaderServes=no.")]
+Exits with 0 once one server leads and all others follow it, or a standalone server is serving. Exits with 1 after the timeout.")]
 pub struct WaitArguments {
     /// Client addresses of all members, as host:port,…
     #[arg(value_name = "SERVERS")]
@@ -23,11 +22,15 @@ pub struct WaitArguments {
     /// Give up after this many seconds; with 0, ask only once
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     timeout: u64,
+    /// Take the only member that is not serving for a leader with leaderServes=no
+    #[arg(long)]
+    hidden_leader: bool,
     #[command(flatten)]
     connect: ConnectArguments,
 }
 
-pub(super) fn run(WaitArguments { servers, timeout, connect }: &WaitArguments) -> Result<(), Failure> {
+pub(super) fn run(arguments: &WaitArguments) -> Result<(), Failure> {
+    let WaitArguments { servers, timeout, hidden_leader, connect } = arguments;
     let (servers, dial) = (Target::resolve(Some(servers))?.hosts(), connect.dial()?);
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime =
@@ -35,7 +38,7 @@ pub(super) fn run(WaitArguments { servers, timeout, connect }: &WaitArguments) -
     let (start, mut shown) = (Instant::now(), String::new());
     loop {
         let answers = runtime.block_on(query_srvr_all(&dial, &servers));
-        if is_complete(&answers) {
+        if is_complete(&answers) || *hidden_leader && has_hidden_leader(&answers) {
             return Ok(());
         }
         let state = |(server, answer): (_, &ProbeResult)| {
@@ -63,7 +66,7 @@ fn is_complete(answers: &[ProbeResult]) -> bool {
         "standalone" => answers.len() == 1,
         mode => mode == "leader",
     });
-    has_leader && others.next().is_none() || has_hidden_leader(answers)
+    has_leader && others.next().is_none()
 }
 
 /// Returns whether the only member that is not serving must be the leader, because all others follow one. With
@@ -87,7 +90,9 @@ mod tests {
             "down" => ProbeResult::Unreachable(String::new(), zabra_probe::Cause::Other),
             mode => zabra_probe::parse_srvr(&format!("Mode: {mode}")),
         };
-        let check = |modes: &'static str| is_complete(&modes.split(' ').map(answer).collect::<Vec<_>>());
+        let answers = |modes: &'static str| modes.split(' ').map(answer).collect::<Vec<_>>();
+        let check = |modes| is_complete(&answers(modes)) || has_hidden_leader(&answers(modes));
+        assert!(!is_complete(&answers("follower closed follower")));
         for modes in ["standalone", "follower leader observer", "follower closed follower"] {
             assert!(check(modes), "{modes}");
         }

@@ -267,7 +267,7 @@ fn start_and_wait(ensemble: &mut Ensemble) {
     for member in ensemble.members_mut().filter(|member| member.server().pid().is_none()) {
         member.server_mut().spawn().unwrap();
     }
-    let (code, text) = run(&["migrate", "wait", &addresses(ensemble), "--timeout", "60"]);
+    let (code, text) = run(&["migrate", "wait", &addresses(ensemble), "--timeout", "60", "--hidden-leader"]);
     assert_eq!(code, 0, "{text}");
 }
 
@@ -280,8 +280,9 @@ fn leader_that_serves_no_clients_is_replaced_last() {
     let (all, pid) = (addresses(&ensemble), ensemble.server(1).pid().unwrap().to_string());
     let (code, text) = run(&["migrate", "check", "--pid", &pid, "--members", &all]);
     assert!(code == 0 && text.contains("leaderServes=no"), "{text}");
+    assert_eq!(verify_as_super_user(&[&all]).0, 1);
     for left in [3, 2, 1] {
-        let (code, report) = verify_as_super_user(&[&all]);
+        let (code, report) = verify_as_super_user(&[&all, "--hidden-leader"]);
         assert_eq!(code, 0, "{report}");
         let next = u8::try_from(report["next"]["id"].as_u64().unwrap()).unwrap();
         assert_eq!(ensemble.server(next).mode().as_deref() == Some("follower"), left > 1, "{report}");
@@ -289,7 +290,7 @@ fn leader_that_serves_no_clients_is_replaced_last() {
         ensemble.member_mut(next).set_program(zabra());
         start_and_wait(&mut ensemble);
     }
-    let (code, text) = verify(&[&all, SUPER_USER[0], SUPER_USER[1]]);
+    let (code, text) = verify(&[&all, "--hidden-leader", SUPER_USER[0], SUPER_USER[1]]);
     assert!(code == 0 && text.contains("not compared") && text.contains("All servers run Zabra."), "{text}");
 }
 

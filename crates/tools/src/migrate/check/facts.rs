@@ -53,6 +53,8 @@ pub(super) struct Host {
     pub(super) log: String,
     /// The options with which commands reach the client ports.
     pub(super) client_options: Vec<String>,
+    /// The id of ZooKeeper's process.
+    pub(super) pid: u32,
     pub(super) user: Option<String>,
     pub(super) uid: u32,
     pub(super) gid: u32,
@@ -118,7 +120,9 @@ impl Facts {
     /// Returns whether `peer` is a leader with `leaderServes=no`.
     pub(super) fn is_hidden_leader(&self, peer: &Peer) -> bool {
         let answers: Option<Vec<_>> = self.peers.iter().map(|peer| peer.state.clone()).collect();
-        peer.mode().is_none() && answers.is_some_and(|answers| has_hidden_leader(&answers))
+        !self.config.quorum.leader_serves
+            && peer.mode().is_none()
+            && answers.is_some_and(|answers| has_hidden_leader(&answers))
     }
 
     /// Returns whether the other servers keep serving while any one is replaced.
@@ -187,6 +191,7 @@ impl Facts {
                 directory: None,
                 log: "/l/zabra.out".to_owned(),
                 client_options: Vec::new(),
+                pid: 812,
                 user: Some("zk".to_owned()),
                 uid: 7,
                 gid: 7,

@@ -3,13 +3,12 @@
 use std::fmt::Write as _;
 
 use zabra_config::{Mode, ProviderClass};
+use zabra_probe::Release;
 
 use super::facts::{Facts, Host, Peer};
 use crate::migrate::launcher::{DEBIAN_CONF, Launcher};
 use crate::migrate::prepare::{START_ZABRA, START_ZOOKEEPER};
 use crate::migrate::shadow::can_be_shadowed;
-
-const BACKUP: &str = "~/before-zabra.backup";
 
 /// The servers on which a step runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,15 +57,21 @@ pub(super) fn plan(facts: &Facts) -> Plan {
     peers.sort_by_key(|peer| (peer.mode() != Some("observer"), peer.mode() != Some("follower")));
     let order: Vec<_> = peers.iter().filter_map(|peer| Some(peer.member.id?.get())).collect();
     let addresses: Vec<_> = facts.peers.iter().filter_map(|peer| peer.member.client.clone()).collect();
-    let clients = words([addresses.join(",")].iter().chain(&host.client_options));
+    let hides_leader = !is_standalone && !facts.config.quorum.leader_serves;
+    let mut clients = words([addresses.join(",")].iter().chain(&host.client_options));
+    if hides_leader {
+        clients += " --hidden-leader";
+    }
+    // With the process id, a later attempt or another installation gets a backup of its own.
+    let file = format!("~/before-zabra-{}.backup", host.pid);
     let wait = format!("{zabra} migrate wait {clients}");
     let verify = format!("{zabra} migrate verify {clients}");
     let backup = match &host.directory {
-        Some(dir) => format!("(cd {} && {zabra} backup {BACKUP} --from {server})", quote(dir)),
-        None => format!("{zabra} backup {BACKUP} --from {server}"),
+        Some(dir) => format!("(cd {} && {zabra} backup {file} --from {server})", quote(dir)),
+        None => format!("{zabra} backup {file} --from {server}"),
     };
     // A repeated step must not replace the state from before the migration.
-    let backup = format!("if [ -e {BACKUP} ]; then echo keeping the earlier {BACKUP}; else {backup}; fi");
+    let backup = format!("if [ -e {file} ]; then echo keeping the earlier {file}; else {backup}; fi");
     let step = |scope, text: &str, commands| Step { scope, text: text.to_owned(), commands };
 
     let mut forward = Vec::from_iter(preparation(host));
@@ -87,10 +92,13 @@ pub(super) fn plan(facts: &Facts) -> Plan {
     if !is_standalone
         && facts.has_room_for_a_copy()
         && facts.peers.iter().filter_map(Peer::release).all(can_be_shadowed)
+        // Before 3.6, the shadow needs every voter's release.
+        && !(hides_leader && facts.peers.iter().filter_map(Peer::release).any(|it| it < Release(3, 6, 0)))
     {
         let text = "Optional: let Zabra follow the ensemble as an observer, and compare the results of all transactions.";
         let members = quote(&addresses.join(","));
-        let shadow = format!("{zabra} migrate shadow {server} --members {members} --for 10m");
+        let shadow =
+            format!("{}{zabra} migrate shadow {server} --members {members} --for 10m", host.as_user());
         forward.push(step(Scope::One, text, vec![shadow]));
     }
     let hint = login_hint(facts);
@@ -128,7 +136,7 @@ pub(super) fn plan(facts: &Facts) -> Plan {
         }
     }
     if is_standalone {
-        let command = format!("{verify} --backup {BACKUP}");
+        let command = format!("{verify} --backup {file}");
         forward.push(step(
             Scope::One,
             &format!("Compare Zabra's data with the backup.{hint}"),
@@ -274,12 +282,16 @@ fn drop_in(host: &Host, script: &str) -> Vec<String> {
 impl Host {
     /// Returns the command that runs one of the start scripts as the server's user.
     fn script(&self, name: &str, option: &str) -> String {
-        let as_user = match &self.user {
+        format!("{}sh {} {option}", self.as_user(), quote(&format!("{}/{name}", self.scripts)))
+    }
+
+    /// Returns the prefix that runs a command as the server's user.
+    fn as_user(&self) -> String {
+        match &self.user {
             _ if self.caller == self.uid => String::new(),
             Some(user) => format!("runuser -u {} -- ", quote(user)),
             None => format!("setpriv --reuid {} --regid {} --clear-groups ", self.uid, self.gid),
-        };
-        format!("{as_user}sh {} {option}", quote(&format!("{}/{name}", self.scripts)))
+        }
     }
 }
 
@@ -325,7 +337,7 @@ mod tests {
             "zabra migrate verify 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7",
         ];
         assert_eq!(plan.forward.last().unwrap().commands, expected);
-        let shadow = "zabra migrate shadow /c/zoo.cfg --members 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7 --for 10m";
+        let shadow = "runuser -u zk -- zabra migrate shadow /c/zoo.cfg --members 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7 --for 10m";
         assert!(commands(&plan.forward).contains(&shadow), "{plan:?}");
     }
 
@@ -358,7 +370,7 @@ mod tests {
         assert!(
             Command::new("sh").args(["-c", &script]).env("HOME", home.path()).status().unwrap().success()
         );
-        assert_eq!(std::fs::read(home.path().join("before-zabra.backup")).unwrap(), b"1\n");
+        assert_eq!(std::fs::read(home.path().join("before-zabra-812.backup")).unwrap(), b"1\n");
     }
 
     #[test]

@@ -163,6 +163,10 @@ impl Connector {
             }
         }
         survey.read_lists().await;
+    }
+
+    /// Recognizes a leader with `leaderServes=no` among the addresses that gave no session.
+    pub(super) async fn find_hidden_leader(&self, survey: &mut Survey) {
         survey.hidden_leader = self.hidden_leader(survey).await;
         if survey.hidden_leader.is_some() {
             survey.unreachable.clear();

@@ -113,7 +113,7 @@ impl Report<'_> {
             json!({ "id": id, "server": member.address, "version": health::product(&status.version), "mode": status.mode, "problems": member.problems })
         });
         let members = members.chain(hidden_leader.iter().map(|leader| {
-            json!({ "id": leader.id.get(), "server": leader.address, "version": product(leader), "mode": "leader", "problems": leader.problems })
+            json!({ "id": leader.id.get(), "server": leader.address, "version": product(leader), "mode": "leader", "compared": false, "problems": leader.problems })
         }));
         let unreachable =
             unreachable.iter().map(|(address, why)| json!({ "server": address, "mode": null, "state": why }));
