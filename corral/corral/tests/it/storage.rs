@@ -176,7 +176,7 @@ fn deleted_disk_offering_stays_visible_on_its_volumes() {
     let create = "createDiskOffering name=fixed customized=true disksizestrictness=true";
     let offering = id(&admin.send(create)["diskoffering"]);
     let create_volume = format!("createVolume diskofferingid={offering}");
-    admin.refused(&create_volume, 431, "pass size");
+    admin.refused(&create_volume, 431, "pass a size");
     let volume = id(&admin.send(&format!("{create_volume} size=1"))["volume"]);
     admin.refused(&format!("resizeVolume id={volume} size=2"), 431, "does not allow");
 

@@ -22,7 +22,25 @@ struct Watched {
 
 impl Watched {
     fn new(cloud: Cloud) -> Self {
-        Self { cloud, timers: Timers::default() }
+        let mut watched = Self { cloud, timers: Timers::default() };
+        watched.run_current_release(true);
+        watched
+    }
+
+    /// Makes all hosts announce the features of this release, or those of an earlier one.
+    fn run_current_release(&mut self, has_hardware_profiles: bool) {
+        let (world, mut all) = (self.cloud.world(), Transaction::default());
+        for (&id, entry) in &world.hosts {
+            let mut facts = entry.facts.clone().unwrap().record;
+            facts.storage.get_or_insert_default().has_hardware_profiles = has_hardware_profiles;
+            all = all.overwrite(path::facts(ZONE, id), &facts);
+        }
+        for (&id, entry) in &world.members {
+            let mut member = entry.member.clone().unwrap().record;
+            member.has_hardware_profiles = has_hardware_profiles;
+            all = all.overwrite(corral_model::Member::path(ZONE, id), &member);
+        }
+        self.commit(&all);
     }
 
     /// Creates a cloud with one pool, and VMs of `mib` that have high availability.
@@ -580,7 +598,8 @@ fn each_missing_dependency_of_a_host_raises_its_alert_and_appears_in_the_console
 /// Makes the process of the first host the controller, and stores its status.
 fn elect(watched: &mut Watched, set_aside: Vec<corral_model::SetAside>) {
     use corral_model::{ControllerStatus, Member};
-    let (host, member) = (watched.host(0), Member { name: "h0".into(), ..Member::default() });
+    let (host, member) =
+        (watched.host(0), Member { name: "h0".into(), has_hardware_profiles: true, ..Member::default() });
     let alive = Transaction::default()
         .create(Member::path(ZONE, host), &member)
         .create(path::member_alive(ZONE, host), &7);
@@ -631,31 +650,17 @@ fn resource_that_is_set_aside_is_named_and_does_not_count_as_a_stall() {
 
 #[test]
 fn host_with_an_outdated_release_is_reported_until_it_is_upgraded() {
-    use corral_model::Member;
-    let mut watched = Watched::with_vms(2, 0, 0);
-    let [first, second] = [0, 1].map(|number| watched.host(number));
-    let write = |watched: &mut Watched, host, has_hardware_profiles| {
-        let member = Member { name: "member".into(), has_hardware_profiles, ..Member::default() };
-        let record = Transaction::default().overwrite(Member::path(ZONE, host), &member);
-        watched.commit(&record);
-    };
-    let connect = |watched: &mut Watched, host| {
-        let record = Transaction::default().create(Member::path(ZONE, host), &Member::default());
-        watched.commit(&record.create(path::member_alive(ZONE, host), &7));
-    };
-    connect(&mut watched, first);
-    write(&mut watched, first, true);
-    assert!(watched.summary("release-outdated").unwrap().contains("1 host (h1)"), "no record");
-    connect(&mut watched, second);
-    write(&mut watched, second, false);
-    assert!(watched.summary("release-outdated").unwrap().contains("1 host (member)"));
-    write(&mut watched, second, true);
+    let mut watched = Watched::new(Cloud::with_pools(1, 2, 0, Rules::ALL));
+    watched.run_current_release(false);
+    assert!(watched.summary("release-outdated").unwrap().contains("2 hosts (h0"));
+    watched.run_current_release(true);
     assert_eq!(watched.summary("release-outdated"), None);
 }
 
 #[test]
 fn earlier_release_raises_an_alert_once_a_vm_has_a_hardware_profile() {
     let mut watched = Watched::with_vms(1, 1, 100);
+    watched.run_current_release(false);
     assert_eq!(watched.summary("hardware-profile-unsupported"), None);
     let mut vm = watched.cloud.world().vms.spec(watched.vm()).unwrap().record.clone();
     vm.hardware_profile = corral_model::HardwareProfile::Standard;

@@ -1,6 +1,5 @@
 //! Detects problems of hosts.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
@@ -15,7 +14,7 @@ use super::kinds::{
 use super::scan::{Scan, listed};
 use super::storage;
 use crate::controller::host;
-use crate::encryption::{connected, participants};
+use crate::hardware::hosts_without_profiles;
 use crate::ledger::MemoryReserve;
 use crate::reserve::Reserve;
 
@@ -157,22 +156,15 @@ pub(super) fn memory_reserve(scan: &mut Scan<'_>) {
     scan.found(&MEMORY_RESERVE_LOW, scan.round.zone, summary, advice);
 }
 
-/// Detects connected hosts that run release 0.1.3 or earlier. Those releases report no version, and are recognized
+/// Detects hosts that run release 0.1.3 or earlier. Those releases report no version, and are recognized
 /// by their lack of hardware profiles.
 pub(super) fn outdated_releases(scan: &mut Scan<'_>) {
-    let world = scan.world;
-    // Release 0.1.1 writes no member record. The lack of one proves nothing until this process has written its own.
-    let members: BTreeMap<_, _> = connected(world).collect();
-    let is_outdated = |id: &HostId| match members.get(id) {
-        Some(member) => !member.has_hardware_profiles,
-        None => !members.is_empty() && world.hosts.get(id).is_some_and(|entry| entry.alive),
-    };
-    let names: Vec<_> = participants(world).into_iter().filter(|(id, _)| is_outdated(id)).collect();
+    let names = hosts_without_profiles(scan.world);
     if !names.is_empty() {
         let summary = format!(
             "Corral 0.1.3 or earlier runs on {} ({}), and can lose data in a recovery, a restore or the retention of backups.",
             counted(names.len(), "host"),
-            listed(names.iter().map(|&(_, name)| name))
+            listed(names.iter().copied())
         );
         let advice = "Upgrade those hosts. Then follow the checks for damage in the changelog of 0.1.4.";
         scan.found(&RELEASE_OUTDATED, scan.round.zone, summary, advice);
