@@ -1,4 +1,4 @@
-//! What a writer and a reader on a follower notice of an operation, and the CPU time that it costs each member.
+//! Measures the write and read pauses on a follower during an operation, and each member's CPU time for it.
 
 use super::servers::Servers;
 use super::usage::Meter;
