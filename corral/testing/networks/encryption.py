@@ -18,7 +18,8 @@ from networks.guests import shared_bridge
 from rig.node import Node, exchange, run, spawn, until
 
 DISKS, MIGRATION, WIREGUARD = 8094, 8095, 8097
-ENSEMBLE = {8091, 8092, 8093}
+# The ensemble, and the HTTPS port on which hosts compare their histories.
+TLS_PORTS = {8091, 8092, 8093, 8097}
 ETH_P_ALL = 3
 SO_RCVBUFFORCE = 33
 MARKERS = {"guest-marker", "disk-marker", "memory-marker", "state-marker"}
@@ -50,14 +51,14 @@ class Capture:
         return {name for name, text in texts.items() if any(text in frame for frame in self.frames)}
 
     def unexpected_ports(self) -> set[tuple[int, int]]:
-        """Returns the ports of all TCP and UDP packets that belong neither to WireGuard nor to the ensemble."""
-        allowed = {socket.IPPROTO_TCP: ENSEMBLE, socket.IPPROTO_UDP: {WIREGUARD}}
+        """Returns the ports of all TCP and UDP packets that belong neither to WireGuard nor to a TLS port."""
+        allowed = {socket.IPPROTO_TCP: TLS_PORTS, socket.IPPROTO_UDP: {WIREGUARD}}
         found = set()
         for frame in self.frames:
             is_first_fragment = frame[12:14] == b"\x08\x00" and int.from_bytes(frame[20:22], "big") & 0x1FFF == 0
             if is_first_fragment and frame[23] in allowed:
                 ports = struct.unpack_from("!HH", frame, 34)
-                if allowed[frame[23]].isdisjoint(ports):
+                if allowed[frame[23]].isdisjoint(ports) or b"HTTP/1." in frame:
                     found.add(ports)
         return found
 
