@@ -34,7 +34,9 @@ fetch() {
             curl "$progress" --show-error --fail --location --proto-redir "=https,${from%%:*}" \
                 --connect-timeout 30 --speed-time 60 --output "$work/$1" "$from/$1"
         elif command -v wget >/dev/null; then
-            wget -q -T 60 -t 1 -O "$work/$1" "$from/$1"
+            # BusyBox can be built without timeouts, and then crashes on -T.
+            case $(wget --help 2>&1) in *-T[\ ,]*) timeout=-T60 ;; *) timeout= ;; esac
+            wget -q ${timeout:+"$timeout"} -t 1 -O "$work/$1" "$from/$1"
         else
             fail "cannot download $from/$1; install curl or wget"
         fi || fail "cannot download $from/$1; check the address and the network, and try again"

@@ -158,7 +158,7 @@ fn packages(workspace: &Workspace) -> Vec<Piece> {
     vec![
         Piece::template()
             .run("packages/installer", "packaging/installer/test")
-            .programs(&["python3", "curl", "wget"]),
+            .programs(&["python3", "busybox", "curl", "wget"]),
         Piece::template().run("packages/publish", "packaging/publish-test").root().programs(&[
             "buildah",
             "busybox",
