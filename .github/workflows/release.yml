@@ -33,8 +33,8 @@ jobs:
     container:
       # Debian 12 determines the oldest glibc that the packages need.
       image: rust:1.95-bookworm
-      # The examples run in namespaces.
-      options: --privileged --init
+      # The examples run in namespaces. The image's test keeps overlayfs layers in /tmp.
+      options: --privileged --init --volume /tmp
     steps:
       - uses: actions/checkout@v5
         with:
@@ -55,6 +55,8 @@ jobs:
         run: IMAGE_REPOSITORY=ghcr.io/${GITHUB_REPOSITORY,,} packaging/build ${{ matrix.kinds }}
       - name: Install the packages and run their examples
         run: packaging/examples dist ${{ matrix.examples }}
+      - name: Test both images
+        run: packaging/image/test && VARIANT=kerberos packaging/image/test
       - uses: actions/upload-artifact@v4
         with:
           name: ${{ matrix.runner }}

@@ -53,6 +53,12 @@ pub(crate) fn dist(workspace: &Workspace, name: &str) -> Result<PathBuf> {
     copy_binary(workspace, &build(workspace, &format!("--profile dist -p {name}"))?, "dist", name)
 }
 
+/// Builds the statically linked `zabra` of the default image, with the same command as `packaging/build`.
+pub(crate) fn static_zabra(workspace: &Workspace) -> Result<PathBuf> {
+    let arguments = "--profile dist -p zabra --bin zabra -- -C target-feature=+crt-static";
+    copy_binary(workspace, &cargo(workspace, "rustc", arguments)?, "static", "zabra")
+}
+
 /// Builds the binary `name` of an earlier release from the Git history, unless a previous run has cached it.
 pub(crate) fn earlier(workspace: &Workspace, release: &str, name: &str) -> Result<PathBuf> {
     build_earlier(workspace, release, name, ("dev", "debug"), path(workspace, release, name))
@@ -117,13 +123,17 @@ pub(crate) fn directory(workspace: &Workspace) -> PathBuf {
     workspace.target().join("xtask")
 }
 
-/// Runs `cargo build` and returns its JSON messages.
 fn build(workspace: &Workspace, arguments: &str) -> Result<Vec<Value>> {
-    eprintln!("$ cargo build --locked {arguments}");
+    cargo(workspace, "build", arguments)
+}
+
+/// Runs a command of Cargo that compiles, and returns its JSON messages.
+fn cargo(workspace: &Workspace, command: &str, arguments: &str) -> Result<Vec<Value>> {
+    eprintln!("$ cargo {command} --locked {arguments}");
     // Committing a check's result must not cause another release build.
     let output = workspace
         .with_env("ZABRA_OMIT_COMMIT", "1")
-        .output(&format!("cargo build --locked {arguments} --message-format json-render-diagnostics"))?;
+        .output(&format!("cargo {command} --locked --message-format json-render-diagnostics {arguments}"))?;
     let messages = output.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
     refuse_test_features(&messages)?;
     Ok(messages)

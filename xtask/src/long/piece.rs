@@ -68,6 +68,8 @@ pub(super) enum Build {
     OptimizedCorral,
     /// Builds `{built}/arm64/emulated`, which runs a debug build of Zabra for arm64 under QEMU.
     Arm64Zabra,
+    /// Builds `{built}/static/zabra`.
+    StaticZabra,
     /// Builds `{built}/dist/corral`.
     DistCorral,
     /// Builds `{built}/RELEASE/NAME` from the Git history.

@@ -82,6 +82,7 @@ fn run(workspace: &Workspace, supervisor: &Supervisor, build: &Build) -> Result<
         Build::DistZabra => product::dist(workspace, "zabra").map(drop),
         Build::OptimizedCorral => product::optimized_corral(workspace).map(drop),
         Build::Arm64Zabra => product::arm64(workspace),
+        Build::StaticZabra => product::static_zabra(workspace).map(drop),
         Build::DistCorral => product::dist(workspace, "corral").map(drop),
         Build::OptimizedZabra { release } => product::earlier_optimized(workspace, release).map(drop),
         Build::Earlier { release, name } => product::earlier(workspace, release, name).map(drop),
@@ -106,6 +107,7 @@ fn environment(workspace: Workspace, build: &Build) -> Workspace {
             workspace.with_env("CORRAL_BIN", product::path(&workspace, "sim", "corral"))
         }
         Build::Arm64Zabra
+        | Build::StaticZabra
         | Build::DistCorral
         | Build::Earlier { .. }
         | Build::OptimizedZabra { .. }

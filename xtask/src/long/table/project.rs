@@ -141,11 +141,12 @@ fn packages(workspace: &Workspace) -> Vec<Piece> {
     let excluded: String =
         workspace.tool_packages().iter().map(|name| format!(" --exclude {name}")).collect();
     let crates = format!("cargo package --locked --allow-dirty --workspace --exclude corral*{excluded}");
-    let arguments = "--binary {built}/dist/zabra --corral-binary {built}/dist/corral \
-        corral-tarball corral-debian tarball debian image kubernetes installer";
+    let arguments = "--binary {built}/dist/zabra --static {built}/static/zabra \
+        --corral-binary {built}/dist/corral corral-tarball corral-debian tarball debian image kubernetes installer";
     let built = Piece::template()
         .root()
         .programs(&["python3", "dpkg-deb", "helm", "ip"])
+        .build(Build::StaticZabra)
         .build(Build::DistZabra)
         .build(Build::DistCorral)
         .prepare(format!("packaging/build {arguments}"));
@@ -189,6 +190,7 @@ fn packages(workspace: &Workspace) -> Vec<Piece> {
         built.run("packages/tarball", "packaging/tarball/test").programs(&["jps"]),
         built.run("packages/debian", "packaging/debian/test"),
         built.run("packages/image", "packaging/image/test").programs(&["skopeo"]),
+        built.run("packages/kerberos-image", "env VARIANT=kerberos packaging/image/test"),
         built.run("packages/kubernetes/chart", "packaging/kubernetes/test").programs(&["promtool"]),
         built.run("packages/corral-tarball", "packaging/corral-tarball/test").debian_system(),
         built.run("packages/corral-debian", "packaging/corral-debian/test").debian_system(),
