@@ -44,7 +44,7 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update -qq
-          DEBIAN_FRONTEND=noninteractive apt-get install -y -qq iproute2 libgssapi-krb5-2 python3-venv
+          DEBIAN_FRONTEND=noninteractive apt-get install -y -qq iproute2 jq libgssapi-krb5-2 python3-venv
       - name: Check that the tag names the released version
         run: |
           grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml

@@ -162,6 +162,8 @@ fn with_package_names(page: &str, old: &str, new: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::process::Command;
+
     use super::*;
 
     const LOG: &str = "| Release | Date | Commit |\n|---|---|---|\n| [Unreleased](#unreleased) | | |\n\
@@ -198,6 +200,33 @@ mod tests {
             "zabra-OURS.tgz corral_OURS_amd64.deb zabra:OURS zabra-0.1.10 3.9.5-zabra-0.1.1 Zabra 0.1.1";
         let edited = with_package_names(&page.replace("OURS", "0.1.1"), "0.1.1", "0.2.0");
         assert_eq!(edited, page.replace("OURS", "0.2.0"));
+    }
+
+    #[test]
+    fn optimized_build_names_the_commit_of_its_own_repository() {
+        let (workspace, directory) = (Workspace::open().unwrap(), tempfile::tempdir().unwrap());
+        let script = directory.path().join("script");
+        let mut compile = workspace.command("rustc --edition 2024 crates/zabra/build.rs -o");
+        crate::workspace::run(compile.arg(&script)).unwrap();
+        let run = |command: &mut Command| {
+            let output = command.current_dir(directory.path()).output().unwrap();
+            assert!(output.status.success(), "{output:?}");
+            String::from_utf8(output.stdout).unwrap()
+        };
+        let git = |line: &str| run(&mut workspace.command(&format!("git {line}")));
+        let version = |profile| {
+            let variables = [("CARGO_PKG_VERSION", "7.8.9"), ("PROFILE", profile)];
+            let output = run(Command::new(&script).envs(variables).env_remove("ZABRA_OMIT_COMMIT"));
+            output.rsplit_once("VERSION_WITH_COMMIT=").unwrap().1.trim_end().to_owned()
+        };
+        fs::write(directory.path().join("Cargo.toml"), "").unwrap();
+        git("init --quiet");
+        git("-c user.name=test -c user.email=test@localhost commit --allow-empty --no-gpg-sign -m first");
+        assert_eq!(version("release"), "7.8.9");
+
+        git("add Cargo.toml");
+        assert_eq!(version("release"), format!("7.8.9 ({})", &git("rev-parse HEAD")[..8]));
+        assert_eq!(version("debug"), "7.8.9");
     }
 
     #[test]

@@ -175,6 +175,7 @@ fn packages(workspace: &Workspace) -> Vec<Piece> {
         ]),
         built
             .run("packages/examples/files", "packaging/examples dist zabra corral python")
+            .programs(&["jq"])
             .prepare("packaging/build python"),
         from_git("zabra"),
         from_git("corral"),
