@@ -1,9 +1,10 @@
-# Builds and publishes a release when its tag is pushed. CONTRIBUTING.md has the steps.
+# Builds and publishes a release when its tag is pushed. A manual run publishes nothing. CONTRIBUTING.md has the steps.
 name: Release
 
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -46,6 +47,7 @@ jobs:
           apt-get update -qq
           DEBIAN_FRONTEND=noninteractive apt-get install -y -qq iproute2 jq libgssapi-krb5-2 python3-venv
       - name: Check that the tag names the released version
+        if: github.event_name == 'push'
         run: |
           grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
           grep -Fx "## ${GITHUB_REF_NAME#v}" CHANGELOG.md
@@ -57,13 +59,14 @@ jobs:
         run: packaging/examples dist ${{ matrix.examples }}
       - name: Test both images
         run: packaging/image/test && VARIANT=kerberos packaging/image/test
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: ${{ matrix.runner }}
           path: ${{ matrix.files }}
           if-no-files-found: error
 
   publish:
+    if: github.event_name == 'push'
     needs: build
     runs-on: ubuntu-24.04
     permissions:
@@ -77,12 +80,14 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           path: dist
           merge-multiple: true
       - run: packaging/checksums
       - uses: actions/attest-build-provenance@v3
+        # Most plans have no attestations for private repositories.
+        if: ${{ !github.event.repository.private }}
         with:
           subject-path: dist/*
       - name: Push the images and the chart
