@@ -109,7 +109,12 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
 impl Step {
     fn run(self, workspace: &Workspace) -> Result<()> {
         match self {
-            Self::Format => workspace.run("cargo fmt --all --check"),
+            // `--all` would repeat the main workspace for the other two, because they depend on it.
+            Self::Format => workspace.run_all(&[
+                "cargo fmt --check --all",
+                "cargo fmt --check --manifest-path bindings/python/Cargo.toml",
+                "cargo fmt --check --manifest-path fuzz/Cargo.toml",
+            ]),
             Self::Lint => workspace.run_all(&["testing/lint/run", "testing/lint/run --self-test"]),
             Self::Deny => WORKSPACES.iter().try_for_each(|dir| {
                 let checks = "--config deny.toml licenses bans sources";
