@@ -56,18 +56,20 @@ impl Server {
         }
     }
 
-    /// Checks whether the server has exited since the last call. If so, returns a message with its exit
-    /// status and the end of its log.
+    /// Checks whether the server has exited since the last call. If so, returns a message, which after
+    /// a failure has the exit status and the end of the log.
     pub(super) fn poll_exit(&mut self) -> Option<String> {
         let State::Running { child, pid } = &mut self.state else { return None };
         let status = child.try_wait().ok().flatten()?;
-        let log = self.member.log_file();
+        let ending = if status.success() {
+            "has stopped".to_owned()
+        } else {
+            let (how, log) = (describe_exit(status), self.member.log_file());
+            format!("exited unexpectedly: {how}; last lines of {}:\n{}", log.display(), tail(&log))
+        };
         let told = format!(
-            "server {id} (process {pid}) exited unexpectedly: {}; last lines of {}:\n{}\n\
+            "server {id} (process {pid}) {ending}\n\
              to restart server {id}, run in another terminal: zabra server {}",
-            describe_exit(status),
-            log.display(),
-            tail(&log),
             quoted(&self.member.config_file()),
             id = self.member.id
         );

@@ -190,7 +190,11 @@ fn five_servers_survive_two_failures_and_a_restart() {
         assert_kept(server, "/before");
         assert_kept(server, "/between");
     }
-    up.stop();
+    let observer = servers(&again).iter().find(|server| server["mode"] == "observer").unwrap();
+    kill("TERM", observer["pid"].as_u64().unwrap());
+    up.wait_for(|state| pids(state).len() == 5);
+    let said = up.stop();
+    assert!(said.contains(&format!("(process {}) has stopped\n", observer["pid"])), "{said}");
 }
 
 #[test]
