@@ -70,24 +70,24 @@ fn limits(read: impl Fn(&Path) -> Option<String>) -> Option<Vec<(u64, PathBuf)>>
 }
 
 /// A mounted cgroup hierarchy that may have the memory controller.
-struct Mount<'a> {
+struct Mount {
     /// The cgroup that is visible at the mount point.
-    root: &'a Path,
-    point: &'a Path,
+    root: PathBuf,
+    point: PathBuf,
     is_v2: bool,
 }
 
-impl<'a> Mount<'a> {
+impl Mount {
     /// Parses a line of `/proc/self/mountinfo`.
-    fn parse(line: &'a str) -> Option<Self> {
+    fn parse(line: &str) -> Option<Self> {
         let (mount, file_system) = line.split_once(" - ")?;
-        let (mut mount, mut file_system) = (mount.split(' ').skip(3).map(Path::new), file_system.split(' '));
+        let (mut mount, mut file_system) = (mount.split(' ').skip(3), file_system.split(' '));
         let is_v2 = match (file_system.next()?, file_system.nth(1)?) {
             ("cgroup2", _) => true,
             ("cgroup", options) if has_memory(options) => false,
             _ => return None,
         };
-        Some(Self { root: mount.next()?, point: mount.next()?, is_v2 })
+        Some(Self { root: unescaped(mount.next()?), point: unescaped(mount.next()?), is_v2 })
     }
 
     /// Returns this process's cgroup relative to the mount point, given the text of `/proc/self/cgroup`.
@@ -96,9 +96,16 @@ impl<'a> Mount<'a> {
             let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
             (if self.is_v2 { controllers.is_empty() } else { has_memory(controllers) }).then_some(group)
         })?;
-        let relative = Path::new(group).strip_prefix(self.root).ok()?;
+        let relative = Path::new(group).strip_prefix(&self.root).ok()?;
         relative.components().all(|part| matches!(part, Component::Normal(_))).then_some(relative)
     }
+}
+
+/// Decodes a path in `/proc/self/mountinfo`. `/proc/self/cgroup` has no escapes, and the names that systemd gives to
+/// cgroups often contain a backslash.
+fn unescaped(path: &str) -> PathBuf {
+    // The backslash comes last, because the digits after it must not be decoded again.
+    path.replace(r"\040", " ").replace(r"\011", "\t").replace(r"\012", "\n").replace(r"\134", r"\").into()
 }
 
 fn has_memory(list: &str) -> bool {
@@ -127,6 +134,13 @@ mod tests {
         assert_eq!(limit("0::/\n", V2, &files), Some(900));
         assert_eq!(limit("0::/a/b\n", V2, &files[..1]), None);
         assert_eq!(limit("0::/../other\n", V2, &files), None, "the mount shows another cgroup");
+    }
+
+    #[test]
+    fn limit_is_found_if_the_paths_of_the_mount_have_escapes() {
+        let mounts = r"40 36 0:36 /lxc\134x2d1\134040.scope /a\040b rw - cgroup cgroup rw,memory";
+        let files = [("/a b/memory.limit_in_bytes", "700\n")];
+        assert_eq!(limit(r"4:memory:/lxc\x2d1\040.scope", mounts, &files), Some(700));
     }
 
     #[test]
