@@ -159,3 +159,11 @@ fn only_the_sandbox_starts_qemus_programs() {
         );
     }
 }
+
+#[test]
+fn id_is_mapped_only_within_a_range() {
+    let map = "0 1000 1\n10 100000 5\n100 0 18446744073709551615\n";
+    let mapped: Vec<_> = [0, 1, 9, 10, 14, 15, 100].into_iter().filter(|&id| is_mapped(map, id)).collect();
+    assert_eq!(mapped, [0, 10, 14, 100]);
+    assert!(is_mapped("", 7));
+}
