@@ -5,6 +5,9 @@ use std::collections::BTreeSet;
 use super::failure::{RETRY, detail, is_damage};
 use crate::storage::backups::repository::catalog::is_digest;
 
+/// The number of digits with which restic names a tree.
+const TREE_DIGITS: usize = 8;
+
 /// The errors of one run of restic.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::storage::backups::repository) struct Findings {
@@ -18,7 +21,7 @@ pub(in crate::storage::backups::repository) struct Findings {
     pub(in crate::storage::backups::repository) bad_file: Option<String>,
     /// Whether the check has run to its end despite its errors.
     pub(in crate::storage::backups::repository) is_complete: bool,
-    /// The first message about a tree that restic could not reach.
+    /// The first message about a tree that restic could not reach, or whose id is truncated.
     pub(super) unchecked: Option<String>,
     /// The packs that were intact when restic read them a second time. restic still fails because of them.
     reread: BTreeSet<String>,
@@ -41,7 +44,7 @@ impl Findings {
             self.tree = Some(tree.trim_end_matches(':').into());
             return;
         } else if let Some(tree) = self.tree.as_ref().filter(|_| line.starts_with("  ")) {
-            if is_damage(line) {
+            if is_damage(line) && !is_truncated(tree) {
                 self.trees.insert(tree.clone());
             } else {
                 self.unchecked.get_or_insert_with(|| detail(line.trim()));
@@ -69,6 +72,11 @@ impl Findings {
             self.bad_file.get_or_insert_with(|| detail(line));
         }
     }
+}
+
+/// Returns whether `tree` is so short that it could also match the ids of intact trees.
+fn is_truncated(tree: &str) -> bool {
+    tree.len() < TREE_DIGITS && tree.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 #[cfg(test)]
@@ -126,5 +134,14 @@ mod tests {
         );
         assert!(findings.trees.is_empty() && findings.invalid.is_empty() && findings.bad_file.is_none());
         assert!(findings.unchecked.is_some());
+    }
+
+    #[test]
+    fn truncated_id_of_a_tree_marks_no_tree_as_damaged() {
+        let of_tree = |id: &str| parse(&format!("error for tree {id}:\n  blob HASH not found in index"));
+        assert_eq!(of_tree("0123abcd").trees, ["0123abcd".to_owned()].into());
+        for findings in ["", "0123abc"].map(of_tree) {
+            assert!(findings.trees.is_empty() && findings.unchecked.is_some(), "{findings:?}");
+        }
     }
 }
