@@ -1,4 +1,5 @@
-//! The entry points of the fuzz targets for NBD, domain XML, UEFI firmware, log cursors and the output of network tools.
+//! The entry points of the fuzz targets for NBD, domain XML, UEFI firmware, log cursors, the output of network tools
+//! and files in `/proc`.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -74,6 +75,22 @@ pub fn fuzz_network_output(bytes: &[u8]) {
     // The host's traffic comes from `/proc`, like its other counters.
     let host = crate::monitor::machine::parse([&text; 4], |_| true);
     assert!(host.is_none_or(|host| host.memory_used <= host.memory));
+}
+
+/// Reads `text` as `/proc/cpuinfo`, `/proc/net/tcp` and `/proc/self/uid_map`.
+///
+/// # Panics
+/// A parser reports something that is not in `text`.
+#[cfg(feature = "testing")]
+pub fn fuzz_proc_files(text: &str) {
+    let signature = crate::compute::cpu_signature(text);
+    let labels = ["family", "model", "stepping", "microcode", "unknown"];
+    assert!(signature.split_whitespace().all(|word| labels.contains(&word) || text.contains(word)));
+    assert!(!signature.contains('\n'), "{signature:?}");
+    assert!(!crate::host_shutdown::has_clients(text, 2181) || text.contains(":0885"));
+    let starts_at_zero = text.split_whitespace().any(|word| word.parse() == Ok(0_u64));
+    let has_ranges = text.split_whitespace().any(|word| word.parse::<u64>().is_ok());
+    assert!(!crate::storage::is_mapped(text, 0) || starts_at_zero || !has_ranges);
 }
 
 #[cfg(test)]

@@ -136,7 +136,7 @@ async fn await_no_clients(directory: &Path) {
 }
 
 /// Returns whether a table in the format of `/proc/net/tcp` has an established connection to the local `port`.
-fn has_clients(table: &str, port: u16) -> bool {
+pub(crate) fn has_clients(table: &str, port: u16) -> bool {
     let port = format!(":{port:04X}");
     table.lines().any(|line| {
         let fields: Vec<_> = line.split_whitespace().collect();

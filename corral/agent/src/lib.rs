@@ -58,6 +58,8 @@ pub use consoles::{Consoles, OpenConsole};
 pub use disk_guard::DiskGuard;
 pub use drivers::Drivers;
 pub use error::Error;
+#[cfg(feature = "testing")]
+pub use fuzz::fuzz_proc_files;
 #[doc(hidden)]
 pub use fuzz::{fuzz_domain_xml, fuzz_log_cursor, fuzz_nbd, fuzz_network_output, fuzz_uefi};
 pub use monitor::{GuestSource, Monitor};

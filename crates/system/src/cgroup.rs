@@ -31,11 +31,11 @@ fn read_text(path: &Path) -> Option<String> {
     fs::read(path).ok().map(|bytes| String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+pub(crate) fn lowest_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     limits(read)?.into_iter().map(|(limit, _)| limit).min()
 }
 
-fn least_available(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+pub(crate) fn least_available(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
     let used = |group: &Path| {
         let stat = read(&group.join("memory.stat")).unwrap_or_default();
         let value = |name: &str| stat.lines().find_map(|line| line.strip_prefix(name)?.parse::<u64>().ok());

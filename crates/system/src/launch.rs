@@ -73,11 +73,11 @@ fn strings(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     bytes.strip_suffix(&[0]).unwrap_or(bytes).split(|&byte| byte == 0)
 }
 
-fn words(bytes: &[u8]) -> Vec<OsString> {
+pub(crate) fn words(bytes: &[u8]) -> Vec<OsString> {
     strings(bytes).map(|word| OsString::from_vec(word.to_vec())).collect()
 }
 
-fn variables(bytes: &[u8]) -> BTreeMap<String, OsString> {
+pub(crate) fn variables(bytes: &[u8]) -> BTreeMap<String, OsString> {
     let variable = |entry: &[u8]| {
         let at = entry.iter().position(|&byte| byte == b'=')?;
         Some((
@@ -89,7 +89,7 @@ fn variables(bytes: &[u8]) -> BTreeMap<String, OsString> {
 }
 
 /// Prefers the real id, because any user can give a set-user-ID program a server's command line.
-fn owner(status: &str, key: &str) -> Option<u32> {
+pub(crate) fn owner(status: &str, key: &str) -> Option<u32> {
     let [real, effective, ..] = ids(status, key)[..] else { return None };
     Some(if real == 0 { effective } else { real })
 }

@@ -108,7 +108,7 @@ pub fn footprint() -> Option<Footprint> {
 }
 
 /// Parses `/proc/self/stat`. `boot` is the machine's boot time in seconds since the Unix epoch.
-fn usage_of(stat: &str, boot: f64) -> Option<Usage> {
+pub(crate) fn usage_of(stat: &str, boot: f64) -> Option<Usage> {
     // The second field is the program name in parentheses, which may contain any character.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let number = |index: usize| fields.get(index)?.parse::<f64>().ok();
@@ -120,7 +120,7 @@ fn usage_of(stat: &str, boot: f64) -> Option<Usage> {
 }
 
 /// Finds a line of the form `Name:   123 kB` and returns its value in bytes.
-fn kilobytes(text: &str, name: &str) -> Option<u64> {
+pub(crate) fn kilobytes(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }

@@ -176,7 +176,7 @@ fn has_one_of(pid: u32, sockets: &[PathBuf]) -> bool {
 }
 
 /// Returns the inodes of the sockets that listen on `port`.
-fn listening_sockets(table: &str, port: u16) -> Vec<&str> {
+pub(crate) fn listening_sockets(table: &str, port: u16) -> Vec<&str> {
     let end = format!(":{port:04X}");
     let of_line = |line: &'_ str| -> bool {
         let mut fields = line.split_whitespace().skip(1);
@@ -202,7 +202,7 @@ fn command_line(pid: u32) -> Option<Vec<PathBuf>> {
 
 /// Parses a process's command line. For a Zabra or ZooKeeper server, returns a flag that is true for
 /// ZooKeeper, and the positional arguments. Returns `None` for other programs.
-fn server_arguments(words: &[PathBuf]) -> Option<(bool, Vec<PathBuf>)> {
+pub(crate) fn server_arguments(words: &[PathBuf]) -> Option<(bool, Vec<PathBuf>)> {
     let class =
         words.iter().position(|word| ZOOKEEPER_CLASSES.iter().any(|class| word.as_os_str() == *class));
     if let Some(class) = class {
@@ -246,7 +246,7 @@ fn is_same(one: &Path, other: &Path) -> bool {
 }
 
 /// Formats a command line for display.
-fn format_command_line(words: &[PathBuf]) -> String {
+pub(crate) fn format_command_line(words: &[PathBuf]) -> String {
     let words: Vec<_> = words.iter().map(|word| word.to_string_lossy()).collect();
     let line: String = words.join(" ").chars().filter(|c| !c.is_control()).collect();
     match line.char_indices().nth(COMMAND_SHOWN_MAX) {

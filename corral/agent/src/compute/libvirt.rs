@@ -43,7 +43,7 @@ pub(crate) async fn uefi_problem(connection: &Connection, kvm: bool) -> Option<S
 }
 
 /// Describes the first CPU in `/proc/cpuinfo`. The flags are left out, because they change with the kernel.
-fn cpu_signature(cpuinfo: &str) -> String {
+pub(crate) fn cpu_signature(cpuinfo: &str) -> String {
     let value = |key| {
         let mut fields = cpuinfo.lines().filter_map(|line| line.split_once(':'));
         fields.find(|(name, _)| name.trim() == key).map_or("unknown", |(_, value)| value.trim())

@@ -22,6 +22,8 @@ mod writers;
 
 pub(crate) use calls::CALL_RETRY_DELAY;
 pub(crate) use driver::HypervisorDriver;
+#[cfg(feature = "testing")]
+pub(crate) use libvirt::cpu_signature;
 pub(crate) use libvirt::{Libvirt, uefi_problem};
 pub(crate) use meter::Meter;
 pub use namespace_guests::has_namespace_guests;

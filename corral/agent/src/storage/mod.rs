@@ -37,5 +37,7 @@ pub use images::host_secrets::{KEY_PREFIX, KEYS_DIRECTORY, NEXT_KEY_FILE};
 pub use images::import::fuzz_image;
 pub use pool::{PoolAgent, PoolSetup};
 pub(crate) use reconciler::StorageReconciler;
+#[cfg(feature = "testing")]
+pub(crate) use sandbox::is_mapped;
 pub use tasks::StorageTasks;
 pub use tasks::extracts::ExtractReader;

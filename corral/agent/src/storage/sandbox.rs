@@ -308,7 +308,7 @@ async fn detect() -> Result<Isolation, String> {
 }
 
 /// Returns whether a map of a user namespace has `id`. A kernel without user namespaces has no maps.
-fn is_mapped(map: &str, id: u64) -> bool {
+pub(crate) fn is_mapped(map: &str, id: u64) -> bool {
     let numbers: Vec<u64> = map.split_whitespace().filter_map(|it| it.parse().ok()).collect();
     let has_id = |range: &[u64]| id.checked_sub(range[0]).is_some_and(|offset| offset < range[2]);
     numbers.is_empty() || numbers.chunks_exact(3).any(has_id)
