@@ -71,6 +71,8 @@ pub use network::{
 };
 pub use presence::Presence;
 pub use serial_log::{LogChunk, LogCursor};
+#[cfg(feature = "testing")]
+pub use storage::fuzz_restic_output;
 pub use storage::{
     Disks, Exports, ExtractReader, Images, PoolAgent, PoolSetup, StorageTasks, run_hold_watchdog,
 };

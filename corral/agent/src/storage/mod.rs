@@ -29,6 +29,8 @@ pub use backends::storage_host::exports::Exports;
 pub(crate) use backends::storage_host::paths::Paths;
 pub use backups::capture::run_hold_watchdog;
 pub use backups::repository::fuzz_manifest;
+#[cfg(feature = "testing")]
+pub use backups::repository::fuzz_restic_output;
 pub(crate) use backups::repository::restic_problem;
 pub use images::Images;
 pub(crate) use images::cd::CdChanger;

@@ -31,6 +31,8 @@ use corral_model::{
 use self::chain::Reader;
 pub use self::manifest::fuzz_manifest;
 use self::problem::{Cause, Problem};
+#[cfg(feature = "testing")]
+pub use self::restic::fuzz_restic_output;
 pub(crate) use self::restic::restic_problem;
 use self::session::{Expected, RepositorySession};
 use crate::error::Error;

@@ -21,6 +21,8 @@ use tokio::process::Command;
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::findings::Findings;
+#[cfg(feature = "testing")]
+pub use self::findings::fuzz_restic_output;
 pub(super) use self::maintenance::Listed;
 use self::supervisor::{End, Outcome, Output};
 use super::catalog::{Catalog, OWN_TAG, Snapshot, is_digest};

@@ -79,6 +79,27 @@ fn is_truncated(tree: &str) -> bool {
     tree.len() < TREE_DIGITS && tree.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
+/// Reads `text` as the errors of restic. This is the entry point of the fuzz target.
+///
+/// # Panics
+/// A finding has an id that is malformed or not in `text`, or a message has a control character.
+#[cfg(feature = "testing")]
+pub fn fuzz_restic_output(text: &str) {
+    let mut findings = Findings::default();
+    text.lines().for_each(|line| findings.note(line));
+    // The id of a pack becomes a path in the repository.
+    assert!(findings.suspects.iter().all(|id| is_digest(id) && text.contains(id)), "{findings:?}");
+    assert!(
+        findings.invalid.union(&findings.reread).all(|id| findings.suspects.contains(id)),
+        "{findings:?}"
+    );
+    assert!(findings.trees.iter().all(|id| !is_truncated(id) && text.contains(id)), "{findings:?}");
+    assert!(!findings.has_read_all() || text.contains("repository contains errors"));
+    let problem = super::failure::explain(super::supervisor::End::Hopeless, text, &["/local"]);
+    let mut messages = findings.bad_file.iter().chain(&findings.unchecked).chain([&problem.text]);
+    assert!(messages.all(|message| !message.contains(char::is_control)), "{findings:?}");
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
