@@ -163,10 +163,10 @@ impl Members {
 fn parse_answer(text: &str) -> Option<(Answer, bool)> {
     let parsed = parse_srvr(text);
     let srvr = parsed.srvr_fields().filter(|_| parsed.is_member())?;
-    let zxid = Zxid::from_raw(i64::from_str_radix(srvr.zxid.strip_prefix("0x")?, 16).ok()?);
+    let zxid = i64::from_str_radix(srvr.zxid.strip_prefix("0x")?, 16).ok().filter(|raw| *raw >= 0)?;
     let sizes = text.lines().find_map(|line| line.strip_prefix("Proposal sizes last/min/max: "));
     let proposal_len = sizes.and_then(|sizes| sizes.split('/').next()?.parse().ok());
-    Some((Answer { zxid, proposal_len }, srvr.mode == "leader"))
+    Some((Answer { zxid: Zxid::from_raw(zxid), proposal_len }, srvr.mode == "leader"))
 }
 
 #[cfg(test)]
@@ -201,5 +201,11 @@ mod tests {
             assert_eq!(answers.recv().await.unwrap().1, leaders);
         }
         assert_eq!(answers.recv().await.unwrap().1, leaders);
+    }
+
+    #[test]
+    fn answer_with_a_negative_zxid_is_ignored() {
+        assert!(parse_answer("Zxid: 0x5\nMode: leader\n").is_some());
+        assert_eq!(parse_answer("Zxid: 0x-5\nMode: leader\n"), None);
     }
 }
