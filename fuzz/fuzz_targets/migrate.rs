@@ -1,5 +1,18 @@
 #![no_main]
 
+// The `zabra` package has no library, so the module is compiled here.
+#[path = "../../crates/zabra/src/shadow/survey.rs"]
+#[expect(dead_code)]
+mod survey;
+
+// `survey` needs only this type. The real module would add the whole server to the build.
+mod monitor {
+    pub(crate) struct Answer {
+        pub(crate) zxid: zabra_types::Zxid,
+        pub(crate) proposal_len: Option<u64>,
+    }
+}
+
 use std::path::Path;
 
 use zabra_config::Flags;
@@ -19,6 +32,19 @@ fn srvr(text: &str) {
     }
 }
 
+fn shadow_answer(text: &str) {
+    let fields = |text: &str| {
+        survey::parse_answer(text).map(|(answer, is_leader)| (answer.zxid, answer.proposal_len, is_leader))
+    };
+    let Some((zxid, len, is_leader)) = fields(text) else { return };
+    let srvr = parse_srvr(text);
+    assert!(srvr.is_member() && is_leader == (srvr.mode() == Some("leader")));
+    // ZooKeeper reports a size of -1 before the first proposal.
+    let (mode, size) = (if is_leader { "leader" } else { "observer" }, len.map_or(-1, i128::from));
+    let shown = format!("Zxid: {:#x}\nMode: {mode}\nProposal sizes last/min/max: {size}/1/2\n", zxid.raw());
+    assert_eq!(fields(&shown), Some((zxid, len, is_leader)));
+}
+
 /// Reads `bytes` as Java's command line, and as the two kinds of flag file that it can name.
 fn java_flags(bytes: &[u8]) {
     // A flag file must exist, but its contents come from `read`.
@@ -35,6 +61,9 @@ fn java_flags(bytes: &[u8]) {
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let text = String::from_utf8_lossy(bytes);
     srvr(&text);
+    shadow_answer(&text);
     java_flags(bytes);
     zabra_tools::migrate::fuzz_cgroups(&text);
+    zabra_tools::migrate::fuzz_shared_settings(bytes);
+    zabra_tools::migrate::fuzz_quoting(bytes);
 });

@@ -14,6 +14,8 @@ use clap::Subcommand;
 use zabra_cli::exit::Failure;
 
 pub use self::check::CheckFiles;
+#[cfg(feature = "testing")]
+pub use self::check::fuzz::{fuzz_quoting, fuzz_shared_settings};
 #[doc(hidden)]
 pub use self::launcher::fuzz_cgroups;
 

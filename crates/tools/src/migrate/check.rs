@@ -5,6 +5,8 @@
 mod data;
 mod facts;
 mod findings;
+#[cfg(feature = "testing")]
+pub(super) mod fuzz;
 mod peers;
 mod report;
 mod steps;

@@ -133,7 +133,7 @@ fn zabra_start(installation: &Installation, config: &Config, program: &Path) -> 
 }
 
 /// Returns variables from which Zabra reads the same flags. Only Java's own variable can hold a value with blanks.
-fn flag_variables(flags: &Flags) -> Vec<(&'static str, String)> {
+pub(super) fn flag_variables(flags: &Flags) -> Vec<(&'static str, String)> {
     let is_used =
         |name: &str| !is_java_only(name) && !JVM_FLAGS.iter().any(|prefix| name.starts_with(prefix));
     let last: BTreeMap<_, _> = flags.iter().map(|flag| (&flag.name, &flag.value)).collect();
@@ -157,7 +157,7 @@ fn zookeeper_start(launch: &Launch) -> Vec<u8> {
 }
 
 /// Returns nothing for a name that the shell cannot set.
-fn export(name: &str, value: impl AsRef<OsStr>) -> Vec<u8> {
+pub(super) fn export(name: &str, value: impl AsRef<OsStr>) -> Vec<u8> {
     let is_valid = name.starts_with(|c: char| !c.is_ascii_digit())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if is_valid { [b"export ", name.as_bytes(), b"=", &*quoted(value), b"\n"].concat() } else { Vec::new() }
@@ -167,7 +167,7 @@ fn exec(words: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
     [b"exec ", &*words.collect::<Vec<_>>().join(&b' '), b"\n"].concat()
 }
 
-fn quoted(word: impl AsRef<OsStr>) -> Vec<u8> {
+pub(super) fn quoted(word: impl AsRef<OsStr>) -> Vec<u8> {
     let parts: Vec<_> = word.as_ref().as_bytes().split(|&byte| byte == b'\'').collect();
     [b"'", &*parts.join(&b"'\\''"[..]), b"'"].concat()
 }

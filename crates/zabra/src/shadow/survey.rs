@@ -160,7 +160,7 @@ impl Members {
 }
 
 /// Parses a serving member's response to `srvr`. Also returns whether that member is the leader.
-fn parse_answer(text: &str) -> Option<(Answer, bool)> {
+pub(super) fn parse_answer(text: &str) -> Option<(Answer, bool)> {
     let parsed = parse_srvr(text);
     let srvr = parsed.srvr_fields().filter(|_| parsed.is_member())?;
     let zxid = i64::from_str_radix(srvr.zxid.strip_prefix("0x")?, 16).ok().filter(|raw| *raw >= 0)?;

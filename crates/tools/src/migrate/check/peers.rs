@@ -100,7 +100,7 @@ async fn remote_settings(config: &Config, host: &str) -> Option<SharedSettings> 
     settings_in(&serde_json::from_slice(&body).ok()?)
 }
 
-fn settings_in(properties: &Value) -> Option<SharedSettings> {
+pub(super) fn settings_in(properties: &Value) -> Option<SharedSettings> {
     if properties["command"] != "system_properties" || !properties["error"].is_null() {
         return None;
     }

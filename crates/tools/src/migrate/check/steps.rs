@@ -295,7 +295,7 @@ impl Host {
     }
 }
 
-fn words(words: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+pub(super) fn words(words: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     words.into_iter().map(|word| quote(word.as_ref())).collect::<Vec<_>>().join(" ")
 }
 
