@@ -59,7 +59,11 @@ def recovery_on_former_voter(rig: Rig) -> None:
     await_conflict(voter)
     await_conflict(h1)
     await_changes(others, {"first", "second"})
-    print(voter.corral("voters", "keep", "--yes"))
+    # The choice also applies to a cloud that does not answer at that moment.
+    await_output(voter, "have another history")
+    isolate([h1], others)
+    assert "no longer answer" in voter.corral("voters", "keep", "--yes")
+    reconnect([h1])
     await_changes(rig.hosts, {"first", "second"})
     until(lambda: quorum(voter).get("degraded") is False, "the conflict is over", TIMEOUT_S, 1)
 

@@ -5,7 +5,7 @@
 //! for a [history](super::history) that has replaced its own.
 
 use std::cell::{Cell, OnceCell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, watch};
 
 use super::addresses::comma_separated;
 use super::gate::HistoryGate;
-use super::history::Position;
+use super::history::{History, Position};
 use super::peers::{Answer, Peers, QUICK};
 use super::rebuild;
 use super::records::read_if_present;
@@ -50,6 +50,9 @@ pub(super) struct Embedded {
     pub(super) changing: Mutex<()>,
     /// The last time at which this host ran a server and saw a quorum.
     pub(super) had_quorum: Cell<Option<Instant>>,
+    /// The other histories that hosts had when they last answered. A silent host stays here, so that `corral voters keep`
+    /// also applies to a cloud that is busy or unreachable at that moment.
+    pub(super) rival_histories: RefCell<BTreeMap<SocketAddr, History>>,
     /// Whether the host has changed to a separately founded cloud, whose zone its components do not know.
     pub(super) must_restart: Cell<bool>,
 }
@@ -94,6 +97,7 @@ impl Embedded {
             store: OnceCell::new(),
             changing: Mutex::default(),
             had_quorum: Cell::default(),
+            rival_histories: RefCell::default(),
             must_restart: Cell::default(),
         }
     }

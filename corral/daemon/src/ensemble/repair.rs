@@ -69,7 +69,8 @@ impl Embedded {
                 "the cloud has a quorum, because {reason}. Nothing was changed"
             )));
         }
-        if let Some(rival) = self.rivals(sightings).find(|it| it.is_serving) {
+        let rivals = self.witness.rivals.borrow().clone();
+        if let Some(rival) = sightings.iter().find(|it| it.is_serving && rivals.contains(&it.address)) {
             return Err(Failure::Refused(format!(
                 "the voter at {} serves another history of this cloud. First run `corral voters keep` on a voter of the \
                  history that you want to keep",
@@ -151,46 +152,54 @@ impl Embedded {
         Ok(report)
     }
 
-    fn rivals<'a>(&self, sightings: &'a [Sighting]) -> impl Iterator<Item = &'a Sighting> + use<'a> {
-        let rivals = self.witness.rivals.borrow().clone();
-        sightings.iter().filter(move |it| rivals.contains(&it.address))
-    }
-
     fn keep(&self, step: Recovery, sightings: &[Sighting]) -> Result<String, Failure> {
         self.require_data()?;
+        let own = self.witness.history();
+        let mut rivals = Vec::from_iter(self.rival_histories.borrow().clone());
+        rivals.retain(|(_, history)| !own.admits(&history.position));
         if step == Recovery::Keep {
             // The time exceeds the generation of a cloud that has left its mark on a Ceph pool, and no longer answers.
             let now = jiff::Timestamp::now().as_millisecond().unsigned_abs();
             self.witness.update(|memory| {
                 let history = &mut memory.history;
-                for rival in self.rivals(sightings) {
-                    history.replace(&rival.history, ABANDONED);
-                    history.generation = history.generation.max(rival.history.generation);
+                for (_, rival) in &rivals {
+                    history.replace(rival, ABANDONED);
+                    history.generation = history.generation.max(rival.generation);
                 }
                 history.generation = history.generation.saturating_add(2).max(now);
                 history.kept = history.generation;
             });
+            self.rival_histories.borrow_mut().clear();
             self.notify_hosts();
             self.known.send_modify(|_| {});
-            return Ok("This cloud is kept. The hosts of the other histories now join it.".into());
+            let effect = if rivals.is_empty() {
+                "It takes over its Ceph pools. If a host with another history appears, run this command again."
+            } else {
+                "The hosts of the other histories join it as soon as they reach it."
+            };
+            return Ok(format!("This cloud is kept. {effect}"));
         }
-        let own = self.witness.history();
         let mut report = format!("This cloud: {}\n", describe(&own));
-        let mut rivals: Vec<_> = self.rivals(sightings).collect();
         if rivals.is_empty() {
             report +=
                 "No host with another history answers. Continuing only takes over the cloud's Ceph pools.\n";
         }
-        while let Some(mut other) = rivals.first().map(|it| it.history.clone()) {
+        while let Some((_, mut other)) = rivals.first().cloned() {
             let hosts: Vec<_>;
-            (hosts, rivals) = rivals.into_iter().partition(|it| it.history.position.matches(&other.position));
-            hosts.iter().for_each(|host| other.merge(&host.history));
+            (hosts, rivals) = rivals.into_iter().partition(|(_, it)| it.position.matches(&other.position));
+            hosts.iter().for_each(|(_, history)| other.merge(history));
+            let hosts: BTreeSet<_> = hosts.into_iter().map(|(address, _)| address).collect();
+            let answers = sightings.iter().filter(|it| hosts.contains(&it.address));
+            let quorum = match answers.map(|it| it.is_serving).max() {
+                Some(true) => "yes",
+                Some(false) => "no",
+                None => "unknown; these hosts no longer answer, and may have later transactions",
+            };
             let common = own.position.common_point(&other.position);
             report += &format!(
-                "Other cloud: {}\n  hosts: {}\n  quorum: {}\n  last common transaction: {}\n",
+                "Other cloud: {}\n  hosts: {}\n  quorum: {quorum}\n  last common transaction: {}\n",
                 describe(&other),
-                comma_separated(&hosts.iter().map(|it| it.address).collect::<BTreeSet<_>>()),
-                if hosts.iter().any(|it| it.is_serving) { "yes" } else { "no" },
+                comma_separated(&hosts),
                 common.map_or_else(|| "none".into(), |zxid| format!("{:#018x}", zxid.raw())),
             );
         }

@@ -127,6 +127,7 @@ impl Embedded {
                 rivals.insert(other.address);
             }
         }
+        self.note_rival_histories(&sightings, &rivals);
         self.set_rivals(rivals);
         self.follow_reports(&history, has_quorum).await?;
         Ok(sightings)
@@ -288,6 +289,7 @@ impl Embedded {
         successor.inherit_generation(&before);
         self.exclude_session();
         self.witness.update(|memory| memory.history = successor);
+        self.rival_histories.borrow_mut().clear();
         self.set_rivals(BTreeSet::new());
         self.take_seat(id, &roster).await
     }
@@ -318,6 +320,19 @@ impl Embedded {
             return self.remember(roster);
         }
         self.adopt(id, roster, false).await
+    }
+
+    fn note_rival_histories(&self, sightings: &[Sighting], rivals: &BTreeSet<SocketAddr>) {
+        let mut histories = self.rival_histories.borrow_mut();
+        for Sighting { address, history, .. } in sightings {
+            let before = histories.remove(address).filter(|it| it.position.matches(&history.position));
+            if rivals.contains(address) {
+                // The answer of a busy host can consist of its epoch and its voters alone.
+                let mut merged = before.unwrap_or_else(|| history.clone());
+                merged.merge(history);
+                histories.insert(*address, merged);
+            }
+        }
     }
 
     fn set_rivals(&self, rivals: BTreeSet<SocketAddr>) {
