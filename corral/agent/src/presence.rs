@@ -4,17 +4,22 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use corral_store::Store;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use zabra_recipes::persistent::{NodeState, PersistentNode};
+use zabra_recipes::persistent::{NodeState, NodeStates, PersistentNode};
 
 use crate::error::Error;
 
 /// How long a new agent waits for the previous agent's session to expire, as a multiple of the session
 /// timeout.
 const TAKEOVER_SESSION_TIMEOUTS: u32 = 2;
+
+/// The pause between two readings of a znode that another session holds.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The file with the kernel's boot id, which is unique to this boot of this machine.
 pub(crate) const BOOT_ID_PATH: &str = "/proc/sys/kernel/random/boot_id";
@@ -42,7 +47,11 @@ impl Holder {
 
 /// A handle that keeps an agent's ephemeral znode in existence until the last clone is dropped.
 #[derive(Clone, Debug)]
-pub struct Presence(Arc<PersistentNode>);
+pub struct Presence {
+    node: Arc<PersistentNode>,
+    /// Whether the session that holds the znode in place of this one belongs to another data directory.
+    is_replaced: Arc<AtomicBool>,
+}
 
 impl Presence {
     /// Acquires the znode at `path` for the agent whose data is in `directory`. No other process may be using
@@ -62,7 +71,7 @@ impl Presence {
         }
         // Do not recreate the parent znode. If the host was removed, its agent must register it again, which
         // creates all of its znodes.
-        let node = PersistentNode::builder(store.client(), path, text).without_parents();
+        let node = PersistentNode::builder(store.client(), path, text.clone()).without_parents();
         let node = if is_left_over { node.take_over() } else { node };
         let node = node.start().map_err(corral_store::Error::from)?;
         loop {
@@ -70,7 +79,10 @@ impl Presence {
             match timeout(limit, node.in_place()).await {
                 Ok(placed) => {
                     placed.map_err(corral_store::Error::from)?;
-                    return Ok(Self(Arc::new(node)));
+                    let is_replaced = Arc::<AtomicBool>::default();
+                    let (store, states) = (store.clone(), node.states());
+                    tokio::spawn(keep_reclaiming(store, path.into(), text, states, is_replaced.clone()));
+                    return Ok(Self { node: Arc::new(node), is_replaced });
                 }
                 Err(_) if matches!(node.state(), NodeState::Waiting { .. }) => {
                     let other = holder(store, path).await?;
@@ -86,7 +98,40 @@ impl Presence {
     /// Returns an error if another agent took over the host's ephemeral znode while this agent had no
     /// session.
     pub(crate) fn check(&self) -> Result<(), Error> {
-        if matches!(self.0.state(), NodeState::Waiting { .. }) { Err(Error::Replaced) } else { Ok(()) }
+        let is_waiting = matches!(self.node.state(), NodeState::Waiting { .. });
+        if is_waiting && self.is_replaced.load(Ordering::Relaxed) { Err(Error::Replaced) } else { Ok(()) }
+    }
+}
+
+/// Moves the znode from this process's previous session to its current one, until the [`Presence`] is dropped.
+///
+/// The client gives up its session during a long outage, but the ensemble restores that session when it restarts. If the
+/// znode vanished with that session, the controller would fail over the host's VMs.
+async fn keep_reclaiming(
+    store: Store,
+    path: String,
+    own: Vec<u8>,
+    mut states: NodeStates,
+    is_replaced: Arc<AtomicBool>,
+) {
+    loop {
+        match states.current() {
+            NodeState::Closed => return,
+            NodeState::Waiting { .. } => {
+                if let Ok((data, _)) = store.client().get(&path).await {
+                    let is_own = data[..] == own[..];
+                    is_replaced.store(!is_own, Ordering::Relaxed);
+                    if is_own && let Err(error) = store.replace_ephemeral(&path, &own).await {
+                        tracing::debug!(%error, "failed to move the ephemeral znode to the new session; retrying");
+                    }
+                }
+                let _ = timeout(RECHECK_INTERVAL, states.next()).await;
+            }
+            _ => {
+                is_replaced.store(false, Ordering::Relaxed);
+                states.next().await;
+            }
+        }
     }
 }
 

@@ -221,6 +221,30 @@ fn dead_host_can_be_removed_and_cli_reports_ensemble_outage() {
 }
 
 #[test]
+fn host_stays_connected_when_a_restarted_ensemble_restores_the_session_that_it_gave_up() {
+    let hosts = JoinedCloud::new();
+    let (cloud, log) = (hosts.start("records", "api,controller,storage"), hosts.directory("a.log"));
+    let _host = Cloud::start_with(&hosts.directory("a"), |up| {
+        up.args(["--join", &hosts.address, "--pretend", "--only", "agent", "--key"]);
+        up.arg(hosts.directory("key")).stderr(std::fs::File::create(&log).unwrap())
+    });
+    cloud.run_ok(&["run", "hello", "--name", "web"]);
+    let guests = || std::fs::read_to_string(hosts.directory("a").join("pretended.json")).unwrap();
+    let before = guests();
+    drop(cloud);
+    // The client gives up its session after 4/3 of the session timeout.
+    std::thread::sleep(Duration::from_secs(8));
+
+    let cloud = hosts.start("records", "api,controller,storage");
+    // The job ends only after the previous controller's session has expired, and with it the agent's.
+    cloud.run_ok(&["run", "hello", "--name", "db"]);
+    cloud.run_ok(&["rm", "db"]);
+    let log = std::fs::read_to_string(log).unwrap();
+    assert!(!log.contains("another Corral process"), "{log}");
+    eventually("web has its first epoch", || guests() == before);
+}
+
+#[test]
 fn removed_host_rejoins_after_being_unreachable() {
     let hosts = JoinedCloud::new();
     let (cloud, host) = (hosts.start("records", "api,controller,storage"), hosts.start("a", "agent"));
