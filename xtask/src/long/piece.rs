@@ -9,8 +9,8 @@ use crate::workspace::Workspace;
 
 /// The timeout of a piece.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// The timeout of a piece that boots hosts. Without KVM, booting and installing alone take several minutes.
-const BOOTED_TIMEOUT: Duration = Duration::from_secs(30 * 60);
+/// The timeout of a piece that cannot be divided.
+const LONG_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// In a command line, this stands for [`product::directory`].
 const BUILT: &str = "{built}";
@@ -122,8 +122,13 @@ impl Piece {
         Self { isolation: Isolation::PrivateNetwork, ..self }.root().programs(&["ip", "unshare"])
     }
 
+    pub(super) fn with_long_timeout(self) -> Self {
+        Self { timeout: LONG_TIMEOUT, ..self }
+    }
+
+    /// Without KVM, booting and installing alone take several minutes.
     pub(super) fn with_booted_hosts(self) -> Self {
-        Self { timeout: BOOTED_TIMEOUT, ..self }.build(Build::OptimizedCorral)
+        self.with_long_timeout().build(Build::OptimizedCorral)
     }
 
     pub(super) fn on_request(self) -> Self {

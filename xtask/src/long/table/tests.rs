@@ -47,7 +47,8 @@ fn every_name_selects_one_piece() {
 #[test]
 fn only_pieces_that_boot_hosts_may_take_longer_than_ten_minutes() {
     for piece in pieces(&workspace()) {
-        assert!(piece.timeout <= TIMEOUT || is_within(&piece.name, "corral/booted"), "{}", piece.name);
+        let is_slow = ["corral/booted", "corral/api-benchmark"].iter().any(|it| is_within(&piece.name, it));
+        assert!(piece.timeout <= TIMEOUT || is_slow, "{}", piece.name);
     }
 }
 
