@@ -276,7 +276,8 @@ fn networks() -> Vec<Piece> {
     let mut upgrade = scenarios(&template, "network/upgrade", upgrades)
         .build(Build::Earlier { release: "2d030332", name: "corral" });
     upgrade.command.insert_str(0, "env CORRAL_OLD_BIN={built}/2d030332/corral ");
-    let benchmark = scenarios(&template, "api-benchmark", "networks.api_benchmark.full_neighbour").with_long_timeout();
+    let benchmark =
+        scenarios(&template, "api-benchmark", "networks.api_benchmark.full_neighbour").with_long_timeout();
     [grouped(&template, "network/", "networks", &NETWORKS), vec![upgrade, benchmark]].concat()
 }
 
