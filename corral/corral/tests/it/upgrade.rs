@@ -58,10 +58,13 @@ impl TestCloud {
         };
         let log =
             File::options().create(true).append(true).open(self.file(&format!("{version:?}.log"))).unwrap();
+        // A host of an earlier release cannot prove to a new host that its cloud is unencrypted.
+        let meets_old_hosts = version == New && self.file("Old.log").exists() && !self.file(name).exists();
         Cloud::spawn_binary(&binary, &self.file(name), |up| {
             match name.parse::<usize>() {
                 Ok(member) => {
-                    up.args(["--hosts", &self.members.join(","), "--address", &self.members[member]])
+                    up.args(["--hosts", &self.members.join(","), "--address", &self.members[member]]);
+                    up.args(meets_old_hosts.then_some("--no-encryption"))
                 }
                 // The member may be too old for TLS.
                 Err(_) if version == New => up.args(["--join", &self.members[0], "--no-encryption"]),
