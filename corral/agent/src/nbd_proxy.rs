@@ -17,6 +17,7 @@ use std::process::{ExitCode, Stdio};
 use std::thread;
 use std::time::Duration;
 
+use rustix::event::{PollFd, PollFlags, poll};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use rustix::net::{Shutdown, shutdown, sockopt};
@@ -124,16 +125,33 @@ impl Proxy {
         client.set_read_timeout(Some(HANDSHAKE_TIMEOUT))?;
         negotiate(&client, &server, export)?;
         client.set_read_timeout(None)?;
-        thread::scope(|scope| {
-            thread::Builder::new().spawn_scoped(scope, || {
-                let _ = copy(&client, &server);
-                shutdown(&server, Shutdown::Write)
-            })?;
-            let copied = copy(&server, &client);
-            let _ = (shutdown(&client, Shutdown::Both), shutdown(&server, Shutdown::Both));
-            copied
-        })
+        forward(&client, &server)
     }
+}
+
+/// Copies bytes in both directions until the server ends the connection.
+fn forward(client: &TcpStream, server: &File) -> io::Result<()> {
+    let end = || {
+        let _ = (shutdown(client, Shutdown::Both), shutdown(server, Shutdown::Both));
+    };
+    let requests = || {
+        let _ = copy(client, server);
+        let _ = shutdown(server, Shutdown::Write);
+    };
+    let replies = || {
+        let _ = copy(server, client);
+        end();
+    };
+    thread::scope(|scope| {
+        let started = thread::Builder::new()
+            .spawn_scoped(scope, requests)
+            .and_then(|_| thread::Builder::new().spawn_scoped(scope, replies));
+        // If the client's host is dead, `replies` blocks in a write and misses the hangup. QEMU then cannot delete the
+        // export, because its own write to the Unix socket ends only when this process closes the socket.
+        while started.is_ok() && poll(&mut [PollFd::new(server, PollFlags::HUP)], None) == Err(Errno::INTR) {}
+        end();
+        started.map(drop)
+    })
 }
 
 /// Runs the proxy and returns the exit code, if an agent has started this process for that purpose. An executable that runs
@@ -305,6 +323,22 @@ mod tests {
         let mut received = Vec::new();
         client.read_to_end(&mut received).unwrap();
         assert_eq!(received[18..], reply(REPLY_IS_ERROR | 6, b""));
+    }
+
+    #[test]
+    fn hangup_of_the_server_ends_a_connection_whose_client_has_stopped_reading() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (mut server, server_side) = UnixStream::pair().unwrap();
+        let (ended, has_ended) = std::sync::mpsc::channel();
+        thread::spawn(move || {
+            ended.send(forward(&listener.accept().unwrap().0, &OwnedFd::from(server_side).into()))
+        });
+        // Fill every buffer on the way to the client.
+        server.set_write_timeout(Some(Duration::from_millis(200))).unwrap();
+        while server.write_all(&[0; 1 << 12]).is_ok() {}
+        server.shutdown(std::net::Shutdown::Both).unwrap();
+        has_ended.recv_timeout(Duration::from_secs(60)).expect("the connection should end").unwrap();
     }
 
     #[test]
