@@ -473,7 +473,8 @@ impl Server {
         }
         if let Some(thread) = self.log_thread.take() {
             let joined = tokio::task::spawn_blocking(move || thread.join()).await;
-            if !matches!(joined, Ok(Ok(()))) {
+            // The outer error only means that the runtime is shutting down.
+            if matches!(joined, Ok(Err(_))) {
                 warn!("the log thread ended unexpectedly");
             }
         }
