@@ -62,6 +62,10 @@ fn image(disk: &Path, name: &[u8]) -> Result<Option<PathBuf>, Error> {
     let holds_disks = |directory: &&Path| directory.ends_with("disks") || directory.ends_with("volumes");
     let images = disk.ancestors().find(holds_disks).map(|directory| directory.with_file_name("images"));
     if let Some(own) = images.zip(named.file_name()).map(|(images, name)| images.join(name)) {
+        // In a data directory that was copied or moved, the header still has the image's former path.
+        if named.parent().is_some_and(|directory| directory.ends_with("images")) && own.is_file() {
+            return Ok(Some(own));
+        }
         if named == own && !own.exists() {
             return Err(Error::Storage(format!(
                 "the image {} of {} is missing",
@@ -149,6 +153,18 @@ mod tests {
         assert_eq!(backing_name(&header), Some(&b""[..]));
         header[79] = 4;
         assert_eq!(backing_name(&header), None);
+    }
+
+    #[test]
+    fn disk_in_a_moved_data_directory_uses_the_image_that_moved_with_it() {
+        let data = tempfile::tempdir().unwrap();
+        let (disk, own) = (data.path().join("disks/root.qcow2"), data.path().join("images/base.qcow2"));
+        std::fs::create_dir(data.path().join("images")).unwrap();
+        std::fs::write(&own, "").unwrap();
+        assert_eq!(image(&disk, b"/former/images/base.qcow2").unwrap(), Some(own));
+        for name in ["/former/disks/base.qcow2", "/former/images/other.qcow2", "/former/images/.."] {
+            assert!(matches!(image(&disk, name.as_bytes()), Err(Error::Confinement(_))), "{name}");
+        }
     }
 
     proptest! {

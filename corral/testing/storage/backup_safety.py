@@ -202,6 +202,9 @@ def copied_cloud(rig: BackupRig) -> None:
     def stop() -> None:
         for host in reversed(rig.all_hosts):
             host.stop()
+            # The storage daemon outlives Corral, and would keep the port from the other directory's daemon.
+            if host.storage_daemon():
+                host.kill_storage_daemon()
 
     def start(directories: dict[Host, Path]) -> None:
         for host, directory in directories.items():
