@@ -7,9 +7,19 @@ mod export_format;
 #[path = "../../crates/shell/src/format.rs"]
 #[expect(unused_imports)]
 mod format;
+#[path = "../../crates/shell/src/commands/extra/relocation.rs"]
+mod relocation;
 
-// They need only this type. The real module would add the whole shell to the build.
+// They need only these types. The real module would add the whole shell to the build.
 mod write {
+    #[derive(Debug)]
+    pub(crate) struct NewNode {
+        pub(crate) path: String,
+        pub(crate) data: Option<Box<[u8]>>,
+        pub(crate) acl: Vec<zabra_types::Acl>,
+        pub(crate) kind: NodeKind,
+    }
+
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     pub(crate) enum NodeKind {
         Persistent,
@@ -21,7 +31,7 @@ mod write {
 use export_format::Document;
 use write::NodeKind;
 use zabra_cli::export::{TAIL, head, node_line};
-use zabra_types::{Acl, EphemeralOwner, Perms, Stat};
+use zabra_types::{Acl, EphemeralOwner, Perms, Stat, validate_path};
 
 /// Panics if a znode changes when it is exported and imported.
 fn export_and_import(path: &str, data: Option<&[u8]>, acl: &[Acl], kind: NodeKind) {
@@ -46,8 +56,24 @@ fn export_and_import(path: &str, data: Option<&[u8]>, acl: &[Acl], kind: NodeKin
     );
 }
 
+/// Panics if an import would lose a znode, write outside `target`, or create a child before its parent.
+fn plan(document: &Document, target: &str) {
+    let Ok(plan) = relocation::plan_import(document, target) else { return };
+    assert_eq!(plan.nodes.len() + plan.ephemerals, document.nodes.len());
+    let is_within = |path: &str, root: &str| std::path::Path::new(path).starts_with(root);
+    for (index, node) in plan.nodes.iter().enumerate() {
+        assert!(validate_path(&node.path).is_ok() && is_within(&node.path, target), "{node:?}");
+        assert!(!plan.nodes[..index].iter().any(|earlier| is_within(&earlier.path, &node.path)), "{node:?}");
+    }
+}
+
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
-    for node in Document::read(bytes).iter().flat_map(|document| &document.nodes) {
+    let document = Document::read(bytes);
+    if let Ok(document) = &document {
+        plan(document, "/");
+        plan(document, "/imported/here");
+    }
+    for node in document.iter().flat_map(|document| &document.nodes) {
         if let (Ok(data), Ok(acl), Ok(kind)) = (node.bytes(), node.acl(), node.kind()) {
             export_and_import(&node.path, data.as_deref(), &acl, kind);
         }

@@ -5,6 +5,10 @@
 #[expect(dead_code)]
 mod survey;
 
+// Corral's parser is private.
+#[path = "../../corral/daemon/src/ensemble/srvr.rs"]
+mod voter;
+
 // `survey` needs only this type. The real module would add the whole server to the build.
 mod monitor {
     pub(crate) struct Answer {
@@ -30,6 +34,13 @@ fn srvr(text: &str) {
         assert_eq!(Release::of(&release.to_string()), Some(release));
         assert_eq!(warning.is_some(), release.stop_reason().is_some());
     }
+}
+
+fn voter_answer(text: &str) {
+    let voter::Answer::Serving(epoch) = voter::parse_answer(text) else { return };
+    assert!(["leader", "follower", "standalone"].iter().any(|mode| text.contains(&format!("Mode: {mode}"))));
+    let shown = format!("Zxid: 0x{epoch:x}ffffffff\nMode: leader\n");
+    assert_eq!(voter::parse_answer(&shown), voter::Answer::Serving(epoch));
 }
 
 fn shadow_answer(text: &str) {
@@ -62,6 +73,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     let text = String::from_utf8_lossy(bytes);
     srvr(&text);
     shadow_answer(&text);
+    voter_answer(&text);
     java_flags(bytes);
     zabra_tools::migrate::fuzz_cgroups(&text);
     zabra_tools::migrate::fuzz_shared_settings(bytes);

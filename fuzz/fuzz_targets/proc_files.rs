@@ -8,10 +8,14 @@ mod cgroup;
 mod environment;
 #[path = "../../crates/system/src/launch.rs"]
 mod launch;
+#[path = "../../crates/load/src/proc_files.rs"]
+mod load;
 #[path = "../../crates/system/src/process.rs"]
 mod process;
 #[path = "../../crates/system/src/processes.rs"]
 mod processes;
+#[path = "../../crates/tools/src/ensemble/join/routes.rs"]
+mod routes;
 #[path = "../../crates/system/src/version.rs"]
 mod version;
 
@@ -77,6 +81,23 @@ fn tables(text: &str) {
     let stat = format!("7 ({text}) S 1 7 7 0 -1 0 0 0 0 0 100 200 0 0 20 0 1 0 500 4096 1\n");
     let usage = process::Usage { cpu_seconds: 3.0, start_seconds: 5.0, virtual_bytes: 4096.0 };
     assert_eq!(process::usage_of(&stat, 0.0), Some(usage));
+    assert_eq!(load::process_ticks(&stat), Some(300));
+}
+
+fn load_generator(text: &str) {
+    load::process_ticks(text);
+    load::schedstat_cpu_nanos(text);
+    assert!(load::busy_ticks(text).is_none() || text.starts_with("cpu "));
+    assert!(load::resident_bytes(text).is_none_or(|bytes| bytes % 1024 == 0));
+}
+
+fn routing_table(text: &str) {
+    let (own, near) = ([172, 17, 0, 2].into(), [172, 17, 9, 1].into());
+    assert_eq!(routes::is_same_subnet(own, near, text), routes::is_same_subnet(near, own, text));
+    // These addresses differ in every bit, so only a default route covers both.
+    assert!(!routes::is_same_subnet(own, [83, 238, 255, 253].into(), text));
+    let [network, mask] = [[172, 17, 0, 0], [255, 255, 0, 0]].map(u32::from_ne_bytes);
+    assert!(routes::is_same_subnet(own, near, &format!("{text}\neth0 {network:08X} 0 1 0 0 0 {mask:08X}\n")));
 }
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
@@ -85,5 +106,7 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     cgroup_name(&text);
     command_line_and_environment(bytes);
     tables(&text);
+    load_generator(&text);
+    routing_table(&text);
     corral_agent::fuzz_proc_files(&text);
 });

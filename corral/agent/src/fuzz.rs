@@ -77,7 +77,7 @@ pub fn fuzz_network_output(bytes: &[u8]) {
     assert!(host.is_none_or(|host| host.memory_used <= host.memory));
 }
 
-/// Reads `text` as `/proc/cpuinfo`, `/proc/net/tcp` and `/proc/self/uid_map`.
+/// Reads `text` as `/proc/cpuinfo`, `/proc/net/tcp`, `/proc/self/uid_map` and `/etc/subuid`.
 ///
 /// # Panics
 /// A parser reports something that is not in `text`.
@@ -91,6 +91,10 @@ pub fn fuzz_proc_files(text: &str) {
     let starts_at_zero = text.split_whitespace().any(|word| word.parse() == Ok(0_u64));
     let has_ranges = text.split_whitespace().any(|word| word.parse::<u64>().is_ok());
     assert!(!crate::storage::is_mapped(text, 0) || starts_at_zero || !has_ranges);
+    // A damaged line must not hide the range on a later line.
+    let listed = format!("{text}\nada:100000:65536\n");
+    let holder = crate::confinement::ids::delegate(&listed, 100_000).expect("the last line has the id");
+    assert!(listed.contains(&format!("{holder}:")) && !holder.contains([':', '\n']), "{holder:?}");
 }
 
 #[cfg(test)]

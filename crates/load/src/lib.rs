@@ -11,6 +11,7 @@ mod floor;
 mod link;
 mod measure;
 pub mod paced;
+mod proc_files;
 pub mod requests;
 mod route;
 mod row;

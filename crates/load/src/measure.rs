@@ -5,6 +5,8 @@ use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use crate::proc_files::{busy_ticks, process_ticks, resident_bytes, schedstat_cpu_nanos};
+
 /// A process on this machine.
 #[derive(Clone, Copy, Debug)]
 pub struct Process(u32);
@@ -46,11 +48,7 @@ impl Process {
     /// Returns the resident set size in bytes.
     pub fn resident(self) -> io::Result<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.0))?;
-        status
-            .lines()
-            .find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok())
-            .map(|kib| kib * 1024)
-            .ok_or_else(|| unreadable("/proc/<pid>/status"))
+        resident_bytes(&status).ok_or_else(|| unreadable("/proc/<pid>/status"))
     }
 }
 
@@ -58,28 +56,6 @@ impl Process {
 pub fn busy() -> io::Result<Duration> {
     let stat = fs::read_to_string("/proc/stat")?;
     busy_ticks(&stat).map(ticks).ok_or_else(|| unreadable("/proc/stat"))
-}
-
-/// Returns the sum of utime and stime from the contents of `/proc/<pid>/stat`. The command name that precedes
-/// these fields may contain spaces and parentheses.
-fn process_ticks(stat: &str) -> Option<u64> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_whitespace().skip(11);
-    Some(fields.next()?.parse::<u64>().ok()? + fields.next()?.parse::<u64>().ok()?)
-}
-
-/// Returns the CPU time in nanoseconds, which is the first of the three `schedstat` fields.
-fn schedstat_cpu_nanos(schedstat: &str) -> Option<u64> {
-    schedstat.split_whitespace().next()?.parse().ok()
-}
-
-/// Returns the sum of all CPU ticks except idle and iowait from the contents of `/proc/stat`.
-fn busy_ticks(stat: &str) -> Option<u64> {
-    let fields: Vec<u64> =
-        stat.lines().next()?.strip_prefix("cpu ")?.split_whitespace().map_while(|n| n.parse().ok()).collect();
-    // The fields are user, nice, system, idle, iowait, irq, softirq and steal. Guest time is included in user
-    // time.
-    Some(fields.get(..8)?.iter().sum::<u64>() - fields[3] - fields[4])
 }
 
 fn ticks(count: u64) -> Duration {
@@ -113,13 +89,6 @@ pub fn sync_time(directory: &Path) -> io::Result<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn cpu_times_are_parsed_from_proc_files() {
-        assert_eq!(process_ticks("7 (a b) c) S 1 1 1 0 -1 4194560 1 2 3 4 50 60 0 0 20 0 1 0"), Some(110));
-        assert_eq!(busy_ticks("cpu  10 20 30 400 500 6 7 8 0 0\ncpu0 1 1 1 1"), Some(81));
-        assert_eq!(schedstat_cpu_nanos("3108363 77 1\n"), Some(3_108_363));
-    }
 
     #[test]
     fn current_process_has_memory_and_cpu_time() {

@@ -39,7 +39,7 @@ pub(super) async fn check(id: u32) -> Result<(), Error> {
 }
 
 /// Returns the user to whom the lines `NAME:FIRST:COUNT` of `/etc/subuid` give `id`.
-fn delegate(listed: &str, id: u32) -> Option<&str> {
+pub(crate) fn delegate(listed: &str, id: u32) -> Option<&str> {
     listed.lines().find_map(|line| {
         let mut fields = line.trim().split(':');
         let (name, first) = (fields.next()?, fields.next()?.parse().ok()?);

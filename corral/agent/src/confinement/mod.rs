@@ -11,7 +11,7 @@
 
 mod access;
 mod firewall;
-mod ids;
+pub(crate) mod ids;
 mod relay;
 
 use std::collections::BTreeMap;

@@ -8,7 +8,8 @@ use std::{fmt, io};
 use zabra_client::{BoxFuture, Dial, Host, Stream};
 
 use super::history::Position;
-use super::peers::{Answer, PATIENT, Peers};
+use super::peers::{PATIENT, Peers};
+use super::srvr::Answer;
 use super::witness::Witness;
 
 /// The timeout of the TCP handshake for a report, which even a busy host completes at once. A firewall may drop the

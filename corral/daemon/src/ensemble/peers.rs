@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use zabra_client::{Client, ClientBuilder, Dial as _, Host};
 
 use super::roster;
+use super::srvr::{Answer, parse_answer};
 use super::transport::Transport;
 use crate::tls::keys::CloudKey;
 
@@ -29,16 +30,6 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The maximum length of the answer to a probe.
 const ANSWER_MAX: u64 = 4096;
-
-/// A server's answer to a probe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
-    Silent,
-    /// The server runs, but has no leader.
-    WithoutQuorum,
-    /// The server is in sync with the leader of this epoch.
-    Serving(u32),
-}
 
 /// A client of all servers of the embedded ensemble.
 #[derive(Clone)]
@@ -134,15 +125,4 @@ async fn read_roster(client: &Client) -> Result<Roster, zabra_client::Error> {
     client.sync("/").await?;
     let (text, _) = client.config().await?;
     Ok(roster::parse(&String::from_utf8_lossy(&text)).unwrap_or_default())
-}
-
-/// Interprets the answer to the four-letter word `srvr`.
-fn parse_answer(text: &str) -> Answer {
-    let field = |name: &str| text.lines().find_map(|line| line.strip_prefix(name));
-    let zxid = field("Zxid: 0x").and_then(|zxid| u64::from_str_radix(zxid.trim(), 16).ok());
-    match (field("Mode: "), zxid) {
-        (Some("leader" | "follower" | "standalone"), Some(zxid)) => Answer::Serving((zxid >> 32) as u32),
-        _ if text.starts_with(|first: char| first.is_ascii_alphabetic()) => Answer::WithoutQuorum,
-        _ => Answer::Silent,
-    }
 }

@@ -7,10 +7,11 @@ use std::path::Path;
 use super::addresses::comma_separated;
 use super::embedded::Embedded;
 use super::history::{ABANDONED, History, Sighting};
-use super::peers::{Answer, PATIENT};
+use super::peers::PATIENT;
 use super::rebuild;
 use super::recovery::{POLL_INTERVAL, Recovery, SPARE_POLL_INTERVAL};
 use super::server::{Members, Seat};
+use super::srvr::Answer;
 use crate::failure::Failure;
 
 impl Embedded {

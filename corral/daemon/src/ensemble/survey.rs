@@ -12,8 +12,9 @@ use zabra_types::Zxid;
 use super::addresses::comma_separated;
 use super::embedded::Embedded;
 use super::history::{History, Liveness, Position, Sighting, Verdict};
-use super::peers::{Answer, PATIENT, QUICK};
+use super::peers::{PATIENT, QUICK};
 use super::records::Saved;
+use super::srvr::Answer;
 use crate::failure::Failure;
 
 /// The pause between two surveys of a voter that has a quorum.

@@ -9,6 +9,7 @@ mod address;
 mod files;
 mod listing;
 mod registration;
+mod routes;
 mod settings;
 
 use std::path::PathBuf;

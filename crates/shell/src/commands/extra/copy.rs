@@ -6,6 +6,7 @@ use zabra_client::{Client, Error, Transaction};
 use zabra_types::KeeperError;
 
 use super::progress::Progress;
+use super::relocation::relocated_path;
 use super::subtree::{Node, ReadOptions, read_all};
 use super::write::{NewNode, NodeKind, create_all, delete_all, path_of};
 use crate::commands::change::IMPOSSIBLE_VERSION;
@@ -201,16 +202,6 @@ impl CopyPlan {
     }
 }
 
-/// Returns the path that the node at `path` gets when the subtree at `source` is copied or moved to `target`.
-pub(super) fn relocated_path(path: &str, source: &str, target: &str) -> String {
-    let below = if source == "/" { path } else { path.strip_prefix(source).unwrap_or(path) };
-    match (below, target) {
-        ("" | "/", _) => target.to_owned(),
-        (below, "/") => below.to_owned(),
-        (below, target) => format!("{target}{below}"),
-    }
-}
-
 fn check_paths(source: &str, target: &str, moving: bool) -> Result<(), Fault> {
     let is_below = |path: &str, above: &str| {
         above == "/" || path.strip_prefix(above).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -245,19 +236,6 @@ async fn check_target(client: &Client, target: &str, parents: bool) -> Result<()
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn copy_command_maps_each_source_path_to_a_path_under_the_target() {
-        let cases = [
-            ("/a", "/a", "/b", "/b"),
-            ("/a/x/y", "/a", "/b/c", "/b/c/x/y"),
-            ("/x", "/", "/b", "/b/x"),
-            ("/a/x", "/a", "/", "/x"),
-        ];
-        for (path, source, target, place) in cases {
-            assert_eq!(relocated_path(path, source, target), place, "{path} {source} {target}");
-        }
-    }
 
     #[test]
     fn subtree_cannot_be_copied_into_itself() {

@@ -5,11 +5,11 @@ use std::io::Read as _;
 
 use serde_json::json;
 use zabra_client::Client;
-use zabra_types::{KeeperError, validate_path};
+use zabra_types::KeeperError;
 
-use super::copy::relocated_path;
 use super::export_format::Document;
 use super::progress::Progress;
+use super::relocation::{ImportPlan, plan_import};
 use super::write::{NewNode, create_all};
 use crate::commands::{Argument, Call, Command, CommandFuture, Origin, SessionUse};
 use crate::fault::Fault;
@@ -129,48 +129,6 @@ fn read(file: &str) -> Result<Document, Fault> {
 
 fn bad_file(file: &str, why: &str) -> Fault {
     Fault::new(format!("{file} is not a valid export file: {why}")).at(1)
-}
-
-#[derive(Debug)]
-struct ImportPlan {
-    /// The nodes to create, parents before children.
-    nodes: Vec<NewNode>,
-    ephemerals: usize,
-}
-
-/// Returns the znodes to create from an export file, with their paths rewritten so that the exported subtree
-/// is rooted at `target`.
-fn plan_import(document: &Document, target: &str) -> Result<ImportPlan, String> {
-    let root = &document.path;
-    let mut nodes = BTreeMap::new();
-    let mut ephemerals = 0;
-    for saved in &document.nodes {
-        let path = &saved.path;
-        let wrong = |why: String| format!("{path}: {why}");
-        validate_path(path).map_err(|error| wrong(error.to_string()))?;
-        let is_below = path == root
-            || root == "/"
-            || path.strip_prefix(root.as_str()).is_some_and(|rest| rest.starts_with('/'));
-        if !is_below {
-            return Err(wrong(format!("the node is not below the export's root, {root}")));
-        }
-        if saved.ephemeral_owner.is_some() {
-            ephemerals += 1;
-            continue;
-        }
-        let node = NewNode {
-            path: relocated_path(path, root, target),
-            data: saved.bytes().map_err(wrong)?.map(Into::into),
-            acl: saved.acl().map_err(wrong)?,
-            kind: saved.kind().map_err(wrong)?,
-        };
-        // Sort by depth, then by path.
-        let key = (node.path.matches('/').count() * usize::from(node.path != "/"), node.path.clone());
-        if nodes.insert(key, node).is_some() {
-            return Err(wrong("duplicate path".to_owned()));
-        }
-    }
-    Ok(ImportPlan { nodes: nodes.into_values().collect(), ephemerals })
 }
 
 /// Returns the paths and versions of the nodes that already exist.

@@ -10,6 +10,7 @@ mod grep;
 mod import;
 mod locks;
 mod progress;
+mod relocation;
 mod sessions;
 mod show;
 mod subtree;

@@ -7,11 +7,9 @@ use zabra_config::{is_same_host, is_same_server_address};
 use zabra_types::{Endpoint, Host, Members, PeerRole, ServerId, ServerSpec};
 
 use super::JoinArguments;
+use super::routes::{ROUTES, is_same_subnet};
 use crate::ensemble::members::UsedIds;
 use crate::ensemble::resolve::resolve;
-
-/// The kernel's IPv4 routing table, which lists the directly connected networks.
-const ROUTES: &str = "/proc/net/route";
 
 /// An address of this machine.
 #[derive(Clone, Copy, Debug)]
@@ -144,31 +142,6 @@ fn own_address(members: &Members) -> OwnAddress {
     best.copied().unwrap_or(OwnAddress { ip: Ipv4Addr::LOCALHOST.into(), shares_subnet: false })
 }
 
-/// Returns whether two addresses are on the same subnet, that is, one route without a gateway covers both.
-/// `routes` has the format of [`ROUTES`].
-fn is_same_subnet(own: IpAddr, other: IpAddr, routes: &str) -> bool {
-    let (own, other) = match (own, other) {
-        _ if own == other => return true,
-        (IpAddr::V4(own), IpAddr::V4(other)) => (own, other),
-        (IpAddr::V6(own), IpAddr::V6(other)) => return own.segments()[..4] == other.segments()[..4],
-        _ => return false,
-    };
-    if own.is_loopback() && other.is_loopback() {
-        return true;
-    }
-    // The table prints network-order addresses as native-endian hex numbers.
-    let number = |text: &str| u32::from_str_radix(text, 16).ok();
-    let [own, other] = [own, other].map(|ip| u32::from_ne_bytes(ip.octets()));
-    routes.lines().any(|line| {
-        let fields: Vec<_> = line.split_ascii_whitespace().collect();
-        let [_, to, gateway, _, _, _, _, mask, ..] = fields[..] else { return false };
-        let (Some(to), Some(0), Some(mask)) = (number(to), number(gateway), number(mask)) else {
-            return false;
-        };
-        mask != 0 && own & mask == to && other & mask == to
-    })
-}
-
 /// Returns whether a TCP port is free.
 pub(super) fn can_bind(address: IpAddr, port: u16) -> bool {
     TcpListener::bind((address, port)).is_ok()
@@ -194,23 +167,6 @@ mod tests {
         assert_eq!((own.role, own.id.get()), (PeerRole::Observer, 9));
         assert_eq!(own.addresses[0].host.to_string(), "127.0.0.1");
         assert!((2888..2988).contains(&own.addresses[0].quorum_port));
-    }
-
-    /// Simulates a container on a bridge network: 172.17.0.0/16 is local, and everything else is behind a
-    /// gateway.
-    #[test]
-    fn address_counts_as_same_subnet_only_if_routed_without_a_gateway() {
-        let hex = |ip: [u8; 4]| format!("{:08X}", u32::from_ne_bytes(ip));
-        let route =
-            |to, gateway, mask| format!("eth0 {} {} 0001 0 0 0 {} 0 0 0\n", hex(to), hex(gateway), hex(mask));
-        let routes = "Iface Destination Gateway Flags RefCnt Use Metric Mask MTU Window IRTT\n".to_owned()
-            + &route([0; 4], [172, 17, 0, 1], [0; 4])
-            + &route([172, 17, 0, 0], [0; 4], [255, 255, 0, 0]);
-        let near =
-            |other: &str| is_same_subnet("172.17.0.2".parse().unwrap(), other.parse().unwrap(), &routes);
-        assert!(near("172.17.9.1"));
-        assert!(!near("10.0.0.1") && !near("fd00::1"));
-        assert!(is_same_subnet("fd00::1".parse().unwrap(), "fd00::2".parse().unwrap(), ""));
     }
 
     #[test]
