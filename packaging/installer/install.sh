@@ -41,7 +41,7 @@ fetch() {
             fail "cannot download $from/$1; install curl or wget"
         fi || fail "cannot download $from/$1; check the address and the network, and try again"
         ;;
-    *) cp -- "$from/$1" "$work/$1" || fail "cannot read $from/$1; pass the location of the release's files with --from" ;;
+    *) cp -- "$from/$1" "$work/$1" || fail "cannot read $from/$1; --from takes the directory or HTTP(S) URL that has the release's files" ;;
     esac
 }
 
@@ -93,6 +93,11 @@ main() {
         [ -f "$0" ] || fail "pass the location of the release's files with --from" 2
         from=$(dirname -- "$0")
     fi
+    case $from in
+    \~ | \~/*) from=$HOME${from#?} ;;
+    file://*) from=${from#file://} ;;
+    esac
+    case $from in *.tar.gz | SHA256SUMS | */SHA256SUMS) from=$(dirname -- "$from") ;; esac
     from=${from%/}
 
     platform="$(uname -s) $(uname -m)"
@@ -105,8 +110,10 @@ main() {
 
     # A rename within one file system replaces a program atomically, even while it runs. /tmp may also forbid execution.
     umask 022
-    { mkdir -p "$prefix/bin" "$prefix/share/man" && work=$(mktemp -d "$prefix/bin/.install.XXXXXX"); } ||
-        fail "cannot write in $prefix; choose another directory with --prefix"
+    for directory in "$prefix/bin" "$prefix/share/man/man1"; do
+        { mkdir -p "$directory" && [ -w "$directory" ]; } || fail "cannot write in $directory; choose another directory with --prefix"
+    done
+    work=$(mktemp -d "$prefix/bin/.install.XXXXXX") || fail "cannot write in $prefix/bin; check the free space"
     trap 'rm -rf "$work"' EXIT
     trap 'exit 1' HUP INT TERM
     fetch SHA256SUMS
@@ -115,7 +122,9 @@ main() {
         prepare "$program"
     done
     for program in $zabra $corral; do
-        cp -R "$work/$program-$version/share/man/." "$prefix/share/man"
+        # With -f, a page that another user has installed is replaced too.
+        cp -Rf "$work/$program-$version/share/man/." "$prefix/share/man" ||
+            fail "cannot write the man pages in $prefix/share/man, so $program was not installed; check the free space"
         mv -f "$work/$program-$version/bin/$program" "$prefix/bin/$program"
         printf 'Installed %s as %s\n' "$(cat "$work/$program.version")" "$prefix/bin/$program" >&2
         [ "$(command -v "$program")" = "$prefix/bin/$program" ] ||
