@@ -72,6 +72,7 @@ async function fields(owner, selected) {
     })),
     deviceField("diskcontroller", "Disk controller", ["virtio", "sata"]),
     deviceField("nicmodel", "NIC model", ["virtio", "e1000e", "e1000"]),
+    deviceField("hardware", "Hardware profile", ["standard", "windows", "legacy"]),
     { name: "uefi", label: "Boot with UEFI", type: "checkbox", advanced: true },
   ];
   return all.flatMap((field) => (field ? [field] : []));
@@ -106,7 +107,7 @@ async function parametersOf(values, owner) {
     ...owner, zoneid: me.zoneId, templateid, ...sizeParameters(values), rootdisksize: values.emptydisksize ?? values.rootdisksize,
     keypairs: [...keys], securitygroupids: values.securitygroupids, userdata: base64(new TextEncoder().encode(values.userdata)),
     affinitygroupids: values.spread && await groupId(values.spread, owner), ...Object.fromEntries(nics), ...values.uefi && { boottype: "UEFI", bootmode: "LEGACY" },
-    "details[0].rootDiskController": values.diskcontroller, "details[0].nicAdapter": values.nicmodel,
+    "details[0].rootDiskController": values.diskcontroller, "details[0].nicAdapter": values.nicmodel, "details[0].hardwareProfile": values.hardware,
   });
 }
 

@@ -11,7 +11,7 @@ import { publicKey } from "./example.mjs";
 const RUN_OPTIONS = {
   name: "Name", size: "Size", key: "New SSH public key", "user-data": "User data", net: "Networks", sg: "Security groups", disk: "Root volume in GiB",
   uefi: "Boot with UEFI", count: "Number of VMs", spread: "Anti-affinity group", cpus: "CPUs", memory: "Memory in MiB", iso: "Image",
-  "disk-controller": "Disk controller", "nic-model": "NIC model",
+  "disk-controller": "Disk controller", "nic-model": "NIC model", hardware: "Hardware profile",
 };
 /** The options that concern the command itself instead of the VM. */
 const COMMAND_OPTIONS = ["data", "project", "wait", "ssh", "timeout", "json"];
@@ -34,11 +34,11 @@ export async function creation(user, cloud) {
   await user.submit("Create", {
     Name: "full", Image: "debian-12", Size: "medium", laptop: true, "New SSH public key": publicKey("desk"), "shop (192.168.7.0/24)": true, "ssh-only": true,
     "User data": script, "Root volume in GiB": 30, "Anti-affinity group": "apart", "IP address on network shop": "192.168.7.77", "Boot with UEFI": true,
-    "Disk controller": "sata", "NIC model": "e1000e",
+    "Disk controller": "sata", "NIC model": "e1000e", "Hardware profile": "windows",
   });
   const vm = await cloud.vm("full");
   assert.deepEqual([vm.templatename, vm.serviceofferingname, vm.boottype.toUpperCase()], ["debian-12", "medium", "UEFI"]);
-  assert.deepEqual([vm.details.rootDiskController, vm.details.nicAdapter], ["sata", "e1000e"]);
+  assert.deepEqual([vm.details.rootDiskController, vm.details.nicAdapter, vm.corralhardware], ["sata", "e1000e", "windows"]);
   assert.deepEqual([vm.securitygroup[0].name, vm.affinitygroup[0].name], ["ssh-only", "apart"]);
   assert.match(vm.keypairs.split(",").sort().join(), /^desk-\w+,laptop$/);
   assert.deepEqual(vm.nic.map((nic) => nic.networkname), ["guests", "shop"]);
