@@ -132,9 +132,12 @@ fn compatibility() -> Vec<Piece> {
 
 fn console() -> Vec<Piece> {
     let template = debug_products().build(Build::DistZabra).programs(&["node", "npm", "chromium"]);
-    CONSOLE_TESTS
-        .map(|name| template.run(format!("console/{name}"), format!("testing/console/run {name}")))
-        .into()
+    let piece = |name| {
+        let piece = template.run(format!("console/{name}"), format!("testing/console/run {name}"));
+        // Corral's tests take nine minutes, and cannot be divided, because together they must send every command.
+        if name == "corral" { piece.with_long_timeout() } else { piece }
+    };
+    CONSOLE_TESTS.map(piece).into()
 }
 
 fn packages(workspace: &Workspace) -> Vec<Piece> {

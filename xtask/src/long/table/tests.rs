@@ -47,7 +47,9 @@ fn every_name_selects_one_piece() {
 #[test]
 fn only_pieces_that_boot_hosts_may_take_longer_than_ten_minutes() {
     for piece in pieces(&workspace()) {
-        let is_slow = ["corral/booted", "corral/api-benchmark"].iter().any(|it| is_within(&piece.name, it));
+        let is_slow = ["corral/booted", "corral/api-benchmark", "console/corral"]
+            .iter()
+            .any(|it| is_within(&piece.name, it));
         assert!(piece.timeout <= TIMEOUT || is_slow, "{}", piece.name);
     }
 }
