@@ -1,9 +1,24 @@
 // Backups, their schedules and their repositories.
 
 import assert from "node:assert/strict";
+import { readdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
 
 import { MARKUP } from "../rig.mjs";
+
+/** Hides the disk of the only backup from a restore test, and repairs the repository once the disk is back. @param {any} user @param {any} cloud */
+async function damageAndRepair(user, cloud) {
+  const vault = join(cloud.home, "vault");
+  const disks = readdirSync(vault, { recursive: true, encoding: "utf8" }).filter((file) => file.endsWith(".qcow2")).map((file) => join(vault, file));
+  for (const disk of disks) renameSync(disk, `${disk}.hidden`);
+  await assert.rejects(cloud.cli("backup", "verify", (await cloud.waitFor("listBackups", {})).id), /missing or damaged/);
+  await user.follow("Repositories");
+  await user.row("vault").getByText("Damaged", { exact: true }).waitFor();
+  for (const disk of disks) renameSync(`${disk}.hidden`, disk);
+  await user.choose("vault", "Repair");
+  await user.sees("Repaired vault");
+  await user.row("vault").getByText("Up", { exact: true }).waitFor();
+}
 
 /** @param {any} user @param {any} cloud */
 export async function backups(user, cloud) {
@@ -63,12 +78,15 @@ export async function backups(user, cloud) {
   await user.submit("Create");
   await cloud.vm("ledger");
   await cloud.cli("rm", "ledger");
+  await damageAndRepair(user, cloud);
+  await user.open("backups");
   await user.choose(MARKUP, "Delete");
   await user.submit("Delete");
   await user.sees("No backups");
 
   await user.follow("Repositories");
-  for (const [action, done] of [["Find backups", "The list of backups matches vault"], ["Save cluster state", "Saved the cluster state"], ["Prune", "Pruned vault"]]) {
+  const actions = { "Find backups": "The list of backups matches vault", "Save cluster state": "Saved the cluster state", Prune: "Pruned vault", Check: "Checked vault" };
+  for (const [action, done] of Object.entries(actions)) {
     await user.choose("vault", action);
     await user.sees(done);
   }
