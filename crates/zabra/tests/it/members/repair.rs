@@ -17,12 +17,13 @@ const DATA: &[u8] = b"right data";
 const WRONG_DATA: &[u8] = b"right e_ua";
 
 /// Flips a bit in the data of [`PATH`]. Only the tree stores a znode's name directly before its data.
+///
+/// The server keeps running: the search can outlast `syncLimit`, and an election would repair the damage.
 fn damage_memory(server: &ServerProcess) {
     let pid = server.pid().unwrap();
     let memory = OpenOptions::new().read(true).write(true).open(format!("/proc/{pid}/mem")).unwrap();
     let record = [&PATH.as_bytes()[1..], DATA].concat();
-    let mut found = 0;
-    server.pause().unwrap();
+    let mut found = Vec::new();
     for line in fs::read_to_string(format!("/proc/{pid}/maps")).unwrap().lines() {
         let Some((start, end)) = line.split_once(" rw-p ").and_then(|(range, _)| range.split_once('-'))
         else {
@@ -32,12 +33,13 @@ fn damage_memory(server: &ServerProcess) {
         let mut bytes = vec![0; (end - start) as usize];
         let len = memory.read_at(&mut bytes, start).unwrap_or(0);
         for (at, _) in bytes[..len].windows(record.len()).enumerate().filter(|(_, bytes)| *bytes == record) {
-            memory.write_all_at(b"A", start + (at + record.len() - 1) as u64).unwrap();
-            found += 1;
+            found.push(start + (at + record.len() - 1) as u64);
         }
     }
-    server.resume().unwrap();
-    assert!(found > 0, "the znode was not found in the server's memory");
+    assert!(!found.is_empty(), "the znode was not found in the server's memory");
+    for address in found {
+        memory.write_all_at(b"A", address).unwrap();
+    }
 }
 
 fn read(server: &ServerProcess) -> Vec<u8> {
