@@ -212,12 +212,42 @@ fn start_timeout(data: &Path) -> Duration {
     if is_member(data) { MEMBER_START_TIMEOUT } else { START_TIMEOUT }
 }
 
+/// The founding hosts that have never answered. One answer is enough, because a founder closes its port for a restart
+/// as soon as it sees a majority.
+struct Founders {
+    count: usize,
+    absent: Vec<SocketAddr>,
+}
+
+impl Founders {
+    fn new(all: Vec<SocketAddr>) -> Self {
+        Self { count: all.len(), absent: all }
+    }
+
+    fn lack_majority(&self) -> bool {
+        self.count > 0 && self.absent.len() * 2 >= self.count
+    }
+
+    /// Probes the absent founders. Returns them if the server at `own` runs and has no majority without them.
+    fn awaited(
+        &mut self,
+        own: Option<SocketAddr>,
+        is_absent: impl Fn(SocketAddr) -> bool,
+    ) -> Option<&[SocketAddr]> {
+        if self.lack_majority() {
+            self.absent.retain(|&server| is_absent(server));
+        }
+        let is_starting = own.is_some_and(|own| self.absent.contains(&own));
+        (self.lack_majority() && !is_starting).then_some(&self.absent)
+    }
+}
+
 /// Waits until the service is ready, or until it only lacks founding hosts that have not started yet.
 fn await_service(data: &Path, options: &Up) -> Result<(), Failure> {
     let process = systemctl(&["show", "--property=MainPID", "--value"])?;
     let (own, founders) = (options.hosts.own_address()?, options.hosts.founders()?);
-    let is_absent = |server: &&SocketAddr| TcpStream::connect_timeout(server, PROBE_TIMEOUT).is_err();
-    let (started, mut has_majority, mut is_late) = (Instant::now(), founders.is_empty(), false);
+    let is_absent = |server: SocketAddr| TcpStream::connect_timeout(&server, PROBE_TIMEOUT).is_err();
+    let (started, mut founders, mut is_late) = (Instant::now(), Founders::new(founders), false);
     while api_file::process(data).is_none_or(|ready| ready.to_string() != process) {
         if !Path::new("/proc").join(&process).exists() {
             return Err(Failure::Local(format!("the service has failed to start. {}", log_advice())));
@@ -232,14 +262,10 @@ fn await_service(data: &Path, options: &Up) -> Result<(), Failure> {
         if started.elapsed() > START_TIMEOUT && !std::mem::replace(&mut is_late, true) {
             say!("The service is still starting. {}", log_advice());
         }
-        if !has_majority {
-            let absent: Vec<_> = founders.iter().filter(is_absent).collect();
-            has_majority = absent.len() * 2 < founders.len();
-            if !has_majority && !absent.iter().any(|server| Some(**server) == own) {
-                let absent: Vec<_> = absent.iter().map(ToString::to_string).collect();
-                say!("Corral has started, and waits for the hosts at {}.", absent.join(" and "));
-                return Ok(());
-            }
+        if let Some(absent) = founders.awaited(own, is_absent) {
+            let absent: Vec<_> = absent.iter().map(ToString::to_string).collect();
+            say!("Corral has started, and waits for the hosts at {}.", absent.join(" and "));
+            return Ok(());
         }
         std::thread::sleep(POLL_INTERVAL);
     }
@@ -266,6 +292,20 @@ mod tests {
 
     const PACKAGED: &str = include_str!("../../../packaging/corral/corral.conf");
     const HOSTS: &str = "--hosts 127.0.0.1:25001,127.0.0.1:25011,127.0.0.1:25021";
+
+    #[test]
+    fn founder_that_restarts_its_server_is_not_reported_as_absent() {
+        let [first, second, third] = [1, 2, 3].map(|host| SocketAddr::from(([10, 0, 0, host], 8091)));
+        let mut founders = Founders::new(vec![first, second, third]);
+        assert_eq!(founders.awaited(Some(first), |_| true), None);
+        assert_eq!(founders.awaited(Some(first), |server| server != first), Some(&[second, third][..]));
+
+        let mut founders = Founders::new(vec![first, second, third]);
+        assert_eq!(founders.awaited(Some(second), |server| server != first), None);
+        assert_eq!(founders.awaited(Some(second), |server| server != second), None);
+
+        assert_eq!(Founders::new(Vec::new()).awaited(None, |_| true), None);
+    }
 
     /// An installation in a temporary directory.
     struct Host(tempfile::TempDir);
