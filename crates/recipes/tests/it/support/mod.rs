@@ -16,6 +16,8 @@ pub(crate) use wire::Wire;
 
 /// The timeout for anything that a test waits for.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// Sessions must outlast a restart of ZooKeeper's JVM on a busy machine.
+const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
 /// The interval at which the server checks for expired containers and TTL nodes, in milliseconds.
 const CONTAINER_CHECK_INTERVAL_MS: &str = "100";
 
@@ -104,7 +106,7 @@ impl World {
 
     async fn connect(&self, builder: ClientBuilder) -> Client {
         let hosts = self.server.hosts();
-        let connected = builder.session_timeout(Duration::from_secs(10)).connect(&hosts);
+        let connected = builder.session_timeout(SESSION_TIMEOUT).connect(&hosts);
         let client = soon("a session", connected).await.unwrap();
         client.ensure_path(&self.chroot).await.unwrap();
         self.clients.lock().unwrap().push(client.clone());
