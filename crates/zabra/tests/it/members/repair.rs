@@ -15,6 +15,7 @@ const PATH: &str = "/victim";
 const DATA: &[u8] = b"right data";
 /// Adding 1, -2 and 1 to consecutive bytes of [`DATA`] leaves an Adler-32 checksum unchanged.
 const WRONG_DATA: &[u8] = b"right e_ua";
+const EMPTY_PAGE: [u8; 4096] = [0; 4096];
 
 /// Flips a bit in the data of [`PATH`]. Only the tree stores a znode's name directly before its data.
 ///
@@ -32,7 +33,11 @@ fn damage_memory(server: &ServerProcess) {
         let [start, end] = [start, end].map(|address| u64::from_str_radix(address, 16).unwrap());
         let mut bytes = vec![0; (end - start) as usize];
         let len = memory.read_at(&mut bytes, start).unwrap_or(0);
-        for (at, _) in bytes[..len].windows(record.len()).enumerate().filter(|(_, bytes)| *bytes == record) {
+        // The allocator reserves a gigabyte, which a debug build would search for minutes.
+        let used = (0..len).step_by(EMPTY_PAGE.len()).filter(|&page| !bytes[page..].starts_with(&EMPTY_PAGE));
+        for at in
+            used.flat_map(|page| page..page + EMPTY_PAGE.len()).filter(|&at| bytes[at..].starts_with(&record))
+        {
             found.push(start + (at + record.len() - 1) as u64);
         }
     }
