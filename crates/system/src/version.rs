@@ -4,7 +4,7 @@
 /// the version string, because tools compare it with the versions they know.
 const ZOOKEEPER_VERSION: &str = "3.9.5";
 /// The release date. It is hard-coded, because a build timestamp would make builds non-reproducible.
-const RELEASED: &str = "2027-01-03 00:00 UTC";
+const RELEASED: &str = "2027-01-04 00:00 UTC";
 
 /// Returns the full version string in ZooKeeper's format: release, revision and date. The format matters
 /// because monitoring tools split the string at the first `-` or at the comma.
