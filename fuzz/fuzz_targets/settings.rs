@@ -35,7 +35,12 @@ fn addresses(text: &str) {
         let ranges: Vec<_> = set.ranges().map(|range| range.to_string()).collect();
         assert_eq!(ranges.join(",").parse().as_ref(), Ok(&set));
         for range in text.split([',', ' ']).filter_map(|item| item.parse::<IpRange>().ok()) {
-            assert!(set.contains(range.first()) && set.contains(range.last()));
+            // `contains` looks up an IPv4-mapped address as IPv4, and a wider IPv6 range can end with one.
+            if range.first().to_canonical().is_ipv6() == range.last().to_canonical().is_ipv6() {
+                assert!(set.contains(range.first()) && set.contains(range.last()));
+            } else {
+                assert!(set.ranges().any(|kept| kept.covers(range)));
+            }
         }
         assert!(set.without(&set).is_empty());
     }
