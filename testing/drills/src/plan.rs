@@ -224,10 +224,11 @@ mod tests {
     }
 
     #[test]
-    fn two_hundred_seeds_use_every_action() {
+    fn two_hundred_seeds_use_every_random_action() {
         let steps: Vec<_> =
             (0..200).flat_map(|seed| [generate(seed, 12), generate_careless(seed, 12)].concat()).collect();
-        for action in Action::value_variants() {
+        // Only `--steps` selects a rollback, and it has a long piece of its own.
+        for action in Action::value_variants().iter().filter(|&&action| action != Action::RollBack) {
             assert!(steps.iter().filter(|step| step.action == *action).count() >= 10, "{action:?}");
         }
     }
