@@ -65,6 +65,11 @@ impl IpRange {
         self.is_ipv6 == other.is_ipv6 && self.first <= other.first && other.last <= self.last
     }
 
+    /// Converts a range that has only IPv4-mapped addresses to IPv4, and leaves any other range unchanged.
+    fn to_canonical(self) -> Self {
+        Self::new(self.first().to_canonical(), self.last().to_canonical()).unwrap_or(self)
+    }
+
     fn address(self, bits: u128) -> IpAddr {
         if self.is_ipv6 { Ipv6Addr::from_bits(bits).into() } else { Ipv4Addr::from_bits(bits as u32).into() }
     }
@@ -180,8 +185,11 @@ impl FromStr for AddressSet {
     type Err = String;
 
     /// Parses ranges that are separated by commas or spaces.
+    ///
+    /// A range of IPv4-mapped addresses means its IPv4 addresses. As an IPv6 range, it would match no packet.
     fn from_str(text: &str) -> Result<Self, String> {
-        text.split([',', ' ']).filter(|item| !item.is_empty()).map(str::parse::<IpRange>).collect()
+        let items = text.split([',', ' ']).filter(|item| !item.is_empty());
+        items.map(|item| item.parse().map(IpRange::to_canonical)).collect()
     }
 }
 
@@ -206,6 +214,17 @@ mod tests {
         }
         for wrong in ["10.0.0.0/33", "10.0.0.2-10.0.0.1", "10.0.0.1-fd00::", "host", "10.0.0.0/", "-"] {
             wrong.parse::<AddressSet>().unwrap_err();
+        }
+    }
+
+    #[test]
+    fn only_a_range_of_mapped_addresses_means_ipv4() {
+        let set: AddressSet = "::ffff:10.0.0.0/104,::ffff:192.168.1.7".parse().unwrap();
+        assert_eq!(Ok(set), "10.0.0.0/8,192.168.1.7".parse());
+        for wider in ["::/0", "::/80", "::ffff:10.0.0.0-fd00::"] {
+            let set: AddressSet = wider.parse().unwrap();
+            assert_eq!(Vec::from_iter(set.ranges()), [wider.parse::<IpRange>().unwrap()]);
+            assert!(!set.contains("10.0.0.1".parse().unwrap()), "{wider}");
         }
     }
 
