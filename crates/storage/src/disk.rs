@@ -356,6 +356,14 @@ mod tests {
         RealDisk.sync_dir(Path::new("/proc/self")).unwrap();
     }
 
+    /// The crash tests use a simulated disk, so they would miss a real file that skips the system call.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn sync_of_a_real_file_reaches_the_kernel() {
+        let error = RealDisk.open(Path::new("/proc/self/status")).unwrap().sync_data().unwrap_err();
+        assert_eq!(Errno::from_io_error(&error), Some(Errno::INVAL));
+    }
+
     #[test]
     fn real_disk_supports_basic_file_operations() {
         let temp = tempfile::tempdir().unwrap();
