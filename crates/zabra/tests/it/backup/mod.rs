@@ -86,6 +86,8 @@ impl Rig {
 
     fn create(&self, path: &str, data: &str) {
         self.client.create(path, data).wait().unwrap();
+        // Two servers that write the same zxid in the same millisecond count as one history.
+        std::thread::sleep(Duration::from_millis(2));
     }
 
     fn get(&self, path: &str) -> String {
