@@ -150,7 +150,7 @@ fn check_tls_clients(port: u16) {
         let builder = builder(options).connect_within(Duration::from_secs(2));
         builder.connect_blocking(server).unwrap_err().to_string()
     };
-    for (options, server, expected) in [
+    let cases = [
         (
             TlsOptions { trust_store: store("certificates/other-ca.pem"), ..known.clone() },
             &server,
@@ -171,10 +171,16 @@ fn check_tls_clients(port: u16) {
             &server,
             "from a CA in its trust store",
         ),
-    ] {
-        let error = refused(options, server);
-        assert!(error.contains(expected), "{error}");
-    }
+    ];
+    // Each client retries until its timeout, so all of them wait at the same time.
+    std::thread::scope(|scope| {
+        for (options, server, expected) in cases {
+            scope.spawn(move || {
+                let error = refused(options, server);
+                assert!(error.contains(expected), "{error}");
+            });
+        }
+    });
 
     // The command-line tools, configured by JVM flags or by a properties file.
     let properties = [
