@@ -7,9 +7,9 @@ use std::net::Ipv4Addr;
 
 use corral_model::{
     AccountId, DesiredState, DiskId, Ending, Facts, GuestState, Host, HostId, HostPlan, HostReport,
-    Hypervisor, Job, JobId, Member, NetworkFacts, Notes, OfferingId, Placement, Pool, PoolId, PoolPlan,
-    PoolReport, Resource as _, Restore, Seed, Size, TemplateId, Transaction, Vm, VmCommand, VmId, World,
-    Zone, ZoneId, path,
+    Hypervisor, Job, JobId, JobOutcome, Member, NetworkFacts, Notes, OfferingId, Placement, Pool, PoolId,
+    PoolPlan, PoolReport, Resource as _, Restore, Seed, Size, TemplateId, Transaction, Vm, VmCommand, VmId,
+    World, Zone, ZoneId, path,
 };
 use corral_planner::{capacity, controller};
 
@@ -67,12 +67,12 @@ pub(crate) struct Cloud {
     pub(crate) issued: Issued,
     /// The cached cluster state of each of the two simulated controllers. One controller may have lost
     /// leadership without noticing.
-    views: [World; 2],
+    views: [Ensemble; 2],
     pub(crate) now_ms: i64,
     count: u64,
     /// The id of the latest session.
     session: i64,
-    answers: BTreeMap<JobId, Vec<u8>>,
+    answers: BTreeMap<JobId, JobOutcome>,
 }
 
 impl Cloud {
@@ -97,7 +97,7 @@ impl Cloud {
             rules,
             fences: Fences::ALL,
             issued: Issued::default(),
-            views: Default::default(),
+            views: [Ensemble::new(), Ensemble::new()],
             now_ms: 1_000_000_000_000,
             count: 0,
             session: 0,
@@ -412,7 +412,7 @@ impl Cloud {
 
     /// Brings the cached views of all controllers and agents up to date.
     pub(crate) fn refresh_all_views(&mut self) {
-        self.views.fill(self.ensemble.world().clone());
+        self.views.fill(self.ensemble.clone());
         self.hosts.values_mut().for_each(|host| host.view = self.ensemble.snapshot());
         self.pools.values_mut().for_each(|pool| pool.view = self.ensemble.snapshot());
     }
@@ -424,18 +424,14 @@ impl Cloud {
     /// Updates a random subset of the znodes in one controller's cache. The other znodes stay stale.
     pub(crate) fn refresh_view_partly(&mut self) {
         let (controller, share) = (self.rng.usize(0..2), self.rng.u8(1..=7));
-        for (path, node) in self.ensemble.nodes() {
-            if self.rng.u8(0..4) < share {
-                self.views[controller].apply_znode(path, node).expect("only records are written");
-            }
-        }
+        self.views[controller].catch_up_partly(&self.ensemble, || self.rng.u8(0..4) < share);
     }
 
     /// Lets a randomly chosen controller plan and commit changes from its possibly stale cache, as it would
     /// after a long pause.
     pub(crate) fn control_with_an_old_view(&mut self) {
         let controller = self.rng.usize(0..2);
-        self.control_from(&self.views[controller].clone());
+        self.control_from(&self.views[controller].snapshot());
         if self.rng.bool() {
             self.refresh_view_partly();
         }
@@ -548,7 +544,7 @@ impl Cloud {
         for host in self.hosts.values_mut() {
             (host.next_start_fails, host.tasks.is_paused) = (false, false);
         }
-        let mut last = String::new();
+        let mut last = (Vec::new(), false, false);
         for _ in 0..300 {
             let controller::Plan { transactions, wake_ms, .. } = controller::plan_without(
                 self.ensemble.world(),
@@ -569,8 +565,10 @@ impl Cloud {
                 let Some(wake_ms) = wake_ms else { return };
                 self.now_ms = wake_ms;
             }
-            last = format!("{transactions:?}, an agent acts: {acted}, a guest is stuck: {is_stuck}");
+            last = (transactions, acted, is_stuck);
         }
+        let (transactions, acted, is_stuck) = last;
+        let last = format!("{transactions:?}, an agent acts: {acted}, a guest is stuck: {is_stuck}");
         panic!("the cloud did not converge: {last}\n{}", self.describe_all());
     }
 
@@ -655,8 +653,8 @@ impl Cloud {
         );
         for (id, job) in &world.jobs {
             let Some(outcome) = &job.outcome else { continue };
-            let answer = serde_json::to_vec(outcome).unwrap();
-            assert_eq!(*self.answers.entry(*id).or_insert(answer.clone()), answer, "a job's outcome changed");
+            let first = self.answers.entry(*id).or_insert_with(|| outcome.clone());
+            assert_eq!(first, outcome, "a job's outcome changed");
         }
     }
 

@@ -3,13 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use corral_model::{Transaction, World, Write};
+use corral_model::{Transaction, World, Write, Znode};
 
-/// The ensemble's znodes and the cluster state decoded from them.
+/// The data and version of a znode, or `None` if it was deleted.
+type Node = Option<(Arc<[u8]>, i32)>;
+
+fn borrowed(node: &Node) -> Znode<'_> {
+    node.as_ref().map(|(data, version)| (&data[..], *version))
+}
+
+/// The ensemble's znodes and the cluster state decoded from them. A clone is cheap, and can serve as a controller's cache.
 #[derive(Clone)]
 pub(crate) struct Ensemble {
-    /// Every znode that ever existed, with its data and version unless it was deleted.
-    nodes: BTreeMap<String, Option<(Vec<u8>, i32)>>,
+    /// Every znode that ever existed.
+    nodes: Arc<BTreeMap<String, Node>>,
     world: Arc<World>,
     /// Whether transactions are refused on a version mismatch.
     pub(crate) checks_versions: bool,
@@ -17,7 +24,7 @@ pub(crate) struct Ensemble {
 
 impl Ensemble {
     pub(crate) fn new() -> Self {
-        Self { nodes: BTreeMap::new(), world: Arc::default(), checks_versions: true }
+        Self { nodes: Arc::default(), world: Arc::default(), checks_versions: true }
     }
 
     /// Returns the current cluster state.
@@ -35,10 +42,27 @@ impl Ensemble {
     }
 
     /// Iterates over all znodes that ever existed. Deleted ones have `None` as their content.
-    pub(crate) fn nodes(&self) -> impl Iterator<Item = (&String, Option<(&[u8], i32)>)> {
-        self.nodes
-            .iter()
-            .map(|(path, node)| (path, node.as_ref().map(|(data, version)| (&data[..], *version))))
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = (&String, Znode<'_>)> {
+        self.nodes.iter().map(|(path, node)| (path, borrowed(node)))
+    }
+
+    /// Copies some znodes from `source`, as a cache does that lags. Calls `is_copied` once for each znode.
+    pub(crate) fn catch_up_partly(&mut self, source: &Self, mut is_copied: impl FnMut() -> bool) {
+        // Both maps are ordered, so one pass finds the znodes that differ. Only those are decoded again.
+        let (mut own, mut changed) = (self.nodes.iter().peekable(), Vec::new());
+        for (path, node) in source.nodes.iter() {
+            while own.next_if(|(earlier, _)| *earlier < path).is_some() {}
+            let known = own.next_if(|(same, _)| *same == path).map(|(_, known)| known);
+            if is_copied() && known != Some(node) {
+                changed.push((path, node));
+            }
+        }
+        changed.into_iter().for_each(|(path, node)| self.store(path, node.clone()));
+    }
+
+    fn store(&mut self, path: &str, node: Node) {
+        Arc::make_mut(&mut self.world).apply_znode(path, borrowed(&node)).expect("only records are written");
+        Arc::make_mut(&mut self.nodes).insert(path.into(), node);
     }
 
     /// Restores a backup. The current ephemeral znodes are kept, and now belong to the new `session`.
@@ -48,21 +72,18 @@ impl Ensemble {
             .nodes
             .iter()
             .filter(|(path, _)| is_ephemeral(path))
-            .map(|(path, node)| (path.clone(), node.as_ref().map(|_| (session.to_string().into_bytes(), 0))))
+            .map(|(path, node)| {
+                (path.clone(), node.as_ref().map(|_| (session.to_string().as_bytes().into(), 0)))
+            })
             .collect();
         self.nodes.clone_from(&backup.nodes);
-        self.nodes.extend(held);
-        let mut world = World::default();
-        for (path, node) in &self.nodes {
-            let node = node.as_ref().map(|(data, version)| (&data[..], *version));
-            world.apply_znode(path, node).expect("only records are written");
-        }
-        self.world = Arc::new(world);
+        self.world = backup.snapshot();
+        held.into_iter().for_each(|(path, node)| self.store(&path, node));
     }
 
     /// Applies a transaction atomically. On failure, returns the write that was refused.
     pub(crate) fn commit(&mut self, transaction: &Transaction) -> Result<(), Write> {
-        let mut changed: BTreeMap<&str, Option<(Vec<u8>, i32)>> = BTreeMap::new();
+        let mut changed: BTreeMap<&str, Node> = BTreeMap::new();
         for write in &transaction.writes {
             let (Write::Create { path, .. }
             | Write::Set { path, .. }
@@ -77,30 +98,25 @@ impl Ensemble {
                 |path: &&str| ["/hosts/", "/nets/", "/public/"].iter().any(|it| path.contains(it));
             let exists = |path: &str| changed.get(path).or(self.nodes.get(path)).is_some_and(Option::is_some);
             let parent = path.rsplit_once('/').map(|(parent, _)| parent);
-            let is_orphan = parent.filter(is_parent).is_some_and(|parent| !exists(parent));
+            let is_orphan = || parent.filter(is_parent).is_some_and(|parent| !exists(parent));
             let has_children = || {
                 let children = self.nodes.range(format!("{path}/")..format!("{path}0"));
                 is_parent(&path.as_str()) && children.into_iter().any(|(child, _)| exists(child))
             };
             let after = match write {
-                Write::Create { .. } if is_orphan => return Err(write.clone()),
+                Write::Create { .. } if is_orphan() => return Err(write.clone()),
                 Write::Delete { .. } if has_children() => return Err(write.clone()),
                 Write::Create { data, .. } if is.is_none() || !self.checks_versions => {
-                    Some((data.clone(), 0))
+                    Some((data[..].into(), 0))
                 }
-                Write::Set { data, version, .. } if has(*version) => Some((data.clone(), version + 1)),
+                Write::Set { data, version, .. } if has(*version) => Some((data[..].into(), version + 1)),
                 Write::Delete { version, .. } if has(*version) => None,
-                Write::Check { version, .. } if has(*version) => node,
+                Write::Check { version, .. } if has(*version) => continue,
                 refused => return Err(refused.clone()),
             };
             changed.insert(path, after);
         }
-        let world = Arc::make_mut(&mut self.world);
-        for (path, node) in changed {
-            let known = node.as_ref().map(|(data, version)| (data.as_slice(), *version));
-            world.apply_znode(path, known).expect("only records are written");
-            self.nodes.insert(path.into(), node);
-        }
+        changed.into_iter().for_each(|(path, node)| self.store(path, node));
         Ok(())
     }
 }

@@ -41,7 +41,7 @@ pub(super) struct Cloud {
     /// Selects the tasks that fail without an effect.
     pub(super) fails: fn(HostId, &RepositoryTask) -> bool,
     outcomes: BTreeMap<TaskId, TaskReport>,
-    stale: World,
+    stale: Ensemble,
 }
 
 impl Cloud {
@@ -90,7 +90,7 @@ impl Cloud {
             withholds: |_| false,
             fails: |_, _| false,
             outcomes: BTreeMap::new(),
-            stale: World::default(),
+            stale: Ensemble::new(),
         };
         cloud.commit(&all);
         cloud.settle();
@@ -230,7 +230,7 @@ impl Cloud {
     /// Replaces the cluster state with a saved one, as `zabra restore` and a restart of all hosts do.
     pub(super) fn restore_state(&mut self, saved: &Ensemble) {
         self.ensemble.restore(saved, 0);
-        self.stale = self.world().clone();
+        self.stale = self.ensemble.clone();
     }
 
     fn exclusions(&self) -> Exclusions {
@@ -259,10 +259,8 @@ impl Cloud {
     /// Lets a controller plan from a cache in which a random part of the records is outdated.
     pub(super) fn control_with_stale_cache(&mut self) {
         let share = self.rng.u8(1..=4);
-        for (path, node) in self.ensemble.nodes().filter(|_| self.rng.u8(0..5) < share) {
-            self.stale.apply_znode(path, node).unwrap();
-        }
-        for transaction in controller::plan(&self.stale, self.now_ms) {
+        self.stale.catch_up_partly(&self.ensemble, || self.rng.u8(0..5) < share);
+        for transaction in controller::plan(self.stale.world(), self.now_ms) {
             if self.ensemble.commit(&transaction).is_err() {
                 break;
             }
@@ -271,7 +269,7 @@ impl Cloud {
 
     fn assert_exclusive_tasks_run_alone(&mut self) {
         // A stale cache may break the order, which costs only a retry.
-        if self.stale.cloud.is_some() {
+        if self.stale.world().cloud.is_some() {
             return;
         }
         let tasks =

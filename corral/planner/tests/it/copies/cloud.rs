@@ -35,7 +35,7 @@ pub(super) struct Cloud {
     pub(super) agents: BTreeMap<Agent, ModelAgent>,
     pub(super) now_ms: i64,
     /// The cache of a controller that has been replaced, or that is still catching up.
-    stale: World,
+    stale: Ensemble,
     /// A counter for sessions, names and contents.
     serial: u64,
     /// Everything that each volume has contained, in order.
@@ -97,7 +97,7 @@ impl Cloud {
             storage: Storage::default(),
             agents: agents.map(|agent| (agent, ModelAgent::default())).collect(),
             now_ms: 1_000_000_000_000,
-            stale: World::default(),
+            stale: Ensemble::new(),
             serial: 100,
             history: BTreeMap::new(),
             pending: BTreeMap::new(),
@@ -341,10 +341,8 @@ impl Cloud {
     /// Lets a controller plan from a cache in which a random part of the records is outdated.
     pub(super) fn control_with_stale_cache(&mut self) {
         let share = self.rng.u8(0..=4);
-        for (path, node) in self.ensemble.nodes().filter(|_| self.rng.u8(0..5) < share) {
-            self.stale.apply_znode(path, node).unwrap();
-        }
-        for transaction in controller::plan(&self.stale, self.now_ms) {
+        self.stale.catch_up_partly(&self.ensemble, || self.rng.u8(0..5) < share);
+        for transaction in controller::plan(self.stale.world(), self.now_ms) {
             if self.ensemble.commit(&transaction).is_err() {
                 break;
             }
@@ -492,7 +490,7 @@ impl Cloud {
                 controller::plan_without(self.world(), self.now_ms, &controller::Exclusions::default());
             match plan.wake_ms.filter(|wake_ms| wake_ms - self.now_ms < 600_000 || self.has_garbage()) {
                 Some(wake_ms) => self.now_ms = wake_ms,
-                None => return self.stale = self.world().clone(),
+                None => return self.stale = self.ensemble.clone(),
             }
         }
         panic!("the cloud did not converge: {:?}", controller::plan(self.world(), self.now_ms));

@@ -35,7 +35,7 @@ pub(super) struct Cloud {
     pool_tasks: BTreeMap<PoolId, TaskReports>,
     acknowledged: BTreeMap<VolumeId, Writes>,
     /// The cache of a controller that has been replaced, or that is still catching up.
-    stale: World,
+    stale: Ensemble,
     /// The time, which also numbers the writes and sessions.
     pub(super) now_ms: i64,
     pub(super) exclusions: controller::Exclusions,
@@ -83,7 +83,7 @@ impl Cloud {
             cut: BTreeSet::new(),
             pool_tasks: BTreeMap::new(),
             acknowledged: BTreeMap::new(),
-            stale: World::default(),
+            stale: Ensemble::new(),
             now_ms: 1_000_000_000_000,
             exclusions: controller::Exclusions { ensemble_epoch: Some(1), ..Default::default() },
         };
@@ -194,10 +194,10 @@ impl Cloud {
 
     /// Runs a controller whose cache has only some of the latest changes.
     pub(super) fn control_with_an_old_view(&mut self) {
-        for (path, node) in self.ensemble.nodes().filter(|_| self.rng.u8(0..5) > 0) {
-            self.stale.apply_znode(path, node).unwrap();
-        }
-        let _ = controller::plan(&self.stale, self.now_ms).iter().try_for_each(|it| self.ensemble.commit(it));
+        self.stale.catch_up_partly(&self.ensemble, || self.rng.u8(0..5) > 0);
+        let _ = controller::plan(self.stale.world(), self.now_ms)
+            .iter()
+            .try_for_each(|it| self.ensemble.commit(it));
     }
 
     /// Runs one step of a host's agent. Unless `is_current`, its cache lacks the latest changes.
