@@ -198,7 +198,12 @@ impl FileScan {
             // A corrupt length must not cause an allocation larger than the file.
             let left = usize::try_from(self.file.size()?.saturating_sub(end)).unwrap_or(usize::MAX);
             let more = left.min(BUFFER_LEN.max(needed - have));
-            self.buf.resize(have + more, 0);
+            if self.buf.capacity() == 0 {
+                // Most logs need only one read, and a zeroed allocation is cheaper than filling the buffer.
+                self.buf = vec![0; more];
+            } else {
+                self.buf.resize(have + more, 0);
+            }
             let read = read_full(&*self.file, &mut self.buf[have..], end)?;
             self.buf.truncate(have + read);
         }

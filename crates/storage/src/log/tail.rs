@@ -90,12 +90,15 @@ pub(crate) fn classify_tail(
 
 /// Returns the offset after the file's last non-zero byte, or `from` if that is greater.
 pub(super) fn written_end(file: &dyn DiskFile, from: u64) -> io::Result<u64> {
+    const ZEROS: [u8; 1024] = [0; 1024];
     let mut end = file.size()?;
     let mut chunk = vec![0; end.saturating_sub(from).min(1 << 20) as usize];
     while end > from {
         let start = from.max(end.saturating_sub(chunk.len() as u64));
         let read = read_full(file, &mut chunk[..(end - start) as usize], start)?;
-        if let Some(last) = chunk[..read].iter().rposition(|&byte| byte != 0) {
+        // Comparing whole blocks skips the preallocated zeros much faster than testing each byte.
+        let zeros = chunk[..read].rchunks_exact(ZEROS.len()).take_while(|block| **block == ZEROS).count();
+        if let Some(last) = chunk[..read - zeros * ZEROS.len()].iter().rposition(|&byte| byte != 0) {
             return Ok(start + last as u64 + 1);
         }
         end = start;
@@ -218,5 +221,23 @@ impl TailBytes<'_> {
         let plausible = zxid > last && zxid.raw().wrapping_sub(last.raw()) < 1 << 48;
         (end == ENTRY_END && plausible && checksum(payload) == head.checksum)
             .then_some((zxid, ENTRY_HEAD_LEN + len + 1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn written_end_finds_the_last_byte_on_both_sides_of_a_block_boundary() {
+        for len in [4096, 5000, (1 << 20) + 3000] {
+            let mut file = tempfile::tempfile().unwrap();
+            DiskFile::set_len(&mut file, len).unwrap();
+            assert_eq!(written_end(&file, 16).unwrap(), 16);
+            for end in [17, len - 2048, len - 1025, len - 1024, len - 1023, len] {
+                DiskFile::write_all_at(&mut file, &[1], end - 1).unwrap();
+                assert_eq!(written_end(&file, 16).unwrap(), end, "length {len}");
+            }
+        }
     }
 }
