@@ -18,6 +18,9 @@ use crate::statistics::ControllerStatistics;
 /// The maximum number of transactions that [`Store::commit_in_order`] has in flight.
 const COMMITS_MAX: usize = 16;
 
+/// The number of empty znodes that [`Store::create_missing_znodes`] creates in one transaction.
+const CREATE_BATCH: usize = 128;
+
 /// An error from reading or writing the cluster state.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -298,11 +301,17 @@ impl Store {
             RetryPolicy::exponential(Duration::from_millis(50), Duration::from_secs(1))
                 .within(Duration::from_secs(30)),
         );
-        let pending: Vec<_> = paths.map(|path| client.create(path, []).send()).collect();
-        for made in pending {
-            match made.await {
-                Err(error) if !error.is_node_exists() => return Err(error.into()),
-                _ => {}
+        for batch in paths.collect::<Vec<_>>().chunks(CREATE_BATCH) {
+            // A full batch comes from new directories, so probably none of its znodes exists.
+            if batch.len() == CREATE_BATCH {
+                let all = batch.iter().fold(self.client.transaction(), |all, path| all.create(path, []));
+                if all.commit().await.is_ok() {
+                    continue;
+                }
+            }
+            let pending: Vec<_> = batch.iter().map(|path| client.create(path, []).send()).collect();
+            for made in pending {
+                ignore_node_exists(made.await)?;
             }
         }
         Ok(())
@@ -481,6 +490,21 @@ mod tests {
         let reply =
             zabra_client::Error::Keeper { error: KeeperError::SessionExpired, op: "get", path: "/".into() };
         assert!(Error::from(reply).is_interruption());
+    }
+
+    #[tokio::test]
+    async fn missing_znodes_are_created_although_one_of_their_batch_exists() {
+        let server = zabra_embedded::Server::start().await.unwrap();
+        let store = Store::connect(&server.connect_string(), "/corral", "key", Duration::from_secs(10))
+            .await
+            .unwrap();
+        store.client().create("/7", "kept").await.unwrap();
+        let count = 2 * CREATE_BATCH + 1;
+        store.create_missing_znodes((0..count).map(|number| format!("/{number}"))).await.unwrap();
+        assert_eq!(store.client().children("/").await.unwrap().len(), count);
+        assert_eq!(store.client().get("/7").await.unwrap().0, "kept");
+        let batched = store.client().acl(format!("/{CREATE_BATCH}")).await.unwrap().0;
+        assert_eq!(batched, [store.own_acl().clone()]);
     }
 
     #[tokio::test]

@@ -30,10 +30,7 @@ const OFFERINGS: [(&str, u32, u32); 4] =
 
 /// Chooses the network settings of a new cloud. Enables every feature that the first host, at `address`,
 /// supports.
-pub(crate) async fn first_networking(
-    options: &Up,
-    address: Option<SocketAddr>,
-) -> Result<ZoneNetworking, Failure> {
+async fn first_networking(options: &Up, address: Option<SocketAddr>) -> Result<ZoneNetworking, Failure> {
     let mut networking = ZoneNetworking {
         overlay: true,
         encrypted: !options.hosts.no_encryption,
@@ -70,43 +67,42 @@ pub(crate) async fn first_networking(
     Ok(networking)
 }
 
-/// Creates the initial cluster state, unless it already exists. `networking` is awaited only for a new cloud.
-pub(crate) async fn bootstrap(
-    store: &Store,
-    cache: &StateCache,
-    options: &Up,
-    networking: impl Future<Output = Result<ZoneNetworking, Failure>>,
-) -> Result<(), Failure> {
-    let network = options.network;
+/// Checks the cloud against the options and this release, and adds what an earlier release has not stored.
+pub(crate) async fn open(store: &Store, cache: &StateCache, options: &Up) -> Result<(), Failure> {
+    cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?;
     if let Some((_, zone)) = cache.world().zone()
-        && network.is_some_and(|asked| asked != Network { first: zone.network, prefix: zone.prefix })
+        && options.network.is_some_and(|asked| asked != Network { first: zone.network, prefix: zone.prefix })
     {
         let (first, prefix) = (zone.network, zone.prefix);
         return Err(Failure::Local(format!(
             "this cloud already uses the network {first}/{prefix}, which cannot be changed. Omit --network"
         )));
     }
-    let existing = cache.world().cloud.clone();
-    if let Some(cloud) = existing {
-        return if cloud.is_supported() {
-            upgrade::keep_earlier_behaviour(store, cloud.zone).await?;
-            Ok(store.ensure_directories(cloud.zone).await?)
-        } else {
-            Err(Failure::Local(format!(
-                "another version of Corral created or upgraded this cloud: its cluster state has layout version {}, but this Corral reads only \
-                 versions {} to {}. Install that version of Corral, or start another cloud with --data DIR",
-                cloud.layout,
-                Cloud::OLDEST_LAYOUT,
-                Cloud::LAYOUT
-            )))
-        };
+    let Some(cloud) = cache.world().cloud.clone() else {
+        return Err(Failure::Interrupted("the cluster state is being loaded again".into()));
+    };
+    if !cloud.is_supported() {
+        return Err(Failure::Local(format!(
+            "another version of Corral created or upgraded this cloud: its cluster state has layout version {}, but this Corral reads only \
+             versions {} to {}. Install that version of Corral, or start another cloud with --data DIR",
+            cloud.layout,
+            Cloud::OLDEST_LAYOUT,
+            Cloud::LAYOUT
+        )));
     }
-    let networking = networking.await?;
+    upgrade::keep_earlier_behaviour(store, cloud.zone).await?;
+    Ok(store.ensure_directories(cloud.zone).await?)
+}
+
+/// Creates the initial cluster state. `address` is that of the first host.
+pub(crate) async fn found(store: &Store, options: &Up, address: Option<SocketAddr>) -> Result<(), Failure> {
+    let networking = first_networking(options, address).await?;
     let (zone, account): (ZoneId, AccountId) = (Uuid::new_v4().into(), Uuid::new_v4().into());
     let created_ms = corral_store::now_ms();
     store.create_missing_znodes(path::parents(zone)).await?;
     store.create_missing_znodes(std::iter::once(path::names(zone, account))).await?;
-    let Network { first, prefix } = network.unwrap_or(Network { first: [10, 77, 0, 0].into(), prefix: 24 });
+    let Network { first, prefix } =
+        options.network.unwrap_or(Network { first: [10, 77, 0, 0].into(), prefix: 24 });
     let here = Zone {
         name: "here".into(),
         network: first,
@@ -139,8 +135,7 @@ pub(crate) async fn bootstrap(
     let records = corral_api::with_default_disk_offerings(records, zone, created_ms);
     let records = if choose_first(options)?.is_real() { with_memory_reserve(records, zone) } else { records };
     // Create the cloud record last, so that a cloud is visible only once it is complete.
-    store.commit(&records.create(path::CLOUD.into(), &Cloud { layout: Cloud::LAYOUT, zone })).await?;
-    Ok(cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?)
+    Ok(store.commit(&records.create(path::CLOUD.into(), &Cloud { layout: Cloud::LAYOUT, zone })).await?)
 }
 
 /// Stores the recommended reserve. It is not the default, because that would take capacity from an upgraded cloud.

@@ -8,7 +8,7 @@ use corral_model::{EncryptionStage, path};
 use corral_store::{StateCache, Store};
 use tokio::time::sleep;
 
-use crate::bootstrap::{bootstrap, first_networking};
+use crate::bootstrap;
 use crate::data_dir::{is_member, load_or_create_key, state_is_missing};
 use crate::ensemble::{ClusterOptions, Ensemble, HostRole};
 use crate::failure::Failure;
@@ -70,36 +70,33 @@ pub(super) async fn open_ensemble(
     Ok(ensemble)
 }
 
-/// Opens a session, and loads the part of the cluster state that this host's roles need.
+/// Opens a session with the ensemble.
 pub(super) async fn connect(
     ensemble: &Ensemble,
     hosts: &ClusterOptions,
     key: &CloudKey,
-) -> Result<(Store, StateCache), Failure> {
+) -> Result<Store, Failure> {
     let session_timeout = Duration::from_secs(hosts.session_timeout);
-    let store = persist(async || ensemble.connect(key, session_timeout).await).await?;
-    // Agents watch only the state that concerns them. Otherwise each of a thousand hosts would read every
-    // change.
-    let cache = if hosts.sees_cloud() {
-        StateCache::start(&store).await?
-    } else {
-        StateCache::of_catalog(&store).await?
-    };
-    Ok((store, cache))
+    persist(async || ensemble.connect(key, session_timeout).await).await
 }
 
 /// Founds the cloud if it does not exist yet. A lock keeps several hosts from doing so at once.
 pub(super) async fn ensure_cloud(
     data: &Path,
     store: &Store,
-    cache: &StateCache,
     options: &Up,
     address: Option<SocketAddr>,
 ) -> Result<(), Failure> {
     persist(async || {
-        let founding = bootstrap_once(store, cache, options, address);
+        let founding = async {
+            if store.exists(path::CLOUD).await? {
+                Ok(())
+            } else {
+                bootstrap::found(store, options, address).await
+            }
+        };
         if store.exists(path::CLOUD).await? {
-            founding.await
+            Ok(())
         } else if is_member(data) {
             Err(state_is_missing("the ensemble"))
         } else {
@@ -109,17 +106,18 @@ pub(super) async fn ensure_cloud(
     .await
 }
 
-/// Creates the initial cluster state, unless another host has done so, and checks the cloud against `--strict`.
-async fn bootstrap_once(
-    store: &Store,
-    cache: &StateCache,
-    options: &Up,
-    address: Option<SocketAddr>,
-) -> Result<(), Failure> {
-    if store.exists(path::CLOUD).await? {
-        cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?;
-    }
-    bootstrap(store, cache, options, first_networking(options, address)).await?;
+/// Loads the part of the cluster state that this host's roles need, and checks it against the options.
+///
+/// Call it after [`ensure_cloud`]. A cache that watches the founding reads each of thousands of new znodes separately.
+pub(super) async fn load_cloud(store: &Store, options: &Up) -> Result<StateCache, Failure> {
+    // Agents watch only the state that concerns them. Otherwise each of a thousand hosts would read every
+    // change.
+    let cache = if options.hosts.sees_cloud() {
+        StateCache::start(store).await?
+    } else {
+        StateCache::of_catalog(store).await?
+    };
+    persist(async || bootstrap::open(store, &cache, options).await).await?;
     // Switching here would skip the checks of the other hosts, and the preview.
     if options.strict && !cache.world().is_strict() {
         return Err(Failure::Local(
@@ -128,7 +126,7 @@ async fn bootstrap_once(
                 .into(),
         ));
     }
-    Ok(())
+    Ok(cache)
 }
 
 /// Checks the cloud's encryption stage against `--require-encryption`, and saves the stage in the data directory.

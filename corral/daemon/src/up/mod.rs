@@ -73,9 +73,10 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
     let listening =
         Listening::prepare(&options.listen, bound, (own.map(|own| own.ip()), host_name), data, key)?;
     let serve_cloud = async {
-        let (store, cache) = join::connect(&ensemble, hosts, key).await?;
+        let store = join::connect(&ensemble, hosts, key).await?;
         Keyring::of(data).finish(key)?;
-        join::ensure_cloud(data, &store, &cache, options, own).await?;
+        join::ensure_cloud(data, &store, options, own).await?;
+        let cache = join::load_cloud(&store, options).await?;
         let zone = cache.world().zone().map(|(id, _)| id);
         zone.map_or(Ok(()), |zone| data_dir::remember_zone(data, zone, hosts.ensemble.is_some()))?;
         // Save this before the host's id. A data directory with only an id is taken for that of an earlier release.
