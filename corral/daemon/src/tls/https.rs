@@ -68,6 +68,8 @@ pub fn agent(url: &str, trust: &Trust) -> Result<ureq::Agent, Failure> {
 /// Like [`agent`], with another resolver of names.
 pub(crate) fn agent_with(url: &str, trust: &Trust, resolver: impl Resolver) -> Result<ureq::Agent, Failure> {
     let config = ureq::Agent::config_builder().http_status_as_error(false);
+    // Each request allocates and zeroes both buffers, which have 128 KiB by default.
+    let config = config.input_buffer_size(64 << 10).output_buffer_size(16 << 10);
     if !url.to_ascii_lowercase().starts_with("https:") {
         return Ok(ureq::Agent::with_parts(config.build(), DefaultConnector::default(), resolver));
     }
