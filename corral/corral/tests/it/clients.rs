@@ -43,7 +43,8 @@ fn python_cs_client_completes_vm_lifecycle() {
     let image = data.path().join("image");
     fs::write(&image, "anything").unwrap();
     let life = root().join("corral/testing/cs/life.py");
-    let said = run_client(Command::new(python).arg(life).arg(image), &Cloud::start(data.path()));
+    let said =
+        run_client(Command::new(python).arg(life).arg(image), &Cloud::start_with_slow_tasks(data.path()));
     assert!(said.contains("passed"), "{said}");
 }
 
@@ -53,7 +54,7 @@ fn libcloud_client_completes_vm_lifecycle() {
     let python = installed("python");
     let data = tempfile::tempdir().unwrap();
     let life = root().join("corral/testing/libcloud/life.py");
-    let said = run_client(Command::new(python).arg(life), &Cloud::start(data.path()));
+    let said = run_client(Command::new(python).arg(life), &Cloud::start_with_slow_tasks(data.path()));
     assert!(said.contains("passed"), "{said}");
 }
 
@@ -61,7 +62,7 @@ fn libcloud_client_completes_vm_lifecycle() {
 #[ignore = "needs CloudStack's clients"]
 fn ansible_playbook_creates_and_removes_vms_idempotently() {
     let data = tempfile::tempdir().unwrap();
-    let cloud = Cloud::start(data.path());
+    let cloud = Cloud::start_with_slow_tasks(data.path());
     for (wanted, changes) in
         [("wanted=present", "changed=6 "), ("wanted=present", "changed=0 "), ("wanted=absent", "changed=6 ")]
     {

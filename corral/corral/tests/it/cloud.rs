@@ -7,6 +7,9 @@ use std::process::{Child, Command, Output, Stdio};
 
 use serde_json::Value;
 
+/// Makes simulated storage tasks end at once. Without it, each simulated copy takes 1.5 seconds.
+const INSTANT_TASKS: &str = "CORRAL_TEST_INSTANT_TASKS";
+
 /// Returns a command for the binary under test, without the `CLOUDSTACK_*` variables of the test's
 /// environment.
 pub(crate) fn corral(data: &Path) -> Command {
@@ -18,7 +21,7 @@ fn command(binary: &str, data: &Path) -> Command {
     for name in ["ENDPOINT", "KEY", "SECRET"] {
         corral.env_remove(format!("CLOUDSTACK_{name}"));
     }
-    corral.env("CORRAL_DATA", data).env("NO_PROXY", "127.0.0.1");
+    corral.env("CORRAL_DATA", data).env("NO_PROXY", "127.0.0.1").env(INSTANT_TASKS, "1");
     corral
 }
 
@@ -42,6 +45,11 @@ impl Cloud {
     /// Starts a cloud with simulated VMs.
     pub(crate) fn start(data: &Path) -> Self {
         Self::start_with(data, |up| up.arg("--pretend"))
+    }
+
+    /// Like [`start`](Self::start), for a test or a client that must see storage tasks in progress.
+    pub(crate) fn start_with_slow_tasks(data: &Path) -> Self {
+        Self::start_with(data, |up| up.arg("--pretend").env_remove(INSTANT_TASKS))
     }
 
     /// Starts a cloud on a free port and waits until it is ready. `change` can add arguments or environment

@@ -549,7 +549,6 @@ fn simulated_vm_migrates_with_local_disks_and_its_volumes_move_while_it_runs() {
 
 /// Follows the steps in `docs/corral/storage.md#retire-a-storage-host`, in a cloud that has no other pool.
 #[test]
-#[ignore = "takes over 10 s, because each simulated copy takes 1.5 s"]
 fn storage_host_is_retired_without_losing_a_snapshot_or_an_image() {
     let hosts = JoinedCloud::new();
     let (cloud, storage) = (hosts.start("records", "agent,api,controller"), hosts.start("st", "storage"));

@@ -10,7 +10,7 @@ use crate::cloud::Cloud;
 pub(crate) fn assert_passes(script: &str) {
     let data = tempfile::tempdir().unwrap();
     let mut python = Command::new(installed("python"));
-    let output = run_client(python.arg(root().join(script)), &Cloud::start(data.path()));
+    let output = run_client(python.arg(root().join(script)), &Cloud::start_with_slow_tasks(data.path()));
     assert!(output.ends_with("passed\n"), "{output}");
 }
 
@@ -30,7 +30,7 @@ fn libcloud_manages_load_balancers_and_rules() {
 #[ignore = "needs CloudStack's clients"]
 fn running_the_ansible_network_playbook_a_second_time_changes_nothing() {
     let data = tempfile::tempdir().unwrap();
-    let cloud = Cloud::start(data.path());
+    let cloud = Cloud::start_with_slow_tasks(data.path());
     cloud.api(&["updateConfiguration", "name=network.uplink", "value=eth1"]);
     for (wanted, changes) in [("present", 16), ("present", 0), ("absent", 13)] {
         let output = play(&cloud, data.path(), "networks.yml", &format!("wanted={wanted}"));

@@ -22,7 +22,7 @@ fn libcloud_manages_volumes_and_snapshots() {
 #[ignore = "needs CloudStack's clients"]
 fn running_the_ansible_storage_playbook_a_second_time_changes_nothing() {
     let data = tempfile::tempdir().unwrap();
-    let cloud = Cloud::start(data.path());
+    let cloud = Cloud::start_with_slow_tasks(data.path());
     for (wanted, changes) in [("present", 7), ("present", 0), ("changed", 5), ("absent", 6)] {
         let output = play(&cloud, data.path(), "storage.yml", &format!("wanted={wanted}"));
         assert!(

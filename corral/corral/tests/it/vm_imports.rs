@@ -109,7 +109,7 @@ fn failed_import_leaves_nothing_behind() {
 #[test]
 fn interrupted_import_leaves_nothing_behind() {
     let (data, files) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let cloud = Cloud::start(data.path());
+    let cloud = Cloud::start_with_slow_tasks(data.path());
     let ova = write_ova(&files.path().join("shop.ova"), "");
     let import = corral(data.path())
         .args(["import", &ova])

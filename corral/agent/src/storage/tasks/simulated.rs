@@ -3,10 +3,8 @@
 
 use std::io::ErrorKind;
 use std::path::Path;
-use std::time::Duration;
 
 use corral_model::{DiskSource, Original, SharedExport, Task, TaskResult, Upload};
-use tokio::time::sleep;
 
 use super::claims::{original, target};
 use crate::error::Error;
@@ -17,15 +15,10 @@ use crate::storage::images::import::Import;
 use crate::storage::work::context::TaskContext;
 use crate::storage::work::files::{existing, find, remove};
 use crate::storage::work::qemu_img::MIB;
+use crate::storage::work::simulation::{COPY_STEPS, pass_time};
 
 /// The address of a simulated export. The export's name is the size of its data in MiB.
 const ADDRESS: &str = "simulated";
-
-/// The duration of one step of a simulated task.
-const STEP: Duration = Duration::from_millis(100);
-
-/// The number of steps of a simulated copy, which is enough for one progress report.
-const COPY_STEPS: u64 = 15;
 
 /// The size in MiB of every simulated upload.
 const UPLOAD_MIB: u64 = 1024;
@@ -45,11 +38,7 @@ pub(super) struct Simulation<'a> {
 impl Simulation<'_> {
     pub(super) async fn run(&self, task: &Task) -> Result<TaskResult, Error> {
         let TaskContext { disks, progress, .. } = self.context;
-        let steps = if is_copy(task) { COPY_STEPS } else { 1 };
-        for step in 0..steps {
-            progress.set(step, steps);
-            sleep(STEP).await;
-        }
+        pass_time(if is_copy(task) { COPY_STEPS } else { 1 }, progress).await;
         let source_mib = original(task).map_or(Ok(0), |original| self.size_mib(original))?;
         let is_here = target(task).is_some_and(|disk| disk.location == self.context.location);
         let store = |file: &Path, size_mib: u64| {

@@ -5,3 +5,4 @@ pub(super) mod files;
 pub(super) mod partial;
 pub(super) mod progress;
 pub(super) mod qemu_img;
+pub(super) mod simulation;

@@ -26,16 +26,13 @@ use crate::storage::work::files::existing;
 use crate::storage::work::partial::Partial;
 use crate::storage::work::progress::Progress;
 use crate::storage::work::qemu_img::{Input, MIB, incomplete_copy};
+use crate::storage::work::simulation::{COPY_STEPS, pass_time};
 
 /// How often the progress of the daemon's jobs is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The number of bytes that one byte of a qcow2 file's tables describes, rounded down.
 const BYTES_PER_TABLE_BYTE: u64 = 4096;
-
-/// The duration of one step of a simulated copy, and the number of steps of a full one.
-const SIMULATED_STEP: Duration = Duration::from_millis(100);
-const SIMULATED_STEPS: u64 = 15;
 
 /// The software that cuts some disks in one operation.
 #[derive(Debug)]
@@ -237,11 +234,7 @@ impl Source {
             }
             Self::Simulated => {
                 let is_increment = parts.iter().all(|part| part.since.is_some());
-                let steps = if is_increment { SIMULATED_STEPS / 5 } else { SIMULATED_STEPS };
-                for step in 0..steps {
-                    progress.set(step, steps);
-                    sleep(SIMULATED_STEP).await;
-                }
+                pass_time(if is_increment { COPY_STEPS / 5 } else { COPY_STEPS }, progress).await;
                 Ok(())
             }
         }
