@@ -132,6 +132,8 @@ stop() {
   # A tenth of a second each; who starts it again needs its ports.
   for ((tries = 0; tries < 100; tries++)); do
     kill -0 "$pid" 2>/dev/null || break
+    # A zombie without other threads has closed its ports. In a container, it may never be reaped.
+    [[ "$(cat "/proc/$pid/status" 2>/dev/null)" == *State:?Z*Threads:?1[!0-9]* ]] && break
     sleep 0.1
   done
   echo "STOPPED"
