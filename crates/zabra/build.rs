@@ -1,4 +1,4 @@
-//! Sets `VERSION_WITH_COMMIT` for `--version` of both programs.
+//! Sets `VERSION_WITH_COMMIT` for `--version` of both programs, and makes their debug builds start faster.
 //!
 //! Naming the commit recompiles the program's own crate after each commit. Debug builds therefore omit it, and so do
 //! builds with `ZABRA_OMIT_COMMIT` in their environment.
@@ -12,6 +12,13 @@ fn main() {
     let version = env::var("CARGO_PKG_VERSION").unwrap_or_default();
     let commit = commit().map(|commit| format!(" ({commit})")).unwrap_or_default();
     println!("cargo::rustc-env=VERSION_WITH_COMMIT={version}{commit}");
+    // A position-independent debug build applies up to half a million relocations at each start, and the tests start
+    // thousands of processes. Release builds stay position-independent, which ASLR needs.
+    let is = |name: &str, value: &str| env::var(name).is_ok_and(|it| it == value);
+    let is_static = env::var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|it| it.contains("crt-static"));
+    if is("PROFILE", "debug") && is("TARGET", "x86_64-unknown-linux-gnu") && !is_static {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
 }
 
 fn commit() -> Option<String> {
