@@ -12,6 +12,8 @@ mod launch;
 mod load;
 #[path = "../../crates/system/src/process.rs"]
 mod process;
+#[path = "../../crates/system/src/process_table.rs"]
+mod process_table;
 #[path = "../../crates/system/src/processes.rs"]
 mod processes;
 #[path = "../../crates/tools/src/ensemble/join/routes.rs"]
@@ -74,6 +76,7 @@ fn tables(text: &str) {
     process::usage_of(text, 0.0);
     process::kilobytes(text, "VmRSS:");
     launch::owner(text, "Uid:");
+    process_table::parse_stat(text);
     assert!(environment::name_in(text, 1000).is_none_or(|name| !name.contains([':', '\n'])));
     assert!(processes::listening_sockets(text, 2181).is_empty() || text.contains(":0885"));
 

@@ -11,7 +11,7 @@ use crate::workspace::Workspace;
 /// The programs that the tests may use: the Rust and C toolchains, plus those tools from Debian's essential
 /// packages that are called by the tests or by the scripts in `bin/`.
 const PROGRAMS: &str = "cargo rustc rustdoc cc as ld ar objcopy sh bash env base64 basename cat chmod cp cut date dirname false \
-    find grep head id ln ls mkdir mktemp mv nohup od readlink realpath rm script sed sleep sort stat tail timeout touch \
+    find grep head id ln ls mkdir mktemp mv nohup od readlink realpath rm script sed setsid sleep sort stat tail timeout touch \
     tr true uname wc";
 
 /// Returns a copy of `workspace` whose commands find only nextest and the programs in `PROGRAMS`, and no ZooKeeper.

@@ -16,15 +16,22 @@ pub fn memory_limit() -> Option<u64> {
 
 /// Like [`memory_limit`], for the process whose `/proc/PID/cgroup` has the text `groups`.
 pub fn memory_limit_of(groups: &str) -> Option<u64> {
-    lowest_limit(|path| {
-        if path == Path::new("/proc/self/cgroup") { Some(groups.to_owned()) } else { read_text(path) }
-    })
+    lowest_limit(|path| read_with(groups, path))
 }
 
 /// Returns how many more bytes this process can use before its cgroup or a parent reaches a limit, if there is one.
 /// Other processes in those groups count, but the page cache does not, because the kernel reclaims it.
 pub fn memory_available() -> Option<u64> {
     least_available(read_text)
+}
+
+/// Like [`memory_available`], for the process whose `/proc/PID/cgroup` has the text `groups`.
+pub fn memory_available_of(groups: &str) -> Option<u64> {
+    least_available(|path| read_with(groups, path))
+}
+
+fn read_with(groups: &str, path: &Path) -> Option<String> {
+    if path == Path::new("/proc/self/cgroup") { Some(groups.to_owned()) } else { read_text(path) }
 }
 
 fn read_text(path: &Path) -> Option<String> {

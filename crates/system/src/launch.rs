@@ -17,7 +17,7 @@ pub struct Launch {
     pub words: Vec<OsString>,
     /// The environment that the process started with.
     pub environment: BTreeMap<String, OsString>,
-    /// The current working directory.
+    /// The current working directory, with the links through which a shell has entered it.
     pub directory: PathBuf,
     /// The real user id, or the effective one if root has started the process.
     pub uid: u32,
@@ -31,8 +31,6 @@ pub struct Launch {
     pub umask: Option<u32>,
     /// The text of `/proc/PID/cgroup`.
     pub cgroups: String,
-    /// The command line of the parent process, or nothing if that cannot be read.
-    pub parent: Vec<OsString>,
 }
 
 impl Launch {
@@ -45,16 +43,17 @@ impl Launch {
         let status = String::from_utf8_lossy(&fs::read(file("status"))?).into_owned();
         let owner = |key| owner(&status, key).ok_or(io::ErrorKind::InvalidData);
         let uid = owner("Uid:")?;
-        let parent =
-            ids(&status, "PPid:").first().and_then(|pid| fs::read(format!("/proc/{pid}/cmdline")).ok());
         let umask = status.lines().find_map(|line| line.strip_prefix("Umask:"));
+        let (environment, directory) = (variables(&fs::read(file("environ"))?), fs::read_link(file("cwd"))?);
+        let named = environment.get("PWD").map(PathBuf::from);
+        let named =
+            named.filter(|dir| dir.is_absolute() && dir.canonicalize().is_ok_and(|dir| dir == directory));
         Ok(Self {
             umask: umask.and_then(|mask| u32::from_str_radix(mask.trim(), 8).ok()),
             cgroups: fs::read_to_string(file("cgroup")).unwrap_or_default(),
-            parent: parent.as_deref().map(words).unwrap_or_default(),
             words: words(&fs::read(file("cmdline"))?),
-            environment: variables(&fs::read(file("environ"))?),
-            directory: fs::read_link(file("cwd"))?,
+            environment,
+            directory: named.unwrap_or(directory),
             uid,
             gid: owner("Gid:")?,
             groups: ids(&status, "Groups:"),
@@ -110,7 +109,7 @@ mod tests {
     fn launch_of_this_process_matches_its_own_view() {
         let launch = Launch::of(std::process::id()).unwrap();
         assert_eq!(launch.words, std::env::args_os().collect::<Vec<_>>());
-        assert_eq!(launch.directory, std::env::current_dir().unwrap());
+        assert_eq!(launch.directory.canonicalize().unwrap(), std::env::current_dir().unwrap());
         assert_eq!(launch.variable("PATH"), std::env::var("PATH").ok());
         assert_eq!(launch.uid, fs::metadata("/proc/self").unwrap().uid());
     }

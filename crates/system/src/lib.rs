@@ -9,6 +9,7 @@ pub mod environment;
 pub mod file;
 pub mod launch;
 pub mod process;
+pub mod process_table;
 pub mod processes;
 pub mod version;
 

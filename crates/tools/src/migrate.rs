@@ -5,7 +5,9 @@ pub mod installation;
 mod launcher;
 mod permissions;
 mod prepare;
+mod program;
 pub mod shadow;
+mod start_scripts;
 mod stop;
 mod verify;
 mod wait;
@@ -17,7 +19,8 @@ pub use self::check::CheckFiles;
 #[cfg(feature = "testing")]
 pub use self::check::fuzz::{fuzz_quoting, fuzz_shared_settings};
 #[doc(hidden)]
-pub use self::launcher::fuzz_cgroups;
+pub use self::launcher::fuzz_launchers;
+pub use self::start_scripts::start_script_of;
 
 /// The `zabra migrate` subcommands.
 #[derive(Debug, Subcommand)]

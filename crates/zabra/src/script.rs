@@ -9,8 +9,10 @@ use std::path::Path;
 use clap::Subcommand;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print;
+use zabra_client::Tcp;
 use zabra_config::properties::Properties;
 use zabra_config::text::TextFile;
+use zabra_probe::{NO_ANSWER, ProbeResult, query_srvr};
 use zabra_server::processes::ServerProcess;
 use zabra_storage::{DataDirs, RealDisk};
 
@@ -44,6 +46,11 @@ pub(crate) enum ScriptCommand {
         #[arg(long, action = clap::ArgAction::Set)]
         secure: bool,
     },
+    /// Exit with 0 if a server has opened its client port, but does not answer yet
+    Loading {
+        /// Client address, as HOST:PORT
+        address: String,
+    },
     /// Exit with 0 if no process is using these data directories
     Free {
         /// The server's `dataDir`
@@ -67,6 +74,7 @@ pub(crate) fn run(command: &ScriptCommand) -> Result<(), Failure> {
             }
         }
         ScriptCommand::Status { address, secure } => status::run(address, *secure),
+        ScriptCommand::Loading { address } => loading(address),
         ScriptCommand::Free { data_dir, log_dir } => {
             let dirs = DataDirs::new(data_dir, log_dir.as_ref().unwrap_or(data_dir));
             let guard = zabra_system::guard(&RealDisk, &dirs, false, "a script");
@@ -86,6 +94,15 @@ fn id(data_dir: &Path) -> Result<(), Failure> {
     let Ok(bytes) = fs::read(data_dir.join("myid")) else { return Ok(()) };
     let Ok(file) = TextFile::new(&bytes) else { return Ok(()) };
     print(file.first_line().trim())
+}
+
+fn loading(address: &str) -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| check_failed(&format!("cannot start: {error}")))?;
+    match runtime.block_on(query_srvr(&Tcp, address)) {
+        ProbeResult::Unreachable(why, _) if why == NO_ANSWER => Ok(()),
+        answer => Err(check_failed(&format!("{address}: {answer}"))),
+    }
 }
 
 fn check_failed(why: &str) -> Failure {

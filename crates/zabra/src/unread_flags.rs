@@ -4,6 +4,7 @@ use zabra_cli::exit::{Code, Failure};
 use zabra_config::{Config, Flags, IGNORED_FLAGS, Source, UnreadFlags};
 use zabra_system::processes::ServerProcess;
 use zabra_tools::migrate::installation::{Installation, Selection};
+use zabra_tools::migrate::start_script_of;
 
 use crate::startup_output::StartupOutput;
 
@@ -35,9 +36,11 @@ pub(crate) fn check(
         }
     }
     let (refused, others): (Vec<_>, Vec<_>) = unread.into_iter().partition(|flag| flag.restricts_access);
+    let script = if has_sourced { None } else { start_script_of(config) };
+    let place = script.map(|script| format!(" in {}", script.display())).unwrap_or_default();
     for flag in others {
         output.info(&format!(
-            "{flag}: warning: the server reads flags from SERVER_JVMFLAGS, and not from here"
+            "{flag}: warning: the server reads flags from SERVER_JVMFLAGS{place}, and not from here"
         ));
     }
     if refused.is_empty() {
@@ -51,7 +54,7 @@ pub(crate) fn check(
     };
     let text = format!(
         "these JVM flags are not read, and the server could be open to more clients without them:\n  {}\nAdd the flags to \
-         the variable SERVER_JVMFLAGS, or start the server with Zabra's zkServer.sh, which runs java.env and \
+         the variable SERVER_JVMFLAGS{place}, or start the server with Zabra's zkServer.sh, which runs java.env and \
          zookeeper-env.sh. If a flag is not meant for this server, add its name to the variable {IGNORED_FLAGS}.{escape}",
         list.join("\n  ")
     );

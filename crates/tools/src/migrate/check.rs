@@ -1,36 +1,38 @@
 //! `zabra migrate check`: inspects the running ZooKeeper, and prints the steps that replace it.
 //!
-//! This module and `peers` and `data` gather the facts. `findings` and `steps` are pure functions of them.
+//! This module, `host`, `peers` and `data` gather the facts. `findings`, `steps` and `switch` are pure functions of them.
 
 mod data;
 mod facts;
 mod findings;
 #[cfg(feature = "testing")]
 pub(super) mod fuzz;
+mod host;
 mod peers;
+mod quoting;
 mod report;
 mod steps;
+mod switch;
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::Args;
-use rustix::fs::Access;
 use zabra_cli::client_configuration::ConnectArguments;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print;
 use zabra_config::flags::shell::flags_in;
-use zabra_config::{Config, ConfigError, Loaded, Source, UnreadFlags, setting_of_flag};
+use zabra_config::{Config, ConfigError, Loaded, UnreadFlags, setting_of_flag};
 use zabra_system::launch::Launch;
 use zabra_system::{cgroup, chain};
 
-use self::facts::{Facts, Host};
+use self::facts::Facts;
 use self::findings::{Finding, Findings};
 use super::installation::{Installation, Selection};
 use super::launcher::{DEBIAN_CONF, Launcher};
 use super::permissions::{READ, USE_DIRECTORY, allows};
-use super::prepare::log_file;
+use super::program::Binary;
 
 /// Loads the key stores and the JAAS file as a server does at its start, and describes the members' certificates that
 /// fail host name verification. This crate does not link the server.
@@ -62,11 +64,11 @@ pub(super) fn run(arguments: &CheckArguments, check_files: CheckFiles) -> Result
     let mut connect = arguments.connect.clone();
     connect.client_configuration =
         connect.client_configuration.and_then(|file| std::path::absolute(file).ok());
-    let program = program();
+    let binary = Binary::find(&installation);
     installation.enter()?;
     let (facts, findings) = match installation.load() {
         Ok(loaded) => {
-            let facts = gather(arguments, &connect, &installation, loaded, program, check_files)?;
+            let facts = gather(arguments, &connect, &installation, loaded, binary, check_files)?;
             let findings = findings::of(&facts);
             (Some(facts), findings)
         }
@@ -100,13 +102,13 @@ fn gather(
     connect: &ConnectArguments,
     installation: &Installation,
     Loaded { config, notices }: Loaded,
-    program: String,
+    binary: Binary,
     check_files: CheckFiles,
 ) -> Result<Facts, Failure> {
     let Installation { process, launch, identity, flags, .. } = installation;
     let peers = peers::survey(installation, &config, &arguments.members, connect)?;
     let applied = peers.iter().find(|peer| peer.member.is_local).and_then(facts::Peer::zxid);
-    let host = host(installation, &config, connect, program);
+    let host = host::inspect(installation, &config, connect, binary);
     let unused = if matches!(host.launcher, Launcher::Debian { .. }) {
         // Zabra's package reads the flags as root, from fixed paths.
         UnreadFlags::new(&config, flags, &|_| None).of_start_scripts(false)
@@ -115,6 +117,10 @@ fn gather(
             .run(|| UnreadFlags::new(&config, flags, &|name| launch.variable(name)).of_start_scripts(false))
     };
     let settings = flags.iter().filter(|flag| setting_of_flag(&flag.name).is_some());
+    // The steps run in the caller's cgroup. In a container, that is the server's, unless the caller used nsenter.
+    let in_container =
+        cgroup::memory_available_of(&launch.cgroups).filter(|_| host.launcher == Launcher::Container);
+    let available = [zabra_system::process::memory().free, cgroup::memory_available(), in_container];
     let files = identity.run(|| check_files(&config));
     Ok(Facts {
         notices,
@@ -129,7 +135,7 @@ fn gather(
         opens_admin_port: config.admin.enabled
             && config.admin.listen.port != 0
             && !process.listens_on(config.admin.listen.port),
-        memory_available: zabra_system::process::memory().free,
+        memory_available: available.into_iter().flatten().min(),
         memory_limit: cgroup::memory_limit_of(&launch.cgroups),
         wants_offline: arguments.offline,
         host,
@@ -156,49 +162,4 @@ fn inaccessible(launch: &Launch, config: &Config) -> Vec<PathBuf> {
         paths.extend(files.filter(|file| !allows(launch, file, READ) && file.is_file()).take(1));
     }
     paths
-}
-
-fn host(installation: &Installation, config: &Config, connect: &ConnectArguments, program: String) -> Host {
-    let launch = &installation.launch;
-    let text = |path: &Path| path.to_string_lossy().into_owned();
-    let data_dir = launch.directory.join(&config.storage.data_dir);
-    let in_data_dir = || data_dir.join("zabra-migration");
-    let (server, scripts) = match &config.source {
-        Source::File { path, .. } => {
-            let is_writable =
-                path.parent().is_some_and(|dir| rustix::fs::access(dir, Access::WRITE_OK).is_ok());
-            (text(path), if is_writable { format!("{}.zabra", text(path)) } else { text(&in_data_dir()) })
-        }
-        Source::Embedded | Source::Arguments => (text(&data_dir), text(&in_data_dir())),
-    };
-    let is_relative = config.storage.data_dir.is_relative() || config.storage.data_log_dir.is_relative();
-    let uses_tls = config.listen.client.is_none() || connect.secure == Some(true);
-    let mut client_options = Vec::from_iter(uses_tls.then(|| "--secure".to_owned()));
-    client_options.extend(
-        connect.client_configuration.iter().map(|file| format!("--client-configuration={}", text(file))),
-    );
-    Host {
-        launcher: Launcher::detect(installation),
-        program,
-        server,
-        scripts,
-        data_dir: text(&data_dir),
-        directory: is_relative.then(|| text(&launch.directory)),
-        log: text(&log_file(installation, config, "zabra")),
-        client_options,
-        pid: installation.process.pid,
-        user: launch.user.clone(),
-        uid: launch.uid,
-        gid: launch.gid,
-        caller: rustix::process::geteuid().as_raw(),
-    }
-}
-
-/// Returns the word that runs this binary in the caller's shell.
-fn program() -> String {
-    let own = std::env::current_exe().unwrap_or_else(|_| "zabra".into());
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|dir| dir.join("zabra")).find(|file| file.is_file());
-    let is_on_path = found.and_then(|file| file.canonicalize().ok()).is_some_and(|file| file == own);
-    if is_on_path { "zabra".to_owned() } else { own.to_string_lossy().into_owned() }
 }

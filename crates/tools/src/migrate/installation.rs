@@ -11,6 +11,7 @@ use zabra_config::flags::FlagFiles;
 use zabra_config::{Config, ConfigError, Endpoint, Flags, Loaded, Mode};
 use zabra_system::chain;
 use zabra_system::launch::Launch;
+use zabra_system::process_table::Process;
 use zabra_system::processes::ServerProcess;
 use zabra_types::{PeerRole, ServerId};
 
@@ -65,9 +66,7 @@ impl Installation {
             None => choose(ServerProcess::all(), selection.config.as_deref()).map_err(invalid)?,
         };
         let launch = Launch::of(process.pid).map_err(|error| {
-            invalid(format!(
-                "cannot inspect {process}: {error}; run this command as the server's user or as root"
-            ))
+            invalid(format!("cannot inspect {process}: {error}; {}", whom_to_run_as(process.pid)))
         })?;
         let identity = Identity::of(&launch).map_err(|error| {
             invalid(format!("cannot act as the user of {process}: {error}; run this command as that user"))
@@ -115,9 +114,24 @@ impl Installation {
             .map_err(|error| invalid(format!("cannot enter {}: {error}", self.launch.directory.display())))
     }
 
+    /// Returns the name of the server's user, or its id.
+    pub(super) fn user(&self) -> String {
+        self.launch.user.clone().unwrap_or_else(|| self.launch.uid.to_string())
+    }
+
     /// Loads the configuration with the server's flags. Call [`Self::enter`] first.
     pub fn load(&self) -> Result<Loaded, ConfigError> {
         self.identity.run(|| Config::from_command_line(&self.arguments, &self.flags))
+    }
+}
+
+fn whom_to_run_as(pid: u32) -> String {
+    match Process::find(pid).and_then(|process| process.uid()) {
+        Some(uid) if rustix::process::geteuid().is_root() => format!(
+            "root lacks CAP_SYS_PTRACE here, so run this command as the server's user, for example with `docker exec \
+             --user {uid}`"
+        ),
+        _ => "run this command as the server's user or as root".to_owned(),
     }
 }
 

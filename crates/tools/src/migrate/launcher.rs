@@ -1,13 +1,25 @@
 //! Detects what started a server, which decides how it is stopped and replaced.
 
+pub(super) mod parent;
+pub(super) mod supervisord;
+pub(super) mod systemd;
+
 use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use zabra_system::process_table::Process;
+
+use self::parent::{Parent, describe, parent_of, supervisor_name};
+use self::supervisord::Program;
+use self::systemd::Service;
 use super::installation::Installation;
 
 /// The link to the configuration directory of Debian's package.
 pub(super) const DEBIAN_CONF: &str = "/etc/zookeeper/conf";
+
+/// The service of Debian's package, and of Zabra's.
+pub(super) const DEBIAN_UNIT: &str = "zookeeper.service";
 
 /// The way in which a server is started.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,12 +32,17 @@ pub(super) enum Launcher {
     },
     /// A systemd service with this name.
     Systemd(String),
-    /// A program that would restart the server, and that has no standard commands.
-    Supervisor(String),
+    Supervisord(Program),
     /// A container engine.
     Container,
     /// A script or a shell, which leaves the server in the background.
     Script,
+    /// Something that may restart the server, and that only the operator can change.
+    Unknown {
+        name: String,
+        /// A description of the process or the service.
+        details: String,
+    },
 }
 
 impl Launcher {
@@ -33,7 +50,9 @@ impl Launcher {
         let (pid, launch) = (installation.process.pid, &installation.launch);
         let has_systemd = Path::new("/run/systemd/system").exists();
         let conf = Path::new(DEBIAN_CONF);
-        if pid == 1 || launch.variable("KUBERNETES_SERVICE_HOST").is_some() {
+        let table = Process::all();
+        let parent = parent_of(pid, &table);
+        if matches!(parent, Parent::Container) || launch.variable("KUBERNETES_SERVICE_HOST").is_some() {
             return Self::Container;
         }
         if holds_pid(Path::new("/var/run/zookeeper/zookeeper.pid"), pid)
@@ -44,13 +63,62 @@ impl Launcher {
                 fs::canonicalize(conf).ok().filter(|dir| dir != conf && !dir.ends_with("conf_example"));
             return Self::Debian { has_systemd, alternative };
         }
-        let mut parent =
-            launch.parent.iter().take(2).filter_map(|word| Path::new(word).file_name()?.to_str());
-        if let Some(name) = parent.find(|name| name.contains("supervis") || *name == "runsv") {
-            return Self::Supervisor(name.to_owned());
+        let unknown = |details: String| Self::Unknown { name: details.clone(), details };
+        if let Parent::Supervisor { supervisor, between } = parent {
+            let name = supervisor_name(supervisor).unwrap_or_default();
+            // Another command for the program would also remove whatever else its script starts.
+            let has_one_child =
+                |shell: &&Process| table.iter().filter(|it| it.parent == shell.pid).count() == 1;
+            let program = (name == "supervisord" && between.iter().all(has_one_child))
+                .then(|| supervisord::program(supervisor, installation));
+            return match program.flatten() {
+                Some(program) => Self::Supervisord(program),
+                None => Self::Unknown { name: name.to_owned(), details: describe(supervisor) },
+            };
         }
-        let is_main = launch.variable("SYSTEMD_EXEC_PID") == Some(pid.to_string());
-        service(&launch.cgroups, is_main).filter(|_| has_systemd).unwrap_or(Self::Script)
+        let is_main = |service: &Service<'_>| {
+            launch.variable("SYSTEMD_EXEC_PID") == Some(pid.to_string()) || service.has_main_process(pid)
+        };
+        let service =
+            Service::of(&launch.cgroups).filter(|it| has_systemd && it.is_for_server(|| is_main(it)));
+        match (service, parent) {
+            (Some(Service { unit, is_of_user: true }), _) => unknown(format!("the user service {unit}")),
+            (Some(Service { unit, .. }), _) => match other_jvm(installation, &table) {
+                Some(other) => Self::Unknown {
+                    name: unit.to_owned(),
+                    details: format!("{unit}, which also runs {}", describe(other)),
+                },
+                None => Self::Systemd(unit.to_owned()),
+            },
+            (None, Parent::Other(details)) => unknown(details),
+            (None, _) => Self::Script,
+        }
+    }
+
+    /// Returns a stable name for programs.
+    pub(super) fn kind(&self) -> &'static str {
+        match self {
+            Self::Debian { .. } => "debian",
+            Self::Systemd(_) => "systemd",
+            Self::Supervisord(_) => "supervisord",
+            Self::Container => "container",
+            Self::Script => "script",
+            Self::Unknown { .. } => "unknown",
+        }
+    }
+
+    /// Returns the systemd service that the steps restart.
+    pub(super) fn unit(&self) -> Option<&str> {
+        match self {
+            Self::Debian { has_systemd: true, .. } => Some(DEBIAN_UNIT),
+            Self::Systemd(unit) => Some(unit),
+            _ => None,
+        }
+    }
+
+    /// Returns whether Zabra runs through the scripts of `zabra migrate prepare`, and not from a package or an image.
+    pub(super) fn uses_scripts(&self) -> bool {
+        !matches!(self, Self::Debian { .. } | Self::Container)
     }
 }
 
@@ -58,64 +126,40 @@ impl fmt::Display for Launcher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Debian { .. } => "Debian's package",
-            Self::Systemd(name) | Self::Supervisor(name) => name,
+            Self::Systemd(name) | Self::Unknown { name, .. } => name,
+            Self::Supervisord(_) => "supervisord",
             Self::Container => "a container engine",
             Self::Script => "a script or a shell",
         })
     }
 }
 
+/// Finds another Java program in the server's service, such as Kafka. A drop-in would keep it from starting.
+fn other_jvm<'a>(installation: &Installation, table: &'a [Process]) -> Option<&'a Process> {
+    let mut others =
+        table.iter().filter(|other| other.name() == "java" && other.pid != installation.process.pid);
+    others.find(|other| {
+        fs::read_to_string(format!("/proc/{}/cgroup", other.pid))
+            .is_ok_and(|it| it == installation.launch.cgroups)
+    })
+}
+
 pub(super) fn holds_pid(file: &Path, pid: u32) -> bool {
     fs::read_to_string(file).is_ok_and(|text| text.trim().parse() == Ok(pid))
 }
 
-/// Returns the service in `/proc/PID/cgroup`, if it exists to run this server. A server that was started from cron or
-/// over SSH belongs to those services, which must be left alone.
-fn service(cgroups: &str, is_main: bool) -> Option<Launcher> {
-    let mut paths = cgroups.lines().filter_map(|line| {
-        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
-        ["name=systemd", ""].contains(&controllers).then_some(path)
-    });
-    let path = paths.find(|path| path.ends_with(".service"))?;
-    let unit = path.rsplit('/').next()?;
-    if !is_main && !["zookeeper", "zk"].iter().any(|name| unit.to_lowercase().contains(name)) {
-        return None;
+/// The entry point of the fuzz target. Reads `text` as a process's cgroups, as a unit's properties and as supervisord's
+/// configuration. Panics if the printed steps would use a name that is not in the text.
+pub fn fuzz_launchers(text: &str) {
+    if let Some(Service { unit, .. }) = Service::of(text) {
+        assert!(unit.ends_with(".service") && !unit.contains(['/', '\n']), "{unit:?}");
+        assert!(text.lines().any(|line| line.ends_with(unit)), "{unit:?}");
     }
-    Some(if path.contains("/user@") {
-        Launcher::Supervisor(format!("the user service {unit}"))
-    } else {
-        Launcher::Systemd(unit.to_owned())
-    })
-}
-
-/// The entry point of the fuzz target. Panics if a service that the printed steps would stop is not named in `cgroups`.
-pub fn fuzz_cgroups(cgroups: &str) {
-    for is_main in [false, true] {
-        if let Some(Launcher::Systemd(unit)) = service(cgroups, is_main) {
-            assert!(unit.ends_with(".service") && !unit.contains(['/', '\n']), "{unit:?}");
-            assert!(cgroups.lines().any(|line| line.ends_with(&unit)), "{unit:?}");
-        }
+    for unit in systemd::values(text, "BoundBy") {
+        assert!(unit.contains('\\') || text.contains(&unit), "{unit:?}");
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_a_service_that_exists_for_the_server_is_used() {
-        let unit = |name: &str| Some(Launcher::Systemd(name.to_owned()));
-        for (cgroups, is_main, expected) in [
-            ("0::/system.slice/confluent-zookeeper.service\n", false, unit("confluent-zookeeper.service")),
-            ("2:cpu:/\n1:name=systemd:/system.slice/zk@1.service\n0::/\n", false, unit("zk@1.service")),
-            ("0::/system.slice/locks.service\n", true, unit("locks.service")),
-            ("0::/system.slice/cron.service\n", false, None),
-            ("0::/user.slice/user-0.slice/session-1.scope\n", true, None),
-            ("", true, None),
-        ] {
-            assert_eq!(service(cgroups, is_main), expected, "{cgroups}");
-        }
-        let of_user = service("0::/user.slice/user@7.service/app.slice/zk.service", true);
-        assert!(matches!(of_user, Some(Launcher::Supervisor(_))));
+    let has_include = supervisord::sections(text).iter().any(|section| section == "include");
+    for pattern in supervisord::included(text) {
+        assert!(has_include && !pattern.contains(char::is_whitespace), "{pattern:?}");
     }
 }

@@ -10,6 +10,7 @@ use zabra_system::launch::Launch;
 
 pub(super) const READ: u32 = 4;
 pub(super) const WRITE: u32 = 2;
+pub(super) const EXECUTE: u32 = 1;
 /// The permissions for listing a directory and creating files in it.
 pub(super) const USE_DIRECTORY: u32 = 7;
 

@@ -12,6 +12,9 @@ use zabra_probe::Release;
 
 use super::installation::Selection;
 
+/// The bytes of memory that the shadow leaves to other processes.
+pub const MEMORY_RESERVE: u64 = 256 << 20;
+
 /// Arguments of `zabra migrate shadow`.
 #[derive(Args, Debug)]
 #[command(after_help = "\

@@ -6,7 +6,7 @@ use zabra_cli::exit::{Code, Failure};
 use zabra_config::{Config, Mode};
 use zabra_probe::Release;
 use zabra_tools::migrate::installation::memory_needed;
-use zabra_tools::migrate::shadow::{ShadowArguments, can_be_shadowed};
+use zabra_tools::migrate::shadow::{MEMORY_RESERVE, ShadowArguments, can_be_shadowed};
 use zabra_types::ServerId;
 
 use super::monitor::Limits;
@@ -16,8 +16,6 @@ use super::survey::Facts;
 const ZNODE_OVERHEAD: u64 = 76;
 /// The assumed length of a znode's path and data, if the members do not report it.
 const ZNODE_LEN_ASSUMED: u64 = 1024;
-/// The memory that the shadow leaves to other processes.
-const MEMORY_RESERVE: u64 = 256 << 20;
 /// The disk space that the shadow leaves to other processes, besides room for one snapshot of a member.
 const DISK_RESERVE: u64 = 512 << 20;
 /// The observer keeps three snapshots with their logs, and writes a fourth.

@@ -16,6 +16,7 @@ mod log;
 mod members;
 mod memory;
 mod migrate_check;
+mod migrate_steps;
 mod released;
 mod sasl;
 mod scripts;

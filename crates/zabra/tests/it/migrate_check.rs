@@ -12,17 +12,17 @@ use zabra_testkit::{JvmOptions, Program, ServerProcess, ServerSpec, ZooKeeperIns
 const LOGIN: &str = "-Dzookeeper.enforce.auth.enabled=true -Dzookeeper.enforce.auth.schemes=digest";
 const SECRET: &str = "-Dzookeeper.ssl.keyStore.password=hunter2";
 
-fn zabra(arguments: &[&str], file: &Path) -> Command {
+pub(crate) fn zabra(arguments: &[&str], file: &Path) -> Command {
     let mut command = Command::new(crate::zabra_bin());
     command.args(arguments).arg(file);
     command
 }
 
-fn printed(output: &Output) -> String {
+pub(crate) fn printed(output: &Output) -> String {
     String::from_utf8_lossy(&[&*output.stdout, &*output.stderr].concat()).into_owned()
 }
 
-fn config(server: &ServerProcess) -> PathBuf {
+pub(crate) fn config(server: &ServerProcess) -> PathBuf {
     server.home().join("zoo.cfg")
 }
 
@@ -30,23 +30,23 @@ fn spec(program: Program) -> ServerSpec {
     ServerSpec::new(program).with("preAllocSize", "64")
 }
 
-fn zabra_spec() -> ServerSpec {
+pub(crate) fn zabra_spec() -> ServerSpec {
     spec(Program::Native(vec![crate::zabra_bin().into(), "server".into()]))
 }
 
 /// A process with ZooKeeper's command line. A Zabra server with the same file provides its port and its data.
-struct StandIn(Child);
+pub(crate) struct StandIn(pub(crate) Child);
 
 impl StandIn {
-    fn start(flags: &str, file: &Path) -> Self {
+    pub(crate) fn start(flags: &str, file: &Path) -> Self {
         Self::start_with(&mut Command::new("sh"), flags, file)
     }
 
-    fn start_with(command: &mut Command, flags: &str, file: &Path) -> Self {
+    pub(crate) fn start_with(command: &mut Command, flags: &str, file: &Path) -> Self {
         command.args(["-c", "echo; read line", "java"]).args(flags.split_whitespace());
         command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(file.file_name().unwrap());
         command.current_dir(file.parent().unwrap()).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut child = command.spawn().unwrap();
+        let mut child = command.env_remove("KUBERNETES_SERVICE_HOST").spawn().unwrap();
         std::io::Read::read_exact(child.stdout.as_mut().unwrap(), &mut [0]).unwrap();
         Self(child)
     }
@@ -59,7 +59,7 @@ impl Drop for StandIn {
     }
 }
 
-fn migrate(command: &str, pid: u32, more: &[&str]) -> Output {
+pub(crate) fn migrate(command: &str, pid: u32, more: &[&str]) -> Output {
     Command::new(crate::zabra_bin())
         .args(["migrate", command, "--pid", &pid.to_string()])
         .args(more)

@@ -32,7 +32,7 @@ pub(super) struct Facts {
     pub(super) peers: Vec<Peer>,
     /// Whether Zabra would listen on an admin port on which ZooKeeper does not.
     pub(super) opens_admin_port: bool,
-    /// The host's available memory in bytes.
+    /// The bytes of memory that the host and the cgroup have left for the steps.
     pub(super) memory_available: Option<u64>,
     /// The limit of the server's cgroup in bytes.
     pub(super) memory_limit: Option<u64>,
@@ -45,11 +45,17 @@ pub(super) struct Host {
     pub(super) launcher: Launcher,
     /// The word that runs Zabra.
     pub(super) program: String,
+    /// The reason why the server's user cannot run that binary.
+    pub(super) program_problem: Option<String>,
+    /// The running systemd units that stop with the server, or the reason why they are unknown.
+    pub(super) dependents: Result<Vec<String>, String>,
     /// The configuration file or, without one, the data directory.
     pub(super) server: String,
     /// The directory for the start scripts.
     pub(super) scripts: String,
-    /// The absolute path of `dataDir`.
+    /// The same directory, as commands that write files accept it.
+    pub(super) scripts_output: String,
+    /// The absolute path of `dataDir`, as commands that write files accept it.
     pub(super) data_dir: String,
     /// The working directory, if the path of the data depends on it.
     pub(super) directory: Option<String>,
@@ -57,8 +63,14 @@ pub(super) struct Host {
     pub(super) log: String,
     /// The options with which commands reach the client ports.
     pub(super) client_options: Vec<String>,
-    /// The id of ZooKeeper's process.
-    pub(super) pid: u32,
+    /// The backup's file name. A later attempt or another installation gets another one.
+    pub(super) backup_name: String,
+    /// Whether the backup goes into the caller's home directory. Otherwise it goes into `dataDir`.
+    pub(super) keeps_backup_at_home: bool,
+    /// The free bytes on the disk of `dataDir`.
+    pub(super) data_disk_free: Option<u64>,
+    /// The data directories that a new container would not have.
+    pub(super) outside_volumes: Vec<PathBuf>,
     pub(super) user: Option<String>,
     pub(super) uid: u32,
     pub(super) gid: u32,
@@ -155,11 +167,22 @@ impl Facts {
         Some((needed, base + if self.peers.len() > 1 { 3 * tree } else { tree + tree / 3 }))
     }
 
-    /// Returns whether a second copy of the data fits beside ZooKeeper, with a margin.
-    pub(super) fn has_room_for_a_copy(&self) -> bool {
+    /// Returns whether a second copy of the data fits beside ZooKeeper, with a margin, and leaves `reserve` bytes.
+    pub(super) fn has_room_for_a_copy(&self, reserve: u64) -> bool {
         self.memory()
             .zip(self.memory_available)
-            .is_none_or(|((needed, _), available)| 2 * needed <= available)
+            .is_none_or(|((needed, _), available)| 2 * needed + reserve <= available)
+    }
+
+    /// Returns whether the steps write a backup. A container without room for one cannot stop ZooKeeper to make room.
+    pub(super) fn takes_backup(&self) -> bool {
+        self.host.launcher != Launcher::Container || self.has_room_for_a_copy(0)
+    }
+}
+
+impl Host {
+    pub(super) fn user_name(&self) -> String {
+        self.user.clone().unwrap_or_else(|| self.uid.to_string())
     }
 }
 
@@ -202,13 +225,19 @@ impl Facts {
             host: Host {
                 launcher: Launcher::Script,
                 program: "zabra".to_owned(),
+                program_problem: None,
+                dependents: Ok(Vec::new()),
                 server: "/c/zoo.cfg".to_owned(),
                 scripts: "/c/zoo.cfg.zabra".to_owned(),
+                scripts_output: "/c/zoo.cfg.zabra".to_owned(),
                 data_dir: "/d".to_owned(),
                 directory: None,
                 log: "/l/zabra.out".to_owned(),
                 client_options: Vec::new(),
-                pid: 812,
+                backup_name: "before-zabra-812.backup".to_owned(),
+                keeps_backup_at_home: true,
+                data_disk_free: Some(1 << 30),
+                outside_volumes: Vec::new(),
                 user: Some("zk".to_owned()),
                 uid: 7,
                 gid: 7,

@@ -27,6 +27,7 @@ pub(super) fn of(facts: &Facts) -> Findings {
     found.flags(facts);
     found.tls(&facts.config);
     found.host_names(facts);
+    found.launcher(facts);
     found.data(facts);
     for peer in &facts.peers {
         found.member(facts, peer);
@@ -176,8 +177,62 @@ impl Findings {
         }
     }
 
+    fn launcher(&mut self, facts: &Facts) {
+        let host = &facts.host;
+        if let Some(problem) = host.program_problem.as_ref().filter(|_| host.launcher.uses_scripts()) {
+            self.block("permissions", problem.clone());
+        }
+        if let Launcher::Unknown { details, .. } = &host.launcher {
+            let text = format!(
+                "ZooKeeper was started by {details}, which may start it again when it ends. The steps have no commands \
+                 for that launcher, so they ask you to change it by hand."
+            );
+            self.note("launcher", text);
+        }
+        let unit = host.launcher.unit().unwrap_or_default();
+        match &host.dependents {
+            Ok(units) if units.is_empty() => {}
+            Ok(units) => {
+                let text = format!(
+                    "systemd stops these units whenever it stops {unit}: {}. The steps start them again. Let them \
+                     recover before you replace the next server.",
+                    units.join(", ")
+                );
+                self.note("dependents", text);
+            }
+            Err(why) => {
+                let text = format!(
+                    "systemd did not list the units that depend on {unit} ({why}). Run this check as root."
+                );
+                self.block("launcher", text);
+            }
+        }
+        for dir in &host.outside_volumes {
+            let text = format!(
+                "{} is not on a volume, so a new container would start without its files. After you stop the container, \
+                 copy that directory into a volume of the new one.",
+                dir.display()
+            );
+            self.note("volume", text);
+        }
+        // The backup must leave room for the server's next snapshot and log.
+        if let Some(((needed, _), free)) = facts.memory().zip(host.data_disk_free)
+            && facts.takes_backup()
+            && !host.keeps_backup_at_home
+            && free < 2 * needed
+        {
+            let text = format!(
+                "The backup goes into {}, which has only {} free. Make room for {}.",
+                host.data_dir,
+                mebibytes(free),
+                mebibytes(2 * needed)
+            );
+            self.block("backup", text);
+        }
+    }
+
     fn data(&mut self, facts: &Facts) {
-        let user = facts.host.user.clone().unwrap_or_else(|| facts.host.uid.to_string());
+        let user = facts.host.user_name();
         for path in &facts.inaccessible {
             let text = format!(
                 "The user {user} cannot use {}, so Zabra would not start. Correct its owner and permissions.",
@@ -437,6 +492,24 @@ mod tests {
         facts.flag_names.insert("zookeeper.enforce.auth.enabled".to_owned());
         assert_eq!(blockers(&facts), ["flags"]);
         facts.debian_flag_names = facts.flag_names.clone();
+        assert!(blockers(&facts).is_empty());
+    }
+
+    #[test]
+    fn unknown_dependent_units_are_a_blocker() {
+        let mut facts = Facts::example("");
+        facts.host.dependents = Err("no bus".to_owned());
+        assert_eq!(blockers(&facts), ["launcher"]);
+    }
+
+    #[test]
+    fn backup_that_would_fill_the_data_disk_is_a_blocker() {
+        let mut facts = Facts::example("");
+        facts.host.keeps_backup_at_home = false;
+        assert!(blockers(&facts).is_empty());
+        facts.host.data_disk_free = Some(100 << 20);
+        assert_eq!(blockers(&facts), ["backup"]);
+        facts.host.keeps_backup_at_home = true;
         assert!(blockers(&facts).is_empty());
     }
 

@@ -10,8 +10,8 @@ use zabra_config::flags::FlagFiles;
 use zabra_config::{Flags, decode_integer};
 
 use super::peers::settings_in;
-use super::steps;
-use crate::migrate::prepare::{export, flag_variables, quoted};
+use super::quoting::words;
+use crate::migrate::start_scripts::{export, flag_variables, quoted};
 
 /// Reads `bytes` as an admin server's answer to `system_properties`.
 ///
@@ -40,7 +40,7 @@ pub fn fuzz_shared_settings(bytes: &[u8]) {
 /// A shell or a server would read other words, or a step has a character that a terminal interprets.
 pub fn fuzz_quoting(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let step = steps::words(text.split('\0'));
+    let step = words(text.split('\0'));
     assert_eq!(one_field(&step), step);
     assert_eq!(shell_words(step.as_bytes()), Some(text.split('\0').map(Vec::from).collect()));
 

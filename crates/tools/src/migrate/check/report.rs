@@ -1,5 +1,7 @@
 //! Formats the result of the check, as text or JSON.
 
+use std::io::{IsTerminal as _, stdout};
+
 use serde_json::{Value, json};
 use zabra_cli::escape::one_field;
 use zabra_cli::table::aligned;
@@ -7,6 +9,7 @@ use zabra_cli::table::aligned;
 use super::facts::{Facts, Peer, mebibytes};
 use super::findings::{Finding, Findings};
 use super::steps::{Plan, Scope, Step};
+use crate::health::product;
 use crate::migrate::installation::Installation;
 
 /// The column at which prose is wrapped.
@@ -51,7 +54,7 @@ impl Report<'_> {
 
     fn summary(&self) -> String {
         let Installation { process, launch, arguments, .. } = self.installation;
-        let user = launch.user.clone().unwrap_or_else(|| launch.uid.to_string());
+        let user = self.installation.user();
         let launcher =
             self.facts.map(|facts| format!(", started by {}", facts.host.launcher)).unwrap_or_default();
         let mut rows = vec![
@@ -88,7 +91,7 @@ impl Report<'_> {
                     Scope::All => "all",
                     Scope::InTurn => "in_turn",
                 };
-                json!({"on": on, "text": step.text, "commands": step.commands})
+                json!({"on": on, "text": step.text, "before": step.before, "by_hand": step.by_hand, "commands": step.commands})
             };
             steps.iter().map(step).collect()
         };
@@ -113,9 +116,16 @@ impl Report<'_> {
             "memory": self.facts.and_then(Facts::memory).map(|(needed, limit)| json!({"bytes": needed, "limit_bytes": limit})),
             "blockers": findings(&self.findings.blockers),
             "differences": findings(&self.findings.differences),
-            "plan": self.plan.as_ref().map(|plan| {
-                json!({"live": plan.is_live, "order": plan.order, "steps": steps(&plan.forward), "way_back": steps(&plan.back)})
-            }),
+            "plan": self.plan.as_ref().zip(self.facts).map(|(plan, facts)| json!({
+                "live": plan.is_live,
+                "order": plan.order,
+                "launcher": facts.host.launcher.kind(),
+                "start_command": plan.start_command,
+                "dependents": facts.host.dependents.as_deref().unwrap_or_default(),
+                "backup": plan.backup,
+                "steps": steps(&plan.forward),
+                "way_back": steps(&plan.back),
+            })),
         })
     }
 }
@@ -132,6 +142,7 @@ fn members(facts: &Facts) -> String {
         let id = peer.member.id.map_or_else(|| "-".to_owned(), |id| id.to_string());
         let version = match peer.release() {
             Some(release) => format!("ZooKeeper {release}"),
+            None if stdout().is_terminal() => peer.version().map_or_else(|| "-".to_owned(), product),
             None => peer.version().and_then(|version| version.split(',').next()).unwrap_or("-").to_owned(),
         };
         [
@@ -156,15 +167,25 @@ fn steps(steps: &[Step], is_ensemble: bool) -> impl Iterator<Item = String> {
         };
         let text = wrapped(&format!("{number}. "), &format!("{scope}{}", step.text));
         // `&&` ends a pasted step at the first failure, so that two servers never run on the same data.
-        let commands = step.commands.join(" &&\n     ");
-        if commands.is_empty() { text } else { format!("{text}\n     {commands}\n") }
+        let block = |commands: &[String]| {
+            (!commands.is_empty()).then(|| format!("     {}\n", commands.join(" &&\n     ")))
+        };
+        let lead = if step.before.is_empty() { "By hand" } else { "If that succeeds, by hand" };
+        let by_hand = step.by_hand.as_ref().map(|action| wrapped("   ", &format!("{lead}: {action}")));
+        let parts = [Some(text), block(&step.before), by_hand, block(&step.commands)];
+        parts.into_iter().flatten().collect::<Vec<_>>().join("\n")
     })
 }
 
-/// Breaks `text` into lines, which are aligned after `lead`.
+/// Breaks `text` into lines, which are aligned after `lead`. A command in backticks stays on one line.
 fn wrapped(lead: &str, text: &str) -> String {
     let mut lines = vec![lead.to_owned()];
-    for word in one_field(text).split(' ') {
+    let (text, mut is_command) = (one_field(text), false);
+    let is_break = |c: char| {
+        is_command ^= c == '`';
+        c == ' ' && !is_command
+    };
+    for word in text.split(is_break) {
         match lines.last_mut() {
             Some(line) if line.len() == lead.len() => line.push_str(word),
             Some(line) if line.len() + word.len() < WIDTH => line.extend([" ", word]),

@@ -1,15 +1,22 @@
 //! Plans the steps of a migration and of the way back, as shell commands for this host.
-
-use std::fmt::Write as _;
+//!
+//! Every replacement has one shape: check that the other members are up, let the launcher switch, and wait until this
+//! member serves with the new product.
 
 use zabra_config::{Mode, ProviderClass};
 use zabra_probe::Release;
 use zabra_storage::Marker;
 
 use super::facts::{Facts, Host, Peer};
-use crate::migrate::launcher::{DEBIAN_CONF, Launcher};
-use crate::migrate::prepare::{START_ZABRA, START_ZOOKEEPER};
-use crate::migrate::shadow::can_be_shadowed;
+use super::quoting::{quote, words};
+use super::switch::{Action, Switch, switch};
+use crate::migrate::launcher::Launcher;
+use crate::migrate::shadow::{MEMORY_RESERVE, can_be_shadowed};
+use crate::migrate::start_scripts::START_ZABRA;
+use crate::migrate::wait::Product;
+
+/// The seconds for which a step waits for the other members. An interrupted step may have caused an election.
+const GUARD_TIMEOUT: u32 = 10;
 
 /// The servers on which a step runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,11 +29,15 @@ pub(super) enum Scope {
     InTurn,
 }
 
+/// Each command may run only if the one before has succeeded.
 #[derive(Debug)]
 pub(super) struct Step {
     pub(super) scope: Scope,
     pub(super) text: String,
-    /// Each command may run only if the one before has succeeded.
+    /// The commands that precede `by_hand`.
+    pub(super) before: Vec<String>,
+    /// The part that no command can do.
+    pub(super) by_hand: Option<String>,
     pub(super) commands: Vec<String>,
 }
 
@@ -36,121 +47,224 @@ pub(super) struct Plan {
     pub(super) is_live: bool,
     /// The ids in the order of replacement.
     pub(super) order: Vec<i64>,
+    /// The command with which a launcher runs Zabra, unless a package or an image provides one.
+    pub(super) start_command: Option<String>,
+    /// The backup's path, as a word for the shell.
+    pub(super) backup: Option<String>,
     pub(super) forward: Vec<Step>,
     pub(super) back: Vec<Step>,
 }
 
-/// The commands that replace one product with the other on this host.
-struct Switch {
-    stop: Vec<String>,
-    start: Vec<String>,
-    /// A sentence for the operator, with a leading space.
-    note: String,
+impl Step {
+    fn new(scope: Scope, text: impl Into<String>, commands: Vec<String>) -> Self {
+        Self { scope, text: text.into(), before: Vec::new(), by_hand: None, commands }
+    }
+}
+
+/// The values from which both directions build their steps.
+struct Planner<'a> {
+    facts: &'a Facts,
+    host: &'a Host,
+    is_live: bool,
+    is_standalone: bool,
+    /// The client addresses of all members, and of this one.
+    all: String,
+    own: String,
+    /// The options that follow the addresses, with a leading space.
+    options: String,
+    backup_file: String,
 }
 
 pub(super) fn plan(facts: &Facts) -> Plan {
-    let host = &facts.host;
-    let is_live = facts.survives_a_stop() && !facts.wants_offline;
-    let is_standalone = facts.config.mode == Mode::Standalone;
-    let (zabra, server) = (quote(&host.program), quote(&host.server));
+    let planner = Planner::new(facts);
     let mut peers: Vec<_> = facts.peers.iter().collect();
     // The leader has no mode if it serves no clients.
     peers.sort_by_key(|peer| (peer.mode() != Some("observer"), peer.mode() != Some("follower")));
     let order: Vec<_> = peers.iter().filter_map(|peer| Some(peer.member.id?.get())).collect();
-    let addresses: Vec<_> = facts.peers.iter().filter_map(|peer| peer.member.client.clone()).collect();
-    let hides_leader = !is_standalone && !facts.config.quorum.leader_serves;
-    let mut clients = words([addresses.join(",")].iter().chain(&host.client_options));
-    if hides_leader {
-        clients += " --hidden-leader";
-    }
-    // With the process id, a later attempt or another installation gets a backup of its own.
-    let file = format!("~/before-zabra-{}.backup", host.pid);
-    let wait = format!("{zabra} migrate wait {clients}");
-    let verify = format!("{zabra} migrate verify {clients}");
-    let backup = match &host.directory {
-        Some(dir) => format!("(cd {} && {zabra} backup {file} --from {server})", quote(dir)),
-        None => format!("{zabra} backup {file} --from {server}"),
-    };
-    // A repeated step must not replace the state from before the migration.
-    let backup = format!("if [ -e {file} ]; then echo keeping the earlier {file}; else {backup}; fi");
-    let step = |scope, text: &str, commands| Step { scope, text: text.to_owned(), commands };
-
-    let mut forward = Vec::from_iter(preparation(host));
-    let (mut to_zabra, to_zookeeper) = switches(host);
-    // ZooKeeper must keep running if a step was skipped, or if the quorum needs it because another member is down.
-    if !forward.is_empty() && !to_zabra.stop.is_empty() {
-        to_zabra.stop.insert(0, host.script(START_ZABRA, "--check"));
-    }
-    if is_live && !is_standalone && !to_zabra.stop.is_empty() {
-        to_zabra.stop.insert(0, format!("{wait} --timeout 0"));
-    }
-    // With fips-mode=false, Zabra verifies at once anyway.
-    if facts.verifies_host_names() == Some(true) && facts.config.quorum_tls.fips {
-        let marker = quote(&format!("{}/{}", host.data_dir, Marker::VerifiesHosts.name()));
-        let text = "Make Zabra verify the members' host names from its first start, as this ZooKeeper does.";
-        forward.push(step(Scope::All, text, vec![format!("{}touch {marker}", host.as_user())]));
-    }
-    if facts.has_room_for_a_copy() {
-        forward.push(step(Scope::One, "Take a backup.", vec![backup]));
-    } else {
-        to_zabra.stop.push(backup);
-        to_zabra.note += " The backup is taken after the stop, because it needs ZooKeeper's memory.";
-    }
-    if !is_standalone
-        && facts.has_room_for_a_copy()
-        && facts.peers.iter().filter_map(Peer::release).all(can_be_shadowed)
-        // Before 3.6, the shadow needs every voter's release.
-        && !(hides_leader && facts.peers.iter().filter_map(Peer::release).any(|it| it < Release(3, 6, 0)))
-    {
-        let text = "Optional: let Zabra follow the ensemble as an observer, and compare the results of all transactions.";
-        let members = quote(&addresses.join(","));
-        let shadow =
-            format!("{}{zabra} migrate shadow {server} --members {members} --for 10m", host.as_user());
-        forward.push(step(Scope::One, text, vec![shadow]));
-    }
-    let hint = login_hint(facts);
-    let mut back = Vec::new();
-    if !is_standalone {
-        forward.push(step(
+    let sequence = order.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+    let mut forward = planner.preparation();
+    forward.extend(planner.replacement(Product::Zabra, &format!("in the order {sequence}")));
+    if planner.is_standalone && facts.takes_backup() {
+        let verify = planner.migrate(Product::Zabra, "verify", &planner.all);
+        forward.push(Step::new(
             Scope::One,
-            &format!("Check that all members have the same data.{hint}"),
-            vec![verify.clone()],
+            format!("Compare Zabra's data with the backup.{}", login_hint(facts)),
+            vec![format!("{verify} --backup {}", planner.backup_file)],
         ));
     }
-    let sequence = order.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-    for (steps, switch, (old, new), option, sequence) in [
-        (&mut forward, to_zabra, ("ZooKeeper", "Zabra"), "", format!("in the order {sequence}")),
-        (&mut back, to_zookeeper, ("Zabra", "ZooKeeper"), " --rollback", "the leader last".to_owned()),
-    ] {
-        let Switch { stop, start, note } = switch;
-        let checks = vec![wait.clone(), format!("{verify}{option}")];
-        if is_standalone {
-            let text = format!("Replace {old} with {new}. Clients cannot connect meanwhile.{note}");
-            steps.push(step(Scope::One, &text, [stop, start, vec![wait.clone()]].concat()));
-        } else if is_live {
-            let text = format!(
-                "Replace {old} with {new}, {sequence}. The last command names the next server.{note}"
-            );
-            steps.push(step(Scope::InTurn, &text, [stop, start, checks].concat()));
-        } else {
-            steps.push(step(
-                Scope::InTurn,
-                &format!("Stop {old}, {sequence}. Clients cannot connect until {new} runs."),
-                stop,
-            ));
-            steps.push(step(Scope::All, &format!("Start {new}.{note}"), start));
-            steps.push(step(Scope::One, "Wait for the ensemble, and compare its members.", checks));
+    Plan {
+        is_live: planner.is_live,
+        order,
+        start_command: facts.host.launcher.uses_scripts().then(|| facts.host.start_command()),
+        backup: facts.takes_backup().then(|| planner.backup_file.clone()),
+        forward,
+        back: planner.replacement(Product::Zookeeper, "the leader last"),
+    }
+}
+
+impl<'a> Planner<'a> {
+    fn new(facts: &'a Facts) -> Self {
+        let host = &facts.host;
+        let is_standalone = facts.config.mode == Mode::Standalone;
+        let addresses = |is_wanted: fn(&&Peer) -> bool| {
+            let found = facts.peers.iter().filter(is_wanted).filter_map(|peer| peer.member.client.as_deref());
+            quote(&found.collect::<Vec<_>>().join(","))
+        };
+        let hidden = (!is_standalone && !facts.config.quorum.leader_serves).then_some("--hidden-leader");
+        let options = host.client_options.iter().map(String::as_str).chain(hidden);
+        Self {
+            facts,
+            host,
+            is_live: facts.survives_a_stop() && !facts.wants_offline,
+            is_standalone,
+            all: addresses(|_| true),
+            own: addresses(|peer| peer.member.is_local),
+            options: options.flat_map(|option| [" ".to_owned(), quote(option)]).collect(),
+            backup_file: if host.keeps_backup_at_home {
+                format!("~/{}", host.backup_name)
+            } else {
+                quote(&format!("{}/{}", host.data_dir, host.backup_name))
+            },
         }
     }
-    if is_standalone {
-        let command = format!("{verify} --backup {file}");
-        forward.push(step(
-            Scope::One,
-            &format!("Compare Zabra's data with the backup.{hint}"),
-            vec![command],
-        ));
+
+    /// Returns a `zabra migrate` command for the time when this host runs `product`.
+    fn migrate(&self, product: Product, command: &str, servers: &str) -> String {
+        let is_in_image = product == Product::Zabra && self.host.launcher == Launcher::Container;
+        let zabra = if is_in_image { "zabra".to_owned() } else { quote(&self.host.program) };
+        format!("{zabra} migrate {command} {servers}{}", self.options)
     }
-    Plan { is_live, order, forward, back }
+
+    fn backup(&self) -> String {
+        let (host, file) = (self.host, &self.backup_file);
+        let mut backup = format!("{} backup {file} --from {}", quote(&host.program), quote(&host.server));
+        if let Some(dir) = &host.directory {
+            backup = format!("(cd {} && {backup})", quote(dir));
+        }
+        // A repeated step must not replace the state from before the migration.
+        format!("if [ -e {file} ]; then echo keeping the earlier {file}; else {backup}; fi")
+    }
+
+    /// Returns the steps that leave ZooKeeper running.
+    fn preparation(&self) -> Vec<Step> {
+        let (facts, host) = (self.facts, self.host);
+        let mut steps = Vec::new();
+        if host.launcher.uses_scripts() {
+            let prepare =
+                words([&*host.program, "migrate", "prepare", &*host.server, "--to", &*host.scripts_output]);
+            let text = "Save ZooKeeper's flags in start scripts, and test them. ZooKeeper keeps running.";
+            steps.push(Step::new(Scope::All, text, vec![prepare, host.script(START_ZABRA, "--check")]));
+        }
+        // With fips-mode=false, Zabra verifies at once anyway.
+        if facts.verifies_host_names() == Some(true) && facts.config.quorum_tls.fips {
+            let marker = quote(&format!("{}/{}", host.data_dir, Marker::VerifiesHosts.name()));
+            let text =
+                "Make Zabra verify the members' host names from its first start, as this ZooKeeper does.";
+            steps.push(Step::new(Scope::All, text, vec![format!("{}touch {marker}", host.as_user())]));
+        }
+        if facts.has_room_for_a_copy(0) {
+            let text = if host.launcher == Launcher::Container {
+                "Take a backup, and copy it out of the container."
+            } else {
+                "Take a backup."
+            };
+            steps.push(Step::new(Scope::One, text, vec![self.backup()]));
+        }
+        if self.is_standalone {
+            return steps;
+        }
+        let releases = || facts.peers.iter().filter_map(Peer::release);
+        if facts.has_room_for_a_copy(MEMORY_RESERVE)
+            && host.program_problem.is_none()
+            && releases().all(can_be_shadowed)
+            // Before 3.6, the shadow needs every voter's release.
+            && (facts.config.quorum.leader_serves || releases().all(|release| release >= Release(3, 6, 0)))
+        {
+            let text = "Optional: let Zabra follow the ensemble as an observer, and compare the results of all transactions.";
+            let shadow = words([&*host.program, "migrate", "shadow", &*host.server]);
+            let shadow = format!("{}{shadow} --members {} --for 10m", host.as_user(), self.all);
+            steps.push(Step::new(Scope::One, text, vec![shadow]));
+        }
+        let text = format!("Check that all members have the same data.{}", login_hint(facts));
+        steps.push(Step::new(Scope::One, text, vec![self.migrate(Product::Zookeeper, "verify", &self.all)]));
+        steps
+    }
+
+    /// Returns the steps that replace the other product with `new`.
+    fn replacement(&self, new: Product, sequence: &str) -> Vec<Step> {
+        let (host, old, own) = (self.host, new.other(), &self.own);
+        let Switch { mut checks, downloads, mut action, mut note } = switch(host, new);
+        if self.is_live {
+            let guard =
+                format!("{} --except {own} --timeout {GUARD_TIMEOUT}", self.migrate(old, "wait", &self.all));
+            checks.extend(downloads.then(|| guard.clone()));
+            checks.insert(0, guard);
+        }
+        let backs_up_late = new == Product::Zabra && !self.facts.has_room_for_a_copy(0);
+        match &mut action {
+            _ if !backs_up_late => {}
+            Action::Commands { stop, .. } => {
+                stop.push(self.backup());
+                note += " The backup is taken after the stop, because it needs ZooKeeper's memory.";
+            }
+            Action::ByHand { stop, .. } if self.facts.takes_backup() => {
+                *stop += &format!(" Take a backup with `{}`.", self.backup());
+            }
+            Action::ByHand { stop, .. } => {
+                *stop += " Copy its volumes, because it has no memory for a backup."
+            }
+        }
+
+        let mut runs = format!("--runs {} --member {own}", new.to_string().to_lowercase());
+        if host.launcher != Launcher::Container {
+            runs += &format!(" --config {}", quote(&host.server));
+        }
+        let mut wait = vec![format!("{} {runs}", self.migrate(new, "wait", &self.all))];
+        // They have stopped with the server, or they may have given up while it was not serving.
+        if let Some(units) = host.dependents.as_ref().ok().filter(|units| !units.is_empty()) {
+            wait.push(format!("{}systemctl start {}", host.sudo(), words(units)));
+            note += &format!(" This also restarts {}.", units.join(", "));
+        }
+        let option = if new == Product::Zabra { "" } else { " --rollback" };
+        let verify = format!("{}{option}", self.migrate(new, "verify", &self.all));
+
+        if self.is_live || self.is_standalone {
+            let (scope, text) = if self.is_live {
+                wait.push(verify);
+                let text =
+                    format!("Replace {old} with {new}, {sequence}. The last command names the next server.");
+                (Scope::InTurn, text + &note)
+            } else {
+                (Scope::One, format!("Replace {old} with {new}. Clients cannot connect meanwhile.{note}"))
+            };
+            return vec![match action {
+                Action::Commands { stop, replace } => {
+                    let stop = if backs_up_late { stop } else { Vec::new() };
+                    Step::new(scope, text, [checks, stop, replace, wait].concat())
+                }
+                Action::ByHand { stop, start } => Step {
+                    before: checks,
+                    by_hand: Some(format!("{stop} {start}")),
+                    ..Step::new(scope, text, wait)
+                },
+            }];
+        }
+        let text = format!("Stop {old}, {sequence}. Clients cannot connect until {new} runs.");
+        let mut stopping = Step::new(Scope::InTurn, text, Vec::new());
+        let started = format!("{} --started {runs}", self.migrate(new, "wait", own));
+        let mut starting = Step::new(Scope::All, format!("Start {new}.{note}"), vec![started]);
+        match action {
+            Action::Commands { stop, replace } => {
+                stopping.commands = [checks, stop].concat();
+                starting.commands.splice(..0, replace);
+            }
+            Action::ByHand { stop, start } => {
+                (stopping.before, stopping.by_hand, starting.by_hand) = (checks, Some(stop), Some(start));
+            }
+        }
+        let waiting = Step::new(Scope::All, "Wait for the ensemble.", wait);
+        vec![stopping, starting, waiting, Step::new(Scope::One, "Compare the members' data.", vec![verify])]
+    }
 }
 
 fn login_hint(facts: &Facts) -> String {
@@ -169,166 +283,41 @@ fn login_hint(facts: &Facts) -> String {
     hint
 }
 
-fn preparation(host: &Host) -> Option<Step> {
-    if matches!(host.launcher, Launcher::Debian { .. } | Launcher::Container) {
-        return None;
-    }
-    let prepare = words([&*host.program, "migrate", "prepare", &*host.server, "--to", &*host.scripts]);
-    Some(Step {
-        scope: Scope::All,
-        text: "Save ZooKeeper's flags in start scripts, and test them. ZooKeeper keeps running.".to_owned(),
-        commands: vec![prepare, host.script(START_ZABRA, "--check")],
-    })
-}
-
-/// Returns the switch to Zabra, and the switch back.
-fn switches(host: &Host) -> (Switch, Switch) {
-    let sudo = if host.caller == 0 { "" } else { "sudo " };
-    let as_root =
-        |commands: &[&str]| commands.iter().map(|command| format!("{sudo}{command}")).collect::<Vec<_>>();
-    let switch = |stop, start, note: &str| Switch { stop, start, note: note.to_owned() };
-    let start_zabra = format!("{}/{START_ZABRA}", host.scripts);
-    match &host.launcher {
-        Launcher::Script => {
-            let stop = vec![words([&*host.program, "migrate", "stop", &*host.server])];
-            let note = format!(
-                " Zabra logs to {}. If a boot script starts ZooKeeper, make it run {START_ZABRA} instead.",
-                host.log
-            );
-            (
-                switch(stop.clone(), vec![host.script(START_ZABRA, "--daemon")], &note),
-                switch(stop, vec![host.script(START_ZOOKEEPER, "--daemon")], ""),
-            )
-        }
-        Launcher::Systemd(unit) => {
-            let dir = format!("/etc/systemd/system/{unit}.d");
-            let (unit, file) = (quote(unit), quote(&format!("{dir}/zz-zabra.conf")));
-            let stop = as_root(&[&format!("systemctl stop {unit}")]);
-            let start = as_root(&["systemctl daemon-reload", &format!("systemctl start {unit}")]);
-            let mut install = as_root(&[&format!("mkdir -p {}", quote(&dir))]);
-            install.push(format!("printf '%s\\n' {} | {sudo}tee {file}", words(drop_in(host, &start_zabra))));
-            (
-                switch(
-                    stop.clone(),
-                    [install, start.clone()].concat(),
-                    " The service keeps its name, and logs to the journal.",
-                ),
-                switch(stop, [as_root(&[&format!("rm -f {file}")]), start].concat(), ""),
-            )
-        }
-        Launcher::Debian { has_systemd, alternative } => {
-            let note =
-                " Run the commands in the directory that has Zabra's Debian package. Do not add --purge.";
-            let (install, reinstall) = ("apt-get install -y ./zabra_*.deb", "apt-get install -y zookeeperd");
-            // Removing Debian's package has made it forget the configuration directory.
-            let select = alternative.as_ref().map(|dir| {
-                format!(
-                    "update-alternatives --install {DEBIAN_CONF} zookeeper-conf {} 50",
-                    quote(&dir.to_string_lossy())
-                )
-            });
-            let select = as_root(&Vec::from_iter(select.as_deref()));
-            if *has_systemd {
-                let (stop, start) = (as_root(&["systemctl stop zookeeper"]), "systemctl start zookeeper");
-                let back = as_root(&[reinstall, "systemctl unmask zookeeper", start]);
-                (
-                    switch(stop.clone(), as_root(&[install, start]), note),
-                    switch(stop, [select, back].concat(), ""),
-                )
-            } else {
-                let script = |verb: &str| format!("runuser -u zookeeper -- /usr/bin/zkServer.sh {verb}");
-                let back = as_root(&[reinstall, "/etc/init.d/zookeeper start"]);
-                (
-                    switch(
-                        as_root(&["/etc/init.d/zookeeper stop"]),
-                        as_root(&[install, &script("start")]),
-                        note,
-                    ),
-                    switch(as_root(&[&script("stop")]), [select, back].concat(), ""),
-                )
-            }
-        }
-        Launcher::Supervisor(name) => {
-            let note = format!(
-                " First stop the server in {name}, change its command to `sh {}`, and start it.",
-                quote(&start_zabra)
-            );
-            let undo = format!(" First stop the server in {name}, restore its command, and start it.");
-            (switch(Vec::new(), Vec::new(), &note), switch(Vec::new(), Vec::new(), &undo))
-        }
-        Launcher::Container => (
-            switch(
-                Vec::new(),
-                Vec::new(),
-                " First recreate the container from Zabra's image; see docs/operate/containers.md.",
-            ),
-            switch(Vec::new(), Vec::new(), " First recreate the container from ZooKeeper's image."),
-        ),
-    }
-}
-
-/// Returns the lines that make a systemd service run `script`. They name the user, because the service may have
-/// changed to it only inside its command.
-fn drop_in(host: &Host, script: &str) -> Vec<String> {
-    let script = script.escape_debug().to_string().replace('%', "%%").replace('$', "$$");
-    let user = host.user.clone().unwrap_or_else(|| host.uid.to_string());
-    let fixed = [
-        "[Service]",
-        "Type=notify",
-        "TimeoutStartSec=infinity",
-        "PIDFile=",
-        "ExecStop=",
-        "ExecReload=",
-        "ExecStart=",
-    ];
-    let own =
-        [format!("ExecStart=/bin/sh \"{script}\""), format!("User={user}"), format!("Group={}", host.gid)];
-    fixed.map(str::to_owned).into_iter().chain(own).collect()
-}
-
-impl Host {
-    /// Returns the command that runs one of the start scripts as the server's user.
-    fn script(&self, name: &str, option: &str) -> String {
-        format!("{}sh {} {option}", self.as_user(), quote(&format!("{}/{name}", self.scripts)))
-    }
-
-    /// Returns the prefix that runs a command as the server's user.
-    fn as_user(&self) -> String {
-        match &self.user {
-            _ if self.caller == self.uid => String::new(),
-            Some(user) => format!("runuser -u {} -- ", quote(user)),
-            None => format!("setpriv --reuid {} --regid {} --clear-groups ", self.uid, self.gid),
-        }
-    }
-}
-
-pub(super) fn words(words: impl IntoIterator<Item = impl AsRef<str>>) -> String {
-    words.into_iter().map(|word| quote(word.as_ref())).collect::<Vec<_>>().join(" ")
-}
-
-/// Quotes a word for the shell. Control characters are spelled out, so that they survive a terminal.
-fn quote(word: &str) -> String {
-    if !word.is_empty() && word.chars().all(|c| c.is_ascii_alphanumeric() || "_-./:,=@+".contains(c)) {
-        return word.to_owned();
-    }
-    if zabra_cli::escape::one_field(word) == word {
-        return format!("'{}'", word.replace('\'', "'\\''"));
-    }
-    let mut spelled = "$'".to_owned();
-    for byte in word.bytes() {
-        let _ = write!(spelled, "\\x{byte:02x}");
-    }
-    spelled + "'"
-}
-
 #[cfg(test)]
 mod tests {
     use std::process::Command;
 
     use super::*;
+    use crate::migrate::launcher::supervisord::Program;
+
+    const ALL: &str = "10.0.0.1:7,10.0.0.2:7,10.0.0.3:7";
 
     fn commands(steps: &[Step]) -> Vec<&str> {
-        steps.iter().flat_map(|step| &step.commands).map(String::as_str).collect()
+        steps.iter().flat_map(|step| step.before.iter().chain(&step.commands)).map(String::as_str).collect()
+    }
+
+    fn under(launcher: Launcher) -> Facts {
+        let mut facts = Facts::example("");
+        facts.host.launcher = launcher;
+        facts
+    }
+
+    fn launchers() -> [Launcher; 7] {
+        let program = Program {
+            name: "zk".to_owned(),
+            control: vec!["supervisorctl".to_owned()],
+            drop_in: "/s/zz-zabra-zk.conf".to_owned(),
+            is_root: true,
+        };
+        [
+            Launcher::Script,
+            Launcher::Systemd("zk.service".to_owned()),
+            Launcher::Supervisord(program),
+            Launcher::Debian { has_systemd: true, alternative: Some("/a".into()) },
+            Launcher::Debian { has_systemd: false, alternative: None },
+            Launcher::Unknown { name: "runsv".to_owned(), details: String::new() },
+            Launcher::Container,
+        ]
     }
 
     #[test]
@@ -336,24 +325,52 @@ mod tests {
         let plan = plan(&Facts::example(""));
         assert_eq!((plan.is_live, &*plan.order), (true, &[1, 3, 2][..]));
         let expected = [
-            "zabra migrate wait 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7 --timeout 0",
+            &*format!("zabra migrate wait {ALL} --except 10.0.0.1:7 --timeout 10"),
             "runuser -u zk -- sh /c/zoo.cfg.zabra/start-zabra --check",
             "zabra migrate stop /c/zoo.cfg",
             "runuser -u zk -- sh /c/zoo.cfg.zabra/start-zabra --daemon",
-            "zabra migrate wait 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7",
-            "zabra migrate verify 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7",
+            &*format!("zabra migrate wait {ALL} --runs zabra --member 10.0.0.1:7 --config /c/zoo.cfg"),
+            &*format!("zabra migrate verify {ALL}"),
         ];
         assert_eq!(plan.forward.last().unwrap().commands, expected);
-        let shadow = "runuser -u zk -- zabra migrate shadow /c/zoo.cfg --members 10.0.0.1:7,10.0.0.2:7,10.0.0.3:7 --for 10m";
-        assert!(commands(&plan.forward).contains(&shadow), "{plan:?}");
+        let shadow = format!("runuser -u zk -- zabra migrate shadow /c/zoo.cfg --members {ALL} --for 10m");
+        assert!(commands(&plan.forward).contains(&&*shadow), "{plan:?}");
+    }
+
+    #[test]
+    fn every_live_replacement_guards_the_quorum_and_awaits_the_new_product() {
+        for launcher in launchers() {
+            let plan = plan(&under(launcher));
+            for (steps, product) in [(&plan.forward, "--runs zabra"), (&plan.back, "--runs zookeeper")] {
+                let commands = commands(&steps[steps.len() - 1..]);
+                assert!(commands[0].contains("--except 10.0.0.1:7"), "{commands:?}");
+                assert!(commands[commands.len() - 2].contains(product), "{commands:?}");
+                let syntax = Command::new("sh").args(["-n", "-c", &commands.join(" &&\n")]).status();
+                assert!(syntax.unwrap().success(), "{commands:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn dependent_units_are_started_after_the_server_in_every_plan() {
+        for launcher in launchers().into_iter().filter(|launcher| launcher.unit().is_some()) {
+            for wants_offline in [false, true] {
+                let mut facts = Facts { wants_offline, ..under(launcher.clone()) };
+                facts.host.dependents = Ok(vec!["kafka.service".to_owned()]);
+                let plan = plan(&facts);
+                for commands in [commands(&plan.forward), commands(&plan.back)] {
+                    assert_eq!(commands[commands.len() - 2], "systemctl start kafka.service", "{commands:?}");
+                }
+            }
+        }
     }
 
     #[test]
     fn offline_plan_stops_every_server_before_it_starts_one() {
         let plan = plan(&Facts { wants_offline: true, ..Facts::example("") });
         let scopes: Vec<_> = plan.back.iter().map(|step| step.scope).collect();
-        assert_eq!(scopes, [Scope::InTurn, Scope::All, Scope::One]);
-        assert_eq!(plan.back[0].commands, ["zabra migrate stop /c/zoo.cfg"]);
+        assert_eq!(scopes, [Scope::InTurn, Scope::All, Scope::All, Scope::One]);
+        assert_eq!(plan.back[0].commands.last().unwrap(), "zabra migrate stop /c/zoo.cfg");
     }
 
     #[test]
@@ -370,6 +387,15 @@ mod tests {
     }
 
     #[test]
+    fn container_gets_only_the_copies_that_its_memory_allows() {
+        for (mebibytes, expected) in [(100, [false, false]), (300, [true, false]), (400, [true, true])] {
+            let plan = plan(&Facts { memory_available: Some(mebibytes << 20), ..under(Launcher::Container) });
+            let has = |word: &str| commands(&plan.forward).iter().any(|command| command.contains(word));
+            assert_eq!(["backup", "shadow"].map(has), expected, "{plan:?}");
+        }
+    }
+
+    #[test]
     fn repeated_step_keeps_the_first_backup() {
         let (plan, home) = (plan(&Facts::example("")), tempfile::tempdir().unwrap());
         let backup = commands(&plan.forward).into_iter().find(|command| command.contains("backup")).unwrap();
@@ -378,13 +404,5 @@ mod tests {
             Command::new("sh").args(["-c", &script]).env("HOME", home.path()).status().unwrap().success()
         );
         assert_eq!(std::fs::read(home.path().join("before-zabra-812.backup")).unwrap(), b"1\n");
-    }
-
-    #[test]
-    fn quoted_words_reach_a_command_unchanged() {
-        let given = ["", "a b", "it's", "$(id) `id` \"x\" \\ ~ *", "[::1]:7", "a\n\x1b[0m é"];
-        let output =
-            Command::new("bash").arg("-c").arg(format!("printf '%s|' {}", words(given))).output().unwrap();
-        assert_eq!(String::from_utf8_lossy(&output.stdout), format!("{}|", given.join("|")));
     }
 }

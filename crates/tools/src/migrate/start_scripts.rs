@@ -1,0 +1,208 @@
+//! The text of the two start scripts that `zabra migrate prepare` writes, one for each product.
+
+use std::collections::BTreeMap;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
+
+use zabra_config::{Config, Flags, IGNORED_FLAGS, Source, UnreadFlags, is_java_only};
+
+use super::installation::{Installation, members};
+use super::launcher::holds_pid;
+use super::permissions::{USE_DIRECTORY, WRITE, allows};
+
+pub(super) const START_ZABRA: &str = "start-zabra";
+pub(super) const START_ZOOKEEPER: &str = "start-zookeeper";
+
+/// The prefixes of flags for JMX and Java's logging libraries.
+const JVM_FLAGS: [&str; 5] = ["com.sun.management.", "java.rmi.", "log4j", "logback", "kafka.logs."];
+
+/// The variable in which `start-zabra` passes its own path to the server.
+const START_SCRIPT: &str = "ZABRA_START_SCRIPT";
+
+/// With `--daemon`, runs the script again in the background, and waits for up to ten minutes until the server listens on
+/// `$port` and `is_up` succeeds. This needs no Zabra binary, because ZooKeeper must start without one.
+const DAEMON: &str = r#"listens() {
+  # The sockets of a program with file capabilities are hidden.
+  [ -d "/proc/$pid/fd" ] && [ ! -r "/proc/$pid/fd" ] && return
+  grep -hs ":$port [0:]* 0A " /proc/net/tcp /proc/net/tcp6 | while read -r _ _ _ _ _ _ _ _ _ inode _; do
+    ls -l "/proc/$pid/fd" 2>/dev/null | grep -F "socket:[$inode]"
+  done | grep -q .
+}
+if [ "$1" = --daemon ]; then
+  true >>"$log" || exit 1
+  size=$(wc -c <"$log")
+  setsid sh "$0" >>"$log" 2>&1 </dev/null &
+  pid=$! tries=0
+  until listens && is_up && listens; do
+    if ! kill -0 "$pid" 2>/dev/null || [ $((tries += 1)) -gt 6000 ]; then
+      tail -c "+$((size + 1))" "$log" | tail -n 10 >&2
+      echo "error: the server did not come up; see $log" >&2
+      exit 1
+    fi
+    sleep 0.1
+  done
+  [ -z "$pid_file" ] || printf %s "$pid" >"$pid_file"
+  exit
+fi
+# A second start must not replace the id of the server that runs.
+if [ $# = 0 ] && [ -n "$pid_file" ] && ! kill -0 "$(cat "$pid_file" 2>/dev/null)" 2>/dev/null; then
+  printf %s $$ >"$pid_file"
+fi
+"#;
+
+/// Returns the directories for the scripts: one beside the configuration file, and one in the data directory.
+pub(super) fn directories(config: &Config) -> (Option<PathBuf>, PathBuf) {
+    let beside = match &config.source {
+        Source::File { path, .. } => Some(zabra_system::file::with_suffix(path, ".zabra")),
+        Source::Embedded | Source::Arguments => None,
+    };
+    (beside, config.storage.data_dir.join("zabra-migration"))
+}
+
+/// Returns the `start-zabra` script that holds the flags of the server in this process, if there is one.
+pub fn start_script_of(config: &Config) -> Option<PathBuf> {
+    // The scripts of 0.1.4 do not set the variable.
+    let (beside, in_data_dir) = directories(config);
+    let mut usual = beside.into_iter().chain([in_data_dir]).map(|dir| dir.join(START_ZABRA));
+    std::env::var_os(START_SCRIPT).map(PathBuf::from).or_else(|| usual.find(|script| script.exists()))
+}
+
+/// Returns the file that receives the output of `product` in the background.
+pub(super) fn log_file(installation: &Installation, config: &Config, product: &str) -> PathBuf {
+    let Installation { flags, launch, .. } = installation;
+    let named = flags.iter().filter(|flag| ["zookeeper.log.dir", "kafka.logs.dir"].contains(&&*flag.name));
+    let mut named = named.rev().map(|flag| launch.directory.join(&flag.value));
+    let dir = named.find(|dir| allows(launch, dir, USE_DIRECTORY));
+    let dir = dir.unwrap_or_else(|| launch.directory.join(&config.storage.data_dir));
+    dir.join(format!("{product}.out"))
+}
+
+/// Returns the lines that both scripts start with. `port` is a pattern for the hexadecimal number in `/proc/net/tcp`.
+fn preamble(
+    installation: &Installation,
+    config: &Config,
+    product: &str,
+    port: &str,
+    is_up: &[u8],
+) -> Vec<u8> {
+    let Installation { process, launch, .. } = installation;
+    // With a current pid file, zkServer.sh can stop either product, and does not start a second server.
+    let files = [
+        launch.variable("ZOOPIDFILE").map(PathBuf::from),
+        Some(config.storage.data_dir.join("zookeeper_server.pid")),
+    ];
+    let mut files = files.into_iter().flatten().map(|file| launch.directory.join(file));
+    let pid_file = files.find(|file| holds_pid(file, process.pid) && allows(launch, file, WRITE));
+    let umask = launch.umask.map(|mask| format!("umask {mask:03o}\n")).unwrap_or_default();
+    let parts: [&[u8]; 14] = [
+        b"# Written by `zabra migrate prepare`. This file may contain secrets.\nlog=",
+        &quoted(log_file(installation, config, product)),
+        b"\npid_file=",
+        &quoted(pid_file.unwrap_or_default()),
+        b"\nport=",
+        &quoted(port),
+        b"\nis_up() { ",
+        is_up,
+        b"; }\n",
+        DAEMON.as_bytes(),
+        b"cd ",
+        &quoted(&launch.directory),
+        b" 2>/dev/null || cd /\nunset JVMFLAGS JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS\n",
+        umask.as_bytes(),
+    ];
+    parts.concat()
+}
+
+/// Returns the script that runs `program` with ZooKeeper's flags.
+pub(super) fn zabra(installation: &Installation, config: &Config, program: &Path) -> Vec<u8> {
+    let Installation { launch, flags, arguments, .. } = installation;
+    // Zabra opens its ports before it loads its data.
+    let own = members(config).into_iter().find(|member| member.is_local).and_then(|member| member.client);
+    let own = quoted(own.unwrap_or_default());
+    let is_up = [b"! ", &*quoted(program), b" script loading ", &*own, b" 2>/dev/null"].concat();
+    let mut script = preamble(installation, config, "zabra", "[0-9A-F]*", &is_up);
+    script.extend(format!("export {START_SCRIPT}=\"$0\"\n").into_bytes());
+    for (name, value) in flag_variables(flags) {
+        script.extend(export(name, value));
+    }
+    // ZooKeeper runs without these flags too, although its files or variables have them.
+    let variable =
+        |name: &str| if name == "SERVER_JVMFLAGS" { Some(String::new()) } else { launch.variable(name) };
+    let unused = UnreadFlags::new(config, flags, &variable).of_start_scripts(false);
+    let unused: Vec<_> = unused.into_iter().filter_map(|flag| flag.name).collect();
+    if !unused.is_empty() {
+        script.extend(export(IGNORED_FLAGS, unused.join(" ")));
+    }
+    for (name, value) in launch.environment.iter().filter(|(name, _)| name.starts_with("KRB5")) {
+        script.extend(export(name, value));
+    }
+    let words = [quoted(program), b"server \"$@\"".to_vec()].into_iter().chain(arguments.iter().map(quoted));
+    script.extend(exec(words));
+    script
+}
+
+/// Returns variables from which Zabra reads the same flags. Only Java's own variable can hold a value with blanks.
+pub(super) fn flag_variables(flags: &Flags) -> Vec<(&'static str, String)> {
+    let is_used =
+        |name: &str| !is_java_only(name) && !JVM_FLAGS.iter().any(|prefix| name.starts_with(prefix));
+    let last: BTreeMap<_, _> = flags.iter().map(|flag| (&flag.name, &flag.value)).collect();
+    let words =
+        last.iter().filter(|(name, _)| is_used(name)).map(|(name, value)| format!("-D{name}={value}"));
+    let (blank, plain): (Vec<_>, Vec<_>) = words.partition(|word| word.contains(char::is_whitespace));
+    let blank: Vec<_> = blank.iter().map(|word| format!("\"{}\"", word.replace('"', "\"'\"'\""))).collect();
+    let mut variables = vec![("SERVER_JVMFLAGS", plain.join("\n"))];
+    variables.extend((!blank.is_empty()).then(|| ("JAVA_TOOL_OPTIONS", blank.join("\n"))));
+    variables
+}
+
+/// Returns the script that repeats ZooKeeper's command line and environment.
+pub(super) fn zookeeper(installation: &Installation, config: &Config) -> Vec<u8> {
+    let launch = &installation.launch;
+    // Java opens the ports of JMX and of agents first.
+    let port = config.listen.client.as_ref().or(config.listen.secure_client.as_ref()).map(|it| it.port);
+    let port =
+        port.filter(|port| *port != 0).map_or_else(|| "[0-9A-F]*".to_owned(), |port| format!("{port:04X}"));
+    let mut script = preamble(installation, config, "zookeeper", &port, b"sleep 1");
+    let variables = launch
+        .environment
+        .iter()
+        .filter(|(name, _)| !["PWD", "OLDPWD", "SHELLOPTS", "_"].contains(&name.as_str()));
+    script.extend(variables.flat_map(|(name, value)| export(name, value)));
+    script.extend(exec(launch.words.iter().map(quoted)));
+    script
+}
+
+/// Returns nothing for a name that the shell cannot set.
+pub(super) fn export(name: &str, value: impl AsRef<OsStr>) -> Vec<u8> {
+    let is_valid = name.starts_with(|c: char| !c.is_ascii_digit())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    if is_valid { [b"export ", name.as_bytes(), b"=", &*quoted(value), b"\n"].concat() } else { Vec::new() }
+}
+
+fn exec(words: impl Iterator<Item = Vec<u8>>) -> Vec<u8> {
+    [b"exec ", &*words.collect::<Vec<_>>().join(&b' '), b"\n"].concat()
+}
+
+pub(super) fn quoted(word: impl AsRef<OsStr>) -> Vec<u8> {
+    let parts: Vec<_> = word.as_ref().as_bytes().split(|&byte| byte == b'\'').collect();
+    [b"'", &*parts.join(&b"'\\''"[..]), b"'"].concat()
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn saved_flags_are_read_back_unchanged(values in proptest::collection::vec("[aD =#'\"\\\\é$@\n-]{0,8}", 1..4)) {
+            let flags = values.iter().enumerate().fold(Flags::default(), |flags, (at, value)| flags.with(format!("f{at}"), value));
+            let saved = flag_variables(&flags.clone().with("zookeeper.log.dir", "/logs"));
+            let read = Flags::from_variables(|name| saved.iter().find(|(key, _)| *key == name).map(|(_, text)| text.into()));
+            let pairs = |flags: &Flags| flags.iter().map(|flag| (flag.name.clone(), flag.value.clone())).collect::<BTreeMap<_, _>>();
+            prop_assert_eq!(pairs(&read), pairs(&flags));
+        }
+    }
+}
