@@ -34,6 +34,13 @@ struct Up {
 }
 
 impl Up {
+    /// Starts a new ensemble of up to six servers on reserved ports.
+    fn create(dir: &Path, arguments: &[&str]) -> Self {
+        let offsets: Vec<_> = [0, 100, 200, 300].into_iter().flat_map(|from| from..from + 6).collect();
+        let base = zabra_testkit::free_ports_at(&offsets).unwrap().to_string();
+        Self::start(dir, &[arguments, &["--port-base", &base]].concat())
+    }
+
     fn start(dir: &Path, arguments: &[&str]) -> Self {
         let mut child = zabra(&["ensemble", "up", "--json", "--dir"])
             .arg(dir)
@@ -130,7 +137,7 @@ fn stderr(output: &Output) -> String {
 fn five_servers_survive_two_failures_and_a_restart() {
     let temp = TempDir::new().unwrap();
     let dir = temp.path().join("ensemble");
-    let up = Up::start(&dir, &["--servers", "5", "--observers", "1", "--port-base", "0"]);
+    let up = Up::create(&dir, &["--servers", "5", "--observers", "1"]);
     let state = up.wait_for(|state| count(state, "follower") == 4 && count(state, "observer") == 1);
     assert_eq!((count(&state, "leader"), &state["serves"]), (1, &Value::Bool(true)));
     write(&servers(&state)[0], "/before");
@@ -201,7 +208,7 @@ fn five_servers_survive_two_failures_and_a_restart() {
 fn local_ensemble_serves_the_web_console_and_lets_a_new_server_join() {
     let temp = TempDir::new().unwrap();
     let dir = temp.path().join("ensemble");
-    let up = Up::start(&dir, &["--servers", "2", "--port-base", "0"]);
+    let up = Up::create(&dir, &["--servers", "2"]);
     let state = up.wait_for(|state| modes(state).len() == 2);
     let Some(console) = servers(&state)[0]["console"].as_str() else { panic!("no console: {}", up.stop()) };
     let address = console.strip_prefix("http://").unwrap().strip_suffix("/console/").unwrap();
@@ -234,7 +241,7 @@ fn local_ensemble_serves_the_web_console_and_lets_a_new_server_join() {
 fn console_command_prints_a_link_that_logs_in_as_the_super_user_of_the_local_ensemble() {
     let temp = TempDir::new().unwrap();
     let dir = temp.path().join("zabra-ensemble");
-    let up = Up::start(&dir, &["--servers", "2", "--port-base", "0"]);
+    let up = Up::create(&dir, &["--servers", "2"]);
     let state = up.wait_for(|state| modes(state).len() == 2);
     let console = |options: &[&str]| zabra(&["console"]).args(options).current_dir(&temp).output().unwrap();
     let printed = stdout(&console(&[]));
@@ -269,7 +276,7 @@ fn console_command_prints_a_link_that_logs_in_as_the_super_user_of_the_local_ens
 fn restore_finds_the_files_and_the_servers_of_a_local_ensemble() {
     let temp = TempDir::new().unwrap();
     let dir = temp.path().join("zabra-ensemble");
-    let up = Up::start(&dir, &["--servers", "2", "--port-base", "0"]);
+    let up = Up::create(&dir, &["--servers", "2"]);
     let state = up.wait_for(|state| modes(state).len() == 2);
     let run = |place: &Path, words: &[&str]| {
         let done = zabra(words).current_dir(place).output().unwrap();
@@ -291,7 +298,7 @@ fn restore_finds_the_files_and_the_servers_of_a_local_ensemble() {
 fn failed_server_is_shown_with_its_error() {
     let temp = TempDir::new().unwrap();
     let dir = temp.path().join("ensemble");
-    let up = Up::start(&dir, &["--servers", "3", "--port-base", "0"]);
+    let up = Up::create(&dir, &["--servers", "3"]);
     up.wait_for(|state| modes(state).len() == 3);
     up.stop();
 
@@ -336,6 +343,7 @@ fn every_command_rejects_invalid_server_address() {
 #[test]
 fn ask_command_fails_and_suggests_a_fix_if_the_server_refuses_the_four_letter_word() {
     let temp = TempDir::new().unwrap();
+    // This ignores the ports that other tests have reserved, so .config/nextest.toml runs the test by itself.
     let up = Up::start(&temp.path().join("ensemble"), &["--servers", "2", "--port-base", "0"]);
     let state = up.wait_for(|state| state["serves"] == true);
     let server = servers(&state)[0]["clients"].as_str().unwrap();
@@ -358,7 +366,7 @@ fn ask_command_fails_and_suggests_a_fix_if_the_server_refuses_the_four_letter_wo
 #[test]
 fn status_finds_the_other_members_from_one_address() {
     let temp = TempDir::new().unwrap();
-    let up = Up::start(&temp.path().join("ensemble"), &["--servers", "3", "--port-base", "0"]);
+    let up = Up::create(&temp.path().join("ensemble"), &["--servers", "3"]);
     let state = up.wait_for(|state| modes(state).len() == 3);
     let with_mode = |mode: &str| servers(&state).iter().find(|server| server["mode"] == mode).unwrap();
     let leader = with_mode("leader")["clients"].as_str().unwrap().replace("127.0.0.1", "localhost");
@@ -382,7 +390,7 @@ fn status_finds_the_other_members_from_one_address() {
 #[test]
 fn status_and_shell_report_lost_quorum() {
     let temp = TempDir::new().unwrap();
-    let up = Up::start(&temp.path().join("ensemble"), &["--servers", "2", "--port-base", "0"]);
+    let up = Up::create(&temp.path().join("ensemble"), &["--servers", "2"]);
     let state = up.wait_for(|state| modes(state).len() == 2);
     kill("KILL", servers(&state)[0]["pid"].as_u64().unwrap());
     up.wait_for(|state| modes(state).is_empty());

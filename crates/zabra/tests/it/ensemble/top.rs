@@ -24,7 +24,7 @@ fn frame_where(server: &str, wanted: impl Fn(&Value) -> bool) -> (Value, bool) {
 #[ignore = "waits several seconds for samples and elections"]
 fn top_shows_all_members_from_one_and_reports_their_loss() {
     let temp = TempDir::new().unwrap();
-    let up = Up::start(&temp.path().join("ensemble"), &["--servers", "3", "--port-base", "0"]);
+    let up = Up::create(&temp.path().join("ensemble"), &["--servers", "3"]);
     let state = up.wait_for(|state| count(state, "follower") == 2 && count(state, "leader") == 1);
     let [first, second, third] = servers(&state) else { panic!("{state}") };
     let (address, console) = (first["clients"].as_str().unwrap(), first["console"].as_str().unwrap());
