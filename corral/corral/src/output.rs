@@ -1,13 +1,16 @@
-//! Terminal output: lines, notices and tables.
+//! The output of commands: lines, notices, tables and files.
 
 mod words;
 
-use std::io::IsTerminal as _;
+use std::io::{ErrorKind, IsTerminal as _};
+use std::path::Path;
 
+use corral_daemon::Failure;
 pub(crate) use corral_daemon::output::{aligned, print_notice};
 pub(crate) use corral_daemon::say;
 use corral_responses::Owner;
 use serde::Serialize;
+use zabra_cli::output_file::{self, Contents, Existing, OutputFile};
 
 pub(crate) use self::words::{natural_key, plain_time, plain_value};
 
@@ -23,6 +26,26 @@ macro_rules! table {
     };
 }
 pub(crate) use table;
+
+/// Prepares to write to a path that the user has named, and that must not be an existing file.
+pub(crate) fn create_file(path: &Path, contents: Contents) -> Result<OutputFile, Failure> {
+    OutputFile::create(path, contents, Existing::Refuse).map_err(|error| match error.kind() {
+        ErrorKind::AlreadyExists => {
+            Failure::Local(format!("{} already exists; choose another name", path.display()))
+        }
+        _ => Failure::file("create", path)(error),
+    })
+}
+
+/// Creates or replaces a file that the user has named.
+pub(crate) fn write_file(path: &Path, contents: Contents, text: &str) -> Result<(), Failure> {
+    output_file::write(path, contents, text.as_bytes()).map_err(Failure::file("write", path))
+}
+
+/// Prints the summary of a command that has written a file, on standard error if the file was standard output.
+pub(crate) fn print_summary(is_stdout_taken: bool, text: &str) {
+    if is_stdout_taken { print_notice(format_args!("{text}")) } else { say!("{text}") }
+}
 
 /// A value in a table.
 pub(crate) trait Cell {

@@ -8,13 +8,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command as Program;
 use std::time::{Duration, Instant};
 
-use corral_daemon::files::write_private;
 use corral_daemon::{CloudKey, Failure, Up, api_file, doctor};
 use rustix::process::geteuid;
-use zabra_system::file::{Access, AtomicFile};
+use zabra_cli::output_file::{Contents, Existing, OutputFile};
 
 use crate::cli::{Cli, Command, Setup, config};
-use crate::output::say;
+use crate::output::{say, write_file};
 
 const UNIT: &str = "corral.service";
 
@@ -115,18 +114,23 @@ fn configure(file: &Path, setup: &Setup, key: Option<&str>) -> Result<(PathBuf, 
         )));
     }
 
-    let mut next = AtomicFile::create(file, Access::Like(file)).map_err(Failure::file("write", file))?;
+    let mut next = OutputFile::create(file, Contents::DEFAULT, Existing::Replace)
+        .map_err(Failure::file("write", file))?;
     next.write_all(after.as_bytes())
         .and_then(|()| next.as_file().sync_all())
         .map_err(Failure::file("write", file))?;
-    let (_, options) = load(next.path())?;
+    let draft =
+        next.draft().ok_or_else(|| Failure::Local(format!("{} is not a regular file", file.display())))?;
+    let (_, options) = load(&draft).map_err(|failure| {
+        Failure::Local(failure.to_string().replace(&*draft.to_string_lossy(), &file.to_string_lossy()))
+    })?;
     check_membership(&options, key.is_some() || setup.hosts.is_empty() && setup.join.is_empty())?;
     if let Some(key) = new_key {
         // The old key may belong to data on a file system that is not mounted.
         if !old_key.trim().is_empty() {
-            write_private(&unused_backup(&key_file), &old_key)?;
+            write_file(&unused_backup(&key_file), Contents::Secret, &old_key)?;
         }
-        write_private(&key_file, &format!("{key}\n"))?;
+        write_file(&key_file, Contents::Secret, &format!("{key}\n"))?;
     }
     next.commit().map_err(Failure::file("write", file))?;
     load(file).map(|(data, options)| (data, options, true))
@@ -330,6 +334,20 @@ mod tests {
             let done = configure(&self.0.path().join("corral.conf"), &setup, key);
             done.map(|(_, options, is_changed)| (options, is_changed)).map_err(|error| error.to_string())
         }
+    }
+
+    #[test]
+    fn linked_configuration_and_key_stay_links() {
+        let host = Host::new();
+        let path = |name: &str| host.0.path().join(name);
+        for (link, target) in [("corral.conf", "managed.conf"), ("corral.key", "managed.key")] {
+            zabra_system::file::rename(path(link), path(target)).unwrap();
+            std::os::unix::fs::symlink(target, path(link)).unwrap();
+        }
+        let key = CloudKey::generate();
+        host.setup(&format!("{HOSTS} --address 127.0.0.1:25001"), Some(key.expose())).unwrap();
+        assert!(path("corral.conf").is_symlink() && host.read("managed.conf").contains("127.0.0.1:25001"));
+        assert_eq!((host.read("managed.key").trim(), &*host.read("corral.key.old")), (key.expose(), "own\n"));
     }
 
     #[test]

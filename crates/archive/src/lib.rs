@@ -38,7 +38,7 @@ pub use encryption::{Identities, Recipient, generate_identity, is_sealed, seal};
 pub use entry::{Actor, ActorRef, Entry};
 pub use error::{Error, Result};
 pub use layout::FORMAT;
-pub use local_file::{create_private_file, read_text_file};
+pub use local_file::read_text_file;
 pub use merkle::Hash;
 pub use note::{Signer, Verifier};
 pub use proof::{Proof, Subject};

@@ -15,11 +15,8 @@ pub fn read_text_file(path: &Path) -> io::Result<String> {
     Ok(TextFile::new(&fs::read(path)?).map_err(io::Error::other)?.text().into_owned())
 }
 
-/// Atomically creates a file that only its owner can read. Fails if the file exists.
-///
-/// # Errors
-/// Fails on a disk error, or with [`io::ErrorKind::AlreadyExists`].
-pub fn create_private_file(path: &Path, text: &str) -> io::Result<()> {
+/// Atomically creates a file that only its owner can read. Fails with [`io::ErrorKind::AlreadyExists`] if the file exists.
+pub(crate) fn create_private_file(path: &Path, text: &str) -> io::Result<()> {
     written(path, text, Access::Private)?.commit_new()
 }
 

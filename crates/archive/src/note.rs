@@ -139,15 +139,16 @@ impl Signer {
         }
     }
 
-    /// Writes the key to a new file that only its owner can read, and the public key to `PATH.pub`.
-    ///
-    /// # Errors
-    /// Fails on a disk error, or if the file exists.
-    pub fn save(&self, path: &Path) -> io::Result<()> {
+    /// Writes the key to a new file that only its owner can read, and the public key to `PATH.pub`. Fails if the file exists.
+    fn save(&self, path: &Path) -> io::Result<()> {
+        create_private_file(path, &self.private_text())?;
+        replace(&with_suffix(path, ".pub"), &format!("{}\n", self.verifier))
+    }
+
+    /// Returns the contents of the private key's file.
+    pub fn private_text(&self) -> String {
         let Self { verifier, seed, .. } = self;
-        let id = hex(&verifier.id());
-        create_private_file(path, &format!("{PRIVATE_PREFIX}{}+{id}+{}\n", verifier.name, encode_key(seed)))?;
-        replace(&with_suffix(path, ".pub"), &format!("{verifier}\n"))
+        format!("{PRIVATE_PREFIX}{}+{}+{}\n", verifier.name, hex(&verifier.id()), encode_key(seed))
     }
 
     /// Returns the public key.

@@ -1,4 +1,4 @@
-//! Code that the commands of `zabra` and `corral` share: exit codes, terminal output, client settings, and finding the servers to connect to.
+//! Code that the commands of `zabra` and `corral` share: exit codes, terminal output, output files, client settings, and finding the servers to connect to.
 
 pub mod aliases;
 pub mod client_configuration;
@@ -10,6 +10,8 @@ pub mod export;
 pub mod java_time;
 pub mod local_ensemble;
 pub mod log;
+pub mod man_pages;
+pub mod output_file;
 pub mod quorum;
 pub mod screen;
 pub mod signals;

@@ -17,13 +17,20 @@ static IS_CAUGHT: AtomicBool = AtomicBool::new(false);
 /// with [`ShutdownSignals::catch`]. This is needed for PID 1 in a container, which would otherwise ignore
 /// these signals.
 pub fn exit_on_signal_until_caught() -> io::Result<()> {
+    on_first_signal(|| {
+        if !IS_CAUGHT.load(Ordering::SeqCst) {
+            process::exit(0);
+        }
+    })
+}
+
+/// Runs `action` on another thread when SIGINT, SIGTERM or SIGHUP arrives. The signal itself does not end the process.
+pub(crate) fn on_first_signal(action: impl FnOnce() + Send + 'static) -> io::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build()?;
     let mut ends = runtime.block_on(async { ShutdownSignals::listen() })?;
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         runtime.block_on(ends.any());
-        if !IS_CAUGHT.load(Ordering::SeqCst) {
-            process::exit(0);
-        }
+        action();
     })?;
     Ok(())
 }

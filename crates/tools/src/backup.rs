@@ -15,10 +15,10 @@ use zabra_archive::replay::Until;
 use zabra_archive::{is_sealed, seal};
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::java_time;
+use zabra_cli::output_file::{Contents, Existing, OutputFile};
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_proto::StateDigest;
 use zabra_system::Clock;
-use zabra_system::file::{Access, AtomicFile};
 
 use self::series::NextBackup;
 use crate::archive::AccessArguments;
@@ -88,18 +88,19 @@ pub fn run(arguments: &BackupArguments) -> Result<(), Failure> {
         return Err(Failure::new(Code::Invocation, text));
     }
     let is_stdout = path == Path::new("-");
-    if is_stdout && io::stdout().is_terminal() {
+    // Create the file first, so that a wrong path fails before the server does any work.
+    let output = if is_stdout || bucket.is_some() {
+        None
+    } else {
+        Some(create(path, is_encrypted).map_err(unwritable)?)
+    };
+    if is_stdout && io::stdout().is_terminal() || output.as_ref().is_some_and(OutputFile::is_terminal) {
         return Err(Failure::new(
             Code::Invocation,
             "cannot write a binary backup to a terminal; redirect standard output or name a file",
         ));
     }
-    // Create the file first, so that a wrong path fails before the server does any work.
-    let temporary = if is_stdout || bucket.is_some() {
-        None
-    } else {
-        Some(create_beside(path, is_encrypted).map_err(unwritable)?)
-    };
+    let is_stdout = is_stdout || output.as_ref().is_some_and(OutputFile::is_stdout);
     let (state, source) = read(arguments)?;
 
     let origin = Origin {
@@ -119,18 +120,19 @@ pub fn run(arguments: &BackupArguments) -> Result<(), Failure> {
         let out = BufWriter::with_capacity(1 << 20, out);
         backup::write(&tree, origin, out, &|len| bar.inc(len)).map(|_| tree.fingerprint())
     };
-    let len = match temporary {
-        Some(mut file) if !is_encrypted => {
+    let len = match output {
+        Some(mut file) if !is_encrypted && file.target().is_some() => {
             write(&mut file).and_then(|written| commit(file, |file| read_back(file, written))).map(Some)
         }
         // Without the private key, only the clear text can be loaded again. It never reaches a disk.
-        temporary => {
+        // A stream cannot be read back, so it receives nothing until the backup has been verified.
+        output => {
             let mut bytes = Vec::new();
             let checked = write(&mut bytes).and_then(|written| read_back(io::Cursor::new(&bytes), written));
             let bytes = checked.and_then(|()| {
                 if is_encrypted { seal(&recipients, &bytes).map_err(io::Error::other) } else { Ok(bytes) }
             });
-            bytes.and_then(|bytes| match (temporary, bucket) {
+            bytes.and_then(|bytes| match (output, bucket) {
                 (Some(file), _) => store(file, &bytes).map(Some),
                 (None, Some(bucket)) => bucket.upload(&bytes).map(Some),
                 (None, None) => {
@@ -181,19 +183,12 @@ fn read(arguments: &BackupArguments) -> Result<(State, String), Failure> {
     Ok((remote.download(&server)?, server.name))
 }
 
-/// Creates a private temporary file in the directory of `path`. The file is removed on drop.
-fn create_beside(path: &Path, is_encrypted: bool) -> io::Result<AtomicFile> {
-    match fs::metadata(path) {
-        Ok(old) if !old.is_file() => return Err(io::Error::other("the path is not a regular file")),
-        Ok(old) if old.len() > 0 => check_replaceable(path, is_encrypted)?,
-        _ => {}
+fn create(path: &Path, is_encrypted: bool) -> io::Result<OutputFile> {
+    let file = OutputFile::create(path, Contents::Secret, Existing::Replace)?.removed_on_signal()?;
+    if let Some(old) = file.target().filter(|old| old.metadata().is_ok_and(|old| old.len() > 0)) {
+        check_replaceable(old, is_encrypted)?;
     }
-    AtomicFile::create_unique(".zabra-backup-", path, Access::Private).map_err(|error| match error.kind() {
-        io::ErrorKind::NotFound => {
-            io::Error::other("its directory does not exist; create the directory first")
-        }
-        kind => kind.into(),
-    })
+    Ok(file)
 }
 
 /// Fails unless the file is a backup. An encrypted file counts as one only if the new backup is encrypted too.
@@ -224,12 +219,12 @@ fn read_back(file: impl Read + io::Seek, written: (u64, StateDigest)) -> io::Res
     )))
 }
 
-/// Writes `bytes` to the temporary file, and commits the file if the disk returns the same bytes.
-fn store(mut file: AtomicFile, bytes: &[u8]) -> io::Result<u64> {
+/// Writes and commits `bytes`. A regular file is committed only if the disk returns the same bytes.
+fn store(mut file: OutputFile, bytes: &[u8]) -> io::Result<u64> {
+    let Some(draft) = file.draft() else { return file.finish(bytes).map(|()| bytes.len() as u64) };
     file.write_all(bytes)?;
-    let temporary = file.path().to_owned();
     commit(file, |_| {
-        if fs::read(&temporary)? == bytes {
+        if fs::read(&draft)? == bytes {
             return Ok(());
         }
         Err(io::Error::other("the new backup was discarded, because it did not read back correctly"))
@@ -237,7 +232,7 @@ fn store(mut file: AtomicFile, bytes: &[u8]) -> io::Result<u64> {
 }
 
 /// Fsyncs the temporary backup file, verifies it and gives it its final name. Returns the file's length.
-fn commit(file: AtomicFile, verify: impl FnOnce(&File) -> io::Result<()>) -> io::Result<u64> {
+fn commit(file: OutputFile, verify: impl FnOnce(&File) -> io::Result<()>) -> io::Result<u64> {
     file.as_file().sync_all()?;
     // Read from the disk rather than from the page cache, where the system allows it.
     #[cfg(target_os = "linux")]
@@ -263,7 +258,7 @@ mod tests {
         let mut bytes = Vec::new();
         backup::write(&tree, origin, &mut bytes, &|_| ()).unwrap();
         let store = |bytes: &[u8], written| {
-            let mut file = create_beside(&path, false).unwrap();
+            let mut file = create(&path, false).unwrap();
             file.write_all(bytes).unwrap();
             commit(file, |file| read_back(file, written)).map_err(|error| error.to_string())
         };

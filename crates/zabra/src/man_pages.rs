@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use clap::CommandFactory as _;
+use clap_mangen::Man;
 use zabra_cli::exit::{Code, Failure};
 
 use crate::cli::Cli;
@@ -10,12 +11,14 @@ use crate::completions::full_command;
 
 /// Writes the pages into `dir`.
 pub(crate) fn run(dir: &Path) -> Result<(), Failure> {
-    clap_mangen::generate_to(documented(), dir).map_err(|error| {
-        Failure::new(
-            Code::Unexpected,
-            format!("cannot write the manual pages into {}: {error}", dir.display()),
-        )
-    })
+    zabra_cli::man_pages::write(documented(), dir, |command, out| Man::new(command).render(out)).map_err(
+        |error| {
+            Failure::new(
+                Code::Unexpected,
+                format!("cannot write the manual pages into {}: {error}", dir.display()),
+            )
+        },
+    )
 }
 
 fn documented() -> clap::Command {

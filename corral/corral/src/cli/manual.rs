@@ -4,6 +4,7 @@ use std::path::Path;
 
 use clap::CommandFactory as _;
 use clap_complete::Shell;
+use clap_mangen::Man;
 use corral_daemon::Failure;
 
 use super::Cli;
@@ -17,7 +18,8 @@ pub(crate) fn completions(shell: Shell) -> String {
 
 /// Writes one page for each command into `directory`.
 pub(crate) fn write_man_pages(directory: &Path) -> Result<(), Failure> {
-    clap_mangen::generate_to(Cli::command(), directory).map_err(Failure::file("write into", directory))
+    zabra_cli::man_pages::write(Cli::command(), directory, |command, out| Man::new(command).render(out))
+        .map_err(Failure::file("write into", directory))
 }
 
 #[cfg(test)]

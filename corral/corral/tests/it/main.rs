@@ -38,6 +38,7 @@ mod network_clients;
 mod network_commands;
 mod network_limits;
 mod networks;
+mod output_files;
 mod parameters;
 mod power;
 mod projects;

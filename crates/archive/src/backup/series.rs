@@ -1,7 +1,9 @@
 //! A series of backups in one directory or under one S3 prefix, named `NAME-20261224T143005Z.backup`.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use url::Url;
 
 use crate::error::{Error, Result};
 use crate::store::Store;
@@ -38,6 +40,14 @@ impl BackupStore {
     /// Returns the directory, unless the backups are in a bucket.
     pub fn directory(&self) -> Option<&Path> {
         self.0.directory()
+    }
+
+    /// Returns the directory that `location` names, if any. Unlike [`Self::directory`], it keeps its symbolic links.
+    pub fn named_directory(location: &str) -> Option<PathBuf> {
+        if !location.contains("://") {
+            return Some(location.into());
+        }
+        Url::parse(location).ok().filter(|url| url.scheme() == "file")?.to_file_path().ok()
     }
 
     /// Returns a file's path or URL.

@@ -1,11 +1,12 @@
 //! `zabra archive keygen`: generates encryption and signing keys.
 
+use std::io::{self, ErrorKind};
 use std::path::Path;
-use std::{fs, io};
 
 use serde_json::json;
-use zabra_archive::{Signer, create_private_file, generate_identity};
+use zabra_archive::{Signer, generate_identity};
 use zabra_cli::exit::{Code, Failure};
+use zabra_cli::output_file::{Contents, Existing, OutputFile};
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_system::file::with_suffix;
 
@@ -14,7 +15,7 @@ use super::failure;
 
 fn unwritable(path: &Path, error: &io::Error) -> Failure {
     let path = path.display();
-    if error.kind() == io::ErrorKind::AlreadyExists {
+    if error.kind() == ErrorKind::AlreadyExists {
         return Failure::new(
             Code::Invocation,
             format!(
@@ -22,28 +23,42 @@ fn unwritable(path: &Path, error: &io::Error) -> Failure {
             ),
         );
     }
-    Failure::new(Code::Unexpected, format!("cannot write {path}: {error}"))
+    let is_wrong_kind = matches!(error.kind(), ErrorKind::IsADirectory | ErrorKind::InvalidInput);
+    let code = if is_wrong_kind { Code::Invocation } else { Code::Unexpected };
+    Failure::new(code, format!("cannot write {path}: {error}"))
 }
 
 pub(super) fn run(arguments: &KeygenArguments) -> Result<(), Failure> {
-    let (file, public_file) = (&arguments.file, with_suffix(&arguments.file, ".pub"));
-    let (public, advice) = if let Some(name) = &arguments.signing {
+    let (private, public, advice) = if let Some(name) = &arguments.signing {
         let signer = Signer::generate(name).map_err(failure)?;
-        signer.save(file).map_err(|error| unwritable(file, &error))?;
-        (
-            signer.verifier().to_string(),
-            "Set archive.signingKeyFile to that file, and use the public key to verify the archive.",
-        )
+        let advice = "Set archive.signingKeyFile to that file, and use the public key to verify the archive.";
+        (signer.private_text(), signer.verifier().to_string(), advice)
     } else {
         let (private, public) = generate_identity();
-        create_private_file(file, &private).map_err(|error| unwritable(file, &error))?;
-        fs::write(&public_file, format!("{public}\n")).map_err(|error| unwritable(&public_file, &error))?;
         let advice = "Store the private key safely, and not on the servers. You cannot restore the archive without it. Set archive.recipients to the public key.";
-        (public.to_string(), advice)
+        (private, public.to_string(), advice)
     };
-    if arguments.json {
-        return print(&json!({ "file": file.display().to_string(), "public_key": public }).to_string());
+    let (file, public_file) = (&arguments.file, with_suffix(&arguments.file, ".pub"));
+    let out = OutputFile::create(file, Contents::Secret, Existing::Refuse)
+        .map_err(|error| unwritable(file, &error))?;
+    // A pipe or device gets no `.pub` file beside it.
+    let public_out =
+        out.target().map(|_| OutputFile::create(&public_file, Contents::Plain(0o644), Existing::Replace));
+    let public_out = public_out.transpose().map_err(|error| unwritable(&public_file, &error))?;
+    let is_stdout = out.is_stdout();
+    out.finish(private.as_bytes()).map_err(|error| unwritable(file, &error))?;
+    if let Some(out) = public_out {
+        out.finish(format!("{public}\n").as_bytes()).map_err(|error| unwritable(&public_file, &error))?;
     }
-    print_stderr(&format!("Wrote the private key to {}. {advice}", file.display()));
-    print(&public)
+    let report = if arguments.json {
+        json!({ "file": file.display().to_string(), "public_key": public }).to_string()
+    } else {
+        print_stderr(&format!("Wrote the private key to {}. {advice}", file.display()));
+        public
+    };
+    if is_stdout {
+        print_stderr(&report);
+        return Ok(());
+    }
+    print(&report)
 }

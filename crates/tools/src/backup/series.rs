@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use jiff::Timestamp;
 use zabra_archive::backup::BackupStore;
 use zabra_cli::exit::{Code, Failure};
+use zabra_cli::output_file::resolve;
 use zabra_cli::stdio::print_stderr;
 
 use crate::archive::{AccessArguments, failure};
@@ -38,6 +39,10 @@ impl NextBackup {
                 Code::Invocation,
                 format!("{} does not exist; create the directory first", store.0),
             ));
+        }
+        if let Some(dir) = BackupStore::named_directory(location) {
+            resolve(&dir)
+                .map_err(|error| Failure::new(Code::Storage, format!("cannot write {location}: {error}")))?;
         }
         store.list().map_err(failure)?;
         Ok(Self {

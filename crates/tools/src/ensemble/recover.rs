@@ -138,7 +138,7 @@ async fn create_member(
     liveness::check_related(survivors)?;
     let line = create::line(&arguments.placement, survivors, best)?;
 
-    let staging = Staging::begin(to)?;
+    let mut staging = Staging::begin_output(to)?;
     let tree = match archived.filter(|_| best.medium == Medium::Archive) {
         Some(archived) => {
             let mut tree = archived::rebuild(archived, survey::best_disk(survivors)).map_err(|error| {

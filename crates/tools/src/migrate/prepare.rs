@@ -88,12 +88,18 @@ fn write_private(dir: &Path, name: &str, contents: &[u8], owner: &Launch) -> io:
     if is_new {
         dir.set_permissions(Permissions::from_mode(0o755))?;
     }
-    // If the old file stays, creating the new one fails.
-    let _ = rustix::fs::unlinkat(&dir, name, AtFlags::empty());
+    // A launcher may depend on the old script, so it stays until the new one is complete.
+    let draft = format!(".{name}.tmp");
+    let remove_draft = || rustix::fs::unlinkat(&dir, &draft, AtFlags::empty());
+    let _ = remove_draft();
     let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
-    let mut file = File::from(rustix::fs::openat(&dir, name, flags, Mode::RUSR | Mode::WUSR)?);
-    fchown(&file, Some(owner.uid), None)?;
-    file.write_all(contents)?;
-    file.sync_all()?;
+    let mut file = File::from(rustix::fs::openat(&dir, &draft, flags, Mode::RUSR | Mode::WUSR)?);
+    fchown(&file, Some(owner.uid), None)
+        .and_then(|()| file.write_all(contents))
+        .and_then(|()| file.sync_all())
+        .and_then(|()| Ok(rustix::fs::renameat(&dir, &draft, &dir, name)?))
+        .inspect_err(|_| {
+            let _ = remove_draft();
+        })?;
     dir.sync_all()
 }

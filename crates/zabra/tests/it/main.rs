@@ -17,6 +17,7 @@ mod members;
 mod memory;
 mod migrate_check;
 mod migrate_steps;
+mod output_files;
 mod released;
 mod sasl;
 mod scripts;

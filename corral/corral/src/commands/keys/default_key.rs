@@ -67,7 +67,9 @@ impl SshDirectory {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             Err(error) => return Err(Failure::file("create", &self.path)(error)),
         }
-        write_pair("corral", &private)?;
+        // Under sudo, the links in the path belong to the user for whom the key is.
+        let directory = self.path.canonicalize().map_err(Failure::file("find", &self.path))?;
+        write_pair("corral", &directory.join(PREFERRED[0]))?;
         self.hand_over(&private)?;
         self.hand_over(&public)?;
         print_notice(format_args!("you had no SSH key, so Corral generated {}", private.display()));

@@ -1,8 +1,6 @@
 //! `corral ssh-key`: the registered SSH keys, which CloudStack calls key pairs.
 
-use std::fs::{self, File};
-use std::io::{ErrorKind, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -12,11 +10,13 @@ use ring::rand::{SecureRandom as _, SystemRandom};
 use ssh_key::LineEnding;
 use ssh_key::private::{Ed25519Keypair, PrivateKey};
 use zabra_cli::escape::one_field;
+use zabra_cli::output_file::Contents;
+use zabra_system::file::with_suffix;
 
 use super::key_pair::read_public_key;
 use crate::client::Client;
 use crate::input::parse_name;
-use crate::output::{say, table};
+use crate::output::{create_file, print_summary, say, table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
@@ -56,7 +56,9 @@ pub(crate) enum Command {
 
 pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
     match command {
-        Command::Add { name, file } => register(client, &name, &read_public_key(&file)?.to_string())?,
+        Command::Add { name, file } => {
+            say!("{}", register(client, &name, &read_public_key(&file)?.to_string())?)
+        }
         Command::Generate { name, file } => generate(client, &name, &file)?,
         Command::Ls { all, json } => {
             let keys = client.list_owned::<SshKeyPair>(all, &[])?;
@@ -75,10 +77,10 @@ fn parse_key_name(name: &str) -> Result<String, &'static str> {
     if name.contains(',') { Err("the name of a key must not contain a comma") } else { parse_name(name) }
 }
 
-fn register(client: &Client, name: &str, key: &str) -> Result<(), Failure> {
+/// Returns the line that reports the new key.
+fn register(client: &Client, name: &str, key: &str) -> Result<String, Failure> {
     let added: SshKeyPair = client.call_for("registerSSHKeyPair", &[("name", name), ("publickey", key)])?;
-    say!("{name}  {}", added.fingerprint);
-    Ok(())
+    Ok(format!("{name}  {}", added.fingerprint))
 }
 
 /// Unlike `createSSHKeyPair`, this never sends the private key over the network.
@@ -89,44 +91,49 @@ fn generate(client: &Client, name: &str, file: &Path) -> Result<(), Failure> {
         ));
     }
     // The files come first, so that no key is registered whose private half is lost.
-    let done = register(client, name, &write_pair(name, file)?);
+    let pair = write_pair(name, file)?;
+    let done = register(client, name, &pair.public);
     // After a lost connection, the key may be registered.
     if matches!(done, Err(Failure::Refused(_) | Failure::Local(_))) {
-        let _ = (fs::remove_file(file), fs::remove_file(public_file(file)));
+        pair.remove();
     }
-    done
+    done.map(|line| print_summary(pair.is_stdout, &line))
 }
 
-fn public_file(private: &Path) -> PathBuf {
-    let mut name = private.as_os_str().to_owned();
-    name.push(".pub");
-    name.into()
+/// A key that has been generated and written.
+pub(super) struct WrittenPair {
+    public: String,
+    /// The regular files that were created.
+    files: Vec<PathBuf>,
+    is_stdout: bool,
 }
 
-/// Generates a key into the new files `file` and `file.pub`, and returns its public half.
-pub(super) fn write_pair(comment: &str, file: &Path) -> Result<String, Failure> {
+impl WrittenPair {
+    fn remove(&self) {
+        for file in &self.files {
+            let _ = fs::remove_file(file);
+        }
+    }
+}
+
+/// Generates a key into the new files `file` and `file.pub`. A pipe or device gets no `.pub` file beside it.
+pub(super) fn write_pair(comment: &str, file: &Path) -> Result<WrittenPair, Failure> {
     let mut seed = [0; 32];
     SystemRandom::new().fill(&mut seed).map_err(|_| Failure::Local("cannot generate a random key".into()))?;
     let mut key = PrivateKey::from(Ed25519Keypair::from_seed(&seed));
     key.set_comment(one_field(comment));
     let unencodable = |error| Failure::Local(format!("cannot encode the key: {error}"));
     let public = key.public_key().to_openssh().map_err(unencodable)?;
-    write_new(file, 0o600, &key.to_openssh(LineEnding::LF).map_err(unencodable)?)?;
-    write_new(&public_file(file), 0o644, &format!("{public}\n"))
-        .inspect_err(|_| drop(fs::remove_file(file)))?;
-    Ok(public)
-}
-
-/// Writes a file that does not exist yet. A symbolic link counts as existing.
-fn write_new(path: &Path, mode: u32, text: &str) -> Result<(), Failure> {
-    let mut file = File::options().write(true).create_new(true).mode(mode).open(path).map_err(|error| {
-        if error.kind() == ErrorKind::AlreadyExists {
-            return Failure::Local(format!("{} already exists; choose another file", path.display()));
-        }
-        Failure::file("create", path)(error)
-    })?;
-    file.write_all(text.as_bytes()).and_then(|()| file.sync_all()).map_err(|error| {
-        let _ = fs::remove_file(path);
-        Failure::file("write", path)(error)
-    })
+    let private = key.to_openssh(LineEnding::LF).map_err(unencodable)?;
+    let (public_file, public_line) = (with_suffix(file, ".pub"), format!("{public}\n"));
+    let out = create_file(file, Contents::Secret)?;
+    let public_out = out.target().map(|_| create_file(&public_file, Contents::Plain(0o644))).transpose()?;
+    let mut pair = WrittenPair { public, files: Vec::new(), is_stdout: out.is_stdout() };
+    for (out, path, text) in [(Some(out), file, &*private), (public_out, &*public_file, &public_line)] {
+        let Some(out) = out else { continue };
+        let created = out.target().map(Path::to_owned);
+        out.finish(text.as_bytes()).inspect_err(|_| pair.remove()).map_err(Failure::file("write", path))?;
+        pair.files.extend(created);
+    }
+    Ok(pair)
 }

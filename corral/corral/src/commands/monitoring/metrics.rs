@@ -6,16 +6,16 @@ use std::path::{Path, PathBuf};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
-use corral_daemon::files::write_private;
 use corral_daemon::metrics::{AUTHORITY, METRICS, PortKind, TARGETS, Target};
 use corral_daemon::{CloudKey, Failure};
 use corral_responses::{Account, UserKeys};
 use serde_json::Value;
 use zabra_cli::escape::one_field;
+use zabra_cli::output_file::{Contents, resolve};
 
 use crate::client::{Client, shell_word};
 use crate::commands::identity::account::Role;
-use crate::output::{Cell as _, say};
+use crate::output::{Cell as _, say, write_file};
 
 const RULES: &str = include_str!("../../../monitoring/rules.yml");
 const DASHBOARD: &str = include_str!("../../../monitoring/dashboard.json");
@@ -91,19 +91,16 @@ fn set_up(client: &Client, directory: &Path, account: &str) -> Result<(), Failur
         let file = configuration.display();
         return Err(Failure::Local(format!("{file} was not written by Corral; choose another directory")));
     }
-    fs::create_dir_all(directory).map_err(Failure::file("create", directory))?;
+    resolve(directory).and_then(fs::create_dir_all).map_err(Failure::file("create", directory))?;
     let directory = &std::path::absolute(directory).map_err(Failure::file("find", directory))?;
     let keys = read_only_keys(client, account)?;
     let (api_key, secret_key) = (keys.apikey.text(), keys.secretkey.text());
 
-    let write = |name: &str, text: &str| {
-        let file = directory.join(name);
-        fs::write(&file, text).map_err(Failure::file("write", file))
-    };
+    let write = |name: &str, text: &str| write_file(&directory.join(name), Contents::DEFAULT, text);
     let secret = directory.join("corral-secret");
-    // Writing the file again would take it away from the user as which Prometheus runs.
+    // Writing the file again would take it away from a group in which Prometheus runs.
     if fs::read_to_string(&secret).ok().as_deref() != Some(&*secret_key) {
-        write_private(&secret, &secret_key)?;
+        write_file(&secret, Contents::Secret, &secret_key)?;
     }
     authority.as_deref().map(|authority| write("corral-ca.pem", authority)).transpose()?;
     write("prometheus.yml", &prometheus_configuration(&origins, &api_key, authority.is_some()))?;

@@ -4,23 +4,24 @@ use std::io;
 use std::path::Path;
 
 use corral_daemon::Failure;
-use zabra_system::file::{Access, AtomicFile};
+use zabra_cli::output_file::Contents;
 
 use crate::client::Client;
-use crate::progress;
+use crate::output::{create_file, print_summary};
+use crate::{progress, size};
 
 /// File name extensions that promise a format other than qcow2.
 const OTHER_FORMATS: [&str; 10] = ["raw", "vmdk", "vhd", "vhdx", "vdi", "iso", "gz", "xz", "zst", "zip"];
 
-/// Gets a URL from `prepare`, and downloads it to the new file `target`. Returns the file's size in bytes.
+/// Gets a URL from `prepare`, and downloads it to the new file `target`. Prints the file's size.
 /// The file gets its name only when it is complete.
 pub(super) fn save(
     client: &Client,
     target: &Path,
     prepare: impl FnOnce() -> Result<String, Failure>,
-) -> Result<u64, Failure> {
+) -> Result<(), Failure> {
     if target == Path::new("-") {
-        return Err(Failure::Local("a volume cannot be written to standard output; name a file".into()));
+        return Err(Failure::Local("name a file, or /dev/stdout for standard output".into()));
     }
     if target.extension().is_some_and(|it| OTHER_FORMATS.iter().any(|other| it.eq_ignore_ascii_case(other))) {
         return Err(Failure::Local(format!(
@@ -28,15 +29,20 @@ pub(super) fn save(
             target.with_extension("qcow2").display()
         )));
     }
-    if target.symlink_metadata().is_ok() {
-        return Err(Failure::Local(format!("{} already exists; choose another name", target.display())));
-    }
-    let partial = target.with_extension(format!("{}.part", std::process::id()));
     // Create the file first, so that an unwritable directory is reported before the slow copy begins.
-    let created = AtomicFile::create_at(&partial, target, Access::Private);
-    let mut file = created.map_err(Failure::file("create", target))?;
+    let mut file = create_file(target, Contents::Secret)?
+        .removed_on_signal()
+        .map_err(Failure::file("create", target))?;
+    if file.is_terminal() {
+        return Err(Failure::Local("cannot write a volume to a terminal; name a file".into()));
+    }
+    let is_stdout = file.is_stdout();
     let body = client.download(&prepare()?)?;
     let bar = progress::bytes(body.content_length());
     let copied = io::copy(&mut bar.wrap_read(body.into_reader()), &mut file);
-    copied.and_then(|bytes| file.commit().map(|()| bytes)).map_err(Failure::file("download to", target))
+    let bytes = copied.and_then(|bytes| file.commit().map(|()| bytes));
+    drop(bar);
+    let bytes = bytes.map_err(Failure::file("download to", target))?;
+    print_summary(is_stdout, &format!("{}  {}  qcow2", target.display(), size::show(bytes)));
+    Ok(())
 }

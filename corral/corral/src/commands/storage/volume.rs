@@ -169,10 +169,9 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Download { volume, file } => {
             let (volume, zone) = (find_volume(client, &volume)?, zone(client)?);
             let parameters = [("id", &*volume.id), ("mode", "HTTP_DOWNLOAD"), ("zoneid", &zone)];
-            let bytes = download::save(client, &file, || {
+            download::save(client, &file, || {
                 Ok(client.wait_for::<VolumeDownload>("extractVolume", &parameters)?.url.unwrap_or_default())
             })?;
-            say!("{}  {}  qcow2", file.display(), size::show(bytes));
         }
         Command::Rm { volume: name, expunge } => {
             let volume = find_volume(client, &name)?;

@@ -1,13 +1,14 @@
 //! `export`: writes a subtree to a file.
 
-use std::io::{BufWriter, Write as _};
+use std::io::{self, BufWriter, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
+use zabra_cli::escape::escaped;
 use zabra_cli::export::{TAIL, head, is_system, node_line};
 use zabra_cli::java_time;
+use zabra_cli::output_file::{Contents, Existing, OutputFile};
 use zabra_system::Clock;
-use zabra_system::file::{Access, AtomicFile};
 use zabra_types::{EphemeralOwner, SessionId};
 
 use super::progress::Progress;
@@ -37,18 +38,21 @@ fn export<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
     Box::pin(async move {
         let root = call.argument(1);
         path::check(root)?;
-        let file = call.optional(2).filter(|file| *file != "-").map(PathBuf::from);
-        let mut sink = match &file {
-            Some(file) => Sink::file(file, call.has("force"))?,
+        let mut sink = match call.optional(2).filter(|file| *file != "-") {
+            Some(file) => Sink::open(Path::new(file), call).await?,
             None => Sink::Screen(call.out.clone()),
+        };
+        let (file, is_visible) = match &sink {
+            Sink::File { target, is_terminal, .. } => (Some(target.clone()), *is_terminal),
+            Sink::Screen(out) => (None, !out.screen().stdout_is_file()),
         };
         let want = ReadOptions { data: true, acl: true, ..ReadOptions::default() };
         let client = shell.client()?;
         // A progress bar would be mixed into the output on a terminal or in a pager.
-        let progress = if file.is_some() || call.out.screen().stdout_is_file() {
-            Progress::for_subtree(&call.out, &client, root, "exporting").await
-        } else {
+        let progress = if is_visible {
             Progress::none(&call.out)
+        } else {
+            Progress::for_subtree(&call.out, &client, root, "exporting").await
         };
         let mut subtree = Subtree::new(client, root, want);
         let mut nodes = 0_usize;
@@ -99,26 +103,34 @@ fn line(node: &Node) -> String {
 enum Sink {
     /// Writes the export to standard output, in the same format whether or not `--json` is given.
     Screen(Out),
-    /// A temporary file that is renamed to `target` once it is complete.
-    File { out: BufWriter<AtomicFile>, target: PathBuf },
+    /// The path that the user has named. A regular file changes only once the export is complete.
+    File { out: BufWriter<OutputFile>, target: PathBuf, is_terminal: bool },
 }
 
 impl Sink {
-    fn file(target: &Path, force: bool) -> Result<Self, Fault> {
-        if target.exists() && !force {
-            return Err(Fault::new(format!("{} already exists", target.display()))
-                .at(2)
-                .hint("use --force to overwrite it"));
-        }
-        let file = AtomicFile::create_unique(".zabra-export-", target, Access::Umask);
+    async fn open(target: &Path, call: &Call) -> Result<Self, Fault> {
+        let existing = if call.has("force") { Existing::Replace } else { Existing::Refuse };
+        // A pipe blocks until it has a reader, and Ctrl-C must work meanwhile. The runtime would wait for its own
+        // blocking threads when the shell exits.
+        let ((sender, created), path) = (tokio::sync::oneshot::channel(), target.to_owned());
+        std::thread::spawn(move || drop(sender.send(OutputFile::create(&path, Contents::DEFAULT, existing))));
+        let file = created.await.unwrap_or_else(|error| Err(io::Error::other(error)));
         let file = file.map_err(|error| unwritable(target, &error).at(2))?;
-        Ok(Self::File { out: BufWriter::new(file), target: target.to_owned() })
+        if file.is_stdout() {
+            return Ok(Self::Screen(call.out.clone()));
+        }
+        Ok(Self::File {
+            is_terminal: file.is_terminal(),
+            out: BufWriter::new(file),
+            target: target.to_owned(),
+        })
     }
 
     fn write_text(&mut self, text: &str) -> Result<(), Fault> {
         match self {
             Self::Screen(out) => out.screen().write_without_newline(text),
-            Self::File { out, target } => {
+            Self::File { out, target, is_terminal } => {
+                let text = if *is_terminal { escaped(text) } else { text.into() };
                 out.write_all(text.as_bytes()).map_err(|error| unwritable(target, &error))
             }
         }
@@ -130,12 +142,15 @@ impl Sink {
     }
 
     fn finish(self) -> Result<(), Fault> {
-        let Self::File { out, target } = self else { return Ok(()) };
+        let Self::File { out, target, .. } = self else { return Ok(()) };
         let file = out.into_inner().map_err(|error| unwritable(&target, error.error()))?;
         file.commit().map_err(|error| unwritable(&target, &error))
     }
 }
 
-fn unwritable(file: &Path, error: &std::io::Error) -> Fault {
+fn unwritable(file: &Path, error: &io::Error) -> Fault {
+    if error.kind() == ErrorKind::AlreadyExists {
+        return Fault::new(format!("{} already exists", file.display())).hint("use --force to overwrite it");
+    }
     Fault::new(format!("cannot write {}: {error}", file.display()))
 }

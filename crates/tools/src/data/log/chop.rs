@@ -1,10 +1,10 @@
 //! Copies a transaction log up to a given zxid. Mirrors `LogChopper`.
 
-use std::fs::{self, File};
 use std::io::{BufWriter, Write};
 use std::path::Path;
 
 use zabra_cli::exit::{Code, Failure};
+use zabra_cli::output_file::{Contents, Existing, OutputFile};
 use zabra_cli::stdio::BufferedStdout;
 use zabra_proto::decode_txn;
 use zabra_types::Zxid;
@@ -26,20 +26,17 @@ pub(super) fn run(file: &Path, zxid: &str) -> Result<(), Failure> {
     name.push(format!(".chopped{}", zxid.raw()));
     let target = file.with_file_name(name);
     let mut page = BufferedStdout::new();
-    let outcome = File::create(&target)
+    let outcome = OutputFile::create(&target, Contents::DEFAULT, Existing::Replace)
+        .and_then(OutputFile::removed_on_signal)
         .map_err(|error| unwritable(&target, &error))
         .and_then(|out| chop(&mut log, BufWriter::new(out), &target, zxid, &mut page));
     page.flush()?;
-    if outcome.is_err() {
-        // Best effort: the original failure is reported either way.
-        let _ = fs::remove_file(&target);
-    }
     outcome
 }
 
 fn chop(
     log: &mut LogFile,
-    mut out: BufWriter<File>,
+    mut out: BufWriter<OutputFile>,
     target: &Path,
     zxid: Zxid,
     page: &mut BufferedStdout,
@@ -92,7 +89,7 @@ fn chop(
             }
             page.line(format_args!("Chopping at {:x} new log has {count} records", zxid.raw()))?;
             let file = out.into_inner().map_err(|error| unwritable(target, error.error()))?;
-            return file.sync_all().map_err(|error| unwritable(target, &error));
+            return file.commit().map_err(|error| unwritable(target, &error));
         }
         let bytes = entry.encode(entry.stored_checksum).map_err(|error| unwritable(target, &error))?;
         out.write_all(&bytes).map_err(|error| unwritable(target, &error))?;

@@ -1,12 +1,12 @@
 //! Prints a transaction log and optionally repairs its checksums.
 
-use std::fs::{File, OpenOptions};
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use zabra_cli::exit::{Code, Failure};
-use zabra_cli::stdio::BufferedStdout;
+use zabra_cli::output_file::{Contents, Existing, OutputFile};
+use zabra_cli::stdio::{BufferedStdout, print_stderr};
 use zabra_proto::DecodeError;
 
 use super::file::{Entry, Header, LogFile};
@@ -26,16 +26,21 @@ pub(super) fn run(arguments: &LogArguments) -> Result<(), Failure> {
     let outcome = walk(arguments, &mut log, recovery.as_mut(), &mut page);
     // Flush first, so that the output so far appears before any error message.
     page.flush()?;
-    match (outcome?, recovery) {
-        (WalkOutcome::Aborted, Some(recovery)) => recovery.abort(),
-        (WalkOutcome::Completed, Some(recovery)) => {
+    match (outcome, recovery) {
+        // As with ZooKeeper's tool, the copy of a torn log keeps the transactions before the damage.
+        (Err(failure), Some(recovery)) if failure.code() != Code::Storage as u8 => {
+            return recovery.finish().and(Err(failure));
+        }
+        (Err(failure), _) => return Err(failure),
+        (Ok(WalkOutcome::Aborted), Some(_)) => print_stderr("Recovery aborted."),
+        (Ok(WalkOutcome::Completed), Some(recovery)) => {
             let (path, fixed) = recovery.finish()?;
             page.line(format_args!(
                 "Recovery file {} has been written with {fixed} fixed CRC error(s)",
                 path.display()
             ))?;
         }
-        (_, None) => {}
+        (Ok(_), None) => {}
     }
     page.finish()
 }
@@ -170,7 +175,7 @@ fn ask(page: &mut BufferedStdout) -> Result<Answer, Failure> {
 
 /// The repaired copy of the log that is being written.
 struct Recovery {
-    file: File,
+    file: OutputFile,
     path: PathBuf,
     written: u64,
     padded: u64,
@@ -182,7 +187,8 @@ impl Recovery {
         let mut path = log.as_os_str().to_owned();
         path.push(".fixed");
         let path = PathBuf::from(path);
-        let file = OpenOptions::new().write(true).create_new(true).open(&path).map_err(|error| {
+        let file = OutputFile::create(&path, Contents::DEFAULT, Existing::Refuse);
+        let file = file.and_then(OutputFile::removed_on_signal).map_err(|error| {
             let text = format!("Recovery file {} already exists or not writable ({error})", path.display());
             Failure::new(Code::Unexpected, text)
         })?;
@@ -196,41 +202,33 @@ impl Recovery {
     }
 
     fn entry(&mut self, entry: &Entry, checksum: u64) -> Result<(), Failure> {
-        if self.written + PADDING_MARGIN >= self.padded {
+        if self.file.target().is_some() && self.written + PADDING_MARGIN >= self.padded {
             self.padded = if self.written > self.padded {
                 let end = self.written + PADDING_LEN;
                 end - end % PADDING_LEN
             } else {
                 self.padded + PADDING_LEN
             };
-            let grown = self.file.set_len(self.padded);
-            grown.map_err(|error| self.unwritable(&error))?;
+            let grown = self.file.as_file().set_len(self.padded);
+            grown.map_err(|error| unwritable(&self.path, &error))?;
         }
-        let bytes = entry.encode(checksum).map_err(|error| self.unwritable(&error))?;
+        let bytes = entry.encode(checksum).map_err(|error| unwritable(&self.path, &error))?;
         self.write(&bytes)
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         let result = self.file.write_all(bytes);
-        result.map_err(|error| self.unwritable(&error))?;
+        result.map_err(|error| unwritable(&self.path, &error))?;
         self.written += bytes.len() as u64;
         Ok(())
     }
 
     fn finish(self) -> Result<(PathBuf, u64), Failure> {
-        let synced = self.file.sync_all();
-        synced.map_err(|error| self.unwritable(&error))?;
+        self.file.commit().map_err(|error| unwritable(&self.path, &error))?;
         Ok((self.path, self.fixed))
     }
+}
 
-    /// Aborts the recovery and deletes the partly written copy of the log.
-    fn abort(self) {
-        // Ignore errors: if the file cannot be deleted, the next `--recover` run reports that it exists.
-        let _ = std::fs::remove_file(&self.path);
-        zabra_cli::stdio::print_stderr("Recovery aborted.");
-    }
-
-    fn unwritable(&self, error: &io::Error) -> Failure {
-        Failure::new(Code::Storage, format!("cannot write {}: {error}", self.path.display()))
-    }
+fn unwritable(path: &Path, error: &io::Error) -> Failure {
+    Failure::new(Code::Storage, format!("cannot write {}: {error}", path.display()))
 }

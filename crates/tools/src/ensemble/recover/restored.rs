@@ -120,7 +120,7 @@ pub(crate) fn restore_into_directory(
         confirm()?;
     }
 
-    let staging = Staging::begin(options.to)?;
+    let mut staging = Staging::begin_output(options.to)?;
     staging.make_private()?;
     let extra = type_settings(&state) + &size_setting(&state, configured);
     let mut tree = state.tree;

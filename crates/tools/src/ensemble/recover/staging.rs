@@ -6,6 +6,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
 use zabra_cli::exit::{Code, Failure};
+use zabra_cli::output_file::{Contents, inherit_directory_access, resolve};
 use zabra_storage::VERSION_DIR;
 use zabra_system::file::{Access, rename, write_atomically};
 
@@ -16,11 +17,31 @@ pub(super) struct Staging {
     pub(super) dir: PathBuf,
     /// The temporary path.
     pub(super) part: PathBuf,
+    /// The name that a commit creates or replaces. It differs from `dir` if that has symbolic links.
+    target: PathBuf,
+    contents: Contents,
+    /// Whether a commit replaces an empty directory of the user's.
+    is_replacement: bool,
 }
 
 impl Staging {
     /// Creates the temporary directory for `to`, which must be empty or not exist.
     pub(super) fn begin(to: &Path) -> Result<Self, Failure> {
+        Self::begin_at(to, std::path::absolute(to).map_err(unusable(to))?)
+    }
+
+    /// Like [`Self::begin`], for a path that the user has named. Follows the links that an output may have.
+    pub(super) fn begin_output(to: &Path) -> Result<Self, Failure> {
+        let mut staging = Self::begin_at(to, resolve(to).map_err(unusable(to))?)?;
+        staging.is_replacement = staging.target.exists();
+        // The data must not be more exposed while it is written than in the directory that it replaces.
+        if staging.is_replacement {
+            staging.restrict()?;
+        }
+        Ok(staging)
+    }
+
+    fn begin_at(to: &Path, target: PathBuf) -> Result<Self, Failure> {
         let dir = std::path::absolute(to).map_err(unusable(to))?;
         if fs::read_dir(&dir).is_ok_and(|mut entries| entries.next().is_some()) {
             let text = format!("{} is not empty; choose a directory that does not exist yet", dir.display());
@@ -29,14 +50,14 @@ impl Staging {
         if dir.exists() && !dir.is_dir() {
             return Err(Failure::new(Code::Invocation, format!("{} is not a directory", dir.display())));
         }
-        if is_mounted(&dir) {
+        if is_mounted(&target) {
             let text = format!(
                 "{0} is a mount point; choose a directory inside it, such as {0}/data",
                 dir.display()
             );
             return Err(Failure::new(Code::Invocation, text));
         }
-        let mut part = dir.clone().into_os_string();
+        let mut part = target.clone().into_os_string();
         part.push(".part");
         let part = PathBuf::from(part);
         if part.exists() {
@@ -47,7 +68,7 @@ impl Staging {
             // Remove the temporary directory left by an interrupted recovery.
             fs::remove_dir_all(&part).map_err(unusable(&part))?;
         }
-        let staging = Self { dir, part };
+        let staging = Self { dir, part, target, contents: Contents::DEFAULT, is_replacement: false };
         fs::create_dir_all(staging.data()).map_err(unusable(&staging.data()))?;
         Ok(staging)
     }
@@ -59,7 +80,12 @@ impl Staging {
 
     /// Makes the directory accessible only to its owner. Used for data that comes from a private file or an
     /// encrypted archive.
-    pub(super) fn make_private(&self) -> Result<(), Failure> {
+    pub(super) fn make_private(&mut self) -> Result<(), Failure> {
+        self.contents = Contents::Secret;
+        self.restrict()
+    }
+
+    fn restrict(&self) -> Result<(), Failure> {
         fs::set_permissions(&self.part, Permissions::from_mode(0o700)).map_err(unusable(&self.part))
     }
 
@@ -70,7 +96,10 @@ impl Staging {
 
     /// Gives the directory its final name, durably.
     pub(super) fn commit(self) -> Result<(), Failure> {
-        rename(&self.part, &self.dir).map_err(unusable(&self.dir))
+        if self.is_replacement {
+            inherit_directory_access(&self.part, &self.target, self.contents).map_err(unusable(&self.dir))?;
+        }
+        rename(&self.part, &self.target).map_err(unusable(&self.dir))
     }
 }
 
