@@ -9,7 +9,24 @@ check_new_installation
 dpkg --purge corral
 [[ $(ls /etc/corral) == corral.key && ! -e /var/lib/corral ]]
 key="$(cat /etc/corral/corral.key)"
-chmod 644 /etc/corral/corral.key
+
+echo "== the package leaves alone a configuration, a data directory and a service that it did not create"
+cp /root/corral.conf "$config"
+chmod 640 /etc/corral/corral.key
+install -d -m 711 /var/lib/corral
+printf '[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n' >/root/corral.service
+for unit in "" /root/corral.service; do
+  [[ -z $unit ]] || { cp "$unit" /etc/systemd/system && systemctl enable --now corral; }
+  files() { find /etc/corral /var/lib/corral /etc/systemd -path '*corral*' -printf '%p %m %u %g %s\n' | sort && main_process; }
+  before="$(files)"
+  dpkg --install /root/corral.deb
+  dpkg --install /root/corral.deb
+  dpkg --purge corral
+  [[ $(files) == "$before" ]] || fail "$(diff <(echo "$before") <(files))"
+done
+systemctl disable --now corral
+rm -r "$config" /var/lib/corral /etc/systemd/system/corral.service
+chmod 600 /etc/corral/corral.key
 apt_install /root/before.deb
 check_new_installation
 
