@@ -38,6 +38,7 @@ pub(super) fn release_set() -> Vec<String> {
         "compatibility",
         "kubernetes/recovery",
         "packages/debian",
+        "packages/lifecycle/tarball",
         "packages/corral-debian",
         "corral/guest/boot",
         "corral/hosts/fences",

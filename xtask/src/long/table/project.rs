@@ -162,6 +162,16 @@ fn packages(workspace: &Workspace) -> Vec<Piece> {
         // The first run compiles.
         examples.run(format!("packages/examples/git-{part}"), &command).prepare(command)
     };
+    let lifecycle = |set: &str| {
+        let command = format!("packaging/debian/lifecycle {{built}}/debug/zabra {set}");
+        Piece::template()
+            .run(format!("packages/lifecycle/{set}"), command)
+            .root()
+            .programs(&["dpkg-deb", "git", "ip"])
+            .needs(Prerequisite::File("testing/interop/.cache/secured.stamp"))
+            .build(Build::Debug)
+            .prepare("packaging/debian/make-system")
+    };
     vec![
         Piece::template()
             .run("packages/installer", "packaging/installer/test")
@@ -196,6 +206,11 @@ fn packages(workspace: &Workspace) -> Vec<Piece> {
         ),
         built.run("packages/tarball", "packaging/tarball/test").programs(&["jps"]),
         built.run("packages/debian", "packaging/debian/test"),
+        lifecycle("alone"),
+        lifecycle("tarball"),
+        lifecycle("same-name"),
+        lifecycle("takeover"),
+        lifecycle("upgrades"),
         built.run("packages/image", "packaging/image/test").programs(&["skopeo"]),
         built.run("packages/kerberos-image", "env VARIANT=kerberos packaging/image/test"),
         built.run("packages/kubernetes/chart", "packaging/kubernetes/test").programs(&["promtool"]),

@@ -1,0 +1,112 @@
+# shellcheck shell=sh
+# Creates the user, directories, configuration and unit of the service. Included like state.sh and host.sh, which it needs.
+
+# The directory that Debian's package used. It forgets that when it is removed; the log of the alternatives does not.
+old_configuration() {
+    if [ -d /etc/zookeeper/conf_example ]; then
+        used="$(zcat -f /var/log/alternatives.log* 2>/dev/null | sort |
+            sed -n 's/.*link group zookeeper-conf updated to point to //p' | tail -n 1)"
+        echo "${used:-/etc/zookeeper/conf_example}"
+    fi
+}
+
+take_over() {
+    old="$1"
+    echo "Zabra will use the existing configuration in $old"
+    if [ "$old" = /etc/zookeeper/conf_example ]; then
+        # Goes when the old package is purged.
+        mkdir -p "$CONF"
+        cp -a "$old/." "$CONF/"
+    else
+        ln -s "$old" "$CONF"
+    fi
+    # The old package had this link in the data directory.
+    if grep -qsE '^[0-9]+[[:space:]]*$' "$CONF/myid" && [ ! -e "$DATA/myid" ]; then
+        ln -sf "$CONF/myid" "$DATA/myid"
+    fi
+    # Its way to give flags to the server; ours is that of Apache ZooKeeper.
+    # shellcheck disable=SC2016
+    show='JAVA_OPTS=; for file in "$0/environment" /etc/default/zookeeper; do [ ! -r "$file" ] || . "$file"; done; printf %s "$JAVA_OPTS"'
+    flags="$(sh -ec "$show" "$CONF")"
+    if [ -n "$flags" ]; then
+        # Debian's service never read an existing java.env. The clients' scripts read it too.
+        [ -e "$CONF/java.env" ] || install -m 644 /dev/null "$CONF/java.env"
+        # The flags may contain passwords, so they stay as private as they were. The server must be able to read them.
+        public="$(setpriv --reuid 65534 --regid 65534 --clear-groups sh -ec "$show" "$CONF" 2>/dev/null || true)"
+        if [ "$public" != "$flags" ] || [ -n "$(find -L "$CONF/java.env" ! -perm -o=r)" ]; then
+            chgrp zookeeper "$CONF/java.env"
+            chmod g+r,o= "$CONF/java.env"
+            echo "Only root and the group zookeeper can read $CONF/java.env, because it holds flags from a private file"
+        fi
+        printf "\nSERVER_JVMFLAGS='%s'\n" "$(printf %s "$flags" | sed "s/'/'\\\\''/g")" >>"$CONF/java.env"
+    fi
+}
+
+take_over_configuration() {
+    old="$(old_configuration)"
+    exists "$CONF" || [ -z "$old" ] || take_over "$old"
+}
+
+# The unit, the commands in the PATH and the log rotation would affect another server on the host, so dpkg does not
+# install them.
+install_service_files() {
+    if ! exists "$UNIT" || is_own_unit "$UNIT"; then
+        install -D -m 644 /usr/share/zabra/zookeeper.service "$UNIT.dpkg-new"
+        sync "$UNIT.dpkg-new"
+        mv "$UNIT.dpkg-new" "$UNIT"
+        # Unlike Alias= in the unit, a link also works while the service is disabled.
+        make_link zookeeper.service "${UNIT%/*}/zabra.service"
+    fi
+    for script in /usr/share/zookeeper/bin/zk*.sh; do
+        [ ! -x "$script" ] || make_link "../${script#/usr/}" "/usr/bin/${script##*/}"
+    done
+    reload_systemd
+}
+
+# Usage: make_link TARGET NAME
+make_link() { exists "$2" || { ln -s "$1" "$2" && record "$2"; }; }
+
+# Usage: make_directory PATH [INSTALL_OPTION...]
+make_directory() { exists "$1" || { install -d "$@" && record "$1"; }; }
+
+set_up_service() {
+    touch "$STATE/service"
+    if ! getent group zookeeper >/dev/null && ! getent passwd zookeeper >/dev/null; then
+        adduser --quiet --system --group --home "$DATA" --no-create-home --gecos ZooKeeper zookeeper
+        record user
+    elif ! getent passwd zookeeper >/dev/null; then
+        # Not recorded, because deleting the user would delete the group too.
+        adduser --quiet --system --ingroup zookeeper --home "$DATA" --no-create-home --gecos ZooKeeper zookeeper
+    fi
+    group="$(id -g zookeeper)"
+    exists "$DATA" || fingerprint >"$STATE/data"
+    make_directory "$DATA" -m 750 -o zookeeper -g "$group"
+    make_directory "$LOGS" -m 750 -o zookeeper -g "$group"
+
+    take_over_configuration
+    make_directory /etc/zookeeper -m 755
+    make_directory "$CONF" -m 755
+    if [ -d "$CONF" ] && ! exists "$CONF/zoo.cfg"; then
+        install -m 644 /usr/share/zookeeper/zoo.cfg "$CONF/zoo.cfg"
+        record "$CONF/zoo.cfg"
+    fi
+
+    # logrotate fails if two files name the same log.
+    if ! exists "$LOGROTATE" && ! grep -rqsF "$LOGS" /etc/logrotate.d; then
+        cp /usr/share/zabra/logrotate "$STATE/logrotate"
+        install -D -m 644 "$STATE/logrotate" "$LOGROTATE"
+        record "$LOGROTATE"
+    fi
+    install_service_files
+}
+
+# Usage: setting CONFIG KEY
+setting() { /usr/bin/zabra script property "$1" "$2" 2>/dev/null || true; }
+
+# Succeeds if CONFIG is for a standalone server, but its data directory is that of an ensemble's member.
+# Usage: is_standalone_on_member_data CONFIG
+is_standalone_on_member_data() {
+    directory="$(setting "$1" dataDir)"
+    [ -e "$directory/myid" ] && [ -e "$directory/version-2/currentEpoch" ] &&
+        ! grep -qE '^[[:space:]]*(server\.[0-9]|dynamicConfigFile)' "$1"
+}
