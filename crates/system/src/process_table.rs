@@ -4,6 +4,7 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
+use crate::environment::name_in;
 use crate::launch::{owner, words};
 
 /// A running process. Its command line may contain secrets, so this type does not implement `Debug`.
@@ -50,6 +51,13 @@ impl Process {
     /// Returns the user id, by the rule of [`crate::launch::Launch::uid`].
     pub fn uid(&self) -> Option<u32> {
         owner(&String::from_utf8_lossy(&fs::read(format!("/proc/{}/status", self.pid)).ok()?), "Uid:")
+    }
+
+    /// Returns the user's name, or its id if `/etc/passwd` has no name.
+    pub fn user(&self) -> Option<String> {
+        let uid = self.uid()?;
+        let name = fs::read_to_string("/etc/passwd").ok().and_then(|accounts| name_in(&accounts, uid));
+        Some(name.unwrap_or_else(|| uid.to_string()))
     }
 }
 

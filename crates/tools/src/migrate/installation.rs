@@ -126,10 +126,10 @@ impl Installation {
 }
 
 fn whom_to_run_as(pid: u32) -> String {
-    match Process::find(pid).and_then(|process| process.uid()) {
-        Some(uid) if rustix::process::geteuid().is_root() => format!(
+    match Process::find(pid).and_then(|process| process.user()) {
+        Some(user) if rustix::process::geteuid().is_root() => format!(
             "root lacks CAP_SYS_PTRACE here, so run this command as the server's user, for example with `docker exec \
-             --user {uid}`"
+             --user {user}`"
         ),
         _ => "run this command as the server's user or as root".to_owned(),
     }

@@ -238,6 +238,6 @@ fn check_explains_what_the_caller_or_the_servers_user_may_not_do() {
     assert_exits(
         &paste(&format!("setpriv --bounding-set -sys_ptrace {check}")),
         2,
-        "docker exec --user 65534",
+        "docker exec --user nobody",
     );
 }
