@@ -1,1 +1,1 @@
-"""Moves three kinds of installation to Zabra and back, with the steps that `zabra migrate check` prints."""
+"""Moves installations of ZooKeeper to Zabra and back, with the steps that `zabra migrate check` prints."""

@@ -1,140 +1,198 @@
-"""Pastes the printed steps into each host's shell, while clients write."""
+"""Follows the printed steps on each host, to Zabra and back, while clients write."""
 
-import json
-import logging
+import random
 import re
-import socket
-import threading
-from contextlib import suppress
-from dataclasses import dataclass
-from typing import Any
+import subprocess
+import tempfile
+from collections.abc import Callable
+from pathlib import Path
 
-from applications.rig.checks import CheckError, expect, say, wait
-from applications.rig.install import REPOSITORY
-from kazoo.client import KazooClient  # type: ignore[import-not-found]
-from kazoo.exceptions import KazooException  # type: ignore[import-not-found]
+from applications.rig.checks import CheckError, expect, say
 
-from .hosts import Host
-from .installations import PASSWORD, Installation, install_debian, install_tarball
-
-GUIDE = REPOSITORY / "docs/start/migrate.md"
-STEP = re.compile(r"^\d+\. (.*(?:\n {3}\S.*)*)\n\n((?: {5}.*\n?)+)", re.MULTILINE)
+from . import steps, terminal
+from .load import Load
+from .members import Flag, Member, Product
+from .steps import Step
+from .terminal import Interruption, Outcome
 
 
-@dataclass
-class Step:
-    text: str
-    commands: str
+def paste(
+    member: Member, text: str, interruption: Interruption | None = None, watch: Callable[[], None] = lambda: None
+) -> Outcome:
+    return terminal.paste(member.host.enter(), member.shell(), text, interruption, watch)
 
 
-class Writer(threading.Thread):
-    """Creates about 10 znodes a second in one session, and remembers those that were acknowledged."""
+def choose_interruption(member: Member, text: str, restarts: bool, generator: random.Random) -> Interruption:
+    count = terminal.count_commands(text)
+    if restarts and generator.random() < 0.5:
+        old = set(member.servers())
+        events: list[tuple[str, Callable[[float], bool]]] = [
+            ("when the old server closes its port", lambda _: not member.host.srvr()),
+            ("when the old server has ended", lambda _: not old & set(member.servers())),
+            ("when the new server starts", lambda _: bool(set(member.servers()) - old)),
+        ]
+        description, is_due = generator.choice(events)
+        return Interruption(description, 1, count - 1, is_due)
+    number, delay = generator.randint(1, count), generator.choice([0, 0.01, 0.03, 0.1, 0.3, 1])
+    return Interruption(f"{delay} s into command {number} of {count}", number, number, lambda passed: passed >= delay)
 
-    def __init__(self, hosts: list[Host], login: dict[str, Any]) -> None:
-        super().__init__(daemon=True)
-        retry = {"max_tries": -1, "max_delay": 1}
-        self.client = KazooClient([host.address for host in hosts], timeout=40, connection_retry=retry, **login)
-        self.client.start(60)
-        self.session = self.client.client_id[0]
-        self.acknowledged: list[str] = []
-        self.done = threading.Event()
-        self.start()
+
+class Migration:
+    def __init__(self, members: list[Member], seed: int, interruptions: int, is_offline: bool) -> None:
+        self.members = members
+        self.seed = seed
+        self.interruptions = interruptions
+        self.is_offline = is_offline
+        for member in members:
+            member.set_up()
+        for member in members:
+            member.wait_until_serving()
+        self.load = Load(members)
 
     def run(self) -> None:
-        while not self.done.wait(0.1):
-            with suppress(KazooException):
-                self.acknowledged.append(self.client.create("/load/n", b"x" * 100, sequence=True, makepath=True))
+        plans = {}
+        for member in self.members:
+            member.read_report("--offline" if self.is_offline else "")
+            print(f"== {member}\n{member.report}", flush=True)
+            plans[member] = steps.parse(member.report)
+        for direction, product in enumerate([Product.ZABRA, Product.ZOOKEEPER]):
+            # Any server may be the one that runs a step "on one server", so each of them does.
+            for member in self.members:
+                for step in plans[member][direction].preparation:
+                    self.follow(member, step, member.product)
+            order = self.order(plans[self.members[0]][direction].replacement[0])
+            replace = self.replace_offline if self.is_offline else self.replace_live
+            replace({member: plans[member][direction].replacement for member in order}, product)
+            self.load.verify()
+            for member in self.members:
+                self.restart(member)
+                verify_login(member)
+                verify_backup(member)
+            self.load.verify()
 
-    def advance(self) -> None:
-        goal = len(self.acknowledged) + 3
-        wait("more writes", lambda: len(self.acknowledged) >= goal)
+    def replace_live(self, plans: dict[Member, list[Step]], product: Product) -> None:
+        for member, [step] in plans.items():
+            if Flag.MEMBER_DOWN in member.flags:
+                self.expect_refusal(member, step)
+            self.follow(member, step, product)
+
+    def replace_offline(self, plans: dict[Member, list[Step]], product: Product) -> None:
+        """Completes each step on all members before the next one."""
+        for number, step_of_each in enumerate(zip(*plans.values(), strict=True)):
+            for member, step in zip(plans, step_of_each, strict=True):
+                say(f"{member}: {step.text}")
+                if step.by_hand:
+                    raise CheckError(f"an offline test needs a launcher with commands, and {member} has none")
+                self.complete(member, step.commands, False, self.generator(member, step, product))
+                if number == 0:
+                    expect(f"the servers on {member} after the stop", member.servers(), [])
+        for member in plans:
+            member.product = product
+            member.verify()
+
+    def generator(self, member: Member, step: Step, product: Product) -> random.Random:
+        return random.Random(f"{self.seed} {member} {product} {step.text[:30]}")
+
+    def order(self, step: Step) -> list[Member]:
+        if listed := re.search(r"in the order ([\d, ]+)\.", step.text):
+            return [self.members[int(number) - 1] for number in listed[1].split(", ")]
+        return sorted(self.members, key=is_leader)
+
+    def follow(self, member: Member, step: Step, product: Product) -> None:
+        """Completes a step, after which the member must run `product`."""
+        say(f"{member}: {step.text}")
+        generator = self.generator(member, step, product)
+        interrupts_before = bool(step.before) and generator.random() < 0.3
+        if step.before:
+            self.complete(member, step.before, False, generator if interrupts_before else None)
+        if step.by_hand:
+            say(f"{member}: {step.by_hand}")
+            member.follow(step.by_hand, product)
+        restarts = step.is_replacement and not step.by_hand
+        self.complete(member, step.commands, restarts, None if interrupts_before else generator)
+        member.product = product
+        self.load.advance()
+        if step.is_replacement:
+            self.wait_for_all()
+        member.verify()
+
+    def complete(self, member: Member, text: str, restarts: bool, generator: random.Random | None) -> None:
+        """Pastes commands until they are not interrupted. Without a generator, that is the first time."""
+        for _ in range(self.interruptions if generator else 0):
+            assert generator
+            interruption = choose_interruption(member, text, restarts, generator)
+            outcome = paste(member, text, interruption)
+            if not outcome.was_interrupted:
+                expect_success(member, text, outcome)
+                # The last command has ended before Ctrl-C was due.
+                count = terminal.count_commands(text)
+                interruption = Interruption("before the last command", 0, count - 1, lambda _: False)
+                outcome = paste(member, text, interruption)
+                expect(f"an interruption of {text!r}", outcome.was_interrupted, True)
+            say(f"{member}: Ctrl-C {interruption.description}; exit code {outcome.code}")
+            if not self.is_offline:
+                self.load.advance()
+        expect_success(member, text, paste(member, text))
+
+    def expect_refusal(self, member: Member, step: Step) -> None:
+        other = next(other for other in self.members if other is not member and not is_leader(other))
+        say(f"{member}: the step must refuse while {other} is down")
+        other.stop()
+        self.load.advance()
+        state, servers = member.state(), set(member.servers())
+
+        def watch() -> None:
+            if not servers <= set(member.servers()):
+                raise CheckError(f"the step has stopped the server on {member} while {other} was down")
+
+        outcome = paste(member, step.before if step.by_hand else step.commands, watch=watch)
+        if outcome.code == 0 or other.host.address not in outcome.output:
+            raise CheckError(f"the step on {member} does not refuse because of {other}:\n{outcome.output}")
+        expect(f"the changes of a refused step on {member}", sorted(member.state() ^ state), [])
+        self.load.advance()
+        other.start()
+        self.wait_for_all()
+        other.verify()
+
+    def restart(self, member: Member) -> None:
+        if member.product == Product.ZABRA and Flag.SYMLINKED in member.flags:
+            say(f"{member}: upgrading Zabra")
+            member.upgrade()
+        say(f"{member}: restarting through the launcher")
+        member.restart()
+        self.wait_for_all()
+        member.verify()
+
+    def wait_for_all(self) -> None:
+        self.load.advance()
+        for member in self.members:
+            member.wait_until_serving()
 
 
-def srvr(host: Host) -> str:
-    with suppress(OSError), socket.create_connection((host.address, 2181), timeout=5) as connection:
-        connection.sendall(b"srvr")
-        return connection.makefile().read()
-    return ""
+def is_leader(member: Member) -> bool:
+    return "Mode: leader" in member.host.srvr()
 
 
-def printed_steps(host: Host) -> list[list[Step]]:
-    """Returns the steps to Zabra and the steps back."""
-    report = host.run(f"set -o pipefail; exec 2>&1; {GUIDE.read_text().split('```sh')[1].split('```')[0]}")
-    if host.number == 1:
-        print(report, flush=True)
-    expect("the password in the output", PASSWORD in report + host.run("zabra migrate check --json"), False)
-    parts = report.split("\nThe way back\n")
-    return [[Step(" ".join(text.split()), commands) for text, commands in STEP.findall(part)] for part in parts]
+def expect_success(member: Member, text: str, outcome: Outcome) -> None:
+    if outcome.code:
+        raise CheckError(f"exit code {outcome.code} on {member}:\n{text}\n{outcome.output[-4000:]}")
 
 
-def check_findings(host: Host) -> None:
-    """Plants one fault at a time beside the tarball's running server, which does not read its file again."""
-    host.run(f"printf '%s\\n' 'addauth digest app:{PASSWORD}' 'create -t 3600000 /ttl' | zabra shell -s localhost:2181")
-    add = "echo {} >>/opt/zookeeper/conf/zoo.cfg".format
-    for fault, section, text in [
-        ("chmod u-w /srv/zk/version-2", "blockers", "The user zk cannot use /srv/zk/version-2"),
-        (add("serverCnxnFactory=com.example.TlsFactory"), "blockers", "serverCnxnFactory: names a Java class"),
-        (add("extendedTypesEnabled=false"), "blockers", "TTL znodes, such as /ttl"),
-        (add("extendedTypesEnabled=false"), "blockers", "TTL znodes are enabled on server 2"),
-        (add("jute.maxbuffer=5000000"), "differences", "but only 4000000 on server 3"),
-    ]:
-        host.run(f"cp /opt/zookeeper/conf/zoo.cfg saved.cfg && {fault}")
-        report = json.loads(host.attempt("zabra migrate check --json").stdout)
-        host.run("cp saved.cfg /opt/zookeeper/conf/zoo.cfg && chmod u+w /srv/zk/version-2")
-        if not any(text in finding["text"] for finding in report[section]):
-            raise CheckError(f"the {section} lack {text!r}: {report}")
+def run_zabra(member: Member, *arguments: str | Path) -> subprocess.CompletedProcess[str]:
+    """Runs Zabra outside the member's host, without credentials."""
+    command = [member.host.shared / "zabra", *arguments]
+    return subprocess.run(command, env={}, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=180)
 
 
-def check_host(host: Host, installation: Installation, product: str) -> None:
-    expect(f"Zabra on host {host.number}", "zabra" in srvr(host), product == "zabra")
-    expect("the server's user", host.run(f"ps -o user:20= -C {product}").split(), [installation.user])
-    if installation.install is install_debian and product == "zabra":
-        mode = host.run("stat -c %a /etc/zookeeper/conf/java.env").strip()
-        expect(f"the mode of java.env on host {host.number}", mode, "640" if host.number == 3 else "644")
-    anonymous = host.attempt("env -u ZABRA_AUTH -u CLIENT_JVMFLAGS zabra shell -s localhost:2181 create /anonymous")
-    expect(f"an anonymous write on host {host.number}", anonymous.returncode == 0, False)
+def verify_login(member: Member) -> None:
+    anonymous = run_zabra(member, "shell", "-s", f"{member.host.address}:2181", "create", "/anonymous")
+    expect(f"an anonymous write on {member}", anonymous.returncode == 0, False)
 
 
-def order(text: str, hosts: list[Host]) -> list[Host]:
-    if text.startswith("On one server:"):
-        return hosts[:1]
-    if listed := re.search(r"in the order ([\d, ]+)\.", text):
-        return [hosts[int(number) - 1] for number in listed[1].split(", ")]
-    return sorted(hosts, key=lambda host: "Mode: leader" in srvr(host))
-
-
-def run(installation: Installation, hosts: list[Host]) -> None:
-    logging.disable()
-    for host in hosts:
-        host.run("install /mnt/zabra /usr/local/bin")
-        host.environment.update([installation.variable])
-        installation.install(host)
-    wait("ZooKeeper", lambda: all("Mode: " in srvr(host) for host in hosts))
-    writers = [Writer(hosts, installation.login) for _ in range(3)]
-    if installation.install is install_tarball:
-        check_findings(hosts[0])
-    plans = {host: printed_steps(host) for host in hosts}
-    for direction, product in enumerate(["zabra", "java"]):
-        if not plans[hosts[0]][direction]:
-            raise CheckError("the output has no steps")
-        for number, step in enumerate(plans[hosts[0]][direction]):
-            for host in order(step.text, hosts):
-                say(f"host {host.number}: {step.text}")
-                host.run(plans[host][direction][number].commands.replace("--for 10m", "--for 3s"))
-                for writer in writers:
-                    writer.advance()
-        for host in hosts:
-            check_host(host, installation, product)
-    for writer in writers:
-        writer.done.set()
-        writer.join()
-        expect("the writer's session", writer.client.client_id[0], writer.session)
-    acknowledged = {path for writer in writers for path in writer.acknowledged}
-    for host in hosts:
-        reader = KazooClient(host.address, **installation.login)
-        reader.start(60)
-        reader.sync("/load")
-        lost = acknowledged - {f"/load/{name}" for name in reader.get_children("/load")}
-        expect(f"the writes that host {host.number} has lost", lost, set())
-        expect("the anonymous znode", reader.exists("/anonymous"), None)
-    say(f"all {len(acknowledged)} acknowledged writes and all sessions survived")
+def verify_backup(member: Member) -> None:
+    if printed := re.search(r"zabra backup (\S+) --from", member.report):
+        with tempfile.TemporaryDirectory() as scratch:
+            options = ["--to", f"{scratch}/restored", "--drill", "--port", "2190"]
+            result = run_zabra(member, "restore", member.path(printed[1]), *options)
+        if result.returncode:
+            raise CheckError(f"cannot restore the backup {printed[1]} of {member}: {result.stderr}")
