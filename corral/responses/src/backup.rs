@@ -137,6 +137,9 @@ pub struct Backup {
     /// Whether the backup has failed because a user cancelled it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub corralcancelled: bool,
+    /// Whether the repair of a repository took the backup, and not a user or a schedule.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub corralrepair: bool,
     pub corralrepositoryid: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralrepositoryname: Option<String>,

@@ -216,6 +216,7 @@ def deleted_packs(rig: BackupRig) -> None:
     assert drill.ids() == [good, manual, inheriting], f"retention has left {drill.ids()}"
     drill.check_restore("scheduled backup")
     drill.repair()
+    drill.back_up_by_schedule()
     until(lambda: not {good, inheriting} & set(drill.ids()), "retention resumes", 120, 0.5)
     drill.check_restore("retention")
     # The repair's backup has uploaded the data that this one lacked.

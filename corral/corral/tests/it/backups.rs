@@ -1,7 +1,7 @@
 //! The `backup` commands, on simulated clouds. The guides cover their most common uses.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -313,6 +313,53 @@ fn copy_of_a_repository_serves_restores_when_the_original_is_damaged_or_lost() {
     fs::remove_dir_all(&vault).unwrap();
     cloud.line_err("backup repo sync vault");
     cloud.line_ok("backup restore first --as db2 --no-start");
+}
+
+/// Removes the snapshot with the `files` or the `manifest` of a backup from the simulated repository `vault`.
+fn remove_snapshot(home: &Path, backup: &Value, kind: &str) {
+    let tags = [format!("backup={}", text(&backup["id"])), format!("kind={kind}")];
+    let is_meant = |path: &PathBuf| {
+        fs::read_to_string(path.join("snapshot.json")).is_ok_and(|it| tags.iter().all(|tag| it.contains(tag)))
+    };
+    let mut snapshots = fs::read_dir(home.join("vault")).unwrap().map(|entry| entry.unwrap().path());
+    fs::remove_dir_all(snapshots.find(is_meant).unwrap()).unwrap();
+}
+
+#[test]
+fn lost_files_are_named_and_no_increment_or_restore_relies_on_them() {
+    let (home, cloud) = start();
+    let good = parsed(&cloud, "backup create db --name good");
+    let lost = parsed(&cloud, "backup create db --name lost --full");
+    let increment = parsed(&cloud, "backup create db --name increment");
+    remove_snapshot(home.path(), &lost, "files");
+    cloud.line_ok("backup repo sync vault");
+    let shown = cloud.line_ok("backup show increment");
+    assert!(
+        shown.contains("Damaged") && shown.contains("lost the volume ROOT-db of the backup lost"),
+        "{shown}"
+    );
+    let next = parsed(&cloud, "backup create db --name next");
+    assert_eq!(next["type"], "FULL");
+    cloud.line_ok("backup rm next");
+
+    assert_refused(&cloud, &[("backup repo repair vault", "could not save 2 of")]);
+    let repair = parsed(&cloud, "backup show db");
+    let error = cloud.line_err("backup restore db --yes");
+    let choices: Vec<_> =
+        error.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
+    assert_eq!(choices, [&repair, &increment, &good].map(|it| text(&it["id"])), "{error}");
+    cloud.line_ok(&format!("backup restore {} --yes", choices[0]));
+    cloud.line_ok("backup create db --name later");
+    cloud.line_ok("backup restore db --yes");
+}
+
+#[test]
+fn repair_replaces_a_lost_manifest() {
+    let (home, cloud) = start();
+    remove_snapshot(home.path(), &parsed(&cloud, "backup create db --name first"), "manifest");
+    assert_eq!(cloud.line_ok("backup repo repair vault"), "vault  repaired\n");
+    cloud.line_ok("backup repo sync vault");
+    cloud.line_ok("backup restore first --yes");
 }
 
 #[test]

@@ -51,6 +51,14 @@ pub struct Backup {
     pub notes: Notes,
 }
 
+impl Backup {
+    /// Returns whether the repair of a repository took the backup. It holds whatever the VM had at that time, which is
+    /// often the very state from which a user wants to recover.
+    pub fn is_from_repair(&self) -> bool {
+        crate::released_text::is_repair_backup(&self.name)
+    }
+}
+
 /// Whether the QEMU guest agent freezes a guest's file systems for a cut.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -31,7 +31,7 @@ pub enum RepositoryTask {
         /// The capture.
         capture: CaptureId,
     },
-    /// Uploads a manifest. Fails unless the repository has the manifest's files and parents.
+    /// Uploads a manifest. Fails unless the repository has its files, and those of all backups that it builds on.
     Publish(Box<Manifest>),
     /// Lists the ids of the manifests in ascending order, [`LIST_MAX`](Self::LIST_MAX) at most.
     List {
@@ -134,6 +134,8 @@ impl RepositoryTask {
 
     /// The number of ids in one page of `List`. All reports of an agent share one znode.
     pub const LIST_MAX: usize = 2000;
+    /// The number of missing snapshots that `List` reports.
+    pub const MISSING_MAX: usize = 500;
     /// The number of manifests that one `Read` returns.
     pub const READ_MAX: usize = 16;
 }
@@ -151,6 +153,10 @@ pub struct RepositoryResult {
     /// For `List`, the ids.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<BackupId>,
+    /// For `List`, some of the restic snapshots that a manifest names and that the repository lacks. Release `8b9bd52e` does
+    /// not report them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_snapshots: BTreeSet<String>,
     /// For `Read`, the manifests that could be read.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub manifests: Vec<Manifest>,

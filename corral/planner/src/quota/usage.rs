@@ -97,6 +97,10 @@ impl Usage {
             add(spec.account, &[(Snapshot, 1), (SecondaryStorage, size_mib)]);
         }
         for (id, spec) in specs(&world.backups, &written.backups) {
+            // Only a later scheduled backup lets this one expire, so it must not keep that one from being taken.
+            if spec.schedule.is_some() && spec.is_from_repair() {
+                continue;
+            }
             let status = world.backups.status(id);
             let size_mib = match status.and_then(|status| status.manifest.as_ref()) {
                 Some(manifest) => manifest.bytes().div_ceil(1 << 20),

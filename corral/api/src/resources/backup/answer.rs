@@ -148,6 +148,7 @@ pub(super) fn backup(request: &Request<'_>, id: BackupId, backup: &Backup) -> re
         vmdetails: manifest.filter(|_| request.parameters.flag("listvmdetails", false)).map(vm_details),
         corralreason: failure.map(shown),
         corralcancelled: backup.is_cancelled && failure.is_some(),
+        corralrepair: backup.is_from_repair(),
         corralrepositoryid: backup.repository.to_string(),
         corralrepositoryname: world.backup_repositories.spec(backup.repository).map(|it| it.name.clone()),
         corralconsistency: manifest.map(|manifest| consistency_name(manifest.consistency).into()),

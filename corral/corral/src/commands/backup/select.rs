@@ -112,26 +112,37 @@ pub(super) fn find_ready(client: &Client, text: &str) -> Result<Row<Backup>, Fai
     )))
 }
 
-/// Like [`find_ready`], but a VM does not select a damaged backup. Its own name or ID does, because some of its volumes
-/// may be intact, and another repository may have a copy.
+/// Like [`find_ready`], but a VM selects neither a damaged backup nor a repair's, which may hold the very state from which
+/// the user wants to recover. A backup's own name or ID does.
 pub(super) fn find_restorable(client: &Client, text: &str) -> Result<Row<Backup>, Failure> {
     let backup = find_ready(client, text)?;
-    if backup.corraldamage.is_none() || backup.is(text) {
+    if (backup.corraldamage.is_none() && !backup.corralrepair) || backup.is(text) {
         return Ok(backup);
     }
-    Err(damaged(&backup, &history(client, &backup.virtualmachineid, false)?))
+    let history = history(client, &backup.virtualmachineid, false)?;
+    Err(if backup.corralrepair { taken_by_repair(&backup, &history) } else { damaged(&backup, &history) })
+}
+
+/// Iterates over the complete backups in `history` that a user or a schedule took up to the time of `backup`.
+fn earlier<'a>(backup: &'a Backup, history: &'a [Row<Backup>]) -> impl Iterator<Item = &'a Row<Backup>> {
+    history.iter().filter(move |it| {
+        it.status == READY
+            && !it.corralrepair
+            && (!has_unknown_writer(it) || has_unknown_writer(backup))
+            && time_of(it) <= time_of(backup)
+    })
+}
+
+/// Returns the newest of the [`earlier`] backups that has no known defect.
+fn earlier_good<'a>(backup: &'a Backup, history: &'a [Row<Backup>]) -> Option<&'a Row<Backup>> {
+    let is_good =
+        |it: &&Row<Backup>| it.corraldamage.is_none() && it.corralverification.as_deref() != Some("Failed");
+    earlier(backup, history).filter(is_good).max_by_key(|it| time_of(it))
 }
 
 /// The error for a damaged backup, which names the newest earlier one in `history` that has no known defect.
 fn damaged(backup: &Backup, history: &[Row<Backup>]) -> Failure {
-    let usable = history.iter().filter(|it| {
-        it.status == READY
-            && it.corraldamage.is_none()
-            && it.corralverification.as_deref() != Some("Failed")
-            && (!has_unknown_writer(it) || has_unknown_writer(backup))
-            && time_of(it) <= time_of(backup)
-    });
-    let advice = match usable.max_by_key(|it| time_of(it)) {
+    let advice = match earlier_good(backup, history) {
         Some(it) => format!(
             "To restore the newest good backup before it, from {}, pass {}",
             plain_time(&it.created),
@@ -142,6 +153,24 @@ fn damaged(backup: &Backup, history: &[Row<Backup>]) -> Failure {
     Failure::Refused(format!(
         "the backup {} is damaged. {advice}. To restore its intact volumes, or its copy in another repository, pass {}",
         backup.name, backup.id
+    ))
+}
+
+/// The error for a repair's backup, which names it, the backup before it, and the newest good one before it.
+fn taken_by_repair(backup: &Backup, history: &[Row<Backup>]) -> Failure {
+    let line = |it: &Backup, text: &str| format!("\n  {}  {}  {text}", it.id, plain_time(&it.created));
+    let good = earlier_good(backup, history);
+    let newest = earlier(backup, history).max_by_key(|it| time_of(it));
+    let mut lines = line(backup, "the VM as the repair found it");
+    lines.extend(newest.filter(|it| good.is_none_or(|good| good.id != it.id)).map(|it| {
+        let defect = it.corraldamage.as_deref().or(it.corralverificationdetail.as_deref());
+        line(it, &format!("damaged, but --volume restores any intact volume: {}", defect.unwrap_or_default()))
+    }));
+    lines.extend(good.map(|it| line(it, "the newest good backup before the repair")));
+    Failure::Refused(format!(
+        "a repair of the repository took the latest backup of {}, so it may hold the state that you want to replace; \
+         pass one of these IDs:{lines}",
+        one_field(&backup.virtualmachinename)
     ))
 }
 

@@ -140,8 +140,13 @@ fn defect_with<'w>(world: &'w World, id: BackupId, lost: &BTreeSet<BackupId>) ->
         let read = entry(world, link)?.read_back()?;
         read.defect.as_deref().filter(|_| own.intact_ms() <= Some(read.ended_ms))
     });
+    let is_orphan = || chain.iter().any(|&link| entry(world, link).is_none());
     failed_read
         .or_else(|| (!chain.is_disjoint(lost)).then_some("the repository has lost some of the backup's data"))
+        .or_else(|| {
+            is_orphan()
+                .then_some("the repository no longer has an earlier backup on which this increment builds")
+        })
 }
 
 /// Returns the backups that cannot be read from a repository that has `lost` data of some, including their increments.

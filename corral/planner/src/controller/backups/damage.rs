@@ -17,6 +17,7 @@ use corral_model::{
 
 use super::access::Access;
 use super::chains::{self, Catalog};
+use super::writers::{Writer, writer};
 use super::{readers, retention};
 use crate::controller::round::Round;
 use crate::controller::work::{Halt, Step};
@@ -63,6 +64,54 @@ pub(super) fn with_reading(
     }
     let read = ReadBack { ended_ms: round.now_ms, defect: defect.filter(|_| !findings.is_intact) };
     BackupStatus { read_back: Some(read), ..known.clone() }
+}
+
+/// Returns the defect of a backup whose manifest is gone.
+pub(super) fn no_manifest(name: &str) -> String {
+    format!("the repository has lost the manifest of the backup {name}")
+}
+
+/// Records a defect that has shown without reading the backup's data.
+pub(super) fn note_defect(access: &mut Access<'_, '_>, id: BackupId, defect: String) -> Step {
+    let Some(known) = access.round.world.backups.status(id) else { return Ok(()) };
+    if !readers::claim(access.round, id) {
+        return Err(Halt::Wait);
+    }
+    let read_back = Some(ReadBack { ended_ms: access.round.now_ms, defect: Some(defect) });
+    let noted = BackupStatus { read_back, ..known.record.clone() };
+    access.work.push(Transaction::default().set(Backup::status_path(access.round.zone, id), known, &noted));
+    Ok(())
+}
+
+/// Records which of the cloud's own backups need one of the missing restic `snapshots`. Another cloud's backup may only
+/// seem incomplete, because `restic copy` is still copying it.
+pub(super) fn note_missing(access: &mut Access<'_, '_>, snapshots: &BTreeSet<String>) {
+    if snapshots.is_empty() {
+        return;
+    }
+    let (world, repository, mut budget) = (access.round.world, access.id, retention::SURPLUS_MAX);
+    for entry in chains::entries(world).filter(|it| it.spec.repository == repository && it.is_ready()) {
+        let is_known = entry.read_back().is_some_and(|read| read.defect.is_some());
+        let is_new = !is_known && writer(world, entry.id) == Writer::ThisCloud;
+        let Some(manifest) = entry.manifest().filter(|_| is_new) else { continue };
+        let Some(file) = manifest.files().find(|file| snapshots.contains(&file.snapshot)) else { continue };
+        let volumes = manifest.volumes.iter().filter(|it| snapshots.contains(&it.file.snapshot));
+        let mut parts = Vec::from_iter(volumes.map(|it| format!("the volume {}", it.name)));
+        parts.extend(parts.is_empty().then(|| format!("the file {}", file.name)));
+        let defect = format!(
+            "the repository has lost {} of the backup {} (restic snapshot {})",
+            parts.join(" and "),
+            entry.spec.name,
+            file.snapshot
+        );
+        if access.status.lost.len() < Findings::MAX && access.status.lost.insert(entry.id) {
+            mark(&mut access.status, access.round.now_ms, Some(format!("{} ({defect})", Damage::SIGN)));
+        }
+        // The next sync describes the others.
+        if budget > 0 && note_defect(access, entry.id, defect).is_ok() {
+            budget -= 1;
+        }
+    }
 }
 
 fn periodic_parts(access: &Access<'_, '_>) -> u32 {

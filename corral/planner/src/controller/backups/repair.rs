@@ -5,24 +5,26 @@
 //! | Rebuild the index | Yes | restic would retry each missing pack for minutes. |
 //! | Read all data | No | Only this finds changed bytes. |
 //! | Set the damaged packs aside | Yes | New backups then upload their data again. |
+//! | Upload the lost manifests again | No | The records have a copy of each. |
 //! | Back up each VM in full, and read the backup | No | This also completes older backups that share the data. |
 //! | Find the backups that still lack data | Yes | They never count as good. |
 //! | Read the other backups that had a defect | No | The repair may have completed them. |
 
+use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
+use corral_model::released_text::REPAIR_SUFFIX;
 use corral_model::{
-    Backup, BackupId, BackupSchedule, Findings, Job, JobId, Maintenance, Notes, Resource as _, Transaction,
-    Vm, VmId, derive_id,
+    Backup, BackupId, Findings, Job, JobId, Maintenance, Notes, RepositoryTask, Vm, VmId, derive_id,
 };
 
 use super::access::Access;
-use super::chains::{self, Catalog};
+use super::chains::{self, Catalog, CatalogEntry};
 use super::schedule::scheduled_vm;
 use super::take::request_backup;
-use super::{checks, damage};
+use super::{checks, damage, sync};
 use crate::controller::calendar;
 use crate::controller::work::{Halt, Step};
 
@@ -31,6 +33,8 @@ const CHECK: u8 = 1;
 const SET_ASIDE: u8 = 2;
 const READ: u8 = 3;
 const FINISH: u8 = 4;
+const LIST: u8 = 5;
+const PUBLISH: u8 = 6;
 
 /// The number of backups that one transaction requests.
 const REQUESTS_MAX: usize = 20;
@@ -58,6 +62,7 @@ pub(super) fn repair(access: &mut Access<'_, '_>, job: (JobId, &Job), catalog: &
         return Err(Halt::Wait);
     }
     if access.work.agent(FINISH).is_none() {
+        replace_manifests(access, job.1.created_ms, catalog)?;
         back_up_all(access, job, catalog)?;
     }
     let is_new = access.work.result(FINISH).is_none();
@@ -84,6 +89,44 @@ pub(super) fn repair(access: &mut Access<'_, '_>, job: (JobId, &Job), catalog: &
             && chains::with_ancestors(world, [entry.id]).is_disjoint(&access.status.lost)
     });
     outdated.map_or(Ok(()), |entry| damage::read_back(access, READ, entry.id).and(Err(Halt::Wait)))
+}
+
+/// Uploads those of the cloud's manifests from before the repair that the repository has lost, one after the other.
+fn replace_manifests(access: &mut Access<'_, '_>, began_ms: i64, catalog: &Catalog<'_>) -> Step {
+    if let Some((RepositoryTask::Publish(manifest), outcome)) = access.resume(PUBLISH) {
+        match outcome {
+            Ok(_) => access.work.cancel(access.round, LIST),
+            Err(Halt::Wait) => return Err(Halt::Wait),
+            Err(Halt::Fail(failure)) => {
+                let defect = format!(
+                    "{}, and cannot take it again: {}",
+                    damage::no_manifest(&manifest.name),
+                    failure.text
+                );
+                damage::note_defect(access, manifest.id, defect)?;
+                access.status.lost.insert(manifest.id);
+            }
+        }
+        access.work.cancel(access.round, PUBLISH);
+        return Err(Halt::Wait);
+    }
+    let page = sync::Page::list(access, LIST)?;
+    let is_missing = |it: &&CatalogEntry<'_>| {
+        it.spec.repository == access.id
+            && it.is_ready()
+            && it.spec.created_ms < began_ms
+            && page.lacks(it.id)
+            && !access.status.lost.contains(&it.id)
+    };
+    let missing = catalog.values().flatten().filter(is_missing).filter_map(|it| it.manifest());
+    // An increment needs the manifest of its parent, which is older.
+    let (step, task) =
+        match (missing.filter(|it| it.zone == access.round.zone).min_by_key(|it| it.cut_ms), page.end) {
+            (Some(manifest), _) => (PUBLISH, RepositoryTask::Publish(Box::new(manifest.clone()))),
+            (None, Some(end)) => (LIST, RepositoryTask::List { after: Some(end) }),
+            (None, None) => return Ok(()),
+        };
+    access.run(step, task).and(Err(Halt::Wait))
 }
 
 /// Fails if a repair that has ended could not save all backups.
@@ -183,7 +226,7 @@ fn request(access: &mut Access<'_, '_>, (repair, job): (JobId, &Job), (vm_id, vm
     let schedules = world.backup_schedules.specs().filter(|(_, schedule)| schedule.vm == vm_id);
     let schedule = schedules.min_by_key(|(_, schedule)| schedule.interval);
     let backup = Backup {
-        name: format!("{}_{}_repair", vm.name, calendar::timestamp(now_ms)),
+        name: format!("{}_{}{REPAIR_SUFFIX}", vm.name, calendar::timestamp(now_ms)),
         description: String::new(),
         account: vm.account,
         vm: vm_id,
@@ -198,8 +241,4 @@ fn request(access: &mut Access<'_, '_>, (repair, job): (JobId, &Job), (vm_id, vm
         notes: Notes::default(),
     };
     access.work.push(request_backup(zone, id, &backup, own_job, job.account, None));
-    if let Some((schedule, known)) = schedule {
-        let advanced = BackupSchedule { latest: Some(id), ..known.record.clone() };
-        access.work.push(Transaction::default().set(BackupSchedule::path(zone, schedule), known, &advanced));
-    }
 }

@@ -5,6 +5,8 @@
 //!
 //! A manifest does not prove its data, and even full backups share data. Retention therefore counts from the newest backup
 //! that was read back, and asks for a newer one to be read only if that would let it remove more.
+//!
+//! A repair's backup never counts as kept, so it displaces no other. It expires once a later one has been read back.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -86,10 +88,13 @@ pub(super) fn evaluate(
     let mut own: Vec<_> = backups.iter().copied().filter(is_own).collect();
     // The latest backup is not the newest one if the clock was set back.
     own.sort_by_key(|entry| Some(entry.id) != schedule.latest);
-    let is_proven = |it: &CatalogEntry<'_>| it.intact_ms().is_some() && counts(world, *it).is_some();
+    let is_proven = |it: &CatalogEntry<'_>| {
+        !it.spec.is_from_repair() && it.intact_ms().is_some() && counts(world, *it).is_some()
+    };
     let (newer, proven) = own.split_at(own.iter().position(is_proven).unwrap_or(own.len()));
     let (kept, mut surplus) = divide(world, (repository, schedule.keep as usize), proven, backups);
-    let unread = newer.iter().find(|it| chains::is_good(world, it.id)).map(|it| it.id);
+    let unread =
+        newer.iter().find(|it| !it.spec.is_from_repair() && chains::is_good(world, it.id)).map(|it| it.id);
     let unread = unread.filter(|_| {
         divide(world, (repository, schedule.keep as usize), &own, backups).1.len() > surplus.len()
     });
@@ -162,6 +167,7 @@ fn divide<'w>(
     for &entry in own {
         match (good.len() < keep).then(|| counts(world, entry)) {
             None => surplus.push(entry),
+            Some(_) if entry.spec.is_from_repair() => surplus.extend((!good.is_empty()).then_some(entry)),
             Some(Some(Class::Good)) => good.push(entry.id),
             Some(_) if unbootable.len() >= keep => surplus.push(entry),
             Some(Some(Class::Unbootable)) => unbootable.push(entry.id),

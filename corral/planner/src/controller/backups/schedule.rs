@@ -50,11 +50,10 @@ pub fn overdue(world: &World, catalog: &Catalog<'_>, now_ms: i64) -> BTreeMap<Vm
 /// Returns the repositories in which retention has work to do.
 pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, busy: &BTreeSet<BackupId>) -> Pending {
     let (world, zone) = (round.world, round.zone);
-    let (mut pending, mut is_repairing) = (Pending::default(), false);
+    let mut pending = Pending::default();
     for job in job::unfinished_jobs::<RepositoryCommand>(world) {
         pending.expiring.extend((job.command == RepositoryCommand::Expire).then_some(job.target));
         pending.reading.extend((job.command == RepositoryCommand::ReadBack).then_some(job.target));
-        is_repairing |= job.command == RepositoryCommand::Repair;
     }
     let mut shortest: BTreeMap<VmId, Interval> = BTreeMap::new();
     for schedule in world.backup_schedules.values() {
@@ -62,10 +61,7 @@ pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, busy: &BTreeSet
         *interval = schedule.interval.min(*interval);
     }
     for (id, known) in world.backup_schedules.specs() {
-        // A repair makes its backup the schedule's latest one.
-        let is_written =
-            || round.has_outdated(&Transaction::default().check_exists(BackupSchedule::path(zone, id)));
-        if round.is_excluded(id) || is_repairing && is_written() {
+        if round.is_excluded(id) {
             continue;
         }
         if !world.backup_assignments.contains_key(&known.vm) {

@@ -7,6 +7,8 @@
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
+use alloc::string::String;
+use alloc::vec::Vec;
 use core::ops::Bound;
 
 use corral_model::{
@@ -16,27 +18,54 @@ use corral_model::{
 
 use super::access::Access;
 use super::checks::backups_in_use;
-use super::{readers, records};
+use super::writers::{Writer, writer};
+use super::{damage, readers, records};
 use crate::controller::work::Step;
 
 const LIST: u8 = 1;
 const READ: u8 = 2;
 
+/// One page of the listing of a repository.
+pub(super) struct Page {
+    after: Option<BackupId>,
+    /// The last id that the page covers, or `None` if it is the last page.
+    pub(super) end: Option<BackupId>,
+    backups: Vec<BackupId>,
+    missing_snapshots: BTreeSet<String>,
+}
+
+impl Page {
+    /// Returns the page that the task of `step` lists, or else the first one.
+    pub(super) fn list(access: &mut Access<'_, '_>, step: u8) -> Step<Self> {
+        let after = match access.assigned(step) {
+            Some(RepositoryTask::List { after }) => after,
+            _ => None,
+        };
+        let RepositoryResult { backups, missing_snapshots, .. } =
+            access.run(step, RepositoryTask::List { after })?;
+        let is_full = backups.len() >= RepositoryTask::LIST_MAX;
+        let end = backups.last().copied().filter(|&last| is_full && Some(last) > after);
+        Ok(Self { after, end, backups, missing_snapshots })
+    }
+
+    /// Returns whether the page would list a backup if the repository had its manifest.
+    pub(super) fn lacks(&self, id: BackupId) -> bool {
+        Some(id) > self.after
+            && self.end.is_none_or(|end| id <= end)
+            && self.backups.binary_search(&id).is_err()
+    }
+}
+
 /// Compares one page of ids after the other. The tasks in the job's record are the cursors.
 pub(super) fn run(access: &mut Access<'_, '_>) -> Step {
-    let after = match access.assigned(LIST) {
-        Some(RepositoryTask::List { after }) => after,
-        _ => None,
-    };
-    let page = access.run(LIST, RepositoryTask::List { after })?.backups;
+    let Page { after, end, backups: page, missing_snapshots } = Page::list(access, LIST)?;
+    damage::note_missing(access, &missing_snapshots);
     let mut compared = after;
     if let Some((RepositoryTask::Read(asked), result)) = access.resume(READ) {
         apply(access, &asked, result?);
         access.work.cancel(access.round, READ);
         compared = asked.last().copied();
     }
-    let end =
-        page.last().copied().filter(|&last| page.len() >= RepositoryTask::LIST_MAX && Some(last) > after);
     let differences = differences(access, &page, compared, end);
     match end {
         _ if !differences.is_empty() => access.run(READ, RepositoryTask::Read(differences)).map(drop),
@@ -99,6 +128,13 @@ fn apply(access: &mut Access<'_, '_>, asked: &BTreeSet<BackupId>, mut result: Re
             (Some(manifest), Some((_, known))) if matches!(known.state, BackupState::Failed(_)) => {
                 Some(Transaction::default().set(Backup::status_path(zone, id), known, &ready(manifest)))
             }
+            // Damage, and not a deletion, may have taken the manifest. A repair replaces it with the record's copy.
+            (None, Some((spec, known))) if awaits_repair(access, id, known) => {
+                if known.read_back.as_ref().is_none_or(|read| read.defect.is_none()) {
+                    let _ = damage::note_defect(access, id, damage::no_manifest(&spec.name));
+                }
+                None
+            }
             (None, Some((spec, known))) if known.state == BackupState::Ready && known.readers.is_empty() => {
                 let removal = records::delete(access.round, Transaction::default(), id);
                 let text = format!(
@@ -120,6 +156,14 @@ fn apply(access: &mut Access<'_, '_>, asked: &BTreeSet<BackupId>, mut result: Re
             access.work.push(change);
         }
     }
+}
+
+/// Returns whether a backup is one of the cloud's own in a repository that awaits its repair.
+fn awaits_repair(access: &Access<'_, '_>, id: BackupId, status: &BackupStatus) -> bool {
+    access.status.damage.is_some()
+        && !access.spec.is_read_only
+        && status.state == BackupState::Ready
+        && writer(access.round.world, id) == Writer::ThisCloud
 }
 
 /// Returns the transaction that records whether this repository has a copy of another repository's backup.

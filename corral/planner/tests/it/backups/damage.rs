@@ -10,7 +10,7 @@ use serde_json::json;
 use super::alerts::kinds;
 use super::cloud::{Cloud, HOSTS, HOUR_MS, MINUTE_MS, REPOSITORY};
 use super::repositories::second_cloud;
-use super::schedules::hourly;
+use super::schedules::{hourly, set_quota};
 
 const VERIFY: BackupCommand = BackupCommand::Verify { boot: None };
 
@@ -35,10 +35,68 @@ fn last_readable_backup_outlives_inherited_damage_until_the_repair() {
     assert!(is_good(cloud.world(), good));
 
     assert!(cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap_err().contains("could not save 8 of"));
-    let [new] = cloud.ready()[..] else { panic!("{:?}", cloud.ready()) };
-    assert!(new != good && is_good(cloud.world(), new) && cloud.status().lost.is_empty());
+    assert_eq!((cloud.ready().len(), cloud.ready()[0]), (10, good));
     cloud.pass(2 * HOUR_MS);
+    assert!(cloud.status().lost.is_empty());
     assert_eq!((cloud.ready().len(), kinds(&mut cloud)), (1, vec![]));
+}
+
+#[test]
+fn backups_of_repairs_displace_none_and_expire_after_the_next_scheduled_one() {
+    for keep in [1, 3] {
+        let (mut cloud, _) = hourly(keep);
+        set_quota(&mut cloud, &json!({"backup": 2 * keep}));
+        cloud.pass(i64::from(keep) * HOUR_MS);
+        let scheduled = cloud.ready();
+        cloud.restic.borrow_mut().incomplete.insert(*scheduled.last().unwrap());
+        for _ in 0..4 {
+            cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap_err();
+            cloud.pass(MINUTE_MS);
+        }
+        let ready = cloud.ready();
+        let (earlier, repairs) = ready.split_at(scheduled.len());
+        assert_eq!((earlier, repairs.len()), (&scheduled[..], 4));
+
+        cloud.withholds = reads_back;
+        cloud.pass(HOUR_MS);
+        assert_eq!(cloud.ready().len(), ready.len() + 1, "nothing expires before the read");
+        cloud.withholds = |_| false;
+        cloud.pass(MINUTE_MS);
+        // An increment may build on the last one.
+        assert!(repairs[..3].iter().all(|id| !cloud.ready().contains(id)));
+        cloud.pass(6 * HOUR_MS);
+        assert!(ready.iter().all(|id| !cloud.ready().contains(id)));
+    }
+}
+
+#[test]
+fn repair_replaces_lost_manifests_or_reports_their_backups() {
+    let mut cloud = Cloud::new(1);
+    let [vm, other] = [100, 100].map(|mib| cloud.deploy(mib));
+    let [full, increment, gone] = [vm, vm, other].map(|it| cloud.back_up(it));
+    cloud.restic.borrow_mut().has_bad_pack = true;
+    cloud.run(REPOSITORY, &RepositoryCommand::Check).unwrap_err();
+    cloud.restic.borrow_mut().manifests.clear();
+    cloud.restic.borrow_mut().files.remove(&gone);
+    cloud.run(REPOSITORY, &RepositoryCommand::Sync).unwrap();
+    assert!(defect(cloud.world(), increment).unwrap().contains("lost the manifest"));
+
+    assert!(cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap_err().contains("could not save 1 of"));
+    assert!(defect(cloud.world(), gone).is_some());
+    cloud.run(REPOSITORY, &RepositoryCommand::Sync).unwrap();
+    assert!([full, increment].iter().all(|&id| is_good(cloud.world(), id)));
+    cloud.assert_records_match_repository();
+}
+
+#[test]
+fn increment_whose_parent_was_deleted_elsewhere_is_damaged() {
+    let mut cloud = Cloud::new(1);
+    let vm = cloud.deploy(100);
+    let [full, increment] = [(); 2].map(|()| cloud.back_up(vm));
+    cloud.restic.borrow_mut().manifests.remove(&full);
+    cloud.run(REPOSITORY, &RepositoryCommand::Sync).unwrap();
+    assert!(defect(cloud.world(), increment).unwrap().contains("earlier backup"));
+    assert!(cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap_err().contains("could not save 1 of"));
 }
 
 #[test]

@@ -150,6 +150,31 @@ impl Catalog {
         own.find(|it| it.has_id(id)).map(|it| it.id.as_str())
     }
 
+    /// Iterates over the snapshots that a manifest names and that are not listed, each with its backup, the newest first.
+    pub(super) fn missing_files(&self) -> impl Iterator<Item = (BackupId, String)> {
+        let mut listed = BTreeSet::new();
+        for files in self.all(Kind::Files) {
+            listed.extend(files.original.iter().chain([&files.id]).map(|id| (files.backup(), id.clone())));
+        }
+        let manifests = self.snapshots.iter().rev().filter(|it| it.is(Kind::Manifest));
+        let named = manifests.flat_map(|it| it.values::<String>("files").map(move |id| (it.backup(), id)));
+        named
+            .filter(move |it| is_digest(&it.1) && !listed.contains(it))
+            .filter_map(|(backup, id)| Some((backup?, id)))
+    }
+
+    /// Returns `backups` and all backups that they build on, as far as their manifests are listed.
+    pub(super) fn with_ancestors(&self, backups: BTreeSet<BackupId>) -> BTreeSet<BackupId> {
+        let (mut all, mut unvisited) = (BTreeSet::new(), Vec::from_iter(backups));
+        while let Some(backup) = unvisited.pop() {
+            if all.insert(backup) {
+                let manifests = self.all(Kind::Manifest).filter(|it| it.backup() == Some(backup));
+                unvisited.extend(manifests.flat_map(|it| it.values::<BackupId>("parent")));
+            }
+        }
+        all
+    }
+
     /// Returns the whole id of a backup's snapshot. restic 0.14 reports only the start of a new snapshot's id.
     pub(super) fn expand(&self, backup: BackupId, prefix: &str) -> Option<&str> {
         let mut own = self.snapshots.iter().filter(|it| it.backup() == Some(backup));

@@ -153,6 +153,8 @@ async fn perform(
             catalog.check_complete()?;
             let later = catalog.backups().into_iter().filter(|id| Some(*id) > *after);
             result.backups = later.take(RepositoryTask::LIST_MAX).collect();
+            let missing = catalog.missing_files().map(|(_, snapshot)| snapshot);
+            result.missing_snapshots = missing.take(RepositoryTask::MISSING_MAX).collect();
         }
         RepositoryTask::Read(backups) => result = read(session, backups).await?,
         RepositoryTask::Forget(backups) => removal::forget(session, backups, &BTreeSet::new()).await?,

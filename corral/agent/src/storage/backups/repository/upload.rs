@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use corral_model::{BackupId, MAX_DEVICE, Manifest, ROOT_DEVICE, StoredFile, ZoneId};
+use corral_model::{BackupId, Damage, MAX_DEVICE, Manifest, ROOT_DEVICE, StoredFile, ZoneId};
 
 use super::catalog::{Catalog, Kind, manifest_tags};
 use super::problem::Problem;
@@ -84,10 +84,19 @@ fn check_references(catalog: &Catalog, manifest: &Manifest) -> Result<(), Proble
             file.name
         )));
     }
-    match manifest.parents().into_iter().find(|parent| catalog.manifest(*parent).is_none()) {
-        Some(parent) => Err(Problem::other(format!(
+    let chain = catalog.with_ancestors(manifest.parents());
+    if let Some(parent) = chain.iter().find(|&&parent| catalog.manifest(parent).is_none()) {
+        return Err(Problem::other(format!(
             "the repository no longer has the backup {parent}, on which this increment builds; take a full backup"
-        ))),
-        None => Ok(()),
+        )));
     }
+    let Some((parent, snapshot)) = catalog.missing_files().find(|(backup, _)| chain.contains(backup)) else {
+        return Ok(());
+    };
+    // This text makes the controller check the repository, after which the next backup is full.
+    Err(Problem::corrupt(format!(
+        "{} (the restic snapshot {snapshot} of the backup {parent}, on which this increment builds, is gone); take a full \
+         backup",
+        Damage::SIGN
+    )))
 }
