@@ -1,7 +1,8 @@
 //! Runs a binary in a temporary directory with an empty environment.
 
-use std::fs::{self, File};
+use std::fs::{self, File, Permissions};
 use std::io::{Read, Seek, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
@@ -36,6 +37,20 @@ pub(crate) struct Process(Child);
 impl Program {
     pub(crate) fn new(binary: PathBuf) -> Result<Self> {
         Ok(Self { binary, directory: tempfile::tempdir()? })
+    }
+
+    /// Puts the binary into the working directory and opens that to all users, for a program that changes its user.
+    pub(crate) fn for_any_user(mut self) -> Result<Self> {
+        let copy = self.directory().join(self.binary.file_name().unwrap_or_default());
+        // If this process wrote the copy, another thread's child could inherit the open file and make it "busy".
+        if fs::hard_link(&self.binary, &copy).is_err()
+            && !Command::new("cp").arg(&self.binary).arg(&copy).status()?.success()
+        {
+            return Err(format!("cannot copy {} to {}", self.binary.display(), copy.display()).into());
+        }
+        fs::set_permissions(self.directory(), Permissions::from_mode(0o755))?;
+        self.binary = copy;
+        Ok(self)
     }
 
     pub(crate) fn directory(&self) -> &Path {

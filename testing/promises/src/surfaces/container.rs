@@ -54,7 +54,8 @@ pub(super) fn observe(subject: &Subject) -> Result<Entries> {
 /// Runs the container's entry point once for each set of environment variables in `starts`, reusing the same
 /// directories. Returns the lines of the resulting `zoo.cfg` and `myid`.
 fn generated(subject: &Subject, starts: &[&[(&str, &str)]]) -> Result<Entries> {
-    let zabra = subject.zabra()?;
+    // Started as root, the entry point runs itself again as user 1000, who may be unable to enter the checkout.
+    let zabra = subject.zabra()?.for_any_user()?;
     let mut stderr = String::new();
     for variables in starts {
         stderr = zabra.run_with("container start-foreground", "", &[BASELINE, variables].concat())?.stderr;
