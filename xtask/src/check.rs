@@ -43,7 +43,7 @@ enum Step {
     Clippy,
     /// Build zabra and corral without test features
     Build,
-    /// Run `cargo xtask test`, the test command from the README, as on a machine that has only Rust
+    /// Run the README's test command with `--all`, as on a machine that has only Rust
     Test,
     /// The ignored tests of TLS, SASL and Kerberos
     Security,
@@ -129,7 +129,7 @@ impl Step {
             Self::Build => product::debug(workspace).map(drop),
             // Check first that nextest is installed. Without it, `cargo xtask test` would silently run with
             // no timeouts and no serial test group.
-            Self::Test => product::debug(workspace)?.run_all(&["cargo-nextest --version", "cargo xtask test --rust-only"]),
+            Self::Test => product::debug(workspace)?.run_all(&["cargo-nextest --version", "cargo xtask test --all --rust-only"]),
             Self::Security => product::debug(workspace)?.run(&format!(
                 "cargo nextest run --locked --tests --run-ignored=only -E !{SLOW_SECURITY_TESTS} secure:: sasl::"
             )),

@@ -1,6 +1,8 @@
 //! `cargo xtask test`: the README's test command.
 
+mod inventory;
 mod selection;
+mod slow;
 mod summary;
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -32,6 +34,9 @@ pub(crate) struct Args {
     /// Test only this crate, without its doctests.
     #[arg(long, short, value_name = "CRATE")]
     package: Option<String>,
+    /// Also run the slow tests. Implied by a crate, a filter and --include-ignored.
+    #[arg(long)]
+    all: bool,
     /// Also run the tests that need ZooKeeper, a KDC, QEMU or other programs from `.ci/install`.
     #[arg(long)]
     include_ignored: bool,
@@ -61,48 +66,70 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     let incremental =
         args.package.iter().map(|name| format!("--config profile.dev.package.{name}.incremental=true"));
     let tests = format!("--locked {packages} {targets} {}", incremental.collect::<String>());
-    let doctests = (args.package.is_none() && args.filters.is_empty())
-        .then(|| format!("cargo test --locked --no-fail-fast {packages} --doc -- --quiet"));
+    let is_named = args.package.is_some() || !args.filters.is_empty();
+    let documented = selection::package_options(&selection::with_doctests(workspace, &selected));
+    let doctests =
+        (!is_named).then(|| format!("cargo test --locked --no-fail-fast {documented} --doc -- --quiet"));
 
     // Cargo builds a package's own binary for its tests. Harnesses and some ignored tests run another package's.
     let needs_binaries = args.include_ignored || selected.iter().any(|name| !products.contains(name));
     let workspace = if needs_binaries { product::debug(workspace)? } else { workspace.clone() };
     let workspace = if args.rust_only { rust_only::restrict(&workspace)? } else { workspace };
-    // Doctests run first, and would otherwise build the libraries with less parallelism.
-    workspace.run(&format!("cargo test --no-run {tests}"))?;
-    if workspace.find_program("cargo-nextest").is_some() {
+    let binaries = inventory::build(&workspace, &tests)?;
+    let slow =
+        if args.all || args.include_ignored || is_named { Vec::new() } else { slow::tests(&binaries)? };
+    let result = if workspace.find_program("cargo-nextest").is_some() {
         doctests.iter().try_for_each(|line| workspace.run(line))?;
-        run_nextest(&workspace, &tests, args)
+        run_nextest(&workspace, &tests, &slow, args)
     } else {
-        run_libtest(&workspace, &tests, doctests.as_deref(), args)
+        run_libtest(&workspace, &tests, doctests.as_deref(), &slow, args)
+    };
+    if !is_named && !args.include_ignored {
+        eprint!("{}", summary::left_out(slow.len(), binaries.iter().map(|binary| binary.ignored).sum()));
     }
+    result
 }
 
-fn run_nextest(workspace: &Workspace, tests: &str, args: &Args) -> Result<()> {
+fn run_nextest(workspace: &Workspace, tests: &str, slow: &[&str], args: &Args) -> Result<()> {
     let mut command = workspace.command(&format!("cargo nextest run {tests}"));
     command.args(args.include_ignored.then_some("--run-ignored=all"));
+    command.args(args.no_capture.then_some("--nocapture")).arg("--").args(&args.filters);
     set_threads(&mut command, "NEXTEST_TEST_THREADS");
-    let status =
-        workspace::status(command.args(args.no_capture.then_some("--nocapture")).args(&args.filters))?;
+    eprintln!("$ {}", workspace::line(&command));
+    let status = skip(&mut command, slow).status().context("cannot start cargo")?;
     ensure!(status.code() != Some(NEXTEST_NO_TESTS), NO_MATCH);
     ensure!(status.success(), "the tests failed with {status}");
     Ok(())
 }
 
-fn run_libtest(workspace: &Workspace, tests: &str, doctests: Option<&str>, args: &Args) -> Result<()> {
+fn run_libtest(
+    workspace: &Workspace,
+    tests: &str,
+    doctests: Option<&str>,
+    slow: &[&str],
+    args: &Args,
+) -> Result<()> {
     eprintln!("cargo-nextest is not installed, so the tests run under `cargo test`, without timeouts");
     let mut command = workspace.command(&format!("cargo test --no-fail-fast {tests} --"));
     command.args(args.include_ignored.then_some("--include-ignored"));
+    // A line for each of several thousand tests would bury the summary.
+    command.args((args.filters.is_empty() && !args.no_capture).then_some("--quiet"));
     command.args(args.no_capture.then_some("--nocapture")).args(&args.filters);
     set_threads(&mut command, "RUST_TEST_THREADS");
     let (mut summary, mut has_passed) = (Summary::default(), true);
-    for mut command in doctests.map(|line| workspace.command(line)).into_iter().chain([command]) {
-        has_passed &= run_counted(&mut command, &mut summary)?;
+    if let Some(line) = doctests {
+        has_passed &= run_counted(&mut workspace.command(line), &[], &mut summary)?;
     }
+    has_passed &= run_counted(&mut command, slow, &mut summary)?;
     eprintln!("{summary}");
     ensure!(has_passed, "the tests failed; rerun one with `cargo xtask test --no-capture NAME`");
     ensure!(summary.has_run_a_test(), NO_MATCH);
     Ok(())
+}
+
+/// Adds the options that leave out the tests `names`. Callers print the command first, because the list is long.
+fn skip<'a>(command: &'a mut Command, names: &[&str]) -> &'a mut Command {
+    command.args(names.first().map(|_| "--exact")).args(names.iter().flat_map(|name| ["--skip", name]))
 }
 
 fn set_threads(command: &mut Command, variable: &str) {
@@ -113,10 +140,9 @@ fn set_threads(command: &mut Command, variable: &str) {
 }
 
 /// Runs `cargo test`, adds its results to `summary`, and returns whether it succeeded.
-fn run_counted(command: &mut Command, summary: &mut Summary) -> Result<bool> {
+fn run_counted(command: &mut Command, slow: &[&str], summary: &mut Summary) -> Result<bool> {
     eprintln!("$ {}", workspace::line(command));
-    let mut child =
-        command.stdout(Stdio::piped()).spawn().with_context(|| workspace::cannot_start(command))?;
+    let mut child = skip(command, slow).stdout(Stdio::piped()).spawn().context("cannot start cargo")?;
     for line in BufReader::new(child.stdout.take().context("cargo has no stdout")?).split(b'\n') {
         let line = String::from_utf8_lossy(&line?).into_owned();
         writeln!(io::stdout(), "{line}")?;

@@ -33,15 +33,23 @@ pub(super) fn package_options(packages: &[&str]) -> String {
     others.fold(BINARIES.to_owned(), |options, name| format!("{options} --package {name}"))
 }
 
+/// Returns those of `packages` that have doctests. `cargo test --doc` ignores `doctest = false`.
+pub(super) fn with_doctests<'a>(workspace: &Workspace, packages: &[&'a str]) -> Vec<&'a str> {
+    let has_doctests = |name: &&str| targets(workspace, name).any(|target| target["doctest"] == true);
+    packages.iter().copied().filter(has_doctests).collect()
+}
+
+fn targets<'a>(workspace: &'a Workspace, name: &str) -> impl Iterator<Item = &'a Value> {
+    let list = |value: &'a Value| value.as_array().into_iter().flatten();
+    let package = list(&workspace.metadata()["packages"]).find(|package| package["name"] == name);
+    package.into_iter().flat_map(move |package| list(&package["targets"]))
+}
+
 /// Returns the options that select the unit and integration tests of `packages`.
 pub(super) fn target_options(workspace: &Workspace, packages: &[&str]) -> Result<String> {
-    let list = |value: &'_ Value| value.as_array().cloned().unwrap_or_default();
     let mut options = BTreeSet::new();
-    for package in list(&workspace.metadata()["packages"]) {
-        if !packages.iter().any(|name| package["name"] == *name) {
-            continue;
-        }
-        for target in list(&package["targets"]).iter().filter(|target| target["test"] == true) {
+    for name in packages {
+        for target in targets(workspace, name).filter(|target| target["test"] == true) {
             options.insert(match (target["kind"][0].as_str(), target["name"].as_str()) {
                 (Some(kind @ ("bin" | "test" | "example" | "bench")), Some(name)) => {
                     format!("--{kind} {name}")

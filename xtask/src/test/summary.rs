@@ -1,4 +1,4 @@
-//! Adds up the results that `cargo test` prints separately for each test binary.
+//! Adds up the results that `cargo test` prints separately for each test binary, and names what did not run.
 
 use std::fmt;
 
@@ -6,7 +6,6 @@ use std::fmt;
 pub(super) struct Summary {
     passed: u64,
     failed: u64,
-    skipped: u64,
     failed_names: Vec<String>,
     /// The indented lines after the latest `failures:`. The last such list before a result names the tests.
     list: Option<Vec<String>>,
@@ -20,7 +19,6 @@ impl Summary {
             let count = |label| words.windows(2).find(|pair| pair[1] == label)?[0].parse::<u64>().ok();
             self.passed += count("passed").unwrap_or(0);
             self.failed += count("failed").unwrap_or(0);
-            self.skipped += count("ignored").unwrap_or(0);
             self.failed_names.extend(self.list.take().unwrap_or_default());
         } else if line == "failures:" {
             self.list = Some(Vec::new());
@@ -37,8 +35,24 @@ impl Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.failed_names.iter().try_for_each(|name| writeln!(f, "FAILED {name}"))?;
-        write!(f, "tests: {} passed, {} failed, {} skipped", self.passed, self.failed, self.skipped)
+        write!(f, "tests: {} passed, {} failed", self.passed, self.failed)
     }
+}
+
+/// Returns a line for each kind of test that did not run, with the command that runs it.
+pub(super) fn left_out(slow: usize, ignored: usize) -> String {
+    let kinds = [
+        (slow, "slow tests, such as those of failover and backups; run `cargo xtask test --all`"),
+        (
+            ignored,
+            "tests that need ZooKeeper, QEMU or other programs; run `.ci/install long`, then `cargo xtask long external`",
+        ),
+    ];
+    kinds
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, kind)| format!("left out: {count} {kind}\n"))
+        .collect()
 }
 
 #[cfg(test)]
@@ -65,10 +79,7 @@ failures:
 
 test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 7 filtered out; finished in 1.50s
 ";
-        assert_eq!(
-            summary(output).to_string(),
-            "FAILED log::torn_tail\ntests: 23 passed, 1 failed, 2 skipped"
-        );
+        assert_eq!(summary(output).to_string(), "FAILED log::torn_tail\ntests: 23 passed, 1 failed");
     }
 
     #[test]
@@ -76,5 +87,12 @@ test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 7 filtered out; 
         let output =
             "test result: ok. 0 passed; 0 failed; 1 ignored; 0 measured; 9 filtered out; finished in 0.00s";
         assert!(!summary(output).has_run_a_test());
+    }
+
+    #[test]
+    fn slow_tests_are_mentioned_only_if_they_were_left_out() {
+        assert!(left_out(7, 3).starts_with("left out: 7 slow tests"));
+        assert!(left_out(7, 3).contains("`cargo xtask test --all`\nleft out: 3 tests that need ZooKeeper"));
+        assert!(!left_out(0, 3).contains("slow"));
     }
 }
