@@ -14,7 +14,7 @@ impl Connection {
         self.call(procedure_ids::DOMAIN_AGENT_SET_RESPONSE_TIMEOUT, arguments).await.map(drop)
     }
 
-    /// Freezes all file systems of a guest, and returns their number.
+    /// Freezes all file systems of a guest, and returns their number. The caller must limit the time.
     ///
     /// # Errors
     /// Fails if the guest agent is absent, refuses or does not respond. The guest may freeze nevertheless.
@@ -22,7 +22,7 @@ impl Connection {
         self.call_for_all_file_systems(procedure_ids::DOMAIN_FSFREEZE, domain).await
     }
 
-    /// Thaws the file systems of a guest, and returns how many were frozen.
+    /// Thaws the file systems of a guest, and returns how many were frozen. The caller must limit the time.
     ///
     /// # Errors
     /// Fails if the guest agent is absent, refuses or does not respond.
@@ -32,6 +32,7 @@ impl Connection {
 
     async fn call_for_all_file_systems(&self, procedure: i32, domain: &Domain) -> Result<i32, Error> {
         // The list of mount points is empty.
-        Decoder::new(&self.call(procedure, encode_domain(domain).uint(0).uint(0)).await?).int()
+        Decoder::new(&self.call_without_timeout(procedure, encode_domain(domain).uint(0).uint(0)).await?)
+            .int()
     }
 }

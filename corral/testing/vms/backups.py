@@ -13,6 +13,7 @@ from rig.scenarios import registrar
 from vms.first_steps import BOOT_TIMEOUT_S, Workstation, debian_image
 
 VARIABLE = "/sys/firmware/efi/efivars/Witness-0c0aa100-0000-4000-8000-000000000002"
+HOOK = "/usr/local/sbin/slow-hook"
 DATA_DISK = "$(lsblk -dnbpo NAME,SIZE | awk '$2 == 2^30 { print $1 }')"
 
 
@@ -75,8 +76,12 @@ def lost_cloud(rig: DebianRig) -> None:
         mkfs.ext4 -q -L data {DATA_DISK}; mount -L data /mnt
         echo {first} >/mnt/first
         printf '\\7\\0\\0\\0%s' {first} >{VARIABLE}
-        systemctl is-active qemu-guest-agent""")
+        printf '#!/bin/sh\\nsleep 12\\n' >{HOOK}; chmod +x {HOOK}
+        mkdir -p /etc/qemu; printf '[general]\\nfsfreeze-hook={HOOK}\\n' >/etc/qemu/qemu-ga.conf
+        systemctl restart qemu-guest-agent""")
+    # The hook takes longer than a guest may stay frozen.
     rig.back_up("--freeze", "required")
+    rig.shell(f"echo '#!/bin/sh' >{HOOK}")
     # Nothing syncs these files but the freeze.
     rig.shell(f"echo {second} | tee /mnt/second /root/second")
     backup = rig.back_up()

@@ -51,7 +51,8 @@ pub enum CaptureTask {
     /// Does the slow preparations for the cut. The scratch directory and the copy jobs last for as long as the plan
     /// lists this task.
     Stage(Capture),
-    /// Freezes or pauses a guest until `Release`, until the plan drops this task, or for ten seconds at most.
+    /// Freezes or pauses a guest until `Release`, until the plan drops this task, or for ten seconds at most
+    /// after the freeze or pause has taken effect.
     Hold {
         /// The attempt.
         id: CaptureId,
@@ -61,6 +62,9 @@ pub enum CaptureTask {
         freeze: Freeze,
         /// Whether the guest must be paused if it is not frozen, because its disks cannot be cut in one operation.
         must_pause: bool,
+        /// How long the guest agent may take to freeze or thaw, in seconds. Release `8b9bd52e` neither sets nor reads it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        agent_timeout_s: Option<u8>,
     },
     /// Fixes the contents that `Copy` delivers, and starts tracking later changes. Waits for no other task.
     Cut(Capture),

@@ -239,6 +239,9 @@ declare! {
 
     // Backups
 
+    /// How long the QEMU guest agent may take to freeze a guest's file systems for a backup or a snapshot, and to thaw
+    /// them. This includes the guest's freeze hooks.
+    BACKUP_FREEZE_TIMEOUT: Duration = Setting::seconds("backup.freeze.timeout", "60", 1, 240);
     /// How often the list of backups is compared with each backup repository.
     BACKUP_SYNC_INTERVAL: Duration = Setting::seconds("backup.framework.sync.interval", "900", 10, 86_400);
     /// How often the cluster state is saved to each writable backup repository. With 0, it is saved only on request.

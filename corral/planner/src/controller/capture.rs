@@ -7,9 +7,11 @@ use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use corral_model::settings::BACKUP_FREEZE_TIMEOUT;
 use corral_model::{
     Agent, BackupId, Capture, CaptureId, CapturePart, CaptureResult, CaptureTask, CaptureWork, CapturedDisk,
-    Consistency, Disk, Freeze, HostId, Instance, TargetState, Task, TaskResult, VmAllocation, VmId, World,
+    Consistency, Disk, Freeze, HostId, Instance, Scope, TargetState, Task, TaskResult, VmAllocation, VmId,
+    World,
 };
 
 use super::operation::Operation;
@@ -100,7 +102,13 @@ pub(super) fn cut(op: &mut Operation<'_, '_>, freeze: Freeze) -> Step<(Consisten
     let (running, must_pause) = (attempt.guest, operations(op.round.world, attempt) > 1);
     let held = running.filter(|_| must_pause || freeze != Freeze::Never);
     if let Some((host, guest)) = held.filter(|_| op.work.result(RELEASE_STEP).is_none()) {
-        let hold = Task::Capture(CaptureTask::Hold { id, guest, freeze, must_pause });
+        // A changed setting must not replace the task, which would let the guest continue during the cut.
+        let hold =
+            op.work.state.tasks.get(&HOLD_STEP).map(|assigned| assigned.task.clone()).unwrap_or_else(|| {
+                let agent_timeout_s =
+                    op.round.world.setting(&BACKUP_FREEZE_TIMEOUT, Scope::Cloud).as_secs().try_into().ok();
+                Task::Capture(CaptureTask::Hold { id, guest, freeze, must_pause, agent_timeout_s })
+            });
         op.work.run(op.round, HOLD_STEP, Agent::Host(host), hold)?;
     }
     if let Some(attempt) = &mut op.work.state.capture {

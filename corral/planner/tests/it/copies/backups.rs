@@ -2,8 +2,8 @@
 
 use corral_model::{
     Agent, BackupCommand, BackupId, BackupState, Consistency, DomainId, FailureKind, Freeze, JobId, Manifest,
-    Quota, RepositoryCommand, Resource as _, Transaction, VmCommand, VmId, VmState, VolumeCommand, VolumeId,
-    VolumeLocation, VolumeOrigin, path,
+    Quota, RepositoryCommand, Resource as _, Scope, Transaction, VmCommand, VmId, VmState, VolumeCommand,
+    VolumeId, VolumeLocation, VolumeOrigin, path, settings,
 };
 use corral_planner::StorageUsage;
 use corral_planner::controller::{self, backups};
@@ -52,6 +52,20 @@ pub(super) fn assert_fails(cloud: &mut Cloud, job: JobId, text: &str) -> Failure
     assert!(failure.text.contains(text), "{failure:?}");
     cloud.assert_tidy();
     failure.kind
+}
+
+#[test]
+fn freeze_may_take_as_long_as_its_setting_allows() {
+    let (mut cloud, vm) = cloud_with(&[KINDS[0]]);
+    (cloud.storage.captures.has_guest_agent, cloud.storage.captures.freeze_hook_s) = (true, 8);
+    for (seconds, expected) in [(None, Consistency::Frozen), (Some("5"), Consistency::Crash)] {
+        if seconds.is_some() {
+            let setting = &settings::BACKUP_FREEZE_TIMEOUT.definition;
+            cloud.commit(&settings::store(cloud.world(), ZONE, setting, Scope::Cloud, seconds));
+        }
+        let id = cloud.back_up(vm);
+        assert_eq!(manifest(&cloud, id).consistency, expected);
+    }
 }
 
 #[test]

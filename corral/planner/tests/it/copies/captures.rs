@@ -76,6 +76,8 @@ pub(super) struct Captures {
     pub(super) restored_variables: BTreeMap<VmId, BackupId>,
     /// The number of holds so far.
     pub(super) hold_count: usize,
+    /// How long a freeze takes, in seconds.
+    pub(super) freeze_hook_s: u8,
     pub(super) has_guest_agent: bool,
     /// Whether uploads make no progress.
     pub(super) is_hung: bool,
@@ -138,12 +140,16 @@ impl Captures {
                 }
                 self.scratch.insert((runner.home, capture.id), Scratch::default());
             }
-            &CaptureTask::Hold { id, guest, freeze, must_pause } => {
+            &CaptureTask::Hold { id, guest, freeze, must_pause, agent_timeout_s } => {
                 runner.check(Some(guest))?;
                 if freeze == Freeze::Required && !self.has_guest_agent {
                     return Err("the guest has no agent".into());
                 }
-                let is_frozen = freeze != Freeze::Never && self.has_guest_agent;
+                let is_in_time = Some(self.freeze_hook_s) < agent_timeout_s;
+                if freeze == Freeze::Required && !is_in_time {
+                    return Err("the freeze has timed out".into());
+                }
+                let is_frozen = freeze != Freeze::Never && self.has_guest_agent && is_in_time;
                 let stops_guest = is_frozen || must_pause;
                 self.holds
                     .insert(id, Hold { home: runner.home, vm: guest.vm, stops_guest, is_frozen, steps: 0 });

@@ -71,7 +71,8 @@ impl Captures {
             CaptureTask::Stage(capture) => (capture, Phase::Staged),
             CaptureTask::Cut(capture) => (capture, Phase::Copying),
             CaptureTask::Copy(capture) => (capture, Phase::Ended),
-            &CaptureTask::Hold { id, guest, freeze, must_pause } => {
+            &CaptureTask::Hold { id, guest, freeze, must_pause, agent_timeout_s } => {
+                let freeze = (freeze, agent_timeout_s.unwrap_or_else(restraint::earlier_agent_timeout_s));
                 let pause = WritePause::start(context, guest, freeze, must_pause);
                 self.0.lock().write_pauses.insert(id, pause.clone());
                 return pause.begun().await.map(|()| CaptureResult::default());

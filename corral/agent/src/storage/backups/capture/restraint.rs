@@ -5,7 +5,7 @@
 //! next agent does.
 
 use std::fs::File;
-use std::io::{self, Write as _};
+use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
 use std::time::Duration;
@@ -15,6 +15,7 @@ use corral_model::{Instance, VmId, ZoneId};
 use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
+use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
@@ -29,17 +30,23 @@ use crate::xml;
 /// The argument that turns the executable into a watchdog.
 const WATCHDOG: &str = "--watch-held-guest";
 
-/// The time after which a watchdog acts although the agent is alive. It is just above the limit of a write pause.
+/// The time after which a watchdog acts although the agent is alive, counted from the moment when the freeze or pause has
+/// taken effect. It is just above the limit of a write pause.
 const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(11);
 
-/// How long the guest agent may take to freeze or thaw, in seconds.
-const AGENT_TIMEOUT_S: u8 = 5;
+/// Returns the timeout of the guest agent for the tasks and markers of release `8b9bd52e`, which have none.
+pub(super) const fn earlier_agent_timeout_s() -> u8 {
+    5
+}
 
 /// How long to wait for the end of an earlier freeze or pause of the same VM.
 const TURN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the caller waits for the first attempt to let the guest continue.
+/// How long the caller waits for the first attempt to let the guest continue, besides the guest agent's time.
 const END_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// How long libvirt may take to pass a thaw on, besides the guest agent's time.
+const LIBVIRT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The first and the longest delay between two attempts to let a guest continue.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
@@ -76,6 +83,9 @@ struct Marker {
     zone: ZoneId,
     /// The path of libvirt's socket.
     socket: PathBuf,
+    /// How long the guest agent may take to freeze or thaw, in seconds.
+    #[serde(default = "earlier_agent_timeout_s")]
+    agent_timeout_s: u8,
 }
 
 /// A freeze or pause that may be in effect. Call [`end`](Self::end) instead of dropping it.
@@ -84,7 +94,7 @@ pub(super) struct Restraint {
     marker: Marker,
     file: PathBuf,
     /// The watchdog, which is killed before the turn passes on.
-    _watchdog: Option<Child>,
+    watchdog: Option<Child>,
     _turn: Turn,
 }
 
@@ -123,10 +133,13 @@ pub fn run_hold_watchdog() -> Option<ExitCode> {
     let mut arguments = std::env::args_os().skip(1);
     arguments.next().filter(|argument| argument == WATCHDOG)?;
     let file = PathBuf::from(arguments.next()?);
-    // The agent never writes to stdin, so the input ends only when the agent dies.
-    let (sender, has_died) = std::sync::mpsc::channel();
-    std::thread::spawn(move || sender.send(io::copy(&mut io::stdin(), &mut io::sink())));
-    let _ = has_died.recv_timeout(WATCHDOG_TIMEOUT);
+    let mut patience = WATCHDOG_TIMEOUT + Marker::read(&file).map_or(Duration::ZERO, |it| it.agent_timeout());
+    // The agent writes one byte when the guest is held, and the input ends when the agent dies.
+    let (sender, is_held) = std::sync::mpsc::channel();
+    std::thread::spawn(move || while io::stdin().read_exact(&mut [0]).is_ok() && sender.send(()).is_ok() {});
+    while is_held.recv_timeout(patience).is_ok() {
+        patience = WATCHDOG_TIMEOUT;
+    }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let Some((marker, runtime)) = Marker::read(&file).zip(runtime.ok()) else {
         return Some(ExitCode::FAILURE);
@@ -142,6 +155,7 @@ impl Restraint {
         disks: &Disks,
         guests: &LiveDisks,
         guest: Instance,
+        agent_timeout_s: u8,
     ) -> Result<Self, Error> {
         let _turn = timeout(TURN_TIMEOUT, kind.turns().enter(guest.vm)).await.map_err(|_| {
             Error::Storage(
@@ -164,30 +178,34 @@ impl Restraint {
                 };
                 return Err(Error::Storage(format!("the QEMU guest agent is not running; {advice}")));
             }
-            libvirt.set_agent_timeout(domain, AGENT_TIMEOUT_S).await?;
+            libvirt.set_agent_timeout(domain, agent_timeout_s).await?;
         }
         let file = directory(disks).join(format!("{}.{}", guest.vm, kind.extension()));
         let (socket, zone) = guests.address();
-        let marker = Marker { kind, guest, zone, socket: socket.into() };
+        let marker = Marker { kind, guest, zone, socket: socket.into(), agent_timeout_s };
         let written = marker.write(&file).inspect_err(|_| drop(std::fs::remove_file(&file)));
-        let _watchdog = start_watchdog(&file, written.map_err(Error::file("writing", &file))?)
+        let watchdog = start_watchdog(&file, written.map_err(Error::file("writing", &file))?)
             .inspect_err(|error| tracing::warn!(%error, "cannot start the watchdog of a held guest"))
             .ok();
-        let restraint = Self { marker, file, _watchdog, _turn };
+        let mut restraint = Self { marker, file, watchdog, _turn };
         let result = match kind {
             Kind::Pause => libvirt.suspend(domain).await.map_err(Error::from),
             // The guest controls the text of libvirt's error, so users and logs do not get it.
-            Kind::Freeze => {
-                match timeout(Duration::from_secs(AGENT_TIMEOUT_S.into()), libvirt.freeze(domain)).await {
-                    Ok(Ok(1..)) => Ok(()),
-                    _ => Err(Error::Storage(format!(
-                        "the QEMU guest agent did not freeze any file system within {AGENT_TIMEOUT_S} s; see its log in the guest"
-                    ))),
-                }
-            }
+            Kind::Freeze => match timeout(restraint.marker.agent_timeout(), libvirt.freeze(domain)).await {
+                Ok(Ok(1..)) => Ok(()),
+                _ => Err(Error::Storage(format!(
+                    "the QEMU guest agent did not freeze any file system within {agent_timeout_s} s; see its log in the guest, \
+                         or raise the setting backup.freeze.timeout"
+                ))),
+            },
         };
         match result {
-            Ok(()) => Ok(restraint),
+            Ok(()) => {
+                if let Some(input) = restraint.watchdog.as_mut().and_then(|it| it.stdin.as_mut()) {
+                    let _ = input.write_all(&[0]).await;
+                }
+                Ok(restraint)
+            }
             Err(error) => {
                 // The call may still take effect.
                 tokio::spawn(restraint.end());
@@ -199,12 +217,12 @@ impl Restraint {
     /// Lets the guest continue, and returns whether it was certainly still frozen or paused. If the first attempt fails,
     /// further ones follow in the background.
     pub(super) async fn end(self) -> bool {
-        let (report, reported) = oneshot::channel();
+        let ((report, reported), patience) = (oneshot::channel(), END_TIMEOUT + self.marker.agent_timeout());
         tokio::spawn(async move {
             self.marker.undo_persistently(&self.file, |had_lasted| _ = report.send(had_lasted)).await;
             drop(self);
         });
-        matches!(timeout(END_TIMEOUT, reported).await, Ok(Ok(true)))
+        matches!(timeout(patience, reported).await, Ok(Ok(true)))
     }
 
     pub(super) const fn kind(&self) -> Kind {
@@ -223,6 +241,10 @@ fn start_watchdog(path: &Path, file: File) -> io::Result<Child> {
 }
 
 impl Marker {
+    fn agent_timeout(&self) -> Duration {
+        Duration::from_secs(self.agent_timeout_s.into())
+    }
+
     fn read(file: &Path) -> Option<Self> {
         serde_json::from_slice(&std::fs::read(file).ok()?).ok()
     }
@@ -259,11 +281,11 @@ impl Marker {
             return Ok(false);
         }
         if self.kind == Kind::Freeze {
-            libvirt.set_agent_timeout(domain, AGENT_TIMEOUT_S).await?;
-            let thawed = libvirt.thaw(domain).await;
-            return Ok(thawed
-                .map_err(|_| Error::Storage("the QEMU guest agent did not thaw the guest".into()))?
-                > 0);
+            libvirt.set_agent_timeout(domain, self.agent_timeout_s).await?;
+            return match timeout(LIBVIRT_TIMEOUT + self.agent_timeout(), libvirt.thaw(domain)).await {
+                Ok(Ok(count)) => Ok(count > 0),
+                _ => Err(Error::Storage("the QEMU guest agent did not thaw the guest".into())),
+            };
         }
         // The compute reconciler decides when such a guest continues.
         if matches!(libvirt.pause_reason(domain).await?, Some(Pause::Disk | Pause::Migration)) {

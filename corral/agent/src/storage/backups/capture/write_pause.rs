@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use corral_model::{CaptureResult, Consistency, Freeze, Instance};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout};
 
 use super::restraint::{Kind, Restraint};
 use crate::error::Error;
 use crate::storage::work::context::TaskContext;
 
-/// How long a guest is frozen or paused at most.
+/// How long a guest is frozen or paused at most. The time that its freeze hooks take does not count.
 const LIMIT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
@@ -29,17 +29,22 @@ pub(super) struct WritePause {
 }
 
 impl WritePause {
-    pub(super) fn start(context: TaskContext, guest: Instance, freeze: Freeze, must_pause: bool) -> Self {
+    pub(super) fn start(
+        context: TaskContext,
+        guest: Instance,
+        (freeze, timeout_s): (Freeze, u8),
+        must_pause: bool,
+    ) -> Self {
         let ((publish, state), (is_released, mut release)) =
             (watch::channel(State::Beginning), watch::channel(false));
         tokio::spawn(async move {
-            let (restraint, since) = match restrain(&context, guest, freeze, must_pause).await {
+            let (restraint, since) = match restrain(&context, guest, (freeze, timeout_s), must_pause).await {
                 Ok(held) => held,
                 Err(error) => return drop(publish.send(State::Refused(error.to_string()))),
             };
             publish.send_replace(State::Paused);
             let released = async { release.wait_for(|is_released| *is_released).await.is_ok() };
-            let is_in_time = timeout_at(since + LIMIT, released).await == Ok(true);
+            let is_in_time = timeout(LIMIT, released).await == Ok(true);
             let (is_frozen, is_intact, paused_ms) = match restraint {
                 Some(restraint) => {
                     (restraint.kind() == Kind::Freeze, restraint.end().await, since.elapsed().as_millis())
@@ -103,7 +108,7 @@ impl WritePause {
 async fn restrain(
     context: &TaskContext,
     guest: Instance,
-    freeze: Freeze,
+    (freeze, timeout_s): (Freeze, u8),
     must_pause: bool,
 ) -> Result<(Option<Restraint>, Instant), Error> {
     if !context.disks.is_real() {
@@ -112,7 +117,7 @@ async fn restrain(
     let guests = context.guests()?;
     if freeze != Freeze::Never {
         let since = Instant::now();
-        match Restraint::begin(Kind::Freeze, &context.disks, guests, guest).await {
+        match Restraint::begin(Kind::Freeze, &context.disks, guests, guest, timeout_s).await {
             Ok(restraint) => return Ok((Some(restraint), since)),
             Err(error) if freeze == Freeze::Required => {
                 return Err(Error::Storage(format!("cannot freeze the guest's file systems: {error}")));
@@ -122,7 +127,7 @@ async fn restrain(
     }
     let since = Instant::now();
     let pause = if must_pause {
-        Some(Restraint::begin(Kind::Pause, &context.disks, guests, guest).await?)
+        Some(Restraint::begin(Kind::Pause, &context.disks, guests, guest, 0).await?)
     } else {
         None
     };

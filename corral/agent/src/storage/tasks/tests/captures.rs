@@ -158,7 +158,13 @@ async fn simulated_capture_saves_sizes_and_user_data() {
     let release = Task::Capture(CaptureTask::Release { id, guest });
     assert!(host.run(release.clone()).await.is_err(), "the guest was never held");
     let hold = host
-        .assign(Task::Capture(CaptureTask::Hold { id, guest, freeze: Freeze::Required, must_pause: true }))
+        .assign(Task::Capture(CaptureTask::Hold {
+            id,
+            guest,
+            freeze: Freeze::Required,
+            must_pause: true,
+            agent_timeout_s: None,
+        }))
         .await;
     host.finish(hold).await.unwrap();
     assert_eq!(host.run(release).await.unwrap().capture.unwrap().consistency, Some(Consistency::Frozen));

@@ -103,7 +103,10 @@ impl Host {
 
     async fn hold(&self, freeze: Freeze, must_pause: bool) -> Result<CaptureId, String> {
         let id = CaptureId::from_bytes(unique());
-        self.bench.run(CaptureTask::Hold { id, guest: self.guest, freeze, must_pause }).await.map(|_| id)
+        self.bench
+            .run(CaptureTask::Hold { id, guest: self.guest, freeze, must_pause, agent_timeout_s: None })
+            .await
+            .map(|_| id)
     }
 
     async fn release(&self, id: CaptureId) -> Result<Option<Consistency>, String> {
