@@ -66,6 +66,9 @@ pub struct Volume {
     /// The reason why the volume's current job cannot proceed. Only root administrators see it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralreason: Option<String>,
+    /// The reason why a revert or a restore could not be undone. Only a list by `id` or `virtualmachineid` has it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralnoundo: Option<String>,
 }
 
 /// The fields of an attached volume. Clients test whether they are present.

@@ -117,6 +117,22 @@ def short_of_space(rig: BackupRig) -> None:
 
 
 @scenario
+def nearly_full(rig: BackupRig) -> None:
+    """A restore in a nearly full pool says beforehand that it cannot be undone, and the deletion leaves an event."""
+    db = Subject(rig, "nbd")
+    rig.corral("stop", "db")
+    db.back_up([])
+    with rig.nearly_full(rig.volumes, 2000 * MIB):
+        run("fallocate", "--length=1850M", str(filler := rig.volumes / "filler"))
+        until(lambda: "corralnoundo" in rig.api("listVolumes", id=rig.volume("db")["id"])[0], "the pool is full", 60, 1)
+        output = rig.corral("backup", "restore", "db", "--yes")
+        assert 0 <= output.find("cannot keep the current disk") < output.find("restoring db"), output
+        assert "to undo this" not in output, output
+        until(lambda: rig.api("listEvents", type="VOLUME.UNDO.DELETE"), "an event reports the deletion", 60, 0.5)
+        filler.unlink()
+
+
+@scenario
 def uefi_variables(rig: BackupRig) -> None:
     """An undo brings back the UEFI variable that counts the guest's boots, which a restore has overwritten."""
     rig.add_repository()

@@ -107,6 +107,7 @@ pub(crate) fn volume(
             .attached
             .and_then(|(vm, _)| Some(world.vms.spec(vm)?.disk_serial(volume.id).into())),
         corralreason: None,
+        corralnoundo: None,
     }
 }
 

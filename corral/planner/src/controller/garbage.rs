@@ -22,7 +22,7 @@ use corral_model::{
 };
 
 pub(super) use self::kept::make_room;
-pub use self::kept::{Replaced, disks_being_restored};
+pub use self::kept::{Replaced, disks_being_restored, undo_obstacle};
 pub(super) use self::room::prepare_copy;
 use self::salvage::Verdict;
 use super::round::Round;
@@ -233,7 +233,8 @@ impl Deletion<'_, '_> {
         }
         if let Some(replaced) = Replaced::find(world, disk.id) {
             if is_due && let Some(checks) = self.check_volume(replaced.kept.volume) {
-                self.round.push(replaced.release(world, zone, checks));
+                let released = replaced.note_early_release(self.round, replaced.release(world, zone, checks));
+                self.round.push(released);
             }
             return;
         }

@@ -89,7 +89,7 @@ use corral_model::{HostId, Lease, Target, Transaction, World, Write};
 pub use conflict::{Conflict, conflicts};
 pub use deletion::DeletionScope;
 pub use event_log::event_cutoff_ms;
-pub use garbage::{Replaced, disks_being_restored};
+pub use garbage::{Replaced, disks_being_restored, undo_obstacle};
 pub use network::network_obstacle;
 pub use round::Decision;
 use round::Round;

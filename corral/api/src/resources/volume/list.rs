@@ -1,7 +1,7 @@
 //! The list of volumes.
 
 use corral_model::{HostId, Role, VmId, VolumeLocation};
-use corral_planner::controller::volume_obstacle;
+use corral_planner::controller::{undo_obstacle, volume_obstacle};
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -83,8 +83,13 @@ fn volumes(request: &Request<'_>) -> Result<Answer, ApiError> {
     keep_named(&mut views, parameters.text("name")?, |view| view.name().into());
     views.sort_unstable_by_key(|view| (view.spec().map(|spec| spec.created_ms), view.volume.id));
     let explains = caller.role == Role::Admin && parameters.has("id");
+    // The answer for a Ceph pool takes a look at every host.
+    let is_narrow = parameters.has("id") || vm.is_some();
     Ok(Page::from_parameters(parameters)?.render("volume", views, |view| {
         let mut answer = describe::volume(world, caller, &view, job(&view));
+        if is_narrow {
+            answer.corralnoundo = undo_obstacle(world, &view.volume).map(Into::into);
+        }
         if explains {
             answer.corralreason = volume_obstacle(world, view.volume.id);
         }

@@ -135,6 +135,7 @@ fn restore_in_place(
         "{stop} with {}, and discards all later writes (--as NAME creates a copy instead)",
         describe(backup)
     );
+    undo::warn_unless_undoable(client, ("virtualmachineid", &vm.id));
     require_consent(arguments.yes, &effect)?;
     print_notice(format_args!("restoring {name} from {}", describe(backup)));
     if was_running {

@@ -129,9 +129,11 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Create { volume, name, freeze } => create(client, &volume, name.as_deref(), freeze)?,
         Command::Ls { volume, all: of_all, json } => list(client, volume.as_deref(), of_all, json)?,
         Command::Revert { snapshot } => {
-            let id = find_snapshot(client, &snapshot)
+            let found = client
+                .find_any::<Snapshot>(&snapshot)
                 .map_err(|failure| vm_snapshot::suggest_revert(client, &snapshot).unwrap_or(failure))?;
-            let queued = client.start("revertSnapshot", &[("id", &id)])?;
+            undo::warn_unless_undoable(client, ("id", &found.volumeid));
+            let queued = client.start("revertSnapshot", &[("id", &found.id)])?;
             let reverted: Snapshot = client.result(&queued)?;
             say!("{}  reverted to {snapshot}", one_field(&reverted.volumename));
             undo::print_hint(client, &queued.jobid, &reverted.volumename);

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use corral_daemon::Failure;
-use corral_responses::{ReplacedDisks, VirtualMachine};
+use corral_responses::{ReplacedDisks, VirtualMachine, Volume};
 use serde::de::IgnoredAny;
 use zabra_cli::escape::one_field;
 
@@ -97,6 +97,9 @@ fn undo(client: &Client, chosen: &ReplacedDisks, arguments: &Arguments) -> Resul
     let is_possible =
         has_all_disks && disks.iter().all(|it| it.available && it.virtualmachineid.as_deref() == vm);
     let vm = vm.filter(|_| is_possible);
+    for disk in &disks {
+        warn_unless_undoable(client, ("id", &disk.volumeid));
+    }
     let only = only.join(",");
     let mut parameters = vec![("id", &*chosen.id)];
     parameters.extend((!only.is_empty()).then_some(("volumeids", &*only)));
@@ -123,6 +126,19 @@ fn undo(client: &Client, chosen: &ReplacedDisks, arguments: &Arguments) -> Resul
     outcome.and(started)
 }
 
+/// Warns of each volume that matches `filter`, and whose disk would not be kept if it were replaced now.
+pub(crate) fn warn_unless_undoable(client: &Client, filter: (&str, &str)) {
+    // If the volume is gone, the operation itself has the better error.
+    for volume in client.list_owned::<Volume>(true, &[filter]).unwrap_or_default() {
+        if let Some(reason) = &volume.corralnoundo {
+            print_notice(format_args!(
+                "Corral cannot keep the current disk of {} for `corral undo`, because {reason}",
+                volume.name
+            ));
+        }
+    }
+}
+
 /// Runs a revert or a restore, and returns the ID of its job.
 pub(crate) fn replace_disks(client: &Client, command: &str, id: (&str, &str)) -> Result<String, Failure> {
     let queued = client.start(command, &[id])?;
@@ -136,6 +152,15 @@ pub(crate) fn print_hint(client: &Client, job: &str, name: &str) {
     let rows = client.list::<ReplacedDisks>(&[("id", job)]).unwrap_or_default();
     // With a period of 0, the list has the disks until the controller's next round.
     for row in rows.iter().filter(|it| it.expires != it.created) {
+        // So it does if their space is needed.
+        let obstacle = |id: &str| client.get::<Volume>(id).ok()?.corralnoundo.clone();
+        if let Some((disk, reason)) = row.disks.iter().find_map(|it| Some((it, obstacle(&it.volumeid)?))) {
+            print_notice(format_args!(
+                "the replaced disk of {} is about to be deleted, because {reason}",
+                disk.volumename
+            ));
+            continue;
+        }
         print_notice(format_args!(
             "to undo this {}, run `corral undo {} --operation {job}` before {}",
             row.operation,

@@ -77,6 +77,7 @@ pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         }
         Command::Revert { vm, snapshot } => {
             let found = find(client, &vm, &snapshot)?;
+            undo::warn_unless_undoable(client, ("virtualmachineid", &found.virtualmachineid));
             let job = undo::replace_disks(client, "revertToVMSnapshot", ("vmsnapshotid", &found.id))?;
             say!("{vm}  reverted to {snapshot}");
             undo::print_hint(client, &job, &vm);

@@ -4,12 +4,13 @@
 //! else needs their space.
 
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::vec::Vec;
 
 use corral_model::settings::STORAGE_UNDO_PERIOD;
 use corral_model::{
-    Disk, DiskId, Garbage, KeptDisk, LowDisk, PoolProbe, Resource as _, Scope, TargetState, Transaction,
-    Versioned, VolumeCommand, VolumeId, VolumeLocation, World, ZoneId,
+    Disk, DiskId, Garbage, KeptDisk, LogEntry, LowDisk, PoolProbe, Resource as _, Scope, TargetState,
+    Transaction, Versioned, Volume, VolumeCommand, VolumeId, VolumeLocation, World, ZoneId, derive_id,
 };
 
 use crate::controller::round::Round;
@@ -27,6 +28,8 @@ const PER_CLOUD_MAX: usize = 500;
 
 /// The time in which all hosts measure a nearly full Ceph pool again, in milliseconds.
 const MEASUREMENT_MS: i64 = 60_000;
+
+const NEARLY_FULL: &str = "its storage is nearly full";
 
 /// A replaced disk that can be brought back.
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +70,38 @@ impl<'w> Replaced<'w> {
         self.release_for(world.volume(self.kept.volume).and_then(|volume| volume.disk), zone, transaction)
     }
 
+    /// Adds an event to `transaction` if the disk is released earlier than users were told.
+    pub(super) fn note_early_release(&self, round: &Round<'_>, transaction: Transaction) -> Transaction {
+        let (world, id) = (round.world, self.kept.volume);
+        let is_early = round.now_ms < self.expires_ms(world) && !is_deleted(world, id);
+        let Some(volume) = world.volume(id).filter(|_| is_early) else { return transaction };
+        let name = match world.data_volumes.spec(id) {
+            Some(spec) => spec.name.clone(),
+            None => format!("ROOT-{}", world.vms.spec(id.vm_if_root()).map_or("", |vm| &vm.name)),
+        };
+        let reason = if is_nearly_full(world, self.order.location) {
+            NEARLY_FULL
+        } else {
+            "its space is needed, or too many replaced disks are kept"
+        };
+        let text = format!(
+            "deleting the replaced disk of the volume {name} early, because {reason}; `corral undo` cannot bring it back"
+        );
+        let mut event = LogEntry::new(
+            derive_id(self.id, u64::MAX),
+            round.now_ms,
+            "VOLUME.UNDO.DELETE",
+            volume.account,
+            text,
+        )
+        .about("Volume", volume.api_id, Some(&name));
+        event.level = Some("WARN".into());
+        if let Some((vm, _)) = volume.attached {
+            event = event.of_vm(vm);
+        }
+        event.add_to(round.zone, transaction)
+    }
+
     /// Like [`release`](Self::release), for a volume whose disk is `current` after the transaction.
     pub(in crate::controller) fn release_for(
         &self,
@@ -82,6 +117,11 @@ impl<'w> Replaced<'w> {
         };
         transaction.set(Garbage::path(zone, self.id), self.order, &released)
     }
+}
+
+/// Returns the reason why the current disk of a volume would be released soon after a revert or a restore.
+pub fn undo_obstacle(world: &World, volume: &Volume) -> Option<&'static str> {
+    is_nearly_full(world, volume.location()?).then_some(NEARLY_FULL)
 }
 
 /// Returns the disks that unfinished jobs are about to bring back.

@@ -49,6 +49,11 @@ fn exists(cloud: &Cloud, disk: Disk) -> bool {
     cloud.storage.files.contains_key(&key_of(disk))
 }
 
+fn early_releases(cloud: &Cloud) -> Vec<String> {
+    let events = cloud.world().events.values().filter(|it| it.kind == "VOLUME.UNDO.DELETE");
+    events.map(|it| it.description.clone()).collect()
+}
+
 fn undo(cloud: &mut Cloud) {
     let job = cloud.undo().unwrap();
     cloud.complete(job);
@@ -179,7 +184,9 @@ fn replaced_disk_is_deleted_after_a_day_or_the_configured_time() {
         assert!(exists(&cloud, old));
         cloud.now_ms += HOUR_MS;
         cloud.settle();
-        assert!(!exists(&cloud, old) && cloud.world().garbage.is_empty());
+        assert!(
+            !exists(&cloud, old) && cloud.world().garbage.is_empty() && early_releases(&cloud).is_empty()
+        );
     }
 }
 
@@ -228,6 +235,22 @@ fn oldest_disk_is_deleted_first_if_a_file_system_is_nearly_full() {
         }
     }
     assert_eq!((kept(&cloud), exists(&cloud, old)), (vec![newer.id], false));
+    let [event] = &early_releases(&cloud)[..] else { panic!("{:?}", early_releases(&cloud)) };
+    assert!(event.contains("early, because its storage is nearly full"), "{event}");
+}
+
+#[test]
+fn lack_of_space_for_an_undo_is_known_before_the_revert() {
+    let Reverted { mut cloud, root, .. } = Reverted::new(KINDS[0]);
+    let obstacle = |cloud: &Cloud| {
+        let world = cloud.world();
+        controller::undo_obstacle(world, &world.volume(root).unwrap())
+    };
+    assert_eq!(obstacle(&cloud), None);
+    let low = LowDisk { directory: "/data".into(), is_full: false, is_apart_from_disks: false };
+    cloud.agents.get_mut(&Agent::Host(HOSTS[0])).unwrap().low_disk = Some(low);
+    cloud.settle();
+    assert!(obstacle(&cloud).unwrap().contains("nearly full"));
 }
 
 #[test]
