@@ -38,6 +38,9 @@ pub struct BackupRepository {
     pub corralstate: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralreason: Option<String>,
+    /// The names of the hosts and storage hosts that do not find the repository in its directory.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub corralunseenby: Vec<String>,
     pub corralreadonly: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralregion: Option<String>,

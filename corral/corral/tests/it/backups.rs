@@ -250,6 +250,36 @@ fn vm_of_a_dead_host_is_restored_on_another_host() {
 }
 
 #[test]
+fn directory_is_that_of_the_host_where_the_repository_is_added() {
+    let (hosts, mounts) = (JoinedCloud::new(), [(); 2].map(|()| tempfile::tempdir().unwrap()));
+    let first = hosts.start_in(mounts[0].path(), "records", "agent,api,controller");
+    let blind = parsed(&first, "run hello --name db")["hostname"].clone();
+    let second = hosts.start_in(mounts[1].path(), "b", "agent,api");
+    eventually("both hosts are up", || {
+        (column(&first, "host ls", "state") == json!(["Up", "Up"])).then_some(())
+    });
+    let password = mounts[0].path().join("password");
+    fs::write(&password, "correct horse").unwrap();
+    let add = |cloud: &Cloud, name: &str| {
+        let added = parsed(
+            cloud,
+            &format!("backup repo add {name} /proc/self/cwd/{name} --password-file {}", password.display()),
+        );
+        (mounts.each_ref().map(|it| it.path().join(name).exists()), added["corralunseenby"].clone())
+    };
+    assert_eq!(add(&first, "one").0, [true, false]);
+    assert_eq!(add(&second, "two"), ([false, true], json!([blind])));
+    let listed = String::from_utf8(first.run(&["backup", "repo", "ls"]).stderr).unwrap();
+    assert!(listed.contains(&format!("two is not visible on {},", text(&blind))), "{listed}");
+
+    std::os::unix::fs::symlink(mounts[1].path().join("two"), mounts[0].path().join("two")).unwrap();
+    assert_eq!(parsed(&first, "backup repo sync two")["corralunseenby"], Value::Null);
+    first.line_ok("backup create db --repo two");
+    fs::remove_dir_all(mounts[0].path().join("one")).unwrap();
+    assert_refused(&second, &[("backup repo sync one", &format!("every host (on host {})", text(&blind)))]);
+}
+
+#[test]
 fn backups_are_verified_counted_and_deleted_with_their_increments() {
     let (_home, cloud) = start();
     assert!(cloud.line_ok("backup create db --name a").starts_with("a  full  "));

@@ -139,7 +139,13 @@ impl JoinedCloud {
     }
 
     pub(crate) fn start(&self, name: &str, parts: &str) -> Cloud {
+        self.start_in(Path::new("."), name, parts)
+    }
+
+    /// Starts a host with a working directory, so that `/proc/self/cwd` names another directory on each host.
+    pub(crate) fn start_in(&self, directory: &Path, name: &str, parts: &str) -> Cloud {
         Cloud::start_with(&self.data.path().join(name), |up| {
+            up.current_dir(directory);
             match name {
                 "records" => up.args(["--hosts", &self.address, "--address", &self.address]),
                 _ => up.args(["--join", &self.address]),

@@ -35,6 +35,13 @@ pub struct BackupRepository {
     pub created_ms: i64,
 }
 
+impl BackupRepository {
+    /// Returns whether the address is a path, which can name another directory on each host.
+    pub fn is_directory(&self) -> bool {
+        self.address.starts_with('/')
+    }
+}
+
 /// The secrets that open a repository. This type does not implement `Debug`, so that they cannot be logged.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RepositoryCredentials {
@@ -65,8 +72,11 @@ pub struct RepositoryStatus {
     pub pruned_ms: Option<i64>,
     /// The time since which the repository holds data that a prune would free, in milliseconds since 1970.
     pub garbage_ms: Option<i64>,
-    /// The host that last reached the repository.
+    /// The host that last reached the repository. Until a directory has been opened, the host on which it was added.
     pub host: Option<HostId>,
+    /// The hosts and storage hosts that did not find the repository in its directory when they last looked.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub unseen_by: BTreeSet<crate::VolumeLocation>,
     /// The commands whose latest attempt failed.
     pub failures: BTreeMap<RepositoryCommand, FailedAttempts>,
     /// The reason why a manifest cannot be read, after the time at which that was last seen.

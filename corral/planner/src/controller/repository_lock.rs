@@ -17,7 +17,7 @@ use super::round::Round;
 const DRAIN_MS: i64 = 10 * MINUTE_MS;
 
 /// Returns the repository that a task uses, and whether the task locks it exclusively.
-const fn lock_of(task: &Task) -> Option<(BackupRepositoryId, bool)> {
+pub(super) const fn lock_of(task: &Task) -> Option<(BackupRepositoryId, bool)> {
     use RepositoryTask::{Expire, Forget, Open, Prune};
     match task {
         Task::Repository(id, Open { maintenance: Some(Maintenance::Repair { .. }), .. }) => Some((*id, true)),

@@ -211,6 +211,11 @@ impl JobRun {
         self.await_room(round, assigned)?;
         let (world, agent, id) = (round.world, assigned.agent, assigned.id);
         match task::report(world, agent, id) {
+            // Mounts and routes differ between hosts, and any of them may use a repository.
+            Some(TaskReport::Failed(reason)) if repository_lock::lock_of(&assigned.task).is_some() => {
+                let place = health::describe(world, task::home(agent));
+                return Err(Halt::failed(format!("{reason} (on {place})")));
+            }
             Some(TaskReport::Failed(reason)) => return Err(Halt::failed(reason.clone())),
             Some(TaskReport::Done(result)) => assigned.result = Some(result.clone()),
             Some(TaskReport::Running { .. }) | None => {}

@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::context::request::Request;
+use crate::context::volumes::describe_location;
 use crate::describe;
 use crate::output::answer::Answer;
 use crate::output::host_names::hide_host_names;
@@ -71,6 +72,9 @@ pub(super) fn repository(
         }
         .into(),
         corralreason: problem.or(damage).or(unchecked),
+        corralunseenby: (status.iter().flat_map(|status| &status.unseen_by))
+            .filter_map(|&location| describe_location(world, location).1)
+            .collect(),
         corralreadonly: repository.is_read_only,
         corralregion: repository.region.clone(),
         corralprunerid: repository.pruner.map(|id| id.to_string()),

@@ -173,7 +173,13 @@ fn plan_add(request: &Request<'_>, id: BackupRepositoryId) -> Result<Change, Api
     if !world.has_format_3() && world.disk_offerings.is_empty() {
         transaction = with_default_disk_offerings(transaction, zone, repository.created_ms);
     }
-    let transaction = transaction.create(BackupRepository::path(zone, id), &repository);
+    transaction = transaction.create(BackupRepository::path(zone, id), &repository);
+    // The caller means the directory that this host sees.
+    let host = request.host.filter(|host| repository.is_directory() && world.hosts.spec(*host).is_some());
+    if host.is_some() {
+        let status = RepositoryStatus { host, ..RepositoryStatus::default() };
+        transaction = transaction.create(BackupRepository::status_path(zone, id), &status);
+    }
     let operation = operation(request, id, &repository, "adding");
     operation.queue(request, id, &RepositoryCommand::Add, transaction, Answer::success())
 }
@@ -277,12 +283,13 @@ fn plan_delete(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn adopt(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, (id, known), (zone, _)) = (request.world, named(request)?, request.zone()?);
-    let status = world.backup_repositories.status(id).ok_or_else(|| {
-        ApiError::parameter(format_args!(
-            "the backup repository {} is still being opened; try again later",
-            known.name
-        ))
-    })?;
+    let status =
+        world.backup_repositories.status(id).filter(|it| it.restic_id.is_some()).ok_or_else(|| {
+            ApiError::parameter(format_args!(
+                "the backup repository {} is still being opened; try again later",
+                known.name
+            ))
+        })?;
     let adopted = RepositoryStatus {
         directories: directories(world),
         adopted_ms: Some(now_ms()),

@@ -211,7 +211,20 @@ fn apply(client: &Client, command: &str, settings: &Settings, options: &Options)
     } else {
         say!("{}  {}", one_field(&repository.name), found(&repository));
     }
+    name_blind_hosts(&repository);
     Ok(())
+}
+
+fn name_blind_hosts(repository: &BackupRepository) {
+    if !repository.corralunseenby.is_empty() {
+        print_notice(format_args!(
+            "repository {0} is not visible on {1}, so backups and restores fail there; mount the same directory at {2} on \
+             each of them, and run `corral backup repo sync {0}`",
+            repository.name,
+            repository.corralunseenby.join(", "),
+            repository.address
+        ));
+    }
 }
 
 fn found(repository: &BackupRepository) -> String {
@@ -244,6 +257,7 @@ fn run_job(client: &Client, command: &str, target: &Target, done: Option<&str>) 
     } else {
         say!("{}  {}", one_field(&repository.name), done.map_or_else(|| found(&repository), Into::into));
     }
+    name_blind_hosts(&repository);
     if let Some(lost) = repository.corrallostbackups {
         print_notice(format_args!(
             "the repository has {}; see `corral backup ls --all`, and delete none before `corral backup repo repair` has \
@@ -262,6 +276,7 @@ fn list(client: &Client, json: bool) -> Result<(), Failure> {
         "state saved" => it.corralstatesaved, "address" => it.address,
     });
     for repository in repositories.iter().filter(|_| !json) {
+        name_blind_hosts(repository);
         if let Some(reason) = &repository.corralreason {
             print_notice(format_args!(
                 "repository {} is {}: {}",

@@ -16,8 +16,11 @@ use crate::controller::work::{Halt, JobRun, Step};
 use crate::controller::{host, repository_lock, task};
 use crate::health;
 
+/// The first step of the tasks that a job gives to every host.
+pub(super) const EVERY_HOST: u8 = 16;
+
 /// Returns the reason why a host cannot run restic now.
-fn host_problem(entry: &HostEntry) -> Option<&str> {
+pub(super) fn host_problem(entry: &HostEntry) -> Option<&str> {
     let connected = entry.facts.as_ref().filter(|_| entry.alive && entry.plan.is_some());
     connected.map_or(Some("it is not connected"), |facts| health::restic_problem(facts))
 }
@@ -90,8 +93,8 @@ impl<'r, 'w> Access<'r, 'w> {
 
     /// Runs a task that removes nothing. All such tasks of a job run on one host.
     pub(super) fn run(&mut self, step: u8, task: RepositoryTask) -> Step<RepositoryResult> {
-        let agent = match self.work.state.tasks.values().next() {
-            Some(earlier) => earlier.agent,
+        let agent = match self.work.state.tasks.range(..EVERY_HOST).next() {
+            Some((_, earlier)) => earlier.agent,
             None => self.choose_host()?,
         };
         self.run_on(step, agent, task)

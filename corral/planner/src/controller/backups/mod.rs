@@ -11,6 +11,7 @@
 //! | `chains`, `records` | the dependencies between backups, which backups are good, and changes to their records |
 //! | `access` | the host that runs restic, and the changes to a repository's status |
 //! | `repository`, `sync`, `upkeep` | the jobs on repositories, and when they run without a request |
+//! | `mounts` | the host on which a directory is opened first, and the hosts that do not see it |
 //! | `schedule`, `retention` | scheduled backups and restore tests, and which backups are kept |
 //! | `removal` | the jobs that remove data from a repository |
 //! | `writers` | which backups are this cloud's own, and whether the cloud is a copy |
@@ -27,6 +28,7 @@ mod checks;
 mod cleanup;
 mod copies;
 mod damage;
+mod mounts;
 mod readers;
 mod records;
 mod removal;

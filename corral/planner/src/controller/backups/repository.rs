@@ -13,7 +13,7 @@ use corral_model::{
 use super::access::{self, Access};
 use super::chains::Catalog;
 use super::upkeep::is_periodic;
-use super::{checks, damage, removal, repair, sync, writers};
+use super::{checks, damage, mounts, removal, repair, sync, writers};
 use crate::controller::calendar::{HOUR_MS, MINUTE_MS};
 use crate::controller::job::{CurrentJob, unfinished_jobs};
 use crate::controller::round::Round;
@@ -138,6 +138,7 @@ fn in_time(access: &mut Access<'_, '_>, handler: impl FnOnce(&mut Access<'_, '_>
 fn synchronize(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>) -> Step {
     if access.status.restic_id.is_none() {
         let may_create = job.command == RepositoryCommand::Add && !access.spec.is_read_only;
+        mounts::check_origin(access)?;
         let opened = access.run(FIRST, RepositoryTask::Open { may_create, maintenance: None })?.restic_id;
         let restic_id =
             opened.ok_or_else(|| Halt::failed("the host did not report the id of the repository"))?;
@@ -148,6 +149,13 @@ fn synchronize(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>) -> Step {
     }
     if job.command == RepositoryCommand::Add && awaits_others(access, job.record.created_ms) {
         return Err(Halt::Wait);
+    }
+    if !access.spec.is_directory() {
+        access.status.unseen_by.clear();
+    } else if !is_periodic(job.id, job.record) || !access.status.unseen_by.is_empty() {
+        // If the repository is unusable anyway, the listing says why.
+        sync::Page::list(access, sync::LIST)?;
+        mounts::survey(access)?;
     }
     sync::run(access)?;
     // Only the changes before the job are certain to be reflected.

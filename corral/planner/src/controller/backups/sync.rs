@@ -22,7 +22,7 @@ use super::writers::{Writer, writer};
 use super::{damage, readers, records};
 use crate::controller::work::Step;
 
-const LIST: u8 = 1;
+pub(super) const LIST: u8 = 1;
 const READ: u8 = 2;
 
 /// One page of the listing of a repository.

@@ -76,7 +76,7 @@ fn failed_addition_leaves_no_records() {
     assert_eq!(first.ready(), ids);
     let mut second = Cloud::empty(1, 2, Rc::clone(&first.restic));
     second.fails = |_, task| matches!(task, Read(ids) if ids.len() == 1);
-    assert_eq!(second.add_repository(json!({})), Err("permission denied".into()));
+    assert_eq!(second.add_repository(json!({})), Err("permission denied (on host h0)".into()));
     let world = second.world();
     assert!(
         world.backups.is_empty() && world.backup_repositories.is_empty() && world.backup_offerings.is_empty()
@@ -86,7 +86,10 @@ fn failed_addition_leaves_no_records() {
 #[test]
 fn read_only_repository_is_never_written() {
     let mut lonely = Cloud::empty(1, 3, Rc::default());
-    assert_eq!(lonely.add_repository(json!({"is_read_only": true})), Err("there is no repository".into()));
+    assert_eq!(
+        lonely.add_repository(json!({"is_read_only": true})),
+        Err("there is no repository (on host h0)".into())
+    );
     let mut first = Cloud::new(1);
     let vm = first.deploy(100);
     let backup = first.back_up(vm);
@@ -125,7 +128,7 @@ fn unreachable_repository_keeps_its_records() {
     cloud.pass(2 * HOUR_MS);
     assert_eq!(
         (cloud.status().problem.as_deref(), cloud.ready()),
-        (Some("connection refused"), vec![backup])
+        (Some("connection refused (on host h0)"), vec![backup])
     );
     assert!(cloud.log.len() < 30, "{}", cloud.log.len());
     cloud.restic.borrow_mut().is_down = false;
@@ -276,7 +279,7 @@ fn backup_stays_ready_after_a_failed_deletion() {
     let vm = cloud.deploy(100);
     let backup = cloud.back_up(vm);
     cloud.fails = |_, task| matches!(task, Forget(_));
-    assert_eq!(cloud.run(backup, &BackupCommand::Delete), Err("permission denied".into()));
+    assert_eq!(cloud.run(backup, &BackupCommand::Delete), Err("permission denied (on host h0)".into()));
     assert_eq!(cloud.ready(), [backup]);
     let next = cloud.back_up(vm);
     assert!(cloud.restic.borrow().manifests[&next].parents().is_empty());
