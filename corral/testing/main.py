@@ -15,13 +15,13 @@ import tempfile
 import time
 import traceback
 from concurrent.futures import ThreadPoolExecutor
-from itertools import groupby, pairwise
+from itertools import groupby, pairwise, product
 from pathlib import Path
 
 from rig.cgroups import note_gateways, remove_groups_of_gateways
 from rig.host import TESTING
 from rig.scenarios import SCENARIOS, Cloud, Options, select
-from storage import steps
+from storage import point_steps, steps
 
 MODULES = {
     "booted": ["single", "pair"],
@@ -59,6 +59,7 @@ MODULES = {
         "copies",
         "rotation",
         "drills",
+        "point_drills",
         "durability",
         "reboots",
         "write_benchmark",
@@ -86,7 +87,8 @@ MODULES = {
         "voters",
     ],
 }
-DRILLS = "storage.drills.sequences"
+# The drills, each with the module that parses and generates its steps.
+DRILLS = {"storage.drills.sequences": steps, "storage.point_drills.sequences": point_steps}
 
 # The shell is the first process of the PID namespace. It reaps daemons, and everything ends when it exits.
 ISOLATED = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c"]
@@ -144,7 +146,7 @@ def run_cloud(names: list[str], assets: Path, arguments: argparse.Namespace) -> 
     """Runs scenarios on one cloud, or divides the seeds of the drills among `--jobs` clouds."""
     options = [f"--assets={assets}", f"--runs={arguments.runs}", *(f"--steps={text}" for text in arguments.steps)]
     options += [f"--{flag}" for flag in ("shrink", "strict") if getattr(arguments, flag)]
-    jobs = arguments.jobs if names == [DRILLS] and not arguments.steps else 1
+    jobs = arguments.jobs if names[0] in DRILLS and not arguments.steps else 1
     bounds = [arguments.seed + arguments.seeds * job // jobs for job in range(jobs + 1)]
     shares = [[f"--seed={first}", f"--seeds={end - first}"] for first, end in pairwise(bounds) if first < end]
     with ThreadPoolExecutor(len(shares)) as threads:
@@ -184,9 +186,9 @@ def run_all(names: list[str], arguments: argparse.Namespace) -> int:
 
 
 def print_list(arguments: argparse.Namespace) -> None:
-    if [select(name) for name in arguments.names] == [[DRILLS]]:
+    if len(names := [it for name in arguments.names for it in select(name)]) == 1 and names[0] in DRILLS:
         for seed in range(arguments.seed, arguments.seed + arguments.seeds):
-            print(f"--seed {seed}: {steps.spell(steps.generate(seed))}")
+            print(f"--seed {seed}: {steps.spell(DRILLS[names[0]].generate(seed))}")
         return
     for name, scenario in SCENARIOS.items():
         if any(f"{name}.".startswith(f"{prefix}.") for prefix in arguments.names or MODULES):
@@ -209,7 +211,7 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument("--runs", type=positive, default=50, help="the number of faults in a campaign (default: 50)")
     parser.add_argument("--seed", type=int, default=1, help="chooses the storage faults and drills (default: 1)")
     parser.add_argument("--strict", action="store_true", help="run storage scenarios with confined VMs")
-    drills = parser.add_argument_group("storage.drills")
+    drills = parser.add_argument_group("storage.drills and storage.point_drills")
     drills.add_argument("--seeds", type=positive, default=1, help="the number of seeds, from --seed on (default: 1)")
     drills.add_argument("--jobs", type=positive, default=1, help="the number of clouds that run at once (default: 1)")
     drills.add_argument("--steps", action="append", default=[], help="run this sequence instead of a seed; repeatable")
@@ -242,18 +244,19 @@ def main() -> int:
         parser.error("name the scenarios to run; see --list")
     if arguments.strict and not all(name.startswith("storage.") for name in names):
         parser.error("--strict applies only to storage scenarios")
-    if DRILLS not in names and (arguments.steps or arguments.shrink or arguments.seeds * arguments.jobs > 1):
-        parser.error("--seeds, --jobs, --steps and --shrink apply only to storage.drills")
+    drills = [DRILLS[name] for name in names if name in DRILLS]
+    if not drills and (arguments.steps or arguments.shrink or arguments.seeds * arguments.jobs > 1):
+        parser.error("--seeds, --jobs, --steps and --shrink apply only to storage.drills and storage.point_drills")
     try:
-        for text in arguments.steps:
-            steps.parse(text)
+        for module, text in product(drills, arguments.steps):
+            module.parse(text)
     except ValueError as error:
         parser.error(str(error))
     if os.geteuid() != 0:
         parser.error("creating network namespaces needs root")
     os.environ["PATH"] += ":/usr/sbin:/sbin"
-    for product in ("corral", "zabra"):
-        os.environ.setdefault(f"{product.upper()}_BIN", str(TESTING.parent.parent / "target/debug" / product))
+    for program in ("corral", "zabra"):
+        os.environ.setdefault(f"{program.upper()}_BIN", str(TESTING.parent.parent / "target/debug" / program))
     if not arguments.install and not os.path.isfile(os.environ["CORRAL_BIN"]):
         parser.error(f"{os.environ['CORRAL_BIN']} does not exist; run `cargo build`, or set CORRAL_BIN")
     return run_all(names, arguments)

@@ -12,7 +12,7 @@ import shutil
 import signal
 import struct
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import ClassVar
@@ -177,9 +177,12 @@ class Drill:
             raise RefusedError("vm-restore: there is no backup")
         return dict(rows[-1])
 
+    def point_of(self, backup: Json) -> RestorePoint:
+        return self.points[backup["name"]]
+
     def revert_ledgers(self, backup: Json, disks: dict[str, Disk | None]) -> None:
         """Follows a restore of the VM, which must have replaced all disks in the backup or none of them."""
-        point = self.points[backup["name"]]
+        point = self.point_of(backup)
         saved = {volume["id"] for volume in backup["corralvolumes"]}
         ledgers = {name: it for name in self.attached() if (it := self.ledgers[name]).id in saved}
         replaced = {name: it for name, it in ledgers.items() if it.named_disk() != disks[name]}
@@ -468,7 +471,8 @@ class Drill:
 class Driller:
     """Runs sequences one after the other, each on a new cloud."""
 
-    def __init__(self, rig: Rig) -> None:
+    def __init__(self, rig: Rig, kind: type[Drill] = Drill, scenario: str = "storage.drills") -> None:
+        self.kind, self.scenario = kind, scenario
         self.rig, self.image, self.is_used = rig, build_image(rig.work), False
 
     def attempt(self, title: str, steps: list[Step]) -> list[Step] | None:
@@ -480,7 +484,7 @@ class Driller:
 
         if self.is_used:
             self.rig.replace_cloud()
-        self.is_used, drill = True, Drill(self.rig, self.image)
+        self.is_used, drill = True, self.kind(self.rig, self.image)
         try:
             current = "the preparation"
             if any(step.action.startswith("vm-") for step in steps):
@@ -510,8 +514,16 @@ class Driller:
             shorter = next(filter(None, attempts), None)
             failure, shrinks = shorter or failure, bool(shorter)
         if failure:
-            print(f"To reproduce {title}: corral/testing/run storage.drills --steps '{spell(failure)}'")
+            print(f"To reproduce {title}: corral/testing/run {self.scenario} --steps '{spell(failure)}'")
         return not failure
+
+    def run_all(self, parse: Callable[[str], list[Step]], generate: Callable[[int], list[Step]]) -> None:
+        """Runs the sequences or the seeds of the command line."""
+        options = self.rig.options
+        given = {f"sequence {number}": parse(text) for number, text in enumerate(options.steps, 1)}
+        seeds = {f"seed {seed}": generate(seed) for seed in range(options.seed, options.seed + options.seeds)}
+        failed = [title for title, it in (given or seeds).items() if not self.run(title, it, shrinks=options.shrink)]
+        assert not failed, f"these drills failed: {', '.join(failed)}"
 
 
 class DrillRig(Rig):
@@ -523,8 +535,4 @@ class DrillRig(Rig):
 @registrar(DrillRig, is_default=False, is_last=True)
 def sequences(rig: DrillRig) -> None:
     """Random jobs, faults, backups and restores, chosen by --seed and --seeds, or given by --steps."""
-    options, driller = rig.options, Driller(rig)
-    given = {f"sequence {number}": parse(text) for number, text in enumerate(options.steps, 1)}
-    drills = given or {f"seed {seed}": generate(seed) for seed in range(options.seed, options.seed + options.seeds)}
-    failed = [title for title in drills if not driller.run(title, drills[title], shrinks=options.shrink)]
-    assert not failed, f"these drills failed: {', '.join(failed)}"
+    Driller(rig).run_all(parse, generate)

@@ -7,6 +7,7 @@ to Ceph, takes a backup after the job's fifth transaction, and kills Corral on t
 
 import random
 import re
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -91,13 +92,16 @@ def spell(steps: list[Step]) -> str:
     return " ".join(map(str, steps))
 
 
-def parse(text: str) -> list[Step]:
-    """The inverse of `spell`. Commas separate steps too. Raises ValueError for a step that does not exist."""
+def parse(text: str, others: Collection[str] = ()) -> list[Step]:
+    """The inverse of `spell`. Commas separate steps too. Raises ValueError for a step that does not exist.
+
+    `others` are further steps, which take no events.
+    """
     steps = []
     for word in text.replace(",", " ").split():
         action, *parts = word.split("+")
         events = [re.fullmatch(r"(.+)@([0-9]+)(\.\.([1-9][0-9]*)?)?", part) for part in parts]
-        if action not in (JOBS if events else {*JOBS, *EVENTS, "restore", "heal", "undelete"}):
+        if action not in (JOBS if events else {*JOBS, *EVENTS, "restore", "heal", "undelete", *others}):
             raise ValueError(f"{word}: {action} is not {'a job' if events else 'a step'}; see steps.py")
         if not all(event and event[1] in {*EVENTS, CRASH_RESTIC} for event in events):
             raise ValueError(f"{word}: expected FAULT@NUMBER or backup@NUMBER after each +")

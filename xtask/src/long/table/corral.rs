@@ -140,7 +140,7 @@ const BACKUPS: [Group; 15] = [
     ("safety", "backup_safety", "swapped_volumes same_hardware endings"),
     ("copied-cloud", "backup_safety", "copied_cloud"),
     ("undo", "undo", "restore_and_revert moved_volume short_of_space"),
-    ("undo-limits", "undo", "uefi_variables ceph_quota"),
+    ("undo-limits", "undo", "nearly_full uefi_variables ceph_quota"),
 ];
 
 /// The names in `corral/testing/restic-versions`.
@@ -380,6 +380,10 @@ fn storage() -> Vec<Piece> {
     // A seed takes up to five minutes, so each of the two clouds gets only one.
     let fixed = scenarios(&template, "drills/01-02", "storage.drills --seed 1 --seeds 2 --jobs 2");
     let fresh = fixed.run("corral/drills/fresh", fixed.command.replace("--seed 1", "--seed {seed}"));
+    pieces.extend([fixed, fresh.fresh_seeds(2)]);
+    let fixed =
+        scenarios(&template, "drills/points/05-06", "storage.point_drills --seed 5 --seeds 2 --jobs 2");
+    let fresh = fixed.run("corral/drills/points/fresh", fixed.command.replace("--seed 5", "--seed {seed}"));
     pieces.extend([fixed, fresh.fresh_seeds(2)]);
     pieces
 }
