@@ -331,6 +331,19 @@ mod tests {
     }
 
     #[test]
+    fn missing_files_are_found_anywhere_in_a_chain() {
+        let names = |number| format!("files={}", id(number));
+        let snapshots = vec![
+            snapshot(2, Kind::Manifest, ZONE, 1, &[names(1)]),
+            Snapshot { original: Some(id(99)), ..snapshot(3, Kind::Files, ZONE, 2, &[]) },
+            snapshot(4, Kind::Manifest, ZONE, 2, &[names(99), format!("parent={}", backup(1))]),
+        ];
+        let catalog = Catalog::new(snapshots, None);
+        assert_eq!(Vec::from_iter(catalog.missing_files()), [(backup(1), id(1))]);
+        assert_eq!(catalog.with_ancestors([backup(2)].into()), [backup(1), backup(2)].into());
+    }
+
+    #[test]
     fn files_of_a_parent_outlive_its_manifest() {
         let increment = snapshot(2, Kind::Manifest, ZONE, 2, &[format!("parent={}", backup(1))]);
         let catalog = Catalog::new(vec![snapshot(1, Kind::Files, ZONE, 1, &[]), increment], None);

@@ -173,6 +173,13 @@ async fn prune_removes_only_this_clouds_abandoned_uploads() {
     assert_eq!(cloud.defect(1).await, None);
     let orphan = cloud.upload(6, Some(2), &[]).await;
     refusal(cloud.run(Task::Publish(orphan.into())).await, "take a full backup");
+
+    let lost = cloud.back_up(7, None, &[]).await.volumes[0].file.snapshot.clone();
+    cloud.back_up(8, Some(7), &[]).await;
+    fs::remove_dir_all(cloud.directory().join(&lost)).unwrap();
+    let listed = cloud.run(Task::List { after: None }).await.unwrap();
+    assert_eq!(listed.missing_snapshots, [lost.clone()].into());
+    refusal(cloud.run(Task::Publish(cloud.upload(9, Some(8), &[]).await.into())).await, &lost);
 }
 
 #[tokio::test]
