@@ -297,17 +297,28 @@ fn migration() -> Vec<Piece> {
     let template = release_zabra()
         .root()
         .zookeeper()
-        .programs(&["python3", "ip", "nsenter", "unshare", "systemctl"])
+        .programs(&["python3", "ip", "nsenter", "unshare", "systemctl", "dbus-daemon"])
         .needs(Prerequisite::File("testing/interop/.cache/kazoo.stamp"));
     let piece = |template: Piece, name: &str| {
         let command = format!("testing/migration/run {name}");
         template.prepare(format!("{command} --install")).run(format!("migration/{name}"), command)
     };
-    vec![
-        piece(template.clone().needs(Prerequisite::File("testing/interop/.cache/secured.stamp")), "tarball"),
+    let with_scripts = template.clone().needs(Prerequisite::File("testing/interop/.cache/secured.stamp"));
+    let traits = with_scripts.clone().programs(&["sudo"]).prepare("testing/migration/run traits --install");
+    let mut pieces = vec![
+        piece(with_scripts, "tarball"),
         piece(template.clone().prepare("packaging/build --binary {built}/dist/zabra debian"), "debian"),
         piece(template.programs(&["javac", "mvn"]), "kafka"),
-    ]
+        traits.run(
+            "migration/offline",
+            "testing/migration/run traits --offline --hosts systemd supervisord,homeless script,symlinked",
+        ),
+    ];
+    // Six seeds have every launcher with and without every other trait.
+    pieces.extend((0..6).map(|seed| {
+        traits.run(format!("migration/traits/{seed}"), format!("testing/migration/run traits --seed {seed}"))
+    }));
+    pieces
 }
 
 fn performance() -> Vec<Piece> {
