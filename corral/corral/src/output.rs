@@ -37,7 +37,7 @@ pub(crate) fn create_file(path: &Path, contents: Contents) -> Result<OutputFile,
     })
 }
 
-/// Creates or replaces a file that the user has named.
+/// Creates or overwrites a file that the user has named.
 pub(crate) fn write_file(path: &Path, contents: Contents, text: &str) -> Result<(), Failure> {
     output_file::write(path, contents, text.as_bytes()).map_err(Failure::file("write", path))
 }

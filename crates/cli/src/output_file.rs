@@ -3,6 +3,7 @@
 //! The files that the products keep for themselves use [`zabra_system::file`], which replaces a name whatever it refers to.
 
 mod access;
+mod in_place;
 mod location;
 mod stream;
 mod temporary;
@@ -15,6 +16,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 
 pub use self::access::{Contents, inherit_directory_access};
+use self::in_place::InPlace;
 use self::location::Location;
 pub use self::location::resolve;
 use self::temporary::Temporary;
@@ -24,6 +26,10 @@ use self::temporary::Temporary;
 pub enum Existing {
     /// Replace the file once the new one is complete.
     Replace,
+    /// Write into the file on commit, so that its mounts and hard links get the new contents too. A crash can leave it
+    /// partly written, so this suits only output that can be generated again. A secret is replaced, because another user
+    /// may have the old file open.
+    Overwrite,
     /// Fail with [`ErrorKind::AlreadyExists`], also if the file appears before the commit.
     Refuse,
 }
@@ -35,6 +41,7 @@ pub struct OutputFile(Destination);
 #[derive(Debug)]
 enum Destination {
     File(Temporary, Existing),
+    InPlace(InPlace),
     /// A pipe, a character device, or a descriptor that the caller has opened.
     Stream(File),
 }
@@ -57,6 +64,12 @@ impl OutputFile {
             if existing == Existing::Refuse {
                 return Err(already_exists());
             }
+            if existing == Existing::Overwrite
+                && contents != Contents::Secret
+                && let Some(file) = InPlace::open(&location, old)?
+            {
+                return Ok(Self(Destination::InPlace(InPlace::new(file, location))));
+            }
         }
         Temporary::create(location, contents).map(|file| Self(Destination::File(file, existing)))
     }
@@ -71,10 +84,14 @@ impl OutputFile {
     /// Returns the path, without symbolic links, of the regular file that a commit creates or replaces. Returns `None`
     /// for a stream, which receives each write at once and cannot be read back.
     pub fn target(&self) -> Option<&Path> {
-        self.temporary().map(Temporary::target)
+        match &self.0 {
+            Destination::File(temporary, _) => Some(temporary.target()),
+            Destination::InPlace(output) => Some(output.target()),
+            Destination::Stream(_) => None,
+        }
     }
 
-    /// Returns a path from which this process can read the uncommitted contents, or `None` for a stream.
+    /// Returns a path from which this process can read the uncommitted contents, or `None` if no file holds them.
     pub fn draft(&self) -> Option<PathBuf> {
         self.temporary().map(Temporary::path)
     }
@@ -82,15 +99,16 @@ impl OutputFile {
     fn temporary(&self) -> Option<&Temporary> {
         match &self.0 {
             Destination::File(temporary, _) => Some(temporary),
-            Destination::Stream(_) => None,
+            Destination::InPlace(_) | Destination::Stream(_) => None,
         }
     }
 
-    /// Returns the stream, or the new file, which is also open for reading.
+    /// Returns the stream, or the new file, which is also open for reading. With [`Existing::Overwrite`], it may
+    /// return the old file, so write only through [`Write`].
     pub fn as_file(&self) -> &File {
         match &self.0 {
             Destination::File(temporary, _) => temporary.as_file(),
-            Destination::Stream(file) => file,
+            Destination::InPlace(InPlace { file, .. }) | Destination::Stream(file) => file,
         }
     }
 
@@ -108,10 +126,11 @@ impl OutputFile {
     /// Makes the contents durable, and gives a regular file its name.
     pub fn commit(self) -> io::Result<()> {
         match self.0 {
-            Destination::File(temporary, Existing::Replace) => temporary.replace(),
+            Destination::File(temporary, Existing::Replace | Existing::Overwrite) => temporary.replace(),
             Destination::File(temporary, Existing::Refuse) => temporary.link_new().map_err(|error| {
                 if error.kind() == ErrorKind::AlreadyExists { already_exists() } else { error }
             }),
+            Destination::InPlace(output) => output.commit(),
             Destination::Stream(file) if file.metadata()?.is_file() => file.sync_all(),
             Destination::Stream(_) => Ok(()),
         }
@@ -126,7 +145,10 @@ impl OutputFile {
 
 impl Write for OutputFile {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.as_file().write(bytes)
+        match &mut self.0 {
+            Destination::InPlace(output) => output.pending.write(bytes),
+            Destination::File(..) | Destination::Stream(_) => self.as_file().write(bytes),
+        }
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -134,9 +156,9 @@ impl Write for OutputFile {
     }
 }
 
-/// Creates or replaces the output `path`.
+/// Writes the output `path`, by the rules of [`Existing::Overwrite`].
 pub fn write(path: &Path, contents: Contents, bytes: &[u8]) -> io::Result<()> {
-    OutputFile::create(path, contents, Existing::Replace)?.finish(bytes)
+    OutputFile::create(path, contents, Existing::Overwrite)?.finish(bytes)
 }
 
 fn already_exists() -> io::Error {

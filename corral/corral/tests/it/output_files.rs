@@ -55,7 +55,10 @@ fn commands_write_through_links_and_to_standard_output() {
         fs::write(path(name), "old").unwrap();
         fs::set_permissions(path(name), Permissions::from_mode(0o640)).unwrap();
     }
+    // A container that has mounted only this file holds on to its inode in the same way.
+    let mounted = fs::File::open(path("corral-rules.yml")).unwrap();
     cloud.run_ok(&["metrics", "setup", files.path().to_str().unwrap()]);
+    assert!(std::io::read_to_string(mounted).unwrap().contains("alert:"));
     assert!(Path::new(&secret).is_symlink() && fs::read(path("secret")).unwrap() != b"old");
     assert_eq!([mode(path("secret")), mode(path("corral-rules.yml"))], [0o600, 0o640]);
 }

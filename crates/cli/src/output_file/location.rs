@@ -99,6 +99,26 @@ impl Location {
         let is_strangers = |entry: &Metadata| !is_trusted(entry) && entry.uid() != dir.uid();
         Ok(dir.mode() & shared != 0 && self.metadata.as_ref().is_some_and(is_strangers))
     }
+
+    /// Returns whether anyone but root and the caller can create entries in the directory.
+    pub(super) fn is_open_to_others(&self) -> io::Result<bool> {
+        let dir = self.dir.metadata()?;
+        Ok(dir.mode() & 0o022 != 0 || !is_trusted(&dir))
+    }
+
+    /// Opens the entry for writing. Fails unless it is still the one that has the metadata `entry`.
+    pub(super) fn open(&self, entry: &Metadata, flags: OFlags) -> io::Result<File> {
+        let flags = flags | OFlags::WRONLY | OFlags::NOCTTY | OFlags::CLOEXEC;
+        let file = File::from(openat(&self.dir, &self.name, flags, Mode::empty())?);
+        if !is_same(&file.metadata()?, entry) {
+            return Err(io::Error::other("it was replaced while it was being opened; try again"));
+        }
+        Ok(file)
+    }
+}
+
+pub(super) fn is_same(one: &Metadata, other: &Metadata) -> bool {
+    (one.dev(), one.ino(), one.file_type()) == (other.dev(), other.ino(), other.file_type())
 }
 
 /// Returns the absolute path without symbolic links, for a directory that a command fills. Neither the directory nor its

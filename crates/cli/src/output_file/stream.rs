@@ -5,14 +5,13 @@ use std::io::{self, ErrorKind};
 use std::os::fd::{AsFd as _, BorrowedFd};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
 
-use rustix::fs::{Mode, OFlags, openat};
+use rustix::fs::OFlags;
 
-use super::location::Location;
+use super::location::{Location, is_same};
 
 /// Opens the entry at `location`, which has the metadata `entry`.
 pub(super) fn open(location: &Location, entry: &Metadata) -> io::Result<File> {
-    let mut flags = OFlags::WRONLY | OFlags::NOCTTY | OFlags::CLOEXEC;
-    if location.is_descriptor {
+    let flags = if location.is_descriptor {
         // A duplicate shares the shell's file offset. It also works for a socket, and for another user's pipe under sudo.
         let standard =
             duplicate(io::stdout().as_fd(), entry).or_else(|| duplicate(io::stderr().as_fd(), entry));
@@ -20,7 +19,7 @@ pub(super) fn open(location: &Location, entry: &Metadata) -> io::Result<File> {
             return Ok(file);
         }
         // The shell has already truncated the file, unless the caller wants to append.
-        flags |= OFlags::APPEND;
+        OFlags::APPEND
     } else if entry.file_type().is_fifo() && location.may_be_planted(0o022)? {
         let text = format!(
             "it is a pipe of another user (UID {}) in a shared directory; choose another name",
@@ -28,16 +27,12 @@ pub(super) fn open(location: &Location, entry: &Metadata) -> io::Result<File> {
         );
         return Err(io::Error::new(ErrorKind::PermissionDenied, text));
     } else {
-        flags |= OFlags::NOFOLLOW;
-    }
+        OFlags::NOFOLLOW
+    };
     if entry.file_type().is_socket() {
         return Err(io::Error::new(ErrorKind::InvalidInput, "it is a socket; name a file"));
     }
-    let file = File::from(openat(&location.dir, &location.name, flags, Mode::empty())?);
-    if !is_same(&file.metadata()?, entry) {
-        return Err(io::Error::other("it was replaced while it was being opened; try again"));
-    }
-    Ok(file)
+    location.open(entry, flags)
 }
 
 /// Devices do not count, because neither a terminal nor `/dev/null` passes the output on to a reader.
@@ -50,8 +45,4 @@ pub(super) fn is_stdout(file: &File) -> bool {
 fn duplicate(descriptor: BorrowedFd<'_>, wanted: &Metadata) -> Option<File> {
     let file = File::from(descriptor.try_clone_to_owned().ok()?);
     is_same(&file.metadata().ok()?, wanted).then_some(file)
-}
-
-fn is_same(one: &Metadata, other: &Metadata) -> bool {
-    (one.dev(), one.ino(), one.file_type()) == (other.dev(), other.ino(), other.file_type())
 }

@@ -77,6 +77,31 @@ fn file_changes_only_on_commit() {
 }
 
 #[test]
+fn overwritten_file_keeps_its_inode_and_changes_only_on_commit() {
+    let dir = Dir::new();
+    fs::hard_link(dir.path("file"), dir.path("same")).unwrap();
+    let mut file = OutputFile::create(&dir.path("file"), Contents::DEFAULT, Existing::Overwrite).unwrap();
+    file.write_all(b"new").unwrap();
+    drop(file);
+    assert_eq!(dir.read("file"), "old");
+    for text in ["longer", "short", "", "new"] {
+        dir.write("file", text).unwrap();
+        assert_eq!((&*dir.read("same"), dir.entries()), (text, 2));
+    }
+}
+
+#[test]
+fn hard_link_gets_no_secret_and_nothing_from_a_shared_directory() {
+    for (dir_mode, contents) in [(0o755, Contents::Secret), (0o775, Contents::DEFAULT)] {
+        let dir = Dir::new();
+        dir.chmod(".", dir_mode);
+        fs::hard_link(dir.path("file"), dir.path("link")).unwrap();
+        write(&dir.path("link"), contents, b"new").unwrap();
+        assert_eq!([dir.read("file"), dir.read("link")], ["old", "new"]);
+    }
+}
+
+#[test]
 fn only_the_first_of_two_writers_creates_a_new_file() {
     for create in [Dir::create, Dir::create_named] {
         let dir = Dir::new();
@@ -158,7 +183,7 @@ fn replaced_file_has_its_own_acl_and_not_the_directorys() {
     };
     let dir = Dir::new();
     let replace = |contents| {
-        write(&dir.path("file"), contents, b"new").unwrap();
+        OutputFile::create(&dir.path("file"), contents, Existing::Replace).unwrap().finish(b"new").unwrap();
         let mut bytes = [0; 100];
         let len = getxattr(dir.path("file"), "system.posix_acl_access", &mut bytes[..]).ok();
         (dir.access().0, len.map(|len| bytes[..len].to_vec()))
@@ -211,21 +236,23 @@ fn links_of_other_users_are_refused_in_any_position() {
 #[ignore = "needs root"]
 fn owner_is_kept_unless_the_file_may_be_planted() {
     let (plain, secret) = (Contents::DEFAULT, Contents::Secret);
-    for (dir_owner, dir_mode, contents, expected) in [
+    let cases = [
         (0, 0o755, plain, (0o664, STRANGER, 7)),
         (0, 0o777, plain, (0o664, STRANGER, 7)),
         (0, 0o1777, plain, (0o600, 0, 0)),
         (0, 0o755, secret, (0o600, STRANGER, 7)),
         (0, 0o775, secret, (0o600, 0, 0)),
         (STRANGER, 0o775, secret, (0o600, STRANGER, 7)),
-    ] {
+    ];
+    let cases = [Existing::Replace, Existing::Overwrite].map(|existing| cases.map(|case| (existing, case)));
+    for (existing, (dir_owner, dir_mode, contents, expected)) in cases.concat() {
         let dir = Dir::new();
         chown(dir.path("."), Some(dir_owner), None).unwrap();
         chown(dir.path("file"), Some(STRANGER), Some(7)).unwrap();
         dir.chmod(".", dir_mode);
         dir.chmod("file", 0o664);
-        write(&dir.path("file"), contents, b"new").unwrap();
-        assert_eq!(dir.access(), expected, "{dir_mode:o} {contents:?}");
+        OutputFile::create(&dir.path("file"), contents, existing).unwrap().finish(b"new").unwrap();
+        assert_eq!(dir.access(), expected, "{dir_mode:o} {contents:?} {existing:?}");
     }
 }
 

@@ -43,7 +43,7 @@ pub(super) fn run(arguments: &KeygenArguments) -> Result<(), Failure> {
         .map_err(|error| unwritable(file, &error))?;
     // A pipe or device gets no `.pub` file beside it.
     let public_out =
-        out.target().map(|_| OutputFile::create(&public_file, Contents::Plain(0o644), Existing::Replace));
+        out.target().map(|_| OutputFile::create(&public_file, Contents::Plain(0o644), Existing::Overwrite));
     let public_out = public_out.transpose().map_err(|error| unwritable(&public_file, &error))?;
     let is_stdout = out.is_stdout();
     out.finish(private.as_bytes()).map_err(|error| unwritable(file, &error))?;

@@ -160,6 +160,13 @@ fn failed_write_leaves_the_old_file_and_no_other() {
 }
 
 #[test]
+fn overwritten_file_that_cannot_grow_keeps_its_contents() {
+    let workspace = Workspace::new();
+    workspace.fail("echo old > zabra.1; trap '' XFSZ; ulimit -f 1; zabra man-pages .", "File too large");
+    assert_eq!(workspace.read("zabra.1"), "old\n");
+}
+
+#[test]
 fn failed_preparation_leaves_the_old_start_scripts() {
     let (workspace, server) = (Workspace::new(), zabra_spec().start().unwrap());
     let zookeeper = StandIn::start("", &config(&server));
@@ -267,6 +274,29 @@ fn mounted_file_is_refused_and_unchanged() {
     let output = workspace.command(&["unshare", "--mount"], script).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains("it is a mount point"), "{output:?}");
     assert_eq!((&*workspace.read("file"), workspace.entries()), ("old\n", 4));
+}
+
+#[test]
+#[ignore = "needs root to mount files"]
+fn generated_files_are_written_through_mounts_and_in_unwritable_directories() {
+    let workspace = Workspace::new();
+    // The user may be unable to enter the checkout.
+    workspace.succeed(r#"cp "$ZABRA" ../zabra; chmod 755 ../zabra; cp ../data/version-2/log.1 ."#);
+    let (chop, mount) = ("zabra data log log.1 --chop --zxid 3", "mount --bind");
+    for (command, file) in
+        [(chop, "log.1.chopped3"), ("zabra archive keygen key", "key.pub"), ("zabra man-pages .", "zabra.1")]
+    {
+        // The file is first mounted elsewhere, as into a container, and is then a mount point itself.
+        for mount in [format!("{mount} {file} other"), format!("{mount} other {file}")] {
+            let script =
+                format!("rm -f key; echo old | tee other > {file}; {mount}; {command}; cmp other {file}");
+            let output = workspace.command(&["unshare", "--mount"], &script).output().unwrap();
+            assert!(output.status.success(), "{script}: {output:?}");
+            assert_eq!([file, "other"].into_iter().filter(|name| workspace.read(name) == "old\n").count(), 1);
+        }
+    }
+    workspace.succeed(&format!("chown 4321 log.1.chopped3; {AS_USER}; ZABRA=../zabra; {chop}"));
+    assert!(workspace.read("log.1.chopped3").starts_with("ZKLG"));
 }
 
 #[test]

@@ -26,7 +26,7 @@ pub(super) fn run(file: &Path, zxid: &str) -> Result<(), Failure> {
     name.push(format!(".chopped{}", zxid.raw()));
     let target = file.with_file_name(name);
     let mut page = BufferedStdout::new();
-    let outcome = OutputFile::create(&target, Contents::DEFAULT, Existing::Replace)
+    let outcome = OutputFile::create(&target, Contents::DEFAULT, Existing::Overwrite)
         .and_then(OutputFile::removed_on_signal)
         .map_err(|error| unwritable(&target, &error))
         .and_then(|out| chop(&mut log, BufWriter::new(out), &target, zxid, &mut page));
