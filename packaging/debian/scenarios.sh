@@ -303,3 +303,49 @@ upgrade_beside_after_reboot() {
   apt install /out/old.deb
   [[ $(systemctl is-enabled zookeeper || true) == disabled ]]
 }
+
+# Release 0.1.4's service already serves a member's data. The upgrade leaves it running, and its advice ends that for good.
+# Usage: upgrade_on_member_data none|init
+upgrade_on_member_data() {
+  install_tarball
+  launch "$1"
+  write_znode
+  if [[ $1 == none ]]; then stop_tarball; else systemctl stop zookeeper && eventually has_no_process java; fi
+  apt install /out/old.deb
+  check_zabra_serves
+  server="$(processes zabra)"
+  apt install /out/new.deb
+  [[ $(processes zabra) == "$server" ]] || fail "the upgrade stops or restarts the service"
+  said "may differ from its ensemble"
+  said "apt purge zabra"
+  apt purge zabra
+  has_no_process zabra
+  apt install /out/new.deb
+  said "without its service"
+  reboot
+}
+upgrade_on_member_data_after_reboot() {
+  check_zabra_has_not_run
+  [[ $1 != none ]] || start_tarball
+  check_znode
+}
+
+# Release 0.1.4's service has failed beside a server that was migrated since, and could take its port at the next boot.
+upgrade_beside_zabra() {
+  mkdir /srv/data
+  printf '%s\n' clientPort=2181 dataDir=/srv/data admin.enableServer=false >/srv/zoo.cfg
+  printf '%s\n' '[Service]' 'ExecStart=/out/zabra server /srv/zoo.cfg' '[Install]' WantedBy=multi-user.target \
+    >/etc/systemd/system/coordinator.service
+  systemctl enable --now coordinator
+  write_znode
+  apt install /out/old.deb
+  eventually systemctl is-failed zookeeper
+  server="$(processes zabra)"
+  apt install /out/new.deb
+  [[ $(processes zabra) == "$server" ]] || fail "the upgrade restarts the other server"
+  reboot
+}
+upgrade_beside_zabra_after_reboot() {
+  check_znode
+  [[ $(systemctl show zookeeper --property LoadState --value) == not-found ]] || fail "the package's service is still there"
+}

@@ -56,13 +56,15 @@ other_launcher() {
         grep -vE '^/etc/init\.d/zookeeper:|/zookeeper\.service\.d/|/usr/share/zookeeper/bin/|/usr/bin/zk' | cut -d: -f1 | grep -m 1 .
 }
 
+is_port_in_use() { has_systemd && grep -qsE '^ *[0-9]+: [0-9A-F]+:0885 [0-9A-F:]+ 0A ' /proc/net/tcp /proc/net/tcp6; }
+
 # Prints a reason to believe that the host has another server, which may be stopped.
 other_server() {
     if found="$(server_process '(--known-as=)?')"; then
         echo "process $found is a ZooKeeper server"
     elif found="$(other_service || other_launcher)"; then
         echo "$found starts another server"
-    elif has_systemd && grep -qsE '^ *[0-9]+: [0-9A-F]+:0885 [0-9A-F:]+ 0A ' /proc/net/tcp /proc/net/tcp6; then
+    elif is_port_in_use; then
         echo "port 2181 is in use"
     else
         for found in /opt/*/conf/zoo.cfg /opt/*/*/conf/zoo.cfg /srv/*/conf/zoo.cfg /usr/local/*/conf/zoo.cfg \
