@@ -86,6 +86,12 @@ survives apt_install /root/corral.deb
 [[ /proc/$(main_process)/exe -ef /usr/bin/corral ]] || fail "the service still runs the old binary"
 [[ $(corral volume ls) == *kept* && $(cat "$config") == "$settings" ]]
 
+echo "== an upgrade does not stop a service that would refuse its key"
+process="$(main_process)"
+chmod 640 /etc/corral/corral.key
+[[ $(dpkg --install /root/corral.deb 2>&1) == *"was not restarted"* && $(main_process) == "$process" ]]
+chmod 600 /etc/corral/corral.key
+
 echo "== corral-guests does nothing while the host is not shutting down"
 daemons="$(processes "${DAEMONS[@]}")"
 systemctl is-active corral-guests
