@@ -69,8 +69,10 @@ impl Launcher {
             // Another command for the program would also remove whatever else its script starts.
             let has_one_child =
                 |shell: &&Process| table.iter().filter(|it| it.parent == shell.pid).count() == 1;
+            let ends_container =
+                matches!(parent_of(supervisor.pid, &table), Parent::Container | Parent::Supervisor { .. });
             let program = (name == "supervisord" && between.iter().all(has_one_child))
-                .then(|| supervisord::program(supervisor, installation));
+                .then(|| supervisord::program(supervisor, installation, ends_container));
             return match program.flatten() {
                 Some(program) => Self::Supervisord(program),
                 None => Self::Unknown { name: name.to_owned(), details: describe(supervisor) },

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::net::{ToSocketAddrs as _, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -138,8 +139,14 @@ pub(super) fn run(arguments: &WaitArguments) -> Result<(), Failure> {
                 }
             }
         }
+        // A step that was copied from a member that is down would overlook that member, and stop a second one here.
+        let is_misplaced = except.is_some_and(|own| {
+            !is_serving(&answers[own], *hidden_leader)
+                && !is_local(&servers[own])
+                && !ServerProcess::all().is_empty()
+        });
         let is_done = match except {
-            Some(own) => can_stop(&answers, own, *hidden_leader),
+            Some(own) => !is_misplaced && can_stop(&answers, own, *hidden_leader),
             None if *started => answers.iter().all(|answer| !matches!(answer, ProbeResult::Unreachable(..))),
             None => is_complete(&answers) || *hidden_leader && has_hidden_leader(&answers),
         };
@@ -152,6 +159,11 @@ pub(super) fn run(arguments: &WaitArguments) -> Result<(), Failure> {
         let states = servers.iter().zip(&answers).map(state).collect::<Vec<_>>().join("; ");
         if start.elapsed().as_secs() >= *timeout {
             let text = match except.map(|own| &servers[own]) {
+                Some(own) if is_misplaced => format!(
+                    "the server on this host must keep running, because {own} is not serving, and is not an address of \
+                     this host ({states}). Use the steps that `zabra migrate check` printed on this host. If {own} does \
+                     lead to this server, stop it first"
+                ),
                 Some(own) => format!(
                     "{own} must keep running, because not all other servers are up ({states}). Start them, and repeat \
                      this step. If {own} itself does not work, stop it first"
@@ -185,6 +197,14 @@ fn running_with(config: &Path) -> Vec<ServerProcess> {
 
 fn is_down(answer: &ProbeResult) -> bool {
     matches!(answer, ProbeResult::Unreachable(_, Cause::Refused))
+}
+
+fn is_serving(answer: &ProbeResult, hides_leader: bool) -> bool {
+    answer.mode().is_some() || hides_leader && *answer == ProbeResult::NotServing
+}
+
+fn is_local(address: &str) -> bool {
+    address.to_socket_addrs().into_iter().flatten().any(|it| UdpSocket::bind((it.ip(), 0)).is_ok())
 }
 
 /// Returns whether the ensemble can do without the member at `own`. A member that runs but is not serving may be

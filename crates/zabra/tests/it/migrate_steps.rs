@@ -241,3 +241,24 @@ fn check_explains_what_the_caller_or_the_servers_user_may_not_do() {
         "docker exec --user nobody",
     );
 }
+
+#[test]
+#[ignore = "needs root and iproute2"]
+fn step_of_a_member_that_is_down_is_refused_on_another_host() {
+    let _server = zabra_spec().start().unwrap();
+    let guard = |host: &str| {
+        let script = format!(
+            r#"ip link set lo up; ip address add {host}/32 dev lo
+               "$0" migrate wait 10.0.0.1:7 --except 10.0.0.1:7 --timeout 0"#
+        );
+        Command::new("unshare")
+            .args(["--net", "sh", "-ec", &script])
+            .arg(crate::zabra_bin())
+            .output()
+            .unwrap()
+    };
+    let (own, other) = (guard("10.0.0.1"), guard("10.0.0.2"));
+    assert!(own.status.success(), "{own:?}");
+    assert!(String::from_utf8_lossy(&other.stderr).contains("not an address of this host"), "{other:?}");
+    assert_eq!(other.status.code(), Some(1));
+}

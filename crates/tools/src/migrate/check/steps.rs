@@ -352,6 +352,18 @@ mod tests {
     }
 
     #[test]
+    fn apt_never_purges_and_supervisord_can_refuse_before_any_change() {
+        let [_, _, supervisord, debian, ..] = launchers().map(|launcher| plan(&under(launcher)));
+        for commands in [commands(&debian.forward), commands(&debian.back)] {
+            let install = commands.iter().rfind(|command| command.starts_with("apt-get install")).unwrap();
+            assert!(install.contains(" --no-purge "), "{install}");
+        }
+        let commands = commands(&supervisord.forward);
+        let at = |word: &str| commands.iter().position(|command| command.contains(word)).unwrap();
+        assert!(at("reread") < at("tee"), "{commands:?}");
+    }
+
+    #[test]
     fn dependent_units_are_started_after_the_server_in_every_plan() {
         for launcher in launchers().into_iter().filter(|launcher| launcher.unit().is_some()) {
             for wants_offline in [false, true] {

@@ -62,6 +62,8 @@ pub(super) fn switch(host: &Host, to: Product) -> Switch {
         }
         Launcher::Supervisord(program) => {
             let note = if is_forward { " The program keeps its name and its log files." } else { "" };
+            // A refusal must not leave a drop-in for supervisord's next start.
+            checks.extend(is_forward.then(|| format!("{} reread", supervisorctl(host, program).1)));
             (supervisord(host, program, is_forward), note.to_owned())
         }
         Launcher::Debian { has_systemd, alternative } => {
@@ -86,7 +88,8 @@ pub(super) fn switch(host: &Host, to: Product) -> Switch {
                 (false, true) => &["runuser -u zookeeper -- /usr/bin/zkServer.sh start"],
                 (false, false) => &["/etc/init.d/zookeeper start"],
             };
-            let install = format!("apt-get install -y {package}");
+            // apt's configuration may turn the removal of the other package into a purge, which deletes the data.
+            let install = format!("apt-get install -y --no-purge {package}");
             let commands = select.as_deref().into_iter().chain([&*install]).chain(start.iter().copied());
             let replace =
                 [stop.clone()].into_iter().chain(commands.map(|it| format!("{sudo}{it}"))).collect();
@@ -155,10 +158,16 @@ fn systemd(host: &Host, unit: &str, is_forward: bool) -> Action {
     Action::Commands { stop: vec![format!("{sudo}systemctl stop {unit}")], replace }
 }
 
+/// Returns the prefix that runs a command as supervisord's user, and the command that controls supervisord.
+fn supervisorctl(host: &Host, program: &Program) -> (String, String) {
+    let prefix = if program.is_root { host.sudo().to_owned() } else { host.as_user() };
+    let control = format!("{prefix}{}", words(&program.control));
+    (prefix, control)
+}
+
 fn supervisord(host: &Host, program: &Program, is_forward: bool) -> Action {
-    let Program { name, control, drop_in: file, is_root } = program;
-    let prefix = if *is_root { host.sudo().to_owned() } else { host.as_user() };
-    let control = format!("{prefix}{}", words(control));
+    let Program { name, drop_in: file, is_root, .. } = program;
+    let (prefix, control) = supervisorctl(host, program);
     // After a blank, `;` and `#` would start a comment.
     let script = host.script_path(START_ZABRA).replace('\'', r#"'"'"'"#).replace('%', "%%");
     let script = script.replace(';', "'';").replace('#', "''#");

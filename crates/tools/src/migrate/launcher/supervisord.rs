@@ -25,7 +25,11 @@ pub(in crate::migrate) struct Program {
 }
 
 /// Returns `None` unless commands can change and restart this program without affecting another one.
-pub(super) fn program(supervisord: &Process, installation: &Installation) -> Option<Program> {
+pub(super) fn program(
+    supervisord: &Process,
+    installation: &Installation,
+    ends_container: bool,
+) -> Option<Program> {
     let launch = &installation.launch;
     let name = launch.variable("SUPERVISOR_PROCESS_NAME")?;
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphanumeric())
@@ -46,7 +50,7 @@ pub(super) fn program(supervisord: &Process, installation: &Installation) -> Opt
             Some(file) => directory.as_ref()?.join(file),
             None => default_config(script, directory.as_deref())?,
         };
-        let drop_in = drop_in(&name, &config)?;
+        let drop_in = drop_in(&name, &config, ends_container)?;
         let beside =
             Some(script.with_file_name("supervisorctl")).filter(|it| it.is_absolute() && it.exists());
         let control = beside.unwrap_or_else(|| "supervisorctl".into());
@@ -89,7 +93,7 @@ fn default_config(script: &Path, directory: Option<&Path>) -> Option<PathBuf> {
     places.into_iter().filter_map(|(dir, name)| Some(dir?.join(name))).find(|file| file.exists())
 }
 
-fn drop_in(name: &str, config: &Path) -> Option<PathBuf> {
+fn drop_in(name: &str, config: &Path, ends_container: bool) -> Option<PathBuf> {
     let (main, here) = (read(config)?, config.parent()?);
     let section = format!("program:{name}");
     let (mut all, mut drop_in) = (sections(&main), None);
@@ -123,7 +127,9 @@ fn drop_in(name: &str, config: &Path) -> Option<PathBuf> {
         && has("supervisorctl")
         && has("rpcinterface:supervisor")
         && !has(&format!("group:{name}"));
-    drop_in.filter(|_| is_usable)
+    // In a container, a listener often ends supervisord as soon as a program stops.
+    let may_end = ends_container && all.iter().any(|section| section.starts_with("eventlistener:"));
+    drop_in.filter(|_| is_usable && !may_end)
 }
 
 fn read(file: &Path) -> Option<String> {
@@ -168,12 +174,16 @@ mod tests {
     const PROGRAM: &str = "[program:zk]\ncommand=java\n";
 
     fn found(main: &str, files: &[(&str, &str)]) -> Option<String> {
+        found_in(false, main, files)
+    }
+
+    fn found_in(container: bool, main: &str, files: &[(&str, &str)]) -> Option<String> {
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in [("main", main)].iter().chain(files) {
             fs::create_dir_all(dir.path().join(name).parent().unwrap()).unwrap();
             fs::write(dir.path().join(name), text).unwrap();
         }
-        let file = drop_in("zk", &dir.path().join("main"))?;
+        let file = drop_in("zk", &dir.path().join("main"), container)?;
         Some(file.strip_prefix(dir.path()).unwrap().to_str().unwrap().to_owned())
     }
 
@@ -201,6 +211,15 @@ mod tests {
         assert_eq!(found(&main, &[("a/x", "")]), None);
         assert_eq!(found(&main, &[("a/x", CONTROL), ("a/y", "[group:zk]")]), None);
         assert_eq!(found(&format!("{PROGRAM}{CONTROL}"), &[]), None);
+    }
+
+    #[test]
+    fn program_in_a_container_with_an_event_listener_gets_no_drop_in() {
+        let (main, listener) = (format!("{PROGRAM}{CONTROL}[include]\nfiles=a/*\n"), "[eventlistener:quit]");
+        assert_eq!(found_in(true, &main, &[("a/x", listener)]), None);
+        assert!(
+            found_in(true, &main, &[("a/x", "")]).is_some() && found(&main, &[("a/x", listener)]).is_some()
+        );
     }
 
     #[test]
