@@ -177,6 +177,21 @@ beside_after_reboot() {
   has_no_process zabra
 }
 
+# Another launcher runs the package's binary, as after the steps of a migration.
+migrated() {
+  install_tarball
+  apt install /out/new.deb
+  apt remove zabra
+  if grep Warning: /run/said; then fail "the removal warns although no server runs"; fi
+  apt install /out/new.deb
+  systemd-run --unit coordinator --uid zookeeper /usr/bin/zabra server "$ZOOKEEPER/conf/zoo.cfg"
+  write_znode
+  apt reinstall /out/new.deb
+  apt remove zabra
+  said "being removed: $(processes zabra)"
+  check_znode
+}
+
 # A stopped server without a unit has its files elsewhere. The administrator then asks for the service.
 elsewhere() {
   install_tarball /apps/zookeeper /apps/data

@@ -72,6 +72,7 @@ class Migration:
 
     def replace_live(self, plans: dict[Member, list[Step]], product: Product) -> None:
         for member, [step] in plans.items():
+            self.expect_wrong_host(member, step)
             if Flag.MEMBER_DOWN in member.flags:
                 self.expect_refusal(member, step)
             self.follow(member, step, product)
@@ -133,6 +134,14 @@ class Migration:
             if not self.is_offline:
                 self.load.advance()
         expect_success(member, text, paste(member, text))
+
+    def expect_wrong_host(self, member: Member, step: Step) -> None:
+        other = self.members[self.members.index(member) - 1]
+        say(f"{other}: the step of {member} must refuse")
+        state = other.state()
+        outcome = paste(other, step.before if step.by_hand else step.commands)
+        expect(f"the success of the step of {member} on {other}", outcome.code == 0, False)
+        expect(f"the changes of a refused step on {other}", sorted(other.state() ^ state), [])
 
     def expect_refusal(self, member: Member, step: Step) -> None:
         other = next(other for other in self.members if other is not member and not is_leader(other))

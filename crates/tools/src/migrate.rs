@@ -1,6 +1,7 @@
 //! `zabra migrate`: the commands that prepare and verify a migration from ZooKeeper.
 
 mod check;
+mod identify;
 pub mod installation;
 mod launcher;
 mod permissions;
@@ -31,6 +32,8 @@ pub enum MigrateCommand {
     Shadow(shadow::ShadowArguments),
     /// Save ZooKeeper's flags and environment in scripts that start Zabra or ZooKeeper
     Prepare(prepare::PrepareArguments),
+    /// Fail unless the server on this host has the given id
+    Identify(identify::IdentifyArguments),
     /// Stop a ZooKeeper or Zabra server, and wait until it has ended
     Stop(stop::StopArguments),
     /// Wait until all members are up
@@ -45,6 +48,7 @@ pub fn run(command: &MigrateCommand, check_files: CheckFiles) -> Result<(), Fail
         MigrateCommand::Shadow(_) => unreachable!("the binary runs the shadow, because it contains a server"),
         MigrateCommand::Check(arguments) => check::run(arguments, check_files),
         MigrateCommand::Prepare(arguments) => prepare::run(arguments),
+        MigrateCommand::Identify(arguments) => identify::run(arguments),
         MigrateCommand::Stop(arguments) => stop::run(arguments),
         MigrateCommand::Wait(arguments) => wait::run(arguments),
         MigrateCommand::Verify(arguments) => verify::run(arguments),

@@ -24,7 +24,8 @@ use super::start_scripts::{self, START_ZABRA, START_ZOOKEEPER};
 #[command(after_help = "\
 Writes two shell scripts: start-zabra, which runs Zabra with ZooKeeper's flags, and start-zookeeper, which repeats
 ZooKeeper's command line and environment. Only the server's user can read them. With the argument --daemon, a script
-starts its server in the background, and fails if the server does not come up. The running server is not affected.")]
+starts its server in the background, and fails if the server does not come up. With --check, it only tests whether
+its server could start. The running server is not affected.")]
 pub struct PrepareArguments {
     #[command(flatten)]
     selection: Selection,

@@ -9,7 +9,7 @@ use zabra_config::{Config, Flags, IGNORED_FLAGS, Source, UnreadFlags, is_java_on
 
 use super::installation::{Installation, members};
 use super::launcher::holds_pid;
-use super::permissions::{USE_DIRECTORY, WRITE, allows};
+use super::permissions::{READ, USE_DIRECTORY, WRITE, allows};
 
 pub(super) const START_ZABRA: &str = "start-zabra";
 pub(super) const START_ZOOKEEPER: &str = "start-zookeeper";
@@ -49,6 +49,14 @@ fi
 if [ $# = 0 ] && [ -n "$pid_file" ] && ! kill -0 "$(cat "$pid_file" 2>/dev/null)" 2>/dev/null; then
   printf %s $$ >"$pid_file"
 fi
+"#;
+
+/// Refuses the way back while Zabra still runs.
+const MISSING: &str = r#"missing() {
+  echo "error: ZooKeeper cannot start without $1; restore it, or see docs/reference/migration.md#start-scripts" >&2
+  exit 1
+}
+need() { [ -r "$1" ] || missing "$1"; }
 "#;
 
 /// Returns the directories for the scripts: one beside the configuration file, and one in the data directory.
@@ -169,8 +177,36 @@ pub(super) fn zookeeper(installation: &Installation, config: &Config) -> Vec<u8>
         .iter()
         .filter(|(name, _)| !["PWD", "OLDPWD", "SHELLOPTS", "_"].contains(&name.as_str()));
     script.extend(variables.flat_map(|(name, value)| export(name, value)));
+    let java = quoted(launch.words.first().cloned().unwrap_or_default());
+    script.extend([MISSING.as_bytes(), b"if [ \"$1\" = --check ]; then\n"].concat());
+    script.extend([b"  command -v ", &*java, b" >/dev/null || missing ", &*java, b"\n"].concat());
+    for word in needed_files(installation) {
+        script.extend([b"  need ", &*word, b"\n"].concat());
+    }
+    script.extend(b"  exit\nfi\n");
     script.extend(exec(launch.words.iter().map(quoted)));
     script
+}
+
+/// Returns shell words for the configuration file and the class path. `zkServer.sh` also lists entries that never exist.
+fn needed_files(Installation { launch, arguments, .. }: &Installation) -> Vec<Vec<u8>> {
+    let mut options = launch.words.windows(2).rev();
+    let option =
+        options.find(|pair| ["-cp", "-classpath", "--class-path"].iter().any(|name| pair[0] == *name));
+    let class_path = option.map(|pair| &pair[1]).or_else(|| launch.environment.get("CLASSPATH"));
+    let entries = class_path.into_iter().flat_map(std::env::split_paths);
+    let config = arguments.first().filter(|_| arguments.len() == 1).map(PathBuf::from);
+    let word = |entry: PathBuf| {
+        let path = launch.directory.join(&entry);
+        if path.ends_with("*") {
+            let mut files = path.parent()?.read_dir().ok()?.flatten();
+            let has_jar = files.any(|file| file.path().extension().is_some_and(|it| it == "jar"));
+            has_jar.then_some([&*quoted(path.parent()?), b"/*.jar"].concat())
+        } else {
+            (!entry.as_os_str().is_empty() && allows(launch, &path, READ)).then(|| quoted(&path))
+        }
+    };
+    entries.chain(config).filter_map(word).collect()
 }
 
 /// Returns nothing for a name that the shell cannot set.

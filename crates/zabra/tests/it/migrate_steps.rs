@@ -92,6 +92,17 @@ fn replacement_guards_the_quorum_and_can_be_repeated() {
     }
     ensemble.start().unwrap();
     assert_exits(&paste(&before(back)), 0, "");
+    // Another host has the same paths, but another id.
+    let myid = ensemble.server(own).data_dir().join("myid");
+    for (id, text) in
+        [(other.to_string(), format!("belongs to server {other}")), (String::new(), "no id".to_owned())]
+    {
+        fs::write(&myid, id).unwrap();
+        for step in [before(forward), before(back), joined(&plan["steps"][0]["commands"])] {
+            assert_exits(&paste(&step), 1, &text);
+        }
+    }
+    fs::write(&myid, own.to_string()).unwrap();
     assert_exits(&paste(&joined(&back["commands"])), 1, "runs Zabra, and not ZooKeeper");
 
     let _daemon = Daemon(file.clone());
@@ -107,6 +118,54 @@ fn replacement_guards_the_quorum_and_can_be_repeated() {
         assert_exits(&paste(&step), 0, "All servers run Zabra");
     }
     assert_exits(&paste(&joined(&plan["steps"][0]["commands"])), 0, "keeping the earlier scripts");
+}
+
+#[test]
+fn identity_comes_from_the_configured_directory_and_may_be_missing_between_packages() {
+    let dir = tempfile::tempdir().unwrap();
+    let [old, new, file] = ["old", "new", "zoo.cfg"].map(|name| dir.path().join(name));
+    let identify =
+        || zabra(&["migrate", "identify", "--id", "2"], &old).arg("--config").arg(&file).output().unwrap();
+    assert_exits(&identify(), 1, "no id");
+    fs::create_dir_all(old.join("version-2")).unwrap();
+    assert_exits(&identify(), 0, "");
+    fs::create_dir(&new).unwrap();
+    fs::write(old.join("myid"), "2\n").unwrap();
+    fs::write(new.join("myid"), "3\n").unwrap();
+    assert_exits(&identify(), 0, "");
+    fs::write(&file, format!("dataDir={}\n", new.display())).unwrap();
+    assert_exits(&identify(), 1, "belongs to server 3");
+}
+
+#[test]
+fn way_back_refuses_first_without_java_its_class_path_or_zabra() {
+    let server = zabra_spec().start().unwrap();
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let program = install(&dir.path().join("bin"));
+    let [java, jar, listed] = ["jdk", "lib/a.jar", "b.jar"].map(|name| dir.path().join(name));
+    fs::create_dir(dir.path().join("lib")).unwrap();
+    symlink("/bin/sh", &java).unwrap();
+    fs::write(&jar, "").unwrap();
+    fs::write(&listed, "").unwrap();
+    let class_path = format!("-cp {0}/absent:{0}/absent/*:{0}/lib/*:{0}/b.jar:", dir.path().display());
+    let zookeeper = StandIn::start_with(&mut Command::new(&java), &class_path, &config(&server));
+    let pid = zookeeper.0.id().to_string();
+    let check = Command::new(&program).args(["migrate", "check", "--json", "--pid", &pid]).output().unwrap();
+    let (plan, scripts) = (&report(&check)["plan"], format!("{}.zabra", config(&server).display()));
+    assert!(plan["steps"][0]["text"].as_str().unwrap().contains(&scripts), "{plan}");
+    assert_exits(&migrate("prepare", zookeeper.0.id(), &["--to", &scripts]), 0, "wrote");
+    let before = joined(&plan["way_back"][0]["before"]);
+    assert_exits(&paste(&before), 0, "");
+    for (file, code, text) in
+        [(java, 1, "jdk;"), (jar, 1, "lib/*.jar;"), (listed, 1, "b.jar;"), (program, 127, "bin/zabra")]
+    {
+        let moved = dir.path().join("moved");
+        let mv =
+            |from: &Path, to: &Path| assert!(Command::new("mv").args([from, to]).status().unwrap().success());
+        mv(&file, &moved);
+        assert_exits(&paste(&before), code, text);
+        mv(&moved, &file);
+    }
 }
 
 #[test]

@@ -40,7 +40,7 @@ impl Report<'_> {
         if let Some(plan) = &self.plan {
             let is_ensemble = !plan.order.is_empty();
             let intro = if is_ensemble {
-                "The commands are for this host. Run this check on every member first, and keep each output for the way back."
+                "The commands work only on this host. Run this check on every member first, and keep each output for the way back."
             } else {
                 "Keep this output for the way back."
             };

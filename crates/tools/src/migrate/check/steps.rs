@@ -92,13 +92,16 @@ pub(super) fn plan(facts: &Facts) -> Plan {
             vec![format!("{verify} --backup {}", planner.backup_file)],
         ));
     }
+    let mut back = planner.replacement(Product::Zookeeper, "the leader last");
+    planner.bind_to_host(&mut forward, Product::Zookeeper);
+    planner.bind_to_host(&mut back, Product::Zabra);
     Plan {
         is_live: planner.is_live,
         order,
         start_command: facts.host.launcher.uses_scripts().then(|| facts.host.start_command()),
         backup: facts.takes_backup().then(|| planner.backup_file.clone()),
         forward,
-        back: planner.replacement(Product::Zookeeper, "the leader last"),
+        back,
     }
 }
 
@@ -128,11 +131,35 @@ impl<'a> Planner<'a> {
         }
     }
 
+    /// Returns the word that runs Zabra while this host runs `product`.
+    fn zabra(&self, product: Product) -> String {
+        let is_in_image = product == Product::Zabra && self.host.launcher == Launcher::Container;
+        if is_in_image { "zabra".to_owned() } else { quote(&self.host.program) }
+    }
+
     /// Returns a `zabra migrate` command for the time when this host runs `product`.
     fn migrate(&self, product: Product, command: &str, servers: &str) -> String {
-        let is_in_image = product == Product::Zabra && self.host.launcher == Launcher::Container;
-        let zabra = if is_in_image { "zabra".to_owned() } else { quote(&self.host.program) };
-        format!("{zabra} migrate {command} {servers}{}", self.options)
+        format!("{} migrate {command} {servers}{}", self.zabra(product), self.options)
+    }
+
+    /// Makes the steps that each member runs fail first on another member, and on a host that has lost the binary.
+    fn bind_to_host(&self, steps: &mut [Step], old: Product) {
+        let (host, Mode::Ensemble(ensemble)) = (self.host, &self.facts.config.mode) else { return };
+        let is_container = host.launcher == Launcher::Container;
+        let mut identify =
+            format!("{} migrate identify {} --id {}", self.zabra(old), quote(&host.data_dir), ensemble.id);
+        if !is_container {
+            identify += &format!(" --config {}", quote(&host.server));
+        }
+        for step in steps.iter_mut().filter(|step| step.scope != Scope::One) {
+            let stops = step.scope == Scope::InTurn;
+            let first = if step.by_hand.is_some() { &mut step.before } else { &mut step.commands };
+            first.insert(0, identify.clone());
+            // The later steps find the container stopped, or with another image.
+            if is_container && stops {
+                break;
+            }
+        }
     }
 
     fn backup(&self) -> String {
@@ -152,7 +179,11 @@ impl<'a> Planner<'a> {
         if host.launcher.uses_scripts() {
             let prepare =
                 words([&*host.program, "migrate", "prepare", &*host.server, "--to", &*host.scripts_output]);
-            let text = "Save ZooKeeper's flags in start scripts, and test them. ZooKeeper keeps running.";
+            let text = format!(
+                "Save ZooKeeper's flags in start scripts, and test them. ZooKeeper keeps running. Zabra will need {} \
+                 and {} at every start, so do not remove ZooKeeper's installation or move a link in these paths.",
+                host.server, host.scripts
+            );
             steps.push(Step::new(Scope::All, text, vec![prepare, host.script(START_ZABRA, "--check")]));
         }
         // With fips-mode=false, Zabra verifies at once anyway.
@@ -199,6 +230,9 @@ impl<'a> Planner<'a> {
                 format!("{} --except {own} --timeout {GUARD_TIMEOUT}", self.migrate(old, "wait", &self.all));
             checks.extend(downloads.then(|| guard.clone()));
             checks.insert(0, guard);
+        } else if self.is_standalone {
+            // The step needs the binary only after it has restarted the server.
+            checks.insert(0, format!("{} --version", self.zabra(old)));
         }
         let backs_up_late = new == Product::Zabra && !self.facts.has_room_for_a_copy(0);
         match &mut action {
@@ -325,6 +359,7 @@ mod tests {
         let plan = plan(&Facts::example(""));
         assert_eq!((plan.is_live, &*plan.order), (true, &[1, 3, 2][..]));
         let expected = [
+            "zabra migrate identify /d --id 1 --config /c/zoo.cfg",
             &*format!("zabra migrate wait {ALL} --except 10.0.0.1:7 --timeout 10"),
             "runuser -u zk -- sh /c/zoo.cfg.zabra/start-zabra --check",
             "zabra migrate stop /c/zoo.cfg",
@@ -343,7 +378,7 @@ mod tests {
             let plan = plan(&under(launcher));
             for (steps, product) in [(&plan.forward, "--runs zabra"), (&plan.back, "--runs zookeeper")] {
                 let commands = commands(&steps[steps.len() - 1..]);
-                assert!(commands[0].contains("--except 10.0.0.1:7"), "{commands:?}");
+                assert!(commands[1].contains("--except 10.0.0.1:7"), "{commands:?}");
                 assert!(commands[commands.len() - 2].contains(product), "{commands:?}");
                 let syntax = Command::new("sh").args(["-n", "-c", &commands.join(" &&\n")]).status();
                 assert!(syntax.unwrap().success(), "{commands:?}");
@@ -374,6 +409,25 @@ mod tests {
                     assert_eq!(commands[commands.len() - 2], "systemctl start kafka.service", "{commands:?}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn every_step_that_changes_a_member_identifies_it_first() {
+        for (launcher, wants_offline) in
+            launchers().into_iter().flat_map(|it| [(it.clone(), false), (it, true)])
+        {
+            let plan = plan(&Facts { wants_offline, ..under(launcher.clone()) });
+            let is_bound = |step: &&Step| {
+                step.scope == Scope::InTurn || step.scope == Scope::All && launcher != Launcher::Container
+            };
+            for step in plan.forward.iter().chain(&plan.back).filter(is_bound) {
+                let first = commands(std::slice::from_ref(step))[0];
+                assert!(first.starts_with("zabra migrate identify /d --id 1"), "{step:?}");
+            }
+            let tests_zookeeper =
+                commands(&plan.back[..1]).iter().any(|it| it.ends_with("start-zookeeper --check"));
+            assert_eq!(tests_zookeeper, launcher.uses_scripts(), "{plan:?}");
         }
     }
 

@@ -34,20 +34,16 @@ pub(super) enum Action {
 
 pub(super) fn switch(host: &Host, to: Product) -> Switch {
     let is_forward = to == Product::Zabra;
-    let mut checks = Vec::from_iter(
-        (is_forward && host.launcher.uses_scripts()).then(|| host.script(START_ZABRA, "--check")),
-    );
+    let script = if is_forward { START_ZABRA } else { START_ZOOKEEPER };
+    let mut checks = Vec::from_iter(host.launcher.uses_scripts().then(|| host.script(script, "--check")));
     let (action, note) = match &host.launcher {
         Launcher::Script => {
-            let (script, stop) =
-                (if is_forward { START_ZABRA } else { START_ZOOKEEPER }, host.stop(&host.server));
-            if !is_forward {
-                checks.push(format!("{}sh -n {}", host.as_user(), quote(&host.script_path(script))));
-            }
+            let stop = host.stop(&host.server);
             let note = if is_forward {
                 let command = host.start_command();
                 format!(
-                    " Zabra logs to {}. If a boot script starts ZooKeeper, make it run `{command} --daemon`.",
+                    " Zabra logs to {}. If a boot script starts ZooKeeper, make it run `{command} --daemon`. \
+                     Restart Zabra with that command too, because ZooKeeper's own scripts start ZooKeeper.",
                     host.log
                 )
             } else {
@@ -57,8 +53,8 @@ pub(super) fn switch(host: &Host, to: Product) -> Switch {
             (Action::Commands { stop: vec![stop], replace }, note)
         }
         Launcher::Systemd(unit) => {
-            let note = if is_forward { " The service keeps its name, and logs to the journal." } else { "" };
-            (systemd(host, unit, is_forward), note.to_owned())
+            let note = " The service keeps its name, and logs to the journal. Use `zabra reload` in place of `systemctl reload`.";
+            (systemd(host, unit, is_forward), if is_forward { note } else { "" }.to_owned())
         }
         Launcher::Supervisord(program) => {
             let note = if is_forward { " The program keeps its name and its log files." } else { "" };
