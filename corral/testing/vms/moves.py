@@ -2,26 +2,30 @@
 
 import contextlib
 import json
+import os
+import re
 import shutil
 import signal
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from rig.cloudstack import until_answer
 from rig.host import Host
-from rig.node import run, running, stopped, until
+from rig.node import run, running, send_signal, spawn, stopped, until
 from rig.scenarios import registrar
-from vms.moving_disks import TIMEOUT_S, Rig, resize_tmpfs
+from vms.moving_disks import TIMEOUT_S, VOLUMES_SIZE, Rig, resize_tmpfs
 
 scenario = registrar(Rig)
 # A link of this speed carries less than the lowest limit of a guest's writes.
 SLOW_MBITS = 6
+# The number of moves in each of the two scenarios in which they fail.
+FAILED_MOVES = 25
 
 
 @contextlib.contextmanager
-def held_at_pivot(rig: Rig) -> Iterator[None]:
-    """Stops the controller during a move to the storage host, so that the guest stays paused after the pivot."""
-    with rig.slow_move("t"):
+def held_at_pivot(rig: Rig, place: str = "t") -> Iterator[None]:
+    """Stops the controller during a move, so that the guest stays paused after the pivot."""
+    with rig.slow_move(place):
         rig.c.send_signal(signal.SIGSTOP)
     until(lambda: '"phase":"pivoted"' in rig.mirror_state(), "the guest switches to the copy", TIMEOUT_S)
     assert rig.host.domain_state(rig.vm) == "paused", "the guest runs on a disk that the cluster state does not name"
@@ -56,12 +60,95 @@ def flooded(rig: Rig) -> Iterator[None]:
     rig.guest.run("rm /flood")
 
 
+def pins(rig: Rig) -> list[str]:
+    """Returns the exports that keep the guest's disks in their I/O thread."""
+    answer = rig.host.virsh("qemu-monitor-command", f"corral-{rig.vm}", '{"execute": "query-block-exports"}')
+    return [it["id"] for it in json.loads(answer)["return"]]
+
+
+def gate(rig: Rig) -> int:
+    """Returns the process that passes all requests on to the storage daemon."""
+    return int(rig.t.run("ss", "-Hltnp", "sport", "=", ":8094").partition("pid=")[2].partition(",")[0])
+
+
+def fail_with_full_pool(rig: Rig) -> None:
+    """Moves the data volume to a pool that fills up. That also pauses the guest, whose root volume is there."""
+    resize_tmpfs(rig.volumes, f"{shutil.disk_usage(rig.volumes).used // 1024 + 12288}k")
+    # Only a write that needs new space fails, so each move continues behind the last one.
+    write = "dd if=/filler of=/dev/vda bs=64k count=1 seek=$n oflag=direct"
+    loop = f"n=$(cat /next); while [ -e /fill ]; do {write}; n=$((n + 1)); done; echo $n >/next"
+    rig.guest.run(f"touch /fill; setsid sh -c '{loop}' </dev/null &>/dev/null &")
+    rig.begin_move("t", rig.data)
+    rig.await_job("copy|space")
+    resize_tmpfs(rig.volumes, VOLUMES_SIZE)
+    rig.await_calm()
+    rig.guest.run("rm -f /fill")
+
+
+@contextlib.contextmanager
+def main_thread_first(main: int, io_thread: int) -> Iterator[None]:
+    """Lets QEMU's main thread win each race with its I/O thread, by giving it priority on one CPU."""
+    cpus = os.sched_getaffinity(main)
+    for thread in (main, io_thread):
+        os.sched_setaffinity(thread, {min(cpus)})
+    os.sched_setscheduler(main, os.SCHED_FIFO | os.SCHED_RESET_ON_FORK, os.sched_param(1))
+    yield
+    with contextlib.suppress(ProcessLookupError):
+        os.sched_setscheduler(main, os.SCHED_OTHER, os.sched_param(0))
+        for thread in (main, io_thread):
+            os.sched_setaffinity(thread, cpus)
+
+
+def fail_during_pause(rig: Rig) -> None:
+    """Breaks the connection of a copy while QEMU waits for its requests in order to pause the guest."""
+    domain = f"corral-{rig.vm}"
+    answer = rig.host.virsh("qemu-monitor-command", domain, '{"execute": "query-iothreads"}')
+    threads = (rig.host.qemu(rig.vm) or 0, json.loads(answer)["return"][0]["thread-id"])
+    rig.begin_move("t", rig.data)
+    await_copy(rig)
+    send_signal([process := gate(rig)], signal.SIGSTOP)
+    pause = spawn(lambda: rig.host.virsh("suspend", domain, check=False))
+
+    def is_waiting() -> bool:
+        return not pause.is_alive() or bool(re.match(r"occupied \([1-9]", rig.host.virsh("domcontrol", domain)))
+
+    until(is_waiting, "QEMU's monitor has been busy for a second", TIMEOUT_S, 0.2)
+    with main_thread_first(*threads):
+        send_signal([process], signal.SIGKILL)
+        pause.join()
+    rig.host.virsh("resume", domain, check=False)
+    rig.await_job("copy|storage pool")
+
+
+def await_copy(rig: Rig) -> None:
+    def has_begun() -> bool:
+        return "<mirror" in rig.host.virsh("dumpxml", f"corral-{rig.vm}", check=False) or bool(rig.job()["jobstatus"])
+
+    until(has_begun, "the copy begins", TIMEOUT_S)
+
+
+def fail_moves(rig: Rig, fail: Callable[[Rig], None]) -> None:
+    rig.place("t", rig.host.name)
+    assert "iothread='1'" in rig.host.virsh("dumpxml", f"corral-{rig.vm}"), "the disks have no I/O thread"
+    rig.guest.run("yes | head -c 8388608 >/filler; echo 1280 >/next")
+    rig.guest.run(f"for n in 1 2 3 4; do dd if=/filler of={rig.data_device()} bs=8M seek=$n conv=fsync; done")
+    qemu = rig.host.qemu(rig.vm)
+    for number in range(FAILED_MOVES):
+        with rig.slow_link(64):
+            fail(rig)
+        assert rig.host.qemu(rig.vm) == qemu, f"QEMU crashed in move {number + 1}"
+        rig.await_writes()
+        until(lambda: len(rig.disks()) == 2 and not pins(rig), "the new disk and the pin are gone", TIMEOUT_S, 0.3)
+    rig.verify("t")
+
+
 def visit(rig: Rig, *places: str) -> None:
     """Moves the root volume from its host to each place in turn, and back."""
     rig.place(rig.host.name)
     for place in (*places, rig.host.name):
         rig.move(place)
         rig.verify(place)
+        assert not pins(rig), "a pin has outlasted the move"
 
 
 @scenario
@@ -96,10 +183,11 @@ def busy_guest(rig: Rig) -> None:
     with flooded(rig):
         rig.begin_migration()
         until(lambda: write_limit(rig), "the guest is slowed down", TIMEOUT_S, 0.3)
+        assert pins(rig) == ["pin-vda"], "the local disk is not pinned to its I/O thread"
         rig.host.kill()
         rig.host.start()
         rig.await_job("cancelled")
-        until(lambda: not write_limit(rig), "the limit is lifted", TIMEOUT_S, 0.3)
+        until(lambda: not write_limit(rig) and not pins(rig), "the limit and the pin are removed", TIMEOUT_S, 0.3)
         rig.verify(rig.host.name)
 
         rig.begin_migration()
@@ -116,12 +204,13 @@ def busy_guest(rig: Rig) -> None:
 
 @scenario
 def target_hangs(rig: Rig) -> None:
-    """A guest that was slowed down gets its speed back while the storage daemon hangs, also once the move fails."""
+    """A guest that was slowed down gets its speed back while the storage host hangs, also once the move fails."""
     rig.place(rig.host.name, rig.host.name)
     with flooded(rig):
         rig.begin_move("t")
         until(lambda: write_limit(rig), "the guest is slowed down", TIMEOUT_S, 0.3)
-        with stopped(*rig.t.storage_daemon()):
+        # Corral would replace a daemon that is stopped for so long.
+        with stopped(gate(rig)):
             until(lambda: write_limit(rig) > 1 << 40, "the limit is raised", 30, 0.3)
             rig.await_writes()
             until(lambda: "ready='abort'" in rig.host.virsh("dumpxml", f"corral-{rig.vm}"), "the copy is ended", 120)
@@ -183,8 +272,20 @@ def target_full(rig: Rig) -> None:
     resize_tmpfs(rig.volumes, "8M")
     rig.begin_move("t")
     rig.await_job("copy")
-    resize_tmpfs(rig.volumes, "1G")
+    resize_tmpfs(rig.volumes, VOLUMES_SIZE)
     rig.verify(rig.host.name)
+
+
+@scenario
+def full_pools(rig: Rig) -> None:
+    """A full pool fails 25 moves during the copy, and pauses the guest too. The guest continues."""
+    fail_moves(rig, fail_with_full_pool)
+
+
+@scenario
+def broken_pauses(rig: Rig) -> None:
+    """The copies of 25 moves fail while QEMU is pausing the guest. The guest continues."""
+    fail_moves(rig, fail_during_pause)
 
 
 @scenario
@@ -209,6 +310,19 @@ def guest_dies(rig: Rig) -> None:
         until(lambda: '"failed"' in rig.mirror_state(), "the agent notices", TIMEOUT_S)
     rig.await_job("stopped")
     rig.verify(rig.host.name, is_restarted=True)
+
+
+@scenario
+def local_pivot(rig: Rig) -> None:
+    """QEMU dies after the pivot to a local file. The file holds every write, without a flush by the guest."""
+    rig.place("t")
+    with held_at_pivot(rig, rig.host.name):
+        rig.host.kill_qemu(rig.vm)
+        until(lambda: '"failed"' in rig.mirror_state(), "the agent notices", TIMEOUT_S)
+        new = json.loads(rig.mirror_state())[rig.vm]["mirror"]["to"]["disk"]["id"]
+        assert not (lost := rig.lost_writes(f"{rig.host.data}/disks/{new}.qcow2")), f"writes are missing: {lost}"
+    rig.await_job("stopped")
+    rig.verify("t", is_restarted=True)
 
 
 @scenario

@@ -23,6 +23,7 @@ from vms import linux
 from vms.linux import Guest
 
 TIMEOUT_S = 300
+VOLUMES_SIZE = "8G"
 # The first sector after the guest's image, and the number of sectors in a MiB.
 FIRST_SECTOR, MIB_SECTORS = 131072, 2048
 WRITER = """n={last}
@@ -63,7 +64,8 @@ class Rig(Cloud):
         self.host, self.other, self.boot = self.a, self.b, ""
         self.volumes = self.t.data / "volumes"
         self.volumes.mkdir()
-        mounts = {self.a.data: "size=8G,mode=755", self.b.data: "size=8G,mode=755", self.volumes: "size=1G,mode=700"}
+        mounts = {self.a.data: "size=8G,mode=755", self.b.data: "size=8G,mode=755"}
+        mounts[self.volumes] = f"size={VOLUMES_SIZE},mode=700"
         for path, settings in mounts.items():
             run("mount", "-t", "tmpfs", "-o", settings, "disks", str(path))
 
