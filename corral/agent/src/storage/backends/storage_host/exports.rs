@@ -5,6 +5,7 @@ mod bitmaps;
 mod copies;
 mod gate;
 mod stray;
+mod watchdog;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, ErrorKind};
@@ -24,6 +25,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 pub(crate) use self::copies::{BackupJob, BackupState, Offer, Owner};
+use self::watchdog::Watchdog;
 use crate::error::Error;
 use crate::process;
 use crate::storage::backends::export_names::{image_name, volume_name, with_token};
@@ -35,6 +37,9 @@ const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long to wait for the daemon to close its files and exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Linux's number for the type of a tmpfs file system.
+const TMPFS_MAGIC: rustix::fs::FsWord = 0x0102_1994;
 
 /// The names of the daemon's control socket and of the file with its process ID.
 const SOCKET_FILE: &str = "exports.sock";
@@ -78,6 +83,7 @@ struct Daemon {
     without_gate: Option<Pid>,
     /// The images that were last shared.
     images: Vec<(TemplateId, PathBuf)>,
+    watchdog: Watchdog,
 }
 
 impl Exports {
@@ -246,8 +252,17 @@ struct Export {
 
 impl Daemon {
     fn new(address: SocketAddr, directory: &Path) -> Self {
-        let (qmp, is_private, wants_gate, without_gate, images) = Default::default();
-        Self { directory: directory.into(), address, qmp, is_private, wants_gate, without_gate, images }
+        let (qmp, is_private, wants_gate, without_gate, images, watchdog) = Default::default();
+        Self {
+            directory: directory.into(),
+            address,
+            qmp,
+            is_private,
+            wants_gate,
+            without_gate,
+            images,
+            watchdog,
+        }
     }
 
     fn socket(&self) -> PathBuf {
@@ -274,7 +289,10 @@ impl Daemon {
 
     /// Runs a QMP command, starting the daemon if necessary.
     async fn run(&mut self, command: &str, arguments: Value) -> Result<Value, Error> {
+        self.connected().await?;
+        let request = self.begin_request();
         let result = self.connected().await?.run(command, arguments).await;
+        self.end_request(request, result.is_ok()).await;
         if result.is_err() && !self.is_private {
             // The connection may be broken, so reconnect next time.
             self.qmp = None;
@@ -284,29 +302,37 @@ impl Daemon {
 
     async fn connected(&mut self) -> Result<&mut Qmp, Error> {
         if self.qmp.is_none() {
-            let stream = match self.dial().await {
-                // Start a daemon only if nothing listens on the socket. An unresponsive daemon still holds
-                // its disks.
-                Err(error) if is_absent(&error) => {
-                    match self.start().await {
-                        Err(_) if stray::end(&self.directory.join(PID_FILE)).await? => self.start().await?,
-                        started => started?,
-                    }
-                    self.dial().await
-                }
-                stream => stream,
-            };
-            let stream = stream.map_err(Error::file("connecting to", self.socket()))?;
-            self.check_address()?;
-            let pid = stream.peer_cred().ok().and_then(|peer| Pid::from_raw(peer.pid()?));
-            self.qmp = Some(Qmp::negotiate(stream).await?);
-            self.without_gate = pid.filter(|&pid| self.wants_gate && gate::has_own_port(pid));
-            if let Some(Err(error)) = pid.map(send_without_delay) {
-                tracing::debug!(%error, "cannot set TCP_NODELAY on the sockets of qemu-storage-daemon");
-            }
-            self.keep_gate()?;
+            self.check_exited()?;
+            let request = self.begin_request();
+            let connected = self.connect().await;
+            self.end_request(request, self.qmp.is_some()).await;
+            connected?;
         }
         Ok(self.qmp.as_mut().expect("the QMP connection should have just been opened"))
+    }
+
+    async fn connect(&mut self) -> Result<(), Error> {
+        let stream = match self.dial().await {
+            // Start a daemon only if nothing listens on the socket. An unresponsive daemon still holds
+            // its disks.
+            Err(error) if is_absent(&error) => {
+                match self.start().await {
+                    Err(_) if stray::end(&self.directory.join(PID_FILE)).await? => self.start().await?,
+                    started => started?,
+                }
+                self.dial().await
+            }
+            stream => stream,
+        };
+        let stream = stream.map_err(Error::file("connecting to", self.socket()))?;
+        self.check_address()?;
+        let pid = stream.peer_cred().ok().and_then(|peer| Pid::from_raw(peer.pid()?));
+        self.qmp = Some(Qmp::negotiate(stream).await?);
+        self.without_gate = pid.filter(|&pid| self.wants_gate && gate::has_own_port(pid));
+        if let Some(Err(error)) = pid.map(send_without_delay) {
+            tracing::debug!(%error, "cannot set TCP_NODELAY on the sockets of qemu-storage-daemon");
+        }
+        self.keep_gate()
     }
 
     /// Returns the file that records the daemon's listen address across restarts of Corral.
@@ -447,7 +473,9 @@ impl Daemon {
     /// Opens a disk whose writes are synced one by one. The page cache would only slow them down.
     async fn open_uncached(&mut self, id: &[u8; 16], file: &Path) -> Result<String, Error> {
         // The kernel may forbid io_uring, and the file system may lack direct I/O.
-        for aio in ["io_uring", "threads"] {
+        // On tmpfs, QEMU 7.2 can hang when it opens a disk with io_uring.
+        let is_in_memory = rustix::fs::statfs(file).is_ok_and(|about| about.f_type == TMPFS_MAGIC);
+        for aio in ["io_uring", "threads"].into_iter().skip(is_in_memory.into()) {
             match self
                 .open_node_with(id, file, true, json!({ "cache": { "direct": true }, "aio": aio }))
                 .await

@@ -42,7 +42,7 @@ pub(super) async fn end(pid_file: &Path) -> Result<bool, Error> {
     Ok(true)
 }
 
-fn was_started_with(pid: Pid, pid_file: &Path) -> bool {
+pub(super) fn was_started_with(pid: Pid, pid_file: &Path) -> bool {
     let command = std::fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())).unwrap_or_default();
     let words: Vec<_> = command.split(|&byte| byte == 0).collect();
     words[0].ends_with(b"qemu-storage-daemon")
