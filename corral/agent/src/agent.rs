@@ -433,6 +433,7 @@ impl Agent {
         decision.report.session = self.store.session().or(self.reported.session);
         decision.report.stopped_with_host = self.stopped_with_host.among(&decision.report);
         decision.report.low_disk = self.setup.disk_guard.state().host.low;
+        decision.report.missing_mount = self.storage.missing_mount();
         decision.report.hardware = self.compute.hardware();
         decision.report.system_users.clone_from(&self.system_users);
         decision.report.network = self.network.task.report(&self.reported.network);
@@ -516,6 +517,7 @@ impl Agent {
                 self.compute.detach(plan, guest, disk);
             }
             HostAction::Restore(vm, order) => self.storage.restore(vm, order).await,
+            HostAction::Erase(_) if self.storage.missing_mount().is_some() => return Ok(false),
             HostAction::Erase(vm) => self.storage.erase(vm)?,
         }
         Ok(true)

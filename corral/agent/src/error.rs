@@ -42,6 +42,9 @@ pub enum Error {
         .0.display()
     )]
     Missing(PathBuf),
+    /// The file system that holds the disks in this directory is missing.
+    #[error("the file system of the disks is not mounted on {0}; mount it and try again")]
+    Unmounted(String),
     /// Another agent is already running with the same host id, because one data directory is a copy of the
     /// other.
     #[error(

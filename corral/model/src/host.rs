@@ -194,6 +194,9 @@ pub struct HostReport {
     /// The host's fullest file system, if it is running out of space.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub low_disk: Option<LowDisk>,
+    /// The directory of the local disks, while the file system that belongs there is not mounted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_mount: Option<String>,
     /// The time at which the agent was stopped deliberately, in milliseconds since 1970. Its VMs keep
     /// running.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -176,7 +176,9 @@ pub use nic::Nic;
 pub use notes::Notes;
 pub use page_changes::{PageChange, PageChanges};
 pub use peer::{METADATA_NAME, NetworkFacts, Peer, PeerPage, ZoneNetworking};
-pub use pool::{Pool, PoolEntry, PoolPlan, PoolReport, PoolSettings, VolumePlan, VolumeReport, VolumeState};
+pub use pool::{
+    Pool, PoolEntry, PoolPlan, PoolReport, PoolSettings, Rollback, VolumePlan, VolumeReport, VolumeState,
+};
 pub use power::{Absence, Bmc, Boot, PowerAction, PowerCommand, PowerSpec, PowerState, PowerStatus};
 pub use project::{Project, ProjectMember, ProjectRole};
 pub use protected::{HostAddresses, Opening, ProtectedSet};

@@ -69,6 +69,7 @@
 //! /ZONE/settings/ID                          SettingValues of a scope
 //! /ZONE/settinghistory/ID                    SettingHistory of a scope
 //! /ZONE/excerpts/HOST/POOL                   the part of a PoolReport that concerns one host
+//! /ZONE/stamps/POOL                          a number that grows while the volumes of a storage host change
 //! /ZONE/mail/VM.EPOCH.HOST.STEP              ephemeral: a message between agents during a live migration
 //! /ZONE/mail/HOST/ID                         ephemeral: a usage query, then the Usage of each VM on the host
 //! /ZONE/jobs/HH/ID                           Job that targets a VM
@@ -351,6 +352,16 @@ pub fn excerpt(zone: ZoneId, host: HostId, pool: PoolId) -> String {
 pub fn report_of_excerpt(path: &str) -> Option<String> {
     let (zone, rest) = path.strip_prefix('/')?.split_once("/excerpts/")?;
     Some(pool_report(id(zone)?, id(rest.split_once('/')?.1)?))
+}
+
+/// Returns the parent path of the stamps of storage hosts.
+pub fn stamps(zone: ZoneId) -> String {
+    format!("/{zone}/stamps")
+}
+
+/// Returns the path of the number by which a storage host notices that its volumes were replaced by older copies.
+pub fn stamp(zone: ZoneId, pool: PoolId) -> String {
+    format!("/{zone}/stamps/{pool}")
 }
 
 /// Returns the parent path of the messages that agents exchange.

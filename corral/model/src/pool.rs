@@ -127,6 +127,9 @@ pub struct PoolReport {
     /// The storage host's fullest file system, if it is running out of space.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub low_disk: Option<LowDisk>,
+    /// The directory of the volumes, while the file system that belongs there is not mounted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missing_mount: Option<String>,
     /// Whether hosts must keep the pool's VMs paused, because they would take the space of the cluster state.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub holds_guests: bool,
@@ -153,6 +156,18 @@ pub struct PoolReport {
     /// Whether the storage daemon dates from an earlier release, and reveals the tokens to every client.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub lists_exports: bool,
+    /// The latest time that the storage host found its volumes replaced by older copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback: Option<Rollback>,
+}
+
+/// The discovery that a storage host's volumes are older than they have been, as after a restore from a disk image.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollback {
+    /// The Unix time of the discovery, in milliseconds.
+    pub at_ms: i64,
+    /// The disks that no VM has opened since, each with the highest epoch that may have written to its lost version.
+    pub disks: BTreeMap<DiskId, Epoch>,
 }
 
 impl PoolReport {

@@ -22,7 +22,11 @@ pub enum PoolState {
 pub fn pool_state(world: &World, pool: PoolId) -> PoolState {
     if !world.is_ceph(pool) {
         let is_alive = world.pools.get(&pool).is_some_and(|entry| entry.alive);
-        return if is_alive { PoolState::Up } else { PoolState::Down("its agent is not connected".into()) };
+        return match (is_alive, is_unmounted(world, VolumeLocation::Pool(pool))) {
+            (false, _) => PoolState::Down("its agent is not connected".into()),
+            (true, true) => PoolState::Down("its file system is not mounted".into()),
+            (true, false) => PoolState::Up,
+        };
     }
     let mut problem = None;
     for probe in probes(world, pool) {
@@ -44,6 +48,14 @@ pub fn pool_state(world: &World, pool: PoolId) -> PoolState {
         Some((name, problem)) => format!("no host can use Ceph; host {name}: {problem}"),
         None => "no host is connected".into(),
     })
+}
+
+/// Returns whether a host or storage host reports that the file system of its disks is not mounted.
+pub(crate) fn is_unmounted(world: &World, location: VolumeLocation) -> bool {
+    match location {
+        VolumeLocation::Host(id) => world.hosts.status(id).is_some_and(|it| it.missing_mount.is_some()),
+        VolumeLocation::Pool(id) => world.pools.status(id).is_some_and(|it| it.missing_mount.is_some()),
+    }
 }
 
 /// Iterates over the current reports of connected hosts on a Ceph pool.
@@ -104,7 +116,9 @@ pub(crate) fn outage(world: &World, location: VolumeLocation) -> Option<String> 
         VolumeLocation::Host(host) if world.hosts[&host].alive => return None,
         VolumeLocation::Pool(pool) => match pool_state(world, pool) {
             PoolState::Up | PoolState::Unprobed => return None,
-            PoolState::Down(reason) if world.is_ceph(pool) => format!("is unavailable ({reason})"),
+            PoolState::Down(reason) if world.is_ceph(pool) || world.pools[&pool].alive => {
+                format!("is unavailable ({reason})")
+            }
             PoolState::Down(_) => "is unreachable".into(),
         },
         VolumeLocation::Host(_) => "is unreachable".into(),

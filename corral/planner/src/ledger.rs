@@ -161,6 +161,7 @@ impl<'a> Ledger<'a> {
             _ if !health::exists(self.world, location) => "does not exist".into(),
             Some(settings) if settings.maintenance => "is in maintenance".into(),
             Some(settings) if settings.is_disabled => "is disabled".into(),
+            _ if health::is_unmounted(self.world, location) => "lacks the file system of its disks".into(),
             _ if location.pool().is_some_and(|pool| self.is_crowded(pool)) => {
                 format!("has reached the limit of {VOLUMES_MAX} volumes")
             }

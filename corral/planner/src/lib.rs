@@ -39,6 +39,7 @@ pub mod quorum;
 pub mod quota;
 pub mod register;
 mod reserve;
+pub mod rollback;
 pub mod rotation;
 mod schedule;
 pub mod security_notice;

@@ -45,6 +45,8 @@ pub struct ObservedPool {
     /// The volumes whose files a task is copying, sharing or growing. They cannot be exported or replaced until
     /// the task ends.
     pub locked: BTreeSet<DiskId>,
+    /// Whether the volumes' file system is not mounted, so that it is unknown which files exist.
+    pub is_unmounted: bool,
 }
 
 /// An action that a pool's agent performs on a volume.
@@ -136,7 +138,9 @@ pub fn admit(plan: &PoolPlan, observed: &ObservedPool) -> Decision {
     decision.actions.retain(|(id, act)| {
         let needs_file =
             matches!(act, PoolAction::Open(_) | PoolAction::OpenStandby(_) | PoolAction::Restore(_));
-        !(needs_file && observed.locked.contains(id))
+        let is_fencing = matches!(act, PoolAction::Close(_))
+            || matches!(act, PoolAction::Grant(_)) && observed.grants.contains_key(id);
+        if observed.is_unmounted { is_fencing } else { !(needs_file && observed.locked.contains(id)) }
     });
     decision
 }
@@ -159,7 +163,8 @@ impl ObservedVolume {
         let forgotten = WriteGrant { epoch: here.forgotten, host: None };
         let promise = here.grants.get(&id).copied();
         let is_write_back = here.write_back.contains(&id);
-        Self { grant: promise, forgotten, open, has_disk: here.disks.contains(&id), is_write_back }
+        let has_disk = here.is_unmounted || here.disks.contains(&id);
+        Self { grant: promise, forgotten, open, has_disk, is_write_back }
     }
 
     /// Returns the action for a stored grant whose export is gone. Revoking the grant makes the controller restart

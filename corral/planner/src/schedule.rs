@@ -63,6 +63,7 @@ enum Refusal {
     Labels,
     Hardware(Mismatch),
     DiskFull,
+    Unmounted,
     Groups,
     Cpu,
     Memory,
@@ -102,6 +103,7 @@ impl Refusal {
             }
             Self::Labels => ("lacks the required labels", "lack the required labels"),
             Self::Hardware(mismatch) => mismatch.description(),
+            Self::Unmounted => ("has not mounted its disks", "have not mounted their disks"),
             Self::DiskFull => ("has a full disk", "have a full disk"),
             Self::Groups => ("is ruled out by affinity groups", "are ruled out by affinity groups"),
             Self::Cpu => ("has too little free CPU", "have too little free CPU"),
@@ -341,6 +343,9 @@ impl HostSearch<'_> {
         if policy.has_local_disk && is_disk_full(host) {
             return Err(Refusal::DiskFull);
         }
+        if policy.has_local_disk && health::is_unmounted(policy.world, VolumeLocation::Host(id)) {
+            return Err(Refusal::Unmounted);
+        }
         if neighbours.iter().any(|group| group.is_strict && !group.allow(id)) {
             return Err(Refusal::Groups);
         }
@@ -557,7 +562,8 @@ pub(crate) fn find_disk_host(
         let host = entry.host.as_ref().filter(|host| {
             entry.alive && !host.maintenance && !world.is_disabled(host) && !is_disk_full(entry)
         })?;
-        let free_mib = ledger.free_disk_mib(VolumeLocation::Host(id))?;
+        let location = Some(VolumeLocation::Host(id)).filter(|&it| !health::is_unmounted(world, it))?;
+        let free_mib = ledger.free_disk_mib(location)?;
         let is_current = entry.facts.as_ref()?.storage.is_some();
         (is_current && tags.is_subset(&host.labels) && free_mib >= size_mib).then_some((free_mib, id))
     };

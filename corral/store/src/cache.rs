@@ -118,7 +118,7 @@ impl StateCache {
             _ if path == path::PUBLISHED_SETTINGS || path.starts_with("/settings/") => false,
             Some("excerpts") => with_excerpts,
             Some("uefi" | "keptuefi") => !path.ends_with("/image"),
-            table => !matches!(table, Some("mail" | "marks" | "names" | "leases")),
+            table => !matches!(table, Some("mail" | "marks" | "names" | "leases" | "stamps")),
         };
         let caches = roots.iter().map(|root| Cache::tree(store.client(), root).accept(is_needed).start());
         let caches: Arc<[Cache]> = caches.collect::<Result<_, _>>()?;

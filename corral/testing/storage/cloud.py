@@ -424,7 +424,7 @@ class Rig(Cloud):
         """Lists what the storage still holds or reserves. Downloads stay for hours, and registers for good."""
         directories = [self.volumes, *(host.data / "disks" for host in self.hosts)]
         files = [path for directory in directories for path in directory.rglob("*") if path.is_file()]
-        found = [str(path) for path in files if path.parent.name != "extracts"]
+        found = [str(path) for path in files if path.parent.name not in ("extracts", "marker")]
         objects = self.ceph.admin("rados", "--pool", "corral", "ls").split()
         found += [name for name in objects if re.match(r"rbd_(id|header|data|object_map)\.", name)]
         return found + ([f"{size} bytes reserved in Ceph"] if (size := self.pool("ceph")["disksizeallocated"]) else [])

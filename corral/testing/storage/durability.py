@@ -10,7 +10,7 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
-from rig.node import LIBC, run, send_signal, until
+from rig.node import LIBC, run, send_signal, stopped, until
 from rig.scenarios import Options, registrar
 from storage.cloud import GIB, MIB, Rig, Vm
 from storage.ledger import Ledger, build_image
@@ -136,6 +136,64 @@ def storage_host_crashes(rig: Ext4Rig) -> None:
     crash(rig, plain, cached, rig.storage.kill_storage_daemon)
     rig.corral("snapshot", "to-volume", "running", "copy")
     assert not (violations := cached.violations(rig.disk("copy"), flushed)), violations
+
+
+@scenario
+def storage_host_goes_back(rig: Ext4Rig) -> None:
+    """The storage host is put back from images: first its system disk, and then its volumes too."""
+    data, image = rig.storage.data, rig.work / "storage-image"
+
+    def put_back(*, has_volumes: bool) -> None:
+        rig.storage.power_off()
+        run("cp", "-a", str(image / "promises.json"), str(data))
+        if has_volumes:
+            run("find", str(rig.volumes), "-mindepth", "1", "-delete")
+            run("cp", "-a", f"{image}/volumes/.", str(rig.volumes))
+        rig.storage.power_on()
+
+    def stamp() -> int:
+        return int((rig.volumes / "marker/stamp").read_text())
+
+    old = rig.deploy("old", "nbd", rig.h1)
+    image.mkdir()
+    with stopped(rig.storage.agent, *rig.storage.storage_daemon()):
+        run("cp", "-a", str(data / "promises.json"), str(rig.volumes), str(image))
+    before = stamp()
+    until(lambda: stamp() > before, "the guest's writes raise the stamp")
+    new = rig.deploy("new", "nbd", rig.h1)
+
+    boots = new.acknowledged()
+    with old.unharmed():
+        put_back(has_volumes=False)
+        new.await_new_boot(boots)
+    new.check()
+    assert "older copies" not in rig.corral("alerts")
+
+    put_back(has_volumes=True)
+    until(lambda: all(vm.row()["state"] == "Stopped" and not rig.h1.qemu(vm.id) for vm in (old, new)), "both are off")
+    until(lambda: "older copies" in rig.corral("alerts"), "an alert is raised")
+    rig.refuses("is missing", "start", "new")
+    assert len(list(rig.volumes.glob("*.qcow2"))) == 1, "the missing disk was created again"
+    boots = old.acknowledged()
+    rig.corral("start", "old")
+    old.await_new_boot(boots)
+
+
+@scenario
+def hung_daemon(rig: Ext4Rig) -> None:
+    """A storage daemon that hangs is replaced, and its guest continues. It is left alone while its disk hangs too."""
+    vm = rig.deploy("db", "nbd", rig.h1)
+    (daemon,) = rig.storage.storage_daemon()
+    with vm.unharmed():
+        send_signal([daemon], signal.SIGSTOP)
+        until(lambda: "no QMP response" in rig.storage.log.read_text(), "a request times out", 90, 1)
+        run("fsfreeze", "--freeze", str(rig.volumes))
+        try:
+            until(lambda: "its disk is slow" in rig.storage.log.read_text(), "the agent blames the disk", 150, 1)
+        finally:
+            run("fsfreeze", "--unfreeze", str(rig.volumes))
+        assert rig.storage.storage_daemon() == [daemon], "the daemon was killed although its disk hung"
+        until(lambda: rig.storage.storage_daemon() not in ([], [daemon]), "another daemon starts", 150, 1)
 
 
 @scenario

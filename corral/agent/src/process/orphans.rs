@@ -23,7 +23,11 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Returns the value of [`VARIABLE`] for the agent whose disks are in `directory`. Unlike a path, the value
 /// differs between agents in different mount namespaces.
 pub(crate) fn mark(directory: &Path) -> io::Result<String> {
-    std::fs::metadata(directory).map(|about| format!("{}:{}", about.dev(), about.ino()))
+    // The directory may be a link into a file system that is not mounted.
+    directory
+        .metadata()
+        .or_else(|_| directory.symlink_metadata())
+        .map(|about| format!("{}:{}", about.dev(), about.ino()))
 }
 
 /// Kills the programs with this mark, and waits until they have exited. This function blocks.

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use corral_model::settings::VM_SHUTDOWN_TIMEOUT;
 use corral_model::{
-    DiskId, Epoch, HostId, Pool, PoolId, PoolPlan, PoolReport, PoolSettings, Restoration, Restored, Scope,
-    Transaction, Versioned, VolumeLocation, World, WriteGrant, ZoneId, path,
+    DiskId, Epoch, HostId, Pool, PoolId, PoolPlan, PoolReport, PoolSettings, Restoration, Restored, Rollback,
+    Scope, Transaction, Versioned, VolumeLocation, World, WriteGrant, ZoneId, path,
 };
 use corral_planner::pool::{ObservedPool, PoolAction, admit};
+use corral_planner::rollback::{Found, revocations};
 use corral_planner::switches::guard_pool;
 use corral_store::{StateCache, Store};
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,7 @@ use crate::storage::backends::local::disks::Disks;
 use crate::storage::backends::local::switches::SwitchLog;
 use crate::storage::backends::storage_host::exports::{CacheMode, Exports};
 use crate::storage::backends::storage_host::reserve::Reserve;
+use crate::storage::backends::storage_host::stamp::Stamp;
 use crate::storage::backends::storage_host::tokens::Tokens;
 use crate::storage::images::Images;
 use crate::storage::images::fetches::Fetches;
@@ -71,9 +73,17 @@ struct StoredGrants {
     write_through: BTreeMap<DiskId, Epoch>,
     #[serde(default, skip_serializing_if = "Tokens::is_empty")]
     tokens: Tokens,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rollback: Option<Rollback>,
 }
 
 impl StoredGrants {
+    fn forget_rollback(&mut self, id: DiskId) {
+        if let Some(rollback) = &mut self.rollback {
+            rollback.disks.remove(&id);
+        }
+    }
+
     fn write_back(&self) -> BTreeSet<DiskId> {
         let is_cached =
             |id, grant: &WriteGrant| self.write_through.get(id).is_none_or(|&it| grant.epoch < it);
@@ -99,6 +109,7 @@ pub struct PoolAgent {
     /// The hosts in the current actions that can open an export with a token. Earlier releases cannot.
     token_users: BTreeSet<HostId>,
     reserve: Reserve,
+    stamp: Stamp,
     failures: BTreeMap<DiskId, (WriteGrant, String)>,
     restored: BTreeMap<DiskId, Restored>,
     /// The last status report that this pool's agent wrote to the ensemble.
@@ -134,7 +145,8 @@ impl PoolAgent {
         store.create_missing_znodes([path::pools(zone), path::excerpts(zone)].into_iter()).await?;
         let cache = StateCache::of_pool(&store, zone, id).await?;
         let known = |world: &World| world.pools.get(&id).and_then(|known| known.pool.clone());
-        if known(&cache.world()).is_none() {
+        let is_new = known(&cache.world()).is_none();
+        if is_new {
             let records = Transaction::default().create(path::pool(zone, id), &pool);
             let records = records.create(path::pool_plan(zone, id), &PoolPlan::default());
             store.commit(&records.create(path::pool_report(zone, id), &PoolReport::default())).await?;
@@ -162,6 +174,7 @@ impl PoolAgent {
         Ok(Self {
             switches: SwitchLog::open(setup.directory.join("pool-switches.json"))?,
             reserve: Reserve::new(&setup.directory),
+            stamp: Stamp::open(store.clone(), (zone, id), &volumes, is_new).await?,
             setup,
             store,
             cache,
@@ -191,6 +204,7 @@ impl PoolAgent {
             // An earlier version has run here in the meantime, and may have opened any export again.
             self.change_grants(|grants| grants.write_through.clear())?;
         }
+        let mut is_checked = false;
         let tasks = self.plan().tasks;
         self.setup.tasks.recover(&self.worker, &tasks, &self.reported.tasks).await;
         let mut shutdown_timeout = SavedTimeout::open(&self.setup.directory, OF_POOL);
@@ -201,6 +215,15 @@ impl PoolAgent {
             if !self.setup.is_simulated && !self.volumes.is_full() {
                 self.reserve.fill();
             }
+            let missing_mount = self.volumes.missing_mount();
+            if missing_mount.is_none() {
+                if !is_checked {
+                    self.revoke_lost_grants()?;
+                }
+                self.stamp.advance().await?;
+            }
+            // The file system that is mounted next may be an older copy.
+            is_checked = missing_mount.is_none();
             let plan = self.plan();
             self.setup.tasks.apply(&self.worker, &plan.tasks);
             // Read the reports first, so that the disk of a finished task is among the observed ones.
@@ -216,6 +239,7 @@ impl PoolAgent {
                 restored: self.restored.clone(),
                 failures: self.failures.clone(),
                 locked: self.setup.tasks.locked_disks(),
+                is_unmounted: missing_mount.is_some() || self.volumes.missing_mount().is_some(),
             };
             let decision = admit(&plan, &observed);
             let session = self.store.session().or(self.reported.session);
@@ -225,6 +249,8 @@ impl PoolAgent {
             let report = PoolReport {
                 low_disk,
                 holds_guests,
+                missing_mount,
+                rollback: self.grants.rollback.clone(),
                 lists_exports: self.exports.lacks_gate().await,
                 ..report
             };
@@ -236,6 +262,36 @@ impl PoolAgent {
                 self.wait().await?;
             }
         }
+    }
+
+    /// Revokes the grants of the disks that went back, and those that the host itself has lost.
+    fn revoke_lost_grants(&mut self) -> Result<(), Error> {
+        let (plan, are_disks_older, disks) = (self.plan(), self.stamp.went_back()?, self.volumes.all()?);
+        let (grants, forgotten) = (&self.grants.volumes, self.grants.forgotten);
+        let revoked =
+            revocations(Found { grants, forgotten, disks: &disks, are_disks_older }, &plan, &self.reported);
+        if revoked.is_empty() {
+            return Ok(());
+        }
+        let what = if are_disks_older { "volumes" } else { "write grants" };
+        tracing::warn!(
+            disks = revoked.len(),
+            "the storage pool's {what} were replaced by older copies; closing its disks"
+        );
+        let rollback = are_disks_older.then(|| Rollback {
+            at_ms: corral_store::now_ms(),
+            disks: revoked.iter().map(|(&id, grant)| (id, grant.epoch)).collect(),
+        });
+        let rollback = rollback.or_else(|| self.reported.rollback.clone());
+        let forgotten = forgotten.max(self.reported.forgotten);
+        self.change_grants(|grants| {
+            grants.volumes.extend(&revoked);
+            for (&id, &grant) in &revoked {
+                grants.tokens.expire(id, Some(grant));
+            }
+            grants.forgotten = forgotten;
+            grants.rollback.clone_from(&rollback);
+        })
     }
 
     async fn find_token_users(&self, actions: &[(DiskId, PoolAction)]) -> Result<BTreeSet<HostId>, Error> {
@@ -319,6 +375,7 @@ impl PoolAgent {
                 grants.tokens.expire(id, Some(grant));
             }
             for &(id, grant, needs_token) in &unopened {
+                grants.forget_rollback(id);
                 grants.write_through.entry(id).or_insert(grant.epoch);
                 if needs_token {
                     grants.tokens.issue(id, grant);
@@ -403,6 +460,10 @@ impl PoolAgent {
 
     /// Exports a volume with the cache mode that `plan` allows for `grant`.
     async fn export(&mut self, plan: &PoolPlan, id: DiskId, grant: WriteGrant) -> Result<(), Error> {
+        let file = self.volumes.disk(id);
+        if !file.try_exists().map_err(Error::file("checking for", &file))? {
+            return Err(Error::Missing(file));
+        }
         let mode = if plan.volumes.get(&id).is_some_and(|volume| volume.allows_cache(grant)) {
             // This must be on disk before the cache exists, so that any release revokes the grant after a crash.
             self.change_grants(|grants| _ = grants.write_through.remove(&id))?;
@@ -410,7 +471,7 @@ impl PoolAgent {
         } else {
             CacheMode::WriteThrough
         };
-        self.exports.open(id, (grant, self.grants.tokens.get(id, grant)), &self.volumes.disk(id), mode).await
+        self.exports.open(id, (grant, self.grants.tokens.get(id, grant)), &file, mode).await
     }
 
     async fn act(&mut self, plan: &PoolPlan, volume_id: DiskId, act: PoolAction) -> Result<(), Error> {
@@ -442,6 +503,7 @@ impl PoolAgent {
             PoolAction::Erase => self.volumes.erase(volume_id),
             PoolAction::Forget => self.grants.change(|promises| {
                 promises.write_through.remove(&volume_id);
+                promises.forget_rollback(volume_id);
                 promises.tokens.expire(volume_id, None);
                 let promise = promises.volumes.remove(&volume_id);
                 promises.forgotten =

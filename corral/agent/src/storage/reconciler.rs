@@ -89,6 +89,11 @@ impl StorageReconciler {
         self.disks.is_full()
     }
 
+    /// Returns the directory of the local volumes if their file system is not mounted.
+    pub(crate) fn missing_mount(&self) -> Option<String> {
+        self.disks.missing_mount()
+    }
+
     /// Creates a VM's original root disk on this host from `template`, unless it exists or has existed.
     pub(crate) async fn create_root(
         &mut self,
@@ -114,6 +119,7 @@ impl StorageReconciler {
     pub(crate) fn guest_disk(&self, attached: AttachedDisk, records: &World) -> Result<GuestDisk, Error> {
         let Disk { id, location } = attached.disk;
         let Some(pool) = location.pool() else {
+            self.disks.check_mounted()?;
             let file = self.disks.disk(id);
             if self.disks.is_real() && !file.try_exists().map_err(Error::file("checking for", &file))? {
                 return Err(Error::Missing(file));

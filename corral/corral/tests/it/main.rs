@@ -55,6 +55,7 @@ mod ssh;
 mod storage;
 mod storage_clients;
 mod storage_commands;
+mod storage_faults;
 mod storage_host;
 mod strict;
 mod templates;

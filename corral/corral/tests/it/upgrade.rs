@@ -230,7 +230,7 @@ fn life_cycle_in_a_mixed_cloud(controller: Version, storage: Version) {
     for name in ["web", "db"] {
         next_api().run_ok(&["rm", name]);
     }
-    assert_eq!(fs::read_dir(site.file("0/volumes")).unwrap().count(), 0);
+    assert!(fs::read_dir(site.file("0/volumes")).unwrap().all(|it| it.unwrap().file_name() == "marker"));
     site.assert_all_records_were_readable();
 }
 

@@ -37,6 +37,12 @@ pub(super) fn is_closed(world: &World, disk: Disk, epoch: Epoch) -> bool {
     })
 }
 
+/// Returns whether a storage host has replaced a disk by an older copy since the disk got its epoch.
+pub(super) fn went_back(world: &World, attached: &AttachedDisk) -> bool {
+    let rollback = attached.disk.location.pool().and_then(|pool| world.pools.status(pool)?.rollback.as_ref());
+    rollback.and_then(|it| it.disks.get(&attached.disk.id)).is_some_and(|&lost| attached.epoch <= lost)
+}
+
 /// Returns a host's report on the disks of the VM instance with this `epoch`.
 pub(super) fn guest_disks(world: &World, vm: VmId, host: HostId, epoch: Epoch) -> Option<&GuestDisks> {
     world.hosts.status(host)?.storage.disks.get(&vm).filter(|guest| guest.epoch == epoch)

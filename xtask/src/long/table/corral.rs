@@ -100,7 +100,7 @@ const HISTORIES: [Group; 4] = [
     ("careless/majority", "careless", "majority"),
 ];
 
-const STORAGE: [Group; 14] = [
+const STORAGE: [Group; 16] = [
     ("volumes/attach", "volumes", "attach_and_grow_local attach_and_grow_nbd attach_and_grow_ceph"),
     ("volumes/snapshots", "volumes", "snapshots_local snapshots_nbd snapshots_ceph"),
     (
@@ -115,6 +115,8 @@ const STORAGE: [Group; 14] = [
     ("volumes/full", "volumes", "full_ceph full_file_system"),
     ("volumes/storage-host", "volumes", "storage_host_killed storage_host_reset storage_path_broken"),
     ("durability", "durability", "storage_host_crashes direct_io no_delay pivot_to_local_file"),
+    ("rollback", "durability", "storage_host_goes_back"),
+    ("hung-daemon", "durability", "hung_daemon"),
     ("reboots", "reboots", "one_host storage_host slow_libvirt"),
     ("faults/control", "faults", "control"),
     ("confinement/users", "confinement", "neighbours refusals killed_relays"),
@@ -166,7 +168,7 @@ const SWEEPS: [(&str, &str, &[&str]); 8] = [
     ("restore", "crash-restic", &["1.."]),
 ];
 
-const VMS: [Group; 36] = [
+const VMS: [Group; 38] = [
     ("hosts/founders", "voters", "founders"),
     ("first-steps/root", "first_steps", "as_root"),
     ("first-steps/user", "first_steps", "advice as_user"),
@@ -197,7 +199,9 @@ const VMS: [Group; 36] = [
     ("hosts/disks", "hosts", "disks uefi capture"),
     ("moves/tour", "moves", "tour migrate"),
     ("moves/kills", "moves", "agent_dies libvirtd_dies target_dies"),
-    ("moves/pauses", "moves", "target_full pause guest_dies"),
+    ("moves/pauses", "moves", "target_full pause guest_dies local_pivot"),
+    ("moves/failures/full", "moves", "full_pools"),
+    ("moves/failures/paused", "moves", "broken_pauses"),
     ("moves/migration", "moves", "failover receiver_dies placements"),
     ("moves/busy", "moves", "busy_guest"),
     ("moves/stalls", "moves", "target_hangs slow_migration"),

@@ -500,6 +500,18 @@ impl Perform for Worker {
 
     async fn run(&self, attempt: &Attempt) -> Result<TaskResult, Error> {
         let disks = &self.setup.disks;
+        let subject = match attempt.task {
+            Task::Create { disk, .. }
+            | Task::Grow { disk, .. }
+            | Task::Find { disk, .. }
+            | Task::Delete(disk)
+            | Task::Discard(disk) => Some(disk),
+            Task::Snapshot { snapshot, .. } | Task::DeleteSnapshot(snapshot) => Some(snapshot.disk),
+            _ => None,
+        };
+        if subject.into_iter().chain(original(&attempt.task).map(disk_of)).any(|disk| self.is_here(disk)) {
+            disks.check_mounted()?;
+        }
         match attempt.task {
             Task::Create { disk, .. } if self.is_here(disk) => {
                 disks.check_not_lost(disk.id)?;

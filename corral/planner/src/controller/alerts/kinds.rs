@@ -33,6 +33,8 @@ pub(super) const CEPH_WARNING: Kind = kind("ceph-warning", 12, Warning, 30, 60);
 pub(super) const CEPH_POOL_SHARED: Kind = kind("ceph-pool-shared", 12, Warning, 30, 30);
 pub(super) const EXPORTS_OPEN: Kind = kind("exports-open", 12, Warning, 30, 30);
 pub(super) const DISK_CONFLICT: Kind = kind("disk-conflict", 12, Critical, 5, 5);
+pub(super) const DISKS_WENT_BACK: Kind = kind("disks-went-back", 12, Critical, 0, 0);
+pub(super) const MOUNT_MISSING: Kind = kind("mount-missing", 12, Critical, 0, 5);
 pub(super) const POOL_FILLING: Kind = kind("pool-filling", 3, Warning, 0, 0);
 pub(super) const LOCAL_STORAGE_FILLING: Kind = kind("local-storage-filling", 25, Warning, 0, 0);
 pub(super) const VM_CRASHING: Kind = kind("vm-crashing", 8, Warning, 5, 60);
@@ -89,6 +91,8 @@ pub const KINDS: &[&Kind] = &[
     &CEPH_POOL_SHARED,
     &EXPORTS_OPEN,
     &DISK_CONFLICT,
+    &DISKS_WENT_BACK,
+    &MOUNT_MISSING,
     &POOL_FILLING,
     &LOCAL_STORAGE_FILLING,
     &VM_CRASHING,

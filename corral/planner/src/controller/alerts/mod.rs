@@ -49,6 +49,8 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     storage::ceph,
     storage::isolation,
     storage::disk_conflicts,
+    storage::rollbacks,
+    storage::mounts,
     storage::space,
     vms::stranded,
     vms::failing,

@@ -8,15 +8,20 @@ use alloc::vec::Vec;
 use corral_model::{PoolId, PoolProbe, Scope, TargetState, VmId, VolumeLocation, counted, settings};
 
 use super::kinds::{
-    CEPH_POOL_DOWN, CEPH_POOL_SHARED, CEPH_UNREACHABLE, CEPH_WARNING, DISK_CONFLICT, EXPORTS_OPEN,
-    LOCAL_STORAGE_FILLING, POOL_FILLING, STORAGE_HOST_DOWN, STORAGE_HOST_UNREACHABLE,
+    CEPH_POOL_DOWN, CEPH_POOL_SHARED, CEPH_UNREACHABLE, CEPH_WARNING, DISK_CONFLICT, DISKS_WENT_BACK,
+    EXPORTS_OPEN, LOCAL_STORAGE_FILLING, MOUNT_MISSING, POOL_FILLING, STORAGE_HOST_DOWN,
+    STORAGE_HOST_UNREACHABLE,
 };
 use super::scan::{Scan, clause, listed};
 use crate::controller::paths;
+use crate::controller::vm::DISK_WENT_BACK;
 use crate::health::{self, PoolState};
 use crate::ledger::VOLUMES_MAX;
 use crate::mib::Mib;
 use crate::usage::storage_capacity_mib;
+
+/// How long a storage host whose volumes went back has an alert, in milliseconds.
+const ROLLBACK_MS: i64 = 24 * 60 * 60 * 1000;
 
 /// Returns whether a storage host is disconnected although it is needed. An empty one in maintenance may be switched off.
 pub(super) fn is_missing(scan: &Scan<'_>, id: PoolId) -> bool {
@@ -173,6 +178,60 @@ pub(super) fn disk_conflicts(scan: &mut Scan<'_>) {
     for (volume, conflict) in scan.round.conflicts.clone() {
         let summary = format!("A volume has two disks, because {}.", conflict.describe(scan.world));
         scan.found(&DISK_CONFLICT, volume, summary, conflict.advice(scan.world));
+    }
+}
+
+/// Detects the storage hosts whose volumes were replaced by older copies.
+pub(super) fn rollbacks(scan: &mut Scan<'_>) {
+    let (world, now_ms) = (scan.world, scan.round.now_ms);
+    for (id, pool) in world.pools.specs() {
+        let rollback = world.pools.status(id).and_then(|report| report.rollback.as_ref());
+        if rollback.is_none_or(|it| now_ms.saturating_sub(it.at_ms) >= ROLLBACK_MS) {
+            continue;
+        }
+        let stopped = world.vms.statuses().filter(|(_, it)| {
+            it.remark.as_deref() == Some(DISK_WENT_BACK) && it.pools().any(|pool| pool == id)
+        });
+        let names: Vec<_> = stopped.filter_map(|(vm, _)| Some(world.vms.spec(vm)?.name.as_str())).collect();
+        let effect = if names.is_empty() {
+            String::new()
+        } else {
+            format!(" Corral has powered off {}.", listed(names))
+        };
+        scan.found(
+            &DISKS_WENT_BACK,
+            id,
+            format!(
+                "The volumes on storage host {} were replaced by older copies. Later writes, volumes and snapshots are lost.{effect}",
+                pool.name
+            ),
+            "If the newer files still exist, put them back. Otherwise restore the VMs from backups, or start them with the older data.",
+        );
+    }
+}
+
+/// Detects the hosts and storage hosts that lack the file system of their disks.
+pub(super) fn mounts(scan: &mut Scan<'_>) {
+    let world = scan.world;
+    let describe = |host: &str, directory: &str| {
+        (
+            format!("The file system of the disks is not mounted on {directory} on host {host}."),
+            format!(
+                "Mount it. Until then, no disk there is created, opened or deleted. If it is gone for good, delete {directory}.mount and restart Corral."
+            ),
+        )
+    };
+    for (id, host) in world.hosts.specs() {
+        if let Some(directory) = world.hosts.status(id).and_then(|it| it.missing_mount.as_ref()) {
+            let (summary, advice) = describe(&host.name, directory);
+            scan.found(&MOUNT_MISSING, id, summary, advice);
+        }
+    }
+    for (id, pool) in world.pools.specs() {
+        if let Some(directory) = world.pools.status(id).and_then(|it| it.missing_mount.as_ref()) {
+            let (summary, advice) = describe(&pool.name, directory);
+            scan.found(&MOUNT_MISSING, id, summary, advice);
+        }
     }
 }
 

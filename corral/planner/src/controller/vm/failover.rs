@@ -17,6 +17,9 @@ use crate::controller::volume::PooledVolume;
 use crate::controller::{host, paths, volume};
 use crate::health;
 
+/// The reason why a VM was powered off after its storage host was put back from a disk image.
+pub(in crate::controller) const DISK_WENT_BACK: &str = "its storage host went back to an earlier state, so a disk of the VM has lost recent writes or is missing";
+
 impl VmPlanner<'_, '_> {
     /// Plans recovery for a VM with a disk in a storage pool. Reacts to unexpected running instances of the
     /// VM, to the pool's status reports, and to the loss of the VM's host. Returns `true` if the VM needs no
@@ -64,12 +67,13 @@ impl VmPlanner<'_, '_> {
             );
             return true;
         }
-        if vm
-            .allocation
-            .all_disks(vm.id, vm.spec)
-            .into_iter()
-            .any(|attached| self.restore_access(vm, host, attached))
-        {
+        let disks = vm.allocation.all_disks(vm.id, vm.spec);
+        // Only the VM's owner can tell whether its applications may continue with older data.
+        if disks.iter().any(|attached| volume::went_back(self.world, attached)) {
+            self.stop_for_good(vm, DISK_WENT_BACK.into(), DesiredState::PowerOff);
+            return true;
+        }
+        if disks.into_iter().any(|attached| self.restore_access(vm, host, attached)) {
             return true;
         }
         if host::is_lost(self.round, host) {

@@ -95,6 +95,11 @@ impl VmPlanner<'_, '_> {
 
     /// Stops trying to run a VM: sets its target state to `Stopped`, and records the reason for `corral why`.
     pub(super) fn give_up(&mut self, vm: DeployedVm<'_>, remark: String) {
+        self.stop_for_good(vm, remark, self.gentlest_stop(vm));
+    }
+
+    /// Like [`give_up`](Self::give_up), with a choice of how to stop the VM.
+    pub(super) fn stop_for_good(&mut self, vm: DeployedVm<'_>, remark: String, stop: DesiredState) {
         let history = self.history_with(vm, EventKind::Stopped, &remark);
         let allocation = VmAllocation {
             wanted: TargetState::Stopped,
@@ -102,7 +107,7 @@ impl VmPlanner<'_, '_> {
             history,
             ..vm.copy_allocation()
         };
-        let transaction = self.reallocate(vm, &allocation, self.gentlest_stop(vm));
+        let transaction = self.reallocate(vm, &allocation, stop);
         self.round.push(transaction);
     }
 }

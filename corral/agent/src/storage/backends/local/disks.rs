@@ -3,6 +3,7 @@
 mod isos;
 mod log;
 mod marks;
+mod mount;
 mod private;
 
 use std::collections::BTreeSet;
@@ -67,20 +68,25 @@ impl Disks {
     }
 
     fn open_named(directory: &Path, disks: &'static str, is_real: bool) -> Result<Self, Error> {
-        for name in ["images", disks, "seeds", "logs"] {
+        // The hypervisor needs absolute paths, because it has a different working directory.
+        let absolute = std::path::absolute(directory).map_err(Error::file("resolving", directory))?;
+        let this = Self { directory: absolute, disks, is_real };
+        let is_usable = |name: &str| name != disks || this.missing_mount().is_none();
+        for name in ["images", disks, "seeds", "logs"].into_iter().filter(|name| is_usable(name)) {
             let path = directory.join(name);
             create_directory(&path).map_err(Error::file("creating", &path))?;
             let are_read_only = matches!(name, "images" | "seeds");
             private::restrict_all(&path, are_read_only).map_err(Error::file("reading", path))?;
         }
         // A disk, image or mark counts as complete once it exists, but a killed agent may not have synced its name.
-        for (name, depth) in [("images", 0), (disks, 2), ("seeds", 0), ("marks", 0)] {
+        for (name, depth) in
+            [("images", 0), (disks, 2), ("seeds", 0), ("marks", 0)].into_iter().filter(|it| is_usable(it.0))
+        {
             let path = directory.join(name);
             sync_dirs(&path, depth).map_err(Error::file("syncing", path))?;
         }
-        // The hypervisor needs absolute paths, because it has a different working directory.
-        let directory = std::path::absolute(directory).map_err(Error::file("resolving", directory))?;
-        Ok(Self { directory, disks, is_real })
+        this.remember_mount();
+        Ok(this)
     }
 
     /// Returns the absolute path of the data directory.
@@ -128,6 +134,12 @@ impl Disks {
         self.directory.join(self.disks)
     }
 
+    /// Returns the directory for Corral's notes about the disks, which must be in their file system. Earlier releases would
+    /// take a file beside the disks for an unreadable disk.
+    pub(in crate::storage) fn marker(&self) -> PathBuf {
+        self.disk_directory().join("marker")
+    }
+
     /// Returns the directory of the copies that tasks offer to users and other hosts.
     pub(in crate::storage) fn extracts(&self) -> PathBuf {
         self.disk_directory().join("extracts")
@@ -172,14 +184,6 @@ impl Disks {
         }
     }
 
-    /// Returns the total size of the file system in MiB.
-    pub(crate) fn capacity_mib(&self) -> Result<u64, Error> {
-        let stat = rustix::fs::statvfs(&self.directory);
-        let stat = stat
-            .map_err(|error| Error::file("reading the file system size of", &self.directory)(error.into()))?;
-        Ok(stat.f_blocks.saturating_mul(stat.f_frsize) / (1024 * 1024))
-    }
-
     /// Whether the file system that holds the disks is nearly full.
     pub(crate) fn is_full(&self) -> bool {
         // A failed write may leave a little space unused.
@@ -188,9 +192,9 @@ impl Disks {
         stat.is_ok_and(|stat| stat.f_bavail.saturating_mul(stat.f_frsize) < SLACK)
     }
 
-    /// Returns the volumes whose files exist.
+    /// Returns the volumes whose files exist, or none while their [mount is missing](Self::missing_mount).
     pub(crate) fn all(&self) -> Result<BTreeSet<DiskId>, Error> {
-        ids(&self.directory.join(self.disks))
+        if self.missing_mount().is_some() { Ok(BTreeSet::new()) } else { ids(&self.disk_directory()) }
     }
 
     /// Creates a volume as a copy-on-write overlay of a template's image, unless the volume exists. Fails if the
@@ -201,6 +205,7 @@ impl Disks {
         template: TemplateId,
         disk_mib: u64,
     ) -> Result<(), Error> {
+        self.check_mounted()?;
         self.check_not_lost(volume)?;
         if self.disk(volume).exists() {
             Ok(())
@@ -212,6 +217,7 @@ impl Disks {
     /// Resets a volume by recreating it from the template in `new`. The volume must not be in use. If the new
     /// volume cannot be created, the old one is kept.
     pub(crate) async fn restore(&self, volume: DiskId, new: Restoration) -> Result<(), Error> {
+        self.check_mounted()?;
         self.create_or_replace(volume, new.template, new.disk_mib).await
     }
 
@@ -276,11 +282,13 @@ impl Disks {
 
     /// Deletes a disk's file. The serial log and the seed disk stay, because the VM may run here on another root disk.
     pub(crate) fn erase(&self, disk: DiskId) -> Result<(), Error> {
+        self.check_mounted()?;
         Self::remove_files([self.disk(disk)])
     }
 
     /// Deletes a VM's serial log, cloud-init seed disk and original root disk.
     pub(crate) fn erase_vm(&self, vm: VmId) -> Result<(), Error> {
+        self.check_mounted()?;
         log::remove_companions(&self.log(vm))
             .map_err(Error::file("removing the backups of", self.log(vm)))?;
         Self::remove_files([self.log(vm), self.seed(vm), self.disk(DiskId::root_of(vm))])
@@ -347,6 +355,12 @@ impl Disks {
         known: &BTreeSet<DiskId>,
     ) -> Result<(), Error> {
         let _pruning = PRUNING.lock();
+        if ["disks", "volumes"]
+            .into_iter()
+            .any(|disks| Self { disks, ..self.clone() }.missing_mount().is_some())
+        {
+            return Ok(());
+        }
         for disks in ["disks", "volumes"].map(|name| self.directory.join(name)) {
             let is_standalone = |disk: &DiskId| {
                 backing_file(&disks.join(format!("{disk}.qcow2")))

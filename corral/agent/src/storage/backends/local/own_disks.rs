@@ -48,8 +48,9 @@ impl LocalDisks {
     /// Whether a VM's disk has yet to be created.
     ///
     /// # Errors
-    /// The disk was created earlier and is now missing.
+    /// The disk was created earlier and is now missing, or the disks' file system is not mounted.
     pub(crate) fn is_new(&self, vm: VmId) -> Result<bool, Error> {
+        self.disks.check_mounted()?;
         let disk = self.disks.disk(DiskId::root_of(vm));
         let is_there = disk.try_exists().map_err(Error::file("checking for", &disk))?;
         if !is_there && (self.created.contains(&vm) || self.found.contains(&vm)) {

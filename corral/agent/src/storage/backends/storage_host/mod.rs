@@ -6,4 +6,5 @@ pub(in crate::storage) mod paths;
 pub(in crate::storage) mod qmp;
 pub(in crate::storage) mod reserve;
 mod sockets;
+pub(in crate::storage) mod stamp;
 pub(in crate::storage) mod tokens;
