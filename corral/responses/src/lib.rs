@@ -74,7 +74,7 @@ pub use rule::{
     FirewallRule, PortForwardingRule, SecurityGroup, SecurityGroupRule, SecurityGroupSummary, Traffic,
 };
 pub use setting::{SecurityNotice, Setting, SettingChange};
-pub use snapshot::{Snapshot, SnapshotPolicy, VmSnapshot, ZoneSummary};
+pub use snapshot::{Snapshot, SnapshotPolicy, VmSnapshot, VmSnapshotPart, ZoneSummary};
 pub use storage::{
     ReplacedDisk, ReplacedDisks, StoragePool, StoragePoolForMigration, StorageProvider, Volume,
     VolumeAttachment, VolumeDisk, VolumeDownload, VolumeJob,

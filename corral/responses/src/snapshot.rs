@@ -82,8 +82,11 @@ pub struct VmSnapshot {
     pub displayname: String,
     pub description: String,
     pub state: String,
+    /// The reason why the VM snapshot has failed, or why a revert leaves out some volumes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralreason: Option<String>,
+    /// The snapshot of each volume.
+    pub corralparts: Vec<VmSnapshotPart>,
     #[serde(rename = "type")]
     pub kind: String,
     /// Always false, because VM snapshots are independent of each other and of the VM's current disks.
@@ -101,4 +104,18 @@ pub struct VmSnapshot {
     pub tags: Vec<Tag>,
     #[serde(flatten, deserialize_with = "group")]
     pub owner: Option<Owner>,
+}
+
+/// The snapshot of one volume in a VM snapshot.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct VmSnapshotPart {
+    pub volumeid: String,
+    pub volumename: String,
+    /// The `snapshotid` for `createVolume` and `createTemplate`. Absent if the data is lost.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub snapshotid: Option<String>,
+    /// The reason why the volume cannot be reverted to this part.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problem: Option<String>,
 }

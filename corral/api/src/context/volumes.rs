@@ -196,9 +196,19 @@ impl<'a> Request<'a> {
 
     /// Looks up the snapshot whose ID is in parameter `name`, and checks that the caller may access it.
     pub(crate) fn snapshot(&self, name: &str) -> Result<(SnapshotId, &'a Versioned<Snapshot>), ApiError> {
+        match self.snapshot_or_part(name)? {
+            (id, snapshot) if snapshot.vm_snapshot.is_some() => Err(ApiError::no_such(name, id)),
+            found => Ok(found),
+        }
+    }
+
+    /// Like [`snapshot`](Self::snapshot), but also finds a part of a VM snapshot, which may only be copied.
+    pub(crate) fn snapshot_or_part(
+        &self,
+        name: &str,
+    ) -> Result<(SnapshotId, &'a Versioned<Snapshot>), ApiError> {
         let id: SnapshotId = self.parameters.required_id(name)?;
-        let snapshot = self.world.snapshots.spec(id).filter(|snapshot| snapshot.vm_snapshot.is_none());
-        let snapshot = snapshot.ok_or_else(|| ApiError::no_such(name, id))?;
+        let snapshot = self.world.snapshots.spec(id).ok_or_else(|| ApiError::no_such(name, id))?;
         self.check_access(snapshot.account)?;
         Ok((id, snapshot))
     }

@@ -218,7 +218,7 @@ fn describe_snapshot(
         volumename: volume.map_or_else(|| snapshot.volume_name.clone(), |view| view.name()),
         volumetype: if snapshot.template.is_some() { "ROOT" } else { "DATADISK" }.into(),
         virtualsize: allocation.map(|allocation| allocation.size_mib << 20),
-        revertable: state == "BackedUp" && volume.is_some(),
+        revertable: state == "BackedUp" && volume.is_some_and(|it| it.volume.template == snapshot.template),
         locationtype: "PRIMARY".into(),
         datastoreid: datastoreid.map(|id| id.to_string()),
         datastorename: datastorename.flatten(),

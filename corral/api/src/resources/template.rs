@@ -313,7 +313,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: TemplateId = Uuid::new_v4().into();
     let (template, job, checks) = match (parameters.is_set("snapshotid"), parameters.is_set("volumeid")) {
         (true, false) => {
-            let (source, snapshot) = request.snapshot("snapshotid")?;
+            let (source, snapshot) = request.snapshot_or_part("snapshotid")?;
             check_snapshot_ready(world, source).map_err(ApiError::parameter)?;
             let template = copy_of(request, snapshot.account, snapshot.volume, snapshot.template)?;
             let job = request.new_job(source, &SnapshotCommand::MakeTemplate(id), template.created_ms);

@@ -4,6 +4,7 @@ use corral_model::{
     Notes, Resource as _, SnapshotState, Transaction, Versioned, VmId, VmSnapshot, VmSnapshotCommand,
     VmSnapshotId, VolumeCommand, VolumeId, World,
 };
+use corral_planner::controller::copies::Part;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -14,7 +15,7 @@ use crate::change::Change;
 use crate::change::operation::Operation;
 use crate::command::{Command, OWNERS, PAGE, flag, id, list, map, text};
 use crate::context::request::Request;
-use crate::context::volumes::VolumeView;
+use crate::context::volumes::{VolumeView, source_api_id};
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
@@ -86,12 +87,17 @@ fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
     Ok(Page::from_parameters(parameters)?.render("vmSnapshot", found, describe))
 }
 
-/// Returns a VM snapshot's state, and the reason if it has failed.
-fn state(world: &World, id: VmSnapshotId) -> (&'static str, Option<&str>) {
+/// Returns a VM snapshot's state, and the reason if it has failed or has gaps.
+fn state(world: &World, id: VmSnapshotId) -> (&'static str, Option<String>) {
     match world.vm_snapshots.status(id).map(|status| &status.state) {
         None | Some(SnapshotState::Creating) => ("Creating", None),
-        Some(SnapshotState::Ready) => ("Ready", None),
-        Some(SnapshotState::Failed(reason)) => ("Error", Some(reason)),
+        Some(SnapshotState::Ready) => {
+            let parts = Part::all(world, id);
+            let problems: Vec<_> = parts.iter().filter_map(Part::problem).collect();
+            let has_root = parts.iter().all(|part| !part.is_root || part.has_data());
+            (if has_root { "Ready" } else { "Error" }, (!problems.is_empty()).then(|| problems.join("; ")))
+        }
+        Some(SnapshotState::Failed(reason)) => ("Error", Some(reason.clone())),
     }
 }
 
@@ -183,7 +189,15 @@ pub(super) fn answer(world: &World, id: VmSnapshotId, snapshot: &VmSnapshot) -> 
 }
 
 fn describe_snapshot(world: &World, id: VmSnapshotId, snapshot: &VmSnapshot) -> responses::VmSnapshot {
-    let (state, failure) = state(world, id);
+    let (state, corralreason) = state(world, id);
+    let describe_part = |part: Part<'_>| {
+        Some(responses::VmSnapshotPart {
+            volumeid: source_api_id(world.snapshots.spec(part.snapshot)?).to_string(),
+            volumename: part.name.into(),
+            snapshotid: part.has_data().then(|| part.snapshot.to_string()),
+            problem: part.problem(),
+        })
+    };
     let zone = world.zone();
     responses::VmSnapshot {
         id: id.to_string(),
@@ -191,7 +205,8 @@ fn describe_snapshot(world: &World, id: VmSnapshotId, snapshot: &VmSnapshot) -> 
         displayname: snapshot.name.clone(),
         description: snapshot.description.clone(),
         state: state.into(),
-        corralreason: failure.map(Into::into),
+        corralreason,
+        corralparts: Part::all(world, id).into_iter().filter_map(describe_part).collect(),
         kind: "Disk".into(),
         current: false,
         virtualmachineid: snapshot.vm.to_string(),

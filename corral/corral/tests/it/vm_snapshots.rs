@@ -3,6 +3,7 @@
 use serde_json::Value;
 
 use crate::cloud::Cloud;
+use crate::user::User;
 
 #[test]
 fn vm_snapshot_covers_the_volumes_that_a_root_snapshot_names_as_omitted() {
@@ -39,4 +40,52 @@ fn vm_snapshot_covers_the_volumes_that_a_root_snapshot_names_as_omitted() {
     assert_eq!(cloud.line_ok("snapshot vm rm db before").trim(), "before  gone");
     let left = listed("snapshot vm ls --json");
     assert!(left.len() == 1 && left[0]["virtualmachinename"] == "web", "{left:?}");
+}
+
+#[test]
+fn vm_snapshot_stays_usable_and_names_the_volumes_that_were_deleted() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let stderr = |line: &str| {
+        let output = cloud.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(output.status.success(), "{line}: {output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    let disks = || {
+        let listed = cloud.api(&["listVolumes"]);
+        let attached = listed["volume"].as_array().unwrap().iter().filter(|it| it["vmname"] == "db");
+        attached.map(|it| it["path"].clone()).collect::<Vec<_>>()
+    };
+    cloud.line_ok("run hello --name db --size tiny");
+    for name in ["kept", "logs", "cache"] {
+        cloud.line_ok(&format!("volume create {name} 2G --attach db"));
+    }
+    for line in ["stop db", "snapshot vm create db before", "volume detach logs", "volume detach cache"] {
+        cloud.line_ok(line);
+    }
+    let warning = stderr("volume rm logs --expunge");
+    assert!(warning.contains("the snapshot before of the VM db includes logs"), "{warning}");
+    let refusal = cloud.line_err("snapshot vm revert db before");
+    assert!(refusal.contains("the volume cache, which is not attached"), "{refusal}");
+    cloud.line_ok("volume rm cache");
+    let table = cloud.line_ok("snapshot vm ls db");
+    assert!(
+        ["Ready", "logs", "cache"].iter().all(|it| table.contains(it)) && !table.contains("kept"),
+        "{table}"
+    );
+
+    let (before, notices) = (disks(), stderr("snapshot vm revert db before"));
+    assert!(before.len() == 2 && disks().iter().all(|disk| !before.contains(disk)));
+    let advice =
+        notices.split('`').find(|it| it.starts_with("corral snapshot to-volume") && it.ends_with("logs"));
+    let advice = advice.unwrap().strip_prefix("corral ").unwrap();
+    let part = advice.split(' ').nth(2).unwrap();
+    let bob = User::admin(&cloud).create_account("bob");
+    bob.refused(&format!("createVolume name=copy snapshotid={part}"), 531, "another account");
+    User::admin(&cloud).refused(&format!("deleteSnapshot id={part}"), 431, "does not exist");
+    assert!(cloud.line_ok(advice).starts_with("logs  2 GiB"));
+    cloud.line_ok("undo db --yes");
+    assert_eq!(disks(), before);
+    assert_eq!(stderr("volume rm logs --expunge"), "", "the new volume is in no snapshot");
+    cloud.line_ok("snapshot vm rm db before");
 }

@@ -96,7 +96,7 @@ pub(crate) fn blank(request: &Request<'_>, account: AccountId) -> Result<Option<
 }
 
 fn from_snapshot(request: &Request<'_>) -> Result<(VolumeSpec, Transaction), ApiError> {
-    let (world, (id, snapshot)) = (request.world, request.snapshot("snapshotid")?);
+    let (world, (id, snapshot)) = (request.world, request.snapshot_or_part("snapshotid")?);
     check_snapshot_ready(world, id).map_err(ApiError::parameter)?;
     let least_mib = world.snapshots.status(id).map_or(0, |status| status.size_mib);
     let chosen = disk_offering::chosen(request, "diskofferingid")?;

@@ -12,7 +12,7 @@ use super::undo;
 use super::vm_snapshot;
 use super::volume::{self, find_volume};
 use crate::client::Client;
-use crate::client::lookup::find_machine;
+use crate::client::lookup::{find_machine, id_filter};
 use crate::input::parse_name;
 use crate::output::{Cell as _, print_notice, say, table};
 use crate::size;
@@ -148,7 +148,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::ToVolume { snapshot, name, attach, offering, pool } => {
             volume::check_name_is_free(client, &name)?;
             let vm = attach.map(|vm| find_machine(client, &vm)).transpose()?;
-            let snapshot = find_snapshot(client, &snapshot)?;
+            let snapshot = find_source(client, &snapshot)?;
             let pool = pool.map(|pool| find_pool(client, &pool)).transpose()?;
             let offering = offering.map(|name| client.find_id::<DiskOffering>(&name)).transpose()?;
             let mut parameters = vec![("name", &*name), ("snapshotid", &snapshot)];
@@ -157,7 +157,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             volume::create(client, &parameters, vm.as_deref())?;
         }
         Command::ToImage { snapshot, name } => {
-            image::add_from_snapshot(client, &name, &find_snapshot(client, &snapshot)?)?;
+            image::add_from_snapshot(client, &name, &find_source(client, &snapshot)?)?;
         }
         Command::Rm { snapshot } => {
             client.wait("deleteSnapshot", &[("id", &find_snapshot(client, &snapshot)?)])?;
@@ -273,4 +273,9 @@ fn unschedule(client: &Client, name: &str, interval: Option<Interval>) -> Result
 /// Returns the ID of a snapshot. A name matches only the caller's own snapshots.
 fn find_snapshot(client: &Client, name: &str) -> Result<String, Failure> {
     Ok(client.find_any::<Snapshot>(name)?.id.clone())
+}
+
+/// Like [`find_snapshot`], but passes on any ID, because the parts of VM snapshots are not listed as snapshots.
+fn find_source(client: &Client, name: &str) -> Result<String, Failure> {
+    id_filter(name).map_or_else(|| find_snapshot(client, name), |_| Ok(name.into()))
 }

@@ -80,6 +80,17 @@ pub(super) fn run(client: &Client, command: Command) -> Result<(), Failure> {
             undo::warn_unless_undoable(client, ("virtualmachineid", &found.virtualmachineid));
             let job = undo::replace_disks(client, "revertToVMSnapshot", ("vmsnapshotid", &found.id))?;
             say!("{vm}  reverted to {snapshot}");
+            for part in &found.corralparts {
+                let Some(problem) = &part.problem else { continue };
+                let remedy = part.snapshotid.as_ref().map(|id| {
+                    let name = shell_word(&part.volumename);
+                    format!("; `corral snapshot to-volume {id} {name}` makes a new volume with its data")
+                });
+                print_notice(format_args!(
+                    "the revert left out a volume: {problem}{}",
+                    remedy.unwrap_or_default()
+                ));
+            }
             undo::print_hint(client, &job, &vm);
         }
         Command::Rm { vm, snapshot } => {
@@ -108,6 +119,22 @@ pub(super) fn suggest_revert(client: &Client, name: &str) -> Option<Failure> {
         shell_word(vm),
         shell_word(name)
     )))
+}
+
+/// Names the VM snapshots that include `volume`, which is about to be deleted.
+pub(super) fn warn_of_deletion(client: &Client, volume: &Volume) {
+    // A failed lookup must not prevent the deletion.
+    let snapshots = client.list::<VmSnapshot>(&[("listall", "true")]).unwrap_or_default();
+    for snapshot in snapshots.iter().filter(|it| it.corralparts.iter().any(|part| part.volumeid == volume.id))
+    {
+        print_notice(format_args!(
+            "the snapshot {} of the VM {} includes {}; a revert will restore only the other volumes, and the \
+             snapshot keeps its copy of the data",
+            one_field(&snapshot.name),
+            snapshot.virtualmachinename.as_deref().unwrap_or(&snapshot.virtualmachineid),
+            one_field(&volume.name)
+        ));
+    }
 }
 
 /// Names the data volumes that a snapshot of `volume` leaves out, if it is a root volume.

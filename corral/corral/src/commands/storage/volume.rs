@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use zabra_cli::escape::one_field;
 
 use super::image::Source;
-use super::{download, pool};
+use super::{download, pool, vm_snapshot};
 use crate::client::lookup::{find_machine, id_filter, pick, zone};
 use crate::client::{Client, Row};
 use crate::input::parse_name;
@@ -175,6 +175,9 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         }
         Command::Rm { volume: name, expunge } => {
             let volume = find_volume(client, &name)?;
+            if volume.attachment.is_none() {
+                vm_snapshot::warn_of_deletion(client, &volume);
+            }
             client.wait("destroyVolume", &[("id", &volume.id), ("expunge", &expunge.to_string())])?;
             if expunge {
                 say!("{name}  gone");

@@ -11,6 +11,8 @@ use corral_model::{
     VmSnapshotId, VmState, Volume, VolumeCommand, VolumeId, VolumeOrigin, World,
 };
 
+use super::parts::Part;
+
 /// Checks that a snapshot of the volume can be taken.
 ///
 /// # Errors
@@ -86,7 +88,7 @@ pub fn check_vm_snapshot(world: &World, vm: VmId) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that a VM can be reverted to one of its VM snapshots.
+/// Checks that a VM can be reverted to one of its VM snapshots, without the data volumes whose parts have a gap.
 ///
 /// # Errors
 /// The reason why not, for the user.
@@ -95,13 +97,35 @@ pub fn check_vm_revert(world: &World, id: VmSnapshotId) -> Result<(), String> {
     let allocation = world.vm_snapshots.status(id).ok_or("the VM snapshot is not complete yet")?;
     check_state("VM snapshot", &allocation.state)?;
     let attached = volumes_of(world, spec.vm);
-    if let Some(missing) = allocation.parts.keys().find(|volume| !attached.contains(volume)) {
-        return Err(format!("the VM snapshot includes volume {missing}, which is not attached to the VM"));
+    let parts = Part::all(world, id);
+    for part in &parts {
+        match (part.problem(), attached.contains(&part.volume)) {
+            (Some(problem), _) if part.is_root => {
+                return Err(format!(
+                    "{problem}; create volumes or a template from the parts that `corral snapshot vm ls --json` lists"
+                ));
+            }
+            (Some(problem), true) => {
+                return Err(format!("{problem}; detach that volume to revert the others"));
+            }
+            (Some(_), false) => {}
+            (None, true) => check_revert(world, part.volume, part.snapshot)?,
+            (None, false) => {
+                return Err(format!(
+                    "the VM snapshot includes the volume {}, which is not attached to the VM; attach it first",
+                    part.name
+                ));
+            }
+        }
     }
-    if let Some(added) = attached.iter().find(|volume| !allocation.parts.contains_key(volume)) {
-        return Err(format!("volume {added} was attached after the VM snapshot was taken; detach it first"));
+    match attached.iter().find(|volume| !allocation.parts.contains_key(volume)) {
+        Some(&added) => {
+            let name =
+                world.data_volumes.spec(added).map_or_else(|| format!("{added}"), |it| it.name.clone());
+            Err(format!("the volume {name} was attached after the VM snapshot was taken; detach it first"))
+        }
+        None => Ok(()),
     }
-    allocation.parts.iter().try_for_each(|(&volume, &snapshot)| check_revert(world, volume, snapshot))
 }
 
 /// Returns the record of a snapshot that can be read.

@@ -5,6 +5,7 @@
 //! | Module | Decides |
 //! |---|---|
 //! | `checks` | whether a command is allowed |
+//! | `parts` | which parts of a VM snapshot a revert leaves out |
 //! | `records` | the changes to a snapshot's records, and which jobs are reading it |
 //! | `copy` | which agents copy data from one location to another |
 //! | `snapshot` | the jobs that take and delete snapshots |
@@ -18,6 +19,7 @@
 mod checks;
 mod copy;
 mod extract;
+mod parts;
 mod policy;
 mod records;
 mod snapshot;
@@ -34,6 +36,7 @@ pub use self::checks::{
     check_vm_revert, check_vm_snapshot,
 };
 pub(super) use self::extract::extract;
+pub use self::parts::{Gap, Part};
 pub(super) use self::snapshot::take_snapshot;
 pub(super) use self::template::template_from_volume;
 pub use self::undo::check_undo;

@@ -7,11 +7,12 @@ use alloc::vec::Vec;
 use corral_model::{
     AttachedDisk, Original, ReplacementKind, Resource as _, Snapshot, SnapshotId, SnapshotState,
     StoredSnapshot, Transaction, VmSnapshot, VmSnapshotAllocation, VmSnapshotCommand, VmSnapshotId, VolumeId,
-    derive_id, path,
+    VolumeSpec, derive_id, path,
 };
 
 use super::checks::{SnapshotsInUse, check_snapshot, check_vm_revert, check_vm_snapshot, volumes_of};
 use super::copy::copy;
+use super::parts::{Gap, Part};
 use super::records;
 use super::snapshot::{Order, await_cut, await_task, complete, is_unused, place_together};
 use super::volume::quiesce_for_copy;
@@ -101,7 +102,7 @@ fn await_parts(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {
     Ok(())
 }
 
-/// Reverts all volumes of a stopped VM. One transaction switches them to their new disks.
+/// Reverts the volumes of a stopped VM. One transaction switches them to their new disks.
 pub(in crate::controller) fn revert_vm(op: &mut Operation<'_, '_>, id: VmSnapshotId) -> Step {
     let (world, zone) = (op.round.world, op.round.zone);
     let allocation = world.vm_snapshots.status(id);
@@ -119,18 +120,27 @@ pub(in crate::controller) fn revert_vm(op: &mut Operation<'_, '_>, id: VmSnapsho
         });
         return Err(Halt::refused(text));
     }
-    let parts = &allocation.ok_or(Halt::Wait)?.parts;
-    if !parts.contains_key(&op.volume.id) {
+    if !allocation.ok_or(Halt::Wait)?.parts.contains_key(&op.volume.id) {
         return Err(Halt::refused("the VM snapshot was taken of another VM"));
     }
-    let copies = all(parts.iter().zip(0..).map(|((&volume, &part), slot)| {
+    let parts = Part::all(world, id);
+    // A stale cache must not leave out a volume that exists.
+    for &Part { volume, .. } in parts.iter().filter(|part| part.gap == Some(Gap::Deleted)) {
+        let (checks, status) = (Transaction::default(), world.data_volumes.status(volume));
+        op.work.guard(match world.data_volumes.spec(volume) {
+            Some(_) => checks.check_same(VolumeSpec::status_path(zone, volume), status),
+            None => checks.check_absent(VolumeSpec::path(zone, volume)),
+        });
+    }
+    let usable = parts.iter().zip(0..).filter(|(part, _)| part.gap.is_none());
+    let copies = all(usable.map(|(&Part { volume, snapshot: part, .. }, slot)| {
         let (snapshot, size_mib) = records::read(op.round, &mut op.work, op.job.id, part)?;
         let location = quiesce_for_copy(op, volume, slot)?.location;
         let size_mib = size_mib.max(attached(op, volume)?.size_mib);
         Ok((volume, copy(op.round, &mut op.work, slot, Original::Snapshot(snapshot), size_mib, location)?))
     }))?;
-    op.keep_uefi_variables(parts.keys().copied())?;
-    op.keep_disks_of(ReplacementKind::Revert, parts.keys().copied());
+    op.keep_uefi_variables(copies.iter().map(|&(volume, _)| volume))?;
+    op.keep_disks_of(ReplacementKind::Revert, copies.iter().map(|&(volume, _)| volume));
     for (volume, new) in copies {
         op.switch_disk(volume, new.disk, new.size_mib, None);
     }

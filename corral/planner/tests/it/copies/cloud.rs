@@ -652,7 +652,11 @@ impl Cloud {
             VolumeCommand::Snapshot(snapshot) => ([(volume, snapshot)].into(), BTreeMap::new()),
             VolumeCommand::SnapshotVm(whole) => (parts(whole), BTreeMap::new()),
             VolumeCommand::Revert(snapshot) => (BTreeMap::new(), [(volume, snapshot)].into()),
-            VolumeCommand::RevertVm(whole) => (BTreeMap::new(), parts(whole)),
+            VolumeCommand::RevertVm(whole) => {
+                let mut parts = parts(whole);
+                parts.retain(|&volume, _| world.volume(volume).is_some_and(|it| it.attached.is_some()));
+                (BTreeMap::new(), parts)
+            }
             VolumeCommand::RestoreVm(backup) => {
                 return self.record_restore(world, volume.vm_if_root(), backup);
             }

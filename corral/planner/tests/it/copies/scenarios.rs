@@ -180,6 +180,31 @@ fn vm_is_reverted_only_with_the_volumes_of_its_snapshot() {
 }
 
 #[test]
+fn vm_is_reverted_without_a_volume_that_was_deleted() {
+    for (location, expunge) in KINDS.into_iter().zip([true, false, true]) {
+        let mut cloud = Cloud::new(0);
+        let vm = cloud.deploy(location);
+        let root = VolumeId::root_of(vm);
+        let (volume, job) = cloud.create_volume(VolumeOrigin::Blank, KINDS[1], Some(vm));
+        cloud.complete(job);
+        cloud.run(vm, &STOP);
+        let (whole, job) = cloud.snapshot_vm(vm);
+        cloud.complete(job);
+        let saved = cloud.contents(root);
+        cloud.run(vm, &START);
+        cloud.run(vm, &STOP);
+        assert_ne!(cloud.contents(root), saved);
+        cloud.run(volume, &VolumeCommand::Detach);
+        let job = cloud.submit(root, &VolumeCommand::RevertVm(whole));
+        assert_fails(&mut cloud, job, "attach it first");
+        cloud.run(volume, &VolumeCommand::Destroy { expunge });
+        cloud.run(root, &VolumeCommand::RevertVm(whole));
+        assert_eq!(cloud.contents(root), saved);
+        cloud.assert_nothing_remains_after_deletion();
+    }
+}
+
+#[test]
 fn snapshot_on_a_removed_host_is_unusable_and_can_be_deleted() {
     let mut cloud = Cloud::new(0);
     let vm = cloud.deploy(VolumeLocation::Host(HOSTS[2]));
