@@ -409,6 +409,7 @@ impl Agent {
     }
 
     async fn observe(&mut self, plan: &HostPlan) -> Result<ObservedHost, Error> {
+        self.setup.disk_guard.follow_factor(&self.cache.world(), VolumeLocation::Host(self.setup.id));
         let is_full = || self.setup.disk_guard.state().host.holds_guests || self.storage.is_full();
         let mut observed = self.compute.observe(plan, &self.reported, is_full).await?;
         self.storage.observe(plan, &mut observed);
@@ -448,7 +449,7 @@ impl Agent {
         (decision, mirror_actions)
     }
 
-    /// Adapts `decision` to a full disk that also stores the cluster state. Returns the VMs to pause.
+    /// Adapts `decision` to a full disk that has a reserve. Returns the VMs to pause.
     fn hold_writers(&self, plan: &HostPlan, observed: &ObservedHost, decision: &mut Decision) -> Vec<VmId> {
         let host = (self.setup.id, self.setup.disk_guard.state().host.holds_guests);
         hold_writers(&self.cache.world(), host, plan, observed, decision)

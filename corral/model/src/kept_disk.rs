@@ -20,6 +20,10 @@ pub struct KeptDisk {
     /// For a root volume, the VM's settings on which the system on this disk depends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub system: Option<KeptSystem>,
+    /// Whether the disk's virtual size exceeded the unallocated capacity from the start. Its file did fit, so the disk gives
+    /// way only when the file system is nearly full.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub exceeds_capacity: bool,
     /// Whether the disk may be deleted. It cannot be brought back afterwards.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_released: bool,

@@ -66,6 +66,7 @@ impl MemoryReserve {
 struct Allowance {
     cpu: Hundredths,
     memory: Hundredths,
+    disk: Hundredths,
     reserve: MemoryReserve,
 }
 
@@ -74,6 +75,7 @@ impl Allowance {
         Self {
             cpu: world.setting(&settings::CPU_OVERPROVISIONING_FACTOR, scope),
             memory: world.setting(&settings::MEM_OVERPROVISIONING_FACTOR, scope),
+            disk: world.setting(&settings::STORAGE_LOCAL_OVERPROVISIONING_FACTOR, scope),
             reserve: MemoryReserve::of(world, scope),
         }
     }
@@ -82,7 +84,7 @@ impl Allowance {
         Resources {
             mhz: self.cpu.times(u64::from(facts.cpus) * u64::from(facts.mhz)),
             memory_mib: self.memory.times(facts.memory_mib.saturating_sub(self.reserve.total_mib(facts))),
-            disk_mib: facts.disk_mib,
+            disk_mib: self.disk.times(facts.disk_mib),
         }
     }
 }

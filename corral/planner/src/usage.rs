@@ -6,8 +6,8 @@
 use alloc::collections::BTreeMap;
 
 use corral_model::{
-    Disk, DiskId, PoolId, PoolProbe, ROOT_DEVICE, Scope, SnapshotState, VolumeId, VolumeLocation, World,
-    settings,
+    Disk, DiskId, Hundredths, JobWork, PoolId, PoolProbe, ROOT_DEVICE, Scope, SnapshotState, VolumeId,
+    VolumeLocation, World, settings,
 };
 
 use crate::health;
@@ -16,8 +16,19 @@ use crate::health;
 /// known limit.
 pub fn storage_capacity_mib(world: &World, location: VolumeLocation) -> Option<u64> {
     let size_mib = storage_size_mib(world, location)?;
-    let factor = |pool| world.setting(&settings::STORAGE_OVERPROVISIONING_FACTOR, Scope::Pool(pool));
-    Some(location.pool().map_or(size_mib, |pool| factor(pool).times(size_mib)))
+    Some(storage_factor(world, location).times(size_mib))
+}
+
+/// Returns the overprovisioning factor of a pool, or of a host's local disks.
+pub fn storage_factor(world: &World, location: VolumeLocation) -> Hundredths {
+    match location {
+        VolumeLocation::Pool(id) => {
+            world.setting(&settings::STORAGE_OVERPROVISIONING_FACTOR, Scope::Pool(id))
+        }
+        VolumeLocation::Host(id) => {
+            world.setting(&settings::STORAGE_LOCAL_OVERPROVISIONING_FACTOR, Scope::Host(id))
+        }
+    }
 }
 
 /// Like [`storage_capacity_mib`], but without overprovisioning.
@@ -42,6 +53,17 @@ pub fn storage_size_mib(world: &World, location: VolumeLocation) -> Option<u64> 
 /// and any other snapshot is a full copy.
 pub(crate) fn snapshot_mib(world: &World, location: VolumeLocation, size_mib: u64) -> u64 {
     if location.pool().is_some_and(|pool| world.is_ceph(pool)) { 0 } else { size_mib }
+}
+
+/// Returns the allocated space that a job's new disk in `slot` takes over from the disk that it replaces in `location`.
+///
+/// No VM writes to either disk during the copy, and only one of them stays allocated. The copy itself needs only free
+/// space for its bytes, and fails before the file system is full. A copy that fills a Ceph pool would block all its guests
+/// instead, so it takes over nothing.
+pub(crate) fn inherited_mib(world: &World, work: &JobWork, slot: u8, location: VolumeLocation) -> u64 {
+    let is_ceph = location.pool().is_some_and(|pool| world.is_ceph(pool));
+    let replaced = work.replaced.get(&slot).filter(|(_, old)| old.location == location && !is_ceph);
+    replaced.and_then(|&(volume, _)| world.volume(volume)).map_or(0, |volume| volume.size_mib)
 }
 
 /// The space allocated on every host and in every pool: volumes, snapshots, downloads, the reservations of
@@ -114,7 +136,10 @@ impl StorageUsage {
             }
         }
         for job in world.jobs.values() {
-            job.work.disks.values().for_each(|reserved| count(reserved.disk, reserved.size_mib));
+            for (&slot, reserved) in &job.work.disks {
+                let inherited_mib = inherited_mib(world, &job.work, slot, reserved.disk.location);
+                count(reserved.disk, reserved.size_mib.saturating_sub(inherited_mib));
+            }
             job.work.space.iter().for_each(|&(location, mib)| usage.add(location, mib));
         }
         disks.into_iter().for_each(|(disk, size_mib)| usage.add(disk.location, size_mib));

@@ -439,6 +439,46 @@ def full_file_system(rig: Rig) -> None:
 
 
 @scenario
+def revert_needs_only_its_bytes(rig: Rig) -> None:
+    """A large, nearly empty disk is reverted without capacity for a second one, but only if its data fits."""
+    for kind, directory in (("local", rig.local_disks), ("nbd", rig.volumes)):
+        vm = rig.deploy(kind, kind, rig.h1, rootdisksize=25)
+        vm.write(kind, MIB, 1, 16 * MIB)
+        rig.corral("snapshot", "vm", "create", kind, "before")
+        vm.write(kind, MIB, 2)
+        rig.corral("stop", kind)
+        with rig.nearly_full(directory, 8 * MIB):
+            rig.refuses("does not fit", "snapshot", "vm", "revert", kind, "before")
+        rig.corral("snapshot", "vm", "revert", kind, "before")
+        rig.expect(rig.disk(kind), 25 * GIB, {MIB: 1})
+        rig.corral("undo", kind)
+        rig.expect(rig.disk(kind), 25 * GIB, {MIB: 2})
+
+
+def fill_overcommitted(rig: Rig, kind: str, setting: str, directory: Path) -> None:
+    vm, reserve, filler = rig.deploy(kind, kind, rig.h1), directory / "reserve/0", directory / "filler"
+    with vm.unharmed(), rig.nearly_full(directory, 64 * MIB):
+        assert not reserve.exists()
+        rig.corral("set", setting, "2")
+        until(lambda: reserve.exists() and reserve.stat().st_blocks, "the host has a reserve")
+        vm.await_writes()
+        filler.write_bytes(bytes(50 * MIB))
+        until(lambda: "is full" in rig.corral("why", kind), "the VM is paused", 60, 0.5)
+        assert rig.h1.virsh("domstate", vm.domain).strip() == "paused" and not reserve.exists()
+        filler.unlink()
+        vm.await_writes()
+        rig.corral("set", setting, "1")
+        until(lambda: not reserve.exists(), "the reserve is deleted")
+
+
+@scenario
+def full_overcommitted_host(rig: Rig) -> None:
+    """An overcommitted file system without the cluster state has a reserve, and its VMs pause before it is full."""
+    fill_overcommitted(rig, "local", "storage.local.overprovisioning.factor", rig.local_disks)
+    fill_overcommitted(rig, "nbd", "storage.overprovisioning.factor", rig.volumes)
+
+
+@scenario
 def storage_host_killed(rig: Rig) -> None:
     """The storage daemon is killed under a VM with a hot-plugged volume, which continues."""
     vm = rig.deploy("db", "nbd", rig.h1)

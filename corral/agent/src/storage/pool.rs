@@ -212,6 +212,7 @@ impl PoolAgent {
             self.alive.check()?;
             let timeout = self.cache.world().setting(&VM_SHUTDOWN_TIMEOUT, Scope::Cloud);
             shutdown_timeout.set(timeout);
+            self.setup.disk_guard.follow_factor(&self.cache.world(), VolumeLocation::Pool(self.setup.id));
             if !self.setup.is_simulated && !self.volumes.is_full() {
                 self.reserve.fill();
             }

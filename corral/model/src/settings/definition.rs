@@ -72,6 +72,9 @@ pub enum Kind {
 pub struct Hundredths(pub u32);
 
 impl Hundredths {
+    /// The factor that changes nothing.
+    pub const ONE: Self = Self(100);
+
     /// Multiplies an amount by this number, and rounds down.
     pub fn times(self, amount: u64) -> u64 {
         u64::try_from(u128::from(amount) * u128::from(self.0) / 100).unwrap_or(u64::MAX)

@@ -175,6 +175,12 @@ declare! {
             .per(&[ScopeKind::Pool])
             .category("Storage")
             .needs_format_3();
+    /// The space that a host may allocate to local volumes and snapshots, as a multiple of the size of its file system.
+    STORAGE_LOCAL_OVERPROVISIONING_FACTOR: Hundredths =
+        Setting::decimal("storage.local.overprovisioning.factor", "1.0", 10, 10_000)
+            .per(HOSTS)
+            .category("Storage")
+            .needs_format_3();
     /// The bytes per second that a VM may read from each disk whose offering sets no rate. 0 means no limit.
     DISK_BYTES_READ_RATE: u64 = disk_rate("vm.disk.throttling.bytes_read_rate", "250000000");
     /// The bytes per second that a VM may write to each disk whose offering sets no rate. 0 means no limit.

@@ -376,6 +376,15 @@ impl<'r, 'w> Operation<'r, 'w> {
         )?)
     }
 
+    /// Returns whether the disks that `replacement` keeps in the file system at `location` exceed its unallocated capacity.
+    fn exceeds_capacity(&self, replacement: &Replacement, location: VolumeLocation) -> bool {
+        let world = self.round.world;
+        let volumes = replacement.volumes.iter().filter_map(|&id| world.volume(id));
+        let mib = volumes.filter(|it| it.location() == Some(location)).map(|it| it.size_mib).sum();
+        !location.pool().is_some_and(|pool| world.is_ceph(pool))
+            && self.round.ledger.check_room(location, mib).is_err()
+    }
+
     /// Keeps the VM's UEFI variables with its root disk, if `volumes` include the root volume.
     pub(super) fn keep_uefi_variables(&mut self, volumes: impl IntoIterator<Item = VolumeId>) -> Step {
         let Some(draft) = &self.draft else { return Ok(()) };
@@ -419,7 +428,9 @@ impl<'r, 'w> Operation<'r, 'w> {
             let discarded = match self.replacement.clone().filter(|it| it.volumes.contains(&id)) {
                 Some(replacement) => {
                     let system = system_of(self.round.world, id.vm_if_root());
-                    let kept = KeptDisk { volume: id, replacement, system, is_released: false };
+                    let exceeds_capacity = self.exceeds_capacity(&replacement, old.location);
+                    let kept =
+                        KeptDisk { volume: id, replacement, system, exceeds_capacity, is_released: false };
                     garbage::keep(self.round, (old, size_mib, epoch), disk, kept)
                 }
                 None => garbage::discard(self.round, Transaction::default(), old, size_mib, epoch),

@@ -19,6 +19,7 @@ use super::job::CurrentJob;
 use super::round::Round;
 use super::{garbage, repository_lock, task};
 use crate::health;
+use crate::usage::inherited_mib;
 
 /// How long a job waits for a storage host to reconnect, in milliseconds.
 const POOL_GRACE_MS: i64 = 60_000;
@@ -331,7 +332,9 @@ impl JobRun {
             round.ledger.check_accepts_disks(location).map_err(Halt::unavailable)?;
         }
         if earlier.is_none_or(|reserved| reserved.size_mib < size_mib) {
-            self.allocate(round, location, size_mib - earlier.map_or(0, |reserved| reserved.size_mib))?;
+            let inherited_mib = inherited_mib(round.world, &self.state, slot, location);
+            let held_mib = earlier.map_or(0, |reserved| reserved.size_mib).max(inherited_mib);
+            self.allocate(round, location, size_mib.saturating_sub(held_mib))?;
         }
         let mut reserved = earlier.unwrap_or_else(|| ReservedDisk {
             disk: Disk { id: self.next_id(), location },

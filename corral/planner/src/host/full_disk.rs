@@ -1,4 +1,4 @@
-//! Keeps VMs from taking the last space of a disk that also stores the cluster state.
+//! Keeps VMs from taking the last space of a disk that is overcommitted or also stores the cluster state.
 
 use alloc::vec::Vec;
 

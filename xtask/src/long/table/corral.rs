@@ -113,6 +113,7 @@ const STORAGE: [Group; 16] = [
     ("volumes/uefi", "volumes", "uefi_variables"),
     ("volumes/hung", "volumes", "hung_ceph hung_storage_host"),
     ("volumes/full", "volumes", "full_ceph full_file_system"),
+    ("volumes/overcommit", "volumes", "revert_needs_only_its_bytes full_overcommitted_host"),
     ("volumes/storage-host", "volumes", "storage_host_killed storage_host_reset storage_path_broken"),
     ("durability", "durability", "storage_host_crashes direct_io no_delay pivot_to_local_file"),
     ("rollback", "durability", "storage_host_goes_back"),

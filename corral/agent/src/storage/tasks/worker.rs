@@ -165,6 +165,11 @@ impl Worker {
             DiskSource::Snapshot(snapshot) => self.input(context, Original::Snapshot(*snapshot)).await?,
         };
         let partial = context.partial()?;
+        if let DiskSource::Snapshot(snapshot) = source
+            && let Ok(file) = tokio::fs::metadata(context.disks.snapshot(snapshot.id)).await
+        {
+            partial.check_room(std::os::unix::fs::MetadataExt::blocks(&file) * 512)?;
+        }
         context.copy(&input, &partial, size_mib, &context.progress).await?;
         context.commit(partial, &name).await
     }

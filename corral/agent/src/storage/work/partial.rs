@@ -59,6 +59,11 @@ impl Partial {
         }
     }
 
+    /// Fails unless [`fill`](Self::fill) has room for `bytes`. A copy that cannot succeed must not fill the file system first.
+    pub(in crate::storage) fn check_room(&self, bytes: u64) -> Result<(), Error> {
+        check_space(&self.0, bytes, RESERVE_BYTES)
+    }
+
     /// Frees the space that was reserved beyond the end of the file, and returns the file's size in bytes.
     pub(in crate::storage) async fn release_unused(&self) -> Result<u64, Error> {
         let release = async {

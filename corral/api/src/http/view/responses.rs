@@ -3,7 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use corral_model::settings::{CPU_OVERPROVISIONING_FACTOR, Hundredths, MEM_OVERPROVISIONING_FACTOR};
+use corral_model::settings::{
+    CPU_OVERPROVISIONING_FACTOR, Hundredths, MEM_OVERPROVISIONING_FACTOR,
+    STORAGE_LOCAL_OVERPROVISIONING_FACTOR,
+};
 use corral_model::{
     AccountId, DesiredState, GuestState, HostEntry, HostId, Hypervisor, Job as JobRecord, JobId, PoolEntry,
     Resources, TargetState, Versioned, Vm, VmAllocation, VmCommand, VmId, VmState, World,
@@ -142,7 +145,7 @@ pub(super) fn room(world: &World, id: HostId, entry: &HostEntry) -> Option<Resou
     entry.facts.as_ref().map(|facts| Resources {
         mhz: factor(&CPU_OVERPROVISIONING_FACTOR).times(u64::from(facts.cpus) * u64::from(facts.mhz)),
         memory_mib: factor(&MEM_OVERPROVISIONING_FACTOR).times(facts.memory_mib),
-        disk_mib: facts.disk_mib,
+        disk_mib: factor(&STORAGE_LOCAL_OVERPROVISIONING_FACTOR).times(facts.disk_mib),
     })
 }
 

@@ -1,9 +1,8 @@
 //! The representation of a storage pool in API responses. It never contains a Ceph key.
 
-use corral_model::settings::STORAGE_OVERPROVISIONING_FACTOR;
-use corral_model::{CephAccess, HostId, Pool, PoolId, Scope, VolumeLocation, World};
+use corral_model::{CephAccess, HostId, Pool, PoolId, VolumeLocation, World};
 use corral_planner::controller::{PoolState, pool_state};
-use corral_planner::{StorageUsage, storage_size_mib};
+use corral_planner::{StorageUsage, storage_factor, storage_size_mib};
 use corral_responses as responses;
 
 use crate::context::volumes::local_pool_id;
@@ -74,7 +73,7 @@ pub(super) fn describe_pool(
         ipaddress,
         disksizetotal: capacity,
         disksizeallocated: to_bytes(usage.allocated_mib(location)),
-        overprovisionfactor: world.setting(&STORAGE_OVERPROVISIONING_FACTOR, Scope::Pool(id)).to_string(),
+        overprovisionfactor: storage_factor(world, location).to_string(),
         zoneid: zoneid.to_string(),
         zonename: zone.name.clone(),
         capacitybytes: capacity,
@@ -106,7 +105,7 @@ fn describe_local_storage(world: &World, usage: &StorageUsage, id: HostId) -> Op
         ipaddress: entry.facts.as_ref()?.address.clone(),
         disksizetotal: capacity,
         disksizeallocated: to_bytes(usage.allocated_mib(location)),
-        overprovisionfactor: "1.0".into(),
+        overprovisionfactor: storage_factor(world, location).to_string(),
         zoneid: zoneid.to_string(),
         zonename: zone.name.clone(),
         capacitybytes: capacity,

@@ -23,6 +23,7 @@ use crate::controller::{quota, serials, task, volume, volume_checks};
 use crate::health;
 use crate::quota::{Amounts, Refusal, ResourceType};
 use crate::schedule::PoolSearch;
+use crate::usage::inherited_mib;
 
 /// The step that restores the UEFI variables. Each disk has the step of its position in the manifest.
 const UEFI_STEP: u8 = 32;
@@ -51,7 +52,9 @@ fn create_disk(
 ) -> Step<NewDisk> {
     let was_assigned = op.work.agent(slot).is_some();
     let new = op.work.create_disk(op.round, slot, location, size_mib, DiskSource::Backup(source));
-    if let Some(home) = op.work.agent(slot).filter(|_| !was_assigned).map(task::home) {
+    // As for the new disk itself, a restore in place needs only free space, which its agent checks.
+    let is_in_place = inherited_mib(op.round.world, &op.work.state, slot, location) > 0;
+    if let Some(home) = op.work.agent(slot).filter(|_| !was_assigned && !is_in_place).map(task::home) {
         let files_mib = chain_bytes(op.round.world, source).div_ceil(1 << 20);
         // For Ceph, the host also merges the files in its own storage.
         let mib = if home == location { files_mib } else { files_mib + files_mib.min(size_mib) };

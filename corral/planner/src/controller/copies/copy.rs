@@ -8,6 +8,7 @@ use crate::controller::round::Round;
 use crate::controller::task;
 use crate::controller::work::{Halt, JobRun, NewDisk, Step, check_reachable};
 use crate::health;
+use crate::usage::inherited_mib;
 
 /// The step that shares the source of the copy in slot 0. Each further slot uses the next step.
 const FIRST_SHARE_STEP: u8 = 32;
@@ -50,7 +51,8 @@ pub(super) fn copy(
     let shared = match work.result(share_step) {
         Some(result) => result.clone(),
         None => {
-            round.ledger.check_room(to, size_mib).map_err(Halt::no_room)?;
+            let more_mib = size_mib.saturating_sub(inherited_mib(world, &work.state, slot, to));
+            round.ledger.check_room(to, more_mib).map_err(Halt::no_room)?;
             work.run_at(round, share_step, from, Task::Share(original))?
         }
     };

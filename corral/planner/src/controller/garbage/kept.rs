@@ -59,6 +59,11 @@ impl<'w> Replaced<'w> {
         self.kept.replacement.at_ms.saturating_add(period.as_millis() as i64)
     }
 
+    /// Returns the capacity that must stay unallocated for the disk, in MiB.
+    fn needed_mib(&self) -> u64 {
+        if self.kept.exceeds_capacity { 0 } else { self.order.size_mib }
+    }
+
     /// Returns whether the disk's storage can be reached.
     pub fn is_reachable(&self, world: &World) -> bool {
         health::outage(world, self.order.location).is_none()
@@ -160,7 +165,7 @@ pub(super) fn due(round: &mut Round<'_>) -> BTreeSet<DiskId> {
         let (volume, location) = (disk.kept.volume, disk.order.location);
         let (count, total) =
             (per_volume.entry(volume).or_default(), per_location.entry(location).or_default());
-        let with_disk = (total.0.saturating_add(disk.order.size_mib), total.1 + 1);
+        let with_disk = (total.0.saturating_add(disk.needed_mib()), total.1 + 1);
         let stays = round.is_before(disk.expires_ms(world))
             && !is_deleted(world, volume)
             && *count < PER_VOLUME_MAX
@@ -218,7 +223,7 @@ fn has_room(round: &Round<'_>, location: VolumeLocation, (mib, count): (u64, usi
         && !is_crowded
         && !round.short_of_space.contains(&location)
         && round.tight_pools.get(&location).is_none_or(|&it| allocated_mib.saturating_add(mib) <= it)
-        && storage_capacity_mib(world, location).is_none_or(|it| allocated_mib.saturating_add(mib) <= it)
+        && storage_capacity_mib(world, location).is_none_or(|it| mib <= it.saturating_sub(allocated_mib))
 }
 
 /// Returns whether a connected agent reports that the storage itself is running out of space.

@@ -206,6 +206,21 @@ fn backup_needs_room_only_for_its_scratch_files() {
 }
 
 #[test]
+fn restore_in_place_succeeds_on_storage_that_is_fully_allocated() {
+    for location in [KINDS[0], KINDS[1]] {
+        let (mut cloud, vm) = cloud_with(&[location]);
+        let (root, backup) = (VolumeId::root_of(vm), cloud.back_up(vm));
+        cloud.run(vm, &STOP);
+        cloud.run(root, &VolumeCommand::Resize { size_mib: CAPACITY_MIB, offering: None });
+        let job = cloud.submit(root, &VolumeCommand::RestoreVm(backup));
+        while cloud.step() {
+            assert_eq!(StorageUsage::of(cloud.world()).allocated_mib(location), CAPACITY_MIB);
+        }
+        cloud.complete(job);
+    }
+}
+
+#[test]
 fn backups_take_turns_if_their_scratch_files_do_not_fit_together() {
     let (mut cloud, vm) = cloud_with(&KINDS[1..2]);
     let other = cloud.deploy(KINDS[1]);
@@ -397,14 +412,13 @@ fn vm_on_unreachable_storage_is_restored_only_as_a_new_vm() {
 }
 
 #[test]
-fn restore_reserves_space_for_the_downloaded_files() {
-    let (mut cloud, vm) = cloud_with(&[KINDS[1], KINDS[1]]);
+fn restore_as_a_new_vm_reserves_space_for_the_downloaded_files() {
+    let (mut cloud, vm) = cloud_with(&[KINDS[1]]);
     let [_, backup] = [(); 2].map(|()| cloud.back_up(vm));
-    cloud.run(vm, &STOP);
-    let job = restore(&mut cloud, vm, backup);
+    let (_, job) = cloud.restore_as_new_vm(backup, KINDS[1], false);
     while cloud.control() {}
     // The simulated repository stores each file in one MiB.
-    assert_eq!(StorageUsage::of(cloud.world()).allocated_mib(KINDS[1]), 4 * SIZE_MIB + 4);
+    assert_eq!(StorageUsage::of(cloud.world()).allocated_mib(KINDS[1]), 2 * SIZE_MIB + 2);
     cloud.complete(job);
     assert_eq!(StorageUsage::of(cloud.world()).allocated_mib(KINDS[1]), 2 * SIZE_MIB);
 }

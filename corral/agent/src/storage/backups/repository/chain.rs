@@ -73,6 +73,7 @@ impl<'a> Reader<'a> {
         let Some((_, newest)) = chain.last() else { return Ok(partials) };
         for (backup, saved) in chain {
             let partial = context.partial()?;
+            partial.check_room(total - done)?;
             let part = share(progress, done, saved.file.bytes, total);
             let download =
                 self.session.download(&self.catalog, (*backup, &saved.file), partial.path(), &part);
