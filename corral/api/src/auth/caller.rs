@@ -43,20 +43,17 @@ impl Caller {
     pub(crate) fn may_administer(&self, world: &World, owner: AccountId) -> bool {
         self.role == Role::Admin
             || owner == self.account
-            || world.accounts.get(&owner).is_some_and(|owner| self.may_manage(world, owner.domain))
+            || world.accounts.get(&owner).is_some_and(|owner| {
+                // A root administrator's VMs, images and jobs have powers over the whole cloud, whichever domain the
+                // account is in.
+                self.may_manage(world, if owner.role == Role::Admin { DomainId::ROOT } else { owner.domain })
+            })
             || self.project_role(world, owner) == Some(ProjectRole::Admin)
     }
 
     fn project_role(&self, world: &World, project: AccountId) -> Option<ProjectRole> {
         let account = world.accounts.get(&project).filter(|it| !it.is_being_deleted())?;
         account.project.as_ref()?.role_of(self.account, self.user)
-    }
-
-    /// Returns whether the caller may read the jobs and events of an account. Those of a root administrator can
-    /// show hosts, settings, and the resources and download URLs of any domain, whichever domain that account is in.
-    pub(crate) fn may_read_jobs(&self, world: &World, owner: AccountId) -> bool {
-        let is_root_admin = world.accounts.get(&owner).is_some_and(|owner| owner.role == Role::Admin);
-        self.may_use(world, owner) && (!is_root_admin || self.may_manage(world, DomainId::ROOT))
     }
 
     /// Returns whether the caller may view and change the accounts of a domain.

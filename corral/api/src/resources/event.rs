@@ -100,10 +100,7 @@ fn events(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (owners, now_ms) = (request.owners_by(&["id", "startid", "resourceid"])?, now_ms());
     let (page, matches) = (Page::from_parameters(parameters)?, filter(request, now_ms)?);
     let mut rows = find(world, now_ms, |entry| {
-        owners.include(entry.owner)
-            && request.caller.may_read_jobs(world, entry.owner)
-            && parameters.list_limit().allows_row()
-            && matches(entry)
+        owners.include(entry.owner) && parameters.list_limit().allows_row() && matches(entry)
     });
     // The log is already in order, which a stable sort exploits.
     rows.sort_by_key(|entry| Reverse((entry.at_ms, entry.id)));
@@ -248,7 +245,7 @@ fn edit(request: &Request<'_>, change: fn(&LogEntry) -> LogEntry) -> Result<Chan
         (ids.is_empty() || ids.contains(&entry.id))
             && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&entry.kind))
             && period.contains(&entry.at_ms)
-            && request.caller.may_read_jobs(world, entry.owner)
+            && request.caller.may_use(world, entry.owner)
             && request.caller.may_administer(world, entry.owner)
     });
     let found: BTreeSet<_> = selected.iter().map(|entry| entry.id).collect();

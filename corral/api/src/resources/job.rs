@@ -89,7 +89,7 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
 
 fn check_readable(request: &Request<'_>, owner: AccountId) -> Result<(), ApiError> {
     request.check_access(owner)?;
-    if !request.caller.may_read_jobs(request.world, owner) {
+    if !request.caller.may_use(request.world, owner) {
         return Err(ApiError::denied("the job belongs to a root administrator"));
     }
     Ok(())
@@ -152,7 +152,7 @@ fn is_finished_job(receipt: &Receipt) -> bool {
 fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
     // CloudStack gives this command no `projectid`, because its jobs always belong to the member's account.
     let (world, owners) = (request.world, request.owners()?.with_projects());
-    let is_shown = |owner| owners.include(owner) && request.caller.may_read_jobs(world, owner);
+    let is_shown = |owner| owners.include(owner);
     let jobs = world.jobs.iter().filter(|(id, job)| is_shown(job.account) && !is_periodic(**id, job));
     let receipts =
         world.receipts.iter().filter(|(_, receipt)| is_finished_job(receipt) && is_shown(receipt.account));

@@ -97,7 +97,7 @@ fn shared_cloud_enforces_quotas_and_read_only_roles_and_logs_every_change() {
     assert!(stderr(&["events", "--user", "nobody"]).contains("--all"));
 }
 
-/// The administrator of a domain must not learn what a root administrator in that domain does elsewhere.
+/// The administrator of a domain must neither control a root administrator in that domain, nor learn what it does.
 fn check_root_administrator_in_subdomain(admin: &User, boss: &User, acme: &str) {
     let operator = admin.create_account_with("operator", &format!("accounttype=1 domainid={acme}"));
     operator.send("createDomain name=rival");
@@ -105,6 +105,19 @@ fn check_root_administrator_in_subdomain(admin: &User, boss: &User, acme: &str) 
     assert_eq!([admin, boss].map(|user| user.count(&format!("listEvents id={event}"))), [1, 0]);
     boss.refused(&format!("archiveEvents ids={event}"), 431, "does not exist");
     assert_eq!(boss.count("listEvents type=VM.START listall=true"), 1);
+
+    let vm = id(&operator.send(&format!("{} startvm=false", operator.deploy_line()))["virtualmachine"]);
+    for list in [format!("listVirtualMachines id={vm}"), format!("listVolumes virtualmachineid={vm}")] {
+        assert_eq!([admin, boss].map(|user| user.count(&format!("{list} listall=true"))), [1, 0]);
+    }
+    for line in [
+        format!("startVirtualMachine id={vm}"),
+        format!("destroyVirtualMachine id={vm}"),
+        format!("createVMSnapshot virtualmachineid={vm}"),
+        format!("{} account=operator domainid={acme}", boss.deploy_line()),
+    ] {
+        boss.refused(&line, 531, "another account");
+    }
 }
 
 fn check_who_may_set_quotas(admin: &User, boss: &User, ada: &User, [acme, web]: [&str; 2]) {

@@ -124,7 +124,7 @@ pub(super) fn jobs(world: &World, caller: Caller, listing: &Listing) -> Result<J
 pub(super) fn vm_jobs(world: &World, caller: Caller) -> impl Iterator<Item = (JobId, &Versioned<JobRecord>)> {
     let jobs = world.jobs.iter().map(|(&id, job)| (id, job));
     let jobs = jobs.filter(|(_, job)| job.target.id::<VmId>().is_some());
-    jobs.filter(move |(_, job)| caller.may_read_jobs(world, job.account))
+    jobs.filter(move |(_, job)| caller.may_use(world, job.account))
 }
 
 fn account_name(world: &World, id: AccountId) -> Option<String> {
