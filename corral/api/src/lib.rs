@@ -56,4 +56,4 @@ pub use parameters::rbd_url::fuzz_rbd_url;
 pub use parameters::repository_address::fuzz_repository_address;
 pub use parameters::webhook_input::webhook_key;
 pub use resources::{BalancerSummary, balancer_summaries, with_default_disk_offerings};
-pub use share::RequestMemory;
+pub use share::{RequestMemory, on_connection};

@@ -12,16 +12,25 @@ use corral_model::settings::{API_ACCOUNT_CPU_PERCENT, API_ACCOUNT_WRITE_RATE};
 use corral_model::{AccountId, Role, Scope, World};
 use corral_planner::quota::{Holder, ResourceType};
 use corral_store::StateCache;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, SemaphorePermit};
 use tokio::task::block_in_place;
 use tokio::time::sleep;
+use zabra_net::Peer;
 
 use crate::auth::caller::Caller;
 use crate::error::ApiError;
 use crate::list_limit::ListLimit;
 
-/// How many requests of one account a strict cloud accepts at once. Each occupies one of the server's 200 connections.
+/// How many requests of one account a strict cloud accepts at once. Their connections do not count towards the server's
+/// limit. In a trusted cloud, further requests are accepted too, and do count.
 const PLACES: usize = 128;
+
+/// The number of requests of all accounts together, beyond which each account has only [`PLACES_ASSURED`]. It bounds the
+/// server's file descriptors and memory.
+const SHARED_PLACES: usize = 400;
+
+/// The places that an account has whatever the others do. Terraform sends ten requests at once.
+const PLACES_ASSURED: usize = 16;
 
 /// A request takes one more of the [`PLACES`] for each multiple of this size in bytes, which bounds the queues' memory.
 const PLACE_BYTES: usize = 128 << 10;
@@ -61,6 +70,16 @@ impl RequestMemory {
     }
 }
 
+tokio::task_local! {
+    static CONNECTION: Peer;
+}
+
+/// Runs the handler of a request that arrived from `peer`, whose slot is then free while the request has a place in its
+/// account's share.
+pub fn on_connection<F: Future>(peer: Peer, handler: F) -> impl Future<Output = F::Output> {
+    CONNECTION.scope(peer, handler)
+}
+
 /// One of an account's queues. They are separate so that its long lists do not delay its own changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
@@ -73,22 +92,35 @@ pub(crate) enum Lane {
 }
 
 /// The queues of all accounts that have used this server.
-#[derive(Debug, Default)]
-pub(crate) struct Shares(Mutex<HashMap<AccountId, Arc<Queues>>>);
+#[derive(Debug)]
+pub(crate) struct Shares {
+    accounts: Mutex<HashMap<AccountId, Arc<Queues>>>,
+    places: Arc<Semaphore>,
+}
+
+impl Default for Shares {
+    fn default() -> Self {
+        Self { accounts: Mutex::default(), places: Arc::new(Semaphore::new(SHARED_PLACES)) }
+    }
+}
 
 impl Shares {
     pub(crate) fn of(&self, world: &World, caller: Caller) -> Share {
         if caller.role == Role::Admin {
             return Share::default();
         }
-        let (mut all, scope) = (lock(&self.0), Scope::Account(caller.account));
+        let (mut all, scope) = (lock(&self.accounts), Scope::Account(caller.account));
         if all.len() > 2 * world.accounts.len() {
             all.retain(|id, _| *id == caller.account || world.accounts.contains_key(id));
         }
         let quota_mib = Holder::Account(caller.account).limit(world, ResourceType::ClusterState);
         Share {
-            queues: Some(all.entry(caller.account).or_insert_with(|| Arc::new(Queues::new())).clone()),
-            has_places: world.is_strict(),
+            queues: Some(
+                all.entry(caller.account)
+                    .or_insert_with(|| Arc::new(Queues::new(self.places.clone())))
+                    .clone(),
+            ),
+            is_strict: world.is_strict(),
             response_max: quota_mib.map(|mib| {
                 usize::try_from(mib).unwrap_or(usize::MAX).saturating_mul(2 << 20).max(RESPONSE_MAX)
             }),
@@ -101,6 +133,8 @@ impl Shares {
 #[derive(Debug)]
 struct Queues {
     places: Semaphore,
+    /// The places of all accounts.
+    shared_places: Arc<Semaphore>,
     /// The turns of each [`Lane`], which are granted in order of arrival.
     turns: [Semaphore; 3],
     replica: Semaphore,
@@ -110,16 +144,34 @@ struct Queues {
 }
 
 impl Queues {
-    fn new() -> Self {
+    fn new(shared_places: Arc<Semaphore>) -> Self {
         let now = Instant::now();
         Self {
             places: Semaphore::new(PLACES),
+            shared_places,
             turns: [1, 2, 1].map(Semaphore::new),
             replica: Semaphore::new(1),
             cpu: Debt(now.into()),
             writes: Debt(now.into()),
             slow_until: now.into(),
         }
+    }
+
+    /// Takes the places for a request whose parameters have `bytes`.
+    fn admit(&self, bytes: usize) -> Result<(SemaphorePermit<'_>, Option<SemaphorePermit<'_>>), ApiError> {
+        let refuse = |limit| {
+            ApiError::new(
+                429,
+                format!("your account has too many requests in progress; send at most {limit} at a time"),
+            )
+        };
+        let own =
+            self.places.try_acquire_many(1 + (bytes / PLACE_BYTES) as u32).map_err(|_| refuse(PLACES))?;
+        let shared = self.shared_places.try_acquire().ok();
+        if shared.is_none() && PLACES - self.places.available_permits() > PLACES_ASSURED {
+            return Err(refuse(PLACES_ASSURED));
+        }
+        Ok((own, shared))
     }
 }
 
@@ -143,7 +195,7 @@ impl Debt {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Share {
     queues: Option<Arc<Queues>>,
-    has_places: bool,
+    is_strict: bool,
     /// The most bytes that a list may have.
     response_max: Option<usize>,
     cpu_percent: u64,
@@ -159,13 +211,11 @@ impl Share {
         work: impl Future<Output = T>,
     ) -> Result<T, ApiError> {
         let Some(queues) = &self.queues else { return Ok(work.await) };
-        let places = if self.has_places { 1 + bytes / PLACE_BYTES } else { 0 };
-        let _places = queues.places.try_acquire_many(places as u32).map_err(|_| {
-            ApiError::new(
-                429,
-                format!("your account has too many requests in progress; send at most {PLACES} at a time"),
-            )
-        })?;
+        let _places = match queues.admit(bytes) {
+            Ok(places) => Some((places, CONNECTION.try_with(Peer::exempt).ok())),
+            Err(refusal) if self.is_strict => return Err(refusal),
+            Err(_) => None,
+        };
         let mut turn = queues.turns[lane as usize].acquire().await.ok();
         // Only the start of a request is delayed. Later on, it may hold a lock for which other accounts wait.
         let delay = self.delay(queues, lane, Instant::now());

@@ -27,8 +27,8 @@ fn send<'a>(share: &'a Share, lane: Lane, count: usize, started: &'a Cell<usize>
 
 fn limited(cpu_percent: u64, write_rate_kib: u64) -> Share {
     Share {
-        queues: Some(Arc::new(Queues::new())),
-        has_places: true,
+        queues: Some(Arc::new(Queues::new(Shares::default().places))),
+        is_strict: true,
         response_max: None,
         cpu_percent,
         write_rate_kib,
@@ -66,6 +66,21 @@ fn strict_cloud_bounds_the_number_and_size_of_waiting_requests() {
         poll(&mut request).map_err(|error| error.code)
     };
     assert_eq!((outcome(0), outcome(PLACE_BYTES)), (Poll::Ready(Ok(())), Poll::Ready(Err(429))));
+}
+
+#[test]
+fn accounts_that_hold_all_shared_places_leave_each_other_account_some() {
+    let (places, started) = (Shares::default().places, Cell::new(0));
+    let share =
+        |is_strict| Share { queues: Some(Arc::new(Queues::new(places.clone()))), is_strict, ..limited(0, 0) };
+    let (busy, late, trusted) = ([true; 4].map(share), share(true), share(false));
+    let waiting = busy.each_ref().map(|share| send(share, Lane::Change, SHARED_PLACES / 4, &started));
+    let _assured = send(&late, Lane::Change, PLACES_ASSURED, &started);
+    let mut refused: Sent<'_> = Box::pin(late.run(Lane::Read, 0, async {}));
+    assert_eq!(poll(&mut refused).map_err(|error| error.code), Poll::Ready(Err(429)));
+    drop(send(&trusted, Lane::Change, PLACES + 1, &started));
+    drop(waiting);
+    drop(send(&late, Lane::Change, PLACES - PLACES_ASSURED, &started));
 }
 
 #[tokio::test]

@@ -141,6 +141,39 @@ fn requests_beyond_the_share_of_an_account_wait_without_affecting_its_neighbour(
 }
 
 #[test]
+fn waiting_requests_of_two_accounts_leave_the_connections_to_others() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start_with(data.path(), |up| up.args(["--pretend", "--strict"]));
+    let admin = User::admin(&cloud);
+    let [ada, bob, eve] = ["ada", "bob", "eve"].map(|name| admin.create_account(name));
+    let groups = |user: &User| {
+        let group = |number| id(&user.send(&format!("createSecurityGroup name=g{number}"))["securitygroup"]);
+        (0..12).map(group).collect::<Vec<_>>().join(",")
+    };
+    let busy = [&ada, &bob].map(|user| (user, groups(user)));
+    admin.send("updateConfiguration name=api.account.write.rate value=1");
+    for (user, groups) in &busy {
+        // This change uses the account's rate of the next ten minutes.
+        user.send(&longest_tags("SecurityGroup", groups));
+    }
+    let body = r#"{"command":"createSecurityGroup","parameters":{"name":"late"}}"#;
+    let senders = [&ada, &bob].into_iter().cycle().take(2 * 128);
+    let waiting: Vec<_> =
+        senders.map(|user| send(user, "/client/v1/command", &length(body.len()), body)).collect();
+    for user in [&admin, &eve] {
+        user.send("createSecurityGroup name=prompt");
+    }
+    for stream in waiting {
+        stream.set_nonblocking(true).unwrap();
+        assert_eq!(
+            stream.peek(&mut [0]).unwrap_err().kind(),
+            ErrorKind::WouldBlock,
+            "the request still waits"
+        );
+    }
+}
+
+#[test]
 fn parameter_count_json_depth_and_header_size_are_limited() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());

@@ -13,7 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::Response;
-use corral_api::{BODY_MAX, RequestMemory};
+use corral_api::{BODY_MAX, RequestMemory, on_connection};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 use zabra_net::budget::{Exhausted, Pool};
@@ -116,7 +116,8 @@ async fn limit(
         if let Some(memory) = &memory {
             head.extensions.insert(memory.clone());
         }
-        let response = next.run(Request::from_parts(head, body.clone().into())).await;
+        let response =
+            on_connection(peer.clone(), next.run(Request::from_parts(head, body.clone().into()))).await;
         hold(response, &budget.responses).await
     };
     answer.await.unwrap_or_else(|Exhausted| {

@@ -27,6 +27,8 @@ pub(crate) struct Activity(Arc<Mutex<State>>);
 struct State {
     /// The number of [`BusyGuard`] values that currently mark the connection as busy.
     working: usize,
+    /// The number of [`ExemptGuard`] values that currently exempt the connection from the port's limit.
+    exemptions: usize,
     last_active: Instant,
     is_closed: bool,
     /// Notified when the HTTP connection must close after finishing its current request.
@@ -37,8 +39,14 @@ struct State {
 
 impl Activity {
     pub(super) fn new(now: Instant) -> Self {
-        let state =
-            State { working: 0, last_active: now, is_closed: false, eviction: Arc::default(), waker: None };
+        let state = State {
+            working: 0,
+            exemptions: 0,
+            last_active: now,
+            is_closed: false,
+            eviction: Arc::default(),
+            waker: None,
+        };
         Self(Arc::new(Mutex::new(state)))
     }
 
@@ -46,6 +54,15 @@ impl Activity {
     pub(crate) fn begin(&self) -> BusyGuard {
         self.0.lock().working += 1;
         BusyGuard(self.clone())
+    }
+
+    pub(crate) fn exempt(&self) -> ExemptGuard {
+        self.0.lock().exemptions += 1;
+        ExemptGuard(self.clone())
+    }
+
+    pub(super) fn is_exempt(&self) -> bool {
+        self.0.lock().exemptions > 0
     }
 
     /// Returns how long the connection has been idle, waiting for the client. Returns `None` while the server
@@ -92,6 +109,16 @@ impl Drop for BusyGuard {
         let mut state = self.0.0.lock();
         state.working -= 1;
         state.last_active = Instant::now();
+    }
+}
+
+/// A guard that keeps an HTTP connection from counting towards its port's limit on connections.
+#[derive(Debug)]
+pub struct ExemptGuard(Activity);
+
+impl Drop for ExemptGuard {
+    fn drop(&mut self) {
+        self.0.0.lock().exemptions -= 1;
     }
 }
 

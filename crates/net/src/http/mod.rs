@@ -17,7 +17,7 @@ use tokio::sync::watch;
 use crate::port::{self, ListeningPort, OpenListeners};
 use crate::transport::{Acceptor, Security};
 use idle::Activity;
-pub use idle::BusyGuard;
+pub use idle::{BusyGuard, ExemptGuard};
 use serve::Limits;
 pub use serve::{HostLimit, serve_once};
 use zabra_config::Endpoint;
@@ -59,6 +59,12 @@ impl Peer {
     /// Suspends the idle timeout until the returned guard is dropped.
     pub fn working(&self) -> BusyGuard {
         self.busy.begin()
+    }
+
+    /// Frees the connection's slot for other clients until the returned guard is dropped. The caller must bound the number
+    /// of such connections. They still count towards the limit for one address.
+    pub fn exempt(&self) -> ExemptGuard {
+        self.busy.exempt()
     }
 }
 

@@ -29,7 +29,7 @@ pub(super) struct Slots<T> {
     evicted: Vec<(Instant, Activity)>,
     /// Accepted connections that are waiting to be served, with the time of their arrival.
     waiting: Vec<(IpAddr, (Instant, T))>,
-    /// The maximum number of active connections. The same limit applies to queued connections. In addition,
+    /// The maximum number of active connections that are not exempt. The same limit applies to queued connections. In addition,
     /// up to a quarter as many (rounded up) may still be finishing a request after being asked to close.
     capacity: usize,
 }
@@ -83,9 +83,9 @@ impl<T> Slots<T> {
         let counts = count_by_host(&self.served);
         let count = |host: &IpAddr| counts.get(host).copied().unwrap_or(0);
         let (next, (host, _)) = self.waiting.iter().enumerate().min_by_key(|(_, (host, _))| count(host))?;
-        if self.served.len() >= self.capacity {
+        let candidates = self.served.iter().enumerate().filter(|(_, (_, activity))| !activity.is_exempt());
+        if candidates.clone().count() >= self.capacity {
             let own = count(host);
-            let candidates = self.served.iter().enumerate();
             let (_, _, victim) = candidates
                 .map(|(place, (host, activity))| (count(host), activity.idle_time(now), place))
                 .filter(|&(count, idle, _)| count > own + 1 || (count >= own && idle >= Some(IDLE_MIN)))
