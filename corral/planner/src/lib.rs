@@ -50,5 +50,6 @@ mod usage;
 
 pub use ledger::{MemoryReserve, allocated_cpus, capacity};
 pub use mib::Mib;
+pub use reserve::FailoverRoom;
 pub use schedule::{Refusals, overhead_mib};
-pub use usage::{StorageUsage, storage_capacity_mib, storage_size_mib};
+pub use usage::{StorageUsage, storage_capacity_mib, storage_factor, storage_size_mib};

@@ -6,11 +6,12 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::cell::RefCell;
 use core::cmp::Reverse;
 
 use corral_model::{Assignment, DesiredState, HostId, Resources, VmId, World};
 
-use crate::ledger::Ledger;
+use crate::ledger::{Ledger, capacity};
 
 /// The number of hosts with the most memory at stake whose loss is simulated.
 const SIMULATED_MAX: usize = 8;
@@ -96,6 +97,62 @@ impl Reserve {
     }
 }
 
+/// The free room of hosts, for predictions about many VMs. It remembers its results, so use it with one unchanged `World`.
+#[derive(Debug, Default)]
+pub struct FailoverRoom {
+    free: RefCell<BTreeMap<HostId, Amount>>,
+    absorbed: RefCell<BTreeMap<HostId, bool>>,
+}
+
+impl FailoverRoom {
+    /// Returns whether `host` accepts VMs and has room for `needs`.
+    pub(crate) fn fits(&self, world: &World, host: HostId, needs: Resources) -> bool {
+        minus(amount(needs), self.free(world, host)) == [0; 2]
+    }
+
+    /// Returns whether the other hosts have room for all VMs that would fail over from `lost`.
+    pub(crate) fn absorbs(&self, world: &World, lost: HostId) -> bool {
+        *self.absorbed.borrow_mut().entry(lost).or_insert_with(|| {
+            let plan = world.hosts.get(&lost).and_then(|entry| entry.plan.as_ref());
+            let guests = plan.into_iter().flat_map(|plan| &plan.guests);
+            let guests = guests.filter(|&(&vm, guest)| is_protected(world, vm, guest));
+            let protected: Vec<_> = guests.map(|(_, guest)| amount(guest.granted)).collect();
+            let slot = largest(&protected);
+            let (mut members, mut room) =
+                (Vec::from([Member { id: lost, free: [0; 2], protected: &protected }]), 0);
+            for &id in world.hosts.keys().filter(|&&id| id != lost) {
+                let free = self.free(world, id);
+                room += slots(free, slot);
+                // In a large cloud, a few hosts usually suffice.
+                if room >= protected.len() as u64 {
+                    return true;
+                }
+                members.push(Member { id, free, protected: &[] });
+            }
+            survives(&members, &[0].into())
+        })
+    }
+
+    fn free(&self, world: &World, id: HostId) -> Amount {
+        *self.free.borrow_mut().entry(id).or_insert_with(|| {
+            let entry = world.hosts.get(&id).filter(|entry| {
+                entry.alive && entry.host.as_ref().is_some_and(|it| !it.maintenance && !world.is_disabled(it))
+            });
+            let plan = entry.and_then(|entry| entry.plan.as_ref());
+            plan.map_or([0; 2], |plan| minus(amount(capacity(world, id)), amount(plan.granted())))
+        })
+    }
+}
+
+/// Returns the smallest amount into which each of `vms` fits.
+fn largest<'a>(vms: impl IntoIterator<Item = &'a Amount>) -> Amount {
+    vms.into_iter().fold([1, 1], |slot: Amount, vm| [slot[0].max(vm[0]), slot[1].max(vm[1])])
+}
+
+fn slots(free: Amount, slot: Amount) -> u64 {
+    (free[0] / slot[0]).min(free[1] / slot[1])
+}
+
 fn is_protected(world: &World, vm: VmId, guest: &Assignment) -> bool {
     // A VM that this round has started for the first time has no disks in its stored allocation yet.
     let is_tied =
@@ -141,9 +198,8 @@ fn check(members: &[Member<'_>], failures: usize) -> Result<(), Vec<HostId>> {
 
 /// Returns whether every loss could be absorbed even if all VMs were as large as the largest one.
 fn has_enough_slots(members: &[Member<'_>], failures: usize) -> bool {
-    let vms = members.iter().flat_map(|member| member.protected);
-    let slot = vms.fold([1, 1], |slot: Amount, vm| [slot[0].max(vm[0]), slot[1].max(vm[1])]);
-    let slots = |member: &Member<'_>| (member.free[0] / slot[0]).min(member.free[1] / slot[1]);
+    let slot = largest(members.iter().flat_map(|member| member.protected));
+    let slots = |member: &Member<'_>| slots(member.free, slot);
     let mut stakes: Vec<_> =
         members.iter().map(|it| Reverse(slots(it) + it.protected.len() as u64)).collect();
     stakes.select_nth_unstable(failures - 1);

@@ -1,6 +1,7 @@
 //! The representation of a VM in API responses.
 
 use corral_model::{DiskController, NicModel, Role, VirtualDevices, Vm, VmAllocation, VmId, VmState, World};
+use corral_planner::FailoverRoom;
 use corral_planner::controller::{failover_obstacle, impairment};
 use corral_responses as responses;
 use uuid::Uuid;
@@ -31,12 +32,24 @@ pub(crate) fn find_vm(world: &World, caller: Caller, id: VmId) -> Option<respons
 /// Builds the API representation of a VM from the spec `vm`, which does not have to be in the cluster
 /// state yet.
 pub(crate) fn vm(world: &World, caller: Caller, id: VmId, vm: &Vm) -> responses::VirtualMachine {
+    listed_vm(world, &FailoverRoom::default(), caller, id, vm)
+}
+
+/// Like [`vm`], for a list whose rows share `room`.
+pub(crate) fn listed_vm(
+    world: &World,
+    room: &FailoverRoom,
+    caller: Caller,
+    id: VmId,
+    vm: &Vm,
+) -> responses::VirtualMachine {
     let allocation = world.vms.status(id).map(|allocation| &allocation.record);
-    vm_in_state(world, caller, id, vm, allocation, VmState::of(world, id))
+    vm_in_state(world, room, caller, id, vm, allocation, VmState::of(world, id))
 }
 
 pub(crate) fn vm_in_state(
     world: &World,
+    room: &FailoverRoom,
     caller: Caller,
     id: VmId,
     vm: &Vm,
@@ -73,7 +86,7 @@ pub(crate) fn vm_in_state(
         created: time(vm.created_ms),
         haenable: vm.restart,
         corralnofailover: allocation
-            .and_then(|it| failover_obstacle(world, vm, it, it.host?))
+            .and_then(|it| failover_obstacle(world, room, vm, it, it.host?))
             .map(|obstacle| obstacle.describe(world, is_admin)),
         zoneid: zone.map(|(id, _)| id.to_string()),
         zonename: zone.map(|(_, zone)| zone.name.clone()),

@@ -294,6 +294,7 @@ fn job_result(request: &Request<'_>, id: JobId, job: &Job) -> Option<JobResult> 
     let vm = match (&outcome.remains, job.decode::<VmCommand>()) {
         (Some(remains), Some((id, VmCommand::Destroy { .. }))) => Some(describe::vm_in_state(
             world,
+            &corral_planner::FailoverRoom::default(),
             caller,
             id,
             &remains.vm,

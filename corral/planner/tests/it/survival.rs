@@ -3,6 +3,7 @@
 use corral_model::{
     AccountId, Affinity, Group, GroupId, HostId, Member, PoolId, Resource as _, Transaction, VmCommand, VmId,
 };
+use corral_planner::FailoverRoom;
 use corral_planner::controller::{FailoverObstacle, failover_obstacle};
 
 use crate::cloud::{Cloud, ZONE};
@@ -15,7 +16,13 @@ fn host_of(cloud: &Cloud, vm: VmId) -> HostId {
 
 fn predicted(cloud: &Cloud, vm: VmId) -> Option<FailoverObstacle> {
     let world = cloud.world();
-    failover_obstacle(world, world.vms.spec(vm).unwrap(), world.vms.status(vm).unwrap(), host_of(cloud, vm))
+    failover_obstacle(
+        world,
+        &FailoverRoom::default(),
+        world.vms.spec(vm).unwrap(),
+        world.vms.status(vm).unwrap(),
+        host_of(cloud, vm),
+    )
 }
 
 #[test]
@@ -34,6 +41,28 @@ fn prediction_matches_the_result_of_a_host_failure() {
         cloud.hosts.get_mut(&host).unwrap().fail();
         cloud.run_for(20);
         assert_eq!(cloud.hosts_of(vm).is_empty(), reason.is_some(), "{reason:?}");
+    }
+}
+
+#[test]
+fn prediction_follows_the_free_capacity() {
+    // Each of the two hosts has room for four VMs, and gets half of them.
+    let crowded = "the other hosts have no room for all VMs of its host";
+    for (count, reason, restarted) in
+        [(4, None, 2), (6, Some(crowded), 1), (8, Some("no other host has room for it"), 0)]
+    {
+        let mut cloud = Cloud::with_pools(1, 2, 1, Rules::ALL);
+        let mut vms: Vec<_> = (0..count).map(|_| deploy(&mut cloud, 300, true).0).collect();
+        let (host, number) = (host_of(&cloud, vms[0]), cloud.hosts_of(vms[0])[0]);
+        vms.retain(|&vm| host_of(&cloud, vm) == host);
+        assert_eq!(vms.len(), count / 2);
+        for &vm in &vms {
+            assert_eq!(predicted(&cloud, vm).map(|it| it.describe(cloud.world(), false)).as_deref(), reason);
+        }
+        cloud.partition_host(number);
+        cloud.hosts.get_mut(&host).unwrap().fail();
+        cloud.run_for(20);
+        assert_eq!(vms.iter().filter(|&&vm| !cloud.hosts_of(vm).is_empty()).count(), restarted);
     }
 }
 
@@ -73,6 +102,7 @@ fn vm_cannot_fail_over_from_the_only_voter_or_from_its_storage_host() {
     let world = cloud.world();
     let mut allocation = world.vms.status(vm).unwrap().record.clone();
     allocation.pool = Some(PoolId::from_bytes(*host.as_bytes()));
-    let found = failover_obstacle(world, world.vms.spec(vm).unwrap(), &allocation, host);
+    let found =
+        failover_obstacle(world, &FailoverRoom::default(), world.vms.spec(vm).unwrap(), &allocation, host);
     assert_eq!(found, Some(FailoverObstacle::OwnStorageHost(host)));
 }

@@ -5,6 +5,7 @@ use std::cmp::Ordering;
 use std::net::Ipv4Addr;
 
 use corral_model::{HostEntry, HostId, Role, Vm, VmId, VmState, World};
+use corral_planner::FailoverRoom;
 
 use super::listing::{Listing, compare_names};
 use super::lookup::{HostNames, project_filter, visible};
@@ -100,8 +101,10 @@ pub(super) fn machines(
         let by_name = || compare_names(&a.vm.name, &b.vm.name);
         order(a, b).then_with(by_name).then_with(|| (a.account, a.id).cmp(&(b.account, b.id)))
     });
-    let machines =
-        page.iter().map(|row| Machine { usage: row.usage, ..machine(world, caller, &names, row.id, row.vm) });
+    let room = FailoverRoom::default();
+    let machines = page
+        .iter()
+        .map(|row| Machine { usage: row.usage, ..machine(world, caller, (&names, &room), row.id, row.vm) });
     Ok(Machines { total, machines: machines.collect() })
 }
 

@@ -11,6 +11,7 @@ use corral_model::{
     AccountId, DesiredState, GuestState, HostEntry, HostId, Hypervisor, Job as JobRecord, JobId, PoolEntry,
     Resources, TargetState, Versioned, Vm, VmAllocation, VmCommand, VmId, VmState, World,
 };
+use corral_planner::FailoverRoom;
 use corral_planner::allocated_cpus;
 use corral_planner::controller::{PoolState, failover_obstacle, impairment, pool_state};
 
@@ -102,7 +103,10 @@ pub(super) fn details(world: &World, caller: Caller, id: VmId, journal: &Journal
     }
     life.sort_by_key(|step| Reverse(step.time));
     life.truncate(STEPS_MAX);
-    Some(MachineDetails { machine: machine(world, caller, &HostNames::new(world), id, vm), life })
+    Some(MachineDetails {
+        machine: machine(world, caller, (&HostNames::new(world), &FailoverRoom::default()), id, vm),
+        life,
+    })
 }
 
 pub(super) fn jobs(world: &World, caller: Caller, listing: &Listing) -> Result<Jobs, ApiError> {
@@ -196,7 +200,13 @@ fn storage_host(entry: &PoolEntry) -> Option<StorageHost> {
     })
 }
 
-pub(super) fn machine(world: &World, caller: Caller, names: &HostNames, id: VmId, vm: &Vm) -> Machine {
+pub(super) fn machine(
+    world: &World,
+    caller: Caller,
+    (names, room): (&HostNames, &FailoverRoom),
+    id: VmId,
+    vm: &Vm,
+) -> Machine {
     let place = world.vms.get(&id).and_then(|entry| entry.status.as_deref());
     let is_administrator = caller.role == corral_model::Role::Admin;
     let seen = place.filter(|_| is_administrator);
@@ -213,7 +223,7 @@ pub(super) fn machine(world: &World, caller: Caller, names: &HostNames, id: VmId
         host_id: host.map(|host| host.to_string()),
         storage_host: pool.map(|pool| pool.name.clone()),
         no_failover: place
-            .and_then(|place| failover_obstacle(world, vm, place, place.host?))
+            .and_then(|place| failover_obstacle(world, room, vm, place, place.host?))
             .map(|obstacle| obstacle.describe(world, is_administrator)),
         address: place.map(|place| place.lease.0.to_string()),
         cpus: vm.size.cpus,

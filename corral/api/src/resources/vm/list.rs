@@ -4,6 +4,7 @@ use corral_model::{
     Area, BackupOfferingId, GroupId, HostId, Hypervisor, NetworkId, OfferingId, PoolId, Role, TemplateId, Vm,
     VmId, VmState, World, ZoneId,
 };
+use corral_planner::FailoverRoom;
 use corral_planner::controller::obstacle;
 use corral_responses as responses;
 
@@ -225,8 +226,9 @@ pub(super) fn page(
     // Explaining why a VM's job is blocked reveals host names and requires checking every host, so it is done
     // only when an administrator requests a single VM.
     let explains = caller.role == Role::Admin && parameters.has("id");
+    let room = FailoverRoom::default();
     let describe = |(id, vm)| {
-        let mut answer = describe::vm(world, caller, id, vm);
+        let mut answer = describe::listed_vm(world, &room, caller, id, vm);
         if explains && let Some(obstacle) = obstacle(world, id, now_ms()) {
             match &mut answer.details {
                 Some(details) => details.waits = Some(obstacle),

@@ -1,15 +1,13 @@
 //! Predicts whether a VM would fail over if its host failed now.
-//!
-//! Lists of VMs ask this for each row, so it does not simulate a placement. The alert `no-failover-capacity` covers a
-//! lack of room.
 
 use alloc::format;
 use alloc::string::String;
 
-use corral_model::{Affinity, DesiredState, HostEntry, HostId, Vm, VmAllocation, World};
+use corral_model::{Affinity, DesiredState, HostEntry, HostId, TargetState, Vm, VmAllocation, World};
 
 use crate::controller::host;
 use crate::power::is_needed_for_quorum;
+use crate::reserve::FailoverRoom;
 
 /// The reason why a VM would not restart on another host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,6 +24,10 @@ pub enum FailoverObstacle {
     NoOtherHost,
     /// Each host that is otherwise suitable runs a VM from which a strict affinity group keeps this one apart.
     AntiAffinity,
+    /// No host that is otherwise suitable has enough free CPU and memory.
+    NoRoom,
+    /// The other hosts have room for this VM, but not for all VMs of its host, and any of them may be left out.
+    NoRoomForAll(HostId),
 }
 
 impl FailoverObstacle {
@@ -39,6 +41,8 @@ impl FailoverObstacle {
             Self::Quorum(host) => format!("the cloud has no quorum without {}", name(host)),
             Self::NoOtherHost => "no other host is available for it".into(),
             Self::AntiAffinity => "anti-affinity rules out all other hosts".into(),
+            Self::NoRoom => "no other host has room for it".into(),
+            Self::NoRoomForAll(host) => format!("the other hosts have no room for all VMs of {}", name(host)),
         }
     }
 }
@@ -46,6 +50,7 @@ impl FailoverObstacle {
 /// Returns the reason why a VM would not fail over from `host`, which is its current or last host.
 pub fn failover_obstacle(
     world: &World,
+    room: &FailoverRoom,
     vm: &Vm,
     allocation: &VmAllocation,
     host: HostId,
@@ -55,6 +60,7 @@ pub fn failover_obstacle(
         other.is_some_and(|it| !it.maintenance && !world.is_disabled(it) && vm.labels.is_subset(&it.labels))
     };
     let substitutes = || world.hosts.iter().filter(is_substitute);
+    let permitted = || substitutes().filter(|(_, entry)| !must_avoid(world, vm, entry));
     if !vm.restart {
         Some(FailoverObstacle::Disabled)
     } else if allocation.is_tied_to_host() {
@@ -65,8 +71,13 @@ pub fn failover_obstacle(
         Some(FailoverObstacle::Quorum(host))
     } else if substitutes().next().is_none() {
         Some(FailoverObstacle::NoOtherHost)
+    } else if permitted().next().is_none() {
+        Some(FailoverObstacle::AntiAffinity)
+    } else if !permitted().any(|(&id, _)| room.fits(world, id, vm.size.running())) {
+        Some(FailoverObstacle::NoRoom)
     } else {
-        substitutes().all(|(_, entry)| must_avoid(world, vm, entry)).then_some(FailoverObstacle::AntiAffinity)
+        let is_crowded = allocation.wanted == TargetState::Running && !room.absorbs(world, host);
+        is_crowded.then_some(FailoverObstacle::NoRoomForAll(host))
     }
 }
 
