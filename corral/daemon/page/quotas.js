@@ -82,8 +82,8 @@ export function quotaTable() {
     key: (/** @type {Row} */ row) => row.quota.field,
     columns: [
       { title: "Resource", cell: (row) => row.quota.title },
-      { title: "Used", narrow: "line", unit: "used", cell: (row) => usage(row.quota, row.corralused, row.max) },
-      { title: "Limit", narrow: "aside", cell: (row) => (row.max < 0 ? "Unlimited" : amount(row.quota, row.max)) },
+      { title: "Used", narrow: "line", unit: "used", cell: (row) => usage(row.quota, row.corralused, row.corralmax ?? row.max) },
+      { title: "Limit", narrow: "aside", cell: (row) => ((row.corralmax ?? row.max) < 0 ? "Unlimited" : amount(row.quota, row.corralmax ?? row.max)) },
       actionColumn(quotaActions, (row) => row.quota.title),
     ],
   });

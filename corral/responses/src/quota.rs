@@ -62,6 +62,9 @@ pub struct ResourceLimit {
     pub scope: QuotaScope,
     /// The limit, or -1 for none. Memory is in MiB and storage in GiB.
     pub max: i64,
+    /// The limit that applies although `max` is -1. Only lists have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralmax: Option<u64>,
     /// The usage, in the unit of `max`. Only lists have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub corralused: Option<u64>,

@@ -8,7 +8,7 @@ use corral_model::{
     World, ZoneId,
 };
 use corral_planner::machines::machines;
-use corral_planner::quota::{Holder, ResourceType};
+use corral_planner::quota::{ACCOUNT_ADDRESSES_MAX, Holder, ResourceType};
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -28,10 +28,6 @@ use crate::output::answer::Answer;
 use crate::output::rows::{Page, described_rows, id_filter, keep, search, to_rows};
 use crate::parameters::addressing;
 use crate::time::{now_ms, time};
-
-/// The maximum number of public IP addresses of an account without a quota on them. It does not apply to root
-/// administrators. The value is CloudStack's default.
-const ACCOUNT_ADDRESSES_MAX: usize = 20;
 
 /// The maximum number of public IP addresses per network. The limit exists because they are all stored in one
 /// znode.

@@ -101,6 +101,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         responses::ResourceLimit {
             scope: scope(world, holder, kind),
             max: max(holder.limit(world, kind)),
+            corralmax: holder.implicit_limit(world, kind),
             corralused: Some(usage[kind].div_ceil(kind.scale())),
         }
     }))
@@ -154,7 +155,12 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     let transaction = transaction.put(quota.znode(zone, holder.id()), known, &quota);
     let max = limit.unwrap_or_else(|| max(holder.default_limit(world, kind)));
-    let answer = responses::ResourceLimit { scope: scope(world, holder, kind), max, corralused: None };
+    let answer = responses::ResourceLimit {
+        scope: scope(world, holder, kind),
+        max,
+        corralmax: None,
+        corralused: None,
+    };
     Ok(Change { transaction, answer: Answer::named("resourcelimit", &answer) })
 }
 

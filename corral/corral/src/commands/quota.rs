@@ -152,7 +152,7 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     }
     table!(rows, |(resource, row)| {
         "resource" => resource.to_possible_value().map(|it| it.get_name().to_owned()),
-        "used" => resource.show(row.corralused), "limit" => resource.show(row.max.try_into().ok()),
+        "used" => resource.show(row.corralused), "limit" => resource.show(row.max.try_into().ok().or(row.corralmax)),
     });
     Ok(())
 }

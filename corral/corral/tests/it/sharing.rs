@@ -511,3 +511,23 @@ fn check_removed_member(owner: &User, member: &User, project: &str, vm: &str) {
     }
     check_has_no_access(member, project, vm);
 }
+
+#[test]
+fn quota_shows_the_limit_on_addresses_that_applies_without_a_number() {
+    let data = tempfile::tempdir().unwrap();
+    let cloud = Cloud::start(data.path());
+    let ada = User::admin(&cloud).create_account("ada");
+    cloud.line_ok("domain add acme");
+    for (line, limit) in [
+        ("quota --account ada", "20"),
+        ("quota set ips 30 --account ada", "30"),
+        ("quota set ips unlimited --account ada", "20"),
+        ("quota --domain acme", "unlimited"),
+        ("quota", "unlimited"),
+    ] {
+        let shown = cloud.line_ok(line);
+        assert!(shown.lines().any(|row| row.split_whitespace().eq(["ips", "0", limit])), "{line}: {shown}");
+    }
+    // Terraform compares `max` with the value that it has set.
+    assert_eq!(ada.send("listResourceLimits resourcetype=1")["resourcelimit"][0]["max"], -1);
+}

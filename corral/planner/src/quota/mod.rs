@@ -22,6 +22,10 @@ pub use self::cluster_state::admit_growth;
 pub use self::kinds::{Amounts, ResourceType};
 pub use self::usage::{Usage, affected, new_tenants};
 
+/// The maximum number of public IP addresses of an account without a quota on them. It does not apply to root
+/// administrators. The value is CloudStack's default.
+pub const ACCOUNT_ADDRESSES_MAX: usize = 20;
+
 /// An account or domain that has a quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Holder {
@@ -49,6 +53,13 @@ impl Holder {
             Some(limit) => limit.try_into().ok(),
             None => self.default_limit(world, kind),
         }
+    }
+
+    /// Returns the limit that applies although [`limit`](Self::limit) is `None`.
+    pub fn implicit_limit(self, world: &World, kind: ResourceType) -> Option<u64> {
+        let is_capped = matches!(self, Self::Account(id) if !world.is_root_admin(id));
+        (is_capped && kind == ResourceType::PublicIp && self.limit(world, kind).is_none())
+            .then_some(ACCOUNT_ADDRESSES_MAX as u64)
     }
 
     /// Returns the limit that the holder has without one of its own.
