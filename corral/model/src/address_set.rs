@@ -66,7 +66,7 @@ impl IpRange {
     }
 
     /// Converts a range that has only IPv4-mapped addresses to IPv4, and leaves any other range unchanged.
-    fn to_canonical(self) -> Self {
+    pub(crate) fn to_canonical(self) -> Self {
         Self::new(self.first().to_canonical(), self.last().to_canonical()).unwrap_or(self)
     }
 

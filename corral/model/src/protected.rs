@@ -118,7 +118,9 @@ impl FromStr for Opening {
                 .iter()
                 .all(|end| matches!(end, IpAddr::V4(end) if end.is_link_local()))
         };
-        Self::parse(text).filter(|it| !is_link_local(it)).ok_or_else(|| {
+        // As an IPv6 range, a range of IPv4-mapped addresses would match no packet.
+        let canonical = |it: Self| Self { range: it.range.to_canonical(), ..it };
+        Self::parse(text).filter(|it| !is_link_local(it)).map(canonical).ok_or_else(|| {
             format!("{text:?} is not a range that guests may reach; write it like 10.0.0.0/24:443/tcp")
         })
     }
@@ -158,6 +160,16 @@ mod tests {
         {
             Opening::parse_list(&format!("10.0.0.9, {wrong}")).unwrap_err();
         }
+    }
+
+    #[test]
+    fn ipv4_mapped_exception_opens_its_ipv4_addresses() {
+        let allowed = Opening::parse_list("::ffff:10.0.0.1,[::ffff:10.0.0.8/126]:80/tcp").unwrap();
+        assert_eq!(allowed, Opening::parse_list("10.0.0.1,10.0.0.8/30:80/tcp").unwrap());
+        let set =
+            ProtectedSet { addresses: "10.0.0.0/24".parse().unwrap(), allowed, ..ProtectedSet::default() };
+        let closes = |(last, port)| set.closes(true, [10, 0, 0, last].into(), port);
+        assert_eq!([(1, 22), (2, 22), (9, 80), (9, 81)].map(closes), [false, true, false, true]);
     }
 
     #[test]

@@ -99,6 +99,7 @@ fn why_explains_the_network_restrictions_of_a_vm() {
             .line_err("set network.guest.allow 192.0.2.6,192.0.2.5:8091")
             .contains("5:8091 would open nothing")
     );
+    assert!(cloud.line_err("set network.guest.allow ::ffff:169.254.7.7").contains("169.254.7.7"));
     cloud.line_ok("set network.guest.allow 192.0.2.5:8090-8091");
     cloud.line_ok("set network.guest.allow 192.0.2.5:443/tcp");
     cloud.line_ok("set security.profile strict --yes");

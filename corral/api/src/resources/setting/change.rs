@@ -78,6 +78,10 @@ fn check_openings(world: &World, text: &str) -> Result<(), ApiError> {
     let closed = world.protected_set().cluster_ports;
     let is_closed = |port: u16| closed.iter().any(|it| (it.first..=it.last).contains(&port));
     let openings = Opening::parse_list(text).map_err(ApiError::parameter)?;
+    // A stored list may have a link-local address in IPv4-mapped form, and must stay readable. A new one is refused here.
+    for opening in &openings {
+        opening.to_string().parse::<Opening>().map_err(ApiError::parameter)?;
+    }
     match openings.iter().find(|it| it.ports.is_some_and(|ports| (ports.first..=ports.last).all(is_closed))) {
         Some(opening) => Err(ApiError::parameter(format_args!(
             "{opening} would open nothing, because Corral's own ports are always closed to guests; move the server to another port"
