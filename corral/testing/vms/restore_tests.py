@@ -1,6 +1,5 @@
 """Restore tests, which boot the copy of a VM next to the VM itself."""
 
-import os
 import shutil
 import subprocess
 
@@ -85,14 +84,12 @@ def state(rig: Rig) -> None:
     rig.run_blank_image()
     rig.corral("backup", "repo", "save-state", "vault")
     rig.host.stop(timeout=30)
-    file, restored, records = rig.work / "corral.backup", rig.work / "restored", rig.data / "records/version-2"
+    file = rig.work / "corral.backup"
     with file.open("wb") as output:
         dump = ["dump", "--tag", "kind=state", "latest", "/cluster-state.backup"]
         subprocess.run([*restic, *dump], stdout=output, check=True)
-    run(os.environ["ZABRA_BIN"], "restore", str(file), "--to", str(restored), "--drill")
-    shutil.rmtree(records)
-    shutil.move(restored / "version-2", records)
-    run("chown", "-R", str(rig.uid), str(records))
+    shutil.rmtree(rig.data / "records")
+    rig.corral("voters", "restore", "--from", str(file), "--yes")
     rig.host.start()
     rig.await_why("web", "web is running")
     rig.corral("backup", "create", "web")

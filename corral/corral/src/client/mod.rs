@@ -2,6 +2,7 @@
 
 mod error;
 pub(crate) mod lookup;
+pub(crate) mod outage;
 mod project;
 mod resources;
 mod response;
@@ -20,7 +21,7 @@ use corral_responses::{ErrorResponse, Job, JobResult, Project, QueuedJob};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use ureq::Body;
-use ureq::http::Response;
+use ureq::http::{Response, StatusCode};
 
 pub(crate) use self::project::PROJECT_ID;
 pub(crate) use self::resources::{Listed, Named};
@@ -36,6 +37,9 @@ const UNAUTHORIZED: u16 = 401;
 
 /// How often to poll a job.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How often to ask a starting host that has no quorum.
+const QUORUM_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a command that waits for a job tries to reach the API again.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -63,6 +67,8 @@ pub(crate) struct Client {
     data: Option<PathBuf>,
     /// Whether to show the elapsed time of a job that reports no progress.
     shows_waits: bool,
+    /// Whether to repeat the requests that a starting host refuses because it has no quorum.
+    awaits_quorum: bool,
 }
 
 /// Quotes `text` for a POSIX shell if it contains special characters.
@@ -109,6 +115,7 @@ impl Client {
                     project: None,
                     data: None,
                     shows_waits: false,
+                    awaits_quorum: true,
                 }));
             }
             (Some(_), None) => "CLOUDSTACK_SECRET",
@@ -123,12 +130,25 @@ impl Client {
     /// Creates a client for the local cloud in `data`.
     pub(crate) fn from_data_dir(data: &Path) -> Result<Self, Failure> {
         let (access, [key, secret]) = api_file::load(data)?;
-        Ok(Self { access, key, secret, project: None, data: Some(data.into()), shows_waits: false })
+        Ok(Self {
+            access,
+            key,
+            secret,
+            project: None,
+            data: Some(data.into()),
+            shows_waits: false,
+            awaits_quorum: true,
+        })
     }
 
     /// Returns a client that shows the elapsed time of each job. It must not wait for several jobs at once.
     pub(crate) fn showing_waits(&self) -> Self {
         Self { shows_waits: true, ..self.clone() }
+    }
+
+    /// Returns a client that fails at once if a starting host has no quorum.
+    pub(crate) fn without_awaiting_quorum(self) -> Self {
+        Self { awaits_quorum: false, ..self }
     }
 
     pub(crate) fn data_dir(&self) -> Option<&Path> {
@@ -181,7 +201,7 @@ impl Client {
         let (agent, url) = self.connection()?;
         let place = format!("{}v1/ticket", web_console::page_of(url));
         let proof = format!("Basic {}", STANDARD.encode(format!("{}:{}", self.key, self.secret)));
-        let answer = self.parse_response(agent.post(place).header("Authorization", proof).send_empty())?;
+        let answer = self.request_json(|| agent.post(&place).header("Authorization", &proof).send_empty())?;
         let refusal = || {
             answer["error"]
                 .as_str()
@@ -227,9 +247,9 @@ impl Client {
             project::COMMANDS.contains(&command) && parameters.iter().all(|(name, _)| *name != PROJECT_ID);
         let project = self.project().filter(|_| is_implied).map(|project| (PROJECT_ID, &*project.id));
         let all = self.signed(command, &[parameters, project.as_slice()].concat());
-        let form = all.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        let form = || all.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let (agent, url) = self.connection()?;
-        let answer = self.parse_response(agent.post(url).send_form(form))?;
+        let answer = self.request_json(|| agent.post(url).send_form(form()))?;
         let root = answer.as_object().and_then(|answer| answer.values().next()).cloned().unwrap_or_default();
         if root["errorcode"] == UNAUTHORIZED {
             return Err(self.keys_rejected(root["errortext"].as_str().unwrap_or_default()));
@@ -250,10 +270,32 @@ impl Client {
         ))
     }
 
-    /// Parses a JSON response, and warns if it is marked as stale.
-    fn parse_response(&self, sent: Result<Response<Body>, ureq::Error>) -> Result<Value, Failure> {
+    /// Sends a request, and repeats it while a starting host has no quorum. Such a host runs no request.
+    fn request(
+        &self,
+        send: impl Fn() -> Result<Response<Body>, ureq::Error>,
+    ) -> Result<Response<Body>, Failure> {
+        loop {
+            let response =
+                send().map_err(|error| Failure::unreachable(self.endpoint(), error.to_string()))?;
+            let stale = response.headers().get(corral_api::STALE).and_then(|reason| reason.to_str().ok());
+            outage::observe(stale.is_some());
+            let refusal = stale.filter(|_| response.status() == StatusCode::SERVICE_UNAVAILABLE);
+            let Some(refusal) = refusal.map(str::to_owned) else { return Ok(response) };
+            let local = self.data_dir().and_then(api_file::waiting);
+            let reason = local.map_or(refusal, |waiting| format!("{waiting} {}", waiting.advice()));
+            if !self.awaits_quorum {
+                return Err(Failure::Refused(reason));
+            }
+            outage::check_start(&reason)?;
+            std::thread::sleep(QUORUM_INTERVAL);
+        }
+    }
+
+    /// Like [`request`](Self::request). Parses the JSON response, and warns if it is marked as stale.
+    fn request_json(&self, send: impl Fn() -> Result<Response<Body>, ureq::Error>) -> Result<Value, Failure> {
         let unreachable = |error: ureq::Error| Failure::unreachable(self.endpoint(), error.to_string());
-        let mut response = sent.map_err(unreachable)?;
+        let mut response = self.request(send)?;
         if let Some(reason) =
             response.headers().get(corral_api::STALE).and_then(|reason| reason.to_str().ok())
         {
@@ -352,9 +394,8 @@ impl Client {
         let path = url.find("/download/").map(|start| &url[start + 1..]);
         let path = path.ok_or_else(|| Failure::Refused("the API returned no download URL".into()))?;
         let (agent, endpoint) = self.connection()?;
-        let request = agent.get(format!("{}{path}", endpoint.strip_suffix("client/api").unwrap_or(endpoint)));
-        let response =
-            request.call().map_err(|error| Failure::unreachable(self.endpoint(), error.to_string()))?;
+        let url = format!("{}{path}", endpoint.strip_suffix("client/api").unwrap_or(endpoint));
+        let response = self.request(|| agent.get(&url).call())?;
         if response.status() != 200 {
             return Err(Failure::Refused(format!("the download failed with status {}", response.status())));
         }
@@ -367,13 +408,14 @@ pub(crate) fn given<'a>(parameters: &[(&'a str, Option<&'a str>)]) -> Vec<(&'a s
     parameters.iter().filter_map(|&(name, value)| Some((name, value?))).collect()
 }
 
-/// Calls `check` repeatedly until it returns a value or an error.
+/// Calls `check` repeatedly until it returns a value or an error, or the cloud has had no quorum for too long.
 pub(crate) fn poll<T>(mut check: impl FnMut() -> Result<Option<T>, Failure>) -> Result<T, Failure> {
     loop {
-        match check()? {
-            Some(value) => return Ok(value),
-            None => std::thread::sleep(POLL_INTERVAL),
+        if let Some(value) = check()? {
+            return Ok(value);
         }
+        outage::check_work()?;
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

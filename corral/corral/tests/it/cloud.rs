@@ -71,8 +71,27 @@ impl Cloud {
         data: &Path,
         change: impl FnOnce(&mut Command) -> &mut Command,
     ) -> Self {
+        Self::launch(binary, data, 0, change)
+    }
+
+    /// Like [`spawn`](Self::spawn), with this port for the API.
+    pub(crate) fn spawn_on_port(
+        data: &Path,
+        port: u16,
+        change: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Self {
+        Self::launch(crate::corral_bin(), data, port, change)
+    }
+
+    fn launch(
+        binary: &str,
+        data: &Path,
+        port: u16,
+        change: impl FnOnce(&mut Command) -> &mut Command,
+    ) -> Self {
         let mut up = command(binary, data);
-        let program = change(up.args(["up", "--port", "0"])).stdout(Stdio::piped()).spawn().unwrap();
+        let program =
+            change(up.args(["up", "--port", &port.to_string()])).stdout(Stdio::piped()).spawn().unwrap();
         Self { binary: binary.into(), data: data.into(), program, greeting: String::new() }
     }
 

@@ -1,5 +1,8 @@
 //! The voters of the embedded ensemble: replacing lost ones, growing a cloud, and recovering from a lost majority.
 
+mod backups;
+mod no_quorum;
+
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 

@@ -8,6 +8,7 @@ use corral_model::{ApiKeys, Purpose, Role, User, Versioned, World};
 use corral_store::{Sealer, StateCache};
 use serde_json::{Value, json};
 
+use super::waiting::Waiting;
 use crate::failure::Failure;
 use crate::files::write_private;
 
@@ -86,6 +87,11 @@ pub fn process(data: &Path) -> Option<i32> {
     read(data).ok()?["process"].as_i64()?.try_into().ok()
 }
 
+/// Returns the servers that the local process is waiting for, if it is starting without a quorum.
+pub fn waiting(data: &Path) -> Option<Waiting> {
+    Waiting::read(data).filter(|_| is_locked(data))
+}
+
 /// Returns the API's addresses, and the administrator's API key and secret key.
 pub fn load(data: &Path) -> Result<(Access, [String; 2]), Failure> {
     let api = read(data)?;
@@ -103,11 +109,14 @@ fn read(data: &Path) -> Result<Value, Failure> {
             data.display()
         )),
         std::io::ErrorKind::NotADirectory => Failure::not_a_directory(data),
-        _ if is_locked(data) => Failure::Local(format!(
-            "{} is missing. If Corral is still starting, it may be waiting for other hosts; see its log, such as \
-             `journalctl -u corral`. Otherwise restart Corral, which writes the file again",
-            data.join(FILE).display()
-        )),
+        _ if is_locked(data) => Failure::Local(match Waiting::read(data) {
+            Some(waiting) => format!("{waiting} {}", waiting.advice()),
+            None => format!(
+                "{} is missing. If Corral is still starting, it may be waiting for other hosts; see its log, such as \
+                 `journalctl -u corral`. Otherwise restart Corral, which writes the file again",
+                data.join(FILE).display()
+            ),
+        }),
         _ => Failure::NoCloud(data.into()),
     })?;
     serde_json::from_slice(&file).map_err(|_| Failure::NoCloud(data.into()))

@@ -2,6 +2,7 @@
 
 pub mod api_file;
 pub(crate) mod keyring;
+pub(crate) mod waiting;
 
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -11,6 +12,7 @@ use std::path::{Path, PathBuf};
 use corral_agent::KEYS_DIRECTORY;
 use corral_model::{HostId, ZoneId};
 use rustix::fs::{FlockOperation, Mode, flock};
+use rustix::io::Errno;
 use rustix::process::umask;
 use zabra_storage::{Disk as _, RealDisk};
 use zabra_system::file::{sync_dirs, sync_existing};
@@ -34,15 +36,19 @@ pub(crate) fn prepare(data: &Path) -> Result<PathBuf, Failure> {
 /// Locks the data directory until the returned file is closed. Two processes must not share the directory,
 /// because neither would know about the fencing tokens that the other has accepted.
 pub(crate) fn lock(data: &Path) -> Result<File, Failure> {
-    let path = data.join("lock");
-    let file = File::create(&path).map_err(Failure::file("write", &path))?;
-    match flock(&file, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(file),
-        Err(error) => Err(Failure::Local(format!(
+    try_lock(data)?.map_err(|error| {
+        Failure::Local(format!(
             "another `corral up` uses the data directory {} (cannot lock it: {error}). Choose another directory with --data",
             data.display()
-        ))),
-    }
+        ))
+    })
+}
+
+/// Like [`lock`]. The inner error means that another process holds the lock.
+pub(crate) fn try_lock(data: &Path) -> Result<Result<File, Errno>, Failure> {
+    let path = data.join("lock");
+    let file = File::create(&path).map_err(Failure::file("write", &path))?;
+    Ok(flock(&file, FlockOperation::NonBlockingLockExclusive).map(|()| file))
 }
 
 /// Makes the daemon's files and the `key_file` durable. An earlier process may have been killed between renaming a file
@@ -79,16 +85,22 @@ pub(crate) fn is_member(data: &Path) -> bool {
 pub(crate) fn state_is_missing(place: impl Display) -> Failure {
     Failure::Local(format!(
         "this host belongs to a cloud, but {place} has no cluster state, so the host would found a second cloud. If other \
-         servers have the state, name them with --join or --ensemble. Otherwise restore the cluster state from a backup \
-         (docs/corral/restore-state.md). For a new cloud without the old VMs, choose another --data"
+         servers have the state, name them with --join or --ensemble. Otherwise restore a backup with `corral voters restore \
+         --from FILE` (docs/corral/restore-state.md). For a new cloud without the old VMs, choose another --data"
     ))
+}
+
+const ZONE_FILE: &str = "zone.id";
+
+/// Returns the ID of the zone that this host has joined last.
+pub(crate) fn saved_zone(data: &Path) -> Option<ZoneId> {
+    fs::read_to_string(data.join(ZONE_FILE)).ok()?.trim().parse().ok()
 }
 
 /// Saves the ID of this host's zone. Fails if an external ensemble has another zone than the saved one, because a new
 /// host has then founded an empty cloud there. The embedded ensemble compares histories instead.
 pub(crate) fn remember_zone(data: &Path, zone: ZoneId, is_external: bool) -> Result<(), Failure> {
-    let file = data.join("zone.id");
-    let saved: Option<ZoneId> = fs::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok());
+    let (file, saved) = (data.join(ZONE_FILE), saved_zone(data));
     if saved == Some(zone) {
         return Ok(());
     }

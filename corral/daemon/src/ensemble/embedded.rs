@@ -54,7 +54,7 @@ pub(super) struct Embedded {
     /// The other histories that hosts had when they last answered. A silent host stays here, so that `corral voters keep`
     /// also applies to a cloud that is busy or unreachable at that moment.
     pub(super) rival_histories: RefCell<BTreeMap<SocketAddr, History>>,
-    /// Whether the host has changed to a separately founded cloud, whose zone its components do not know.
+    /// Whether the host has changed to a restored or separately founded cloud, whose zone its components may not know.
     pub(super) must_restart: Cell<bool>,
 }
 

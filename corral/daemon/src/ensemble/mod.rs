@@ -14,6 +14,7 @@ mod rebuild;
 mod records;
 mod recovery;
 mod repair;
+mod restore;
 mod roster;
 mod server;
 mod srvr;
@@ -43,13 +44,16 @@ use self::addresses::{
 use self::commitment::Commitment;
 use self::embedded::{Embedded, load_known};
 pub use self::options::{ClusterOptions, HostRole};
-use self::peers::{PATIENT, Peers};
+use self::peers::{PATIENT, Peers, QUICK};
+use self::rebuild::Restored;
 use self::records::Records;
 pub use self::recovery::Recovery;
+pub use self::restore::Restore;
 use self::server::{DISK_RESERVE_BYTES, Members, Server, TlsMode};
 use self::srvr::Answer;
 use self::transport::{EnsembleFiles, Transport, renew_reader_certificate};
 use crate::data_dir::keyring::Keyring;
+use crate::data_dir::waiting::Waiting;
 use crate::data_dir::{is_member, state_is_missing};
 use crate::failure::Failure;
 use crate::files::make_private;
@@ -116,6 +120,11 @@ impl Ensemble {
         commitment.tls_only |= hosts.require_encryption;
         let (mut root, mut port) = (ROOT.to_owned(), None);
         let (kind, address) = if let Some(ensemble) = &hosts.ensemble {
+            if Restored::load(&Records::of(data)).is_ok_and(|note| note.is_some()) {
+                tracing::warn!(
+                    "the state that `corral voters restore` has written is not used with --ensemble"
+                );
+            }
             let (servers, path) = ensemble.split_once('/').unwrap_or((ensemble, ""));
             if !path.is_empty() {
                 root = format!("/{path}");
@@ -251,6 +260,26 @@ impl Ensemble {
         embedded.peers.transport.until_refused(|refusals| refusals.foreign.len() > servers / 2).await;
     }
 
+    /// Returns the servers that a connection needs, or `None` if the only one is part of this process.
+    pub(crate) async fn awaited_servers(&self) -> Option<Waiting> {
+        match &self.kind {
+            Kind::Standalone(_) => None,
+            Kind::External(_, servers) => {
+                let servers = servers.split(',').map(|server| server.trim().to_owned()).collect();
+                Some(Waiting { is_external: true, servers, silent: Vec::new() })
+            }
+            Kind::Embedded(embedded) => {
+                let answers = embedded.peers.probe(&embedded.voters(), QUICK).await;
+                let silent = answers.iter().filter(|(_, answer)| *answer == Answer::Silent);
+                Some(Waiting {
+                    is_external: false,
+                    servers: answers.iter().map(|(server, _)| server.to_string()).collect(),
+                    silent: silent.map(|(server, _)| server.to_string()).collect(),
+                })
+            }
+        }
+    }
+
     async fn explain_waiting(&self) -> Infallible {
         sleep(WAITING_NOTICE_DELAY).await;
         let servers = match &self.kind {
@@ -263,12 +292,14 @@ impl Ensemble {
             if embedded.server.seat().is_some_and(|seat| matches!(seat.members, Members::Unproven(_))) {
                 say!(
                     "This host has no data, and does not vote while any host remembers the cloud. If most voters have lost \
-                     their data, run `corral voters recover` on one that has not. If all have, restore a backup."
+                     their data, run `corral voters recover` on one that has not. If all have, restore a backup with \
+                     `corral voters restore --from FILE`."
                 );
             } else if is_member(&self.data) {
                 say!(
                     "If other hosts have replaced them, pass those hosts with --join. If most of them are lost for good, run \
-                     `corral voters recover` on a surviving one."
+                     `corral voters recover` on a surviving one. If none has the cluster state, restore a backup with \
+                     `corral voters restore --from FILE`."
                 );
             }
             embedded.peers.transport.until_refused(|refusals| !refusals.without_tls.is_empty()).await;
@@ -516,7 +547,7 @@ async fn start_standalone(data: &Path) -> Result<zabra_embedded::Server, Failure
     rebuild::finish(records)?;
     let roster = match records.saved()? {
         Some(saved) => saved.roster,
-        None if records.id().is_some() => load_known(data)?,
+        None if records.id().is_some() || Restored::load(records)?.is_some() => load_known(data)?,
         None => Roster::default(),
     };
     if roster.servers.len() > 1 {
@@ -530,6 +561,7 @@ async fn start_standalone(data: &Path) -> Result<zabra_embedded::Server, Failure
     if !records.has_data() && (is_member(data) || !load_known(data)?.servers.is_empty()) {
         return Err(state_is_missing(records.path().display()));
     }
+    Restored::remove(records)?;
     let directory = records.path();
     // The server's files hold the secret keys of all users.
     make_private(directory)?;

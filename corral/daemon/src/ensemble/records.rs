@@ -6,7 +6,8 @@
 //! | `server.cfg`, `server.cfg.dynamic.*` | The voters, which the server itself keeps up to date. Absent until reconfiguration is enabled. |
 //! | `retired` | The data that the host had when it last stopped being a voter |
 //! | `retired.N` | Data that was retired earlier. The lowest number is the oldest. |
-//! | `recovered` | The complete result of a recovery, until it has replaced the data |
+//! | `recovered` | The complete result of a recovery or a restore, until it has replaced the data |
+//! | `restored.json` | A note that the data was restored from a backup, until the next start |
 //!
 //! The directory can be a mount point, so it is never renamed.
 

@@ -49,10 +49,11 @@ impl Embedded {
         let records = &self.server.records;
         records.id().filter(|_| records.has_data()).ok_or_else(|| {
             let hint = ". If all of them are lost, `corral voters restore` can use this host's retired copy";
+            let backup = ". If none has a copy, restore a backup with `corral voters restore --from FILE`";
             Failure::Refused(format!(
                 "this host has no copy of the cluster state. Run this command on one of the voters: {}{}",
                 comma_separated(&self.voters()).replace(',', ", "),
-                if records.retired().is_empty() { "" } else { hint }
+                if records.retired().is_empty() { backup } else { hint }
             ))
         })
     }

@@ -30,6 +30,7 @@ impl Embedded {
             Recovery::answer(&self.data, Err(Failure::Refused(text.into())))?;
         }
         rebuild::finish(records)?;
+        self.take_over_after_restore()?;
         // The voters that this host knows may have been replaced, and must not form a quorum again.
         let sightings = self.survey(self.witness.memory().hosts, START_TIMEOUT).await?;
         if self.server.seat().is_some() {

@@ -55,8 +55,8 @@ impl Embedded {
             drop(exclusive);
             if self.must_restart.get() {
                 return Failure::Local(format!(
-                    "this host was part of a separately founded cloud, but belongs to the cloud at {}. Its copy of the \
-                     other cloud's state, if it had one, is in records/retired. Start Corral again to rejoin",
+                    "the cloud at {} has replaced this host's cluster state with a backup, or with the state of a separately \
+                     founded cloud. This host's copy, if it had one, is in records/retired. Start Corral again to rejoin",
                     comma_separated(&self.voters())
                 ));
             }

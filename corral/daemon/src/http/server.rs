@@ -13,7 +13,7 @@ use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, Uri, header};
 use axum::middleware::{Next, from_fn_with_state, map_response};
 use axum::response::Response;
-use corral_api::{BODY_MAX, RequestMemory, on_connection};
+use corral_api::{BODY_MAX, RequestMemory, STALE, on_connection};
 use tokio::net::TcpListener;
 use tokio::time::{Instant, timeout};
 use zabra_net::budget::{Exhausted, Pool};
@@ -73,6 +73,15 @@ pub(crate) async fn serve(
     };
     let router = router.layer(from_fn_with_state(budget, limit));
     serve_http(listener, security, router, IDLE_TIMEOUT, per_host, stop).await;
+}
+
+/// Returns a router that refuses each request because of a missing quorum, which the header [`STALE`] tells clients.
+pub(crate) fn unavailable(text: &'static str) -> Router {
+    Router::new().fallback(move |uri: Uri, body: Bytes| async move {
+        let mut response = refuse(&uri, &body, StatusCode::SERVICE_UNAVAILABLE, text.to_owned());
+        response.headers_mut().insert(STALE, HeaderValue::from_static(text));
+        response
+    })
 }
 
 /// Marks all cookies as `Secure`, so that a browser never sends them over plain HTTP.

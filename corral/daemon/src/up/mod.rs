@@ -4,21 +4,26 @@ mod banner;
 mod checkup;
 mod join;
 mod logging;
+mod no_quorum;
 mod process;
 mod signal;
 
+use std::cell::OnceCell;
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 use std::process::Command;
 
 use corral_agent::DiskGuard;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use self::banner::print_exit_message;
 use self::logging::Log;
+use self::no_quorum::NoQuorum;
 use self::process::Process;
 use self::signal::ShutdownSignal;
 use crate::data_dir::keyring::Keyring;
+use crate::data_dir::waiting::Waiting;
 use crate::data_dir::{self, api_file};
 use crate::failure::Failure;
 use crate::host::this_host::{SHUTDOWN_TIMEOUT, ThisHost, host_name};
@@ -60,6 +65,7 @@ fn restart() -> Failure {
 async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure> {
     let (data, hosts) = (&data_dir::prepare(data)?, &options.hosts);
     let _held = data_dir::lock(data)?;
+    Waiting::clear(data);
     data_dir::sync(data, hosts.key.as_deref())?;
     let listener = options.listen.bind(options.port).await?;
     let bound = listener.local_addr().map_err(Failure::local)?;
@@ -72,8 +78,11 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
     let (own, host_name) = (ensemble.address, &host_name());
     let listening =
         Listening::prepare(&options.listen, bound, (own.map(|own| own.ip()), host_name), data, key)?;
+    let no_quorum = NoQuorum::new(&listener, listening.security.clone(), options.max_connections_per_host)?;
+    let (session, (starting, started)) = (OnceCell::new(), oneshot::channel());
     let serve_cloud = async {
         let store = join::connect(&ensemble, hosts, key).await?;
+        session.get_or_init(|| store.clone());
         Keyring::of(data).finish(key)?;
         join::ensure_cloud(data, &store, options, own).await?;
         let cache = join::load_cloud(&store, options).await?;
@@ -93,6 +102,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
         api_file::write(data, &listening.access, &cache.world(), store.sealer())?;
         let ending = ShutdownSignal::listen(rotation.switched())?;
         rotation.attach(Joined { store: store.clone(), cache, id: host.id, sees_cloud: hosts.sees_cloud() });
+        drop(starting);
         process.announce(&components, &listening.access, &checkup);
         let registration = tokio::select! {
             registration = process.run(components, listener, listening, ending.clone()) => registration?,
@@ -110,6 +120,7 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
     let ended = tokio::select! {
         ended = serve_cloud => ended.map(Some),
         failure = ensemble.watch(key) => Err(failure),
+        never = no_quorum.explain(data, &ensemble, &session, started) => match never {},
         () = rotation.run(&ensemble) => Ok(None),
     };
     if ended.is_err() {

@@ -196,8 +196,23 @@ fn an_ensemble_is_restored_and_recovered_as_documented() {
 #[ignore = "needs the corral binary"]
 fn a_corral_cloud_is_backed_up_and_restored_as_documented() {
     let page = include_str!("../../../../docs/corral/restore-state.md");
-    let [backup] = section_blocks(page, "Get a backup");
     let [restore] = section_blocks(page, "Restore the backup");
+    back_up_and_restore_a_corral_cloud(&format!("{} --yes", restore.trim_end()));
+}
+
+#[test]
+#[ignore = "needs the corral binary"]
+fn a_corral_cloud_is_restored_with_the_steps_of_earlier_releases() {
+    back_up_and_restore_a_corral_cloud(
+        "zabra restore corral.backup --to restored --drill
+        mv corral-data/records/version-2 records.old
+        mv restored/version-2 corral-data/records/",
+    );
+}
+
+fn back_up_and_restore_a_corral_cloud(restore: &str) {
+    let page = include_str!("../../../../docs/corral/backups.md");
+    let [_, backup] = section_blocks(page, "Save the cluster state");
     let beside = || fs::canonicalize(crate::zabra_bin()).unwrap().with_file_name("corral");
     let corral = env::var_os("CORRAL_BIN").map_or_else(beside, Into::into);
     let output = run_backup_page(

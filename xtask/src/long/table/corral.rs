@@ -25,6 +25,8 @@ const LIBVIRT: &str = "package(corral-agent)&test(/^storage::backups::capture::t
 const KILLS: &str = "package(corral)&test(/^retries::/)";
 /// The nextest filter for the changes of the voters.
 const VOTERS: &str = "package(corral)&test(/^voters::/)";
+/// The part of [`VOTERS`] that restores backups, and runs commands without a quorum.
+const EMERGENCIES: &str = "test(/^voters::(backups|no_quorum)::/)";
 /// The nextest filter for the agent's tests of backup repositories.
 const REPOSITORIES: &str = "package(corral-agent)&test(/^storage::backups::repository::tests::/)";
 
@@ -271,7 +273,11 @@ fn tests() -> Vec<Piece> {
             upgrade("8b9bd52e", LATEST_UPGRADES),
             template.run("corral/retries", nextest(KILLS)),
         ],
-        vec![template.run("corral/voters", nextest(VOTERS)), libvirt],
+        vec![
+            template.run("corral/voters", nextest(&format!("{VOTERS}&!{EMERGENCIES}"))),
+            template.run("corral/emergencies", nextest(&format!("{VOTERS}&{EMERGENCIES}"))),
+            libvirt,
+        ],
         clients.partitions("count", 2),
         ceph.partitions("count", 4),
     ]

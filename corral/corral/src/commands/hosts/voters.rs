@@ -1,11 +1,11 @@
 //! `corral voters`: the hosts that store the cluster state.
 
 use std::io::IsTerminal as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use corral_daemon::{Failure, Recovery};
-use corral_responses::Quorum;
+use corral_daemon::{Failure, Recovery, Restore, Waiting, api_file};
+use corral_responses::{Quorum, Voter};
 use zabra_cli::escape::one_field;
 
 use crate::client::Client;
@@ -20,6 +20,10 @@ there will be two clouds, and this one takes over the shared disks that it can r
 const RESTORE_WARNING: &str = "\
 The chosen copy replaces the cluster state of the whole cloud, even if the cloud has a quorum, and this host becomes the only
 voter. The current voters move their data to records/retired.";
+
+const BACKUP_WARNING: &str = "\
+The backup replaces the cluster state of the whole cloud when Corral next starts on this host. VMs and disks keep their
+data, and each voter keeps its replaced state in records/retired.";
 
 const KEEP_WARNING: &str = "\
 The hosts of each other cloud join this one, which lacks the changes that were made there. Their voters move their data to
@@ -42,11 +46,17 @@ enum Command {
         #[arg(long, short)]
         yes: bool,
     },
-    /// Replaces the cluster state with a copy that this host has retired. Run it while Corral runs on this host
+    /// Replaces the cluster state with a backup, or with a copy that this host has retired. Run it on one host
     Restore {
-        /// The copy's directory below `records` in the data directory
+        /// The retired copy's directory below `records` in the data directory. Corral must be running on this host
         #[arg(default_value = "retired")]
         name: String,
+        /// Restores this backup file, or this copy of the directory `records`. Corral must be stopped on this host
+        #[arg(long, value_name = "FILE", conflicts_with = "name")]
+        from: Option<PathBuf>,
+        /// Accepts a backup of another cloud than the one that this host has joined last
+        #[arg(long, requires = "from")]
+        force: bool,
         /// Does not ask for confirmation
         #[arg(long, short)]
         yes: bool,
@@ -68,9 +78,15 @@ pub(crate) fn run(
     if let Some(command) = &arguments.command {
         return replace_history(data, command);
     }
-    let client = client()?;
-    require_root_admin(&client, "voters")?;
-    let quorum: Quorum = client.call_for("getQuorum", &[])?;
+    let client = client().map(Client::without_awaiting_quorum);
+    let is_remote = client.as_ref().is_ok_and(|client| client.data_dir().is_none());
+    let answer = client.and_then(|client| {
+        require_root_admin(&client, "voters")?;
+        client.call_for::<Quorum>("getQuorum", &[])
+    });
+    let quorum = answer.or_else(|failure| {
+        api_file::waiting(data).filter(|_| !is_remote).map(|waiting| awaited(&waiting)).ok_or(failure)
+    })?;
     if arguments.json {
         print_json(&quorum);
         return Ok(());
@@ -83,12 +99,55 @@ pub(crate) fn run(
     Ok(())
 }
 
+/// Describes the voters of a host that serves no API yet, as `getQuorum` does without a quorum.
+fn awaited(waiting: &Waiting) -> Quorum {
+    let voter = |address: &String| Voter {
+        name: address.rsplit_once(':').map_or(address.as_str(), |(host, _)| host).to_owned(),
+        address: Some(address.clone()),
+        state: "Unknown".into(),
+        ..Voter::default()
+    };
+    let voter: Vec<_> = waiting.servers.iter().filter(|_| !waiting.is_external).map(voter).collect();
+    Quorum {
+        kind: if waiting.is_external { "external" } else { "embedded" }.into(),
+        total: voter.len(),
+        wanted: voter.len(),
+        degraded: true,
+        summary: waiting.to_string(),
+        advice: Some(waiting.advice().into()),
+        voter,
+        ..Quorum::default()
+    }
+}
+
+fn require_consent(action: &str, is_confirmed: bool) -> Result<(), Failure> {
+    let ask = || crate::input::confirm(&format!("Do you want to {action}?"));
+    if is_confirmed || std::io::stdin().is_terminal() && ask()? {
+        return Ok(());
+    }
+    Err(Failure::Refused(format!("nothing was changed. To {action}, confirm or pass --yes")))
+}
+
+fn restore_backup(restore: Restore, is_confirmed: bool) -> Result<(), Failure> {
+    say!("{}\n{BACKUP_WARNING}", restore.describe());
+    require_consent("restore this backup", is_confirmed)?;
+    match restore.perform()? {
+        Some(kept) => say!("The cluster state is restored. The replaced state is in {}.", kept.display()),
+        None => say!("The cluster state is restored."),
+    }
+    say!("Start Corral with its usual options, first on this host and then on all others.");
+    Ok(())
+}
+
 fn replace_history(data: &Path, command: &Command) -> Result<(), Failure> {
     let ([preview, change], argument, warning, action, &is_confirmed) = match command {
         Command::Recover { yes } => {
             ([Recovery::Examine, Recovery::Rebuild], "", RECOVER_WARNING, "recover from this host", yes)
         }
-        Command::Restore { name, yes } => (
+        Command::Restore { from: Some(source), force, yes, .. } => {
+            return restore_backup(Restore::prepare(data, source, *force)?, *yes);
+        }
+        Command::Restore { name, yes, .. } => (
             [Recovery::ListRetired, Recovery::Restore],
             name.as_str(),
             RESTORE_WARNING,
@@ -100,10 +159,7 @@ fn replace_history(data: &Path, command: &Command) -> Result<(), Failure> {
         }
     };
     say!("{}\n{warning}", preview.request(data, argument)?);
-    let ask = || crate::input::confirm(&format!("Do you want to {action}?"));
-    if !(is_confirmed || std::io::stdin().is_terminal() && ask()?) {
-        return Err(Failure::Refused(format!("nothing was changed. To {action}, confirm or pass --yes")));
-    }
+    require_consent(action, is_confirmed)?;
     say!("{}", change.request(data, argument)?);
     if change != Recovery::Keep {
         say!("Corral now makes other hosts voters, and `corral voters` shows the progress.");

@@ -215,6 +215,7 @@ fn build(
 fn await_gateway(client: &Client, job: &QueuedJob, network: &str) -> Result<LoadBalancer, Failure> {
     let (mut checked, mut printed) = (Instant::now(), String::new());
     while client.job(&job.jobid)?.jobstatus == 0 {
+        crate::client::outage::check_work()?;
         std::thread::sleep(POLL_INTERVAL);
         if checked.elapsed() >= PATIENCE {
             checked = Instant::now();

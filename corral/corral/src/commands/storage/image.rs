@@ -114,6 +114,7 @@ pub(super) fn await_download(client: &Client, mut image: Row<Template>) -> Resul
     while image.status == DOWNLOADING {
         let bar = bar.get_or_insert_with(|| progress::download(&name));
         progress::show_download(bar, image.corraldownloaded, image.corraldownloadsize);
+        crate::client::outage::check_work()?;
         std::thread::sleep(POLL_INTERVAL);
         let listed = client.first(&[("templatefilter", "self"), ("id", &image.id)])?;
         image = listed.ok_or_else(|| Failure::Refused("the image was removed".into()))?;

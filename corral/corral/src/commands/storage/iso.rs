@@ -211,6 +211,7 @@ fn downloaded(client: &Client, id: &str) -> Result<Row<Iso>, Failure> {
         }
         let bar = bar.get_or_insert_with(|| progress::download(&one_field(&iso.name)));
         progress::show_download(bar, iso.corraldownloaded, iso.corraldownloadsize);
+        crate::client::outage::check_work()?;
         std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -76,6 +76,7 @@ pub(super) fn wait_for_start(
                 "{name} is still starting; `corral why {name}` gives the reason"
             )));
         }
+        crate::client::outage::check_work()?;
         std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -1,0 +1,179 @@
+//! `corral voters restore --from`. The tutorial tests of `zabra` restore a backup file; these restore copies of `records`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use zabra_testkit::eventually;
+
+use super::{Site, sizes};
+use crate::cloud::{Cloud, corral};
+
+/// Copies the cluster state of a stopped host.
+fn back_up(data: &Path) -> PathBuf {
+    let backup = data.with_extension("backup");
+    assert!(Command::new("cp").arg("-a").arg(data.join("records")).arg(&backup).status().unwrap().success());
+    backup
+}
+
+/// Returns the command's stdout, or its stderr if it fails.
+fn restore(data: &Path, source: &Path, options: &[&str]) -> Result<String, String> {
+    let output =
+        corral(data).args(["voters", "restore", "--from"]).arg(source).args(options).output().unwrap();
+    let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
+    if output.status.success() { Ok(out) } else { Err(error) }
+}
+
+#[track_caller]
+fn await_restored_sizes(host: &Cloud) {
+    eventually("the host serves the restored state", || {
+        let sizes = String::from_utf8(host.run(&["size", "ls"]).stdout).unwrap();
+        if sizes.contains("before") && !sizes.contains("after") { Ok(()) } else { Err(sizes) }
+    });
+}
+
+/// Grows a cloud to three voters, and backs it up between adding the sizes `before` and `after`. Only `--join` remains.
+fn grow_and_back_up(site: &Site) -> ([Cloud; 3], PathBuf) {
+    let first = site.spawn(0, "--hosts", &[0]).ready();
+    let [second, third] = [1, 2].map(|number| site.spawn(number, "--join", &[0])).map(Cloud::ready);
+    first.line_ok("run hello --name db");
+    first.line_ok("stop db");
+    first.line_ok("size add before --cpus 1 --memory 1G");
+    first.line_ok("set quorum.voters 3");
+    site.await_voters(&first, &[0, 1, 2]);
+    assert!(first.end("TERM"));
+    let backup = back_up(&site.directory(0));
+    let first = site.spawn(0, "--join", &[1, 2]).ready();
+    site.await_voters(&first, &[0, 1, 2]);
+    first.line_ok("size add after --cpus 1 --memory 1G");
+    ([first, second, third], backup)
+}
+
+#[test]
+fn single_host_is_restored_and_the_restore_is_undone() {
+    let home = tempfile::tempdir().unwrap();
+    let data = &home.path().join("data");
+    let cloud = Cloud::start(data);
+    cloud.line_ok("run hello --name db");
+    cloud.line_ok("size add before --cpus 1 --memory 1G");
+    assert!(cloud.end("TERM"));
+    let backup = &back_up(data);
+    let cloud = Cloud::start(data);
+    cloud.line_ok("size add after --cpus 1 --memory 1G");
+    assert!(restore(data, backup, &["--yes"]).unwrap_err().contains("Corral is running"));
+    assert!(cloud.end("TERM"));
+
+    assert!(restore(data, backup, &[]).unwrap_err().contains("nothing was changed"));
+    let retired = &data.join("records/retired");
+    assert!(!retired.exists());
+    let report = restore(data, backup, &["--yes"]).unwrap();
+    assert!(report.contains("hosts: 1; VMs: 1") && report.contains(retired.to_str().unwrap()), "{report}");
+    let cloud = Cloud::start(data);
+    await_restored_sizes(&cloud);
+    assert!(cloud.line_ok("ls").contains("db"));
+    assert!(cloud.end("TERM"));
+
+    restore(data, retired, &["--yes"]).unwrap();
+    assert!(sizes(&Cloud::start(data)).contains("after"));
+}
+
+#[test]
+fn unusable_source_changes_nothing_and_damaged_state_is_kept() {
+    let home = tempfile::tempdir().unwrap();
+    let [data, other, file] = &["data", "other", "file"].map(|name| home.path().join(name));
+    for data in [data, other] {
+        assert!(Cloud::start(data).end("TERM"));
+    }
+    let refusal = |source: &Path| restore(data, source, &["--yes"]).unwrap_err();
+    assert!(refusal(file).contains("No such file"));
+    fs::write(file, "any text").unwrap();
+    assert!(refusal(file).contains("not a Zabra backup"));
+    fs::write(file, "").unwrap();
+    assert!(refusal(file).contains("truncated"));
+    assert!(refusal(home.path()).contains("has no version-2"));
+    assert!(refusal(&other.join("records")).contains("pass --force"));
+    assert!(!data.join("records/retired").exists());
+
+    let files = || fs::read_dir(data.join("records/version-2")).unwrap().map(|it| it.unwrap().path());
+    let damaged = Vec::from_iter(files());
+    damaged.iter().for_each(|file| fs::write(file, "damaged").unwrap());
+    let report = restore(data, &other.join("records"), &["--yes", "--force"]).unwrap();
+    assert!(report.contains("unreadable"), "{report}");
+    assert_eq!(fs::read_dir(data.join("records/retired/version-2")).unwrap().count(), damaged.len());
+}
+
+#[test]
+#[ignore = "takes long; run by `cargo xtask long corral/emergencies`"]
+fn grown_cloud_that_has_lost_all_state_is_restored_and_its_vms_wait_for_absent_hosts() {
+    let site = Site::new(3);
+    let (hosts, backup) = grow_and_back_up(&site);
+    drop(hosts);
+    (0..3).for_each(|number| fs::remove_dir_all(site.directory(number).join("records")).unwrap());
+
+    restore(&site.directory(1), &backup, &["--yes"]).unwrap();
+    let second = site.spawn(1, "--join", &[0]).ready();
+    let first = site.spawn(0, "--join", &[1, 2]).ready();
+    await_restored_sizes(&first);
+    eventually("the VM waits", || second.line_ok("why db").contains("restored from a backup").then_some(()));
+    assert!(second.line_err("start db").contains("not reported since"));
+
+    let third = site.spawn(2, "--join", &[0]).ready();
+    site.await_voters(&third, &[0, 1, 2]);
+    eventually("the VM starts", || third.run(&["start", "db"]).status.success().then_some(()));
+
+    // A later start must not make the host the only voter again.
+    assert!(second.end("TERM"));
+    third.line_ok("size add later --cpus 1 --memory 1G");
+    let second = site.spawn(1, "--join", &[0]).ready();
+    assert!(sizes(&second).contains("later"));
+    site.await_voters(&second, &[0, 1, 2]);
+}
+
+#[test]
+#[ignore = "takes long; run by `cargo xtask long corral/emergencies`"]
+fn voters_that_still_have_a_quorum_follow_a_restore_and_keep_their_state() {
+    let site = Site::new(3);
+    let ([first, second, third], backup) = grow_and_back_up(&site);
+    assert!(first.end("TERM"));
+    restore(&site.directory(0), &backup, &["--yes"]).unwrap();
+    let first = site.spawn(0, "--join", &[1, 2]).ready();
+    assert!(!second.wait() && !third.wait());
+    let [second, third] = [1, 2].map(|number| site.spawn(number, "--join", &[0])).map(Cloud::ready);
+    [&first, &second, &third].into_iter().for_each(await_restored_sizes);
+    site.await_voters(&first, &[0, 1, 2]);
+    assert!((0..3).all(|number| site.directory(number).join("records/retired/version-2").exists()));
+}
+
+#[test]
+#[ignore = "takes long; run by `cargo xtask long corral/emergencies`"]
+fn reinstalled_voter_is_restored_and_the_other_hosts_follow() {
+    let site = Site::new(3);
+    let [first, second, third] = site.found();
+    first.line_ok("size add before --cpus 1 --memory 1G");
+    assert!(first.end("TERM"));
+    drop((second, third));
+    let backup = back_up(&site.directory(0));
+    fs::remove_dir_all(site.directory(0)).unwrap();
+    (1..3).for_each(|number| fs::remove_dir_all(site.directory(number).join("records")).unwrap());
+
+    assert!(restore(&site.directory(0), &backup, &["--yes"]).unwrap().contains("belongs to no cloud"));
+    let hosts = [0, 1, 2].map(|number| site.spawn(number, "--hosts", &[0, 1, 2]).ready());
+    hosts.iter().for_each(await_restored_sizes);
+    site.await_voters(&hosts[2], &[0, 1, 2]);
+}
+
+#[test]
+#[ignore = "takes long; run by `cargo xtask long corral/emergencies`"]
+fn voter_whose_old_files_are_put_back_before_its_start_does_not_become_the_only_voter() {
+    let site = Site::new(3);
+    let [first, second, _third] = site.found();
+    assert!(first.end("TERM"));
+    let (data, records) = (site.directory(0), site.directory(0).join("records"));
+    restore(&data, &back_up(&data), &["--yes"]).unwrap();
+    fs::remove_dir_all(records.join("version-2")).unwrap();
+    zabra_system::file::rename(records.join("retired/version-2"), records.join("version-2")).unwrap();
+    second.line_ok("size add after --cpus 1 --memory 1G");
+    let first = site.spawn(0, "--hosts", &[0, 1, 2]).ready();
+    assert!(sizes(&first).contains("after"));
+    site.await_voters(&first, &[0, 1, 2]);
+}
