@@ -21,7 +21,7 @@ from pathlib import Path
 from rig.cgroups import note_gateways, remove_groups_of_gateways
 from rig.host import TESTING
 from rig.scenarios import SCENARIOS, Cloud, Options, select
-from storage import point_steps, steps
+from storage import point_steps, state_steps, steps
 
 MODULES = {
     "booted": ["single", "pair"],
@@ -60,6 +60,8 @@ MODULES = {
         "rotation",
         "drills",
         "point_drills",
+        "state_drills",
+        "restored_state",
         "durability",
         "reboots",
         "write_benchmark",
@@ -88,7 +90,11 @@ MODULES = {
     ],
 }
 # The drills, each with the module that parses and generates its steps.
-DRILLS = {"storage.drills.sequences": steps, "storage.point_drills.sequences": point_steps}
+DRILLS = {
+    "storage.drills.sequences": steps,
+    "storage.point_drills.sequences": point_steps,
+    "storage.state_drills.sequences": state_steps,
+}
 
 # The shell is the first process of the PID namespace. It reaps daemons, and everything ends when it exits.
 ISOLATED = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "bash", "-c"]
@@ -211,7 +217,7 @@ def make_parser() -> argparse.ArgumentParser:
     parser.add_argument("--runs", type=positive, default=50, help="the number of faults in a campaign (default: 50)")
     parser.add_argument("--seed", type=int, default=1, help="chooses the storage faults and drills (default: 1)")
     parser.add_argument("--strict", action="store_true", help="run storage scenarios with confined VMs")
-    drills = parser.add_argument_group("storage.drills and storage.point_drills")
+    drills = parser.add_argument_group("storage.drills, storage.point_drills and storage.state_drills")
     drills.add_argument("--seeds", type=positive, default=1, help="the number of seeds, from --seed on (default: 1)")
     drills.add_argument("--jobs", type=positive, default=1, help="the number of clouds that run at once (default: 1)")
     drills.add_argument("--steps", action="append", default=[], help="run this sequence instead of a seed; repeatable")
@@ -246,7 +252,7 @@ def main() -> int:
         parser.error("--strict applies only to storage scenarios")
     drills = [DRILLS[name] for name in names if name in DRILLS]
     if not drills and (arguments.steps or arguments.shrink or arguments.seeds * arguments.jobs > 1):
-        parser.error("--seeds, --jobs, --steps and --shrink apply only to storage.drills and storage.point_drills")
+        parser.error("--seeds, --jobs, --steps and --shrink apply only to drills, such as storage.drills")
     try:
         for module, text in product(drills, arguments.steps):
             module.parse(text)

@@ -35,6 +35,7 @@ use crate::host_shutdown::StoppedWithHost;
 use crate::monitor::GuestSource;
 use crate::network::{NetworkReconciler, NetworkSetup, NetworkTask};
 use crate::presence::Presence;
+use crate::restored::RestoreWatch;
 use crate::shutdown_timeout::{self, SavedTimeout};
 use crate::storage::backends::ceph::{CephFence, CephPools, ProbeSetup, Probes, ceph_problem};
 use crate::storage::tasks::{Worker, WorkerSetup};
@@ -104,6 +105,7 @@ pub struct Agent {
     probes: Probes,
     paths: Paths,
     switches: SwitchLog,
+    restores: RestoreWatch,
     stopped_with_host: StoppedWithHost,
     shutdown_timeout: SavedTimeout,
     worker: Arc<Worker>,
@@ -140,6 +142,7 @@ impl Agent {
             has_cd_drives: true,
             has_hardware_profiles: true,
             keeps_serials: true,
+            holds_restored_vms: true,
             uses_export_tokens: true,
             directory_id: directory_id(&setup.directory),
             has_repository_checks: true,
@@ -162,6 +165,7 @@ impl Agent {
         })?;
         // This comes before anything that can wait for the ensemble.
         worker.release_guests();
+        let restores = RestoreWatch::new(store.clone(), (zone, id), hypervisor.live_disks(), pools.clone());
         let fence = Arc::new(CephFence::open(&setup.directory, pools.clone(), Arc::new(worker.importer()))?);
         let catalog = images.catalog();
         let probes = Probes::new(ProbeSetup {
@@ -208,6 +212,7 @@ impl Agent {
             switches: SwitchLog::open(setup.directory.join("switches.json"))?,
             stopped_with_host: StoppedWithHost::read(&setup.directory),
             shutdown_timeout: SavedTimeout::open(&setup.directory, shutdown_timeout::OF_HOST),
+            restores,
             setup,
             store,
             cache,
@@ -285,6 +290,7 @@ impl Agent {
     }
 
     async fn control_loop(&mut self) -> Result<(), Error> {
+        self.restores.await_notice(&self.cache).await?;
         let tasks = self.read_plan().storage.tasks;
         self.setup.tasks.recover(&self.worker, &tasks, &self.reported.storage.tasks).await;
         let (mut unchanged, mut observed_at) = (None, Instant::now());
@@ -299,6 +305,9 @@ impl Agent {
                     (plan, observed)
                 }
             };
+            if self.restores.await_notice(&self.cache).await? {
+                continue;
+            }
             let (mut decision, mirror_actions) = self.decide(&plan, &observed);
             let mut acted = false;
             // This comes before the report, which a full disk can delay.
@@ -413,6 +422,7 @@ impl Agent {
         let is_full = || self.setup.disk_guard.state().host.holds_guests || self.storage.is_full();
         let mut observed = self.compute.observe(plan, &self.reported, is_full).await?;
         self.storage.observe(plan, &mut observed);
+        self.restores.measure(plan, &mut observed).await;
         self.storage.follow_uefi(&observed).await?;
         let (mirrors, disk_port) = (self.compute.mirrors(), self.disk_port());
         let ports = || confinement::ports(&self.cache.world(), disk_port);

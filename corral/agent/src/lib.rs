@@ -40,6 +40,7 @@ mod network;
 mod presence;
 pub mod process;
 mod qcow2_header;
+mod restored;
 mod saved;
 mod serial_log;
 mod shutdown_timeout;

@@ -11,7 +11,7 @@ use crate::client::{Client, PROJECT_ID};
 use crate::commands::hosts::{self, power, rebalance, topology, voters};
 use crate::commands::identity::{account, domain, project, user};
 use crate::commands::keys::{key_pair, ssh_key};
-use crate::commands::monitoring::{alerts, events, metrics};
+use crate::commands::monitoring::{alerts, events, findings, metrics};
 use crate::commands::network::{acl, address, balancer, certificate, group, net, rule, vpc};
 use crate::commands::settings::set;
 use crate::commands::storage::{catalog, image, iso, pool, snapshot, undo, volume};
@@ -23,6 +23,7 @@ use crate::output::{print_json, say};
 /// Runs a command and prints its output.
 pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), Failure> {
     match &command {
+        Command::Findings(_) => require_root_admin(client, "findings")?,
         Command::Alerts(_) => require_root_admin(client, "alerts")?,
         Command::Cluster(_) => require_root_admin(client, "cluster")?,
         Command::Host(_) => require_root_admin(client, "host")?,
@@ -103,6 +104,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Image(Image::Catalog { json }) => catalog::print_list(client, json)?,
         Command::Image(Image::Ls { all: of_all, json }) => image::print_list(client, of_all, json)?,
         Command::Image(Image::Rm { name }) => image::remove(client, &name)?,
+        Command::Findings(arguments) => findings::run(client, &arguments)?,
         Command::Alerts(arguments) => alerts::run(client, arguments)?,
         Command::Rebalance(arguments) => rebalance::run(client, &arguments)?,
         Command::Iso(command) => iso::run(client, command)?,

@@ -10,6 +10,7 @@ use crate::cd::{CdOrder, CdResult};
 use crate::directory_id::DirectoryId;
 use crate::disk::{AttachedDisk, Disk};
 use crate::fencing::Epoch;
+use crate::findings::FoundGuest;
 use crate::id::{DiskId, PoolId, TaskId, VmId};
 use crate::live_move::{Mirror, MirrorReport};
 use crate::switch::{SwitchPlan, Switches};
@@ -57,6 +58,10 @@ pub struct HostStoragePlan {
     /// The changes to the switches that the host keeps for itself and in the probed pools.
     #[serde(default, skip_serializing_if = "SwitchPlan::is_empty")]
     pub switches: SwitchPlan,
+    /// The VMs whose entries come from a backup of the cluster state. The host neither stops such a VM nor changes its
+    /// disks, and describes it in [`HostStorageReport::found`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub held: BTreeSet<VmId>,
 }
 
 impl HostStoragePlan {
@@ -106,6 +111,10 @@ pub struct HostStorageReport {
     /// The probed pools whose switches the host has not read yet.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub unread: BTreeSet<PoolId>,
+    /// The instance of each [held](HostStoragePlan::held) or unassigned VM, or `None` if none runs. A VM is left out while
+    /// a call to the hypervisor is changing it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub found: BTreeMap<VmId, Option<FoundGuest>>,
 }
 
 impl HostStorageReport {
@@ -192,6 +201,9 @@ pub struct StorageFacts {
     /// Whether the host gives disks the serial numbers in [`Vm::serials`](crate::Vm::serials).
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keeps_serials: bool,
+    /// Whether the host obeys [`HostStoragePlan::held`].
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub holds_restored_vms: bool,
     /// Whether the host opens the exports of storage hosts with [their tokens](crate::PoolReport::tokens).
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub uses_export_tokens: bool,

@@ -34,6 +34,7 @@ mod encryption;
 mod event_log;
 mod failure;
 mod fencing;
+mod findings;
 mod hardware;
 mod history;
 mod host;
@@ -134,6 +135,7 @@ pub use encryption::{EncryptionStage, Member, MemberEntry, MetricsAddress, Tunne
 pub use event_log::{Actor, LogEntry, LoggedResource};
 pub use failure::{Failure, FailureKind};
 pub use fencing::{Epoch, WriteGrant};
+pub use findings::{Adoption, FoundDisk, FoundGuest, Inventory, Survey};
 pub use hardware::{GuestHardware, HardwareFacts, HardwareProfile};
 pub use history::{Event, EventKind, History};
 pub use host::{

@@ -44,6 +44,7 @@
 //! /ZONE/volumes/HH/ID/place                  VolumeAllocation
 //! /ZONE/garbage/ID                           Garbage
 //! /ZONE/timelines/ZONE                       Timeline
+//! /ZONE/surveys/ID                           Survey
 //! /ZONE/snapshots/HH/ID                      Snapshot
 //! /ZONE/snapshots/HH/ID/place                SnapshotAllocation
 //! /ZONE/vmsnapshots/ID                       VmSnapshot

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use crate::backup::{CaptureResult, CaptureTask, RepositoryResult, RepositoryTask};
 use crate::disk::{Disk, DiskSource, SharedExport, StoredSnapshot};
 use crate::fencing::Epoch;
+use crate::findings::Inventory;
 use crate::id::{BackupRepositoryId, SnapshotId, TaskId, TemplateId};
 use crate::instance::Instance;
 
@@ -155,6 +156,9 @@ pub struct TaskResult {
     /// Whether the snapshot of a `Find` task exists.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_snapshot: bool,
+    /// The contents of the location, if a `Find` task has asked for [`Inventory::DISK`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub inventory: Option<Box<Inventory>>,
     /// The result of a `Capture` task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capture: Option<Box<CaptureResult>>,

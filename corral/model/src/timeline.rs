@@ -22,3 +22,21 @@ pub struct Timeline {
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unreported: BTreeSet<Agent>,
 }
+
+impl Timeline {
+    /// The minimum amount by which a restore or a recovery raises the ensemble's epoch.
+    const EPOCH_STEP: u32 = 1 << 16;
+
+    /// The number of elections that may lie between a recovery and the first controller after it.
+    const ELECTIONS_MAX: u32 = 1024;
+
+    /// Returns whether a restore or a recovery lies between two epochs of the ensemble.
+    pub const fn has_jumped(before: u32, epoch: u32) -> bool {
+        epoch.saturating_sub(before) >= Self::EPOCH_STEP
+    }
+
+    /// Returns whether the ensemble has reached `epoch` through the recovery that gave it the epoch `recovered`.
+    pub fn is_recovery(recovered: u32, epoch: u32) -> bool {
+        epoch.checked_sub(recovered).is_some_and(|it| it <= Self::ELECTIONS_MAX)
+    }
+}

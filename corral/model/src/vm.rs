@@ -1,5 +1,6 @@
 //! The records of a VM: the spec that the user requested and the allocation that the controller made.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -12,6 +13,7 @@ use crate::disk::AttachedDisk;
 use crate::disk_rates::DiskRates;
 use crate::disk_serial::DiskSerial;
 use crate::fencing::Epoch;
+use crate::findings::Adoption;
 use crate::hardware::HardwareProfile;
 use crate::history::History;
 use crate::host_network::AllocatedNic;
@@ -244,6 +246,9 @@ pub struct VmAllocation {
     /// Whether the VM starts without the CPU features for nested virtualization.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub hides_nesting: bool,
+    /// The changes to this record after a restore of the cluster state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adoption: Option<Box<Adoption>>,
 }
 
 /// A request to drain a VM before it stops or migrates: load balancers must send it no new connections.

@@ -11,6 +11,7 @@ use crate::certificate::Certificate;
 use crate::controller_status::ControllerStatus;
 use crate::encryption::{Member, TunnelPeer};
 use crate::event_log::LogEntry;
+use crate::findings::Survey;
 use crate::host::{GuestReport, GuestState, Host, HostEntry};
 use crate::host_network::{GatewayReport, HostNetworkPlan, HostNetworkReport};
 use crate::id::{AccountId, NetworkId, OfferingId, PoolId, TemplateId, VmId, VolumeId, ZoneId};
@@ -96,6 +97,8 @@ define_world! {
     garbage: Garbage,
     /// The latest restore of the cluster state.
     timelines: Timeline,
+    /// The differences between the storage and the restored records.
+    surveys: Survey,
     /// Snapshots.
     snapshots: Snapshot,
     /// Snapshots of all volumes of a VM.

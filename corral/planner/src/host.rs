@@ -3,6 +3,7 @@
 
 mod disks;
 mod full_disk;
+mod restored;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -242,6 +243,7 @@ pub fn reconcile(plan: &HostPlan, observed: &ObservedHost, last_report: &HostRep
             && observed.volumes.get(&vm) == Some(&VolumeAccess::Open);
         decision.actions.extend(can_go_on.then_some(HostAction::Resume(vm)));
     }
+    restored::hold(plan, observed, &mut decision);
     decision
 }
 

@@ -20,6 +20,7 @@ mod certificate;
 mod discovery;
 mod event;
 mod field_group;
+mod finding;
 mod host;
 mod identity;
 mod ipv6;
@@ -51,6 +52,7 @@ pub use balancer::{
 pub use certificate::SslCert;
 pub use discovery::{ApiCommand, ApiField, ApiParameter, Capabilities, Hypervisor, OsType};
 pub use event::{Event, EventType};
+pub use finding::RestoreFinding;
 pub use host::{
     Bmc, Host, HostForMigration, HostHa, HostHaProvider, HostLocation, ManagementServer, OutOfBandManagement,
 };

@@ -161,6 +161,7 @@ impl GuestDiskState {
 
     fn observe_simulated(&self, plan: &HostPlan, guest: Instance, observed: &mut ObservedDisks) {
         let disks = self.simulated_disks(plan, guest);
+        observed.sizes.extend(disks.iter().map(|it| (it.disk.id, it.size_mib)));
         if !disks.is_empty() {
             observed.open.insert(guest.vm, disks.into_iter().map(|it| (it.device, it.into())).collect());
         }

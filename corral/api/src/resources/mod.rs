@@ -18,6 +18,7 @@ mod disk_offering;
 mod disk_rates;
 mod domain;
 mod event;
+mod findings;
 mod firewall;
 mod group;
 mod health_check;
@@ -114,6 +115,7 @@ pub(crate) const TABLES: &[&[Command]] = &[
     security_notice::COMMANDS,
     job::COMMANDS,
     event::COMMANDS,
+    findings::COMMANDS,
     key_pair::COMMANDS,
     group::COMMANDS,
     tag::COMMANDS,

@@ -36,7 +36,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Network commands", &["net", "ip", "rule", "lb", "cert", "sg", "vpc", "acl"]),
     ("Host commands", &["hosts", "host", "voters", "cluster", "pod", "rebalance"]),
     ("Account commands", &["account", "user", "domain", "project", "quota"]),
-    ("Monitoring commands", &["console", "top", "events", "alerts", "metrics"]),
+    ("Monitoring commands", &["console", "top", "events", "alerts", "findings", "metrics"]),
 ];
 const OTHERS: &str = "Other commands";
 

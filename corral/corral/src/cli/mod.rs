@@ -14,7 +14,7 @@ use corral_daemon::Up;
 use crate::commands::hosts::{key, power, rebalance, topology, voters};
 use crate::commands::identity::{self, account, domain, user};
 use crate::commands::keys::ssh_key;
-use crate::commands::monitoring::{alerts, events, metrics, top};
+use crate::commands::monitoring::{alerts, events, findings, metrics, top};
 use crate::commands::network::{acl, address, balancer, certificate, group, net, rule, vpc};
 use crate::commands::settings::set;
 use crate::commands::storage::{iso, pool, snapshot, undo, volume};
@@ -192,6 +192,8 @@ pub(crate) enum Command {
     Set(set::Arguments),
     /// Lists the current alerts, and manages the webhooks that receive them
     Alerts(alerts::Arguments),
+    /// Lists what Corral has adopted after a restore of the cluster state, and what needs a decision
+    Findings(findings::Arguments),
     /// Shows the live migrations that would even out the load of the hosts, and asks whether to run them
     Rebalance(rebalance::Arguments),
     /// Manages the disk images that VMs are created from

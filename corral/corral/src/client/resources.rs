@@ -79,6 +79,7 @@ resources! {
     RebalancePlan: "listClusterDrsPlan";
     ReplacedDisks: "listReplacedDisks";
     ResourceLimit: "listResourceLimits";
+    RestoreFinding: "listRestoreFindings";
     Role: "listRoles";
     SecurityGroup: "listSecurityGroups", "security group", summary.id, summary.name;
     ServiceOffering: "listServiceOfferings", "size", id, name;

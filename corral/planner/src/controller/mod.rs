@@ -23,6 +23,9 @@
 //! | `switches` | the records of replaced disks that agents keep |
 //! | `conflict` | which volumes contradict those records |
 //! | `timeline` | whether the cluster state was restored, and which agents must report before VMs start |
+//! | `found` | whether a running instance wins over restored records |
+//! | `survey` | which disks and snapshots exist without a record after a restore, and which are missing |
+//! | `findings` | the list of those results for administrators |
 //! | `ceph` | the hosts that probe each Ceph pool |
 //! | `paths` | when a host counts as cut off from a storage host |
 //! | `nic` | the addresses of VMs, and their entries in pages and host plans |
@@ -52,6 +55,8 @@ mod conflict;
 pub mod copies;
 mod deletion;
 mod event_log;
+mod findings;
+mod found;
 mod garbage;
 mod host;
 mod job;
@@ -71,6 +76,7 @@ mod round;
 mod serials;
 mod settings;
 mod storage;
+mod survey;
 mod switches;
 mod task;
 mod timeline;
@@ -89,6 +95,7 @@ use corral_model::{HostId, Lease, Target, Transaction, World, Write};
 pub use conflict::{Conflict, conflicts};
 pub use deletion::DeletionScope;
 pub use event_log::event_cutoff_ms;
+pub use findings::{Finding, FindingState, findings};
 pub use garbage::{Replaced, disks_being_restored, undo_obstacle};
 pub use network::network_obstacle;
 pub use round::Decision;
@@ -112,6 +119,7 @@ const PASSES: &[fn(&mut Round<'_>)] = &[
     rebalance::plan,
     garbage::plan,
     switches::plan,
+    survey::plan,
     ceph::plan,
     paths::plan,
     leftovers::plan,
@@ -218,7 +226,10 @@ pub fn plan_in_time_zones(
     round.awaits_switches = switches::are_awaited(&mut round, exclusions.elected_ms);
     round.elected_ms = exclusions.elected_ms;
     round.unbatched = exclusions.unbatched;
-    if !timeline::update(&mut round, exclusions) && !network::create_shared(&mut round) {
+    if !timeline::update(&mut round, exclusions)
+        && !network::create_shared(&mut round)
+        && !vm::adopt_running(&mut round)
+    {
         PASSES.iter().for_each(|pass| pass(&mut round));
     }
     let (wake_ms, copies) = (round.wake_ms, core::mem::take(&mut round.copies));

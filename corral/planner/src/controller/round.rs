@@ -551,6 +551,7 @@ fn derive_storage(HostPlan { guests, storage, .. }: &mut HostPlan, world: &World
     storage.mirrors.retain(|vm, _| stays(vm));
     storage.cd_orders.retain(|vm, _| stays(vm));
     storage.new_roots.retain(stays);
+    storage.held.retain(|vm| guests.contains_key(vm));
     storage.task_memory_mib.retain(|task, _| storage.tasks.contains_key(task));
     let ceph: Vec<_> = pools_in_use(storage).filter(|&pool| world.is_ceph(pool)).collect();
     storage.probes.extend(ceph);

@@ -14,12 +14,6 @@ use super::round::Round;
 use super::{Exclusions, task};
 use crate::health;
 
-/// The minimum amount by which a restore or a recovery raises the ensemble's epoch.
-const EPOCH_STEP: u32 = 1 << 16;
-
-/// The number of elections that may lie between a recovery and the first controller after it.
-const ELECTIONS_MAX: u32 = 1024;
-
 /// The number of absent agents that a message names.
 const NAMED_MAX: usize = 5;
 
@@ -31,10 +25,10 @@ pub(super) fn update(round: &mut Round<'_>, exclusions: &Exclusions) -> bool {
     let stored = world.timelines.get(&zone);
     let before = stored.map_or_else(|| Timeline { epoch, ..Timeline::default() }, |it| it.record.clone());
     // A recovery continues from a voter's latest state, and its purpose is to restart the VMs of the lost hosts.
-    let is_recovered = epoch.checked_sub(exclusions.recovered_epoch).is_some_and(|it| it <= ELECTIONS_MAX);
-    let has_jumped = epoch.saturating_sub(before.epoch) >= EPOCH_STEP;
-    let is_restored = has_jumped && !is_recovered && records_recoveries(world);
+    let is_recovered = Timeline::is_recovery(exclusions.recovered_epoch, epoch);
+    let is_restored = Timeline::has_jumped(before.epoch, epoch) && !is_recovered && records_recoveries(world);
     let next = if is_restored {
+        hold_vms(round);
         let hosts = world.hosts.keys().copied().map(Agent::Host);
         let pools = world.pools.keys().copied().filter(|&it| !world.is_ceph(it)).map(Agent::Pool);
         Timeline { epoch, restored_ms: round.now_ms, unreported: hosts.chain(pools).collect() }
@@ -47,6 +41,25 @@ pub(super) fn update(round: &mut Round<'_>, exclusions: &Exclusions) -> bool {
         round.end_decision_about(zone);
     }
     is_restored
+}
+
+/// Marks all VMs in the hosts' plans as [held](corral_model::HostStoragePlan::held). Agents wait for the timeline, so
+/// this must come before its update.
+fn hold_vms(round: &mut Round<'_>) {
+    for &host in round.world.hosts.keys() {
+        if !round.is_excluded(host) {
+            let checked = round.check_host(Transaction::default(), host);
+            let held = round
+                .change_host(checked, host, |plan| plan.storage.held = plan.guests.keys().copied().collect());
+            round.push(held);
+            round.end_decision_about(host);
+        }
+    }
+}
+
+/// Returns the time at which the latest restore was noticed, if there was one.
+pub(super) fn restored_ms(world: &World) -> Option<i64> {
+    world.timelines.values().map(|it| it.restored_ms).find(|&restored_ms| restored_ms > 0)
 }
 
 /// Returns whether all hosts record their recoveries. A recovery on a host of release `0cf569a2` looks like a restore. That

@@ -11,7 +11,7 @@ use corral_model::{
 };
 
 use super::conflict::{Conflict, conflicts};
-use super::{host, timeline, volume};
+use super::{found, host, timeline, volume};
 use crate::health;
 use crate::mib::Mib;
 
@@ -58,6 +58,11 @@ pub fn check_volume_command(world: &World, id: VolumeId, command: &VolumeCommand
         let of_root = || world.vms.spec(id.vm_if_root()).map(|vm| vm.created_ms);
         let created_ms = world.data_volumes.spec(id).map(|spec| spec.created_ms).or_else(of_root);
         timeline::check(world, created_ms.unwrap_or(0)).map_err(refusal)?;
+    }
+    if !matches!(command, VolumeCommand::Detach | VolumeCommand::Adopt(_))
+        && let Some(disk) = volume.disk
+    {
+        found::check_unused(world, disk.id, volume.attached.map(|(vm, _)| vm)).map_err(refusal)?;
     }
     match command {
         VolumeCommand::Destroy { .. } => {

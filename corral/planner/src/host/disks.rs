@@ -73,6 +73,10 @@ pub struct ObservedDisks {
     pub attaching: BTreeMap<VmId, BTreeSet<DiskId>>,
     /// The reason why the latest attempt to attach or detach a disk failed.
     pub failures: BTreeMap<VmId, BTreeMap<DiskId, String>>,
+    /// The size in MiB of each disk that a held or unassigned VM has open.
+    pub sizes: BTreeMap<DiskId, u64>,
+    /// The Ceph disks from which those VMs were fenced, each with an epoch that outranks the VM.
+    pub fenced: BTreeMap<(VmId, DiskId), Epoch>,
     /// The disks in the plan that their VM may write to.
     pub granted: BTreeSet<(VmId, DiskId)>,
 }

@@ -13,6 +13,17 @@ pub const DELETED: Epoch = Epoch(u64::MAX);
 /// The keys of a disk's register.
 pub type Register = BTreeSet<Key>;
 
+/// Returns an epoch that outranks the writer with `epoch` on `host`, if `register` shows that the writer was fenced. A
+/// higher claim alone does not show that, because a failed migration leaves one.
+pub fn fenced_by(register: &Register, epoch: Epoch, host: HostId) -> Option<Epoch> {
+    let is_own = |key: &Key| {
+        key.epoch == epoch && key.writer().is_some() || key.epoch > epoch && key.holder == Holder::Host(host)
+    };
+    let highest = register.last()?.epoch;
+    (highest > epoch && !register.iter().any(is_own))
+        .then(|| if highest == DELETED { epoch.next() } else { highest })
+}
+
 /// The error for text that is not a register key or client address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MalformedKey;
@@ -103,6 +114,23 @@ mod tests {
     use alloc::string::ToString as _;
 
     use super::*;
+
+    #[test]
+    fn writer_counts_as_fenced_only_once_a_later_party_has_removed_its_key() {
+        let [own, other] = [1, 2].map(|id| HostId::from_bytes([id; 16]));
+        let writer = Holder::Writer("10.0.0.1:0/1".parse().unwrap());
+        for (keys, expected) in [
+            (&[(5, writer), (6, Holder::Host(other))][..], None),
+            (&[(6, Holder::Host(own)), (6, writer)], None),
+            (&[], None),
+            (&[(7, Holder::Host(other)), (7, writer)], Some(7)),
+            (&[(6, Holder::Closed)], Some(6)),
+            (&[(DELETED.0, Holder::Closed)], Some(6)),
+        ] {
+            let register = keys.iter().map(|&(epoch, holder)| Key { epoch: Epoch(epoch), holder }).collect();
+            assert_eq!(fenced_by(&register, Epoch(5), own), expected.map(Epoch), "{keys:?}");
+        }
+    }
 
     #[test]
     fn keys_keep_their_stored_form() {

@@ -11,5 +11,5 @@
 mod keys;
 mod procedure;
 
-pub use keys::{Address, DELETED, Holder, Key, MalformedKey, Register};
+pub use keys::{Address, DELETED, Holder, Key, MalformedKey, Register, fenced_by};
 pub use procedure::{Prepared, Procedure, Refusal, Reply, Step};

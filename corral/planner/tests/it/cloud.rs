@@ -8,8 +8,8 @@ use std::net::Ipv4Addr;
 use corral_model::{
     AccountId, DesiredState, DiskId, Ending, Facts, GuestState, Host, HostId, HostPlan, HostReport,
     Hypervisor, Job, JobId, JobOutcome, Member, NetworkFacts, Notes, OfferingId, Placement, Pool, PoolId,
-    PoolPlan, PoolReport, Resource as _, Restore, Seed, Size, TemplateId, Transaction, Vm, VmCommand, VmId,
-    World, Zone, ZoneId, path,
+    PoolPlan, PoolReport, Resource as _, Restore, Seed, Size, TemplateId, Timeline, Transaction, Vm,
+    VmCommand, VmId, World, Zone, ZoneId, path,
 };
 use corral_planner::{capacity, controller};
 
@@ -68,6 +68,8 @@ pub(crate) struct Cloud {
     /// The cached cluster state of each of the two simulated controllers. One controller may have lost
     /// leadership without noticing.
     views: [Ensemble; 2],
+    /// The controllers notice restores only if the ensemble has an epoch.
+    pub(crate) exclusions: controller::Exclusions,
     pub(crate) now_ms: i64,
     count: u64,
     /// The id of the latest session.
@@ -98,6 +100,7 @@ impl Cloud {
             fences: Fences::ALL,
             issued: Issued::default(),
             views: [Ensemble::new(), Ensemble::new()],
+            exclusions: controller::Exclusions::default(),
             now_ms: 1_000_000_000_000,
             count: 0,
             session: 0,
@@ -288,6 +291,7 @@ impl Cloud {
             Fault::BackupIsRestored if !self.restores_backups => {}
             Fault::BackupIsRestored => {
                 self.session += 1;
+                self.exclusions.ensemble_epoch = self.exclusions.ensemble_epoch.map(|it| it + (1 << 16));
                 self.ensemble.restore(&self.backup, self.session);
                 // Every process gets a new session and reloads the cluster state.
                 self.heal_partitions();
@@ -372,7 +376,9 @@ impl Cloud {
     /// Runs the controller and all agents for a number of rounds.
     pub(crate) fn run_for(&mut self, rounds: usize) {
         for _ in 0..rounds {
-            for transaction in controller::plan(self.ensemble.world(), self.now_ms) {
+            for transaction in
+                controller::plan_without(self.ensemble.world(), self.now_ms, &self.exclusions).transactions
+            {
                 self.ensemble.commit(&transaction).expect("there are no concurrent writers");
             }
             self.step_agents(true);
@@ -450,7 +456,7 @@ impl Cloud {
             let allocations = view.to_mut().nets.values_mut().filter_map(|entry| entry.status.as_mut());
             allocations.for_each(|allocation| allocation.record.previous_gateways.clear());
         }
-        for mut transaction in controller::plan(&view, self.now_ms) {
+        for mut transaction in controller::plan_without(&view, self.now_ms, &self.exclusions).transactions {
             transaction.writes.retain(|write| self.fences.atomic_pages || !write.path().contains("/page."));
             if self.ensemble.commit(&transaction).is_err() {
                 break;
@@ -473,6 +479,10 @@ impl Cloud {
         for (&id, host) in &mut self.hosts {
             if !host.is_partitioned && (is_fault_free || around.rng.bool()) {
                 host.view = self.ensemble.snapshot();
+            }
+            let epoch = self.exclusions.ensemble_epoch.unwrap_or(0);
+            if host.view.timelines.values().any(|it| Timeline::has_jumped(it.epoch, epoch)) {
+                continue;
             }
             let entry = &self.ensemble.world().hosts[&id];
             let told = entry.report.as_ref().expect("the report was created during setup");
@@ -546,11 +556,8 @@ impl Cloud {
         }
         let mut last = (Vec::new(), false, false);
         for _ in 0..300 {
-            let controller::Plan { transactions, wake_ms, .. } = controller::plan_without(
-                self.ensemble.world(),
-                self.now_ms,
-                &controller::Exclusions::default(),
-            );
+            let controller::Plan { transactions, wake_ms, .. } =
+                controller::plan_without(self.ensemble.world(), self.now_ms, &self.exclusions);
             for transaction in &transactions {
                 self.ensemble.commit(transaction).expect("there are no concurrent writers");
             }

@@ -112,6 +112,8 @@ impl ModelHost {
         let open =
             |guest: &ModelGuest| guest.disks().map(|it| (it.attached.device, it.attached.into())).collect();
         here.attached.open = self.running.iter().map(|(&vm, guest)| (vm, open(guest))).collect();
+        let attached = self.running.values().flat_map(ModelGuest::disks).map(|it| it.attached);
+        here.attached.sizes = attached.map(|it| (it.disk.id, it.size_mib)).collect();
         let on_ceph =
             self.running.iter().filter(|(_, guest)| guest.disks().any(|it| is_ceph(it.attached.disk)));
         here.attached.on_ceph = on_ceph.map(|(&vm, _)| vm).collect();

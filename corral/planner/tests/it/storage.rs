@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{
-    Disk, DiskId, DiskSource, Epoch, HostId, Instance, Original, PoolId, SharedExport, SnapshotId, Task,
-    TaskReport, TaskReports, TaskResult, Tasks, VmId, VolumeId, VolumeLocation, WriteGrant,
+    Disk, DiskId, DiskSource, Epoch, HostId, Instance, Inventory, Original, PoolId, SharedExport, SnapshotId,
+    Task, TaskReport, TaskReports, TaskResult, Tasks, VmId, VolumeId, VolumeLocation, WriteGrant,
 };
 
 pub(crate) const CEPH: PoolId = PoolId::from_bytes([200; 16]);
@@ -218,6 +218,15 @@ impl ModelTasks {
                     return Err("the disk has a later writer".into());
                 }
                 0
+            }
+            Task::Find { disk, .. } if disk.id == Inventory::DISK => {
+                let disks = storage.images.keys().filter(|it| it.location == disk.location).map(|it| it.id);
+                // The model does not know the locations of snapshots.
+                let found = Inventory {
+                    disks: disks.collect(),
+                    snapshots: storage.snapshots.keys().copied().collect(),
+                };
+                return Ok(TaskResult { inventory: Some(found.into()), ..TaskResult::default() });
             }
             Task::Find { disk, .. } => {
                 reach(storage, disk, None)?;

@@ -396,6 +396,15 @@ fn storage() -> Vec<Piece> {
         scenarios(&template, "drills/points/05-06", "storage.point_drills --seed 5 --seeds 2 --jobs 2");
     let fresh = fixed.run("corral/drills/points/fresh", fixed.command.replace("--seed 5", "--seed {seed}"));
     pieces.extend([fixed, fresh.fresh_seeds(2)]);
+    pieces.push(scenarios(
+        &template,
+        "drills/state/03-04",
+        "storage.state_drills --seed 3 --seeds 2 --jobs 2",
+    ));
+    for name in ["listed", "fenced"] {
+        let scenario = format!("storage.restored_state.{name}");
+        pieces.push(scenarios(&template, &format!("drills/state/{name}"), &scenario));
+    }
     pieces
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corral_model::{
-    CaptureTask, Disk, DiskId, DiskSource, Instance, Original, SharedExport, StoredSnapshot, Task, TaskId,
-    TaskResult, Tasks, TemplateId, Upload, VolumeLocation, ZoneId,
+    CaptureTask, Disk, DiskId, DiskSource, Instance, Inventory, Original, SharedExport, StoredSnapshot, Task,
+    TaskId, TaskResult, Tasks, TemplateId, Upload, VolumeLocation, ZoneId,
 };
 use corral_store::Store;
 
@@ -433,6 +433,10 @@ impl Worker {
                 self.snapshot_file(context, *snapshot, *guest).await
             }
             (Task::Find { snapshot, .. }, true) => find(disks, target.id, *snapshot),
+            (Task::Find { .. }, false) if target.id == Inventory::DISK => {
+                let inventory = context.pool(target).await?.inventory().await?;
+                Ok(TaskResult { inventory: Some(inventory.into()), ..TaskResult::default() })
+            }
             (Task::Find { snapshot, .. }, false) => {
                 let pool = context.pool(target).await?;
                 let has_snapshot = match *snapshot {

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use corral_model::{DiskId, Original, SnapshotId, TaskResult};
+use corral_model::{DiskId, Inventory, Original, SnapshotId, TaskResult};
 use tokio::time::{Instant, sleep};
 
 use super::context::TaskContext;
@@ -174,6 +174,10 @@ pub(in crate::storage) fn find(
     snapshot: Option<SnapshotId>,
 ) -> Result<TaskResult, Error> {
     let exists = |file: PathBuf| file.try_exists().map_err(Error::file("checking for", &file));
+    if disk == Inventory::DISK {
+        let inventory = Inventory { disks: disks.all()?, snapshots: disks.all_snapshots()? };
+        return Ok(TaskResult { inventory: Some(inventory.into()), ..TaskResult::default() });
+    }
     let has_snapshot = snapshot.map_or(Ok(false), |id| exists(disks.snapshot(id)))?;
     Ok(TaskResult { is_missing: !exists(disks.disk(disk))?, has_snapshot, ..TaskResult::default() })
 }

@@ -2,5 +2,6 @@
 
 pub(crate) mod alerts;
 pub(crate) mod events;
+pub(crate) mod findings;
 pub(crate) mod metrics;
 pub(crate) mod top;

@@ -105,9 +105,9 @@ fn shared(scan: &mut Scan<'_>, id: BackupRepositoryId, name: &str, status: &Repo
         return;
     };
     let advice = format!(
-        "In a rehearsal, run `corral backup repo update {name} --read-only true`. In the original, delete the backups \
-         that `corral backup ls --all` shows with an unknown writer. Once no other copy of this cloud writes to the \
-         repository, run `corral backup repo adopt {name}`."
+        "In a rehearsal, run `corral backup repo update {name} --read-only true`. After a restore of the cluster \
+         state, the backups that `corral backup ls --all` shows with an unknown writer may be this cloud's newest ones, \
+         so keep them. Once no other copy of this cloud writes to the repository, run `corral backup repo adopt {name}`."
     );
     scan.found(&BACKUP_REPOSITORY_SHARED, id, summary, advice);
 }

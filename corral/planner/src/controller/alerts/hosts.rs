@@ -73,7 +73,7 @@ pub(super) fn strays(scan: &mut Scan<'_>) {
                 counted(ids.len(), "VM"),
                 listed(ids.iter().map(String::as_str))
             ),
-            "Corral does not manage or stop such VMs. The cluster state may have been restored from a backup. Run `virsh list` on the host to see them.",
+            "Corral does not manage or stop such VMs. The cluster state may have been restored from a backup. Run `corral findings`, or `virsh list` on the host, to see them.",
         );
     }
 }

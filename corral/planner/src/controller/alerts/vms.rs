@@ -255,7 +255,7 @@ pub(super) fn restored_state(scan: &mut Scan<'_>) {
             &STATE_WENT_BACK,
             scan.round.zone,
             summary,
-            "This is expected after a restore from a backup. Corral has repaired those records. Check for other changes that were made after the backup.",
+            "This is expected after a restore from a backup. Corral has repaired those records. Run `corral findings` for the changes, and for what needs a decision.",
         );
     }
 }

@@ -14,6 +14,7 @@ use super::records;
 use crate::controller::calendar::{self, Recurrence};
 use crate::controller::quota;
 use crate::controller::round::Round;
+use crate::controller::survey;
 use crate::quota::{Amounts, Refusal, ResourceType};
 
 pub(super) fn plan(round: &mut Round<'_>, in_use: &SnapshotsInUse) {
@@ -117,6 +118,7 @@ fn prune(
         let Some(allocation) = world.snapshots.status(snapshot) else { continue };
         match allocation.state {
             SnapshotState::Creating => continue,
+            SnapshotState::Failed(_) if survey::is_missing(world, snapshot) => continue,
             SnapshotState::Ready if kept.len() < policy.keep.max(1) as usize => {
                 kept.push((snapshot, allocation))
             }

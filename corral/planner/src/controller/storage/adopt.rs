@@ -15,11 +15,15 @@ const GROW_STEP: u8 = 2;
 
 /// Makes the existing `disk` the volume's disk, and deletes the volume's other disk.
 pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
-    let (world, id, current) = (op.round.world, op.volume.id, op.disk()?);
+    let (world, id, current) = (op.round.world, op.volume.id, op.volume.disk);
+    // A data volume may have got its first disk after the backup.
+    if op.volume.is_root() {
+        op.disk()?;
+    }
     let conflict = op.round.conflicts.get(&id).copied();
     // An undo since the backup may have brought back a disk that the records list as kept.
     let kept = world.garbage.get(&disk.id).filter(|it| it.undoable().is_some_and(|kept| kept.volume == id));
-    if disk != current {
+    if Some(disk) != current {
         check_stopped(op)?;
         op.check_location(disk.location)?;
         // The records of a move that failed after the restore may order the deletion of the newer disk.
@@ -31,7 +35,7 @@ pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
         }
     }
     if op.work.run_at(op.round, FIND_STEP, disk.location, Task::Find { disk, snapshot: None })?.is_missing {
-        if disk == current && disk.location.pool().is_some_and(|pool| world.is_ceph(pool)) {
+        if Some(disk) == current && disk.location.pool().is_some_and(|pool| world.is_ceph(pool)) {
             return copy_imported(op, disk);
         }
         return Err(Halt::refused(format!(
@@ -40,7 +44,7 @@ pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
             disk.id
         )));
     }
-    if disk == current {
+    if Some(disk) == current {
         let Some(conflict) = conflict else { return Ok(()) };
         let dismissed = switches::dismiss(op.round, Transaction::default(), disk.id);
         let discarded = garbage::discard(op.round, dismissed, conflict.new, op.volume.size_mib, Epoch(0));

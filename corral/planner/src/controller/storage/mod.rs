@@ -20,7 +20,7 @@ use super::queue::{Queue, VolumeJob};
 use super::round::Round;
 use super::volume_checks::{self, check_volume_command};
 use super::work::{Halt, Step};
-use super::{backups, copies, job, quota};
+use super::{backups, copies, found, job, quota, timeline};
 
 /// Takes the next step of each volume job whose turn it is.
 pub(super) fn plan(round: &mut Round<'_>) {
@@ -46,6 +46,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
 
 fn dispatch(op: &mut Operation<'_, '_>) -> Step {
     let job = op.job;
+    check_restored(op)?;
     if job.record.begun.is_none() && !lifecycle::is_satisfied(op) {
         op.guard_report();
         check_volume_command(op.round.world, job.target, &job.command)?;
@@ -85,6 +86,28 @@ fn dispatch(op: &mut Operation<'_, '_>) -> Step {
         VolumeCommand::BackUpVm(id) => backups::back_up(op, *id),
         VolumeCommand::RestoreVm(id) => backups::restore_vm(op, *id),
     }
+}
+
+/// Keeps a job from a backup from fencing a data volume that another VM has got since.
+fn check_restored(op: &mut Operation<'_, '_>) -> Step {
+    let (world, id, created_ms) = (op.round.world, op.volume.id, op.job.record.created_ms);
+    let is_restored = timeline::restored_ms(world).is_some_and(|restored_ms| created_ms < restored_ms);
+    let is_moving = op.vm().is_some_and(|(.., allocation)| allocation.active_move().is_some());
+    let Some(disk) = op.volume.disk.filter(|_| is_restored && !is_moving && !op.volume.is_root()) else {
+        return Ok(());
+    };
+    if op.job.record.begun.is_some() && timeline::check(world, created_ms).is_err() {
+        return Err(Halt::Wait);
+    }
+    let vm = op.volume.attached.map(|(vm, _)| vm);
+    timeline::check(world, created_ms).and_then(|()| found::check_unused(world, disk.id, vm)).map_err(
+        |reason| {
+            if op.draft.as_ref().is_none_or(|draft| draft.disk(id).is_none()) {
+                op.edit(|record| record.attachment = None);
+            }
+            Halt::refused(reason)
+        },
+    )
 }
 
 /// Gives a new volume a disk with the contents that its origin names. Not called once the volume has a disk.

@@ -172,6 +172,9 @@ impl VmPlanner<'_, '_> {
         if vm.spec.restart || self.is_stopped_with_host(vm) {
             return self.restart_anywhere(vm);
         }
+        if self.check_restored(vm).is_err() {
+            return;
+        }
         let name = host::name(self.world, lost);
         let cause = match self.offering_lacks_ha(vm) {
             true => "its service offering does not enable automatic restarts",

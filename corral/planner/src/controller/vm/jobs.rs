@@ -14,7 +14,7 @@ use corral_model::{
 
 use super::nics::with_nics;
 use super::planner::{DeployedVm, Location, NEVER_STARTED, VmJob, VmPlanner, has_ended};
-use crate::controller::{garbage, host, nic, volume};
+use crate::controller::{garbage, host, nic, timeline, volume};
 use crate::hardware::lacks_profile;
 use crate::profile;
 
@@ -30,6 +30,10 @@ impl VmPlanner<'_, '_> {
             let text = "the VM was never deployed".into();
             return job.finish(self.round, unallocated, Some(Failure::new(FailureKind::Refused, text)));
         };
+        // A job from a backup may have started the VM before, on a host that has yet to report.
+        if timeline::check(self.world, spec.created_ms).is_err() {
+            return;
+        }
         let (nics, guard) = match nic::allocate(self.round, id, spec, &[]) {
             Ok(allocated) => allocated,
             Err(nic::Refusal { failure, guard, .. }) => {
@@ -60,12 +64,15 @@ impl VmPlanner<'_, '_> {
             nics: Vec::new(),
             secondary_addresses: Vec::new(),
             drain: None,
+            adoption: None,
         };
         let stopped = with_nics(stopped, spec, nics);
         if let Some(backup) = spec.restoring_from {
             return self.request_restore(job, guard.create(allocation_path, &stopped), backup);
         }
-        if !start {
+        // An instance that already runs is adopted in the next round.
+        let is_restored = timeline::restored_ms(self.world).is_some_and(|it| spec.created_ms < it);
+        if !start || is_restored && self.strays.contains_key(&id) {
             return job.finish(self.round, guard.create(allocation_path, &stopped), None);
         }
         let location = self.find_location(id, spec, (host, job.record.area), 0);

@@ -1,6 +1,7 @@
 //! The VM planner.
 
 mod admission;
+mod adoption;
 mod balance;
 mod cd;
 mod condition;
@@ -30,6 +31,7 @@ use alloc::vec::Vec;
 use corral_model::{VmAllocation, VmCommand, VmEntry, VmId};
 
 pub use self::admission::check_resize;
+pub(super) use self::adoption::adopt_running;
 pub(super) use self::balance::balance;
 pub use self::balance::{Proposal, propose_rebalance};
 pub use self::condition::{Impairment, impairment};

@@ -13,7 +13,7 @@ use super::system_user::UserIds;
 use crate::controller::job::CurrentJob;
 use crate::controller::queue::Queue;
 use crate::controller::round::Round;
-use crate::controller::{host, timeline, volume};
+use crate::controller::{found, host, timeline, volume};
 use crate::reserve::Reserve;
 use crate::schedule::{HostSearch, PoolSearch, Refusals, needs};
 
@@ -215,7 +215,13 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
 
     /// Fails with an explanation if a new instance of the VM must not open the VM's disks.
     pub(super) fn check_volume(&self, vm: DeployedVm<'_>) -> Result<(), String> {
-        self.check_open_disks(vm).and_then(|()| timeline::check(self.world, vm.spec.created_ms))
+        self.check_open_disks(vm).and_then(|()| self.check_restored(vm))
+    }
+
+    /// Fails with an explanation if the VM's records come from a backup, and another instance may be using its disks.
+    pub(super) fn check_restored(&self, vm: DeployedVm<'_>) -> Result<(), String> {
+        timeline::check(self.world, vm.spec.created_ms)?;
+        vm.allocation.disks.iter().try_for_each(|it| found::check_unused(self.world, it.disk.id, Some(vm.id)))
     }
 
     /// Fails with an explanation if one of the VM's disks is outdated or cannot be reached.

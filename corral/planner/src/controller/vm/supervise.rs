@@ -62,6 +62,9 @@ impl VmPlanner<'_, '_> {
     /// Records a crash or failed start and restarts the VM. Gives up and leaves the VM stopped after too many
     /// consecutive failures.
     pub(super) fn retry_start(&mut self, vm: DeployedVm<'_>, reason: &str) {
+        if self.check_restored(vm).is_err() {
+            return;
+        }
         let since_last_ms = self.round.now_ms - vm.allocation.failed_ms;
         let failures = if since_last_ms > FAILURES_RESET_MS { 1 } else { vm.allocation.failures + 1 };
         if u64::from(failures) > self.world.setting(&VM_RESTART_LIMIT, Scope::Account(vm.spec.account)) {

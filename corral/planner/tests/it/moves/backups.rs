@@ -199,7 +199,12 @@ fn vm_waits_for_the_hosts_that_have_not_reported_since_a_restore() {
 
     cloud.run_until_idle();
     assert!(cloud.world().timelines[&ZONE].unreported.is_empty());
-    assert_eq!(conflicts(cloud.world())[&ROOT].new.location, OTHER_POOL);
+    assert_eq!(
+        cloud.world().volume(ROOT).unwrap().location(),
+        Some(OTHER_POOL),
+        "the running VM's disk is adopted"
+    );
+    assert_eq!(cloud.allocation().epoch, epoch);
 }
 
 #[test]

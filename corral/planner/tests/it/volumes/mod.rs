@@ -1,5 +1,6 @@
 //! Data volumes and Ceph pools under all faults.
 
+mod adoption;
 mod invariants;
 mod scenarios;
 pub(crate) mod user;

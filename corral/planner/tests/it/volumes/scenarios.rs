@@ -11,15 +11,15 @@ use super::user::{VOLUME_MIB, local, tagged};
 use crate::cloud::{Cloud, Fault, ZONE};
 use crate::storage::CEPH;
 
-const STOP: VmCommand = VmCommand::Stop { forced: false };
-const START: VmCommand = VmCommand::Start { host: None };
+pub(super) const STOP: VmCommand = VmCommand::Stop { forced: false };
+pub(super) const START: VmCommand = VmCommand::Start { host: None };
 const EXPUNGE: VolumeCommand = VolumeCommand::Destroy { expunge: true };
 
-fn kinds() -> [StorageNeeds; 3] {
+pub(super) fn kinds() -> [StorageNeeds; 3] {
     [local(), tagged("nbd"), tagged("ceph")]
 }
 
-fn pooled_kinds() -> [StorageNeeds; 2] {
+pub(super) fn pooled_kinds() -> [StorageNeeds; 2] {
     [tagged("nbd"), tagged("ceph")]
 }
 
@@ -27,7 +27,7 @@ const fn grow(size_mib: u64) -> VolumeCommand {
     VolumeCommand::Resize { size_mib, offering: None }
 }
 
-const fn attach(vm: VmId) -> VolumeCommand {
+pub(super) const fn attach(vm: VmId) -> VolumeCommand {
     VolumeCommand::Attach { vm, device: None }
 }
 
@@ -53,18 +53,18 @@ impl Cloud {
         panic!("the job did not finish: {:?}", self.world().jobs[&job]);
     }
 
-    fn ask_volume(&mut self, volume: VolumeId, command: VolumeCommand) -> Result<(), String> {
+    pub(super) fn ask_volume(&mut self, volume: VolumeId, command: VolumeCommand) -> Result<(), String> {
         let job = self.submit_to_volume(volume, command);
         self.outcome(job)
     }
 
-    fn ask_vm(&mut self, vm: VmId, command: VmCommand) -> Result<(), String> {
+    pub(super) fn ask_vm(&mut self, vm: VmId, command: VmCommand) -> Result<(), String> {
         let job = self.submit(vm, command);
         self.outcome(job)
     }
 
     /// Returns the volumes that the VM's current instance has open.
-    fn open_volumes(&self, vm: VmId) -> Vec<VolumeId> {
+    pub(super) fn open_volumes(&self, vm: VmId) -> Vec<VolumeId> {
         let host = self.world().vms.status(vm).unwrap().host.unwrap();
         let guest = self.hosts[&host].running.get(&vm);
         guest.into_iter().flat_map(|guest| guest.disks()).map(|it| it.attached.volume).collect()
@@ -88,7 +88,7 @@ impl Cloud {
 }
 
 #[track_caller]
-fn assert_fails(outcome: Result<(), String>, reason: &str) {
+pub(super) fn assert_fails(outcome: Result<(), String>, reason: &str) {
     assert!(
         outcome.as_ref().is_err_and(|text| text.contains(reason)),
         "{outcome:?} should mention {reason:?}"

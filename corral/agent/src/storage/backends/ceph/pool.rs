@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corral_model::{
-    CephAccess, DiskId, DiskSource, Epoch, HostId, Original, PoolId, StoredSnapshot, Task, Tasks, TemplateId,
-    ZoneId,
+    CephAccess, DiskId, DiskSource, Epoch, HostId, Inventory, Original, PoolId, SnapshotId, StoredSnapshot,
+    Task, Tasks, TemplateId, ZoneId,
 };
-use corral_planner::register::{DELETED, Holder, Key, Procedure, Refusal};
+use corral_planner::register::{DELETED, Holder, Key, Procedure, Refusal, fenced_by};
 use corral_store::Store;
 use parking_lot::Mutex;
 use rustix::io::Errno;
@@ -24,7 +24,7 @@ use super::ownership::Ownership;
 use super::register::DiskRegister;
 use super::templates::{Bases, TemplateImporter};
 use crate::error::Error;
-use crate::guest::rbd_image;
+use crate::guest::{RBD_PREFIX, rbd_image};
 use crate::storage::backends::export_names::BACKUP_PREFIX;
 
 /// The time limit for a snapshot. After about 28 s, `rbd` would take the lock from a stalled guest.
@@ -205,6 +205,27 @@ impl CephPool {
         }
         // Unlike `rbd info`, listing the pool does not open the image.
         Ok(self.images.list().await?.contains(&rbd_image(disk)))
+    }
+
+    /// Returns an epoch that outranks this host's writer with `epoch`, if that writer was fenced.
+    pub(crate) async fn fenced_by(&self, disk: DiskId, epoch: Epoch) -> Result<Option<Epoch>, Error> {
+        Ok(fenced_by(&self.register(disk).read().await?, epoch, self.host()))
+    }
+
+    /// Lists the disks and snapshots. The image of a deleted disk stays for as long as it has snapshots.
+    pub(crate) async fn inventory(&self) -> Result<Inventory, Error> {
+        let mut found = Inventory::default();
+        for name in self.images.list().await? {
+            let Some(disk) = name.strip_prefix(RBD_PREFIX).and_then(|id| id.parse::<DiskId>().ok()) else {
+                continue;
+            };
+            let snapshots = self.images.snapshots(&name).await?;
+            if snapshots.is_empty() || !self.register(disk).is_deleted().await? {
+                found.disks.insert(disk);
+            }
+            found.snapshots.extend(snapshots.iter().filter_map(|name| name.parse::<SnapshotId>().ok()));
+        }
+        Ok(found)
     }
 
     pub(crate) async fn has_snapshot(&self, snapshot: StoredSnapshot) -> Result<bool, Error> {

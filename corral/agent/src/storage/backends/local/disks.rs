@@ -197,6 +197,16 @@ impl Disks {
         if self.missing_mount().is_some() { Ok(BTreeSet::new()) } else { ids(&self.disk_directory()) }
     }
 
+    /// Returns the snapshots whose files exist.
+    pub(crate) fn all_snapshots(&self) -> Result<BTreeSet<SnapshotId>, Error> {
+        match ids(&self.disk_directory().join("snapshots")) {
+            Err(Error::File { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {
+                Ok(BTreeSet::new())
+            }
+            listed => listed,
+        }
+    }
+
     /// Creates a volume as a copy-on-write overlay of a template's image, unless the volume exists. Fails if the
     /// volume has existed before.
     pub(crate) async fn create(

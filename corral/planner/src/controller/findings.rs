@@ -1,0 +1,215 @@
+//! Lists what Corral has adopted since the latest restore of the cluster state, and what an administrator must decide.
+
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::{String, ToString as _};
+use alloc::vec::Vec;
+
+use corral_model::{Inventory, Survey, VmId, VolumeId, VolumeLocation, World};
+
+use super::conflict::conflicts;
+use super::{backups, found, host, survey, timeline};
+use crate::health;
+
+/// The state of a [`Finding`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum FindingState {
+    /// Corral has changed the records to match.
+    Adopted,
+    /// An agent has yet to answer.
+    Waiting,
+    /// An administrator must decide.
+    Undecided,
+}
+
+/// A difference between the restored cluster state and the VMs or the storage.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Finding {
+    /// Whether anything remains to be done.
+    pub state: FindingState,
+    /// The kind of resource, such as `vm` or `disk`.
+    pub kind: &'static str,
+    /// The resource's name, or its id if it has no record.
+    pub name: String,
+    /// The difference and any remedy, in full sentences.
+    pub text: String,
+}
+
+/// Returns the findings, the adopted ones first.
+pub fn findings(world: &World) -> Vec<Finding> {
+    let mut list = List { world, all: Vec::new() };
+    for conflict in conflicts(world).values() {
+        list.add(
+            FindingState::Undecided,
+            "volume",
+            volume_name(world, conflict.volume),
+            conflict.explain(world),
+        );
+    }
+    if let Some(restored_ms) = timeline::restored_ms(world) {
+        list.adoptions(restored_ms);
+        list.guests();
+        list.storage(restored_ms);
+        list.repositories();
+    }
+    list.all.sort();
+    list.all
+}
+
+fn volume_name(world: &World, id: VolumeId) -> String {
+    match (world.data_volumes.spec(id), world.vms.spec(id.vm_if_root())) {
+        (Some(spec), _) => spec.name.clone(),
+        (None, Some(vm)) => format!("ROOT-{}", vm.name),
+        (None, None) => id.to_string(),
+    }
+}
+
+struct List<'w> {
+    world: &'w World,
+    all: Vec<Finding>,
+}
+
+impl List<'_> {
+    fn add(&mut self, state: FindingState, kind: &'static str, name: String, text: String) {
+        self.all.push(Finding { state, kind, name, text });
+    }
+
+    fn adoptions(&mut self, restored_ms: i64) {
+        let world = self.world;
+        for (id, allocation) in world.vms.statuses() {
+            let adoption = allocation.adoption.as_ref().filter(|it| it.restored_ms == restored_ms);
+            let Some((adoption, vm)) = adoption.zip(world.vms.spec(id)) else { continue };
+            if adoption.is_newer {
+                let text = "It was started or migrated after the backup, and was left running.";
+                self.add(FindingState::Adopted, "vm", vm.name.clone(), text.into());
+            }
+            let name = &vm.name;
+            for (volumes, text) in [
+                (
+                    &adoption.created,
+                    format!(
+                        "It was created after the backup. VM {name} has it open, so it went to that VM's owner."
+                    ),
+                ),
+                (&adoption.attached, format!("It was attached to VM {name} after the backup.")),
+                (&adoption.detached, format!("It was detached from VM {name} after the backup.")),
+                (
+                    &adoption.replaced,
+                    format!("It got another disk after the backup, which VM {name} has open."),
+                ),
+            ] {
+                for &volume in volumes {
+                    self.add(FindingState::Adopted, "volume", volume_name(world, volume), text.clone());
+                }
+            }
+        }
+    }
+
+    fn guests(&mut self) {
+        let world = self.world;
+        for (&id, entry) in world.hosts.iter().filter(|(_, entry)| entry.alive) {
+            let name = host::name(world, id);
+            let held = entry.plan.iter().flat_map(|plan| &plan.storage.held);
+            for vm in held.filter_map(|&vm| world.vms.spec(vm)) {
+                let text = format!("Its jobs wait until host {name} and its storage have described it.");
+                self.add(FindingState::Waiting, "vm", vm.name.clone(), text);
+            }
+            let strays = entry.report.iter().flat_map(|report| report.strays.keys());
+            for vm in strays.filter(|vm| !world.vms.contains_key(vm)) {
+                let text = format!(
+                    "It runs on host {name} without a record, so its owner and networks are unknown. To end it, run \
+                     `virsh shutdown corral-{vm}` there. Its disks stay."
+                );
+                self.add(FindingState::Undecided, "vm", vm.to_string(), text);
+            }
+        }
+    }
+
+    fn storage(&mut self, restored_ms: i64) {
+        let (world, known) = (self.world, survey::recorded(self.world));
+        for location in survey::locations(world) {
+            let (survey, place) =
+                (world.surveys.get(&survey::survey_id(location)), health::describe(world, location));
+            let current = survey.filter(|it| it.restored_ms == restored_ms);
+            if let Some(survey) = current {
+                self.unknown(survey, &known, &place);
+                self.missing(survey, &place);
+                continue;
+            }
+            let text = match health::outage(world, location).or_else(|| survey?.failure.clone()) {
+                Some(reason) => format!("Its disks have not been listed: {reason}."),
+                None => "Its disks are being listed.".into(),
+            };
+            self.add(FindingState::Waiting, "storage", place, text);
+        }
+    }
+
+    fn unknown(&mut self, survey: &Survey, known: &Inventory, place: &str) {
+        let world = self.world;
+        let users: BTreeMap<_, VmId> = found::all(world)
+            .flat_map(|it| it.guest.disks.iter().map(move |disk| (disk.id, it.vm)))
+            .collect();
+        let (directory, storage) = match survey.location {
+            VolumeLocation::Host(id) => (Some("disks"), host::name(world, id).to_string()),
+            VolumeLocation::Pool(id) => {
+                let name = world.pools.spec(id).map_or_else(|| id.to_string(), |pool| pool.name.clone());
+                ((!world.is_ceph(id)).then_some("volumes"), name)
+            }
+        };
+        for id in survey.unknown.disks.difference(&known.disks) {
+            let file =
+                directory.map_or_else(|| format!("image corral-{id}"), |it| format!("file {it}/{id}.qcow2"));
+            let text = match users.get(id) {
+                Some(vm) => format!("No record names the {file} on {place}. VM {vm} has it open."),
+                None => format!(
+                    "No record names the {file} on {place}. Give it to a volume with `corral volume adopt VOLUME {id} \
+                     --on {storage}`, or delete it."
+                ),
+            };
+            self.add(FindingState::Undecided, "disk", id.to_string(), text);
+        }
+        for id in survey.unknown.snapshots.difference(&known.snapshots) {
+            let file = directory
+                .map_or_else(|| format!("RBD snapshot {id}"), |it| format!("file {it}/snapshots/{id}.qcow2"));
+            let text = format!(
+                "No record names the {file} on {place}. Copy it if you need its data, and delete it."
+            );
+            self.add(FindingState::Undecided, "snapshot", id.to_string(), text);
+        }
+    }
+
+    fn missing(&mut self, survey: &Survey, place: &str) {
+        let world = self.world;
+        let volumes = (!survey.missing.disks.is_empty()).then(|| world.volumes()).into_iter().flatten();
+        for (volume, disk) in volumes.filter_map(|it| Some((it.id, it.disk?))) {
+            if disk.location == survey.location && survey.missing.disks.contains(&disk.id) {
+                let text = format!(
+                    "Its disk {} is missing on {place}. Mount its file system, choose a newer disk with `corral volume \
+                     adopt`, or delete the volume or its VM.",
+                    disk.id
+                );
+                self.add(FindingState::Undecided, "volume", volume_name(world, volume), text);
+            }
+        }
+        for spec in survey.missing.snapshots.iter().filter_map(|&id| world.snapshots.spec(id)) {
+            let text = format!(
+                "Its data is missing on {place}, so it is unusable. Mount its file system, or delete the snapshot."
+            );
+            self.add(FindingState::Undecided, "snapshot", spec.name.clone(), text);
+        }
+    }
+
+    fn repositories(&mut self) {
+        let world = self.world;
+        for (id, spec) in world.backup_repositories.specs() {
+            if backups::unknown_times(world, id).next().is_some() {
+                let text = format!(
+                    "It has backups that the cluster state has no record of taking. If no other copy of this cloud writes \
+                     to it, run `corral backup repo adopt {}`.",
+                    spec.name
+                );
+                self.add(FindingState::Undecided, "repository", spec.name.clone(), text);
+            }
+        }
+    }
+}

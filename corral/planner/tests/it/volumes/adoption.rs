@@ -1,0 +1,248 @@
+//! After a restore of the cluster state, the running VMs win over the restored records.
+
+use std::collections::BTreeMap;
+
+use corral_model::{
+    Disk, Epoch, HostId, StorageFacts, StorageNeeds, VmCommand, VmId, VmState, VolumeCommand, VolumeId,
+    VolumeOrigin,
+};
+use corral_planner::controller::{FindingState, findings};
+
+use super::random_step_with_volumes;
+use super::scenarios::{START, STOP, assert_fails, attach, kinds, pooled_kinds};
+use super::user::{VOLUME_MIB, local, tagged};
+use crate::cloud::{Cloud, Fault};
+
+type Guests = BTreeMap<(HostId, VmId), (Epoch, Vec<(VolumeId, Disk)>)>;
+
+impl Cloud {
+    /// Creates a cloud with all kinds of storage, whose controller notices restores.
+    pub(super) fn noticing_restores(seed: u64) -> Self {
+        let mut cloud = Self::with_storage(seed, 2, 1, true);
+        let facts =
+            StorageFacts { has_repository_checks: true, holds_restored_vms: true, ..StorageFacts::default() };
+        (0..2).for_each(|host| cloud.set_storage_facts(host, facts.clone()));
+        cloud.exclusions.ensemble_epoch = Some(1);
+        cloud.settle();
+        cloud
+    }
+
+    fn guests(&self) -> Guests {
+        let all = self.hosts.iter().flat_map(|(&host, it)| it.running.iter().map(move |guest| (host, guest)));
+        all.map(|(host, (&vm, guest))| {
+            let disks = guest.disks().map(|it| (it.attached.volume, it.attached.disk)).collect();
+            ((host, vm), (guest.guest.epoch, disks))
+        })
+        .collect()
+    }
+
+    pub(super) fn restore_state(&mut self) {
+        self.advance_time(1000);
+        self.restores_backups = true;
+        self.fault(Fault::BackupIsRestored);
+    }
+
+    /// Restores the backup, and checks that no guest notices, whichever agents report first.
+    #[track_caller]
+    fn restore_unnoticed_by_guests(&mut self, case: &str) {
+        let before = self.guests();
+        self.restore_state();
+        for _ in 0..60 {
+            match self.rng.u8(0..12) {
+                0 => self.fault(Fault::HostPartitioned),
+                1 => self.fault(Fault::PoolPartitioned),
+                2 => self.fault(Fault::SessionsExpire),
+                3..6 => self.control(),
+                6 => self.control_with_an_old_view(),
+                _ => drop(self.step_agents(true)),
+            }
+            if self.world().timelines.values().any(|it| it.restored_ms > 0 && it.unreported.is_empty()) {
+                break;
+            }
+        }
+        self.settle();
+        self.run_for(4);
+        let after = self.guests();
+        for (key @ &(host, vm), guest) in &before {
+            assert_eq!(after.get(key), Some(guest), "{case}: {}", self.describe(vm));
+            let running = self.hosts[&host].running[&vm];
+            assert!(!running.guest.is_stuck, "{case}: {running:?} is paused: {}", self.describe_all());
+            let Some((spec, allocation)) = self.world().vms.spec(vm).zip(self.world().vms.status(vm)) else {
+                continue;
+            };
+            let mut listed = allocation.all_disks(vm, spec);
+            listed.sort_by_key(|it| it.device);
+            let listed: Vec<_> = listed.iter().map(|it| (it.volume, it.disk)).collect();
+            let recorded = (VmState::of(self.world(), vm), listed);
+            assert_eq!(recorded, (VmState::Running, guest.1.clone()), "{case}: {}", self.describe(vm));
+        }
+    }
+
+    fn deploy_on_first_host(&mut self, storage: StorageNeeds) -> VmId {
+        let vm = self.create_vm(|vm| (vm.storage, vm.size.memory_mib) = (storage, 100));
+        let host = self.hosts.keys().next().copied();
+        assert_eq!(self.ask_vm(vm, VmCommand::Deploy { start: true, host }), Ok(()));
+        vm
+    }
+}
+
+#[test]
+fn vm_that_was_started_after_the_backup_keeps_running() {
+    for (kind, rounds) in kinds().into_iter().flat_map(|kind| [0, 1, 9].map(|rounds| (kind.clone(), rounds)))
+    {
+        let mut cloud = Cloud::noticing_restores(rounds as u64);
+        let vm = cloud.deploy_on_first_host(kind.clone());
+        cloud.submit(vm, STOP);
+        cloud.run_for(rounds);
+        cloud.take_backup();
+        cloud.settle();
+        assert_eq!(cloud.ask_vm(vm, START), Ok(()));
+        cloud.restore_unnoticed_by_guests(&format!("{kind:?}, {rounds}"));
+        assert!(cloud.world().vms.status(vm).unwrap().adoption.as_ref().unwrap().is_newer);
+        assert_eq!(cloud.ask_vm(vm, STOP), Ok(()));
+        assert_eq!(cloud.guests(), Guests::new());
+    }
+}
+
+#[test]
+fn volumes_stay_with_the_vms_that_have_them_open() {
+    for (seed, kind) in (0..).zip(kinds().iter().cycle().take(9)) {
+        let mut cloud = Cloud::noticing_restores(seed);
+        let [first, second] = [local(), tagged("nbd")].map(|root| cloud.deploy_on_first_host(root));
+        let handed = cloud.create_volume(kind.clone(), Some(first));
+        let empty = cloud.create_volume(kind.clone(), None);
+        cloud.settle();
+        cloud.take_backup();
+        assert_eq!(cloud.ask_volume(handed, VolumeCommand::Detach), Ok(()));
+        assert_eq!(cloud.ask_volume(handed, attach(second)), Ok(()));
+        assert_eq!(cloud.ask_volume(empty, attach(first)), Ok(()));
+        let new = cloud.store_volume(kind.clone(), VolumeOrigin::Blank);
+        assert_eq!(cloud.ask_volume(new, attach(first)), Ok(()));
+        cloud.restore_unnoticed_by_guests(&format!("seed {seed}"));
+
+        let adoption = |vm| cloud.world().vms.status(vm).unwrap().adoption.clone().unwrap();
+        assert_eq!((adoption(first).created, adoption(first).attached), ([new].into(), [empty].into()));
+        assert_eq!(adoption(second).attached, [handed].into());
+        assert_eq!(cloud.world().volume(new).unwrap().size_mib, VOLUME_MIB);
+        assert_eq!(cloud.ask_volume(new, VolumeCommand::Detach), Ok(()));
+        assert_eq!(cloud.ask_volume(new, attach(second)), Ok(()));
+        assert_eq!(cloud.ask_vm(second, VmCommand::Reboot { forced: true }), Ok(()));
+        assert_eq!(cloud.open_volumes(second), [VolumeId::root_of(second), handed, new]);
+    }
+}
+
+#[test]
+fn volume_is_not_taken_from_an_unknown_vm() {
+    for kind in kinds() {
+        let mut cloud = Cloud::noticing_restores(0);
+        let known = cloud.deploy_on_first_host(local());
+        let volume = cloud.create_volume(kind, Some(known));
+        cloud.settle();
+        assert_eq!(cloud.ask_vm(known, STOP), Ok(()));
+        cloud.take_backup();
+        let unknown = cloud.deploy_on_first_host(local());
+        assert_eq!(cloud.ask_volume(volume, VolumeCommand::Detach), Ok(()));
+        assert_eq!(cloud.ask_volume(volume, attach(unknown)), Ok(()));
+        cloud.restore_unnoticed_by_guests("");
+        assert!(!cloud.world().vms.contains_key(&unknown));
+        assert_fails(cloud.ask_vm(known, START), "corral findings");
+        assert_eq!(cloud.ask_volume(volume, VolumeCommand::Detach), Ok(()));
+        assert_fails(cloud.ask_volume(volume, attach(known)), "corral findings");
+        assert_eq!(cloud.ask_vm(known, START), Ok(()));
+    }
+}
+
+#[test]
+fn fenced_instance_is_powered_off_although_the_backup_names_it() {
+    for (kind, is_newer) in
+        pooled_kinds().into_iter().flat_map(|kind| [false, true].map(|it| (kind.clone(), it)))
+    {
+        let mut cloud = Cloud::noticing_restores(0);
+        let vm = cloud.create_vm(|vm| (vm.storage, vm.restart, vm.size.memory_mib) = (kind, true, 100));
+        let host = cloud.hosts.keys().next().copied();
+        assert_eq!(cloud.ask_vm(vm, VmCommand::Deploy { start: true, host }), Ok(()));
+        cloud.take_backup();
+        if is_newer {
+            assert_eq!(cloud.ask_vm(vm, STOP), Ok(()));
+            assert_eq!(cloud.ask_vm(vm, VmCommand::Start { host }), Ok(()));
+        }
+        cloud.partition_host(0);
+        cloud.run_for(10);
+        assert_eq!(cloud.hosts_of(vm), [0, 1]);
+        let mut expected = cloud.guests();
+        expected.pop_first();
+        cloud.restore_state();
+        cloud.settle();
+        assert_eq!(cloud.guests(), expected, "{}", cloud.describe(vm));
+    }
+}
+
+#[test]
+fn no_guest_notices_a_restore_after_random_jobs_and_faults() {
+    for seed in 0..zabra_testkit::rounds(12) as u64 {
+        let mut cloud = Cloud::noticing_restores(seed);
+        for _ in 0..3 {
+            let (root, data) = (cloud.random_needs(), cloud.random_needs());
+            let vm = cloud.deploy_on(root);
+            cloud.create_volume(data, Some(vm));
+        }
+        cloud.settle();
+        cloud.take_backup();
+        cloud.restores_backups = false;
+        (0..200).for_each(|_| random_step_with_volumes(&mut cloud));
+        cloud.settle();
+        println!("seed {seed}");
+        cloud.restore_unnoticed_by_guests(&format!("seed {seed}"));
+    }
+}
+
+/// `Cloud::check` asserts the invariants after each step.
+#[test]
+fn no_volume_has_two_writers_when_restores_are_noticed_amid_faults() {
+    for seed in 0..zabra_testkit::rounds(8) as u64 {
+        let mut cloud = Cloud::noticing_restores(seed);
+        for _ in 0..3 {
+            let (root, data) = (cloud.random_needs(), cloud.random_needs());
+            let vm = cloud.deploy_on(root);
+            cloud.create_volume(data, Some(vm));
+        }
+        cloud.settle();
+        cloud.take_backup();
+        crate::simulate(&mut cloud, seed, random_step_with_volumes);
+        assert_eq!(cloud.check_settled_storage(), Ok(()), "seed {seed}");
+    }
+}
+
+#[test]
+fn disks_are_compared_with_the_storage_and_nothing_is_deleted() {
+    let undecided = |cloud: &Cloud| -> Vec<_> {
+        let all = findings(cloud.world()).into_iter().filter(|it| it.state != FindingState::Adopted);
+        all.map(|it| (it.kind, it.name)).collect()
+    };
+    for kind in kinds() {
+        let mut cloud = Cloud::noticing_restores(0);
+        let vm = cloud.deploy_on_first_host(local());
+        let (lost, empty) = (cloud.create_volume(kind.clone(), Some(vm)), cloud.create_volume(kind, None));
+        cloud.settle();
+        assert_eq!(cloud.ask_volume(lost, VolumeCommand::Detach), Ok(()));
+        cloud.take_backup();
+        assert_eq!(undecided(&cloud), []);
+        for (volume, command) in [
+            (empty, attach(vm)),
+            (empty, VolumeCommand::Detach),
+            (lost, VolumeCommand::Destroy { expunge: true }),
+        ] {
+            assert_eq!(cloud.ask_volume(volume, command), Ok(()));
+        }
+        cloud.settle();
+        let disk = cloud.world().volume(empty).unwrap().disk.unwrap();
+        cloud.restore_unnoticed_by_guests("");
+        assert_eq!(undecided(&cloud), [("disk", disk.id.to_string()), ("volume", "data".into())]);
+        assert!(cloud.world().volume(lost).is_some() && cloud.oracle.storage.images.contains_key(&disk));
+
+        assert_eq!(cloud.ask_volume(empty, VolumeCommand::Adopt(disk)), Ok(()));
+        assert_eq!(cloud.ask_volume(empty, attach(vm)), Ok(()));
+        assert_eq!(cloud.ask_volume(lost, VolumeCommand::Destroy { expunge: true }), Ok(()));
+        assert_eq!(undecided(&cloud), []);
+    }
+}

@@ -1,0 +1,18 @@
+//! The differences that Corral has found after a restore of the cluster state. CloudStack has no such resource.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// A difference between the restored cluster state and the VMs or the storage.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct RestoreFinding {
+    /// `Adopted`, `Waiting` or `Undecided`.
+    pub state: String,
+    /// `vm`, `volume`, `disk`, `snapshot`, `storage` or `repository`.
+    #[serde(rename = "type")]
+    pub kind: String,
+    /// The resource's name, or its ID if it has no record.
+    pub name: String,
+    pub description: String,
+}
