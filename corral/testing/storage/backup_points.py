@@ -141,11 +141,17 @@ class Backups(Points):
         self.collect(writes)
 
     def damage_pack(self) -> None:
-        self.newest()
-        if packs := [it for it in self.newest_packs if it.exists()]:
-            flip(max(packs, key=lambda it: it.stat().st_size))
-            self.has_bad_pack, self.newest_packs = True, set()
+        key, packs = self.newest(), [it for it in self.newest_packs if it.exists()]
+        for pack in sorted(packs, key=lambda it: -it.stat().st_size):
+            flip(pack)
             self.examine_all(is_hidden=True)
+            if self.points[key].is_damaged:
+                self.has_bad_pack, self.newest_packs = True, set()
+                return
+            # The pack holds something else, such as a saved cluster state.
+            flip(pack)
+        self.examine_all(is_hidden=True)
+        raise RefusedError("the drill: the newest intact backup has no pack of its own")
 
     def snapshot_file(self, kind: str) -> Path:
         tag = f"backup={self.newest()}"
