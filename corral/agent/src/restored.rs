@@ -79,7 +79,7 @@ impl RestoreWatch {
                 );
             }
             let leaders =
-                self.store.client().exists(&path::leader(zone)).await.map_err(corral_store::Error::from)?;
+                self.store.client().exists(path::leader(zone)).await.map_err(corral_store::Error::from)?;
             elected = leaders.filter(|it| it.num_children > 0).map(|_| elected.unwrap_or_else(Instant::now));
             if elected.is_some_and(|since| since.elapsed() > NOTICE_TIMEOUT) {
                 tracing::warn!(

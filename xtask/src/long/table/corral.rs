@@ -102,7 +102,7 @@ const HISTORIES: [Group; 4] = [
     ("careless/majority", "careless", "majority"),
 ];
 
-const STORAGE: [Group; 16] = [
+const STORAGE: [Group; 17] = [
     ("volumes/attach", "volumes", "attach_and_grow_local attach_and_grow_nbd attach_and_grow_ceph"),
     ("volumes/snapshots", "volumes", "snapshots_local snapshots_nbd snapshots_ceph"),
     (

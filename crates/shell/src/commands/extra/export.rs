@@ -104,7 +104,7 @@ enum Sink {
     /// Writes the export to standard output, in the same format whether or not `--json` is given.
     Screen(Out),
     /// The path that the user has named. A regular file changes only once the export is complete.
-    File { out: BufWriter<OutputFile>, target: PathBuf, is_terminal: bool },
+    File { out: Box<BufWriter<OutputFile>>, target: PathBuf, is_terminal: bool },
 }
 
 impl Sink {
@@ -121,7 +121,7 @@ impl Sink {
         }
         Ok(Self::File {
             is_terminal: file.is_terminal(),
-            out: BufWriter::new(file),
+            out: Box::new(BufWriter::new(file)),
             target: target.to_owned(),
         })
     }

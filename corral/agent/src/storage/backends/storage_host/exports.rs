@@ -67,7 +67,7 @@ enum ExportBackend {
     /// Tracks which volumes are exported without starting an NBD server, because simulated VMs need no disks.
     Simulated(BTreeSet<(DiskId, WriteGrant)>),
     /// QEMU's storage daemon.
-    Daemon(Daemon),
+    Daemon(Box<Daemon>),
 }
 
 #[derive(Debug)]
@@ -114,7 +114,7 @@ impl Exports {
     }
 
     fn of(daemon: Daemon) -> Self {
-        Self(Arc::new(Mutex::new(ExportBackend::Daemon(daemon))))
+        Self(Arc::new(Mutex::new(ExportBackend::Daemon(Box::new(daemon)))))
     }
 
     /// Stops the daemon of the data directory `directory`, if it runs. No VM may be using its disks, and Corral
