@@ -252,6 +252,7 @@ impl Site {
             (Vec::new(), Vec::from(["disks", "volumes", "images"].map(|it| self.data().join(it))));
         while let Some(next) = pending.pop() {
             match std::fs::read_dir(&next) {
+                _ if next.ends_with("volumes/marker") => {}
                 Ok(entries) => pending.extend(entries.flatten().map(|entry| entry.path())),
                 Err(_) => files.extend(next.is_file().then_some(next)),
             }
