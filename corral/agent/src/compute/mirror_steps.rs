@@ -211,7 +211,11 @@ impl MirrorStep<'_> {
     }
 
     async fn restore_settings(&self) -> Result<(), Error> {
-        thread_pin::unpin(&self.libvirt, self.vm, self.saved.mirror.to.device).await?;
+        match thread_pin::unpin(&self.libvirt, self.vm, self.saved.mirror.to.device).await {
+            // A libvirt that refuses commands for the monitor has not allowed a pin either.
+            Err(Error::Libvirt(error)) => ignore_refusal(Err(error))?,
+            unpinned => unpinned?,
+        }
         ignore_refusal(self.libvirt.restore_block_limits(&self.domain, &self.device).await)
     }
 
