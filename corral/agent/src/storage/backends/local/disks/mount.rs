@@ -7,15 +7,16 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::PathBuf;
 
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statvfs, statx};
+use zabra_system::file::sync_dir_of;
 
 use super::{Disks, create_directory};
-use crate::error::Error;
+use crate::error::{Error, unless_missing};
 use crate::saved;
 
 impl Disks {
     /// Returns the disks' directory if it lacks the file system that was mounted there.
     pub(crate) fn missing_mount(&self) -> Option<String> {
-        let is_missing = self.mount_note().exists() && !(self.is_mount() && self.marker().is_dir());
+        let is_missing = self.mount_note().exists() && !self.mount_marker().exists();
         is_missing.then(|| self.disk_directory().display().to_string())
     }
 
@@ -35,20 +36,36 @@ impl Disks {
         Ok(stat.f_blocks.saturating_mul(stat.f_frsize) / (1024 * 1024))
     }
 
-    /// Writes the marker and the note, if the disks have a file system of their own. A failure is only logged, because a
-    /// host must also start with a full disk.
+    /// Writes the marker and the note if the disks have a file system of their own, and otherwise removes both. A failure
+    /// is only logged, because a host must also start with a full disk.
     pub(super) fn remember_mount(&self) {
+        let (marker, note) = (self.mount_marker(), self.mount_note());
+        // The note must never exist without the marker.
         let remember = || {
-            create_directory(&self.marker()).map_err(Error::file("creating", self.marker()))?;
+            create_directory(&marker).map_err(Error::file("creating", &marker))?;
             let capacity_mib = self.capacity_mib()?;
-            saved::Saved::<u64>::open(self.mount_note())?.change(|noted| *noted = capacity_mib)
+            saved::Saved::<u64>::open(note.clone())?.change(|noted| *noted = capacity_mib)
         };
-        if self.is_mount()
-            && self.missing_mount().is_none()
-            && let Err(error) = remember()
-        {
-            tracing::warn!(%error, "cannot record that {} is a mount point", self.disk_directory().display());
+        let forget = || {
+            unless_missing(std::fs::remove_file(&note))
+                .and_then(|()| sync_dir_of(&note))
+                .map_err(Error::file("removing", &note))?;
+            std::fs::remove_dir(&marker).map_err(Error::file("removing", &marker))
+        };
+        let result = match (self.missing_mount(), self.is_mount()) {
+            (None, true) => remember(),
+            // The disks were moved or copied out of their file system, for example in an archive of the data directory.
+            (None, false) if marker.exists() => forget(),
+            _ => Ok(()),
+        };
+        if let Err(error) = result {
+            tracing::warn!(%error, "cannot record whether {} is a mount point", self.disk_directory().display());
         }
+    }
+
+    /// Returns the directory that only a mounted file system gets. Older disks that the mount hides lack it.
+    fn mount_marker(&self) -> PathBuf {
+        self.marker().join("mounted")
     }
 
     /// Returns the file that holds the mounted file system's size in MiB.
@@ -97,5 +114,27 @@ mod tests {
         std::fs::remove_file(data.path().join("volumes.mount")).unwrap();
         prune().unwrap();
         assert!(!image.exists());
+    }
+
+    #[test]
+    fn disks_can_move_onto_a_drive_and_back() {
+        let home = tempfile::tempdir().unwrap();
+        let [data, drive] = ["data", "drive"].map(|name| home.path().join(name));
+        let (directory, open) = (data.join("volumes"), || Disks::open_volumes(&data, true).unwrap());
+        create_directory(&open().marker()).unwrap();
+        let hidden = home.path().join("hidden");
+        std::fs::rename(&directory, &hidden).unwrap();
+        create_directory(&drive).unwrap();
+        std::os::unix::fs::symlink(&drive, &directory).unwrap();
+        assert_eq!(open().missing_mount(), None);
+
+        std::fs::remove_file(&directory).unwrap();
+        std::fs::rename(&hidden, &directory).unwrap();
+        assert!(open().missing_mount().is_some(), "the directory below the mount has outdated disks");
+
+        std::fs::remove_dir_all(&directory).unwrap();
+        std::fs::rename(&drive, &directory).unwrap();
+        assert_eq!(open().missing_mount(), None, "the drive's files are all here");
+        assert!(!open().mount_note().exists() && !open().mount_marker().exists());
     }
 }
