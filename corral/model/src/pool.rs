@@ -166,8 +166,8 @@ pub struct PoolReport {
 pub struct Rollback {
     /// The Unix time of the discovery, in milliseconds.
     pub at_ms: i64,
-    /// The disks that no VM has opened since, each with the highest epoch that may have written to its lost version.
-    pub disks: BTreeMap<DiskId, Epoch>,
+    /// The disks whose VMs the controller has yet to stop. Until it has, they get no new writer.
+    pub disks: BTreeSet<DiskId>,
 }
 
 impl PoolReport {

@@ -24,6 +24,10 @@ use corral_model::{
 /// The reason reported for a volume whose file should exist but does not.
 const MISSING: &str = "the disk's file is missing on the storage host. Restore the file or mount its file system. If the cluster state was restored from an older backup, choose the volume's newer disk with `corral volume adopt`";
 
+/// The reason why a volume that went back gets no new writer. A controller of an earlier release shows it.
+const WENT_BACK: &str =
+    "the storage host went back to an earlier state, so the disk has lost recent writes or is missing";
+
 /// The state that a pool's agent observes on its storage host.
 #[derive(Clone, Debug, Default)]
 pub struct ObservedPool {
@@ -47,6 +51,8 @@ pub struct ObservedPool {
     pub locked: BTreeSet<DiskId>,
     /// Whether the volumes' file system is not mounted, so that it is unknown which files exist.
     pub is_unmounted: bool,
+    /// The volumes that were replaced by older copies, and whose VMs have not been stopped since.
+    pub went_back: BTreeSet<DiskId>,
 }
 
 /// An action that a pool's agent performs on a volume.
@@ -98,8 +104,13 @@ pub fn admit(plan: &PoolPlan, observed: &ObservedPool) -> Decision {
     for (&id, wanted) in &plan.volumes {
         let volume = ObservedVolume::of(id, observed);
         let missing = volume.is_missing(id, wanted, plan).then(|| (wanted.promise, MISSING.into()));
+        // The controller may restart a VM before it has read that the VM's disk went back.
+        let is_restart = observed.went_back.contains(&id)
+            && wanted.promise.host.is_some()
+            && volume.grant.is_some_and(|held| wanted.promise.supersedes(&held));
+        let refusal = is_restart.then(|| (wanted.promise, WENT_BACK.into())).or(missing);
         let failure = observed.failures.get(&id).filter(|(promise, _)| *promise == wanted.promise);
-        let failure = failure.or(missing.as_ref());
+        let failure = failure.or(refusal.as_ref());
         let mut acts = match failure {
             Some(_) => Vec::new(),
             None => volume.actions_for(wanted),

@@ -51,14 +51,40 @@ pub fn revocations(found: Found<'_>, plan: &PoolPlan, report: &PoolReport) -> BT
 
 #[cfg(test)]
 mod tests {
-    use corral_model::HostId;
+    use corral_model::{HostId, VolumePlan};
 
     use super::*;
+    use crate::pool::{ObservedPool, PoolAction, admit};
 
     const DISK: DiskId = DiskId::from_bytes([1; 16]);
 
     fn grant(epoch: u64) -> WriteGrant {
         WriteGrant { epoch: Epoch(epoch), host: Some(HostId::from_bytes([2; 16])) }
+    }
+
+    #[test]
+    fn disk_that_went_back_is_not_opened_for_a_restart_that_was_planned_meanwhile() {
+        let restart = VolumePlan {
+            promise: grant(6),
+            beside: None,
+            disk_mib: 1,
+            template: None,
+            restoration: None,
+            erase: false,
+            write_back: None,
+        };
+        let plan = PoolPlan { volumes: [(DISK, restart)].into(), ..PoolPlan::default() };
+        let mut observed = ObservedPool {
+            grants: [(DISK, WriteGrant { epoch: Epoch(5), host: None })].into(),
+            disks: [DISK].into(),
+            went_back: [DISK].into(),
+            ..ObservedPool::default()
+        };
+        let decision = admit(&plan, &observed);
+        assert_eq!(decision.actions, []);
+        assert!(matches!(decision.report.volumes[&DISK].state, VolumeState::Failed(_)));
+        observed.went_back.clear();
+        assert!(admit(&plan, &observed).actions.contains(&(DISK, PoolAction::Open(grant(6)))));
     }
 
     #[test]

@@ -180,6 +180,25 @@ def storage_host_goes_back(rig: Ext4Rig) -> None:
 
 
 @scenario
+def missing_mount(rig: Ext4Rig) -> None:
+    """The storage host boots without its volumes' file system. It writes nothing there, and its guest continues later."""
+    vm = rig.deploy("patient", "nbd", rig.h1)
+    capacity = rig.pool("nbd")["disksizetotal"]
+    assert 15 * GIB < capacity <= 16 * GIB, "the pool's capacity is not that of the mount"
+    (aside := rig.work / "aside").mkdir()
+    with vm.unharmed():
+        rig.storage.power_off()
+        run("mount", "--bind", str(rig.volumes), str(aside))
+        run("umount", "--lazy", str(rig.volumes))
+        rig.storage.power_on()
+        until(lambda: f"not mounted on {rig.volumes}" in rig.corral("alerts"), "an alert names the mount")
+        rig.refuses("file system|no storage pool", "volume", "create", "stray", "1G", "--pool", "nbd")
+        assert rig.pool("nbd")["disksizetotal"] == capacity and not list(rig.volumes.iterdir())
+        run("mount", "--bind", str(aside), str(rig.volumes))
+    assert "older copies" not in rig.corral("alerts")
+
+
+@scenario
 def hung_daemon(rig: Ext4Rig) -> None:
     """A storage daemon that hangs is replaced, and its guest continues. It is left alone while its disk hangs too."""
     vm = rig.deploy("db", "nbd", rig.h1)

@@ -78,10 +78,8 @@ struct StoredGrants {
 }
 
 impl StoredGrants {
-    fn forget_rollback(&mut self, id: DiskId) {
-        if let Some(rollback) = &mut self.rollback {
-            rollback.disks.remove(&id);
-        }
+    fn went_back(&self) -> BTreeSet<DiskId> {
+        self.rollback.as_ref().map(|it| it.disks.clone()).unwrap_or_default()
     }
 
     fn write_back(&self) -> BTreeSet<DiskId> {
@@ -221,11 +219,12 @@ impl PoolAgent {
                 if !is_checked {
                     self.revoke_lost_grants()?;
                 }
-                self.stamp.advance().await?;
+                self.stamp.advance().await;
             }
             // The file system that is mounted next may be an older copy.
             is_checked = missing_mount.is_none();
             let plan = self.plan();
+            self.release_stopped(&plan);
             self.setup.tasks.apply(&self.worker, &plan.tasks);
             // Read the reports first, so that the disk of a finished task is among the observed ones.
             let tasks = self.setup.tasks.reports();
@@ -241,6 +240,7 @@ impl PoolAgent {
                 failures: self.failures.clone(),
                 locked: self.setup.tasks.locked_disks(),
                 is_unmounted: missing_mount.is_some() || self.volumes.missing_mount().is_some(),
+                went_back: self.grants.went_back(),
             };
             let decision = admit(&plan, &observed);
             let session = self.store.session().or(self.reported.session);
@@ -279,10 +279,8 @@ impl PoolAgent {
             disks = revoked.len(),
             "the storage pool's {what} were replaced by older copies; closing its disks"
         );
-        let rollback = are_disks_older.then(|| Rollback {
-            at_ms: corral_store::now_ms(),
-            disks: revoked.iter().map(|(&id, grant)| (id, grant.epoch)).collect(),
-        });
+        let rollback = are_disks_older
+            .then(|| Rollback { at_ms: corral_store::now_ms(), disks: revoked.keys().copied().collect() });
         let rollback = rollback.or_else(|| self.reported.rollback.clone());
         let forgotten = forgotten.max(self.reported.forgotten);
         self.change_grants(|grants| {
@@ -293,6 +291,21 @@ impl PoolAgent {
             grants.forgotten = forgotten;
             grants.rollback.clone_from(&rollback);
         })
+    }
+
+    /// Lets the disks that went back have a writer again, once their VMs have been stopped.
+    fn release_stopped(&mut self, plan: &PoolPlan) {
+        let has_writer = |id: &DiskId| plan.volumes.get(id).is_some_and(|it| it.promise.host.is_some());
+        let release = |grants: &mut StoredGrants| {
+            if let Some(rollback) = &mut grants.rollback {
+                rollback.disks.retain(has_writer);
+            }
+        };
+        if !self.grants.went_back().iter().all(has_writer)
+            && let Err(error) = self.change_grants(release)
+        {
+            tracing::warn!(%error, "cannot record that the VMs whose disks went back have been stopped");
+        }
     }
 
     async fn find_token_users(&self, actions: &[(DiskId, PoolAction)]) -> Result<BTreeSet<HostId>, Error> {
@@ -376,7 +389,6 @@ impl PoolAgent {
                 grants.tokens.expire(id, Some(grant));
             }
             for &(id, grant, needs_token) in &unopened {
-                grants.forget_rollback(id);
                 grants.write_through.entry(id).or_insert(grant.epoch);
                 if needs_token {
                     grants.tokens.issue(id, grant);
@@ -504,7 +516,6 @@ impl PoolAgent {
             PoolAction::Erase => self.volumes.erase(volume_id),
             PoolAction::Forget => self.grants.change(|promises| {
                 promises.write_through.remove(&volume_id);
-                promises.forget_rollback(volume_id);
                 promises.tokens.expire(volume_id, None);
                 let promise = promises.volumes.remove(&volume_id);
                 promises.forgotten =

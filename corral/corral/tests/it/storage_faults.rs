@@ -5,7 +5,7 @@ use std::process::Command;
 
 use zabra_testkit::eventually;
 
-use crate::cloud::Cloud;
+use crate::cloud::{Cloud, corral};
 use crate::user::User;
 
 /// A host that runs VMs and stores the cluster state, and a storage host.
@@ -79,6 +79,42 @@ fn vms_stay_off_after_their_storage_host_was_put_back_from_an_image() {
     assert!(cloud.line_err("start new").contains("is missing"));
     assert_eq!(hosts.disks("pool/volumes"), 1, "the missing disk must not be created again");
     cloud.line_ok("start old");
+}
+
+#[test]
+fn crash_copied_directory_and_restored_state_are_not_taken_for_a_rollback() {
+    let hosts = Hosts::new();
+    hosts.shell("mkdir pool drive && ln -s ../drive pool/volumes");
+    let (cloud, pool) = (hosts.start("host"), hosts.start("pool"));
+    // A new VM starts only after the storage host has compared its files with the cluster state.
+    let assert_undisturbed = |cloud: &Cloud, name: &str| {
+        await_output(cloud, "pool ls", "Up");
+        cloud.line_ok(&format!("run hello --name {name}"));
+        let (why, alerts) = (cloud.line_ok("why kept"), cloud.line_ok("alerts"));
+        assert!(why.contains("is running") && !why.contains("Restarted"), "{why}");
+        assert!(!alerts.contains("disks-went-back") && !alerts.contains("mount-missing"), "{alerts}");
+    };
+    cloud.line_ok("run hello --name kept");
+    assert!(cloud.end("TERM"));
+    hosts.shell("cp -a host/records backup");
+    let cloud = hosts.start("host");
+
+    pool.end("KILL");
+    let pool = hosts.start("pool");
+    assert_undisturbed(&cloud, "after-crash");
+
+    assert!(pool.end("TERM"));
+    hosts.shell("cp -aL pool copy && rm -r pool drive && mv copy pool");
+    let pool = hosts.start("pool");
+    assert_undisturbed(&cloud, "after-copy");
+
+    assert!(pool.end("TERM") && cloud.end("TERM"));
+    let mut restore = corral(&hosts.home.path().join("host"));
+    restore.args(["voters", "restore", "--yes", "--from"]).arg(hosts.home.path().join("backup"));
+    let output = restore.output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let (cloud, _pool) = (hosts.start("host"), hosts.start("pool"));
+    assert_undisturbed(&cloud, "after-restore");
 }
 
 #[test]

@@ -37,10 +37,10 @@ pub(super) fn is_closed(world: &World, disk: Disk, epoch: Epoch) -> bool {
     })
 }
 
-/// Returns whether a storage host has replaced a disk by an older copy since the disk got its epoch.
+/// Returns whether a storage host has replaced a disk by an older copy, and waits for the disk's VM to be stopped.
 pub(super) fn went_back(world: &World, attached: &AttachedDisk) -> bool {
     let rollback = attached.disk.location.pool().and_then(|pool| world.pools.status(pool)?.rollback.as_ref());
-    rollback.and_then(|it| it.disks.get(&attached.disk.id)).is_some_and(|&lost| attached.epoch <= lost)
+    rollback.is_some_and(|it| it.disks.contains(&attached.disk.id))
 }
 
 /// Returns a host's report on the disks of the VM instance with this `epoch`.

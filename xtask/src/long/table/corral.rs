@@ -118,7 +118,7 @@ const STORAGE: [Group; 17] = [
     ("volumes/overcommit", "volumes", "revert_needs_only_its_bytes full_overcommitted_host"),
     ("volumes/storage-host", "volumes", "storage_host_killed storage_host_reset storage_path_broken"),
     ("durability", "durability", "storage_host_crashes direct_io no_delay pivot_to_local_file"),
-    ("rollback", "durability", "storage_host_goes_back"),
+    ("rollback", "durability", "missing_mount storage_host_goes_back"),
     ("hung-daemon", "durability", "hung_daemon"),
     ("reboots", "reboots", "one_host storage_host slow_libvirt"),
     ("faults/control", "faults", "control"),

@@ -259,6 +259,12 @@ impl VmPlanner<'_, '_> {
         if vm.spec.restoring_from.is_some() {
             return self.refuse_unrestored(job, vm);
         }
+        // A storage host that went back would take this start for an automatic restart, until it has seen the stop.
+        if vm.allocation.all_disks(vm.id, vm.spec).iter().any(|it| volume::went_back(self.world, it))
+            && self.check_volume(vm).is_ok()
+        {
+            return self.supervise(vm);
+        }
         let location = match (vm.allocation.host, vm.allocation.pool) {
             (Some(host), _) if vm.allocation.is_tied_to_host() && only.is_some_and(|only| only != host) => {
                 return self.fail(

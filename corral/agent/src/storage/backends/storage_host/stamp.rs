@@ -76,30 +76,30 @@ impl Stamp {
     }
 
     /// Raises the stamp if it was just compared, or if the volumes have changed. A slow write is finished by a later call.
-    pub(in crate::storage) async fn advance(&mut self) -> Result<(), Error> {
+    pub(in crate::storage) async fn advance(&mut self) {
         let stamped = self.examined.and_then(|(_, changed)| changed);
         if self.writing.is_none() && self.examined.is_none_or(|(at, _)| at.elapsed() >= INTERVAL) {
             let (volumes, file, next) =
                 (self.volumes.clone(), self.file.clone(), self.value.saturating_add(1));
             self.writing = Some(spawn_blocking(move || write(&volumes, stamped, &file, next)));
         }
-        let Some(writing) = &mut self.writing else { return Ok(()) };
-        let Ok(written) = timeout(WRITE_WAIT, writing).await else { return Ok(()) };
+        let Some(writing) = &mut self.writing else { return };
+        let Ok(written) = timeout(WRITE_WAIT, writing).await else { return };
         (self.writing, self.examined) = (None, Some((Instant::now(), stamped)));
         match written.unwrap_or_else(|error| Err(error.into())) {
             Ok(None) => {}
             Ok(Some((value, changed))) => {
                 (self.value, self.examined) = (self.value.max(value), Some((Instant::now(), Some(changed))));
-                match self.store.commit(&Transaction::default().overwrite(self.znode.clone(), &value)).await {
-                    // The pool's VMs do not depend on the stamp.
-                    Err(corral_store::Error::DiskFull(_)) => {}
-                    committed => committed?,
+                // An election or a voter's full disk must not restart the pool's agent, which would look like an outage.
+                let copy = Transaction::default().overwrite(self.znode.clone(), &value);
+                if let Err(error) = self.store.commit(&copy).await {
+                    tracing::debug!(%error, "cannot copy the storage pool's stamp to the ensemble");
+                    self.examined = Some((Instant::now(), None));
                 }
             }
             // A full file system must not keep the pool from deleting volumes.
             Err(error) => tracing::debug!(%error, "cannot write {}", self.file.display()),
         }
-        Ok(())
     }
 }
 
