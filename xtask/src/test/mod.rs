@@ -12,6 +12,7 @@ use std::{env, thread};
 
 use anyhow::{Context, Result, ensure};
 
+use self::inventory::Binary;
 pub(crate) use self::selection::BINARIES;
 use self::selection::Product;
 use self::summary::Summary;
@@ -50,6 +51,22 @@ pub(crate) struct Args {
     filters: Vec<String>,
 }
 
+impl Args {
+    fn is_named(&self) -> bool {
+        self.package.is_some() || !self.filters.is_empty()
+    }
+
+    /// Returns the slow tests that this run leaves out.
+    fn skipped<'a>(&self, binaries: &'a [Binary]) -> Result<Vec<&'a str>> {
+        if self.is_named() {
+            return Ok(Vec::new());
+        }
+        // The gate runs with `--all`, and must notice an outdated list, which would fail the README's command.
+        let slow = slow::tests(binaries)?;
+        Ok(if self.all || self.include_ignored { Vec::new() } else { slow })
+    }
+}
+
 pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     let products = workspace.product_packages();
     let selected = match (&args.package, args.product) {
@@ -66,7 +83,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     let incremental =
         args.package.iter().map(|name| format!("--config profile.dev.package.{name}.incremental=true"));
     let tests = format!("--locked {packages} {targets} {}", incremental.collect::<String>());
-    let is_named = args.package.is_some() || !args.filters.is_empty();
+    let is_named = args.is_named();
     let documented = selection::package_options(&selection::with_doctests(workspace, &selected));
     let doctests =
         (!is_named).then(|| format!("cargo test --locked --no-fail-fast {documented} --doc -- --quiet"));
@@ -76,8 +93,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
     let workspace = if needs_binaries { product::debug(workspace)? } else { workspace.clone() };
     let workspace = if args.rust_only { rust_only::restrict(&workspace)? } else { workspace };
     let binaries = inventory::build(&workspace, &tests)?;
-    let slow =
-        if args.all || args.include_ignored || is_named { Vec::new() } else { slow::tests(&binaries)? };
+    let slow = args.skipped(&binaries)?;
     let result = if workspace.find_program("cargo-nextest").is_some() {
         doctests.iter().try_for_each(|line| workspace.run(line))?;
         run_nextest(&workspace, &tests, &slow, args)
@@ -149,4 +165,23 @@ fn run_counted(command: &mut Command, slow: &[&str], summary: &mut Summary) -> R
         summary.read(&line);
     }
     Ok(child.wait()?.success())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::Task;
+
+    #[test]
+    fn outdated_list_of_slow_tests_also_fails_a_run_of_all_tests() {
+        let root = "crates/zabra/tests/it/main.rs".into();
+        let binaries = [Binary { root, tests: vec!["renamed".into()], ignored: 0 }];
+        for (line, fails) in [("xtask test", true), ("xtask test --all", true), ("xtask test renamed", false)]
+        {
+            let Task::Test(args) = Task::parse_from(line.split(' ')) else { unreachable!() };
+            assert_eq!(args.skipped(&binaries).is_err(), fails, "{line}");
+        }
+    }
 }

@@ -27,6 +27,10 @@ fn select<'a>(list: &str, binaries: &'a [Binary]) -> Result<Vec<&'a str>> {
     }
     slow.sort_unstable();
     slow.dedup();
+    // `--skip` applies to every binary, so it would also leave out another test with the same name.
+    slow.retain(|name| {
+        binaries.iter().filter(|binary| binary.tests.iter().any(|it| it == name)).count() == 1
+    });
     Ok(slow)
 }
 
@@ -48,6 +52,13 @@ mod tests {
     fn prefix_selects_tests_only_in_its_own_binary() {
         let list = "# A comment\na.rs\n    hosts::\n    hosts::join\n\nunbuilt.rs\n    vms::\n";
         assert_eq!(select(list, &binaries()).unwrap(), ["hosts::fail", "hosts::join"]);
+    }
+
+    #[test]
+    fn name_that_two_binaries_have_is_not_skipped() {
+        let mut binaries = binaries();
+        binaries[1].tests.push("hosts::join".into());
+        assert_eq!(select("a.rs\n    hosts::\n", &binaries).unwrap(), ["hosts::fail"]);
     }
 
     #[test]

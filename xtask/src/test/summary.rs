@@ -42,10 +42,11 @@ impl fmt::Display for Summary {
 /// Returns a line for each kind of test that did not run, with the command that runs it.
 pub(super) fn left_out(slow: usize, ignored: usize) -> String {
     let kinds = [
-        (slow, "slow tests, such as those of failover and backups; run `cargo xtask test --all`"),
+        (slow, "slow integration tests; run `cargo xtask test --all`"),
         (
             ignored,
-            "tests that need ZooKeeper, QEMU or other programs; run `.ci/install long`, then `cargo xtask long external`",
+            "tests that need ZooKeeper, root or other programs, or take long; `.ci/install long` and \
+             `cargo xtask long --force external` run most of them",
         ),
     ];
     kinds
@@ -91,7 +92,7 @@ test result: FAILED. 3 passed; 1 failed; 0 ignored; 0 measured; 7 filtered out; 
 
     #[test]
     fn slow_tests_are_mentioned_only_if_they_were_left_out() {
-        assert!(left_out(7, 3).starts_with("left out: 7 slow tests"));
+        assert!(left_out(7, 3).starts_with("left out: 7 slow integration tests"));
         assert!(left_out(7, 3).contains("`cargo xtask test --all`\nleft out: 3 tests that need ZooKeeper"));
         assert!(!left_out(0, 3).contains("slow"));
     }
