@@ -56,7 +56,8 @@ pub(crate) struct Args {
 
 impl Args {
     fn names(&self) -> Vec<String> {
-        if self.release { table::release_set() } else { self.names.clone() }
+        // A failure outside the release set also blocks a release, so `--status` must see every piece.
+        if self.release && !self.status { table::release_set() } else { self.names.clone() }
     }
 
     fn repeats_passed_pieces(&self) -> bool {

@@ -112,6 +112,14 @@ fn status_requires_the_named_pieces_or_else_the_release_set() {
 }
 
 #[test]
+fn status_of_a_release_sees_failures_outside_the_release_set() {
+    let Task::Long(args) = Task::parse_from(["xtask", "long", "--status", "--release"]) else {
+        unreachable!()
+    };
+    assert_eq!((args.names(), args.required()), (vec![], release_set()));
+}
+
+#[test]
 fn budget_keeps_rotating_after_all_pieces_have_passed() {
     let Task::Long(args) = Task::parse_from(["xtask", "long", "--budget", "1h"]) else { unreachable!() };
     assert!(args.repeats_passed_pieces());
