@@ -245,7 +245,6 @@ fn edit(request: &Request<'_>, change: fn(&LogEntry) -> LogEntry) -> Result<Chan
         (ids.is_empty() || ids.contains(&entry.id))
             && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&entry.kind))
             && period.contains(&entry.at_ms)
-            && request.caller.may_use(world, entry.owner)
             && request.caller.may_administer(world, entry.owner)
     });
     let found: BTreeSet<_> = selected.iter().map(|entry| entry.id).collect();

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use corral_model::{
-    AccountId, BackupCommand, Failure, Job, JobId, NetworkCommand, NetworkId, PowerCommand, Receipt,
-    ResourceId, SnapshotCommand, VmCommand, VmId, VmState, VolumeCommand, World, path,
+    BackupCommand, Failure, Job, JobId, NetworkCommand, NetworkId, PowerCommand, Receipt, ResourceId,
+    SnapshotCommand, VmCommand, VmId, VmState, VolumeCommand, World, path,
 };
 use corral_planner::controller::backups::is_periodic;
 use corral_planner::controller::progress;
@@ -74,7 +74,7 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
             )));
         }
         if let Some(job) = world.jobs.get(&id) {
-            check_readable(&request, job.account)?;
+            request.check_access(job.account)?;
             return Ok(Answer::new(&describe_job(&request, id, job)));
         }
         let receipt = world
@@ -82,17 +82,9 @@ fn query<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handle
             .get(&id)
             .filter(|receipt| is_finished_job(receipt))
             .ok_or_else(|| ApiError::no_such("jobid", id))?;
-        check_readable(&request, receipt.account)?;
+        request.check_access(receipt.account)?;
         Ok(Answer::new(&describe_receipt(&request, id, receipt)))
     })
-}
-
-fn check_readable(request: &Request<'_>, owner: AccountId) -> Result<(), ApiError> {
-    request.check_access(owner)?;
-    if !request.caller.may_use(request.world, owner) {
-        return Err(ApiError::denied("the job belongs to a root administrator"));
-    }
-    Ok(())
 }
 
 /// Waits for job `id` to appear in this server's state cache, if it exists in the ensemble but is not cached
@@ -152,10 +144,11 @@ fn is_finished_job(receipt: &Receipt) -> bool {
 fn jobs(request: &Request<'_>) -> Result<Answer, ApiError> {
     // CloudStack gives this command no `projectid`, because its jobs always belong to the member's account.
     let (world, owners) = (request.world, request.owners()?.with_projects());
-    let is_shown = |owner| owners.include(owner);
-    let jobs = world.jobs.iter().filter(|(id, job)| is_shown(job.account) && !is_periodic(**id, job));
-    let receipts =
-        world.receipts.iter().filter(|(_, receipt)| is_finished_job(receipt) && is_shown(receipt.account));
+    let jobs = world.jobs.iter().filter(|(id, job)| owners.include(job.account) && !is_periodic(**id, job));
+    let receipts = world
+        .receipts
+        .iter()
+        .filter(|(_, receipt)| is_finished_job(receipt) && owners.include(receipt.account));
     let mut ids: Vec<_> = jobs.map(|(id, job)| (job.created_ms, *id)).collect();
     ids.extend(receipts.map(|(id, receipt)| (receipt.at_ms, *id)));
     let period = period(request.parameters)?;
@@ -399,8 +392,8 @@ mod tests {
                 parameters,
                 label: Label::default(),
             };
-            assert_eq!(check_readable(&request, user.into()), Ok(()));
-            assert_eq!(check_readable(&request, root.into()).is_ok(), sees_all);
+            assert_eq!(request.check_access(user.into()), Ok(()));
+            assert_eq!(request.check_access(root.into()).is_ok(), sees_all);
             assert_eq!(*jobs(&request).unwrap().field("count"), if sees_all { 2 } else { 1 });
         }
     }

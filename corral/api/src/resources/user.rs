@@ -119,10 +119,8 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
         let domain = world.accounts.get(&user.account).map(|account| account.domain);
         match asks_for_owners {
             true => owners.include(user.account),
-            // Without an owner filter, an administrator sees all users in their own domain.
-            false => {
-                user.account == caller.account || caller.role > Role::User && domain == Some(caller.domain)
-            }
+            // Without an owner filter, an administrator sees the users that they may manage in their own domain.
+            false => domain == Some(caller.domain) && caller.may_use(world, user.account),
         }
     };
     let mut users: Vec<_> = world.users.iter().filter(|(_, user)| is_shown(user)).collect();

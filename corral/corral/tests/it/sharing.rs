@@ -118,6 +118,38 @@ fn check_root_administrator_in_subdomain(admin: &User, boss: &User, acme: &str) 
     ] {
         boss.refused(&line, 531, "another account");
     }
+    check_no_list_names_the_operator(&operator, boss, acme);
+}
+
+/// Every response that shows a resource names its owner.
+fn check_no_list_names_the_operator(operator: &User, boss: &User, acme: &str) {
+    let vm = id(&operator.send(&operator.deploy_line())["virtualmachine"]);
+    let root = id(&operator.send(&format!("listVolumes virtualmachineid={vm}"))["volume"][0]);
+    for line in [
+        format!("createSnapshot volumeid={root}"),
+        format!("createVMSnapshot virtualmachineid={vm}"),
+        "createSSHKeyPair name=own".into(),
+        "createSecurityGroup name=own".into(),
+        format!("createTags resourcetype=UserVm resourceids={vm} tags[0].key=k tags[0].value=v"),
+    ] {
+        operator.send(&line);
+    }
+    let user = id(&operator.send("listUsers username=operator")["user"][0]);
+    for line in [format!("getUserKeys id={user}"), format!("createSnapshot volumeid={root}")] {
+        boss.refused(&line, 531, "another account");
+    }
+    let (commands, mut revealing) = (boss.send("listApis"), 0);
+    let names = commands["api"].as_array().unwrap().iter().map(|api| text(&api["name"]));
+    for name in names.filter(|name| name.starts_with("list") && *name != "listApis") {
+        for filters in [&[][..], &[("listall", "true")], &[("domainid", acme), ("isrecursive", "true")]] {
+            let shows = |user: &User| {
+                user.call(name, filters).is_ok_and(|it| it.to_string().contains("\"operator\""))
+            };
+            assert!(!shows(boss), "{name} {filters:?}");
+            revealing += usize::from(filters.is_empty() && shows(operator));
+        }
+    }
+    assert!(revealing >= 10, "{revealing}");
 }
 
 fn check_who_may_set_quotas(admin: &User, boss: &User, ada: &User, [acme, web]: [&str; 2]) {
