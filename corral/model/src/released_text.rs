@@ -16,6 +16,9 @@ pub const STARTS_FAILED: &str = "starts in a row failed; last error";
 /// The start of the error of a restore test that ran and found a defect.
 pub const DEFECT: &str = "the restore test failed: ";
 
+/// The error of a task on a host that lacks restic.
+pub const NO_RESTIC: &str = "restic is not installed; install the package restic, then restart Corral";
+
 /// The end of the name of a backup that a repair takes. It follows `_` and a timestamp of 14 digits.
 pub const REPAIR_SUFFIX: &str = "_repair";
 

@@ -277,6 +277,13 @@ fn directory_is_that_of_the_host_where_the_repository_is_added() {
     first.line_ok("backup create db --repo two");
     fs::remove_dir_all(mounts[0].path().join("one")).unwrap();
     assert_refused(&second, &[("backup repo sync one", &format!("every host (on host {})", text(&blind)))]);
+
+    let third = tempfile::tempdir().unwrap();
+    let storage = hosts.start_in(third.path(), "c", "api,storage");
+    eventually("the storage host has joined", || first.line_ok("pool ls").contains("Up").then_some(()));
+    let (stand_ins, unseen_by) = add(&storage, "three");
+    assert_eq!((stand_ins, unseen_by.as_array().map(Vec::len)), ([false; 2], Some(2)));
+    assert!(third.path().join("three").exists());
 }
 
 #[test]

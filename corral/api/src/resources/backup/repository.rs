@@ -175,7 +175,7 @@ fn plan_add(request: &Request<'_>, id: BackupRepositoryId) -> Result<Change, Api
     }
     transaction = transaction.create(BackupRepository::path(zone, id), &repository);
     // The caller means the directory that this host sees.
-    let host = request.host.filter(|host| repository.is_directory() && world.hosts.spec(*host).is_some());
+    let host = request.host.filter(|_| repository.is_directory());
     if host.is_some() {
         let status = RepositoryStatus { host, ..RepositoryStatus::default() };
         transaction = transaction.create(BackupRepository::status_path(zone, id), &status);

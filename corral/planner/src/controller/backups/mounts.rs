@@ -4,21 +4,40 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::vec::Vec;
 
-use corral_model::{Agent, RepositoryTask};
+use corral_model::released_text::NO_RESTIC;
+use corral_model::{Agent, PoolId, RepositoryResult, RepositoryTask};
 
 use super::access::{self, Access, EVERY_HOST};
 use crate::controller::work::{Halt, Step};
 use crate::controller::{host, task};
 
-/// Fails if another host would open a new repository than the one on which it was added. That host might create a
-/// stand-in on its system disk.
-pub(super) fn check_origin(access: &Access<'_, '_>) -> Step {
+/// How long a host may take to look for a repository, in milliseconds. A hung mount never fails.
+const SURVEY_MS: i64 = 90_000;
+
+/// Runs the task that first opens a repository, on the host where that was added. Any other one might create a stand-in
+/// on its system disk.
+pub(super) fn open_at_origin(
+    access: &mut Access<'_, '_>,
+    step: u8,
+    open: RepositoryTask,
+) -> Step<RepositoryResult> {
     let world = access.round.world;
-    let Some((origin, entry)) = access.status.host.and_then(|id| Some((id, world.hosts.get(&id)?))) else {
-        return Ok(());
+    let Some(origin) = access.status.host else { return access.run(step, open) };
+    let Some(entry) = world.hosts.get(&origin).filter(|entry| entry.host.is_some()) else {
+        let pool = PoolId::from_bytes(*origin.as_bytes());
+        if world.pools.contains_key(&pool) {
+            match access.run_on(step, Agent::Pool(pool), open) {
+                // A storage host needs restic only for the backups of its own volumes.
+                Err(Halt::Fail(failure)) if failure.text.contains(NO_RESTIC) => {}
+                outcome => return outcome,
+            }
+        }
+        access.work.cancel(access.round, step);
+        access.status.host = None;
+        return Err(Halt::Wait);
     };
     match access::host_problem(entry) {
-        None => Ok(()),
+        None => access.run_on(step, Agent::Host(origin), open),
         Some(_) if !entry.alive && !host::is_lost(access.round, origin) => Err(Halt::Wait),
         Some(problem) => Err(Halt::unavailable(format!(
             "host {} cannot open its directory: {problem}; repair that host, or run the command on another host that \
@@ -29,8 +48,8 @@ pub(super) fn check_origin(access: &Access<'_, '_>) -> Step {
 }
 
 /// Lets the connected hosts and storage hosts open the repository, as many as a job has steps for, and records those that
-/// cannot.
-pub(super) fn survey(access: &mut Access<'_, '_>) -> Step {
+/// cannot. `asked_ms` is the time at which the job last gave out a task.
+pub(super) fn survey(access: &mut Access<'_, '_>, asked_ms: Option<i64>) -> Step {
     let world = access.round.world;
     let pools = world.pools.iter().filter(|(id, entry)| entry.alive && !world.is_ceph(**id));
     let hosts = access::able_hosts(access.round)?.into_iter().map(Agent::Host);
@@ -40,12 +59,14 @@ pub(super) fn survey(access: &mut Access<'_, '_>) -> Step {
     let mut steps = Vec::from_iter(asked.filter(|(_, agent)| waiting.remove(agent)));
     let free = (EVERY_HOST..=u8::MAX).filter(|step| !access.work.state.tasks.contains_key(step));
     steps.extend(free.zip(waiting));
+    let is_late = asked_ms.is_some_and(|asked_ms| !access.round.is_before(asked_ms + SURVEY_MS));
     let (mut unseen_by, mut is_waiting) = (BTreeSet::new(), false);
     for (step, agent) in steps {
+        let is_overdue = is_late && access.work.agent(step).is_some();
         match access.run_on(step, agent, RepositoryTask::Open { may_create: false, maintenance: None }) {
             Ok(_) => {}
-            Err(Halt::Wait) => is_waiting = true,
-            Err(Halt::Fail(_)) => _ = unseen_by.insert(task::home(agent)),
+            Err(Halt::Wait) if !is_overdue => is_waiting = true,
+            Err(_) => _ = unseen_by.insert(task::home(agent)),
         }
     }
     if is_waiting {

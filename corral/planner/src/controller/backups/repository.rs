@@ -138,8 +138,8 @@ fn in_time(access: &mut Access<'_, '_>, handler: impl FnOnce(&mut Access<'_, '_>
 fn synchronize(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>) -> Step {
     if access.status.restic_id.is_none() {
         let may_create = job.command == RepositoryCommand::Add && !access.spec.is_read_only;
-        mounts::check_origin(access)?;
-        let opened = access.run(FIRST, RepositoryTask::Open { may_create, maintenance: None })?.restic_id;
+        let open = RepositoryTask::Open { may_create, maintenance: None };
+        let opened = mounts::open_at_origin(access, FIRST, open)?.restic_id;
         let restic_id =
             opened.ok_or_else(|| Halt::failed("the host did not report the id of the repository"))?;
         check_unique(access, &restic_id)?;
@@ -152,10 +152,12 @@ fn synchronize(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>) -> Step {
     }
     if !access.spec.is_directory() {
         access.status.unseen_by.clear();
-    } else if !is_periodic(job.id, job.record) || !access.status.unseen_by.is_empty() {
+    } else if (!is_periodic(job.id, job.record) || !access.status.unseen_by.is_empty())
+        && !sync::has_begun(access)
+    {
         // If the repository is unusable anyway, the listing says why.
         sync::Page::list(access, sync::LIST)?;
-        mounts::survey(access)?;
+        mounts::survey(access, access.work.deadline_ms.map(|it| it - TIMEOUT_MINUTES * MINUTE_MS))?;
     }
     sync::run(access)?;
     // Only the changes before the job are certain to be reflected.

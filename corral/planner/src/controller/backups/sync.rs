@@ -56,6 +56,12 @@ impl Page {
     }
 }
 
+/// Returns whether the job has gone beyond listing the first page.
+pub(super) fn has_begun(access: &Access<'_, '_>) -> bool {
+    access.assigned(READ).is_some()
+        || matches!(access.assigned(LIST), Some(RepositoryTask::List { after: Some(_) }))
+}
+
 /// Compares one page of ids after the other. The tasks in the job's record are the cursors.
 pub(super) fn run(access: &mut Access<'_, '_>) -> Step {
     let Page { after, end, backups: page, missing_snapshots } = Page::list(access, LIST)?;

@@ -145,6 +145,24 @@ fn sync_that_hangs_times_out() {
 }
 
 #[test]
+fn sync_names_the_hosts_whose_mount_hangs_and_continues() {
+    let mut cloud = Cloud::new(1);
+    let vm = cloud.deploy(100);
+    let (saved, backup) = (cloud.ensemble.clone(), cloud.back_up(vm));
+    cloud.restore_state(&saved);
+    cloud.withholds = |task| matches!(task, Open { .. });
+    let sync = cloud.submit(REPOSITORY, &RepositoryCommand::Sync);
+    cloud.pass(MINUTE_MS);
+    assert_eq!(cloud.outcome(sync), None);
+    cloud.pass(MINUTE_MS);
+    assert_eq!((cloud.outcome(sync), cloud.ready()), (Some(Ok(())), vec![backup]));
+    assert_eq!(cloud.status().unseen_by.len(), HOSTS.len());
+    cloud.withholds = |_| false;
+    cloud.pass(20 * MINUTE_MS);
+    assert!(cloud.status().unseen_by.is_empty());
+}
+
+#[test]
 fn periodic_work_moves_to_a_host_that_reaches_the_repository() {
     let mut cloud = Cloud::new(1);
     cloud.fails = |host, _| host == HOSTS[0];

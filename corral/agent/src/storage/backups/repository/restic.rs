@@ -14,6 +14,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use corral_model::released_text::NO_RESTIC;
 use corral_model::{BackupRepository, RepositoryCredentials, hex};
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -38,8 +39,6 @@ use crate::storage::work::progress::Progress;
 
 /// The oldest version of restic that Corral supports.
 const OLDEST_VERSION: [u32; 2] = [0, 14];
-
-const MISSING: &str = "restic is not installed; install the package restic, then restart Corral";
 
 /// The variables that restic inherits. Any other one could redirect it to another repository or password.
 const INHERITED: [&str; 9] = [
@@ -105,7 +104,7 @@ fn command() -> Command {
 
 fn spawn_failure(error: &std::io::Error) -> Problem {
     match error.kind() {
-        ErrorKind::NotFound => Problem::other(MISSING),
+        ErrorKind::NotFound => Problem::other(NO_RESTIC),
         _ => Problem::other(format!("cannot run restic: {error}")),
     }
 }
