@@ -12,6 +12,7 @@ from rig.cloudstack import Json
 from rig.host import RefusedError
 from rig.node import until
 from rig.restic import Repository
+from storage.backups import compare
 from storage.cloud import Rig
 from storage.ledger import Disk
 from storage.repositories import flip
@@ -72,6 +73,15 @@ class Backups(Points):
     def restore(self, point: str, volume: str) -> AbstractContextManager[Disk]:
         (device,) = (it["device"] for it in self.manifests[point]["volumes"] if it["id"] == volume)
         return new_volume(self.rig, "backup", "restore", point, "--volume", str(device), "--as", "probe")
+
+    def prove(self, key: str, point: Point) -> None:
+        try:
+            for volume, expected in point.contents.items():
+                with self.restore(key, volume) as disk:
+                    compare(self.rig, disk, expected)
+        except RefusedError as error:
+            # Retention may have overtaken the check.
+            assert point.may_expire and self.listed().get(key) != "", f"{point.name} cannot be restored: {error}"
 
     def collect(self, writes: RestorePoint, *, is_repair: bool = False) -> list[str]:
         """Reads the backups that are new in the repository, which must hold `writes`, and returns them."""

@@ -15,6 +15,7 @@ from storage.cloud import Rig
 from storage.drills import VM, Drill, Driller, DrillRig
 from storage.point_steps import generate, parse
 from storage.restore_points import RestorePoint
+from storage.snapshot_points import Snapshots, VmSnapshots
 from storage.steps import Step
 from storage.usable_points import Points
 
@@ -25,8 +26,12 @@ class PointDrill(Drill):
         self.repository = repository = DamagedRepository(rig.work, rig.server)
         rig.corral(*repository.add_command("vault"))
         self.backups = Backups(rig, VM, repository)
-        self.kinds: list[Points] = [self.backups]
-        self.actions: dict[str, Callable[[RestorePoint], None]] = self.backups.steps()
+        self.volume_snapshots, vm_snapshots = Snapshots(self), VmSnapshots(self)
+        self.kinds: list[Points] = [self.backups, self.volume_snapshots, vm_snapshots]
+        self.actions: dict[str, Callable[[RestorePoint], None]] = self.backups.steps() | {
+            "vm-snapshot": lambda _: vm_snapshots.take(),
+            "vm-revert": lambda _: vm_snapshots.revert(),
+        }
 
     def add_repository(self) -> None:
         """Every such drill has one."""
@@ -42,6 +47,9 @@ class PointDrill(Drill):
             except RefusedError as error:
                 remark = str(error).partition(": ")[2].strip()
             self.check()
+        elif volume := step.action.partition("snapshot:")[2]:
+            with self.volume_snapshots.taking(f"a snapshot of the {volume} volume", [volume]):
+                remark = super().run(step)
         else:
             remark = super().run(step)
         if self.is_healthy():
@@ -78,5 +86,5 @@ class EncryptedRig(DrillRig):
 
 @registrar(EncryptedRig, is_default=False, is_last=True)
 def sequences(rig: EncryptedRig) -> None:
-    """Random jobs, backups, damage and repairs, chosen by --seed and --seeds, or given by --steps."""
+    """Random jobs, backups, snapshots, damage and repairs, chosen by --seed and --seeds, or given by --steps."""
     Driller(rig, PointDrill, "storage.point_drills").run_all(parse, generate)

@@ -7,13 +7,10 @@ import contextlib
 import tempfile
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from rig.host import RefusedError
 from rig.node import run
-from storage.backups import compare
 from storage.cloud import Rig
 from storage.ledger import Disk
 
@@ -58,8 +55,8 @@ class Points(ABC):
         """Returns the id of each point in Corral's list, with what is said to be missing, or "" if it is usable."""
 
     @abstractmethod
-    def restore(self, point: str, volume: str) -> AbstractContextManager[Disk]:
-        """Lets Corral restore one volume of a point."""
+    def prove(self, key: str, point: Point) -> None:
+        """Lets Corral restore a point, and compares the result with its contents."""
 
     def doubt(self) -> None:
         """Makes the next check restore all points again."""
@@ -81,13 +78,4 @@ class Points(ABC):
         for key, point in self.points.items():
             if not point.is_proven:
                 self.prove(key, point)
-
-    def prove(self, key: str, point: Point) -> None:
-        try:
-            for volume, expected in point.contents.items():
-                with self.restore(key, volume) as disk:
-                    compare(self.rig, disk, expected)
-        except RefusedError as error:
-            # Retention may have overtaken the check.
-            assert point.may_expire and self.listed().get(key) != "", f"{point.name} cannot be restored: {error}"
-        point.is_proven = True
+                point.is_proven = True

@@ -393,8 +393,8 @@ fn storage() -> Vec<Piece> {
     let fresh = fixed.run("corral/drills/fresh", fixed.command.replace("--seed 1", "--seed {seed}"));
     pieces.extend([fixed, fresh.fresh_seeds(2)]);
     let fixed =
-        scenarios(&template, "drills/points/05-06", "storage.point_drills --seed 5 --seeds 2 --jobs 2");
-    let fresh = fixed.run("corral/drills/points/fresh", fixed.command.replace("--seed 5", "--seed {seed}"));
+        scenarios(&template, "drills/points/06-07", "storage.point_drills --seed 6 --seeds 2 --jobs 2");
+    let fresh = fixed.run("corral/drills/points/fresh", fixed.command.replace("--seed 6", "--seed {seed}"));
     pieces.extend([fixed, fresh.fresh_seeds(2)]);
     pieces.push(scenarios(
         &template,
