@@ -1,6 +1,6 @@
 //! Builds the test binaries, and lists their tests.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
@@ -8,10 +8,13 @@ use serde_json::Value;
 use crate::workspace::{self, Workspace};
 
 /// A test binary.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Binary {
     /// The root source file, relative to the checkout.
     pub(super) root: String,
+    pub(super) executable: PathBuf,
+    /// The package's directory, in which Cargo would run the tests.
+    pub(super) package: PathBuf,
     /// The tests that are not ignored.
     pub(super) tests: Vec<String>,
     pub(super) ignored: usize,
@@ -32,9 +35,13 @@ pub(super) fn build(workspace: &Workspace, options: &str) -> Result<Vec<Binary>>
             let root = root.strip_prefix(workspace.root()).unwrap_or(root).display().to_string();
             let (all, ignored) =
                 (list(workspace, executable, &[])?, list(workspace, executable, &["--ignored"])?);
-            binaries.push(Binary::new(root, all, &ignored)?);
+            let manifest = Path::new(message["manifest_path"].as_str().context("a target has no manifest")?);
+            let (executable, package) = (executable.into(), manifest.with_file_name(""));
+            binaries.push(Binary { executable, package, ..Binary::new(root, all, &ignored)? });
         }
     }
+    // Integration tests take longest, so they start first.
+    binaries.sort_by_key(|binary| (!binary.root.contains("/tests/"), binary.root.clone()));
     Ok(binaries)
 }
 
@@ -45,7 +52,7 @@ impl Binary {
             "{root} has no tests, but is compiled a second time for them; set `test = false` in its Cargo.toml"
         );
         tests.retain(|name| !ignored.contains(name));
-        Ok(Self { root, tests, ignored: ignored.len() })
+        Ok(Self { root, tests, ignored: ignored.len(), ..Self::default() })
     }
 }
 

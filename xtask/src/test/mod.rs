@@ -1,13 +1,13 @@
 //! `cargo xtask test`: the README's test command.
 
 mod inventory;
+mod libtest;
 mod selection;
 mod slow;
 mod summary;
 
-use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::num::NonZero;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::{env, thread};
 
 use anyhow::{Context, Result, ensure};
@@ -15,7 +15,6 @@ use anyhow::{Context, Result, ensure};
 use self::inventory::Binary;
 pub(crate) use self::selection::BINARIES;
 use self::selection::Product;
-use self::summary::Summary;
 use crate::workspace::{self, Workspace};
 use crate::{product, rust_only};
 
@@ -98,7 +97,7 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
         doctests.iter().try_for_each(|line| workspace.run(line))?;
         run_nextest(&workspace, &tests, &slow, args)
     } else {
-        run_libtest(&workspace, &tests, doctests.as_deref(), &slow, args)
+        run_libtest(&workspace, &binaries, doctests.as_deref(), &slow, args)
     };
     if !is_named && !args.include_ignored {
         eprint!("{}", summary::left_out(slow.len(), binaries.iter().map(|binary| binary.ignored).sum()));
@@ -120,23 +119,26 @@ fn run_nextest(workspace: &Workspace, tests: &str, slow: &[&str], args: &Args) -
 
 fn run_libtest(
     workspace: &Workspace,
-    tests: &str,
+    binaries: &[Binary],
     doctests: Option<&str>,
     slow: &[&str],
     args: &Args,
 ) -> Result<()> {
-    eprintln!("cargo-nextest is not installed, so the tests run under `cargo test`, without timeouts");
-    let mut command = workspace.command(&format!("cargo test --no-fail-fast {tests} --"));
-    command.args(args.include_ignored.then_some("--include-ignored"));
-    // A line for each of several thousand tests would bury the summary.
-    command.args((args.filters.is_empty() && !args.no_capture).then_some("--quiet"));
-    command.args(args.no_capture.then_some("--nocapture")).args(&args.filters);
-    set_threads(&mut command, "RUST_TEST_THREADS");
-    let (mut summary, mut has_passed) = (Summary::default(), true);
-    if let Some(line) = doctests {
-        has_passed &= run_counted(&mut workspace.command(line), &[], &mut summary)?;
+    eprintln!("cargo-nextest is not installed, so the tests run without timeouts");
+    let mut commands =
+        Vec::from_iter(doctests.map(|line| ("the doctests".to_owned(), workspace.command(line))));
+    for binary in binaries {
+        let mut command = workspace.program(&binary.executable);
+        command.current_dir(&binary.package).args(args.include_ignored.then_some("--include-ignored"));
+        // A line for each of several thousand tests would bury the summary.
+        command.args((args.filters.is_empty() && !args.no_capture).then_some("--quiet"));
+        command.args(args.no_capture.then_some("--nocapture")).args(&args.filters);
+        set_threads(skip(&mut command, slow), "RUST_TEST_THREADS");
+        commands.push((binary.root.clone(), command));
     }
-    has_passed &= run_counted(&mut command, slow, &mut summary)?;
+    // One binary leaves half of the CPU time unused, but the slow tests' ensembles need that time to meet their timeouts.
+    let lanes = if slow.is_empty() || args.no_capture { 1 } else { 2 };
+    let (summary, has_passed) = libtest::run(commands, lanes)?;
     eprintln!("{summary}");
     ensure!(has_passed, "the tests failed; rerun one with `cargo xtask test --no-capture NAME`");
     ensure!(summary.has_run_a_test(), NO_MATCH);
@@ -155,18 +157,6 @@ fn set_threads(command: &mut Command, variable: &str) {
     }
 }
 
-/// Runs `cargo test`, adds its results to `summary`, and returns whether it succeeded.
-fn run_counted(command: &mut Command, slow: &[&str], summary: &mut Summary) -> Result<bool> {
-    eprintln!("$ {}", workspace::line(command));
-    let mut child = skip(command, slow).stdout(Stdio::piped()).spawn().context("cannot start cargo")?;
-    for line in BufReader::new(child.stdout.take().context("cargo has no stdout")?).split(b'\n') {
-        let line = String::from_utf8_lossy(&line?).into_owned();
-        writeln!(io::stdout(), "{line}")?;
-        summary.read(&line);
-    }
-    Ok(child.wait()?.success())
-}
-
 #[cfg(test)]
 mod tests {
     use clap::Parser;
@@ -177,7 +167,7 @@ mod tests {
     #[test]
     fn outdated_list_of_slow_tests_also_fails_a_run_of_all_tests() {
         let root = "crates/zabra/tests/it/main.rs".into();
-        let binaries = [Binary { root, tests: vec!["renamed".into()], ignored: 0 }];
+        let binaries = [Binary { root, tests: vec!["renamed".into()], ..Binary::default() }];
         for (line, fails) in [("xtask test", true), ("xtask test --all", true), ("xtask test renamed", false)]
         {
             let Task::Test(args) = Task::parse_from(line.split(' ')) else { unreachable!() };

@@ -43,7 +43,7 @@ mod tests {
         let binary = |root: &str, tests: &str| Binary {
             root: root.into(),
             tests: tests.split(' ').map(String::from).collect(),
-            ignored: 0,
+            ..Binary::default()
         };
         [binary("a.rs", "hosts::fail hosts::join vms::hosts::list"), binary("b.rs", "hosts::parse")]
     }
