@@ -453,6 +453,7 @@ enum PoolRefusal {
     Tags,
     Maintenance,
     Disabled,
+    Unmounted,
     Unreachable,
     Ceph,
     Full,
@@ -473,6 +474,7 @@ impl PoolRefusal {
             Self::Tags => ("lacks the required storage tags", "lack the required storage tags"),
             Self::Maintenance => Refusal::Maintenance.description(),
             Self::Disabled => ("is disabled", "are disabled"),
+            Self::Unmounted => Refusal::Unmounted.description(),
             Self::Unreachable => Refusal::Unreachable.description(),
             Self::Ceph => ("needs Ceph support on the VM's host", "need Ceph support on the VM's host"),
             Self::Full => Refusal::Disk.description(),
@@ -533,6 +535,7 @@ impl PoolSearch<'_> {
         require(self.needs.tags.is_subset(&pool.settings.tags), PoolRefusal::Tags)?;
         require(!pool.settings.maintenance, PoolRefusal::Maintenance)?;
         require(!pool.settings.is_disabled, PoolRefusal::Disabled)?;
+        require(!health::is_unmounted(world, location), PoolRefusal::Unmounted)?;
         let state = health::pool_state(world, id);
         let has_plan = pool.ceph.is_some() || ledger.pools.contains_key(&id);
         require(has_plan && !matches!(state, PoolState::Down(_)), PoolRefusal::Unreachable)?;

@@ -192,7 +192,7 @@ def missing_mount(rig: Ext4Rig) -> None:
         run("umount", "--lazy", str(rig.volumes))
         rig.storage.power_on()
         until(lambda: f"not mounted on {rig.volumes}" in rig.corral("alerts"), "an alert names the mount")
-        rig.refuses("file system|no storage pool", "volume", "create", "stray", "1G", "--pool", "nbd")
+        rig.refuses("has not mounted", "volume", "create", "stray", "1G", "--pool", "nbd")
         assert rig.pool("nbd")["disksizetotal"] == capacity and not list(rig.volumes.iterdir())
         run("mount", "--bind", str(aside), str(rig.volumes))
     assert "older copies" not in rig.corral("alerts")

@@ -141,7 +141,7 @@ fn no_disk_is_created_or_deleted_while_its_mount_is_missing() {
     let _pool = hosts.start("pool");
     await_output(&cloud, "alerts", "pool/volumes on host");
     let refusal = cloud.line_err("run hello --name new");
-    assert!(refusal.contains("no storage pool can hold"), "{refusal}");
+    assert!(refusal.contains("1 pool has not mounted its disks"), "{refusal}");
     let expunge = |name: &str| {
         let id =
             cloud.api(&["listVirtualMachines", &format!("name={name}")])["virtualmachine"][0]["id"].clone();
