@@ -87,6 +87,7 @@ mod snapshot;
 mod ssh_key;
 mod state;
 mod storage_needs;
+mod survey;
 mod switch;
 mod system_users;
 mod target;
@@ -135,7 +136,7 @@ pub use encryption::{EncryptionStage, Member, MemberEntry, MetricsAddress, Tunne
 pub use event_log::{Actor, LogEntry, LoggedResource};
 pub use failure::{Failure, FailureKind};
 pub use fencing::{Epoch, WriteGrant};
-pub use findings::{Adoption, FoundDisk, FoundGuest, Inventory, Survey};
+pub use findings::{Adoption, FoundDisk, FoundGuest, Inventory};
 pub use hardware::{GuestHardware, HardwareFacts, HardwareProfile};
 pub use history::{Event, EventKind, History};
 pub use host::{
@@ -209,6 +210,7 @@ pub use snapshot::{
 pub use ssh_key::SshKey;
 pub use state::VmState;
 pub use storage_needs::StorageNeeds;
+pub use survey::Survey;
 pub use switch::{Switch, SwitchPlan, Switches};
 pub use system_users::SystemUsers;
 pub use target::{JobCommand, Target};

@@ -19,15 +19,6 @@ pub const DEFECT: &str = "the restore test failed: ";
 /// The error of a task on a host that lacks restic.
 pub const NO_RESTIC: &str = "restic is not installed; install the package restic, then restart Corral";
 
-/// The end of the name of a backup that a repair takes. It follows `_` and a timestamp of 14 digits.
-pub const REPAIR_SUFFIX: &str = "_repair";
-
-/// Returns whether a backup has the name that a repair gives. Manifests have no other sign of that.
-pub fn is_repair_backup(name: &str) -> bool {
-    let timestamp = name.strip_suffix(REPAIR_SUFFIX).and_then(|rest| rest.rsplit_once('_'));
-    timestamp.is_some_and(|(_, it)| it.len() == 14 && it.bytes().all(|byte| byte.is_ascii_digit()))
-}
-
 /// Returns whether a VM's remark reports a crash.
 pub fn is_crash(remark: &str) -> bool {
     remark.ends_with(CRASHED) || remark == CRASHED_WITHOUT_RESTART
@@ -116,14 +107,6 @@ pub fn unknown_parameter(error: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_the_generated_name_marks_the_backup_of_a_repair() {
-        assert!(is_repair_backup("db_20270105030000_repair"));
-        assert!(
-            !["db_20270105030000", "db_before_repair", "db_2027_repair"].into_iter().any(is_repair_backup)
-        );
-    }
 
     #[test]
     fn texts_of_releases_are_recognized() {

@@ -11,7 +11,6 @@ use crate::certificate::Certificate;
 use crate::controller_status::ControllerStatus;
 use crate::encryption::{Member, TunnelPeer};
 use crate::event_log::LogEntry;
-use crate::findings::Survey;
 use crate::host::{GuestReport, GuestState, Host, HostEntry};
 use crate::host_network::{GatewayReport, HostNetworkPlan, HostNetworkReport};
 use crate::id::{AccountId, NetworkId, OfferingId, PoolId, TemplateId, VmId, VolumeId, ZoneId};
@@ -36,6 +35,7 @@ use crate::resource::{AnyTable, Directory, Resource, SplitPath, Table, version_o
 use crate::secondary_address::SecondaryAddress;
 use crate::setting_records::{SettingHistory, SettingValues};
 use crate::snapshot::{Extract, Snapshot, SnapshotPolicy, VmSnapshot};
+use crate::survey::Survey;
 use crate::timeline::Timeline;
 use crate::topology::{Cluster, Pod};
 use crate::transaction::{Transaction, Write};

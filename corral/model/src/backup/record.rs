@@ -52,11 +52,20 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// The end of the name of a backup that a repair takes, after `_` and a timestamp of 14 digits. It must not change,
+    /// because manifests have no other sign of a repair.
+    pub const REPAIR_SUFFIX: &str = "_repair";
+
     /// Returns whether the repair of a repository took the backup. It holds whatever the VM had at that time, which is
     /// often the very state from which a user wants to recover.
     pub fn is_from_repair(&self) -> bool {
-        crate::released_text::is_repair_backup(&self.name)
+        is_repair_backup(&self.name)
     }
+}
+
+fn is_repair_backup(name: &str) -> bool {
+    let timestamp = name.strip_suffix(Backup::REPAIR_SUFFIX).and_then(|rest| rest.rsplit_once('_'));
+    timestamp.is_some_and(|(_, it)| it.len() == 14 && it.bytes().all(|byte| byte.is_ascii_digit()))
 }
 
 /// Whether the QEMU guest agent freezes a guest's file systems for a cut.
@@ -161,4 +170,17 @@ pub enum BackupCommand {
 
 impl JobCommand for BackupCommand {
     type Target = BackupId;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_generated_name_marks_the_backup_of_a_repair() {
+        assert!(is_repair_backup("db_20270105030000_repair"));
+        assert!(
+            !["db_20270105030000", "db_before_repair", "db_2027_repair"].into_iter().any(is_repair_backup)
+        );
+    }
 }

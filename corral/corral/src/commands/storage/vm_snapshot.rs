@@ -121,22 +121,6 @@ pub(super) fn suggest_revert(client: &Client, name: &str) -> Option<Failure> {
     )))
 }
 
-/// Names the VM snapshots that include `volume`, which is about to be deleted.
-pub(super) fn warn_of_deletion(client: &Client, volume: &Volume) {
-    // A failed lookup must not prevent the deletion.
-    let snapshots = client.list::<VmSnapshot>(&[("listall", "true")]).unwrap_or_default();
-    for snapshot in snapshots.iter().filter(|it| it.corralparts.iter().any(|part| part.volumeid == volume.id))
-    {
-        print_notice(format_args!(
-            "the snapshot {} of the VM {} includes {}; a revert will restore only the other volumes, and the \
-             snapshot keeps its copy of the data",
-            one_field(&snapshot.name),
-            snapshot.virtualmachinename.as_deref().unwrap_or(&snapshot.virtualmachineid),
-            one_field(&volume.name)
-        ));
-    }
-}
-
 /// Names the data volumes that a snapshot of `volume` leaves out, if it is a root volume.
 pub(super) fn warn_of_omitted_volumes(client: &Client, volume: &Volume) {
     let Some(vm) = volume.attachment.as_ref().filter(|_| volume.kind == "ROOT") else { return };

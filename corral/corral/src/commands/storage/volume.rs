@@ -4,16 +4,16 @@ use std::path::PathBuf;
 
 use clap::Subcommand;
 use corral_daemon::Failure;
-use corral_responses::{DiskOffering, QueuedJob, Volume, VolumeDownload};
+use corral_responses::{DiskOffering, QueuedJob, VmSnapshot, Volume, VolumeDownload};
 use serde::de::DeserializeOwned;
 use zabra_cli::escape::one_field;
 
 use super::image::Source;
-use super::{download, pool, vm_snapshot};
+use super::{download, pool};
 use crate::client::lookup::{find_machine, id_filter, pick, zone};
 use crate::client::{Client, Row};
 use crate::input::parse_name;
-use crate::output::{Cell as _, say, table};
+use crate::output::{Cell as _, print_notice, say, table};
 use crate::size;
 
 #[derive(Debug, Subcommand)]
@@ -176,7 +176,7 @@ pub(crate) fn run(client: &Client, command: Command) -> Result<(), Failure> {
         Command::Rm { volume: name, expunge } => {
             let volume = find_volume(client, &name)?;
             if volume.attachment.is_none() {
-                vm_snapshot::warn_of_deletion(client, &volume);
+                warn_of_deletion(client, &volume);
             }
             client.wait("destroyVolume", &[("id", &volume.id), ("expunge", &expunge.to_string())])?;
             if expunge {
@@ -300,6 +300,22 @@ fn storage(volume: &Volume) -> Option<&str> {
 
 fn is_root_of(volume: &Volume, vm: &str) -> bool {
     volume.kind == "ROOT" && vm_name(volume) == Some(vm)
+}
+
+/// Names the VM snapshots that include `volume`, which is about to be deleted.
+fn warn_of_deletion(client: &Client, volume: &Volume) {
+    // A failed lookup must not prevent the deletion.
+    let snapshots = client.list::<VmSnapshot>(&[("listall", "true")]).unwrap_or_default();
+    for snapshot in snapshots.iter().filter(|it| it.corralparts.iter().any(|part| part.volumeid == volume.id))
+    {
+        print_notice(format_args!(
+            "the snapshot {} of the VM {} includes {}; a revert will restore only the other volumes, and the \
+             snapshot keeps its copy of the data",
+            one_field(&snapshot.name),
+            snapshot.virtualmachinename.as_deref().unwrap_or(&snapshot.virtualmachineid),
+            one_field(&volume.name)
+        ));
+    }
 }
 
 /// Finds a volume by name or ID. The name of a VM selects its root volume. Names match only the caller's own

@@ -15,7 +15,6 @@ use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 
-use corral_model::released_text::REPAIR_SUFFIX;
 use corral_model::{
     Backup, BackupId, Findings, Job, JobId, Maintenance, Notes, RepositoryTask, Vm, VmId, derive_id,
 };
@@ -226,7 +225,7 @@ fn request(access: &mut Access<'_, '_>, (repair, job): (JobId, &Job), (vm_id, vm
     let schedules = world.backup_schedules.specs().filter(|(_, schedule)| schedule.vm == vm_id);
     let schedule = schedules.min_by_key(|(_, schedule)| schedule.interval);
     let backup = Backup {
-        name: format!("{}_{}{REPAIR_SUFFIX}", vm.name, calendar::timestamp(now_ms)),
+        name: format!("{}_{}{}", vm.name, calendar::timestamp(now_ms), Backup::REPAIR_SUFFIX),
         description: String::new(),
         account: vm.account,
         vm: vm_id,
