@@ -262,8 +262,10 @@ fn tests() -> Vec<Piece> {
         .root()
         .prepare(format!("{RIG} --install vms.guest.hello"))
         .nextest("");
-    // By default, these tests try a tenth or a twentieth of their combinations of a job, a step and a fault.
-    let sweeps = format!("env ZABRA_TEST_ROUNDS=20 {NEXTEST} survive_a_fault_at_any_step");
+    // By default, these tests try a tenth or a twentieth of their combinations of a job, a step and a fault, and list
+    // a fifth of the backups.
+    let sweeps =
+        format!("env ZABRA_TEST_ROUNDS=20 {NEXTEST} survive_a_fault_at_any_step several_pages_of_backups");
     [
         vec![Piece::template().run("corral/planner", sweeps).nextest("")],
         upgrade("e200f0f", UPGRADES).partitions("count", 3),

@@ -36,6 +36,7 @@ pub(super) fn release_set() -> Vec<String> {
         "ensemble/migrate",
         "external",
         "compatibility",
+        "tools/xtask",
         "kubernetes/recovery",
         "packages/debian",
         "packages/lifecycle/tarball",
