@@ -4,8 +4,8 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use core::time::Duration;
 
-use corral_model::settings::{FAILOVER_SHUTDOWN_DELAY, VM_SHUTDOWN_TIMEOUT};
-use corral_model::{Facts, HostEntry, HostId, PoolId, PoolProbe, Scope, VolumeLocation, World};
+use corral_model::settings::{FAILOVER_SHUTDOWN_DELAY, RESTORE_AWAIT_HOSTS, VM_SHUTDOWN_TIMEOUT};
+use corral_model::{Agent, Facts, HostEntry, HostId, PoolId, PoolProbe, Scope, VolumeLocation, World};
 
 /// The health of a storage pool.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -16,6 +16,17 @@ pub enum PoolState {
     Unprobed,
     /// The pool is unusable for the given reason.
     Down(String),
+}
+
+/// Returns whether an agent is awaited because it has not reported since a restore of the cluster state.
+pub(crate) fn is_unreported(world: &World, agent: Agent) -> bool {
+    let is_absent = || match agent {
+        Agent::Host(id) => world.hosts.get(&id).is_some_and(|it| !it.alive || it.is_quiet()),
+        Agent::Pool(id) => world.pools.get(&id).is_some_and(|it| !it.alive || it.is_quiet()),
+    };
+    world.timelines.values().any(|it| it.unreported.contains(&agent))
+        && is_absent()
+        && world.setting(&RESTORE_AWAIT_HOSTS, Scope::Cloud)
 }
 
 /// Returns the health of a storage pool.

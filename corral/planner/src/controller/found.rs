@@ -10,6 +10,7 @@ use corral_model::{
 };
 
 use super::{host, timeline, volume};
+use crate::health;
 
 /// A running instance whose plan is held, or that no plan lists.
 #[derive(Clone, Copy)]
@@ -111,8 +112,7 @@ impl Found<'_> {
 
 /// Returns whether a storage host's report may still be the one from the backup.
 fn is_awaited(world: &World, pool: PoolId) -> bool {
-    world.pools.get(&pool).is_some_and(|it| it.is_quiet())
-        || timeline::unreported(world).any(|agent| agent == Agent::Pool(pool))
+    world.pools.get(&pool).is_some_and(|it| it.is_quiet()) || health::is_unreported(world, Agent::Pool(pool))
 }
 
 /// Returns whether the records or another instance show that a Ceph disk has had a later writer.

@@ -7,8 +7,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use corral_model::settings::RESTORE_AWAIT_HOSTS;
-use corral_model::{Agent, Resource as _, Scope, Timeline, Transaction, World};
+use corral_model::{Agent, Resource as _, Timeline, Transaction, World};
 
 use super::round::Round;
 use super::{Exclusions, task};
@@ -71,12 +70,8 @@ fn records_recoveries(world: &World) -> bool {
 
 /// Iterates over the agents that are still awaited.
 pub(super) fn unreported(world: &World) -> impl Iterator<Item = Agent> {
-    let is_absent = move |agent: &Agent| match agent {
-        Agent::Host(id) => world.hosts.get(id).is_some_and(|it| !it.alive || it.is_quiet()),
-        Agent::Pool(id) => world.pools.get(id).is_some_and(|it| !it.alive || it.is_quiet()),
-    };
     let listed = world.timelines.values().flat_map(|it| &it.unreported).copied();
-    listed.filter(is_absent).filter(move |_| world.setting(&RESTORE_AWAIT_HOSTS, Scope::Cloud))
+    listed.filter(move |&agent| health::is_unreported(world, agent))
 }
 
 /// Returns a clause that names the awaited agents, or `None` if there are none.

@@ -6,9 +6,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use corral_model::{Boot, DesiredState, HostId, PoolId, PowerState, Scope, World, settings};
+use corral_model::{Agent, Boot, DesiredState, HostId, PoolId, PowerState, Scope, World, settings};
 
 use crate::encryption::connected;
+use crate::health::is_unreported;
 
 /// The state of a host's high availability (HA), with CloudStack's names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,6 +90,8 @@ pub enum Hold {
     StorageHost,
     /// The host may run the only instances of VMs.
     LastInstances,
+    /// The host has not reported since a restore of the cluster state, so its VMs are unknown.
+    Unreported,
 }
 
 impl Hold {
@@ -103,6 +106,10 @@ impl Hold {
             Self::LastInstances => {
                 "it may be running VMs that have not restarted elsewhere, such as those with local disks \
                  (host.ha.protect.vms)"
+            }
+            Self::Unreported => {
+                "it has not reported since the cluster state was restored, and may be running any VM \
+                 (restore.await.hosts)"
             }
         }
     }
@@ -147,6 +154,8 @@ impl<'a> Guards<'a> {
             Some(Hold::ProcessIsConnected)
         } else if status.is_some_and(|status| status.is_contradicted) {
             Some(Hold::Contradicted)
+        } else if is_unreported(world, Agent::Host(host)) {
+            Some(Hold::Unreported)
         } else if self.has_too_many_silent {
             Some(Hold::TooManySilent)
         } else if is_needed_for_quorum(world, host) {

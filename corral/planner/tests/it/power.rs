@@ -4,8 +4,8 @@ use std::net::SocketAddr;
 
 use corral_model::settings::{self, Definition};
 use corral_model::{
-    Bmc, HostId, Job, JobId, Member, PowerAction, PowerCommand, PowerSpec, PowerState, Resource as _, Scope,
-    Secret, Transaction, VmCommand, VmId, VmState, path,
+    Agent, Bmc, HostId, Job, JobId, Member, PowerAction, PowerCommand, PowerSpec, PowerState, Resource as _,
+    Scope, Secret, Timeline, Transaction, VmCommand, VmId, VmState, path,
 };
 use corral_planner::controller;
 use corral_planner::power::{Clock, Guards, HaState, Hold, Outcome, Scheduler, Work, WorkKind, ha_state};
@@ -274,6 +274,23 @@ fn host_is_spared_while_its_process_is_connected_or_it_serves_disks() {
     rig.commit(&Transaction::default().create(path::pool_plan(ZONE, own_pool), &plan.record));
     rig.cloud.partition_host(0);
     rig.assert_held(Hold::StorageHost);
+}
+
+#[test]
+fn host_that_is_absent_after_a_restore_is_spared_until_it_has_reported() {
+    let mut rig = Rig::new(3, 0);
+    let unreported = [Agent::Host(host(0))].into();
+    let timeline = Timeline { epoch: 1, restored_ms: rig.cloud.now_ms, unreported };
+    rig.commit(&Transaction::default().create(Timeline::path(ZONE, ZONE), &timeline));
+    rig.cloud.exclusions.ensemble_epoch = Some(1);
+    rig.cloud.partition_host(0);
+    rig.cloud.run_for(3);
+    rig.assert_held(Hold::Unreported);
+
+    rig.cloud.settle();
+    assert_eq!(rig.after(0), []);
+    rig.cloud.partition_host(0);
+    assert_eq!(rig.only_work_after(DELAY_MS).kind, WorkKind::Fence);
 }
 
 #[test]

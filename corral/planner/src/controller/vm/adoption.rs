@@ -100,7 +100,7 @@ impl<'w> Adopter<'_, 'w> {
             let is_done = match found.judge(world, &self.guests) {
                 Verdict::Wins(disks) => self.adopt(vm, found, disks),
                 Verdict::Loses => true,
-                Verdict::Unknown => self.is_stopped_by_user(id),
+                Verdict::Unknown => is_stopped_by_user(world, id),
             };
             if !is_done {
                 return false;
@@ -125,15 +125,6 @@ impl<'w> Adopter<'_, 'w> {
         vm.allocation.wanted != TargetState::Expunged
             && (is_held || vm.spec.created_ms < self.restored_ms)
             && (found.guest.epoch > vm.allocation.epoch || is_recorded && is_held)
-    }
-
-    /// Returns whether a user has asked for the VM's stop since the restore.
-    fn is_stopped_by_user(&self, vm: VmId) -> bool {
-        self.vm_jobs.iter().any(|job| {
-            job.target == vm
-                && job.record.created_ms >= self.restored_ms
-                && matches!(job.command, VmCommand::Stop { .. } | VmCommand::Destroy { .. })
-        })
     }
 
     /// Writes the records of a VM whose instance has `disks` open. Returns `false` if that must wait for another round.
@@ -203,7 +194,8 @@ impl<'w> Adopter<'_, 'w> {
         change: Change,
         mut allocation: VmAllocation,
     ) {
-        let (Change { disks, adoption, .. }, is_stopped) = (change, self.is_stopped_by_user(vm.id));
+        let (Change { disks, adoption, .. }, is_stopped) =
+            (change, is_stopped_by_user(self.planner.world, vm.id));
         let (planner, is_newer) = (&mut self.planner, adoption.is_newer);
         let (mut all, mut spec) = (Transaction::default(), vm.spec.clone());
         // A disk that a volume has left stays in its storage until an administrator deletes it.
@@ -265,6 +257,16 @@ impl<'w> Adopter<'_, 'w> {
         planner.round.push(transaction);
         nic::follow(planner.round, vm.id);
     }
+}
+
+/// Returns whether a user has asked for the VM's stop since the restore.
+pub(super) fn is_stopped_by_user(world: &World, vm: VmId) -> bool {
+    let Some(restored_ms) = timeline::restored_ms(world) else { return false };
+    job::unfinished_jobs::<VmCommand>(world).any(|job| {
+        job.target == vm
+            && job.record.created_ms >= restored_ms
+            && matches!(job.command, VmCommand::Stop { .. } | VmCommand::Destroy { .. })
+    })
 }
 
 /// Returns whether a host has described a held VM. A host of an earlier release neither holds nor describes VMs.

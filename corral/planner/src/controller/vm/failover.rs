@@ -125,6 +125,8 @@ impl VmPlanner<'_, '_> {
         let epoch = match opened {
             Some(opened) if opened > attached.epoch => opened,
             _ if !is_outranked => return false,
+            // Another VM may have got the disk since the backup.
+            _ if is_pending && self.check_restored(vm).is_err() => return false,
             _ if is_pending => volume::fresh_epoch(world, disk, attached.epoch),
             _ => {
                 self.restart_anywhere(vm);

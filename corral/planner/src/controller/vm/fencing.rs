@@ -10,8 +10,9 @@ use corral_model::{
     VolumeLocation, derive_id,
 };
 
+use super::adoption::is_stopped_by_user;
 use super::planner::{DeployedVm, VmPlanner};
-use crate::controller::{host, task, volume};
+use crate::controller::{host, task, timeline, volume};
 use crate::health;
 
 /// The delay before another attempt to close Ceph disks, in milliseconds.
@@ -81,6 +82,12 @@ impl VmPlanner<'_, '_> {
             && vm.allocation.host.is_some_and(|host| host::is_lost(self.round, host))
             && !matches!(self.desired_state(vm), Some(DesiredState::Run { .. } | DesiredState::ShutDown))
             && !vm.allocation.disks.iter().any(|attached| is_local(attached.disk.location))
+            && !self.is_stop_from_backup(vm)
+    }
+
+    /// Returns whether only the restored state asks for the stop, while an absent host may run a later instance.
+    fn is_stop_from_backup(&self, vm: DeployedVm<'_>) -> bool {
+        timeline::check(self.world, vm.spec.created_ms).is_err() && !is_stopped_by_user(self.world, vm.id)
     }
 
     fn begin_closing(&mut self, vm: DeployedVm<'_>, before: &Fencing, disks: Vec<Disk>) -> bool {

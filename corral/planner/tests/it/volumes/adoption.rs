@@ -45,8 +45,26 @@ impl Cloud {
     /// Restores the backup, and checks that no guest notices, whichever agents report first.
     #[track_caller]
     fn restore_unnoticed_by_guests(&mut self, case: &str) {
-        let before = self.guests();
+        self.restore_with_late_hosts(case, &[]);
+    }
+
+    /// Restores the backup, and lets minutes pass without the hosts `absent`.
+    fn restore_without(&mut self, absent: &[usize]) {
         self.restore_state();
+        self.exclusions.elected_ms = Some(self.now_ms);
+        for &host in absent {
+            self.partition_host(host);
+        }
+        for _ in 0..4 * absent.len() {
+            self.run_for(5);
+            self.advance_time(60_000);
+        }
+    }
+
+    #[track_caller]
+    fn restore_with_late_hosts(&mut self, case: &str, late: &[usize]) {
+        let before = self.guests();
+        self.restore_without(late);
         for _ in 0..60 {
             match self.rng.u8(0..12) {
                 0 => self.fault(Fault::HostPartitioned),
@@ -132,6 +150,57 @@ fn volumes_stay_with_the_vms_that_have_them_open() {
 }
 
 #[test]
+fn stop_from_the_backup_does_not_fence_a_later_instance_on_an_absent_host() {
+    for (kind, rounds) in pooled_kinds().into_iter().flat_map(|it| (0..3).map(move |n| (it.clone(), n))) {
+        let mut cloud = Cloud::noticing_restores(0);
+        let vm = cloud.deploy_on_first_host(kind.clone());
+        cloud.create_volume(tagged("ceph"), Some(vm));
+        cloud.settle();
+        cloud.submit(vm, VmCommand::Stop { forced: true });
+        cloud.run_for(rounds);
+        cloud.take_backup();
+        cloud.settle();
+        let host = cloud.hosts.keys().next().copied();
+        assert_eq!(cloud.ask_vm(vm, VmCommand::Start { host }), Ok(()));
+        cloud.restore_with_late_hosts(&format!("{kind:?}, {rounds}"), &[0]);
+    }
+}
+
+#[test]
+fn user_can_stop_a_vm_whose_host_is_absent_after_a_restore() {
+    let mut cloud = Cloud::noticing_restores(0);
+    let vm = cloud.deploy_on_first_host(tagged("ceph"));
+    cloud.take_backup();
+    cloud.restore_without(&[0]);
+    cloud.submit(vm, VmCommand::Stop { forced: true });
+    cloud.run_for(15);
+    assert_eq!(VmState::of(cloud.world(), vm), VmState::Stopped, "{}", cloud.describe(vm));
+}
+
+#[test]
+fn attachment_from_the_backup_does_not_take_a_volume_from_a_vm_on_an_absent_host() {
+    for (kind, rounds) in pooled_kinds().into_iter().flat_map(|it| (0..6).map(move |n| (it.clone(), n))) {
+        for late in [&[0][..], &[1], &[0, 1]] {
+            let mut cloud = Cloud::noticing_restores(0);
+            let first = cloud.deploy_on_first_host(local());
+            let second = cloud.create_vm(|vm| (vm.storage, vm.size.memory_mib) = (local(), 100));
+            let host = cloud.hosts.keys().nth(1).copied();
+            assert_eq!(cloud.ask_vm(second, VmCommand::Deploy { start: true, host }), Ok(()));
+            let volume = cloud.create_volume(kind.clone(), Some(first));
+            cloud.settle();
+            assert_eq!(cloud.ask_volume(volume, VolumeCommand::Detach), Ok(()));
+            cloud.submit_to_volume(volume, attach(first));
+            cloud.run_for(rounds);
+            cloud.take_backup();
+            cloud.settle();
+            assert_eq!(cloud.ask_volume(volume, VolumeCommand::Detach), Ok(()));
+            assert_eq!(cloud.ask_volume(volume, attach(second)), Ok(()));
+            cloud.restore_with_late_hosts(&format!("{kind:?}, {rounds}, {late:?}"), late);
+        }
+    }
+}
+
+#[test]
 fn volume_is_not_taken_from_an_unknown_vm() {
     for kind in kinds() {
         let mut cloud = Cloud::noticing_restores(0);
@@ -187,12 +256,14 @@ fn no_guest_notices_a_restore_after_random_jobs_and_faults() {
             cloud.create_volume(data, Some(vm));
         }
         cloud.settle();
-        cloud.take_backup();
         cloud.restores_backups = false;
+        // The backup of an odd seed has unfinished jobs.
+        (0..seed % 2 * 60).for_each(|_| random_step_with_volumes(&mut cloud));
+        cloud.take_backup();
         (0..200).for_each(|_| random_step_with_volumes(&mut cloud));
         cloud.settle();
         println!("seed {seed}");
-        cloud.restore_unnoticed_by_guests(&format!("seed {seed}"));
+        cloud.restore_with_late_hosts(&format!("seed {seed}"), [&[][..], &[0], &[1]][seed as usize % 3]);
     }
 }
 
