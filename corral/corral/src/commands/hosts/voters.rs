@@ -136,6 +136,7 @@ fn restore_backup(restore: Restore, is_confirmed: bool) -> Result<(), Failure> {
         None => say!("The cluster state is restored."),
     }
     say!("Start Corral with its usual options, first on this host and then on all others.");
+    say!("Then run `corral findings`, which lists the VMs and disks that have changed since the backup.");
     Ok(())
 }
 

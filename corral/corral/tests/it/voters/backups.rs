@@ -8,6 +8,7 @@ use zabra_testkit::eventually;
 
 use super::{Site, sizes};
 use crate::cloud::{Cloud, corral};
+use crate::user::User;
 
 /// Copies the cluster state of a stopped host.
 fn back_up(data: &Path) -> PathBuf {
@@ -75,6 +76,35 @@ fn single_host_is_restored_and_the_restore_is_undone() {
 
     restore(data, retired, &["--yes"]).unwrap();
     assert!(sizes(&Cloud::start(data)).contains("after"));
+}
+
+#[test]
+fn vm_that_was_started_after_the_backup_is_adopted_and_only_root_administrators_see_that() {
+    let home = tempfile::tempdir().unwrap();
+    let data = &home.path().join("data");
+    let cloud = Cloud::start(data);
+    cloud.line_ok("run hello --name db");
+    cloud.line_ok("stop db");
+    assert!(cloud.end("TERM"));
+    let backup = &back_up(data);
+    let cloud = Cloud::start(data);
+    cloud.line_ok("start db");
+    assert_eq!(cloud.line_ok("findings --json").trim(), "[]");
+    assert!(cloud.end("TERM"));
+    let guests = || fs::read(data.join("pretended.json")).unwrap();
+    let before = guests();
+
+    let report = restore(data, backup, &["--yes"]).unwrap();
+    assert!(report.lines().last().unwrap().contains("`corral findings`"), "{report}");
+    let cloud = Cloud::start(data);
+    eventually("the VM is adopted", || {
+        let found = cloud.line_ok("findings");
+        if found.contains("Adopted") && !found.contains("Waiting") { Ok(()) } else { Err(found) }
+    });
+    assert!(cloud.line_ok("ls").contains("Running"));
+    assert_eq!(guests(), before);
+    assert!(User::admin(&cloud).create_account("ann").call("listRestoreFindings", &[]).is_err());
+    cloud.line_ok("stop db");
 }
 
 #[test]
