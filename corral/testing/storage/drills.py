@@ -384,8 +384,8 @@ class Drill:
         match action.split(":"):
             case ["backup"]:
                 run(os.environ["ZABRA_BIN"], "backup", str(self.backup_file), "--from", str(self.records.parent))
-            case ["restore"] if self.backup_file.exists():
-                self.restore()
+            case ["restore" | "restore-by-hand"] if self.backup_file.exists():
+                self.restore(by_hand=action != "restore")
             case ["heal"]:
                 self.heal()
             case ["undelete"]:
@@ -437,16 +437,19 @@ class Drill:
     def are_pools_reachable(self) -> bool:
         return not any("corralreason" in pool for pool in self.rig.api("listStoragePools"))
 
-    def restore(self) -> None:
-        """Restores the cluster state as the manual describes. Faults end while Corral is stopped."""
+    def restore(self, *, by_hand: bool = False) -> None:
+        """Restores the cluster state with `corral`, or with the steps of 0.1.4. Faults end while Corral is stopped."""
         with ThreadPoolExecutor() as threads:
             list(threads.map(Host.stop, self.rig.all_hosts[1:]))
         self.rig.server.stop()
-        restored = self.rig.work / "restored"
-        run(os.environ["ZABRA_BIN"], "restore", str(self.backup_file), "--to", str(restored), "--drill")
-        shutil.rmtree(self.records)
-        (restored / "version-2").rename(self.records)
-        shutil.rmtree(restored)
+        if by_hand:
+            restored = self.rig.work / "restored"
+            run(os.environ["ZABRA_BIN"], "restore", str(self.backup_file), "--to", str(restored), "--drill")
+            shutil.rmtree(self.records)
+            (restored / "version-2").rename(self.records)
+            shutil.rmtree(restored)
+        else:
+            self.rig.corral("voters", "restore", "--from", str(self.backup_file), "--yes")
         self.is_restored, self.transactions = True, TransactionCounter(self.records)
         self.heal()
         self.await_jobs()

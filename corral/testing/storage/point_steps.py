@@ -26,7 +26,7 @@ LENGTH = 7
 
 def parse(text: str) -> list[Step]:
     found = steps.parse(text, {*MAKERS, *WITH_BACKUP, *WITH_VM_SNAPSHOT})
-    if any(step.action in ("restore", "undelete", "delete:root") for step in found):
+    if any(step.action in (*steps.RESTORES, "undelete", "delete:root") for step in found):
         raise ValueError("these drills neither restore the cluster state nor delete the VM; use storage.drills")
     return found
 

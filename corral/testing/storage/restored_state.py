@@ -47,7 +47,7 @@ def listed(rig: StateRig) -> None:
 
     file.with_suffix(".away").rename(file)
     until(lambda: snapshots()["kept-nbd"]["state"] == "BackedUp", "the snapshot is usable again", 180, 1)
-    rig.corral("backup", "repo", "adopt", "vault")
+    rig.corral("backup", "repo", "adopt", "vault", "--yes")
     for kind in KINDS:
         rig.corral("snapshot", "rm", f"deleted-{kind}")
     left = {it for it in expected if it[0] != "repository" and not it[1].startswith("deleted")}

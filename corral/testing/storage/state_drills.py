@@ -113,7 +113,7 @@ class StateDrill(Drill):
         for ledger in self.others.values():
             ledger.check(is_restored=self.is_restored)
 
-    def restore(self) -> None:
+    def restore(self, *, by_hand: bool = False) -> None:
         guests = {vm: (host, Guest.on(host, vm)) for vm, host in self.running().items()}
         guests = {vm: it for vm, it in guests.items() if it[1].process}
         volumes = {name: it for name, it in self.in_use().items() if it[1] in {vm.id for vm in guests}}
@@ -124,7 +124,7 @@ class StateDrill(Drill):
                 assert after.process == before.process, f"{vm.name} has lost power"
                 assert after.disks == before.disks, f"the disks of {vm.name} differ in {after.disks ^ before.disks}"
 
-        super().restore()
+        super().restore(by_hand=by_hand)
         began = time.monotonic()
 
         def has_settled() -> bool:

@@ -3,7 +3,7 @@
 import random
 
 from storage import steps
-from storage.steps import POOLS, Guess, Step
+from storage.steps import POOLS, RESTORES, Guess, Step
 
 VMS = ("db", "peer")
 # `spare` has a disk and belongs to `db` from the start, `empty` has no disk, and the first `give` creates `new`.
@@ -20,7 +20,7 @@ STEPS_BEFORE, STEPS_AFTER = 2, 4
 
 def parse(text: str) -> list[Step]:
     found = steps.parse(text, ACTIONS)
-    if any(step.action == "restore" for step in found[:-1]) or any(step.action == "undelete" for step in found):
+    if any(step.action in RESTORES for step in found[:-1]) or any(step.action == "undelete" for step in found):
         raise ValueError("these drills restore the cluster state only in their last step; use storage.drills")
     return found
 
@@ -69,4 +69,4 @@ def generate(seed: int) -> list[Step]:
     # The VM fails over, and its first instance is fenced.
     if dice.random() < 0.25:
         sequence += [Step("cut:host:control"), Step("reboot")]
-    return [*sequence, Step("restore")]
+    return [*sequence, Step(RESTORES[seed % 2])]

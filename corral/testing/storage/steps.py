@@ -64,6 +64,7 @@ BRIEF_FAULTS = ("crash-daemon", "reset-storage", "crash-controller", "crash-agen
 CRASH_RESTIC = "crash-restic"
 # A sweep without an end stops when the job is over before its event.
 OPEN_END = 999
+RESTORES = ("restore", "restore-by-hand")
 EVENTS = {"backup", *GENERAL_FAULTS, *POOL_FAULTS["nbd"], *POOL_FAULTS["ceph"]}
 
 
@@ -101,7 +102,7 @@ def parse(text: str, others: Collection[str] = ()) -> list[Step]:
     for word in text.replace(",", " ").split():
         action, *parts = word.split("+")
         events = [re.fullmatch(r"(.+)@([0-9]+)(\.\.([1-9][0-9]*)?)?", part) for part in parts]
-        if action not in (JOBS if events else {*JOBS, *EVENTS, "restore", "heal", "undelete", *others}):
+        if action not in (JOBS if events else {*JOBS, *EVENTS, *RESTORES, "heal", "undelete", *others}):
             raise ValueError(f"{word}: {action} is not {'a job' if events else 'a step'}; see steps.py")
         if not all(event and event[1] in {*EVENTS, CRASH_RESTIC} for event in events):
             raise ValueError(f"{word}: expected FAULT@NUMBER or backup@NUMBER after each +")

@@ -278,6 +278,51 @@ fn rolling_upgrade_and_rollback_keep_vms_running_and_ids_unchanged() {
 
 #[test]
 #[ignore = "needs the binary of an earlier release"]
+fn state_that_the_old_version_saved_is_restored_under_hosts_of_both_versions() {
+    let site = TestCloud::new(1);
+    let (hosts, parts) = (["old", "new"], "api,controller");
+    let running =
+        [("0", parts), ("old", "agent"), ("new", "agent")].map(|(it, parts)| site.start(Old, it, parts));
+    let api = &running[0];
+    for name in hosts {
+        User::admin(api).deploy(&[("name", name), ("hostid", &site.host_id(name))]);
+    }
+    api.line_ok("stop new");
+    assert!(running.into_iter().rev().all(|it| it.end("TERM")));
+    let mut copy = std::process::Command::new("cp");
+    assert!(copy.arg("-a").arg(site.file("0/records")).arg(site.file("backup")).status().unwrap().success());
+
+    let start_all =
+        || [site.start(New, "0", parts), site.start(Old, "old", "agent"), site.start(New, "new", "agent")];
+    let running = start_all();
+    running[0].line_ok("start new");
+    assert!(running.into_iter().rev().all(|it| it.end("TERM")));
+    let guests = hosts.map(|name| site.guests(name));
+    let mut restore = crate::cloud::corral(&site.file("0"));
+    assert!(
+        restore
+            .args(["voters", "restore", "--yes", "--from"])
+            .arg(site.file("backup"))
+            .status()
+            .unwrap()
+            .success()
+    );
+
+    let [api, _old, _new] = start_all();
+    site.until("the new host's VM is adopted, and the old host is named", || {
+        let found = api.line_ok("findings");
+        found.contains("Adopted") && found.contains("upgrade Corral there")
+    });
+    assert_eq!(hosts.map(|name| site.guests(name)), guests);
+    for name in hosts {
+        api.run_ok(&["stop", name]);
+        api.run_ok(&["start", name]);
+    }
+    site.assert_all_records_were_readable();
+}
+
+#[test]
+#[ignore = "needs the binary of an earlier release"]
 fn host_of_an_earlier_release_raises_an_alert_until_it_is_upgraded() {
     let site = TestCloud::new(3);
     let names = ["0", "1", "2"];

@@ -13,7 +13,7 @@ const OUTDATED_UPGRADES: &str =
     "package(corral)&test(/^upgrade::(controller_running|host_of_an|rolling_upgrade_and_rollback)/)";
 /// The upgrade tests that apply to `8b9bd52e`, whose hosts raise no alert.
 const LATEST_UPGRADES: &str =
-    "package(corral)&test(/^upgrade::(controller_running|rolling_upgrade_and_rollback)/)";
+    "package(corral)&test(/^upgrade::(controller_running|rolling_upgrade_and_rollback|state_that)/)";
 /// The nextest filter for the tests of networks, storage and clusters with `cs`, Libcloud and Ansible, and of
 /// monitoring with Prometheus.
 const CLOUDSTACK_CLIENTS: &str = "package(corral)&test(/^((network|storage)_clients|topology|monitoring)::/)";
@@ -240,9 +240,11 @@ pub(super) fn pieces() -> Vec<Piece> {
 }
 
 fn tests() -> Vec<Piece> {
-    let nextest = |filter| format!("{NEXTEST} --run-ignored=all -E {filter}");
+    let nextest = |filter: &str| format!("{NEXTEST} --run-ignored=all -E {filter}");
     let template = Piece::template().build(Build::Debug).nextest("");
-    let upgrade = |release, filter| {
+    // A cloud with hosts of 0.1.3 or earlier notices no restore.
+    let oldest = format!("{UPGRADES}&!test(/^upgrade::state_that/)");
+    let upgrade = |release, filter: &str| {
         let command = format!("env CORRAL_OLD_BIN={{built}}/{release}/corral {}", nextest(filter));
         template
             .run(format!("corral/upgrade/{release}"), command)
@@ -268,7 +270,7 @@ fn tests() -> Vec<Piece> {
         format!("env ZABRA_TEST_ROUNDS=20 {NEXTEST} survive_a_fault_at_any_step several_pages_of_backups");
     [
         vec![Piece::template().run("corral/planner", sweeps).nextest("")],
-        upgrade("e200f0f", UPGRADES).partitions("count", 3),
+        upgrade("e200f0f", &oldest).partitions("count", 3),
         vec![
             upgrade("2d030332", RECENT_UPGRADES),
             upgrade("0cf569a2", OUTDATED_UPGRADES),
@@ -398,11 +400,10 @@ fn storage() -> Vec<Piece> {
         scenarios(&template, "drills/points/06-07", "storage.point_drills --seed 6 --seeds 2 --jobs 2");
     let fresh = fixed.run("corral/drills/points/fresh", fixed.command.replace("--seed 6", "--seed {seed}"));
     pieces.extend([fixed, fresh.fresh_seeds(2)]);
-    pieces.push(scenarios(
-        &template,
-        "drills/state/03-04",
-        "storage.state_drills --seed 3 --seeds 2 --jobs 2",
-    ));
+    let fixed =
+        scenarios(&template, "drills/state/03-04", "storage.state_drills --seed 3 --seeds 2 --jobs 2");
+    let fresh = fixed.run("corral/drills/state/fresh", fixed.command.replace("--seed 3", "--seed {seed}"));
+    pieces.extend([fixed, fresh.fresh_seeds(2)]);
     for name in ["listed", "fenced"] {
         let scenario = format!("storage.restored_state.{name}");
         pieces.push(scenarios(&template, &format!("drills/state/{name}"), &scenario));
