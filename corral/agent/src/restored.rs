@@ -109,6 +109,10 @@ impl RestoreWatch {
         for (&vm, guest) in &observed.guests {
             let is_wanted = !plan.guests.contains_key(&vm) || plan.storage.held.contains(&vm);
             let is_idle = !observed.busy.contains(&vm) && !observed.transfers.contains_key(&vm);
+            // The controller would take a guest without disks for one that has only its original root disk.
+            if is_wanted && !observed.attached.open.contains_key(&vm) {
+                observed.busy.insert(vm);
+            }
             for &open in observed.attached.open.get(&vm).into_iter().flat_map(BTreeMap::values) {
                 let key = (vm, open.disk, open.epoch);
                 match earlier.remove(&key) {

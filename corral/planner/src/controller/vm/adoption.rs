@@ -144,7 +144,19 @@ impl<'w> Adopter<'_, 'w> {
         let mut change = Change::between(world, vm, &listed, disks, is_newer);
         let ending: Vec<_> = self.volume_jobs.iter().filter(|job| change.ends(world, job)).collect();
         let is_migrating = vm.allocation.destination().is_some();
-        if !is_newer && !is_migrating && ending.is_empty() && change.is_empty(&listed) {
+        let is_outdated = |job: &&VmJob<'_>| {
+            let is_migration =
+                matches!(job.command, VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. });
+            // A job that had not begun may have been refused since.
+            let is_void = is_newer || job.record.begun.is_none() || is_migrating && is_migration;
+            job.target == vm.id
+                && job.record.created_ms < self.restored_ms
+                && disturbs(job.command)
+                && is_void
+        };
+        let outdated: Vec<_> = self.vm_jobs.iter().filter(is_outdated).collect();
+        if !is_newer && !is_migrating && ending.is_empty() && outdated.is_empty() && change.is_empty(&listed)
+        {
             return true;
         }
         change.ended = ending.iter().map(|job| job.id).collect();
@@ -167,13 +179,8 @@ impl<'w> Adopter<'_, 'w> {
             };
             job.finish(round, Transaction::default(), (!is_done).then(superseded));
         }
-        for job in self.vm_jobs.iter().filter(|job| job.target == vm.id) {
-            let is_migration =
-                matches!(job.command, VmCommand::Migrate { .. } | VmCommand::MigrateWithVolumes { .. });
-            let is_outdated = is_newer && disturbs(job.command) || is_migrating && is_migration;
-            if job.record.created_ms < self.restored_ms && is_outdated {
-                job.finish(round, Transaction::default(), Some(superseded()));
-            }
+        for job in outdated {
+            job.finish(round, Transaction::default(), Some(superseded()));
         }
         for other in others {
             change.take_from(round, other);
@@ -269,6 +276,13 @@ pub(super) fn is_stopped_by_user(world: &World, vm: VmId) -> bool {
     })
 }
 
+/// Returns whether a job from the backup must wait, because an absent host may run an instance that the job would disturb.
+pub(super) fn awaits_hosts(world: &World, job: &VmJob<'_>) -> bool {
+    disturbs(job.command)
+        && timeline::check(world, job.record.created_ms).is_err()
+        && !is_stopped_by_user(world, job.target)
+}
+
 /// Returns whether a host has described a held VM. A host of an earlier release neither holds nor describes VMs.
 fn has_answered(world: &World, host: HostId, vm: VmId) -> bool {
     let entry = &world.hosts[&host];
@@ -278,7 +292,7 @@ fn has_answered(world: &World, host: HostId, vm: VmId) -> bool {
         && (!holds || entry.report.as_ref().is_some_and(|it| it.storage.found.contains_key(&vm)))
 }
 
-/// Returns whether a job from the backup would stop or move an instance that is newer than the job.
+/// Returns whether a job from the backup would stop or move an instance.
 const fn disturbs(command: VmCommand) -> bool {
     matches!(
         command,

@@ -118,8 +118,10 @@ impl VmPlanner<'_, '_> {
             Some((_, VolumeState::Failed(_))) => false,
             Some((promise, _)) => promise != wanted && !wanted.supersedes(&promise),
             None => {
-                world.hosts.status(host).and_then(|it| it.storage.outranked.get(&disk.id))
-                    >= Some(&attached.epoch)
+                // A `Close` task from a backup fails on the epoch of the instance that has the disk open.
+                let is_open = !is_pending && VmState::of(world, vm.id) == VmState::Running;
+                let lowest = if is_open { attached.epoch.next() } else { attached.epoch };
+                world.hosts.status(host).and_then(|it| it.storage.outranked.get(&disk.id)) >= Some(&lowest)
             }
         };
         let epoch = match opened {

@@ -107,6 +107,7 @@ impl VmPlanner<'_, '_> {
         match (destination, job) {
             // Jobs wait until the migration has completed or failed.
             (Some(to), _) => self.continue_migration(vm, to),
+            (None, Some(job)) if adoption::awaits_hosts(self.world, job) => {}
             (None, Some(job)) if job.record.begun.is_none() && self.has_volume_job(vm) => {
                 self.overtake_or_wait(job, vm)
             }

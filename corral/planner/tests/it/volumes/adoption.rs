@@ -82,7 +82,10 @@ impl Cloud {
         self.run_for(4);
         let after = self.guests();
         for (key @ &(host, vm), guest) in &before {
-            assert_eq!(after.get(key), Some(guest), "{case}: {}", self.describe(vm));
+            // A job from the backup may attach another volume.
+            let now =
+                after.get(key).filter(|it| it.0 == guest.0 && guest.1.iter().all(|disk| it.1.contains(disk)));
+            let guest = now.unwrap_or_else(|| panic!("{case}: {guest:?} is gone: {}", self.describe(vm)));
             let running = self.hosts[&host].running[&vm];
             assert!(!running.guest.is_stuck, "{case}: {running:?} is paused: {}", self.describe_all());
             let Some((spec, allocation)) = self.world().vms.spec(vm).zip(self.world().vms.status(vm)) else {
@@ -163,6 +166,51 @@ fn stop_from_the_backup_does_not_fence_a_later_instance_on_an_absent_host() {
         let host = cloud.hosts.keys().next().copied();
         assert_eq!(cloud.ask_vm(vm, VmCommand::Start { host }), Ok(()));
         cloud.restore_with_late_hosts(&format!("{kind:?}, {rounds}"), &[0]);
+    }
+}
+
+#[test]
+fn job_that_had_not_begun_in_the_backup_leaves_a_running_vm_alone() {
+    for (kind, late) in kinds().into_iter().flat_map(|it| [&[][..], &[0]].map(|late| (it.clone(), late))) {
+        let mut cloud = Cloud::noticing_restores(0);
+        let vm = cloud.deploy_on_first_host(kind.clone());
+        let job = cloud.submit(vm, cloud.restore(vm, 1200));
+        cloud.take_backup();
+        cloud.restore_with_late_hosts(&format!("{kind:?}, {late:?}"), late);
+        let failure = cloud.world().jobs[&job].outcome.as_ref().and_then(|it| it.failure.as_ref());
+        assert!(failure.unwrap().text.contains("repeat the command"));
+    }
+}
+
+#[test]
+fn reinstallation_from_the_backup_spares_the_later_instance_on_an_absent_host() {
+    for (kind, rounds) in pooled_kinds().into_iter().flat_map(|it| (0..6).map(move |n| (it.clone(), n))) {
+        let mut cloud = Cloud::noticing_restores(0);
+        let vm = cloud.deploy_on_first_host(kind.clone());
+        cloud.submit(vm, cloud.restore(vm, 1200));
+        cloud.run_for(rounds);
+        cloud.take_backup();
+        cloud.settle();
+        assert_eq!(cloud.ask_vm(vm, STOP), Ok(()));
+        let host = cloud.hosts.keys().nth(1).copied();
+        assert_eq!(cloud.ask_vm(vm, VmCommand::Start { host }), Ok(()));
+        cloud.restore_with_late_hosts(&format!("{kind:?}, {rounds}"), &[1]);
+    }
+}
+
+#[test]
+fn detachment_from_the_backup_does_not_restart_the_vm_that_has_the_volume_again() {
+    for (rounds, seed) in (0..6).flat_map(|rounds| (0..3).map(move |seed| (rounds, seed))) {
+        let mut cloud = Cloud::noticing_restores(seed);
+        let vm = cloud.deploy_on_first_host(local());
+        let volume = cloud.create_volume(tagged("ceph"), Some(vm));
+        cloud.settle();
+        cloud.submit_to_volume(volume, VolumeCommand::Detach);
+        cloud.run_for(rounds);
+        cloud.take_backup();
+        cloud.settle();
+        assert_eq!(cloud.ask_volume(volume, attach(vm)), Ok(()));
+        cloud.restore_unnoticed_by_guests(&format!("{rounds}, seed {seed}"));
     }
 }
 
