@@ -24,11 +24,11 @@ def listed(rig: StateRig) -> None:
     vms = [rig.deploy(kind, kind, rig.h1) for kind in KINDS]
     for kind in KINDS:
         for name in ("deleted", "kept"):
-            rig.corral("snapshot", "create", kind, "--name", f"{name}-{kind}")
+            rig.corral("snapshot", "create", kind, f"{name}-{kind}")
     drill.act("backup")
     for kind in KINDS:
         rig.corral("snapshot", "rm", f"deleted-{kind}")
-        rig.corral("snapshot", "create", kind, "--name", f"new-{kind}")
+        rig.corral("snapshot", "create", kind, f"new-{kind}")
     rig.corral("backup", "create", "local")
     unknown, before = rig.deploy("unknown", "nbd", rig.h2), snapshots()
     expected = {("vm", unknown.id), ("disk", unknown.id), ("repository", "vault")}
