@@ -40,7 +40,7 @@ class TransactionCounter:
     """Counts the transactions in the ensemble's logs. They time events more repeatably than a clock does."""
 
     def __init__(self, directory: Path) -> None:
-        self.directory, self.count = directory, 0
+        self.directory, self.count, self.changed = directory, 0, time.monotonic()
         self._offsets: dict[Path, int] = {}
 
     def read(self) -> int:
@@ -49,9 +49,12 @@ class TransactionCounter:
                 # The file has a header of 16 bytes. An entry is a checksum, a length, the transaction and a `B`.
                 log.seek(self._offsets.get(path, 16))
                 while len(head := log.read(12)) == 12 and (length := struct.unpack(">QI", head)[1]):
-                    if log.read(length + 1)[length:] != b"B":
+                    if (entry := log.read(length + 1))[length:] != b"B":
                         break
-                    self._offsets[path], self.count = log.tell(), self.count + 1
+                    self._offsets[path] = log.tell()
+                    # A storage host raises its stamp for as long as any guest writes, even while a job is stuck.
+                    if b"/stamps/" not in entry:
+                        self.count, self.changed = self.count + 1, time.monotonic()
         return self.count
 
 
@@ -364,7 +367,8 @@ class Drill:
     def is_stuck(self, interval: float) -> bool:
         """Sleeps, and returns whether the cluster state has not changed for a long time."""
         time.sleep(interval)
-        return time.time() - max(log.stat().st_mtime for log in self.records.glob("log.*")) > PATIENCE_S
+        self.transactions.read()
+        return time.monotonic() - self.transactions.changed > PATIENCE_S
 
     def unfinished_jobs(self) -> list[str]:
         return [job["cmd"] for job in self.rig.api("listAsyncJobs", listall=True) if not job["jobstatus"]]
