@@ -181,7 +181,7 @@ def storage_host_goes_back(rig: Ext4Rig) -> None:
 
 @scenario
 def missing_mount(rig: Ext4Rig) -> None:
-    """The storage host boots without its volumes' file system. It writes nothing there, and its guest continues later."""
+    """The storage host boots without its volumes' file system. It writes nothing, and its guest continues later."""
     vm = rig.deploy("patient", "nbd", rig.h1)
     capacity = rig.pool("nbd")["disksizetotal"]
     assert 15 * GIB < capacity <= 16 * GIB, "the pool's capacity is not that of the mount"

@@ -151,7 +151,7 @@ fn no_disk_is_created_or_deleted_while_its_mount_is_missing() {
     ["local", "pooled"].into_iter().for_each(expunge);
     assert_eq!(["away", "drive2", "pool/volumes"].map(|it| hosts.disks(it)), [1, 2, 0]);
 
-    hosts.shell("mv away drive1 && rmdir pool/volumes && ln -s ../drive2 pool/volumes");
+    hosts.shell("mv away drive1 && rm -d pool/volumes && ln -s ../drive2 pool/volumes");
     eventually("the deletions are carried out", || {
         (["drive1", "drive2"].map(|it| hosts.disks(it)) == [0, 1]).then_some(())
     });

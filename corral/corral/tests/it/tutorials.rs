@@ -72,7 +72,10 @@ fn commands_in_the_backup_docs_print_the_documented_output() {
     let outside = outside.path().display();
     // Each check starts a new cloud, so the last page recovers a cloud that is gone.
     for pages in [BACKUPS[..2].concat(), BACKUPS[2].into()] {
-        let script = blocks(&pages, "sh").concat().replace("/mnt/vault", &format!("{outside}/vault"));
+        // Zabra's tests run its commands.
+        let commands: String =
+            blocks(&pages, "sh").into_iter().filter(|it| !it.starts_with("zabra ")).collect();
+        let script = commands.replace("/mnt/vault", &format!("{outside}/vault"));
         check(&[&script.replace("vault.password", &format!("{outside}/password"))], &blocks(&pages, "text"));
     }
 }
