@@ -92,8 +92,9 @@ impl Restore {
         format!("The backup: {}\nThe state in {}: {current}", summary(&self.tree), self.data.display())
     }
 
-    /// Replaces the state. Returns the directory with the replaced state, if there was one.
-    pub fn perform(self) -> Result<Option<PathBuf>, Failure> {
+    /// Replaces the state. Returns the directories with the replaced state and with all earlier ones, the newest first.
+    /// The list is empty if the host had no state.
+    pub fn perform(self) -> Result<Vec<PathBuf>, Failure> {
         let data = &data_dir::prepare(&self.data)?;
         let _held = self.lock.map_or_else(|| lock(data), Ok)?;
         let records = &Records::of(data);
@@ -107,8 +108,8 @@ impl Restore {
         let known_epoch = known_epoch.max(rebuild::highest_epoch(records));
         let had_data = records.has_data();
         rebuild::install(records, self.tree, known_epoch, !known.servers.is_empty())?;
-        let retired = records.retired().into_iter().next().filter(|_| had_data);
-        Ok(retired.map(|name| Records::of(&self.data).path().join(name)))
+        let retired = records.retired().into_iter().filter(|_| had_data);
+        Ok(retired.map(|name| Records::of(&self.data).path().join(name)).collect())
     }
 }
 
@@ -119,8 +120,8 @@ fn read(source: &Path) -> Result<Tree, String> {
     }
     if !source.join(VERSION_DIR).is_dir() {
         return Err(format!(
-            "the directory has no {VERSION_DIR}. If it is a backup repository, first fetch the state from it \
-             (docs/corral/restore-state.md)"
+            "the directory has no {VERSION_DIR}. If it is a copy of a data directory, name its subdirectory records. If \
+             it is a backup repository, first fetch the state from it (docs/corral/restore-state.md)"
         ));
     }
     rebuild::load(source).map_err(|error| error.to_string())

@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use corral_model::{Inventory, Survey, VmId, VolumeId, VolumeLocation, World};
 
-use super::conflict::conflicts;
+use super::conflict::{Conflict, conflicts};
 use super::{backups, found, host, survey, timeline};
 use crate::health;
 
@@ -37,8 +37,8 @@ pub struct Finding {
 
 /// Returns the findings, the adopted ones first.
 pub fn findings(world: &World) -> Vec<Finding> {
-    let mut list = List { world, all: Vec::new() };
-    for conflict in conflicts(world).values() {
+    let mut list = List { world, all: Vec::new(), conflicts: conflicts(world), is_complete: true };
+    for conflict in list.conflicts.clone().values() {
         list.add(
             FindingState::Undecided,
             "volume",
@@ -67,11 +67,24 @@ fn volume_name(world: &World, id: VolumeId) -> String {
 struct List<'w> {
     world: &'w World,
     all: Vec<Finding>,
+    conflicts: BTreeMap<VolumeId, Conflict>,
+    /// Whether every host and pool has listed its disks.
+    is_complete: bool,
 }
 
 impl List<'_> {
     fn add(&mut self, state: FindingState, kind: &'static str, name: String, text: String) {
         self.all.push(Finding { state, kind, name, text });
+    }
+
+    /// Adds a disk that is unknown or missing. Its `remedy` could delete live data while some storage has not answered.
+    fn add_disk(&mut self, kind: &'static str, name: String, fact: &str, remedy: &str) {
+        let (state, remedy) = if self.is_complete {
+            (FindingState::Undecided, remedy)
+        } else {
+            (FindingState::Waiting, "A host or pool that has yet to list its disks may explain that.")
+        };
+        self.add(state, kind, name, format!("{fact} {remedy}"));
     }
 
     fn adoptions(&mut self, restored_ms: i64) {
@@ -126,7 +139,11 @@ impl List<'_> {
     }
 
     fn storage(&mut self, restored_ms: i64) {
-        let (world, known) = (self.world, survey::recorded(self.world));
+        let (world, mut known) = (self.world, survey::recorded(self.world));
+        known.disks.extend(self.conflicts.values().map(|it| it.new.id));
+        self.is_complete = survey::locations(world).all(|it| {
+            world.surveys.get(&survey::survey_id(it)).is_some_and(|it| it.restored_ms == restored_ms)
+        });
         for location in survey::locations(world) {
             let (survey, place) =
                 (world.surveys.get(&survey::survey_id(location)), health::describe(world, location));
@@ -159,14 +176,20 @@ impl List<'_> {
         for id in survey.unknown.disks.difference(&known.disks) {
             let file =
                 directory.map_or_else(|| format!("image corral-{id}"), |it| format!("file {it}/{id}.qcow2"));
-            let text = match users.get(id) {
-                Some(vm) => format!("No record names the {file} on {place}. VM {vm} has it open."),
-                None => format!(
-                    "No record names the {file} on {place}. Give it to a volume with `corral volume adopt VOLUME {id} \
-                     --on {storage}`, or delete it."
-                ),
-            };
-            self.add(FindingState::Undecided, "disk", id.to_string(), text);
+            let fact = format!("No record names the {file} on {place}.");
+            if let Some(vm) = users.get(id) {
+                self.add(
+                    FindingState::Undecided,
+                    "disk",
+                    id.to_string(),
+                    format!("{fact} VM {vm} has it open."),
+                );
+                continue;
+            }
+            let remedy = format!(
+                "Replace a volume's disk with it by `corral volume adopt VOLUME {id} --on {storage}`, or delete it."
+            );
+            self.add_disk("disk", id.to_string(), &fact, &remedy);
         }
         for id in survey.unknown.snapshots.difference(&known.snapshots) {
             let file = directory
@@ -183,12 +206,9 @@ impl List<'_> {
         let volumes = (!survey.missing.disks.is_empty()).then(|| world.volumes()).into_iter().flatten();
         for (volume, disk) in volumes.filter_map(|it| Some((it.id, it.disk?))) {
             if disk.location == survey.location && survey.missing.disks.contains(&disk.id) {
-                let text = format!(
-                    "Its disk {} is missing on {place}. Mount its file system, choose a newer disk with `corral volume \
-                     adopt`, or delete the volume or its VM.",
-                    disk.id
-                );
-                self.add(FindingState::Undecided, "volume", volume_name(world, volume), text);
+                let fact = format!("Its disk {} is missing on {place}.", disk.id);
+                let remedy = "Mount its file system, choose a newer disk with `corral volume adopt`, or delete the volume or its VM.";
+                self.add_disk("volume", volume_name(world, volume), &fact, remedy);
             }
         }
         for spec in survey.missing.snapshots.iter().filter_map(|&id| world.snapshots.spec(id)) {

@@ -131,9 +131,13 @@ fn require_consent(action: &str, is_confirmed: bool) -> Result<(), Failure> {
 fn restore_backup(restore: Restore, is_confirmed: bool) -> Result<(), Failure> {
     say!("{}\n{BACKUP_WARNING}", restore.describe());
     require_consent("restore this backup", is_confirmed)?;
-    match restore.perform()? {
+    let kept = restore.perform()?;
+    match kept.first() {
         Some(kept) => say!("The cluster state is restored. The replaced state is in {}.", kept.display()),
         None => say!("The cluster state is restored."),
+    }
+    if let Some(earlier) = kept.get(1) {
+        say!("The state that was there before is now in {}.", earlier.display());
     }
     say!("Start Corral with its usual options, first on this host and then on all others.");
     say!("Then run `corral findings`, which lists the VMs and disks that have changed since the backup.");
@@ -147,6 +151,11 @@ fn replace_history(data: &Path, command: &Command) -> Result<(), Failure> {
         }
         Command::Restore { from: Some(source), force, yes, .. } => {
             return restore_backup(Restore::prepare(data, source, *force)?, *yes);
+        }
+        Command::Restore { name, .. } if Path::new(name).is_file() => {
+            return Err(Failure::Refused(format!(
+                "{name} is a file; to restore a backup, pass it with --from"
+            )));
         }
         Command::Restore { name, yes, .. } => (
             [Recovery::ListRetired, Recovery::Restore],

@@ -74,8 +74,7 @@ pub(crate) enum Command {
         #[arg(value_name = "POOL-OR-HOST")]
         to: String,
     },
-    /// Chooses a volume's disk after a restore from a backup, and deletes the volume's other disk. Only for
-    /// administrators
+    /// Chooses a volume's disk after a restore from a backup, in place of its current one. Only for administrators
     Adopt {
         /// The volume's name or ID, or a VM's name for its root volume
         volume: String,

@@ -74,7 +74,10 @@ fn single_host_is_restored_and_the_restore_is_undone() {
     assert!(cloud.line_ok("ls").contains("db"));
     assert!(cloud.end("TERM"));
 
-    restore(data, retired, &["--yes"]).unwrap();
+    // A repeated restore moves the state that an undo needs.
+    let earlier = &data.join("records/retired.1");
+    assert!(restore(data, backup, &["--yes"]).unwrap().contains(earlier.to_str().unwrap()));
+    restore(data, earlier, &["--yes"]).unwrap();
     assert!(sizes(&Cloud::start(data)).contains("after"));
 }
 

@@ -2,7 +2,7 @@
 
 use alloc::format;
 
-use corral_model::{Disk, DiskSource, Epoch, Task, Transaction, World};
+use corral_model::{Disk, DiskSource, Epoch, ReplacementKind, Task, Transaction, World};
 
 use crate::controller::operation::Operation;
 use crate::controller::work::{Halt, Step};
@@ -13,7 +13,8 @@ const COPY_SLOT: u8 = 0;
 const FIND_STEP: u8 = 1;
 const GROW_STEP: u8 = 2;
 
-/// Makes the existing `disk` the volume's disk, and deletes the volume's other disk.
+/// Makes the existing `disk` the volume's disk, and deletes the other disk of a conflict. Any other disk is kept for
+/// an undo, because the operator may have named the wrong volume.
 pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
     let (world, id, current) = (op.round.world, op.volume.id, op.volume.disk);
     // A data volume may have got its first disk after the backup.
@@ -54,6 +55,10 @@ pub(super) fn adopt(op: &mut Operation<'_, '_>, disk: Disk) -> Step {
     // The result has the disk's real size, which is larger if the volume grew after the backup.
     let grow = Task::Grow { disk, size_mib: op.volume.size_mib, guest: None };
     let size_mib = op.work.run_at(op.round, GROW_STEP, disk.location, grow)?.size_mib.max(op.volume.size_mib);
+    if conflict.is_none_or(|it| it.new != disk) {
+        op.keep_uefi_variables([id])?;
+        op.keep_disks_of(ReplacementKind::Restore, [id]);
+    }
     let revoked = garbage::revoke(op.round, disk.id);
     op.work.push(revoked);
     op.switch_disk(id, disk, size_mib, None);

@@ -401,7 +401,8 @@ fn disk_that_a_restored_state_lists_as_kept_can_be_adopted() {
         cloud.settle();
         cloud.restore(&backup);
         cloud.run(root, &VolumeCommand::Adopt(old));
-        assert!(disk(&cloud, root) == old && exists(&cloud, old) && kept(&cloud).is_empty());
+        assert!(disk(&cloud, root) == old && exists(&cloud, old));
+        assert!(Replaced::all(cloud.world()).all(|it| it.id != old.id));
     }
 }
 

@@ -1,10 +1,11 @@
 //! Restores of the cluster state from before and during a move whose old disk was not deleted.
 
 use corral_model::{
-    Agent, BackupId, Disk, MoveStage, Scope, SnapshotId, Transaction, VmCommand, VmSnapshotId, VmState,
-    VolumeCommand, VolumeId, VolumeLocation, path, settings,
+    Agent, BackupId, Disk, DiskId, MoveStage, Resource as _, Scope, SnapshotId, Survey, Timeline,
+    Transaction, VmCommand, VmSnapshotId, VmState, VolumeCommand, VolumeId, VolumeLocation, derive_id, path,
+    settings,
 };
-use corral_planner::controller::{self, conflicts};
+use corral_planner::controller::{self, FindingState, conflicts, findings};
 
 use super::cloud::{Cloud, DATA, HOSTS, ROOT, STORAGE_HOSTS, VM};
 use super::{EXPORTED, LOCAL, ON_CEPH};
@@ -268,4 +269,23 @@ fn deleted_ceph_disk_is_restored_from_an_imported_image() {
     cloud.settle();
     assert_eq!(cloud.failure(job), None);
     assert_ne!(cloud.disk(ROOT), Some(disk));
+}
+
+#[test]
+fn findings_advise_deleting_no_disk_that_may_be_in_use() {
+    let moved = Moved::new(DATA, &[OTHER_POOL]);
+    let mut cloud = moved.restored(0);
+    cloud.run_until_idle();
+    let (stranger, id) = (DiskId::from_bytes([0xee; 16]), derive_id(STORAGE_HOSTS[1], u64::MAX - 1));
+    let mut survey = Survey { restored_ms: 1, ..Survey::new(OTHER_POOL) };
+    survey.unknown.disks = [moved.new.id, stranger].into();
+    let timeline = Timeline { restored_ms: 1, ..Timeline::default() };
+    let restored =
+        Transaction::default().put(Timeline::path(ZONE, ZONE), cloud.world().timelines.get(&ZONE), &timeline);
+    cloud.commit(&restored.create(Survey::path(ZONE, id), &survey));
+
+    // The volume's newer disk is no orphan, and the other storage has yet to list its disks.
+    let disks = findings(cloud.world()).into_iter().filter(|it| it.kind == "disk");
+    let disks = Vec::from_iter(disks.map(|it| (it.name, it.state, it.text.contains("delete"))));
+    assert_eq!(disks, [(stranger.to_string(), FindingState::Waiting, false)]);
 }

@@ -365,3 +365,26 @@ fn disks_are_compared_with_the_storage_and_nothing_is_deleted() {
         assert_eq!(undecided(&cloud), []);
     }
 }
+
+#[test]
+fn disk_that_was_given_to_the_wrong_volume_can_be_taken_back() {
+    for kind in kinds() {
+        let mut cloud = Cloud::noticing_restores(0);
+        let vm = cloud.deploy_on_first_host(local());
+        let (wrong, empty) = (cloud.create_volume(kind.clone(), Some(vm)), cloud.create_volume(kind, None));
+        cloud.settle();
+        assert_eq!(cloud.ask_volume(wrong, VolumeCommand::Detach), Ok(()));
+        cloud.take_backup();
+        for command in [attach(vm), VolumeCommand::Detach] {
+            assert_eq!(cloud.ask_volume(empty, command), Ok(()));
+        }
+        let [own, found] = [wrong, empty].map(|id| cloud.world().volume(id).unwrap().disk.unwrap());
+        cloud.restore_unnoticed_by_guests("");
+
+        for command in [VolumeCommand::Adopt(found), VolumeCommand::Undo([own.id].into())] {
+            assert_eq!(cloud.ask_volume(wrong, command), Ok(()));
+            assert!([own, found].iter().all(|disk| cloud.oracle.storage.images.contains_key(disk)));
+        }
+        assert_eq!(cloud.world().volume(wrong).unwrap().disk, Some(own));
+    }
+}
