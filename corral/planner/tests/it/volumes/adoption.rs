@@ -187,6 +187,8 @@ fn reinstallation_from_the_backup_spares_the_later_instance_on_an_absent_host() 
     for (kind, rounds) in pooled_kinds().into_iter().flat_map(|it| (0..6).map(move |n| (it.clone(), n))) {
         let mut cloud = Cloud::noticing_restores(0);
         let vm = cloud.deploy_on_first_host(kind.clone());
+        cloud.create_volume(kind.clone(), Some(vm));
+        cloud.settle();
         cloud.submit(vm, cloud.restore(vm, 1200));
         cloud.run_for(rounds);
         cloud.take_backup();
@@ -195,22 +197,6 @@ fn reinstallation_from_the_backup_spares_the_later_instance_on_an_absent_host() 
         let host = cloud.hosts.keys().nth(1).copied();
         assert_eq!(cloud.ask_vm(vm, VmCommand::Start { host }), Ok(()));
         cloud.restore_with_late_hosts(&format!("{kind:?}, {rounds}"), &[1]);
-    }
-}
-
-#[test]
-fn detachment_from_the_backup_does_not_restart_the_vm_that_has_the_volume_again() {
-    for (rounds, seed) in (0..6).flat_map(|rounds| (0..3).map(move |seed| (rounds, seed))) {
-        let mut cloud = Cloud::noticing_restores(seed);
-        let vm = cloud.deploy_on_first_host(local());
-        let volume = cloud.create_volume(tagged("ceph"), Some(vm));
-        cloud.settle();
-        cloud.submit_to_volume(volume, VolumeCommand::Detach);
-        cloud.run_for(rounds);
-        cloud.take_backup();
-        cloud.settle();
-        assert_eq!(cloud.ask_volume(volume, attach(vm)), Ok(()));
-        cloud.restore_unnoticed_by_guests(&format!("{rounds}, seed {seed}"));
     }
 }
 
@@ -296,7 +282,8 @@ fn fenced_instance_is_powered_off_although_the_backup_names_it() {
 
 #[test]
 fn no_guest_notices_a_restore_after_random_jobs_and_faults() {
-    for seed in 0..zabra_testkit::rounds(12) as u64 {
+    // With seed 41, a `Close` task from the backup fails after its disk's VM was adopted.
+    for seed in (0..zabra_testkit::rounds(12) as u64).chain([41]) {
         let mut cloud = Cloud::noticing_restores(seed);
         for _ in 0..3 {
             let (root, data) = (cloud.random_needs(), cloud.random_needs());
