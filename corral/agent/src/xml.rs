@@ -26,7 +26,7 @@ pub(crate) use self::consoles::{has_console, without_consoles};
 pub(crate) use self::dac::{qemu_ids, system_user};
 pub(crate) use self::disks::{
     CopyState, DiskKind, DomainDisk, attached_disk, ceph_secret, copy_destination, copy_state, disk_target,
-    domain_disks, hot_plugged_disk, io_thread, without_tokens, write_limits,
+    domain_disks, hot_plugged_disk, without_tokens, write_limits,
 };
 use self::element::{Element, element, pci_address};
 pub(crate) use self::enlightenments::{limit_enlightenments, offered_enlightenments};

@@ -60,12 +60,6 @@ def flooded(rig: Rig) -> Iterator[None]:
     rig.guest.run("rm /flood")
 
 
-def pins(rig: Rig) -> list[str]:
-    """Returns the exports that keep the guest's disks in their I/O thread."""
-    answer = rig.host.virsh("qemu-monitor-command", f"corral-{rig.vm}", '{"execute": "query-block-exports"}')
-    return [it["id"] for it in json.loads(answer)["return"]]
-
-
 def gate(rig: Rig) -> int:
     """Returns the process that passes all requests on to the storage daemon."""
     return int(rig.t.run("ss", "-Hltnp", "sport", "=", ":8094").partition("pid=")[2].partition(",")[0])
@@ -138,7 +132,7 @@ def fail_moves(rig: Rig, fail: Callable[[Rig], None]) -> None:
             fail(rig)
         assert rig.host.qemu(rig.vm) == qemu, f"QEMU crashed in move {number + 1}"
         rig.await_writes()
-        until(lambda: len(rig.disks()) == 2 and not pins(rig), "the new disk and the pin are gone", TIMEOUT_S, 0.3)
+        until(lambda: len(rig.disks()) == 2, "the new disk is gone", TIMEOUT_S, 0.3)
     rig.verify("t")
 
 
@@ -148,7 +142,6 @@ def visit(rig: Rig, *places: str) -> None:
     for place in (*places, rig.host.name):
         rig.move(place)
         rig.verify(place)
-        assert not pins(rig), "a pin has outlasted the move"
 
 
 @scenario
@@ -183,11 +176,10 @@ def busy_guest(rig: Rig) -> None:
     with flooded(rig):
         rig.begin_migration()
         until(lambda: write_limit(rig), "the guest is slowed down", TIMEOUT_S, 0.3)
-        assert pins(rig) == ["pin-vda"], "the local disk is not pinned to its I/O thread"
         rig.host.kill()
         rig.host.start()
         rig.await_job("cancelled")
-        until(lambda: not write_limit(rig) and not pins(rig), "the limit and the pin are removed", TIMEOUT_S, 0.3)
+        until(lambda: not write_limit(rig), "the limit is lifted", TIMEOUT_S, 0.3)
         rig.verify(rig.host.name)
 
         rig.begin_migration()

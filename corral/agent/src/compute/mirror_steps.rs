@@ -9,7 +9,6 @@ use corral_planner::mirror::DiskInUse;
 use tokio::time::{sleep, timeout};
 
 use super::durability::FlushHandle;
-use super::thread_pin;
 use super::throttle::{self, CancelThrottle, Throttle};
 use crate::connection::LibvirtOptions;
 use crate::disk_fence::DiskFence;
@@ -100,8 +99,6 @@ impl MirrorStep<'_> {
                 (copied, since) = (job.done, Instant::now());
                 progress(percent(job.done, job.total));
             }
-            // The guest may have been paused when the copy began.
-            let _ = thread_pin::try_pin(&self.libvirt, self.source(), self.saved.mirror.to.device).await;
             throttle.follow(&self.libvirt, self.source(), job).await?;
             if since.elapsed() > STALL_TIMEOUT {
                 return Err(stalled());
@@ -121,7 +118,6 @@ impl MirrorStep<'_> {
         let fence = &self.driver.fence;
         let claim = if target.is_on_ceph() { Some(fence.claim(target, Purpose::Open).await?) } else { None };
         define_secrets(&self.libvirt, std::slice::from_ref(target)).await?;
-        thread_pin::pin(&self.libvirt, self.source(), self.saved.mirror.to.device).await;
         self.libvirt
             .begin_block_copy(&self.domain, &self.device, &xml::copy_destination(target), false)
             .await?;
@@ -168,12 +164,12 @@ impl MirrorStep<'_> {
         }
     }
 
-    /// Ends the disk's copy, if there is one, and restores the disk's settings.
+    /// Ends the disk's copy, if there is one, and restores the disk's limits.
     pub(super) async fn cancel(&self) -> Result<DiskInUse, Error> {
         // libvirt serializes changes to a domain, so this call also waits for an abandoned call to finish.
         ignore_refusal(self.libvirt.cancel_block_job(&self.domain, &self.device).await)?;
         self.await_end().await?;
-        self.restore_settings().await?;
+        self.restore_limits().await?;
         match self.state().await? {
             // The next attempt opens the target with the same epoch, which a registered writer would prevent.
             (DiskInUse::Old, CopyState::Absent) => {
@@ -206,16 +202,11 @@ impl MirrorStep<'_> {
         match self.libvirt.resume(&self.domain).await {
             // libvirt refuses if the guest is already running.
             Err(error) if !error.is(Refusal::INVALID_OPERATION) => Err(error.into()),
-            _ => self.restore_settings().await.map(|()| in_use),
+            _ => self.restore_limits().await.map(|()| in_use),
         }
     }
 
-    async fn restore_settings(&self) -> Result<(), Error> {
-        match thread_pin::unpin(&self.libvirt, self.vm, self.saved.mirror.to.device).await {
-            // A libvirt that refuses commands for the monitor has not allowed a pin either.
-            Err(Error::Libvirt(error)) => ignore_refusal(Err(error))?,
-            unpinned => unpinned?,
-        }
+    async fn restore_limits(&self) -> Result<(), Error> {
         ignore_refusal(self.libvirt.restore_block_limits(&self.domain, &self.device).await)
     }
 

@@ -10,7 +10,6 @@ use corral_model::{DiskId, VmId};
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
-use super::{qemu_monitor, thread_pin};
 use crate::connection::LibvirtOptions;
 use crate::error::Error;
 use crate::xml;
@@ -144,8 +143,12 @@ impl CancelThrottle {
 /// Limits the guest's writes to a disk to `rate` bytes per second. A failure is only logged, because the copy may
 /// finish anyway.
 pub(super) async fn limit_writes(libvirt: &Connection, (vm, disk): (VmId, DiskId), rate: u64) {
-    let run =
-        async |command: &str, arguments: Value| qemu_monitor::run(libvirt, vm, command, arguments).await;
+    let run = async |command: &str, arguments: Value| {
+        let request = json!({ "execute": command, "arguments": arguments }).to_string();
+        let response = libvirt.monitor_command(&xml::domain_of(vm), &request).await?;
+        let result = serde_json::from_str::<Value>(&response).ok().and_then(|it| it.get("return").cloned());
+        result.ok_or_else(|| Error::Storage(format!("QEMU refused the command {command}: {response}")))
+    };
     let limit = async {
         let own = xml::write_limits(&libvirt.describe(&xml::domain_of(vm)).await?, vm, disk)?;
         let arguments = lowered_limits(&run("query-block", json!({})).await?, disk, own, rate)
@@ -165,7 +168,14 @@ pub(super) async fn limit_writes(libvirt: &Connection, (vm, disk): (VmId, DiskId
 /// Returns the arguments of `block_set_io_throttle` for one of the `devices` of `query-block`. The command replaces
 /// all limits, so the arguments repeat those for reads. The disk's `own` limits of writes apply if they are lower.
 fn lowered_limits(devices: &Value, disk: DiskId, own: [Option<u64>; 2], rate: u64) -> Option<Value> {
-    let device = qemu_monitor::device_of(devices, disk).ok()?;
+    let name = disk.to_string();
+    let has_disk = |device: &&Value| device["inserted"]["file"].as_str().is_some_and(|it| it.contains(&name));
+    // The files of the UEFI variables and of the seed are named after the VM, and so is its first root disk.
+    let is_volume = |device: &&Value| {
+        device["inserted"]["ro"] != true
+            && device["qdev"].as_str().is_some_and(|it| !it.contains("system.flash"))
+    };
+    let device = devices.as_array()?.iter().filter(is_volume).find(has_disk)?;
     let is_kept = |key: &str| (key.starts_with("bps") || key.starts_with("iops")) && !key.contains("_wr_max");
     let current = device["inserted"].as_object()?.iter().filter(|(key, _)| is_kept(key));
     let mut limits: Map<_, _> = current.map(|(key, value)| (key.clone(), value.clone())).collect();
@@ -176,7 +186,7 @@ fn lowered_limits(devices: &Value, disk: DiskId, own: [Option<u64>; 2], rate: u6
     Some(limits.into())
 }
 
-/// Restores the limits and removes the pins of all disks of a VM whose migration has failed, in the background.
+/// Restores the limits of all disks of a VM whose migration has failed, in the background.
 pub(super) fn restore_after_migration(options: LibvirtOptions, vm: VmId) {
     tokio::spawn(async move {
         for _ in 0..RESTORE_ATTEMPTS {
@@ -195,7 +205,6 @@ async fn restore_all(options: &LibvirtOptions, vm: VmId) -> Result<(), Error> {
     };
     for disk in xml::domain_disks(&description, vm)? {
         libvirt.restore_block_limits(&domain, &xml::disk_target(disk.device)).await?;
-        thread_pin::unpin(&libvirt, vm, disk.device).await?;
     }
     Ok(())
 }

@@ -26,7 +26,6 @@ use tokio::time::{sleep, timeout};
 
 use super::disk_relay::{self, Invitation, SourceRelay};
 use super::mirror_steps::percent;
-use super::thread_pin;
 use super::throttle::Throttle;
 use super::types::CallFuture;
 use crate::error::Error;
@@ -114,8 +113,6 @@ impl LocalDisks {
                 if let Ok(Some(job)) =
                     libvirt.block_job(&xml::domain_of(vm), &xml::disk_target(disk.device)).await
                 {
-                    // The guest may have been paused when the copy began.
-                    let _ = thread_pin::try_pin(libvirt, (vm, disk.disk.id), disk.device).await;
                     (done, total) = (done + job.done, total + job.total);
                     if let Err(error) = throttle.follow(libvirt, (vm, disk.disk.id), job).await {
                         return error;
@@ -186,9 +183,6 @@ impl Transfer {
         let offer = OfferMessage { xml, cookie: cookie.0, belongings, disks: invitation };
         let ready: ReadyMessage = self.exchange("offer", &offer, "ready", BEGIN_TIMEOUT).await?;
         let cookie = Cookie(ready.cookie);
-        for disk in sent_disks {
-            thread_pin::pin(libvirt, (self.vm, disk.disk.id), disk.device).await;
-        }
         let mut sending =
             pin!(libvirt.perform_migration(domain, ready.address, &cookie, is_live, copied.as_ref()));
         // The relay closes before an abort, which ends any write that hangs on the destination.

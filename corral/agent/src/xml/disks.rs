@@ -291,13 +291,6 @@ pub(crate) fn write_limits(description: &str, vm: VmId, id: DiskId) -> Result<[O
     Ok(["write_bytes_sec", "write_iops_sec"].map(limit))
 }
 
-/// Returns the number of the I/O thread that serves a disk, if it has one.
-pub(crate) fn io_thread(description: &str, vm: VmId, id: DiskId) -> Result<Option<u32>, Error> {
-    let domain = parse(description)?;
-    let disk = all(&domain).find(|disk| DomainDisk::read(disk, vm).is_some_and(|disk| disk.id == id));
-    Ok(disk.and_then(|disk| disk.find("driver").next()?.attribute("iothread")?.parse().ok()))
-}
-
 /// Returns the XML of the destination of a disk copy.
 pub(crate) fn copy_destination(disk: &GuestDisk) -> String {
     storage(disk).to_string()
