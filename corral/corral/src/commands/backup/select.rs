@@ -144,7 +144,7 @@ fn earlier_good<'a>(backup: &'a Backup, history: &'a [Row<Backup>]) -> Option<&'
 fn damaged(backup: &Backup, history: &[Row<Backup>]) -> Failure {
     let advice = match earlier_good(backup, history) {
         Some(it) => format!(
-            "The newest earlier backup without known damage is from {}; to try it, pass {}",
+            "To try the newest earlier backup without known damage, from {}, pass {}",
             plain_time(&it.created),
             it.id
         ),
