@@ -123,17 +123,17 @@ mod tests {
         let (directory, open) = (data.join("volumes"), || Disks::open_volumes(&data, true).unwrap());
         create_directory(&open().marker()).unwrap();
         let hidden = home.path().join("hidden");
-        std::fs::rename(&directory, &hidden).unwrap();
+        zabra_system::file::rename(&directory, &hidden).unwrap();
         create_directory(&drive).unwrap();
         std::os::unix::fs::symlink(&drive, &directory).unwrap();
         assert_eq!(open().missing_mount(), None);
 
         std::fs::remove_file(&directory).unwrap();
-        std::fs::rename(&hidden, &directory).unwrap();
+        zabra_system::file::rename(&hidden, &directory).unwrap();
         assert!(open().missing_mount().is_some(), "the directory below the mount has outdated disks");
 
         std::fs::remove_dir_all(&directory).unwrap();
-        std::fs::rename(&drive, &directory).unwrap();
+        zabra_system::file::rename(&drive, &directory).unwrap();
         assert_eq!(open().missing_mount(), None, "the drive's files are all here");
         assert!(!open().mount_note().exists() && !open().mount_marker().exists());
     }
