@@ -137,12 +137,13 @@ fn only_backup_sweeps_and_steady_runs_are_on_request() {
 fn drills_of_both_products_get_fresh_seeds() {
     let table = pieces(&workspace());
     let fresh = table.iter().filter(|piece| piece.fresh_seeds > 0 || piece.command.contains("{seed"));
-    let [zabra, routines, corral, points] =
+    let [zabra, routines, corral, points, state] =
         Vec::from_iter(fresh.map(|piece| piece.command_with_seeds(500))).try_into().unwrap();
     assert!(zabra.contains("zabra-drills -- --seeds 500..520 "), "{zabra}");
     assert!(routines.contains("zabra-drills -- --seeds 500..508 --routines "), "{routines}");
     assert!(corral.contains("storage.drills --seed 500 --seeds 2 "), "{corral}");
     assert!(points.contains("storage.point_drills --seed 500 --seeds 2 "), "{points}");
+    assert!(state.contains("storage.state_drills --seed 500 --seeds 2 "), "{state}");
 }
 
 #[test]
