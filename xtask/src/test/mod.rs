@@ -108,10 +108,10 @@ pub(crate) fn run(workspace: &Workspace, args: &Args) -> Result<()> {
 fn run_nextest(workspace: &Workspace, tests: &str, slow: &[&str], args: &Args) -> Result<()> {
     let mut command = workspace.command(&format!("cargo nextest run {tests}"));
     command.args(args.include_ignored.then_some("--run-ignored=all"));
-    command.args(args.no_capture.then_some("--nocapture")).arg("--").args(&args.filters);
+    command.args(args.no_capture.then_some("--nocapture")).args(&args.filters);
     set_threads(&mut command, "NEXTEST_TEST_THREADS");
     eprintln!("$ {}", workspace::line(&command));
-    let status = skip(&mut command, slow).status().context("cannot start cargo")?;
+    let status = command.args(nextest_exclusion(slow)).status().context("cannot start cargo")?;
     ensure!(status.code() != Some(NEXTEST_NO_TESTS), NO_MATCH);
     ensure!(status.success(), "the tests failed with {status}");
     Ok(())
@@ -145,7 +145,12 @@ fn run_libtest(
     Ok(())
 }
 
-/// Adds the options that leave out the tests `names`. Callers print the command first, because the list is long.
+/// Returns nextest's option that leaves out the tests `names`. It ignores `--exact --skip` unless there is also a filter.
+fn nextest_exclusion(names: &[&str]) -> Option<String> {
+    (!names.is_empty()).then(|| format!("--filterset=not test(/^({})$/)", names.join("|")))
+}
+
+/// Adds libtest's options that leave out the tests `names`.
 fn skip<'a>(command: &'a mut Command, names: &[&str]) -> &'a mut Command {
     command.args(names.first().map(|_| "--exact")).args(names.iter().flat_map(|name| ["--skip", name]))
 }
@@ -163,6 +168,20 @@ mod tests {
 
     use super::*;
     use crate::Task;
+
+    #[test]
+    #[ignore = "needs cargo-nextest"]
+    fn nextest_leaves_out_exactly_the_named_tests() {
+        let this = "test::tests::nextest_leaves_out_exactly_the_named_tests";
+        let is_listed = |names: &[&str]| {
+            let mut list =
+                Workspace::open().unwrap().command("cargo nextest list --locked -p xtask --run-ignored=all");
+            let output = list.args(nextest_exclusion(names)).output().unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            String::from_utf8_lossy(&output.stdout).contains(this)
+        };
+        assert!(is_listed(&["test::tests::nextest"]) && !is_listed(&["other", this]));
+    }
 
     #[test]
     fn outdated_list_of_slow_tests_also_fails_a_run_of_all_tests() {
