@@ -213,7 +213,7 @@ pub enum VolumeCommand {
     },
     /// Makes a destroyed volume usable again.
     Recover,
-    /// Makes an existing disk the volume's disk, and deletes the volume's other disk.
+    /// Makes an existing disk the volume's disk, in place of its current one.
     Adopt(Disk),
     /// Fills the root volume of a VM that has never had a disk from an image file.
     ImportRoot(Upload),

@@ -30,7 +30,7 @@ pub(crate) const COMMANDS: &[Command] = &[
         .returns::<responses::Volume>(),
     Command::change(
         "adoptVolumeDisk",
-        "Makes an existing disk the disk of a volume, and deletes the volume's other disk",
+        "Makes an existing disk the disk of a volume, in place of its current one",
         adopt,
     )
     .takes(&[
