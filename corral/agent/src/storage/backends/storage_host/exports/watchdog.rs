@@ -74,7 +74,7 @@ impl Daemon {
         }
     }
 
-    /// Fails until a daemon that was killed has exited, because its last writes may still be under way.
+    /// Returns an error while a killed daemon has not exited yet, because it may still have writes in flight.
     pub(super) fn check_exited(&mut self) -> Result<(), Error> {
         let has_exited = |process: &mut OwnedFd| {
             poll(&mut [PollFd::new(process, PollFlags::IN)], Some(&Timespec::default())) == Ok(1)
