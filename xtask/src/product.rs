@@ -8,7 +8,6 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, ensure};
-use rustix::fs::{FlockOperation, flock};
 use serde_json::Value;
 
 use crate::workspace::{self, Workspace};
@@ -71,8 +70,7 @@ pub(crate) fn earlier(workspace: &Workspace, release: &str, name: &str) -> Resul
     let (source, archive, target) = (shared.join("source"), shared.join("source.tar"), shared.join("target"));
     fs::create_dir_all(&source)?;
     let lock = File::open(&shared)?;
-    flock(&lock, FlockOperation::LockExclusive)
-        .with_context(|| format!("cannot lock {}", shared.display()))?;
+    lock.lock().with_context(|| format!("cannot lock {}", shared.display()))?;
     if kept.exists() {
         return Ok(kept);
     }

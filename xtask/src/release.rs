@@ -1,9 +1,9 @@
 //! Sets the version of a release in all files, and creates the tags of the releases in the changelog.
 
 use std::fs;
-use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
+use jiff::Timestamp;
 
 use crate::workspace::Workspace;
 
@@ -27,8 +27,7 @@ pub(crate) struct Args {
 /// Edits the checkout, and commits nothing.
 pub(crate) fn set_version(workspace: &Workspace, args: &Args) -> Result<()> {
     let version = args.version.strip_prefix('v').unwrap_or(&args.version);
-    let now = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-    let (today, _) = now.split_once('T').context("the current time has no date")?;
+    let today = &Timestamp::now().strftime("%F").to_string();
     let packages = workspace.metadata()["packages"].as_array().into_iter().flatten();
     let mut versions =
         packages.filter(|package| package["name"] == "zabra").map(|package| &package["version"]);
@@ -91,9 +90,10 @@ pub(crate) fn create_tags(workspace: &Workspace) -> Result<()> {
 pub(crate) fn releases(changelog: &str) -> Vec<(&str, &str)> {
     let rows = changelog.lines().take_while(|line| !line.starts_with("## "));
     rows.filter_map(|row| {
-        let (version, cells) = row.strip_prefix("| [")?.split_once(']')?;
+        let mut cells = row.split('|').skip(1).map(str::trim);
+        let version = cells.next()?.trim_prefix('[').split(']').next()?;
         numbers(version)?;
-        Some((version, cells.split('|').nth(2)?.trim().trim_matches('`')))
+        Some((version, cells.nth(1)?.trim_matches('`')))
     })
     .collect()
 }

@@ -93,7 +93,7 @@ impl Edge {
             if level.len() % 2 == 1 {
                 unpaired.extend(level.pop());
             }
-            let pairs: Vec<_> = level.chunks_exact(2).map(<[Hash]>::as_flattened).collect();
+            let pairs: Vec<_> = level.as_chunks::<2>().0.iter().map(|pair| pair.as_flattened()).collect();
             level = sha256_each(NODE_PREFIX, &pairs);
             nodes_before /= 2;
         }

@@ -48,7 +48,7 @@ fn formatted(millis: i64, format: &str) -> String {
 
 fn formatted_in(millis: i64, format: &str, zone: TimeZone) -> String {
     match Timestamp::from_millisecond(millis) {
-        Ok(at) => at.to_zoned(zone).strftime(format).to_string(),
+        Ok(at) => at.to_zoned_datetime(zone).strftime(format).to_string(),
         Err(_) => millis.to_string(),
     }
 }

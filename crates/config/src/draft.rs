@@ -155,7 +155,7 @@ pub(super) fn kilobytes(n: i64) -> Option<u64> {
 
 /// Converts `minSessionTimeout` or `maxSessionTimeout`, for which -1 means unset.
 pub(super) fn session_bound(ms: i32) -> Option<u32> {
-    Some(count(ms)).filter(|_| ms != -1)
+    (ms != -1).then_some(count(ms))
 }
 
 /// Parses the host part of a listen address. `port_key` is the separate configuration key that sets the port.

@@ -95,7 +95,7 @@ impl Config {
         let needs_admin_port = self.admin.enabled && self.admin.busy_port != BusyPort::DisableAdminServer;
         let plain = [
             ("clientPort", self.listen.client.as_ref()),
-            ("admin.serverPort", Some(&self.admin.listen).filter(|_| needs_admin_port)),
+            ("admin.serverPort", needs_admin_port.then_some(&self.admin.listen)),
             ("metricsProvider.httpPort", self.metrics.http.as_ref().filter(|_| !self.metrics.is_unified())),
         ];
         taken.extend(plain.into_iter().filter_map(|(key, at)| Some((key.to_owned(), at?.clone()))));

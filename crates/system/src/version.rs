@@ -5,7 +5,7 @@
 /// some clients and monitors read only one digit of each number, or sort "10" before "4".
 const ZOOKEEPER_VERSION: &str = "3.9.7";
 /// The release date. It is hard-coded, because a build timestamp would make builds non-reproducible.
-const RELEASED: &str = "2027-01-06 00:00 UTC";
+const RELEASED: &str = "2027-01-08 00:00 UTC";
 
 /// Returns the full version string in ZooKeeper's format: release, revision and date. The format matters
 /// because monitoring tools split the string at the first `-` or at the comma.

@@ -47,7 +47,7 @@ fn text_of(value: &Any<'_>) -> Option<String> {
             Some(String::from_utf8_lossy(value.data).into_owned())
         }
         Tag::BmpString => {
-            let units = value.data.chunks_exact(2).map(|unit| u16::from_be_bytes([unit[0], unit[1]]));
+            let units = value.data.as_chunks::<2>().0.iter().copied().map(u16::from_be_bytes);
             Some(char::decode_utf16(units).map(|unit| unit.unwrap_or(char::REPLACEMENT_CHARACTER)).collect())
         }
         _ => None,

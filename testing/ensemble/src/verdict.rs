@@ -152,7 +152,7 @@ mod tests {
             client: 0,
             sessions: ["ab".into(), "ab".into()],
             acknowledged: vec![0..=1, 3..=3],
-            unknown: vec![2..=2],
+            unknown: vec![2..=2; 1],
         };
         let verify = |done: &ClientSummary, names: &[&str], owner: &str| {
             let names: Vec<String> = names.iter().map(|&name| name.into()).collect();

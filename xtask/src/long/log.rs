@@ -6,9 +6,9 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::SystemTime;
 
 use anyhow::{Context, Result};
+use jiff::Timestamp;
 
 #[derive(Debug)]
 pub(super) struct Log {
@@ -21,8 +21,8 @@ pub(super) struct Log {
 impl Log {
     /// Creates a file in `target/long-logs`. Its name has the time, so a later run does not replace it.
     pub(super) fn create(target: &Path, piece: &str) -> Result<Self> {
-        let (dir, time) = (target.join("long-logs"), humantime::format_rfc3339_millis(SystemTime::now()));
-        let path = dir.join(format!("{piece}-{time}.log").replace(['/', ':'], "-"));
+        let (dir, time) = (target.join("long-logs"), Timestamp::now());
+        let path = dir.join(format!("{piece}-{time:.3}.log").replace(['/', ':'], "-"));
         let open = || {
             fs::create_dir_all(&dir)?;
             io::Result::Ok((File::options().create(true).append(true).open(&path)?, File::open(&path)?))

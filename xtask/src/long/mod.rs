@@ -42,7 +42,7 @@ pub(crate) struct Args {
     status: bool,
     /// Run the failed pieces and then those with the oldest results, and start none that would not end within
     /// this time, such as `30m`. Pieces that are left over do not fail the run
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = record::parse_duration)]
     budget: Option<Duration>,
     /// Select only part I of N disjoint parts, from 1/N to N/N
     #[arg(long, value_name = "I/N")]

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use rustix::fs::{FlockOperation, flock};
+use jiff::Timestamp;
+use jiff::fmt::friendly::SpanParser;
 
 use super::piece::Piece;
 use super::release::Release;
@@ -32,7 +33,7 @@ pub(super) struct Row {
     pub(super) outcome: Outcome,
     /// The time that the command took when it last ran, without builds.
     pub(super) duration: Option<Duration>,
-    pub(super) ended: SystemTime,
+    pub(super) ended: Timestamp,
     /// The first of the fresh seeds, if the piece has any.
     pub(super) seed: Option<u64>,
 }
@@ -78,8 +79,8 @@ impl Row {
         let row = Self {
             commit: commit.into(),
             outcome: outcomes.into_iter().find(|known| known.name() == outcome)?,
-            duration: (duration != UNKNOWN).then(|| humantime::parse_duration(duration)).transpose().ok()?,
-            ended: humantime::parse_rfc3339(ended).ok()?,
+            duration: (duration != UNKNOWN).then(|| parse_duration(duration)).transpose().ok()?,
+            ended: ended.parse().ok()?,
             seed,
         };
         Some((name, row))
@@ -89,9 +90,14 @@ impl Row {
     fn format(&self, name: &str) -> String {
         let seed = self.seed.map(|seed| format!(" {seed}")).unwrap_or_default();
         let duration = self.duration.map_or(UNKNOWN.into(), |time| format!("{}s", time.as_secs()));
-        let (outcome, ended) = (self.outcome.name(), humantime::format_rfc3339_seconds(self.ended));
-        format!("{name:<40} {} {outcome:<9} {duration:>5} {ended}{seed}\n", self.commit)
+        let (outcome, ended) = (self.outcome.name(), self.ended);
+        format!("{name:<40} {} {outcome:<9} {duration:>5} {ended:.0}{seed}\n", self.commit)
     }
+}
+
+/// Parses a time such as `90s` or `1h 30m`.
+pub(super) fn parse_duration(text: &str) -> Result<Duration, jiff::Error> {
+    SpanParser::new().parse_unsigned_duration(text)
 }
 
 #[derive(Debug)]
@@ -130,7 +136,7 @@ impl Record {
         // Lock the directory, because the rename replaces the file and would discard its lock.
         let directory = File::open(self.file.with_file_name(""))
             .with_context(|| format!("cannot open the directory of {PATH}"))?;
-        flock(&directory, FlockOperation::LockExclusive).with_context(|| format!("cannot lock {PATH}"))?;
+        directory.lock().with_context(|| format!("cannot lock {PATH}"))?;
         let mut rows = self.read()?;
         rows.insert(name.into(), row);
         let mut text = HEADER.to_owned();

@@ -46,8 +46,8 @@ pub(super) fn status(
         };
         let state = if is_due && row.outcome == Outcome::Passed { "due" } else { row.outcome.name() };
         let duration = row.duration.map(minutes).unwrap_or_default();
-        let (commit, ended) = (&row.commit, humantime::format_rfc3339_seconds(row.ended));
-        writeln!(out, "{:<40} {state:<9} {duration:>6}  {commit}  {ended}{}", piece.name, remark(piece))?;
+        let (commit, ended) = (&row.commit, row.ended);
+        writeln!(out, "{:<40} {state:<9} {duration:>6}  {commit}  {ended:.0}{}", piece.name, remark(piece))?;
     }
 
     let since = format!("since release {} of {}", release.commit, release.date);

@@ -3,9 +3,10 @@
 //! Pieces run one at a time, because most have internal timeouts that a busy machine would exceed.
 
 use std::hash::{BuildHasher, RandomState};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use jiff::Timestamp;
 
 use super::log::Log;
 use super::piece::{self, Piece};
@@ -139,7 +140,7 @@ impl Runner<'_> {
         if !keeps_previous {
             let duration = duration.or(previous.and_then(|row| row.duration));
             let row =
-                Row { commit: commit.into(), outcome, duration, ended: SystemTime::now(), seed: item.seed };
+                Row { commit: commit.into(), outcome, duration, ended: Timestamp::now(), seed: item.seed };
             self.record.write(name, row)?;
         }
         if let Some(problem) = problem {

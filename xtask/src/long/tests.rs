@@ -4,7 +4,7 @@ mod containment;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use std::{fs, thread};
 
 use anyhow::Result;
@@ -107,8 +107,8 @@ fn piece(name: &str, command: &str) -> Piece {
 }
 
 /// Returns a row from before the release. `ended` is in seconds since 1970.
-fn old_row(outcome: Outcome, ended: u64, duration: Duration) -> Row {
-    let ended = SystemTime::UNIX_EPOCH + Duration::from_secs(ended);
+fn old_row(outcome: Outcome, ended: i64, duration: Duration) -> Row {
+    let ended = jiff::Timestamp::from_second(ended).unwrap();
     Row { commit: "0".into(), outcome, duration: Some(duration), ended, seed: None }
 }
 

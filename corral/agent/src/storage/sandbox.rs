@@ -310,8 +310,8 @@ async fn detect() -> Result<Isolation, String> {
 /// Returns whether a map of a user namespace has `id`. A kernel without user namespaces has no maps.
 pub(crate) fn is_mapped(map: &str, id: u64) -> bool {
     let numbers: Vec<u64> = map.split_whitespace().filter_map(|it| it.parse().ok()).collect();
-    let has_id = |range: &[u64]| id.checked_sub(range[0]).is_some_and(|offset| offset < range[2]);
-    numbers.is_empty() || numbers.chunks_exact(3).any(has_id)
+    let has_id = |&[first, _, count]: &[u64; 3]| id.checked_sub(first).is_some_and(|offset| offset < count);
+    numbers.is_empty() || numbers.as_chunks().0.iter().any(has_id)
 }
 
 /// Returns the path of a program if it is in a directory named `bin`, next to which its libraries may be.

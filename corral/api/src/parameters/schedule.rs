@@ -41,7 +41,7 @@ pub(crate) fn check_time_zone(name: &str) -> Result<&str, ApiError> {
 /// Parses CloudStack's `MM`, `MM:HH` or `MM:HH:DD` into the minute, hour and day.
 pub(crate) fn parse_schedule(interval: Interval, text: &str) -> Result<[u8; 3], ApiError> {
     let (ranges, expected): (&[_], _) = match interval {
-        Interval::Hourly => (&[0..=59], "MM, the minute"),
+        Interval::Hourly => (&[0..=59; 1], "MM, the minute"),
         Interval::Daily => (&[0..=59, 0..=23], "MM:HH, the minute and the hour"),
         Interval::Weekly => (&[0..=59, 0..=23, 1..=7], "MM:HH:DD, with a day from 1 (Sunday) to 7"),
         Interval::Monthly => (&[0..=59, 0..=23, 1..=28], "MM:HH:DD, with a day from 1 to 28"),

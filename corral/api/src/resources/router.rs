@@ -54,7 +54,7 @@ fn routers(request: &Request<'_>) -> Result<Answer, ApiError> {
     let networks = shared.into_iter().chain(isolated).filter(|network| {
         let is_vpc = network.is_vpc();
         parameters.flag("forvpc", is_vpc) == is_vpc
-            && (has_network(Some(network.id).filter(|_| !is_vpc))
+            && (has_network((!is_vpc).then_some(network.id))
                 || network.tiers(world).iter().any(|tier| has_network(Some(tier.id))))
     });
     let networks =
@@ -77,7 +77,7 @@ fn physical_networks(request: &Request<'_>) -> Result<Answer, ApiError> {
         broadcastdomainrange: "ZONE".into(),
         isolationmethods: if zone.networking.overlay { "VXLAN" } else { "" }.into(),
     };
-    let mut rows = described_rows(Some(only).filter(|_| request.caller.role == Role::Admin));
+    let mut rows = described_rows((request.caller.role == Role::Admin).then_some(only));
     keep(&mut rows, request.parameters, &["zoneid"])?;
     filtered("physicalnetwork", rows, request.parameters)
 }

@@ -97,7 +97,7 @@ impl<'a> Address<'a> {
             ))
             .with_hint("networkid"));
         }
-        Ok(Some(self.inner.id).filter(|_| self.network.is_vpc()))
+        Ok(self.network.is_vpc().then_some(self.inner.id))
     }
 
     /// Builds a port forwarding or load balancer rule of this address.

@@ -133,7 +133,7 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
         created: time(0),
     };
     let mut rows =
-        described_rows(Some(only).filter(|_| has_overlay(request.world) && has_requested_services(request)));
+        described_rows((has_overlay(request.world) && has_requested_services(request)).then_some(only));
     keep(&mut rows, request.parameters, &["displaytext", "isdefault", "state"])?;
     filtered("vpcoffering", rows, request.parameters)
 }

@@ -158,7 +158,7 @@ impl<'a> Rotation<'a> {
         loop {
             if store.session().is_none_or(|current| Some(current) == checked) {
                 if states.next().await.is_none() {
-                    return pending().await;
+                    pending::<!>().await;
                 }
                 continue;
             }
@@ -170,7 +170,7 @@ impl<'a> Rotation<'a> {
                         "restarting, because the cluster state belongs to another key. VMs keep running"
                     );
                     self.switched.send_replace(true);
-                    return pending().await;
+                    pending::<!>().await;
                 }
                 Err(_) => sleep(POLL_INTERVAL).await,
             }

@@ -132,7 +132,7 @@ impl Simulation {
                 is_agent: true,
                 ..VoterFacts::default()
             };
-            let (address, voting) = (Some(address(number)), Some(facts).filter(|_| !machine.is_old_release));
+            let (address, voting) = (Some(address(number)), (!machine.is_old_release).then_some(facts));
             let member = Member { name: format!("h{number}"), address, voting, ..Member::default() };
             let known = entry.and_then(|entry| entry.member.as_ref());
             if is_connected && known.is_none_or(|known| known.record != member) {

@@ -62,9 +62,9 @@ where
 
 fn proxied(proxy: Proxy, tls: ClientConfig, tcp: TcpConnector) -> Proxied {
     // A matcher ignores an invalid URL, so the requests are selected by a second one with a fixed URL.
-    let requests = Matcher::builder().https("http://proxy.invalid").no(proxy.exceptions).build();
+    let requests = Matcher::builder().https("http://proxy.invalid").no(proxy.exceptions).build_lossy();
     let any = "https://host.invalid".parse().ok();
-    let target = any.and_then(|any| Matcher::builder().https(proxy.url).build().intercept(&any));
+    let target = any.and_then(|any| Matcher::builder().https(proxy.url).build_lossy().intercept(&any));
     let tunnel = target.filter(|target| target.uri().scheme_str() == Some("http")).map(|target| {
         let tunnel = Tunnel::new(target.uri().clone(), tcp);
         target.basic_auth().cloned().into_iter().fold(tunnel, Tunnel::with_auth)

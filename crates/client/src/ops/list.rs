@@ -234,7 +234,7 @@ fn decode_listing(reader: &mut Reader<'_>, body: &Bytes) -> Result<Listing, Deco
     let stats = reader.take("stats", stats_len)?;
     let has_data = count(reader, "data", true)? > 0;
     let (mut children, mut is_sorted) = (Vec::<Child>::with_capacity(len), true);
-    for stat in stats.chunks_exact(Stat::WIRE_LEN) {
+    for stat in stats.as_chunks::<{ Stat::WIRE_LEN }>().0 {
         let data = if has_data { reader.buffer("data")? } else { None };
         let (data, name) = (data.map(|data| body.slice_ref(data)), names.next()?);
         is_sorted = is_sorted && children.last().is_none_or(|last| *last.name <= *name);

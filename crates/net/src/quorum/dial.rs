@@ -42,7 +42,7 @@ pub(crate) enum DialError {
         /// The server's address.
         address: SocketAddr,
         /// The handshake error.
-        source: OpenError,
+        source: Box<OpenError>,
     },
     /// The server has a trusted certificate for another host.
     #[error("{address} was reached, but host name verification failed: {source}")]
@@ -102,7 +102,7 @@ pub(super) async fn connect_to(
     let (socket, Target { address, host }) = connect_first_available(targets).await?;
     super::set_options(&socket);
     let opened = options.security.connect(socket, &host, options.timeout).await;
-    let stream = opened.map_err(|source| DialError::Tls { address, source })?;
+    let stream = opened.map_err(|source| DialError::Tls { address, source: Box::new(source) })?;
     if let Some(names) = &options.names {
         names
             .confirm(&stream, server, host)

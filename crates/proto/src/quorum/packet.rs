@@ -217,7 +217,7 @@ impl PacketRun {
         if first.raw() < 0 || first.counter() == 0 {
             return None;
         }
-        let pairs = bytes.chunks_exact(BARE_LEN).zip(zxids_from(first));
+        let pairs = bytes.as_chunks::<BARE_LEN>().0.iter().zip(zxids_from(first));
         let matching = pairs.take_while(|(packet, zxid)| **packet == encode_bare(kind, *zxid));
         let (at, (_, last)) = matching.enumerate().last().filter(|(at, _)| *at > 0)?;
         Some((Self { kind, first, last }, (at + 1) * BARE_LEN))

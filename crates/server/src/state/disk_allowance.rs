@@ -70,7 +70,7 @@ impl DiskAllowance {
 
     /// Counts bytes that were appended to the log. Blocks if they exceed an enforced allowance.
     pub(crate) fn spend(&self, bytes: u64) {
-        let before = self.left.fetch_update(Relaxed, Relaxed, |left| Some(left.saturating_sub(bytes)));
+        let before = self.left.try_update(Relaxed, Relaxed, |left| Some(left.saturating_sub(bytes)));
         if before.is_ok_and(|left| left <= bytes) {
             self.used_up.notify_one();
             let since = Instant::now();

@@ -39,6 +39,6 @@ impl Integrity {
 
     /// Returns whether the snapshot that is due must be skipped, and counts it if so.
     pub(crate) fn skip_snapshot(&self) -> bool {
-        self.snapshots_to_skip.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
+        self.snapshots_to_skip.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
     }
 }

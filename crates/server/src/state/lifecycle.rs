@@ -112,7 +112,7 @@ impl Lifecycle {
     fn change_availability(&self, to: Availability) {
         let unless_ending = |now| (now < Availability::Draining as u8).then_some(to as u8);
         // The update is refused once shutdown has begun.
-        let _ = self.availability.fetch_update(SeqCst, SeqCst, unless_ending);
+        let _ = self.availability.try_update(SeqCst, SeqCst, unless_ending);
     }
 
     /// Stops accepting requests. Requests already waiting in the throttler still run.

@@ -27,7 +27,7 @@ impl ReadAheadBudget {
     }
 
     fn take(&self, len: usize) -> bool {
-        self.0.fetch_update(Relaxed, Relaxed, |left| left.checked_sub(len)).is_ok()
+        self.0.try_update(Relaxed, Relaxed, |left| left.checked_sub(len)).is_ok()
     }
 
     fn give_back(&self, len: usize) {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use nu_ansi_term::{Color, Style};
-use reedline::{Completer, Highlighter, Span, StyledText, Suggestion};
+use reedline::{Completer, CompletionResult, Highlighter, Span, StyledText, Suggestion};
 use tokio::runtime::Handle;
 use zabra_cli::escape::is_terminal_control;
 
@@ -62,8 +62,8 @@ impl Completions {
 }
 
 impl Completer for Completions {
-    fn complete(&mut self, line: &str, position: usize) -> Vec<Suggestion> {
-        let Some(before) = line.get(..position) else { return Vec::new() };
+    fn complete(&mut self, line: &str, position: usize) -> CompletionResult {
+        let Some(before) = line.get(..position) else { return CompletionResult::fresh(Vec::new()) };
         let place = cursor_word(before);
         let span = Span::new(place.start, position);
         let suggestion = |value: String, about: Option<&str>, append_whitespace| Suggestion {
@@ -73,7 +73,7 @@ impl Completer for Completions {
             append_whitespace,
             ..Suggestion::default()
         };
-        match place.wanted {
+        CompletionResult::fresh(match place.wanted {
             CompletionKind::Command => all()
                 .into_iter()
                 .filter(|command| command.name.starts_with(&place.text))
@@ -94,7 +94,7 @@ impl Completer for Completions {
                 .map(|path| suggestion(quoted(&path), None, false))
                 .collect(),
             CompletionKind::Nothing => Vec::new(),
-        }
+        })
     }
 }
 

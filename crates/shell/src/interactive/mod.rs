@@ -120,10 +120,10 @@ impl Prompt for ZkCliPrompt {
     }
 
     fn get_prompt_color(&self) -> reedline::Color {
-        reedline::Color::Reset
+        reedline::Color::Default
     }
 
     fn get_indicator_color(&self) -> reedline::Color {
-        reedline::Color::Reset
+        reedline::Color::Default
     }
 }

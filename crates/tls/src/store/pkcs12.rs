@@ -197,7 +197,7 @@ impl Attributes {
                 FRIENDLY_NAME => {
                     let (_, name) = attribute.enter(SET)?.any()?;
                     let units: Vec<_> =
-                        name.chunks_exact(2).map(|unit| u16::from_be_bytes([unit[0], unit[1]])).collect();
+                        name.as_chunks::<2>().0.iter().copied().map(u16::from_be_bytes).collect();
                     found.alias = Some(String::from_utf16_lossy(&units));
                 }
                 LOCAL_KEY_ID => found.key_id = Some(attribute.expect(SET)?.to_vec()),

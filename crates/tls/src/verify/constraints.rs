@@ -35,7 +35,7 @@ pub(super) fn first_violation(
             && !names.iter().any(|name| matches!(name, GeneralName::DNSName(_)))
     });
     let host = host.as_deref().map(GeneralName::DNSName);
-    let all = names.iter().chain(Some(&subject).filter(|_| has_subject)).chain(&host);
+    let all = names.iter().chain(has_subject.then_some(&subject)).chain(&host);
     all.filter(|name| !is_allowed(name)).map(ToString::to_string).next()
 }
 

@@ -117,7 +117,7 @@ async fn follow(mut source: Source, pause: Duration) -> io::Result<()> {
     });
     std::thread::Builder::new().name("keys".to_owned()).spawn(move || {
         // The end of the input quits.
-        for key in io::stdin().lock().bytes().map_while(Result::ok).chain([b'q']) {
+        for key in io::stdin().lock().bytes().map_while(Result::ok).chain(*b"q") {
             if keys.blocking_send(Event::Key(key)).is_err() {
                 return;
             }
@@ -142,7 +142,7 @@ async fn follow(mut source: Source, pause: Duration) -> io::Result<()> {
         };
         match event {
             Some(Event::Fetched(frame)) => {
-                shown = Some((frame, jiff::Zoned::now().strftime("%H:%M:%S").to_string()));
+                shown = Some((frame, jiff::ZonedDateTime::now().strftime("%H:%M:%S").to_string()));
             }
             None | Some(Event::Key(b'q' | CTRL_C | CTRL_D)) => return Ok(()),
             Some(Event::Key(b'p')) => parents = !parents,

@@ -3,7 +3,7 @@
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::strtime;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 use zabra_archive::replay::Until;
 use zabra_types::{WallTime, Zxid};
 
@@ -50,7 +50,7 @@ pub(crate) fn before(text: &str) -> Result<Until, String> {
 
 /// Parses a time in the past. A time without a zone is local.
 pub(crate) fn time(text: &str) -> Result<WallTime, String> {
-    let now = Zoned::now();
+    let now = ZonedDateTime::now();
     let at = time_at(text, &now)?;
     if at > now.timestamp() {
         return Err(format!(
@@ -62,7 +62,7 @@ pub(crate) fn time(text: &str) -> Result<WallTime, String> {
 }
 
 /// Parses `text` as a time, relative to `now` and in its time zone.
-pub fn time_at(text: &str, now: &Zoned) -> Result<Timestamp, String> {
+pub fn time_at(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     let lower = text.to_ascii_lowercase();
     let unit = text.trim_start_matches(|c: char| c.is_ascii_digit() || matches!(c, '-' | '.' | ' '));
@@ -98,12 +98,12 @@ fn unix(text: &str) -> Option<Timestamp> {
 
 /// Parses the formats of RFC 3339, RFC 9557 and RFC 2822.
 fn with_offset(text: &str) -> Option<Timestamp> {
-    let zoned = || text.parse::<Zoned>().or_else(|_| jiff::fmt::rfc2822::parse(text)).ok();
+    let zoned = || text.parse::<ZonedDateTime>().or_else(|_| jiff::fmt::rfc2822::parse(text)).ok();
     text.parse().ok().or_else(|| zoned().map(|zoned| zoned.timestamp()))
 }
 
 /// Parses `now` and durations such as `10 minutes ago`, `an hour ago`, `1h30m` and `-5m`.
-fn relative(text: &str, now: &Zoned) -> Option<Timestamp> {
+fn relative(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     if text == "now" {
         return Some(now.timestamp());
     }
@@ -133,7 +133,7 @@ fn reorder_date_output(text: &str) -> String {
 
 /// Splits `text` into a time and a time zone. The last word is treated as the zone if it is `UTC`, a UTC
 /// offset, or the local zone's abbreviation for its standard or daylight saving time.
-fn split_zone(text: &str, now: &Zoned) -> (String, TimeZone) {
+fn split_zone(text: &str, now: &ZonedDateTime) -> (String, TimeZone) {
     let local = |word: &str| {
         if word.eq_ignore_ascii_case(&now.strftime("%Z").to_string()) {
             return Some(now.offset());
@@ -183,9 +183,9 @@ mod tests {
 
     use super::*;
 
-    fn now() -> Zoned {
+    fn now() -> ZonedDateTime {
         let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").unwrap();
-        "2026-12-24T17:00:00Z".parse::<Timestamp>().unwrap().to_zoned(zone)
+        "2026-12-24T17:00:00Z".parse::<Timestamp>().unwrap().to_zoned_datetime(zone)
     }
 
     #[test]

@@ -168,7 +168,7 @@ impl LeaderWorld {
     fn introduce(&mut self, command: &Command<'_>, kind: PacketKind) -> Result<Vec<String>, String> {
         let number: i64 = command.value(1)?;
         let info = LearnerInfo {
-            server: Some(id(number)).filter(|_| number != 0),
+            server: (number != 0).then_some(id(number)),
             protocol_version: command.option("protocol")?.unwrap_or(PROTOCOL_VERSION),
             config_version: command.option("config")?.unwrap_or(0),
         };

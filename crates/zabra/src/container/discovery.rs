@@ -121,7 +121,7 @@ pub(super) async fn report_no_data(seat: &StatefulSetMember) -> Infallible {
 /// Answers every connection to the client port in the `server.N` line `own` with one line of `text`.
 pub(super) async fn report(own: &str, text: impl Fn() -> String) -> Infallible {
     let own = Members::parse(own).ok().and_then(|own| own.servers.into_values().next()?.client);
-    let Some(own) = own else { return std::future::pending().await };
+    let Some(own) = own else { std::future::pending().await };
     let address = if own.host.is_any() {
         // The first address also accepts IPv4 connections, but needs IPv6 support.
         vec![format!("[::]:{}", own.port), format!("0.0.0.0:{}", own.port)]

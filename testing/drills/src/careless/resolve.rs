@@ -70,8 +70,8 @@ impl CarelessDrill {
                 .command(&self.machine, &["ensemble", "histories", "--yes", "--accept-loss"]))?;
         } else if self.model.may_lose_writes && members.iter().any(|it| it.advises("zabra ensemble recover"))
         {
-            for index in 0..VOTERS {
-                self.ensemble.members[index].overrides.set(EMPTY_MEMBERS_VOTE, true);
+            for member in &mut self.ensemble.members[..VOTERS] {
+                member.overrides.set(EMPTY_MEMBERS_VOTE, true);
             }
             self.kill_all()?;
         }

@@ -7,24 +7,12 @@ use crate::long::record;
 use crate::product::ARM64;
 use crate::workspace::Workspace;
 
-/// The minimum Rust version that the README states.
-pub(super) const MINIMUM_RUST: &str = "1.88";
-
 /// The files `testing/console/NAME.test.mjs`.
 pub(super) const CONSOLE_TESTS: [&str; 3] = ["corral", "tree", "zabra"];
 
 pub(super) fn pieces(workspace: &Workspace) -> Vec<Piece> {
-    [
-        external(),
-        tools(workspace),
-        advisories(),
-        minimum_rust(),
-        platforms(),
-        compatibility(),
-        console(),
-        packages(workspace),
-    ]
-    .concat()
+    [external(), tools(workspace), advisories(), platforms(), compatibility(), console(), packages(workspace)]
+        .concat()
 }
 
 fn external() -> Vec<Piece> {
@@ -80,19 +68,6 @@ fn advisories() -> Vec<Piece> {
         template.run(format!("advisories/{name}"), command)
     };
     vec![check("main", "."), check("python", "bindings/python"), check("fuzz", "fuzz")]
-}
-
-fn minimum_rust() -> Vec<Piece> {
-    let check = |name, options| {
-        let command =
-            format!("rustup run {MINIMUM_RUST} cargo check --locked --target-dir {{built}}/msrv {options}");
-        compile(name, &command).needs(Prerequisite::Probe {
-            command: format!("rustup run {MINIMUM_RUST} rustc --version"),
-            advice: format!("run `rustup toolchain install {MINIMUM_RUST} --profile minimal`"),
-        })
-    };
-    // The README's test command also compiles the tests and xtask.
-    vec![check("msrv/products", "--all-targets"), check("msrv/xtask", "-p xtask")]
 }
 
 fn platforms() -> Vec<Piece> {

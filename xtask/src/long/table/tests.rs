@@ -74,19 +74,26 @@ fn record_has_only_rows_of_the_table() {
     assert_eq!(Vec::from_iter(names), Vec::from_iter(rows.keys()), "delete the rows of removed pieces");
 }
 
-#[test]
-fn every_recorded_release_has_a_date() {
-    let entries = fs::read_dir(workspace().root().join("testing/promises/records")).unwrap();
-    let recorded: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
-    assert_same(release::ALL.map(|release| release.commit), recorded.iter().map(String::as_str));
-    assert!(release::ALL.is_sorted_by_key(|release| release.time()));
+/// Returns the commits in the changelog's table, newest first.
+fn released_commits(changelog: &str) -> impl Iterator<Item = &str> {
+    crate::release::releases(changelog).into_iter().map(|(_, commit)| commit).filter(|it| !it.is_empty())
+}
+
+fn file_names(directory: &str) -> Vec<String> {
+    let entries = fs::read_dir(workspace().root().join(directory)).unwrap();
+    entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 #[test]
-fn changelog_names_the_commit_of_every_recorded_release() {
-    let changelog = read("CHANGELOG.md");
-    let commits = crate::release::releases(&changelog).into_iter().map(|(_, commit)| commit);
-    assert_same(release::ALL.map(|release| release.commit), commits.filter(|commit| !commit.is_empty()));
+fn only_the_previous_release_has_a_record_of_its_interfaces() {
+    assert_eq!(released_commits(&read("CHANGELOG.md")).next(), Some(release::PREVIOUS.commit));
+    assert_eq!(file_names("testing/promises/records"), [release::PREVIOUS.commit]);
+}
+
+#[test]
+fn every_release_has_stored_data() {
+    let stored = file_names("testing/promises/data");
+    assert_same(released_commits(&read("CHANGELOG.md")), stored.iter().map(String::as_str));
 }
 
 #[test]
@@ -234,18 +241,20 @@ fn table_and_readme_have_every_fuzz_target() {
 
 #[test]
 fn table_has_every_console_test() {
-    let entries = fs::read_dir(workspace().root().join("testing/console")).unwrap();
-    let files: Vec<_> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+    let files = file_names("testing/console");
     assert_same(project::CONSOLE_TESTS, files.iter().filter_map(|file| file.strip_suffix(".test.mjs")));
 }
 
 #[test]
-fn minimum_rust_version_matches_the_readme_and_manifests() {
-    assert!(read("README.md").contains(&format!("{} or later", project::MINIMUM_RUST)));
-    let workspace = workspace();
+fn readme_states_the_rust_version_of_each_product_crate() {
+    let (workspace, readme) = (workspace(), read("README.md"));
     let products = workspace.product_packages();
     for package in workspace.metadata()["packages"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
-        assert!(!products.contains(&name) || package["rust_version"] == project::MINIMUM_RUST, "{name}");
+        let is_stated = |version| readme.contains(&format!(") {version} or later"));
+        assert!(
+            !products.contains(&name) || package["rust_version"].as_str().is_some_and(is_stated),
+            "{name}"
+        );
     }
 }

@@ -248,7 +248,8 @@ fn drills() -> Vec<Piece> {
     let mut template = release_zabra().root().programs(&["ip", "unshare", "faketime"]);
     let careless = template.harness("drills/careless", "zabra-drills", "", "--careless --seeds 0..30");
     let (mut releases, mut rollbacks) = (String::new(), Vec::new());
-    for Release { commit: release, .. } in release::ALL {
+    {
+        let Release { commit: release, .. } = release::PREVIOUS;
         template = template.build(Build::Earlier { release, name: "zabra" });
         releases += &format!(" --release {{built}}/{release}/zabra");
         let steps = "release,roll-back,elect,outage,upgrade,elect,roll-back,restart-all";

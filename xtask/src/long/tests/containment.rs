@@ -8,7 +8,6 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
-use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process_group};
 
 use super::{MINUTE, RELEASE, Repo, piece};
@@ -38,7 +37,7 @@ impl Repo {
     /// Process IDs differ between namespaces, so the lock shows whether a process remains.
     fn has_processes(&self) -> bool {
         let file = File::open(self.workspace.root().join("held.lock")).unwrap();
-        flock(file, FlockOperation::NonBlockingLockExclusive).is_err()
+        file.try_lock().is_err()
     }
 
     /// Runs `script` as a piece of a separate xtask, which `env` starts with `options`.

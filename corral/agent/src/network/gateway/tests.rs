@@ -39,7 +39,7 @@ pub(super) fn site() -> Site {
         uplink: Some("eth1".into()),
         shared: Some(shared),
         resolvers: vec![[203, 0, 113, 53].into()],
-        cluster_ports: vec![8091..=8097],
+        cluster_ports: vec![8091..=8097; 1],
         protection: Default::default(),
         data_servers: [].into(),
     }

@@ -19,7 +19,7 @@ pub(super) fn end_of(text: &str, now: Timestamp) -> Result<Timestamp, String> {
         Day::Yesterday => zone.to_datetime(now).date().yesterday().map_err(|_| invalid())?,
     };
     let Some((time, length)) = time else {
-        let next = date.tomorrow().and_then(|next| next.to_zoned(zone));
+        let next = date.tomorrow().and_then(|next| next.to_zoned_datetime(zone));
         return next.map(|next| next.timestamp()).map_err(|_| invalid());
     };
     let start = zone.to_ambiguous_timestamp(date.to_datetime(time));
@@ -173,7 +173,7 @@ mod tests {
             zone in prop::sample::select(vec!["%z", " %:z"]),
         ) {
             let (moment, offset) = (Timestamp::from_second(second).unwrap(), quarters * 900);
-            let local = moment.to_zoned(TimeZone::fixed(Offset::from_seconds(offset).unwrap()));
+            let local = moment.to_zoned_datetime(TimeZone::fixed(Offset::from_seconds(offset).unwrap()));
             let text = local.strftime(&format!("{date}{time}{zone}")).to_string();
             let expected = second + length - (second + i64::from(offset)).rem_euclid(length);
             prop_assert_eq!(end_of(&text, Timestamp::UNIX_EPOCH).map(|end| end.as_second()), Ok(expected), "{}", text);

@@ -181,7 +181,7 @@ fn build_image(file: &Path) -> Result<(), String> {
     let mut boot = *BOOT;
     let (kernel_sectors, root_sectors) = (kernel.len() / SECTOR, root.len() / SECTOR);
     let sizes = [kernel_sectors, 1 + kernel_sectors, root_sectors];
-    for (place, size) in boot[SIZES_OFFSET..].chunks_exact_mut(4).zip(sizes) {
+    for (place, size) in boot[SIZES_OFFSET..].as_chunks_mut::<4>().0.iter_mut().zip(sizes) {
         place.copy_from_slice(
             &u32::try_from(size).map_err(|_| "the kernel is too large for the boot image")?.to_le_bytes(),
         );

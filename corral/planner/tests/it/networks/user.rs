@@ -196,7 +196,8 @@ impl Cloud {
         let Some(&network) = self.rng.choice(&networks) else { return };
         let vm = self.rng.choice(world.vms.keys()).copied();
         let address = self.rng.choice(world.public_addresses.keys()).copied();
-        let wanted = Some([10, 1, 0, self.rng.u8(0..9)]).filter(|_| self.rng.u8(0..4) == 0);
+        let drawn = [10, 1, 0, self.rng.u8(0..9)];
+        let wanted = (self.rng.u8(0..4) == 0).then_some(drawn);
         let nic = self.nic(network, wanted);
         match (self.rng.u8(0..19), vm, address) {
             (0..2, ..) => {

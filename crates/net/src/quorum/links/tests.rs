@@ -100,7 +100,7 @@ impl HistoryStore for TestHistory {
     }
 
     fn is_log_backlogged(&self) -> bool {
-        self.2.fetch_update(Relaxed, Relaxed, |checks| checks.checked_sub(1)).is_ok()
+        self.2.try_update(Relaxed, Relaxed, |checks| checks.checked_sub(1)).is_ok()
     }
 
     fn is_disk_low(&self) -> bool {

@@ -152,7 +152,7 @@ pub(crate) async fn lock_path_loses_no_item_on_kills_and_expiry(world: Arc<World
     let progress = Arc::clone(&run.progress);
     let victim = run.world.client().await;
     let killing = tokio::spawn(async move {
-        for round in 0.. {
+        for round in 0..=u32::MAX {
             progress.acquire_many(40).await.unwrap().forget();
             if round % 2 == 0 {
                 world.kill().await;

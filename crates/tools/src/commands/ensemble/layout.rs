@@ -191,13 +191,13 @@ fn any_free(count: u16) -> Result<Vec<Ports>, Failure> {
     if held.len() < usize::from(count) * 4 {
         return Err(Failure::new(Code::Unexpected, format!("there are not enough free ports in {PORTS:?}")));
     }
-    let of_server = |held: &[(u16, TcpListener)]| Ports {
+    let of_server = |held: &[(u16, TcpListener); 4]| Ports {
         clients: held[0].0,
         quorum: held[1].0,
         election: held[2].0,
         admin: Some(held[3].0),
     };
-    Ok(held.chunks_exact(4).map(of_server).collect())
+    Ok(held.as_chunks::<4>().0.iter().map(of_server).collect())
 }
 
 #[cfg(test)]

@@ -307,7 +307,7 @@ async fn saved_cluster_state_is_exact_while_it_changes() {
     client.create("/~/job-", "").sequential().await.unwrap();
     client.delete("/~/job-0000000000").await.unwrap();
     let writer = tokio::spawn(async move {
-        for number in 1_u32.. {
+        for number in 1..=u32::MAX {
             let text = number.to_string();
             client.transaction().set("/!", &text, -1).set("/~", &text, -1).commit().await.unwrap();
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;

@@ -22,8 +22,9 @@ pub(super) fn route(url: &Url, variable: impl Fn(&str) -> Option<String>) -> Res
     let exceptions = first(&["no_proxy", "NO_PROXY"]).map(|(_, value)| value).unwrap_or_default();
     let Some((name, proxy)) = proxy.filter(|_| exceptions != "*") else { return Ok(Route::Direct) };
     let target: Uri = url.origin().parse()?;
-    let intercept =
-        |exceptions: &str| Matcher::builder().all(proxy.as_str()).no(exceptions).build().intercept(&target);
+    let intercept = |exceptions: &str| {
+        Matcher::builder().all(proxy.as_str()).no(exceptions).build_lossy().intercept(&target)
+    };
     // Reject an invalid proxy URL here. hyper's matcher would silently ignore it, and the download would
     // bypass the proxy.
     if intercept("").is_none() {

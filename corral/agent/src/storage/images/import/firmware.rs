@@ -22,7 +22,7 @@ const BIOS_BOOT: &[u8] = b"Hah!IdontNeedEFI";
 /// Returns whether a disk has an EFI system partition, and a BIOS cannot boot it. In doubt, the disk keeps the BIOS.
 pub(super) fn needs_uefi(head: &[u8]) -> bool {
     let Some(mbr) = head.get(..SECTOR).filter(|mbr| mbr.ends_with(b"\x55\xaa")) else { return false };
-    let entries = || mbr[446..510].chunks_exact(16);
+    let entries = || mbr[446..510].as_chunks::<16>().0.iter();
     let is_gpt = entries().any(|entry| entry[4] == MBR_PROTECTIVE);
     let types = if is_gpt { gpt_types(head).unwrap_or_default() } else { Vec::new() };
     let has_system_partition = types.contains(&EFI_SYSTEM) || entries().any(|entry| entry[4] == MBR_SYSTEM);
@@ -51,7 +51,7 @@ mod tests {
         (disk[0], disk[450], disk[510], disk[511]) = (boot_code, MBR_PROTECTIVE, 0x55, 0xaa);
         disk[512..520].copy_from_slice(b"EFI PART");
         (disk[584], disk[592], disk[596]) = (2, 128, 128);
-        for (entry, kind) in disk[1024..].chunks_exact_mut(128).zip(types) {
+        for (entry, kind) in disk[1024..].as_chunks_mut::<128>().0.iter_mut().zip(types) {
             entry[..16].copy_from_slice(kind);
         }
         disk

@@ -37,7 +37,8 @@ pub(super) fn check<F: Read + Seek>(source: &mut Source<F>) -> Result<u64, Impor
     let entry_bytes = if header.has_subclusters { 16 } else { 8 };
     let entries = cluster / entry_bytes as u64;
     let mut tables_left = source.len() / cluster;
-    for (table, l1_entry) in (0..).zip(source.read(header.l1_offset, header.l1_entries * 8)?.chunks_exact(8))
+    for (table, l1_entry) in
+        (0..).zip(source.read(header.l1_offset, header.l1_entries * 8)?.as_chunks::<8>().0.iter())
     {
         let offset = big_endian(l1_entry) & OFFSET;
         if offset == 0 {

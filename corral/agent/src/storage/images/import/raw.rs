@@ -65,7 +65,7 @@ pub(super) fn check_file_system<F: Read + Seek>(
 
 /// Returns the number of sectors from the start of the disk to the end of the last MBR partition.
 fn mbr_end(sector: &[u8]) -> u64 {
-    let entries = sector[446..510].chunks_exact(16);
+    let entries = sector[446..510].as_chunks::<16>().0.iter();
     // An invalid boot flag means that these bytes are boot code, not a partition table.
     if entries.clone().any(|entry| entry[0] & 0x7f != 0) {
         return 0;

@@ -70,7 +70,7 @@ pub(super) fn check<F: Read + Seek>(source: &mut Source<F>) -> Result<u64, Impor
     let (mut offset, entries) = (region(BLOCK_TABLE)?, CHUNK_BYTES / block);
     for chunk in (0..disk_bytes.div_ceil(CHUNK_BYTES)).map(|number| number * CHUNK_BYTES) {
         let table = source.read(offset, entries.min((disk_bytes - chunk).div_ceil(block)) * 8)?;
-        for (number, entry) in (0..).zip(table.chunks_exact(8).map(little_endian)) {
+        for (number, entry) in (0..).zip(table.as_chunks::<8>().0.iter().map(|entry| little_endian(entry))) {
             if entry & 7 == FULLY_PRESENT {
                 source.require(entry & !(MIB - 1), block.min(disk_bytes - chunk - number * block))?;
             }
@@ -82,7 +82,7 @@ pub(super) fn check<F: Read + Seek>(source: &mut Source<F>) -> Result<u64, Impor
 
 /// Returns the bytes after the GUID of the entry `id`, among the first `count` entries of a table.
 fn find(entries: &[u8], count: u64, id: [u8; 16]) -> Option<&[u8]> {
-    (0..count).zip(entries.chunks_exact(ENTRY_BYTES)).find_map(|(_, entry)| entry.strip_prefix(&id))
+    (0..count).zip(entries.as_chunks::<ENTRY_BYTES>().0.iter()).find_map(|(_, entry)| entry.strip_prefix(&id))
 }
 
 #[cfg(test)]

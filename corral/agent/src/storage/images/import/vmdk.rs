@@ -131,14 +131,19 @@ fn check_grains<F: Read + Seek>(source: &mut Source<F>, header: &Header) -> Resu
     let mut tables_left = source.len() / SECTOR;
     // The sector of the last grain in the file, and that grain's number in the disk.
     let mut last = (0, 0);
-    for (table, offset) in (0..).zip(directory.chunks_exact(4).map(little_endian)) {
+    for (table, offset) in (0..).zip(directory.as_chunks::<4>().0.iter().map(|entry| little_endian(entry))) {
         // The entries 0 and 1 stand for zeros, in the directory and in the tables.
         if offset <= 1 {
             continue;
         }
         let entries = source.read(offset * SECTOR, header.table_entries * 4)?;
         tables_left = tables_left.checked_sub(1).ok_or(ImportError::Damaged("its grain tables overlap"))?;
-        let grains = entries.chunks_exact(4).map(little_endian).zip(table * header.table_entries..);
+        let grains = entries
+            .as_chunks::<4>()
+            .0
+            .iter()
+            .map(|entry| little_endian(entry))
+            .zip(table * header.table_entries..);
         last = grains.fold(last, Ord::max);
     }
     let (offset, number) = (last.0 * SECTOR, last.1);

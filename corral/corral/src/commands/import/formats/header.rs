@@ -152,11 +152,8 @@ fn vhdx(source: &mut Source<impl Read + Seek>, header: &mut Header) -> Option<()
     // Either of the two headers can be the current one.
     header.ids.extend([64 << 10, 128 << 10].into_iter().filter_map(|at| guid(&source.read(at, 48), 32)));
     let find = |table: &[u8], first: usize, id: &str| {
-        table
-            .get(first..)?
-            .chunks_exact(32)
-            .find(|entry| guid(entry, 0).as_deref() == Some(id))
-            .map(<[u8]>::to_vec)
+        let (entries, _) = table.get(first..)?.as_chunks::<32>();
+        entries.iter().find(|entry| guid(*entry, 0).as_deref() == Some(id)).copied()
     };
     let start = little(&find(&source.read(192 << 10, TABLE_BYTES), 16, VHDX_METADATA)?, 16, 8)?;
     let items = source.read(start, TABLE_BYTES);
@@ -167,8 +164,12 @@ fn vhdx(source: &mut Source<impl Read + Seek>, header: &mut Header) -> Option<()
     header.disk_bytes = little(&item(VHDX_SIZE)?, 0, 8);
     let locator = item(VHDX_PARENT)?;
     // The format defines five keys.
-    for entry in
-        locator.get(20..)?.chunks_exact(12).take(usize::try_from(little(&locator, 18, 2)?).ok()?.min(16))
+    for entry in locator
+        .get(20..)?
+        .as_chunks::<12>()
+        .0
+        .iter()
+        .take(usize::try_from(little(&locator, 18, 2)?).ok()?.min(16))
     {
         let field = |offset, length| {
             let rest = locator.get(usize::try_from(little(entry, offset, 4)?).ok()?..)?;

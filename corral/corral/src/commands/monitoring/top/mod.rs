@@ -109,7 +109,7 @@ async fn follow(source: Source, mut frame: Frame, options: &Options) -> Result<(
     });
     std::thread::spawn(move || {
         // The end of the input quits.
-        for key in std::io::stdin().lock().bytes().map_while(Result::ok).chain([b'q']) {
+        for key in std::io::stdin().lock().bytes().map_while(Result::ok).chain(*b"q") {
             if keys.blocking_send(Event::Key(key)).is_err() {
                 return;
             }

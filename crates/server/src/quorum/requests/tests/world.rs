@@ -120,8 +120,8 @@ impl TestEnsemble {
     pub(super) fn commit(&mut self) -> bool {
         let Some(payload) = self.proposed.pop_front() else { return false };
         apply(&self.servers[0], &payload);
-        for at in 1..3 {
-            self.down[at].push_back(LeaderMessage::Apply(payload.clone()));
+        for link in &mut self.down[1..3] {
+            link.push_back(LeaderMessage::Apply(payload.clone()));
         }
         true
     }
