@@ -4,12 +4,11 @@
 //! nested like their sources, which keeps relative links between them valid.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 
 use crate::links::{self, Site};
 use crate::markdown::Page;
@@ -20,7 +19,6 @@ const BOOKS: [(&str, &str); 2] = [("Zabra", ""), ("Corral", "corral/")];
 /// The pages for contributors. They are in no book, and `ARCHITECTURE.md` lists them.
 const INTERNALS: &str = "docs/internals/";
 const SUMMARY: &str = "SUMMARY.md";
-const REDIRECTS: &str = "redirects.txt";
 /// A longer guide shows several tasks, or rare cases that belong in a reference page.
 const GUIDE_WORDS_MAX: usize = 1600;
 
@@ -56,14 +54,12 @@ pub(crate) fn build(workspace: &Workspace, args: &Args) -> Result<()> {
                 let text = read(file)?;
                 fs::write(copy, with_book_links(Path::new(file), &text, source_url))?;
                 pages.insert(name.to_owned(), text);
-            } else if name != "book.toml" && name != REDIRECTS {
+            } else if name != "book.toml" {
                 fs::copy(workspace.root().join(file), copy)?;
             }
         }
         let guides = check_contents(&root, &pages)?;
-        let redirects = redirect_table(&read(&format!("{root}{REDIRECTS}"))?)
-            .with_context(|| format!("{root}{REDIRECTS} is invalid"))?;
-        fs::write(source.join("book.toml"), read("docs/book.toml")? + &redirects)?;
+        fs::write(source.join("book.toml"), read("docs/book.toml")?)?;
         fs::write(source.join("src/book.css"), read("docs/book.css")?)?;
         run_mdbook(workspace, title, &source, &html.join(directory))?;
 
@@ -95,21 +91,6 @@ fn run_mdbook(workspace: &Workspace, title: &str, source: &Path, html: &Path) ->
     let warnings = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success() && warnings.is_empty(), "mdbook reports on {title}'s book:\n{warnings}");
     Ok(())
-}
-
-/// Converts lines such as `a/old.md b/new.md#part` to mdBook's table of redirects.
-fn redirect_table(list: &str) -> Result<String> {
-    let mut table = "\n[output.html.redirect]\n".to_owned();
-    for line in list.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
-        let [old, new] = line.split_whitespace().collect::<Vec<_>>()[..] else {
-            bail!("expected an old and a new page, but found `{line}`");
-        };
-        // A relative target also works if the site is not at the root of its host.
-        let up = "../".repeat(old.matches('/').count());
-        let [old, new] = [old, new].map(|page| page.replace("README.md", "index.md").replace(".md", ".html"));
-        writeln!(table, "\"/{old}\" = \"{up}{new}\"")?;
-    }
-    Ok(table)
 }
 
 /// Rewrites the links that work on GitHub but not in a book: those to files outside the books, and those to a README,
@@ -219,15 +200,6 @@ mod tests {
     fn each_page_belongs_to_at_most_one_book() {
         let files = ["docs/operate/tls.md", "docs/corral/vms.md", "docs/internals/zab.md", "README.md"];
         assert_eq!(files.map(book_of), [Some(""), Some("corral/"), None, None]);
-    }
-
-    #[test]
-    fn redirects_are_relative_to_the_old_page() {
-        assert_eq!(
-            redirect_table("# Comment\n\na/old.md  b/new.md#part\r\nold.md README.md\n").unwrap(),
-            "\n[output.html.redirect]\n\"/a/old.html\" = \"../b/new.html#part\"\n\"/old.html\" = \"index.html\"\n"
-        );
-        assert!(redirect_table("old.md\n").unwrap_err().to_string().contains("`old.md`"));
     }
 
     #[test]
