@@ -1,7 +1,5 @@
 //! Decides which differences between a release and the current code are breaking changes.
 
-use std::collections::BTreeMap;
-
 use crate::Result;
 use crate::entries::Entries;
 
@@ -12,10 +10,10 @@ const REQUIRES: &str = " requires ";
 /// The compatibility rules for one public interface, such as the CLI or the HTTP API.
 #[derive(Clone, Copy)]
 pub(crate) struct Rules {
-    /// Returns whether `entry`, an interface element of an earlier release, may be missing from the current
+    /// Returns whether `entry`, an interface element of the previous release, may be missing from the current
     /// interface without breaking compatibility.
     pub(crate) may_be_absent: fn(current: &Entries, entry: &str) -> bool,
-    /// Returns whether adding `entry` to an interface breaks programs written for an earlier release, as a
+    /// Returns whether adding `entry` to an interface breaks programs written for the previous release, as a
     /// new mandatory argument would.
     pub(crate) addition_breaks: fn(released: &Entries, entry: &str) -> bool,
 }
@@ -38,44 +36,39 @@ impl Rules {
     };
 }
 
-/// Compares the current version of a public interface with the version in each earlier release. Returns a
-/// summary, or an error that lists the breaking changes.
-pub(crate) fn with_releases(
-    releases: &BTreeMap<String, Entries>,
+/// Compares the current version of a public interface with the released one. Returns a summary, or an error that
+/// lists the breaking changes.
+pub(crate) fn with_release(
+    released: &Entries,
     current: &Entries,
     accepted: &Entries,
     rules: Rules,
 ) -> Result<String> {
-    if releases.is_empty() || releases.values().any(Entries::is_empty) {
-        return Err("the record is missing or empty; restore testing/promises/records from git".into());
+    if released.is_empty() {
+        return Err("the record is empty; restore testing/promises/records from git".into());
     }
     if current.is_empty() {
         return Err("observed no entries; check that the surface's observer still finds its input".into());
     }
-    let mut breaks = Vec::new();
-    for (release, released) in releases {
-        let missing = released
-            .iter()
-            .filter(|entry| !current.contains(entry) && !(rules.may_be_absent)(current, entry))
-            .map(|entry| ("removed or changed", entry));
-        let added = current
-            .iter()
-            .filter(|entry| !released.contains(entry) && (rules.addition_breaks)(released, entry))
-            .map(|entry| ("incompatible addition", entry));
-        let found = missing.chain(added).filter(|(_, entry)| !accepted.contains(entry));
-        breaks.extend(found.map(|(kind, entry)| format!("  {kind} since {release}: {entry}")));
-    }
+    let missing = released
+        .iter()
+        .filter(|entry| !current.contains(entry) && !(rules.may_be_absent)(current, entry))
+        .map(|entry| ("removed or changed", entry));
+    let added = current
+        .iter()
+        .filter(|entry| !released.contains(entry) && (rules.addition_breaks)(released, entry))
+        .map(|entry| ("incompatible addition", entry));
+    let found = missing.chain(added).filter(|(_, entry)| !accepted.contains(entry));
+    let breaks: Vec<_> = found.map(|(kind, entry)| format!("  {kind}: {entry}")).collect();
     if !breaks.is_empty() {
         return Err(format!(
-            "incompatible with a release\n{}\n  Restore the old interface, or list each entry with a reason in \
-             testing/promises/accepted.txt.",
+            "incompatible with the previous release\n{}\n  Restore the old interface, or list each entry with a \
+             reason in testing/promises/accepted.txt.",
             breaks.join("\n")
         )
         .into());
     }
-    let counts: Vec<_> =
-        releases.iter().map(|(name, entries)| format!("{} in {name}", entries.len())).collect();
-    Ok(format!("{} entries now, {}", current.len(), counts.join(", ")))
+    Ok(format!("{} entries now, {} in the previous release", current.len(), released.len()))
 }
 
 #[cfg(test)]
@@ -83,8 +76,12 @@ mod tests {
     use super::*;
 
     fn compare(released: &str, current: &str, accepted: &str) -> Result<String> {
-        let releases = [("v1".to_owned(), Entries::parse(released))].into();
-        with_releases(&releases, &Entries::parse(current), &Entries::parse(accepted), Rules::DEFAULT)
+        with_release(
+            &Entries::parse(released),
+            &Entries::parse(current),
+            &Entries::parse(accepted),
+            Rules::DEFAULT,
+        )
     }
 
     fn passes(released: &str, current: &str) -> bool {
@@ -95,7 +92,7 @@ mod tests {
     fn adding_a_flag_is_compatible_but_removing_one_is_not() {
         assert!(passes("ls", "ls\nls --all"));
         let error = compare("ls\nls --all", "ls", "").unwrap_err().to_string();
-        assert!(error.contains("removed or changed since v1: ls --all"), "{error}");
+        assert!(error.contains("removed or changed: ls --all"), "{error}");
     }
 
     #[test]
@@ -124,18 +121,5 @@ mod tests {
     fn comparison_fails_if_current_or_released_interface_is_empty() {
         assert!(compare("ls", "", "ls").is_err());
         assert!(!passes("", "ls"));
-        assert!(
-            with_releases(&BTreeMap::new(), &Entries::parse("ls"), &Entries::default(), Rules::DEFAULT)
-                .is_err()
-        );
-    }
-
-    #[test]
-    fn entry_removed_since_an_older_release_is_reported() {
-        let releases =
-            [("v1", "ls\nrm"), ("v2", "ls")].map(|(name, text)| (name.into(), Entries::parse(text)));
-        let result =
-            with_releases(&releases.into(), &Entries::parse("ls"), &Entries::default(), Rules::DEFAULT);
-        assert!(result.is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Compares the public interfaces of Zabra and Corral with those recorded for earlier releases. See
+//! Compares the public interfaces of Zabra and Corral with those recorded for the previous release. See
 //! `README.md`.
 
 #![expect(clippy::print_stdout, reason = "the report is the output of this program")]
@@ -21,14 +21,13 @@ use std::thread;
 
 use clap::{Parser, ValueEnum};
 
-use crate::entries::Entries;
 use crate::records::Records;
 use crate::subject::Subject;
 use crate::surfaces::Surface;
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
-/// Compares the public interfaces of Zabra and Corral with every recorded release.
+/// Compares the public interfaces of Zabra and Corral with those of the previous release.
 #[derive(Debug, Parser)]
 #[command(
     after_help = "ZABRA_BIN and CORRAL_BIN name the binaries [default: target/debug/ in the checkout]."
@@ -40,7 +39,7 @@ struct Args {
     /// Skip this public interface; may be repeated
     #[arg(long, value_name = "SURFACE")]
     except: Vec<Surface>,
-    /// Record the current interfaces under this release name, instead of comparing them with earlier releases
+    /// Record the current interfaces under this release name, instead of comparing them
     #[arg(long, value_name = "RELEASE")]
     record: Option<String>,
     /// The checkout to examine [default: the one that contains this program's source]
@@ -100,8 +99,7 @@ fn record(surface: Surface, subject: &Subject, records: &Records, release: &str)
 }
 
 fn check(surface: Surface, subject: &Subject, records: &Records) -> Result<String> {
-    let releases = records.read(&surface.to_string())?;
-    let recorded: Entries = releases.values().flat_map(Entries::iter).map(str::to_owned).collect();
+    let recorded = records.read(&surface.to_string())?;
     let current = surface.observe(subject, Some(&recorded))?;
-    compare::with_releases(&releases, &current, &records.accepted()?, surface.rules())
+    compare::with_release(&recorded, &current, &records.accepted()?, surface.rules())
 }

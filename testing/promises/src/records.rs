@@ -1,24 +1,13 @@
-//! Reads and writes the recorded public interfaces of each release (`records/RELEASE/SURFACE.txt`), and reads
-//! the list of accepted breaking changes (`accepted.txt`).
+//! Reads and writes the recorded public interfaces of the previous release (`records/RELEASE/SURFACE.txt`), and
+//! reads the list of accepted breaking changes (`accepted.txt`).
 
-use std::collections::BTreeMap;
-use std::fs;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use crate::Result;
 use crate::entries::Entries;
 
-/// Returns the releases that have no record of a public interface.
-fn unrecorded(surface: &str) -> &'static [&'static str] {
-    match surface {
-        "rust" => &[],
-        "piped-zabra" => &["6a37474", "e200f0f"],
-        "metrics" | "piped-corral" => &["6a37474", "e200f0f", "2d030332"],
-        _ => &["6a37474"],
-    }
-}
-
-/// The recorded public interfaces of all releases.
+/// The recorded public interfaces of the previous release.
 pub(crate) struct Records {
     home: PathBuf,
 }
@@ -28,18 +17,15 @@ impl Records {
         Self { home: home.into() }
     }
 
-    /// Reads the recorded elements of one public interface, keyed by release. A missing record file is an
-    /// error, because skipping that release could hide a breaking change.
-    pub(crate) fn read(&self, surface: &str) -> Result<BTreeMap<String, Entries>> {
-        let mut releases = BTreeMap::new();
-        for release in fs::read_dir(self.home.join("records"))? {
-            let release = release?;
-            let file = release.path().join(format!("{surface}.txt"));
-            if unrecorded(surface).iter().all(|name| release.file_name() != *name) {
-                releases.insert(release.file_name().to_string_lossy().into_owned(), read(&file)?);
-            }
-        }
-        Ok(releases)
+    /// Reads the recorded elements of one public interface.
+    pub(crate) fn read(&self, surface: &str) -> Result<Entries> {
+        let releases = fs::read_dir(self.home.join("records"))?.collect::<io::Result<Vec<_>>>()?;
+        let [release] = &releases[..] else {
+            return Err(
+                "testing/promises/records must have one directory; keep only the previous release's".into()
+            );
+        };
+        read(&release.path().join(format!("{surface}.txt")))
     }
 
     /// Records the elements of one public interface for a release. Refuses to overwrite an existing file,

@@ -24,7 +24,7 @@ use crate::compare::Rules;
 use crate::entries::Entries;
 use crate::subject::Subject;
 
-/// A public interface whose compatibility with earlier releases is checked, such as the CLI or the HTTP API.
+/// A public interface whose compatibility with the previous release is checked, such as the CLI or the HTTP API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Surface {
     /// Public names and parameters of the Python package
@@ -58,8 +58,8 @@ pub(crate) enum Surface {
 }
 
 impl Surface {
-    /// Lists the current elements of this interface. `recorded` contains the elements of all earlier
-    /// releases, or is `None` while a new release is being recorded.
+    /// Lists the current elements of this interface. `recorded` contains the elements of the previous
+    /// release, or is `None` while a new release is being recorded.
     pub(crate) fn observe(self, subject: &Subject, recorded: Option<&Entries>) -> Result<Entries> {
         match self {
             Self::Python => python::observe(subject, recorded.is_some()),
@@ -97,32 +97,27 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::compare::with_releases;
+    use crate::compare::with_release;
     use crate::records::Records;
 
     #[test]
     fn compatibility_check_fails_if_an_entry_of_any_released_interface_is_missing_or_changed() {
         let records = Records::new(Path::new(env!("CARGO_MANIFEST_DIR")));
         for surface in Surface::value_variants() {
-            let releases = records.read(&surface.to_string()).unwrap();
-            assert!(!releases.is_empty(), "{surface} has no record");
-            for (release, released) in releases {
-                let only = [(release, released.clone())].into();
-                let passes = |current: &Entries| {
-                    with_releases(&only, current, &Entries::default(), surface.rules()).is_ok()
-                };
-                assert!(passes(&released), "{surface}");
-                assert!(!passes(&Entries::default()), "{surface}");
-                let strict = released
-                    .iter()
-                    .filter(|entry| !entry.contains(" requires ") && !entry.ends_with(": null"));
-                for victim in strict.step_by(released.len() / 10 + 1) {
-                    let mut current: Entries =
-                        released.iter().filter(|entry| *entry != victim).map(str::to_owned).collect();
-                    assert!(!passes(&current), "{surface} passes without {victim}");
-                    current.add(format!("{victim}2"));
-                    assert!(!passes(&current), "{surface} passes with {victim} changed");
-                }
+            let released = records.read(&surface.to_string()).unwrap();
+            let passes = |current: &Entries| {
+                with_release(&released, current, &Entries::default(), surface.rules()).is_ok()
+            };
+            assert!(passes(&released), "{surface}");
+            assert!(!passes(&Entries::default()), "{surface}");
+            let strict =
+                released.iter().filter(|entry| !entry.contains(" requires ") && !entry.ends_with(": null"));
+            for victim in strict.step_by(released.len() / 10 + 1) {
+                let mut current: Entries =
+                    released.iter().filter(|entry| *entry != victim).map(str::to_owned).collect();
+                assert!(!passes(&current), "{surface} passes without {victim}");
+                current.add(format!("{victim}2"));
+                assert!(!passes(&current), "{surface} passes with {victim} changed");
             }
         }
     }

@@ -30,7 +30,7 @@ fn names(package: &Path, with_imports: bool) -> Result<Entries> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::compare::{Rules, with_releases};
+    use crate::compare::{Rules, with_release};
 
     fn is_compatible(files: &[(&str, &str)]) -> bool {
         let observe = |files: &[(&str, &str)], with_imports| {
@@ -41,8 +41,7 @@ mod tests {
             names(&package, with_imports).unwrap()
         };
         let released = observe(&[("api.py", "class Client:\n def get(self, path, watch=None): ...")], false);
-        let releases = [("v1".into(), released)].into();
-        with_releases(&releases, &observe(files, true), &Entries::default(), Rules::DEFAULT).is_ok()
+        with_release(&released, &observe(files, true), &Entries::default(), Rules::DEFAULT).is_ok()
     }
 
     #[test]

@@ -14,14 +14,6 @@ const LIBRARIES: [&str; 3] = ["zabra-client", "zabra-recipes", "zabra-embedded"]
 /// re-exports them.
 const SHARED_TYPES: &str = "zabra-types";
 
-/// Re-exported types that have moved between internal modules or crates since a release, as (current path,
-/// path in that release). Such a move looks like a change in rustdoc's output, but breaks no program, because
-/// programs use only the re-exported path.
-const MOVED: [(&str, &str); 2] = [
-    ("zabra_config::report::ConfigError", "zabra_server::config::report::ConfigError"),
-    ("zabra_server::test_hooks::Standing", "zabra_server::intervene::Standing"),
-];
-
 pub(super) const RULES: Rules =
     Rules { may_be_absent: |_, _| false, addition_breaks: extends_exhaustive_item };
 
@@ -62,11 +54,7 @@ fn public_items(subject: &Subject, library: &str) -> Result<Vec<String>> {
                 file.display()
             )
         })?;
-    Ok(api.items().map(|item| with_recorded_paths(item.to_string())).collect())
-}
-
-fn with_recorded_paths(item: String) -> String {
-    MOVED.iter().fold(item, |item, (now, recorded)| item.replace(now, recorded))
+    Ok(api.items().map(|item| item.to_string()).collect())
 }
 
 /// Returns whether adding `item` to the Rust API breaks existing programs. This is the case for a new variant
