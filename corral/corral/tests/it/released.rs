@@ -44,15 +44,18 @@ const CORRECTED: [(&str, &str, &str); 6] = [
 #[test]
 fn corral_opens_data_directories_written_by_earlier_releases() {
     let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../testing/promises/data");
-    let mut releases: Vec<_> = fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path()).collect();
-    // No Corral data was recorded for this release.
-    releases.retain(|release| !release.ends_with("6a37474"));
-    assert!(!releases.is_empty(), "recordings are missing from testing/promises/data");
-    std::thread::scope(|threads| {
-        for release in &releases {
-            threads.spawn(move || open_and_change(release));
-        }
-    });
+    let list = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let mut clouds: Vec<_> = list(&data).flat_map(|release| list(&release)).collect();
+    clouds.retain(|path| path.is_dir() && path.file_name().unwrap().to_str().unwrap().starts_with("corral"));
+    assert!(clouds.len() >= 8, "recordings are missing from testing/promises/data");
+    // All clouds at once would starve each other on two cores.
+    for batch in clouds.chunks(4) {
+        std::thread::scope(|threads| {
+            for cloud in batch {
+                threads.spawn(move || open_and_change(cloud));
+            }
+        });
+    }
 }
 
 /// Sets the flags that earlier releases always reported as false.
@@ -71,19 +74,18 @@ fn correct_flags(recorded: &mut Value) {
     }
 }
 
-fn open_and_change(release: &Path) {
+/// `recording` is `RELEASE/corral`, or `RELEASE/corral-from-CREATOR` for a cloud that an earlier release created.
+fn open_and_change(recording: &Path) {
+    let is_created_by = |release| {
+        recording.ends_with(format!("{release}/corral"))
+            || recording.ends_with(format!("corral-from-{release}"))
+    };
     let data = tempfile::tempdir().unwrap();
     assert!(
-        Command::new("cp")
-            .arg("-r")
-            .arg(release.join("corral/."))
-            .arg(data.path())
-            .status()
-            .unwrap()
-            .success()
+        Command::new("cp").arg("-r").arg(recording.join(".")).arg(data.path()).status().unwrap().success()
     );
     let mut answers: Map<String, Value> =
-        serde_json::from_slice(&fs::read(release.join("corral.json")).unwrap()).unwrap();
+        serde_json::from_slice(&fs::read(recording.with_extension("json")).unwrap()).unwrap();
     answers.values_mut().for_each(correct_flags);
     let (history, state): (Vec<_>, Vec<_>) = answers.iter().partition(|(query, _)| {
         ["listAsyncJobs", "listEvents", "listBackup", "listReplacedDisks"]
@@ -95,7 +97,7 @@ fn open_and_change(release: &Path) {
     // compare those lists while only the API is running.
     let cloud = Cloud::start_with(data.path(), |up| up.args(["--pretend", "--only", "api"]));
     // The API hides the entries of the event log after a week. The first release had no such log.
-    let has_event_log = !release.ends_with("e200f0f");
+    let has_event_log = !recording.ends_with("e200f0f/corral");
     if has_event_log {
         cloud.line_ok("set event.purge.delay 3650");
     }
@@ -109,7 +111,7 @@ fn open_and_change(release: &Path) {
     let cloud = Cloud::start_with(data.path(), |up| up.arg("--pretend").current_dir(data.path()));
     assert_answers(&cloud, &state);
     let has_custom_sizes = cloud.line_ok("set allow.custom.vm.sizes --show").trim() == "true";
-    assert_eq!(has_custom_sizes, !release.ends_with("e200f0f") && !release.ends_with("2d030332"));
+    assert_eq!(has_custom_sizes, !is_created_by("e200f0f") && !is_created_by("2d030332"));
     let login = cloud.api(&["login", "username=ada", "password=example-password", "domain=/research"]);
     assert_eq!(login["account"], "lab");
     for command in
@@ -118,7 +120,7 @@ fn open_and_change(release: &Path) {
         cloud.run_ok(command);
     }
     // That release had neither volumes nor isolated networks.
-    if !release.ends_with("e200f0f") {
+    if !is_created_by("e200f0f") {
         change_volumes_and_networks(&cloud);
     }
     if answers.contains_key("listBackups listall=true") {
@@ -126,6 +128,9 @@ fn open_and_change(release: &Path) {
     }
     if answers.contains_key("listReplacedDisks listall=true") {
         use_import_and_rotated_key(&cloud, data.path());
+    }
+    if is_created_by("3bb4c921") {
+        use_lan_and_clone(&cloud);
     }
     assert!(cloud.end("TERM"));
 
@@ -186,6 +191,15 @@ fn use_import_and_rotated_key(cloud: &Cloud, data: &Path) {
     let retired = fs::read_dir(data.join("keys/earlier")).unwrap().next().unwrap().unwrap().path();
     let refusal = cloud.run_err(&["key", "rotate", retired.to_str().unwrap(), "--yes"]);
     assert!(refusal.contains("has had this key before"), "{refusal}");
+}
+
+/// Uses the recorded LAN network, clone and VM with a login password in new jobs.
+fn use_lan_and_clone(cloud: &Cloud) {
+    for line in ["start copy-on-lan", "stop desktop", "start desktop", "clone copy-on-lan second-copy"] {
+        cloud.line_ok(line);
+    }
+    let vm = &cloud.api(&["listVirtualMachines", "name=second-copy"])["virtualmachine"][0];
+    assert_eq!(vm["nic"][0]["networkname"], "lan");
 }
 
 /// Asserts that each API query returns the recorded response. Retries, because the host writes its first
