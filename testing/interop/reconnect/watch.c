@@ -4,9 +4,6 @@
 #include <unistd.h>
 #include <zookeeper.h>
 
-/* The client of release 3.8 calls this function, which OpenSSL 3 has removed. */
-int FIPS_mode(void) { return 0; }
-
 static void report(zhandle_t *zh, int type, int state, const char *path, void *context) {
   if (type != ZOO_SESSION_EVENT) dprintf(STDOUT_FILENO, "event %s\n", path);
 }

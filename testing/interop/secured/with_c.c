@@ -4,9 +4,6 @@
 #include <unistd.h>
 #include <zookeeper.h>
 
-/* The client of release 3.8 asks this of OpenSSL, which has it only before version 3. */
-int FIPS_mode(void) { return 0; }
-
 static zhandle_t *connected(zhandle_t *zh) {
   while (zh && zoo_state(zh) != ZOO_CONNECTED_STATE) usleep(10000);
   return zh;
