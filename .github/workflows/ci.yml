@@ -36,13 +36,13 @@ jobs:
     container:
       # Debian rather than the runner's Ubuntu, because Corral's test guests boot Debian's kernel package.
       # The Rust version is pinned so that a new clippy lint cannot fail an unrelated change.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # --privileged: the chaos and packaging tests create namespaces and mounts, as root.
       # --init: tests wait for killed servers to disappear, so orphaned processes must be reaped.
       # --volume: the packaging tests keep overlayfs upper layers in /tmp, which cannot itself be on overlayfs.
       options: --privileged --init --volume /tmp
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           # packaging/reproduce needs the full history.
           fetch-depth: 0
@@ -50,22 +50,23 @@ jobs:
       - name: Trust the checkout, which belongs to the runner's user
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
 
-      - name: Set up Rust components, Java, Maven, Python and CMake
-        run: |
-          rustup component add clippy rustfmt
-          apt-get update -qq
-          DEBIAN_FRONTEND=noninteractive apt-get install -y -qq cmake maven openjdk-17-jdk-headless python3-venv
-      - uses: actions/setup-go@v6
+      - run: rustup component add clippy rustfmt
+      - uses: actions/setup-java@v6
         with:
-          go-version: "1.26"
+          distribution: temurin
+          java-version: "25"
+      - uses: actions/setup-go@v7
+        with:
+          go-version: "1.27"
           cache: false
-      - uses: actions/setup-node@v5
+      - uses: actions/setup-node@v7
         with:
-          node-version: "20"
+          node-version: "26"
           package-manager-cache: false
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
+      - run: .github/install-toolchains python gcc cmake maven
 
       - name: Install test dependencies
         run: .ci/install ${{ matrix.task }}
@@ -76,7 +77,7 @@ jobs:
 
       # The workflow cannot commit its results, so the cache keeps its place in the rotation.
       - if: github.event_name == 'schedule'
-        uses: actions/cache/restore@v4
+        uses: actions/cache/restore@v5
         with:
           path: testing/long-checks.txt
           key: long-${{ matrix.shard }}-${{ github.run_id }}-${{ github.run_attempt }}
@@ -89,7 +90,6 @@ jobs:
           SHARD: ${{ matrix.shard }}/${{ strategy.job-total }}
           MODE: ${{ github.event_name == 'schedule' && '--budget=1h' || '--force' }}
         run: |
-          rustup toolchain install 1.88 --profile minimal --no-self-update
           # An unknown area is an error, but a small area may leave this shard empty.
           cargo xtask long --list ${AREA:+"$AREA"} >/dev/null
           if cargo xtask long --list --shard "$SHARD" ${AREA:+"$AREA"}; then
@@ -97,7 +97,7 @@ jobs:
           fi
 
       - if: github.event_name == 'schedule' && !cancelled()
-        uses: actions/cache/save@v4
+        uses: actions/cache/save@v5
         with:
           path: testing/long-checks.txt
           key: long-${{ matrix.shard }}-${{ github.run_id }}-${{ github.run_attempt }}
@@ -108,10 +108,10 @@ jobs:
     runs-on: macos-15
     timeout-minutes: 35
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: rustup toolchain install 1.95 --profile minimal --no-self-update
-      - run: cargo +1.95 check --locked -p zabra-shell
+      - run: rustup toolchain install 1.100 --profile minimal --no-self-update
+      - run: cargo +1.100 check --locked -p zabra-shell
       # The examples in the docs run the client and the recipes against embedded servers.
-      - run: cargo +1.95 test --locked --doc -p zabra-client -p zabra-recipes -p zabra-embedded
+      - run: cargo +1.100 test --locked --doc -p zabra-client -p zabra-recipes -p zabra-embedded

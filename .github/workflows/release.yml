@@ -32,12 +32,12 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 180
     container:
-      # Debian 12 determines the oldest glibc that the packages need.
-      image: rust:1.95-bookworm
+      # Debian 12 and its C compiler determine the oldest libraries that the packages need.
+      image: rust:1.100-bookworm
       # The examples run in namespaces. The image's test keeps overlayfs layers in /tmp.
       options: --privileged --init --volume /tmp
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
@@ -45,7 +45,11 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           apt-get update -qq
-          DEBIAN_FRONTEND=noninteractive apt-get install -y -qq iproute2 jq libgssapi-krb5-2 python3-venv
+          DEBIAN_FRONTEND=noninteractive apt-get install -y -qq iproute2 jq libgssapi-krb5-2
+      - uses: mamba-org/setup-micromamba@v3
+        with:
+          init-shell: none
+      - run: .github/install-toolchains python
       - name: Check that the tag names the released version
         if: github.event_name == 'push'
         run: |
@@ -59,7 +63,7 @@ jobs:
         run: packaging/examples dist ${{ matrix.examples }}
       - name: Test both images
         run: packaging/image/test && VARIANT=kerberos packaging/image/test
-      - uses: actions/upload-artifact@v6
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: ${{ matrix.files }}
@@ -77,15 +81,15 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v7
+      - uses: actions/download-artifact@v8
         with:
           path: dist
           merge-multiple: true
       - run: packaging/checksums
-      - uses: actions/attest-build-provenance@v3
+      - uses: actions/attest-build-provenance@v4
         # Most plans have no attestations for private repositories.
         if: ${{ !github.event.repository.private }}
         with:

@@ -18,7 +18,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 20
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: cargo xtask versions | tee >(sed 's/^/    /' >>"$GITHUB_STEP_SUMMARY")
+      - run: rustup toolchain install 1.100 --profile minimal --no-self-update
+      - run: cargo +1.100 xtask versions | tee >(sed 's/^/    /' >>"$GITHUB_STEP_SUMMARY")
