@@ -3,8 +3,6 @@
 The package is parsed, not imported, so its native extension need not be built.
 """
 
-from __future__ import annotations
-
 import argparse
 import ast
 from collections.abc import Iterator
@@ -103,6 +101,8 @@ class Package:
 
     def ancestors(self, module: str, node: ast.ClassDef) -> Iterator[str]:
         """The names of a class's public base classes, direct or not."""
+        if node.type_params:
+            yield f"Generic[{', '.join(map(ast.unparse, node.type_params))}]"
         for name in map(ast.unparse, node.bases):
             base = self.resolve(module, name)
             if is_public(name) and (base is None or "._" not in base.module or name.endswith("Error")):

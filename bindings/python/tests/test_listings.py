@@ -1,7 +1,5 @@
 """Listings give the same results with and without the server's protocol extensions."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 

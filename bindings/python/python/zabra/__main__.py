@@ -1,7 +1,5 @@
 """The command line of the package: `python -m zabra server`."""
 
-from __future__ import annotations
-
 import argparse
 import signal
 import sys

@@ -1,5 +1,6 @@
 """Watches of the asyncio client: delivers events on the event loop, and awaits the functions that are coroutines."""
 
+# Without this, inspect.signature() would fail on the names that only type checkers import.
 from __future__ import annotations
 
 import asyncio
@@ -133,7 +134,7 @@ class LoopDispatcher:
         return task
 
     @contextlib.contextmanager
-    def reporting(self) -> Generator[None, None, None]:
+    def reporting(self) -> Generator[None]:
         """Passes an exception of a watch function to the loop's exception handler."""
         try:
             yield
@@ -210,7 +211,7 @@ class _Follower:
                 events: asyncio.Queue[WatchedEvent] = asyncio.Queue()
                 try:
                     found = await self._read(events.put_nowait)
-                except (ConnectionLoss, SessionExpiredError):
+                except ConnectionLoss, SessionExpiredError:
                     # The next request waits for the next connection.
                     continue
                 if found is None:

@@ -1,7 +1,5 @@
 """Delivers results, watch events and session states to the threaded client, in the order in which they arrived."""
 
-from __future__ import annotations
-
 import itertools
 import logging
 import os
@@ -10,21 +8,20 @@ import threading
 from collections import defaultdict, deque
 from collections.abc import Callable, Hashable, Iterator, MutableSet
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from zabra import _native
 from zabra._types import SessionState, WatchedEvent, event_of, state_of
 from zabra.exceptions import ConnectionClosedError
 from zabra.handlers import AsyncResult, Callback
 
-T = TypeVar("T")
 Watcher = Callable[[WatchedEvent], object]
 
 STALL_TIMEOUT = 5.0
 """How many seconds `flush` waits for one callback. The callback may be waiting for a lock that the caller holds."""
 
 
-class Callables(MutableSet[Callable[[T], object]], Generic[T]):
+class Callables[T](MutableSet[Callable[[T], object]]):
     """A set of functions that keeps their order."""
 
     def __init__(self) -> None:

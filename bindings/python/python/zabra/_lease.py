@@ -1,11 +1,12 @@
 """Leases that end at a time on the clock, in the nodes that kazoo uses."""
 
+# Without this, inspect.signature() would fail on the names that only type checkers import.
 from __future__ import annotations
 
 import json
 import socket
 from collections.abc import Callable
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING
 
 from zabra.exceptions import NoNodeError
@@ -34,7 +35,7 @@ class NonBlockingLease:
         holder, node = identifier or socket.gethostname(), f"{path}/lease_holder"
         client.ensure_path(path)
         with client.Lock(path, holder):
-            now = (utcnow() if utcnow else datetime.now(timezone.utc)).replace(tzinfo=None)
+            now = (utcnow() if utcnow else datetime.now(UTC)).replace(tzinfo=None)
             try:
                 current = json.loads(client.get(node)[0])
             except NoNodeError:

@@ -1,5 +1,6 @@
 """Divides a set among the members of a party, in the nodes that kazoo uses."""
 
+# Without this, inspect.signature() would fail on the names that only type checkers import.
 from __future__ import annotations
 
 import contextlib

@@ -1,5 +1,6 @@
 """A lock whose node outlives the session: `acquire(ephemeral=False)`."""
 
+# Without this, inspect.signature() would fail on the names that only type checkers import.
 from __future__ import annotations
 
 import contextlib

@@ -1,7 +1,5 @@
 """The session of the threaded client: its settings, start and stop, listeners, and how it waits for requests."""
 
-from __future__ import annotations
-
 import contextlib
 import inspect
 import logging
@@ -13,7 +11,7 @@ import warnings
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from types import FunctionType, MethodType, TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import Any, Self, Unpack, cast
 
 from zabra import _native
 from zabra._base import BaseClient, watcher
@@ -32,11 +30,6 @@ from zabra.exceptions import (
 from zabra.handlers import AsyncResult, SequentialThreadingHandler
 from zabra.retry import KazooRetry
 from zabra.security import ACL
-
-if TYPE_CHECKING:
-    from typing_extensions import Self, Unpack
-
-T = TypeVar("T")
 
 _ENDED = ("Closed", "AuthFailed")
 _OLD_RETRY_NAMES = {
@@ -57,7 +50,7 @@ class Keywords(Tls, total=False):
     retry_max_delay: float
 
 
-def blocking_watcher(watch: T) -> T:
+def blocking_watcher[T](watch: T) -> T:
     """Refuses a coroutine function, which no thread of this client would await."""
     # By its real type, because `inspect` fails on a mock that claims to be a function.
     if type(watch) in (FunctionType, MethodType, partial) and inspect.iscoroutinefunction(watch):
@@ -308,7 +301,7 @@ class Session(BaseClient):
             try:
                 if listener in self.state_listeners and listener(state) is True:
                     self.remove_listener(listener)
-            except (Exception, SystemExit):
+            except Exception, SystemExit:
                 self.logger.exception("a listener failed")
 
     def _after_next_start(self, stopped: _native.Client | None, function: Callable[[], None]) -> None:
@@ -388,7 +381,7 @@ class Session(BaseClient):
 
         return Call(self.native.add_auth(scheme, credential.encode()), keep_for_next_start)
 
-    def retry(self, func: Callable[..., T], *args: Any, **kwargs: Any) -> T:
+    def retry[T](self, func: Callable[..., T], *args: Any, **kwargs: Any) -> T:
         """Calls a function, as in `retry(client.create, "/path")`, and again after a lost connection or session.
 
         `command_retry` sets the limits. As with kazoo, a write may have been done before it fails, and is then done twice.
@@ -420,7 +413,7 @@ class Session(BaseClient):
             return None
         return OneShot(table, (self.chroot + path).rstrip("/") or "/", blocking_watcher(watcher(watch)))
 
-    def _wait(self, request: _native.Request[T]) -> T:
+    def _wait[T](self, request: _native.Request[T]) -> T:
         """Blocks until a request has finished. Threads wait in the native code, which saves a thread switch."""
         if is_cooperative(self.handler):
             return cast(T, self._dispatcher.submit(Call(request)).wait())

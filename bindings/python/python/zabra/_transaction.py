@@ -1,7 +1,5 @@
 """The operations of a transaction, for the threaded client and the one for asyncio."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

@@ -3,8 +3,6 @@
 Both have the interfaces that kazoo defines (`IHandler` and `IAsyncResult`), which kazoo's recipes rely on.
 """
 
-from __future__ import annotations
-
 import logging
 import os
 import queue
@@ -14,11 +12,9 @@ import threading
 import time
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from zabra.exceptions import OperationTimeoutError, _callers_timeout
-
-T = TypeVar("T")
 
 _STOP_TIMEOUT = 5.0
 """How many seconds `stop` waits for completion callbacks. One of them may be waiting for the caller."""
@@ -32,7 +28,7 @@ class Callback(NamedTuple):
     args: tuple[object, ...]
 
 
-class AsyncResult(Generic[T]):
+class AsyncResult[T]:
     """The result of a request that may not have finished yet."""
 
     def __init__(self, handler: SequentialThreadingHandler) -> None:
@@ -117,7 +113,7 @@ class _Worker:
 def _call_and_log(call: Callable[[], object]) -> None:
     try:
         call()
-    except (Exception, SystemExit):
+    except Exception, SystemExit:
         logging.getLogger("zabra.client").exception("a callback raised an exception")
 
 

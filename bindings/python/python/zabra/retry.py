@@ -1,13 +1,11 @@
 """Retry policies for `command_retry` and `connection_retry`. The client also accepts kazoo's own `KazooRetry`."""
 
-from __future__ import annotations
-
 import copy
 import itertools
 import random
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from zabra.exceptions import (
     ConnectionClosedError,
@@ -18,8 +16,6 @@ from zabra.exceptions import (
     SessionExpiredError,
     _with_kazoos,
 )
-
-T = TypeVar("T")
 
 __all__ = ["ForceRetryError", "KazooRetry", "RetryFailedError"]
 
@@ -72,7 +68,7 @@ class KazooRetry:
     def reset(self) -> None:
         """Does nothing, because each call counts its own attempts."""
 
-    def __call__(self, func: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
+    def __call__[T](self, func: Callable[..., T], /, *args: Any, **kwargs: Any) -> T:
         """Returns `func(*args, **kwargs)`. Raises `RetryFailedError` when a limit is reached."""
         started, delay, attempts = time.monotonic(), self.delay, itertools.count(1)
         while True:

@@ -20,7 +20,7 @@ fn names(package: &Path, with_imports: bool) -> Result<Entries> {
         .arg(package)
         .args(with_imports.then_some("--with-imports"))
         .output()
-        .map_err(|error| format!("cannot run python3: {error}; install Python 3.11 or later"))?;
+        .map_err(|error| format!("cannot run python3: {error}; install Python 3.15 or later"))?;
     if !output.status.success() {
         return Err(format!("python_names.py failed: {}", String::from_utf8_lossy(&output.stderr)).into());
     }
