@@ -41,7 +41,7 @@ index = json.load(image.extractfile("index.json"))
 manifest = json.load(read(index["manifests"][0]["digest"]))
 config = json.load(read(manifest["config"]["digest"]))["config"]
 for layer in manifest["layers"]:
-    tarfile.open(fileobj=read(layer["digest"]), mode="r:gz").extractall(work / "image")
+    tarfile.open(fileobj=read(layer["digest"]), mode="r:gz").extractall(work / "image", filter="fully_trusted")
 lists = {"variables": config["Env"], "command": config["Cmd"], "health": config["Healthcheck"]["Test"][1:],
          "volumes": config["Volumes"], "user": [config.get("User", "0:0")]}
 for name, words in lists.items():

@@ -99,8 +99,11 @@ class Container(Member):
         """Like the real image, this one has no shell."""
         binary = self.host.shared / "zabra"
         libraries = subprocess.run(["ldd", binary], capture_output=True, text=True).stdout
-        for library in re.findall(r"/(\S+) \(0x", libraries):
-            put(root / library, Path("/", library))
+        paths = {Path(path).name: Path(path) for path in re.findall(r"(/\S+) \(0x", libraries)}
+        for name, path in paths.items():
+            # Without an ld.so.cache, the loader searches only its default directories, such as that of libc.
+            target = path if name.startswith("ld-linux") else paths["libc.so.6"].with_name(name)
+            put(root / target.relative_to("/"), path)
         put(root / "usr/bin/zabra", binary)
         (root / "usr/bin/zkServer.sh").symlink_to("zabra")
         (root / "conf").mkdir()

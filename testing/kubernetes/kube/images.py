@@ -100,7 +100,7 @@ def load_custom(cluster: Cluster, name: str, files: Files, config: Object, shell
 
 def with_libraries(programs: dict[str, Path]) -> dict[str, Path]:
     needed = [library for program in programs.values() for library in packaging()["libraries"](str(program))]
-    return programs | {os.path.normpath(library): library for library in needed}
+    return {**programs, **packaging()["library_files"](needed)}
 
 
 def pack(files: Files, links: dict[str, str]) -> bytes:
