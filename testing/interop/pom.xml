@@ -6,9 +6,8 @@
 -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
-  <groupId>zabra.interop</groupId>
+  <parent><groupId>zabra.testing</groupId><artifactId>parent</artifactId><version>1</version></parent>
   <artifactId>jars</artifactId>
-  <version>1</version>
   <packaging>pom</packaging>
 
   <properties>

@@ -2,13 +2,12 @@
 <!--
   A genuine server of another release than that of pom.xml: `./install 3.6.4` copies it into .cache/3.6.4.
   Whatever a release brings to log with, here it logs through logback, which logback.xml configures. 3.4 wants the classes of log4j
-  nevertheless. The other libraries are those that ZooKeeper marks "provided".
+  nevertheless. The other libraries are those that ZooKeeper marks "provided", in versions that the old releases accept.
 -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
-  <groupId>zabra.interop</groupId>
+  <parent><groupId>zabra.testing</groupId><artifactId>parent</artifactId><version>1</version></parent>
   <artifactId>release</artifactId>
-  <version>1</version>
   <packaging>pom</packaging>
 
   <dependencies>

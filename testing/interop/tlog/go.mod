@@ -1,5 +1,5 @@
 module zabra.invalid/interop/tlog
 
-go 1.21
+go 1.27
 
-require golang.org/x/mod v0.20.0
+require golang.org/x/mod v0.44.0

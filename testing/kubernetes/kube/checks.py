@@ -4,9 +4,7 @@ import subprocess
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
-T = TypeVar("T")
 Result = subprocess.CompletedProcess[str]
 
 
@@ -19,7 +17,7 @@ def expect(condition: object, message: str) -> None:
         raise Failure(message)
 
 
-def wait_for(what: str, predicate: Callable[[], T | None], timeout: float = 120) -> T:
+def wait_for[T](what: str, predicate: Callable[[], T | None], timeout: float = 120) -> T:
     """Polls `predicate` and returns its first true value."""
     deadline = time.monotonic() + timeout
     while not (value := predicate()):

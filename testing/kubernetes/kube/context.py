@@ -25,7 +25,7 @@ class Context(Installer):
     root = ROOT
     node_ip = NODE_IP
 
-    def __init__(self, cluster: Cluster, scenario: str, image: str, family: list["Context"]) -> None:
+    def __init__(self, cluster: Cluster, scenario: str, image: str, family: list[Context]) -> None:
         """`family` collects all contexts of one scenario, for diagnostics and cleanup."""
         name = f"{scenario[:20].rstrip('-')}-{secrets.token_hex(2)}"
         scratch = cluster.directory / "scratch" / name
@@ -36,7 +36,7 @@ class Context(Installer):
         self._releases: dict[str, tuple[Path, str]] = {}
         family.append(self)
 
-    def another(self) -> "Context":
+    def another(self) -> Context:
         """Returns a context in a second namespace."""
         return Context(self.cluster, self._scenario, self.image, self._family)
 
