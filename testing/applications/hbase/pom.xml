@@ -1,13 +1,13 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
-  <groupId>zabra.applications</groupId>
+  <parent><groupId>zabra.testing</groupId><artifactId>parent</artifactId><version>1</version><relativePath>../../pom.xml</relativePath></parent>
   <artifactId>hbase</artifactId>
-  <version>1</version>
   <packaging>pom</packaging>
 
   <properties>
-    <hbase.version>2.6.4-hadoop3</hbase.version>
+    <!-- Untested with 3.0, some of whose modules could not be downloaded. -->
+    <hbase.version>2.6.7</hbase.version>
   </properties>
 
   <dependencies>

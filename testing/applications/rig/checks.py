@@ -6,9 +6,7 @@ import threading
 import time
 import urllib.request
 from collections.abc import Callable, Iterable
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 TIMEOUT = 180
 STARTED = time.monotonic()
@@ -33,7 +31,7 @@ def expect(what: str, actual: object, expected: object) -> None:
         raise CheckError(f"{what}: expected {expected!r}, got {actual!r}")
 
 
-def wait(what: str, condition: Callable[[], T | None]) -> T:
+def wait[T](what: str, condition: Callable[[], T | None]) -> T:
     """Polls `condition` until its result is true, and returns that result."""
     deadline = time.monotonic() + TIMEOUT
     while True:

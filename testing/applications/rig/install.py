@@ -10,6 +10,18 @@ RIG = Path(__file__).resolve().parent
 APPLICATIONS = RIG.parent
 REPOSITORY = APPLICATIONS.parent.parent
 CACHE = REPOSITORY / "testing/interop/.cache/applications"
+# HBase's Hadoop libraries call Subject.getSubject, which fails on Java 24 and later.
+NEEDS_OLD_JDK = {"hbase"}
+
+
+def jdk_program(name: str, program: str) -> str | Path:
+    """Returns `java` or `javac` of the JDK on which the application runs."""
+    if name not in NEEDS_OLD_JDK:
+        return program
+    path = REPOSITORY / ".tools/old-jdk/bin" / program
+    if not path.exists():
+        sys.exit(f"{name} needs an older JDK, but {path} is missing; run .ci/install long")
+    return path
 
 
 def checksum(files: list[Path]) -> str:
@@ -40,9 +52,10 @@ def commands(part: str, target: Path, files: list[Path]) -> list[list[str | Path
         return [["micromamba", "create", "-q", "-y", "-p", target, *channel, "-f", *files]]
     if part == "jars":
         options = [f"-DoutputDirectory={target}", "-DincludeScope=runtime"]
-        return [["mvn", "-B", "-q", "-f", *files, "dependency:copy-dependencies", *options]]
+        return [["mvn", "-B", "-q", "-f", *files, "validate", "dependency:copy-dependencies", *options]]
     sources = [file for file in files if file.suffix == ".java"]
-    return [["javac", "-proc:none", "-cp", target.parent / "jars/*", "-d", target, *sources]]
+    javac = jdk_program(target.parent.name, "javac")
+    return [[javac, "-proc:none", "-cp", target.parent / "jars/*", "-d", target, *sources]]
 
 
 def install(name: str) -> None:

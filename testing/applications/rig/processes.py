@@ -12,7 +12,7 @@ from xml.sax.saxutils import escape
 
 from .checks import CRASH_CHECKS, CheckError, UnavailableError, expect, say, wait
 from .ensemble import Ensemble
-from .install import RIG
+from .install import RIG, jdk_program
 
 SMALL_JVM = ["-Xmx512m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"]
 
@@ -121,4 +121,5 @@ class Rig:
     def java(self, name: str, *arguments: str | Path, env: Mapping[str, str] | None = None) -> Process:
         """Starts a JVM. A main class named `Driver` answers `ask`."""
         options = [*SMALL_JVM, f"-Djava.io.tmpdir={self.home}", f"-Duser.home={self.home}", "-cp", self.class_path]
-        return self.start(name, "java", *options, *arguments, env=env, is_driver="Driver" in arguments)
+        java = jdk_program(self.cache.name, "java")
+        return self.start(name, java, *options, *arguments, env=env, is_driver="Driver" in arguments)

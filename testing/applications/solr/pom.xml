@@ -1,13 +1,12 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
-  <groupId>zabra.applications</groupId>
+  <parent><groupId>zabra.testing</groupId><artifactId>parent</artifactId><version>1</version><relativePath>../../pom.xml</relativePath></parent>
   <artifactId>solr</artifactId>
-  <version>1</version>
   <packaging>pom</packaging>
 
   <properties>
-    <solr.version>9.10.1</solr.version>
+    <solr.version>10.1.0</solr.version>
   </properties>
 
   <dependencies>

@@ -12,7 +12,7 @@ from ..rig.processes import Process, Rig
 ZOO_CFG = {"4lw.commands.whitelist": "mntr,conf,ruok"}
 
 SOLR_XML = """<solr><solrcloud>
-  <str name="host">127.0.0.1</str><int name="hostPort">${hostPort}</int><str name="hostContext">solr</str>
+  <str name="host">127.0.0.1</str><int name="hostPort">${hostPort}</int>
   <int name="zkClientTimeout">30000</int>
 </solrcloud></solr>"""
 CONFIGSET = {

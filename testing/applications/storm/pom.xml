@@ -1,13 +1,12 @@
 <?xml version="1.0" encoding="UTF-8"?>
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
-  <groupId>zabra.applications</groupId>
+  <parent><groupId>zabra.testing</groupId><artifactId>parent</artifactId><version>1</version><relativePath>../../pom.xml</relativePath></parent>
   <artifactId>storm</artifactId>
-  <version>1</version>
   <packaging>pom</packaging>
 
   <properties>
-    <storm.version>2.8.3</storm.version>
+    <storm.version>3.2.0</storm.version>
   </properties>
 
   <dependencies>
