@@ -45,8 +45,11 @@ fn run(mut command: Command, arguments: &[&str], input: &str) -> Output {
 
 fn run_zookeeper_tool(zookeeper: &ZooKeeperInstall, class: &str, arguments: &[&str], input: &str) -> Output {
     let mut java = zookeeper.java(128);
-    java.args(["-XX:TieredStopAtLevel=1", "-Dfile.encoding=UTF-8", class]);
-    run(java, arguments, input)
+    java.args(["-XX:TieredStopAtLevel=1", "-Dstdout.encoding=UTF-8", class]);
+    let mut output = run(java, arguments, input);
+    // Java puts a narrow space before AM and PM, where Zabra prints a plain one.
+    output.stdout = String::from_utf8_lossy(&output.stdout).replace('\u{202f}', " ").into_bytes();
+    output
 }
 
 fn zabra(command: &str, arguments: &[&str], input: &str) -> Output {
