@@ -4,14 +4,12 @@
 // These modules are private, or belong to a package without a library, so they are compiled here.
 #[path = "../../corral/corral/src/commands/backup/credentials.rs"]
 mod credentials;
-#[path = "../../corral/daemon/src/files.rs"]
-mod files;
 #[path = "../../corral/corral/src/input.rs"]
 mod input;
 #[path = "../../crates/tls/src/store/password_file.rs"]
 mod password_file;
 
-// They need only `files` and `Failure` from `corral-daemon`, which would add the whole server to the build.
+// They need only `Failure` from `corral-daemon`, which would add the whole server to the build.
 extern crate self as corral_daemon;
 
 mod failure {
@@ -52,7 +50,7 @@ fn with_file<T>(bytes: &[u8], read: impl FnOnce(&Path) -> T) -> T {
 /// Returns the text as each reader sees it.
 fn read(bytes: &[u8]) -> (Option<String>, Option<String>, Option<String>, Option<Vec<String>>) {
     (
-        TextFile::new(bytes).ok().map(|file| file.text().into_owned()),
+        TextFile::new(bytes).ok().map(|file| file.text().to_owned()),
         with_file(bytes, input::read_text).ok(),
         password_file::candidates(bytes).ok().and_then(|mut candidates| candidates.pop()),
         Lines::new(bytes).map(|line| Some(line.ok()?.text)).collect(),

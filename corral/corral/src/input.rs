@@ -5,9 +5,9 @@ use std::io::{self, IsTerminal as _, Read, Write as _};
 use std::path::Path;
 
 use corral_daemon::Failure;
-use corral_daemon::files::{BOM, is_utf16};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use zabra_cli::escape::one_field;
+use zabra_types::text::{NotText, TextFile};
 
 /// The maximum size of an input in bytes.
 const INPUT_MAX: usize = 1 << 20;
@@ -31,8 +31,12 @@ fn read(file: &Path, diagnose: Diagnose) -> Result<String, Failure> {
     };
     let mut bytes = Vec::new();
     source.take(INPUT_MAX as u64 + 1).read_to_end(&mut bytes).map_err(Failure::file("read", name(file)))?;
-    decode(&bytes)
-        .map_err(|problem| Failure::Local(format!("{} {}", name(file), diagnose(&bytes).unwrap_or(problem))))
+    let problem = match decode(&bytes) {
+        _ if bytes.len() > INPUT_MAX => "is larger than 1 MiB".to_owned(),
+        Ok(text) => return Ok(text),
+        Err(error) => format!("cannot be read: {error}"),
+    };
+    Err(Failure::Local(format!("{} {}", name(file), diagnose(&bytes).unwrap_or(&problem))))
 }
 
 /// Like [`read_text`], but refuses an empty input.
@@ -132,33 +136,12 @@ fn name(file: &Path) -> String {
     if file == Path::new(STDIN) { "standard input".into() } else { file.display().to_string() }
 }
 
-fn decode(bytes: &[u8]) -> Result<String, &'static str> {
-    if bytes.len() > INPUT_MAX {
-        return Err("is larger than 1 MiB");
-    }
-    let text = if is_utf16(bytes) {
-        let unit = if bytes[0] == 0xff { u16::from_le_bytes } else { u16::from_be_bytes };
-        let (pairs, rest) = bytes.as_chunks::<2>();
-        let units: Vec<_> = pairs.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
-    } else {
-        String::from_utf8(bytes.to_vec()).ok()
-    };
-    match text {
-        Some(text) if !text.contains('\0') => {
-            Ok(text.trim_start_matches(BOM).trim_end_matches(['\r', '\n']).to_owned())
-        }
-        _ => {
-            Err("is binary, or is in an encoding such as UTF-16 without a byte-order mark; save it as UTF-8")
-        }
-    }
+fn decode(bytes: &[u8]) -> Result<String, NotText> {
+    Ok(TextFile::new(bytes)?.exact_text()?.trim_end_matches(['\r', '\n']).to_owned())
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-    use proptest::test_runner::RngSeed;
-
     use super::*;
 
     #[test]
@@ -169,34 +152,10 @@ mod tests {
             assert_eq!(decode(&bytes).as_deref(), Ok(" pä:ss "));
         }
         for bytes in [&b"a\0b\0"[..], b"\xff\xfea", b"\xe4"] {
-            assert!(decode(bytes).unwrap_err().contains("UTF-16"));
+            assert!(decode(bytes).unwrap_err().to_string().contains("UTF-16"));
         }
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, "\u{feff}\r\n").unwrap();
         assert!(read_secret(file.path()).unwrap_err().to_string().ends_with(" is empty"));
-    }
-
-    proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
-
-        #[test]
-        fn text_reads_the_same_in_every_encoding(text in "[^\0\u{feff}]{0,20}[^\0\u{feff}\r\n]", end in "(\r?\n)?") {
-            let marked = format!("{BOM}{text}{end}");
-            let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
-            let unmarked = format!("{text}{end}").into_bytes();
-            for bytes in [unmarked, utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), marked.clone().into_bytes()] {
-                prop_assert_eq!(decode(&bytes), Ok(text.clone()));
-            }
-        }
-
-        #[test]
-        fn arbitrary_bytes_are_refused_or_become_clean_text(
-            mark in prop::sample::select(vec![&b""[..], b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"]),
-            rest in prop::collection::vec(prop::sample::select(b"\0\r\na\xbb\xbf\xd8\xdc\xef\xfe\xff".to_vec()), 0..7),
-        ) {
-            if let Ok(text) = decode(&[mark, &rest].concat()) {
-                prop_assert!(!text.starts_with(BOM) && !text.ends_with(['\r', '\n']) && !text.contains('\0'));
-            }
-        }
     }
 }

@@ -1,4 +1,4 @@
-//! Files and directories that only their owner can read, and the byte-order marks that editors add to files.
+//! Files and directories that only their owner can read.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt as _;
@@ -8,9 +8,6 @@ use zabra_storage::{Disk as _, RealDisk};
 use zabra_system::file::{Access, write_atomically};
 
 use crate::failure::Failure;
-
-/// The byte-order mark.
-pub const BOM: char = '\u{feff}';
 
 /// Atomically and durably writes a file that only its owner can read.
 pub fn write_private(file: &Path, text: &str) -> Result<(), Failure> {
@@ -27,11 +24,6 @@ pub(crate) fn make_private(directory: &Path) -> Result<(), Failure> {
 /// Returns whether a file's permissions give access to anyone but its owner.
 pub(crate) fn is_exposed(file: &Path) -> bool {
     fs::metadata(file).is_ok_and(|about| about.permissions().mode() & 0o077 != 0)
-}
-
-/// Returns whether `bytes` begin with a byte-order mark of UTF-16.
-pub const fn is_utf16(bytes: &[u8]) -> bool {
-    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..])
 }
 
 #[cfg(test)]

@@ -12,7 +12,7 @@ use zabra_types::text::TextFile;
 /// # Errors
 /// Fails on a disk error, or if the file is binary.
 pub fn read_text_file(path: &Path) -> io::Result<String> {
-    Ok(TextFile::new(&fs::read(path)?).map_err(io::Error::other)?.text().into_owned())
+    Ok(TextFile::new(&fs::read(path)?).map_err(io::Error::other)?.text().to_owned())
 }
 
 /// Atomically creates a file that only its owner can read. Fails with [`io::ErrorKind::AlreadyExists`] if the file exists.

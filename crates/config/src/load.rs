@@ -18,7 +18,7 @@ use super::report::{ConfigError, Notice, NoticeKind, Place, Problem, Report, Sub
 use super::settings::{
     BusyPort, Config, Endpoint, Ensemble, Host, Listen, Members, Mode, PeerRole, ServerSpec, Source, Storage,
 };
-use super::text::{TextEncoding, TextFile};
+use super::text::{ByteOrderMark, TextFile};
 
 /// A loaded configuration and the notices produced while loading it.
 #[derive(Clone, Debug, PartialEq)]
@@ -127,8 +127,7 @@ impl Config {
     ) -> Result<Loaded, ConfigError> {
         let home = Place::file(path);
         let mut base = Self::unset();
-        let text = TextFile::new(bytes)
-            .map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), |file| file.text().into_owned());
+        let text = TextFile::with_nuls(bytes).text().to_owned();
         base.source = Source::File { path: path.to_owned(), text };
         let mut draft = Draft::new(base, home.clone());
         draft.is_for_non_member = is_for_non_member;
@@ -189,12 +188,11 @@ fn read_properties(bytes: &[u8], home: &Place, report: &mut Report) -> Option<Pr
             return None;
         }
     };
-    if let Some(form) = file.form {
-        let text = match form {
-            TextEncoding::Utf8WithBom => {
-                format!("begins with {form}, which ZooKeeper would treat as part of the first line")
-            }
-            TextEncoding::Utf16 => format!("is saved as {form}, which ZooKeeper cannot read"),
+    let mark = ByteOrderMark::of(bytes);
+    if let Some(mark) = mark {
+        let text = match mark {
+            ByteOrderMark::Utf8 => "begins with a byte-order mark, which ZooKeeper would treat as part of the first line",
+            ByteOrderMark::Utf16 => "is saved as UTF-16, which ZooKeeper cannot read",
         };
         let text = format!("{text}; save the file as ASCII text without a byte-order mark");
         report.notice(NoticeKind::RefusedByZooKeeper, Subject::whole(home.clone()), text);
@@ -202,7 +200,7 @@ fn read_properties(bytes: &[u8], home: &Place, report: &mut Report) -> Option<Pr
     let bytes = &*file.latin_1();
     let is_comment = |line: &[u8]| matches!(line.trim_ascii_start(), [b'#' | b'!', ..]);
     let is_ascii = bytes.split(|byte| b"\r\n".contains(byte)).all(|line| line.is_ascii() || is_comment(line));
-    if file.form != Some(TextEncoding::Utf16) && !is_ascii && std::str::from_utf8(bytes).is_ok() {
+    if mark != Some(ByteOrderMark::Utf16) && !is_ascii && std::str::from_utf8(bytes).is_ok() {
         let text = "the file is read as ISO-8859-1, as in ZooKeeper, but looks like UTF-8; write non-ASCII characters as \\uXXXX";
         report.notice(NoticeKind::Encoding, Subject::whole(home.clone()), text);
     }

@@ -75,7 +75,7 @@ pub enum PropertiesError {
 }
 
 impl Properties {
-    /// Parses a file that is plain text, has a byte-order mark, or is in UTF-16.
+    /// Parses a file that is plain text or has a byte-order mark.
     ///
     /// # Errors
     /// See [`PropertiesError`].

@@ -43,7 +43,7 @@ the logs that follow them.
 - The file is a Java properties file in ISO-8859-1. If a key is repeated, the last line wins, and a key in the
   file overrides the same flag. A `#` after a value is part of the value, so put comments on their own lines.
   Quotation marks, `~` and `$` are also taken literally.
-- A file, `myid` included, may also have a byte-order mark or be saved as UTF-16. ZooKeeper cannot read such
+- A file, `myid` included, may also begin with a byte-order mark, and can then be UTF-16. ZooKeeper cannot read such
   files; `--check` reports this and anything else that would stop ZooKeeper from starting.
 - An invalid value for a key that can only be set in the file is an error. All errors are reported together, and the
   exit code is 2. An invalid value for a system property is ignored with a notice, whereas ZooKeeper ignores it silently.

@@ -1,3 +1,3 @@
-//! Text files with a byte-order mark or in UTF-16.
+//! Text files with or without a byte-order mark.
 
-pub use zabra_types::text::{NotText, TextEncoding, TextFile};
+pub use zabra_types::text::{ByteOrderMark, NotText, TextFile};

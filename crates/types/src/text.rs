@@ -1,79 +1,84 @@
-//! Decodes text files that may have a byte-order mark or be in UTF-16, as Windows tools often save them.
+//! Decodes text files: UTF-8, or UTF-16 with a byte-order mark, as Windows tools often save them.
 
 use alloc::borrow::{Cow, ToOwned};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
-use core::fmt;
+
+use encoding_rs::{Encoding, UTF_8};
 
 /// The decoded contents of a text file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TextFile<'a> {
-    /// The contents without a byte-order mark. UTF-16 is converted to UTF-8.
-    pub bytes: Cow<'a, [u8]>,
-    /// The file's original encoding, if it is one that other programs may be unable to read (UTF-16, or UTF-8
-    /// with a byte-order mark). `None` for any other file.
-    pub form: Option<TextEncoding>,
+    contents: &'a [u8],
+    text: Cow<'a, str>,
+    is_malformed: bool,
 }
 
-/// A text file encoding that other programs may be unable to read.
+/// The encoding that a byte-order mark announces. Other programs may be unable to read such a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TextEncoding {
-    /// UTF-8 that begins with a byte-order mark.
-    Utf8WithBom,
-    /// UTF-16, with or without a byte-order mark.
+pub enum ByteOrderMark {
+    /// UTF-8.
+    Utf8,
+    /// UTF-16, in either byte order.
     Utf16,
 }
 
-impl fmt::Display for TextEncoding {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Utf8WithBom => "a byte-order mark",
-            Self::Utf16 => "UTF-16",
-        })
+impl ByteOrderMark {
+    /// Returns the mark with which `contents` begin.
+    pub fn of(contents: &[u8]) -> Option<Self> {
+        Encoding::for_bom(contents).map(|(encoding, _)| if encoding == UTF_8 { Self::Utf8 } else { Self::Utf16 })
     }
 }
 
-/// The error returned when a file is not text because it contains a zero byte.
+/// The reason why a file cannot be read as text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the file is binary or corrupt: byte {offset} is zero (NUL)")]
-pub struct NotText {
-    /// The offset of the first zero byte.
-    pub offset: usize,
+pub enum NotText {
+    /// The text contains a NUL. ASCII text in UTF-16 is valid UTF-8, and differs from it only in this way.
+    #[error(
+        "line {line} has a NUL byte, so the file is binary, corrupt, or UTF-16 without a byte-order mark; if it is text, \
+         save it as UTF-8"
+    )]
+    Nul {
+        /// The line of the first NUL, counted from 1.
+        line: usize,
+    },
+    /// Some bytes are invalid in the file's encoding.
+    #[error("the file is neither UTF-8 nor UTF-16 with a byte-order mark; save it as UTF-8")]
+    Malformed,
 }
 
 impl<'a> TextFile<'a> {
-    /// Detects the encoding of a file's contents and decodes them.
+    /// Decodes a file that must be text.
     ///
     /// # Errors
-    /// Fails if the decoded contents contain a zero byte.
+    /// Fails if the text contains a NUL.
     pub fn new(contents: &'a [u8]) -> Result<Self, NotText> {
-        let utf16 = |unit: fn([u8; 2]) -> u16, rest: &[u8]| {
-            let units = rest.chunks(2).map(|pair| unit([pair[0], pair.get(1).copied().unwrap_or(0)]));
-            let text: String =
-                char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect();
-            Self { bytes: Cow::Owned(text.into_bytes()), form: Some(TextEncoding::Utf16) }
-        };
-        let text = match contents {
-            [0xef, 0xbb, 0xbf, rest @ ..] => {
-                Self { bytes: Cow::Borrowed(rest), form: Some(TextEncoding::Utf8WithBom) }
-            }
-            [0xff, 0xfe, rest @ ..] => utf16(u16::from_le_bytes, rest),
-            [0xfe, 0xff, rest @ ..] => utf16(u16::from_be_bytes, rest),
-            // Without a byte-order mark, detect UTF-16 by the zero bytes in the first two characters.
-            [1..=u8::MAX, 0, 1..=u8::MAX, 0, ..] => utf16(u16::from_le_bytes, contents),
-            [0, 1..=u8::MAX, 0, 1..=u8::MAX, ..] => utf16(u16::from_be_bytes, contents),
-            plain => Self { bytes: Cow::Borrowed(plain), form: None },
-        };
-        match text.bytes.iter().position(|byte| *byte == 0) {
-            Some(offset) => Err(NotText { offset }),
-            None => Ok(text),
+        let file = Self::with_nuls(contents);
+        match file.text.split_once('\0') {
+            Some((before, _)) => Err(NotText::Nul { line: before.split('\n').count() }),
+            None => Ok(file),
         }
     }
 
-    /// Returns the text, with invalid UTF-8 replaced by U+FFFD.
-    pub fn text(&self) -> Cow<'_, str> {
-        String::from_utf8_lossy(&self.bytes)
+    /// Decodes a file that may be binary, or whose format allows NULs.
+    pub fn with_nuls(contents: &'a [u8]) -> Self {
+        let (text, _, is_malformed) = UTF_8.decode(contents);
+        Self { contents, text, is_malformed }
+    }
+
+    /// Returns the text without a byte-order mark, and with invalid bytes replaced by U+FFFD.
+    pub fn text(&self) -> &str {
+        // A tool that converts a file with a mark may add a second one.
+        self.text.trim_start_matches('\u{feff}')
+    }
+
+    /// Like [`Self::text`], for secrets and data, which a replaced character would silently change.
+    ///
+    /// # Errors
+    /// Fails if the file has invalid bytes.
+    pub fn exact_text(&self) -> Result<&str, NotText> {
+        if self.is_malformed { Err(NotText::Malformed) } else { Ok(self.text()) }
     }
 
     /// Returns the first line without its line ending.
@@ -83,19 +88,16 @@ impl<'a> TextFile<'a> {
 
     /// Returns the contents in ISO-8859-1, the encoding of properties files, with other characters escaped as
     /// `\uXXXX`. Only UTF-16 files are converted; other properties files are already ISO-8859-1.
-    pub fn latin_1(&self) -> Cow<'_, [u8]> {
-        if self.form != Some(TextEncoding::Utf16) {
-            return Cow::Borrowed(&self.bytes);
+    pub fn latin_1(&self) -> Cow<'a, [u8]> {
+        let (encoding, mark_len) = Encoding::for_bom(self.contents).unwrap_or((UTF_8, 0));
+        if encoding == UTF_8 {
+            return Cow::Borrowed(&self.contents[mark_len..]);
         }
-        let mut bytes = Vec::with_capacity(self.bytes.len());
-        for c in self.text().chars() {
-            match u8::try_from(c) {
+        let mut bytes = Vec::with_capacity(self.text.len());
+        for unit in self.text().encode_utf16() {
+            match u8::try_from(unit) {
                 Ok(byte) => bytes.push(byte),
-                Err(_) => {
-                    for unit in c.encode_utf16(&mut [0; 2]) {
-                        bytes.extend_from_slice(format!("\\u{unit:04x}").as_bytes());
-                    }
-                }
+                Err(_) => bytes.extend_from_slice(format!("\\u{unit:04x}").as_bytes()),
             }
         }
         Cow::Owned(bytes)
@@ -104,6 +106,8 @@ impl<'a> TextFile<'a> {
 
 #[cfg(test)]
 mod tests {
+    use alloc::string::ToString;
+
     use proptest::prelude::*;
 
     use super::*;
@@ -115,16 +119,16 @@ mod tests {
     #[test]
     fn text_file_decodes_to_the_same_text_in_every_supported_encoding() {
         let text = "tickTime=2000\r\ndataDir=/é😀\r\n";
-        for (contents, form) in [
+        let marked = format!("\u{feff}{text}");
+        for (contents, mark) in [
             (text.as_bytes().to_vec(), None),
-            (format!("\u{feff}{text}").into_bytes(), Some(TextEncoding::Utf8WithBom)),
-            (utf16(&format!("\u{feff}{text}"), u16::to_le_bytes), Some(TextEncoding::Utf16)),
-            (utf16(&format!("\u{feff}{text}"), u16::to_be_bytes), Some(TextEncoding::Utf16)),
-            (utf16(text, u16::to_le_bytes), Some(TextEncoding::Utf16)),
-            (utf16(text, u16::to_be_bytes), Some(TextEncoding::Utf16)),
+            (marked.clone().into_bytes(), Some(ByteOrderMark::Utf8)),
+            (utf16(&marked, u16::to_le_bytes), Some(ByteOrderMark::Utf16)),
+            (utf16(&marked, u16::to_be_bytes), Some(ByteOrderMark::Utf16)),
+            (utf16(&format!("\u{feff}{marked}"), u16::to_le_bytes), Some(ByteOrderMark::Utf16)),
         ] {
-            let file = TextFile::new(&contents).unwrap();
-            assert_eq!((file.text().as_ref(), file.form), (text, form));
+            assert_eq!(TextFile::new(&contents).unwrap().exact_text(), Ok(text));
+            assert_eq!(ByteOrderMark::of(&contents), mark);
         }
         assert_eq!(TextFile::new(b"").unwrap().text(), "");
         assert_eq!(TextFile::new(b"7 \r\n8").unwrap().first_line(), "7 ");
@@ -132,15 +136,32 @@ mod tests {
 
     #[test]
     fn conversion_to_latin_1_escapes_only_characters_that_latin_1_cannot_represent() {
-        let contents = utf16("a=é😀", u16::to_le_bytes);
+        let contents = utf16("\u{feff}a=é😀", u16::to_le_bytes);
         assert_eq!(TextFile::new(&contents).unwrap().latin_1().as_ref(), b"a=\xe9\\ud83d\\ude00");
         assert_eq!(TextFile::new(b"a=\xe9").unwrap().latin_1().as_ref(), b"a=\xe9");
+        assert_eq!(TextFile::new(b"\xef\xbb\xbfa=\xc3\xa9\xe9").unwrap().latin_1().as_ref(), b"a=\xc3\xa9\xe9");
     }
 
     #[test]
     fn text_file_containing_a_zero_byte_is_rejected() {
-        assert_eq!(TextFile::new(b"a=b\n\0\0\0"), Err(NotText { offset: 4 }));
-        assert_eq!(TextFile::new(&[0; 64]), Err(NotText { offset: 0 }));
+        assert_eq!(TextFile::new(b"a=b\n\0\0\0"), Err(NotText::Nul { line: 2 }));
+        assert_eq!(TextFile::new(&[0; 64]), Err(NotText::Nul { line: 1 }));
+    }
+
+    #[test]
+    fn utf16_without_a_byte_order_mark_is_rejected() {
+        for contents in [u16::to_le_bytes, u16::to_be_bytes].map(|bytes| utf16("a=é\n", bytes)) {
+            let error = TextFile::new(&contents).unwrap_err().to_string();
+            assert!(error.ends_with("UTF-16 without a byte-order mark; if it is text, save it as UTF-8"));
+        }
+    }
+
+    #[test]
+    fn file_with_invalid_bytes_has_no_exact_text() {
+        for contents in [&b"a\xe4"[..], b"\xff\xfea\0b", b"\xfe\xff\0a\xd8\x3d"] {
+            let file = TextFile::new(contents).unwrap();
+            assert_eq!((file.text(), file.exact_text()), ("a\u{fffd}", Err(NotText::Malformed)));
+        }
     }
 
     proptest! {

@@ -33,6 +33,7 @@ use zabra_probe::{self as probe, Cause, ProbeResult};
 use zabra_system::chain;
 use zabra_system::file::{Access, write_atomically};
 use zabra_tools::commands::ensemble::{self, JoinArguments};
+use zabra_config::text::TextFile;
 use zabra_tools::shared::server_files::without_keys;
 
 use self::configuration::{StatefulSetMember, Variables};
@@ -111,6 +112,11 @@ fn start(variables: &Variables, mut directories: Directories, log_format: LogFor
     // Exit on a signal during startup. Otherwise a server that is told to stop while searching for its peers
     // would still join them.
     signals::exit_on_signal_until_caught().map_err(|error| cannot_start(&error))?;
+    // The next steps would find no members in a file that is not text, and might edit it.
+    if let Ok(bytes) = fs::read(&directories.file) {
+        TextFile::new(&bytes)
+            .map_err(|error| Failure::new(Code::Invocation, format!("{}: {error}", directories.file.display())))?;
+    }
     check(variables, &directories)?;
     directories.remember_file();
     directories.use_configured_data_dirs(variables);

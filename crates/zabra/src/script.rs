@@ -91,8 +91,10 @@ fn property(file: &Path, key: &str) -> Result<(), Failure> {
 }
 
 fn id(data_dir: &Path) -> Result<(), Failure> {
-    let Ok(bytes) = fs::read(data_dir.join("myid")) else { return Ok(()) };
-    let Ok(file) = TextFile::new(&bytes) else { return Ok(()) };
+    let path = data_dir.join("myid");
+    let Ok(bytes) = fs::read(&path) else { return Ok(()) };
+    let file = TextFile::new(&bytes)
+        .map_err(|error| Failure::new(Code::Invocation, format!("{}: {error}", path.display())))?;
     print(file.first_line().trim())
 }
 

@@ -13,6 +13,7 @@ use corral_agent::{LibvirtOptions, Tunnel, detect_network_facts};
 use rustix::fs::{Access, FlockOperation, access, flock, statfs, statvfs};
 use rustix::io::Errno;
 use rustix::process::geteuid;
+use zabra_types::text::ByteOrderMark;
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -25,7 +26,7 @@ use crate::bootstrap::hello;
 use crate::data_dir::{has_cloud, is_member, is_simulated};
 use crate::ensemble::HostRole;
 use crate::failure::Failure;
-use crate::files::{is_exposed, is_utf16};
+use crate::files::is_exposed;
 use crate::host::encryption::needs_tunnel;
 use crate::host::hypervisor::{self, MissingDependency, libvirt_failure, replacement_advice};
 use crate::host::network_conflicts::{RouteConflict, is_port_53_taken};
@@ -275,7 +276,7 @@ fn key_file(data: &Path, options: &Up) -> KeyFile {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             KeyState::Missing
         }
-        Err(_) if fs::read(&path).is_ok_and(|bytes| is_utf16(&bytes)) => KeyState::Utf16,
+        Err(_) if fs::read(&path).is_ok_and(|bytes| ByteOrderMark::of(&bytes) == Some(ByteOrderMark::Utf16)) => KeyState::Utf16,
         Err(error) => KeyState::Unreadable(error.to_string()),
     };
     KeyFile {

@@ -16,9 +16,9 @@ use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::SystemRandom;
 use zabra_config::PasswordMask;
 use zabra_tls::StoreOptions;
+use zabra_types::text::ByteOrderMark;
 
 use crate::failure::Failure;
-use crate::files::BOM;
 
 /// The prefix of every cloud key that this version generates. Older keys lack it, so a host can tell from its
 /// key that the ensemble supports TLS, without relying on network responses that could be forged.
@@ -103,7 +103,7 @@ impl CloudKey {
     /// Returns whether an editor's byte-order mark precedes the key. The mark stays part of the key, because a cloud
     /// may have been created with it.
     pub(crate) fn has_byte_order_mark(&self) -> bool {
-        self.0.starts_with(BOM)
+        ByteOrderMark::of(self.0.as_bytes()).is_some()
     }
 
     /// Returns whether the key is short enough to be guessed from captured traffic.

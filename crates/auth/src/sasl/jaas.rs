@@ -92,7 +92,6 @@ pub fn find_section(
     name: &str,
     property: impl Fn(&str) -> Option<String>,
 ) -> Result<Option<Vec<LoginModule>>, JaasError> {
-    let file = file.strip_prefix('\u{feff}').unwrap_or(file);
     let parse = |syntax| Parser { tokens: Tokens::new(file, syntax), property: &property }.file(name);
     parse(Syntax::Java).or_else(|_| parse(Syntax::Lenient))?.transpose()
 }
@@ -340,7 +339,7 @@ Server { c.D required; };
     fn properties_and_escapes_are_expanded_like_java() {
         let read = |value: &str| {
             let file = format!(
-                "\u{feff}Other {{ a.B required a=\"${{unset}}\"; }};\nS {{ a.B required a=\"{value}\"; }};"
+                "Other {{ a.B required a=\"${{unset}}\"; }};\nS {{ a.B required a=\"{value}\"; }};"
             );
             find_section(&file, "S")
                 .map(|modules| modules.unwrap()[0].options["a"].clone())

@@ -2,7 +2,7 @@
 
 use std::io::{self, BufRead, Cursor};
 
-use zabra_types::text::TextFile;
+use zabra_types::text::{ByteOrderMark, NotText, TextFile};
 
 /// A line without its line ending and without a byte-order mark.
 #[derive(Debug, PartialEq, Eq)]
@@ -32,22 +32,18 @@ impl<'a> Lines<'a> {
         if self.input.read_until(b'\n', &mut bytes)? == 0 {
             return Ok(None);
         }
-        if self.count == 0
-            && matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, _, ..] | [_, 0, ..])
-        {
+        if self.count == 0 && ByteOrderMark::of(&bytes) == Some(ByteOrderMark::Utf16) {
             self.input.read_to_end(&mut bytes)?;
-            let decoded = TextFile::new(&bytes).map_err(io::Error::other)?.bytes.into_owned();
+            let decoded = TextFile::with_nuls(&bytes).text().to_owned();
             self.input = Box::new(Cursor::new(decoded));
             bytes.clear();
             self.input.read_until(b'\n', &mut bytes)?;
         }
         self.count += 1;
         // Concatenated files can have a byte-order mark on later lines too.
-        let line = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(&bytes);
-        let line = line.strip_suffix(b"\n").unwrap_or(line);
-        let line = line.strip_suffix(b"\r").unwrap_or(line);
-        let text = String::from_utf8_lossy(line).into_owned();
-        Ok(Some(Line { number: self.count, text, is_utf8: str::from_utf8(line).is_ok() }))
+        let line = TextFile::new(&bytes).map_err(|_| io::Error::other(NotText::Nul { line: self.count }))?;
+        let text = line.text().trim_suffix('\n').trim_suffix('\r').to_owned();
+        Ok(Some(Line { number: self.count, text, is_utf8: line.exact_text().is_ok() }))
     }
 }
 
@@ -65,16 +61,23 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn utf16_without_a_byte_order_mark_is_an_error() {
+        for (input, line) in [(&b"l\0s\0\n\0"[..], 1), (b"\0l\0s\0\n", 1), (b"\n\0l\0s\0", 2)] {
+            let error = Lines::new(input).find_map(Result::err).unwrap();
+            assert_eq!(error.to_string(), NotText::Nul { line }.to_string());
+        }
+    }
+
     proptest! {
         #[test]
         fn utf8_and_utf16_input_yield_the_same_lines(lines in prop::collection::vec("ab[a é😀\u{10a}]{0,5}", 1..4)) {
             let plain = lines.join("\r\n");
-            for text in [format!("\u{feff}{plain}"), plain] {
-                let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
-                for input in [text.clone().into_bytes(), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
-                    let read: Vec<_> = Lines::new(&input[..]).map(|line| line.unwrap().text).collect();
-                    prop_assert_eq!(&read, &lines);
-                }
+            let marked = format!("\u{feff}{plain}");
+            let utf16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+            for input in [plain.as_bytes(), marked.as_bytes(), &utf16(u16::to_le_bytes), &utf16(u16::to_be_bytes)] {
+                let read: Vec<_> = Lines::new(input).map(|line| line.unwrap().text).collect();
+                prop_assert_eq!(&read, &lines);
             }
         }
     }

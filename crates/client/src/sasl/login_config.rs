@@ -67,7 +67,7 @@ pub fn from_properties(
     let file = PathBuf::from(locate(&file, property, |path| Path::new(path).exists()));
     let named = value("zookeeper.sasl.clientconfig");
     let section = named.clone().unwrap_or_else(|| SECTION.to_owned());
-    let decode = |bytes: Vec<u8>| Ok(TextFile::new(&bytes).map_err(io::Error::other)?.text().into_owned());
+    let decode = |bytes: Vec<u8>| Ok(TextFile::new(&bytes).map_err(io::Error::other)?.text().to_owned());
     let text = match fs::read(&file).and_then(decode) {
         Ok(text) => text,
         Err(source) => return Err(LoginConfigError::Read { file, source }),

@@ -64,7 +64,7 @@ fn read(
             return Err("it is not a regular file".to_owned());
         }
         let bytes = (files.read)(path).map_err(|error| error.to_string())?;
-        let words = parse(&TextFile::new(&bytes).map_err(|error| error.to_string())?.text())?;
+        let words = parse(TextFile::new(&bytes).map_err(|error| error.to_string())?.text())?;
         if words.iter().any(|word| word.starts_with('@')) { Err(NESTED.to_owned()) } else { Ok(words) }
     };
     words().map_err(|why| format!("cannot read flags from {}: {why}", path.display()))

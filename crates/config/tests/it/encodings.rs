@@ -87,9 +87,16 @@ fn notice_is_reported_for_whitespace_that_zookeeper_would_reject() {
 }
 
 #[test]
-fn config_file_filled_with_nul_bytes_is_reported_as_corrupt() {
-    let error = Config::from_bytes(Path::new("zoo.cfg"), &[0; 100], &Flags::default()).unwrap_err();
-    assert_eq!(error.to_string(), "zoo.cfg: the file is binary or corrupt: byte 0 is zero (NUL)");
+fn config_file_that_is_zeroed_or_in_utf16_without_a_mark_is_refused() {
+    let text = "dataDir=/nowhere/zabra\nclientPort=2181\n";
+    for bytes in [&[0; 100], &utf16(text, u16::to_le_bytes)[2..], &utf16(text, u16::to_be_bytes)[2..]] {
+        let error = Config::from_bytes(Path::new("zoo.cfg"), bytes, &Flags::default()).unwrap_err();
+        assert_eq!(
+            error.to_string(),
+            "zoo.cfg: line 1 has a NUL byte, so the file is binary, corrupt, or UTF-16 without a byte-order mark; if it is \
+             text, save it as UTF-8"
+        );
+    }
 }
 
 #[test]

@@ -73,6 +73,6 @@ impl JaasFile {
         let unreadable = |source| SaslError::Read { file: self.path.clone(), source };
         let bytes = fs::read(&self.path).map_err(unreadable)?;
         let text = TextFile::new(&bytes).map_err(|error| unreadable(std::io::Error::other(error)))?;
-        Ok(String::from_utf8_lossy(&text.bytes).into_owned())
+        Ok(text.text().to_owned())
     }
 }

@@ -17,7 +17,8 @@ use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
 use tracing::warn;
-use zabra_config::properties::{Properties, escape, plain};
+use zabra_config::properties::{Properties, escape};
+use zabra_config::text::TextFile;
 use zabra_config::{Config, JOINING, Mode, Source, is_same_server_address};
 use zabra_system::file::{Access, sync_dir_of, sync_existing, with_suffix, write_atomically};
 use zabra_types::{Members, PeerAddress, PeerRole, ServerId, ServerSpec};
@@ -216,7 +217,7 @@ fn write_dynamic(
 ) -> io::Result<Option<Vec<u8>>> {
     // A member list that came from `zoo.cfg` has no version, and needs no dynamic configuration file.
     if members.version > 0 {
-        let text = plain(&fs::read(path)?);
+        let text = TextFile::new(&fs::read(path)?).map_err(io::Error::other)?.latin_1().into_owned();
         let is_joining = !members.servers.contains_key(&own) && !points_to_versioned_file(&text);
         let joining = line.filter(|_| is_joining).map(|line| members_for_joiner(members, line));
         let (suffix, list) = match &joining {

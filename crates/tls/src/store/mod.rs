@@ -14,6 +14,7 @@ use std::fs;
 use std::path::Path;
 
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use zabra_types::text::TextFile;
 
 pub(crate) use self::pem::rounds as pem_rounds;
 use crate::error::{StoreFault, TlsError};
@@ -137,7 +138,13 @@ pub(crate) fn open(
     for password in passwords.iter().skip(1) {
         store = store.or_else(|_| attempt(Some(password)));
     }
-    store.map(Some).map_err(wrong)
+    store.map(Some).map_err(|fault| match (&fault, &options.password_path) {
+        // ZooKeeper accepts a NUL in a password, so it is reported only if the password is wrong.
+        (StoreFault::WrongPassword { .. }, Some(file)) if let Err(error) = TextFile::new(passwords[0].as_bytes()) => {
+            TlsError::store(setting("passwordPath"), file, std::io::Error::other(error).into())
+        }
+        _ => wrong(fault),
+    })
 }
 
 /// Returns the candidate passwords for a store, from its password file or its password setting. The list is
@@ -172,7 +179,7 @@ pub(crate) fn read(
                 "JCEKS stores are not supported; convert it: keytool -importkeystore -srcstoretype JCEKS -deststoretype PKCS12"
                     .to_owned(),
             )),
-            _ if bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes).trim_ascii_start().starts_with(b"-----BEGIN") => {
+            _ if TextFile::with_nuls(bytes).text().trim_ascii_start().starts_with("-----BEGIN") => {
                 Err(StoreFault::damaged("it is a PEM file; set its type to PEM"))
             }
             _ => pkcs12::read(bytes, password, role),
@@ -318,6 +325,7 @@ mod tests {
         for text in [
             format!("\u{feff}{plain}"),
             plain.replace("-----BEGIN", "\u{feff}-----BEGIN"),
+            format!("{plain}\0"),
             plain.replace("-----BEGIN", "subject=CN=a-----BEGIN"),
             plain.replace("-----\n-----", "----------"),
             plain.replace('\n', "\r"),
@@ -334,6 +342,10 @@ mod tests {
         }
         let utf16: Vec<_> = format!("\u{feff}{plain}").encode_utf16().flat_map(u16::to_le_bytes).collect();
         assert_eq!(content(&utf16), expected);
+        for unmarked in [&utf16[2..], &[plain.as_bytes(), &utf16[2..]].concat()] {
+            let fault = read(unmarked, StoreFormat::Pem, None, StoreRole::Trust).err().unwrap();
+            assert!(fault.to_string().contains("UTF-16 without a byte-order mark"), "{fault}");
+        }
     }
 
     #[test]
@@ -358,6 +370,18 @@ mod tests {
             let refused = open(Prefix::Client, StoreRole::Key, &misplaced).unwrap_err().to_string();
             assert!(refused.contains("file name") && !refused.to_uppercase().contains(secret), "{refused}");
         }
+    }
+
+    #[test]
+    fn password_file_in_utf16_needs_a_byte_order_mark() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let options = StoreOptions { password_path: Some(file.path().into()), ..options("keytool.jks", "", None) };
+        let utf16: Vec<_> = "\u{feff}secret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        fs::write(&file, &utf16).unwrap();
+        open(Prefix::Client, StoreRole::Key, &options).unwrap();
+        fs::write(&file, &utf16[2..]).unwrap();
+        let refused = open(Prefix::Client, StoreRole::Key, &options).unwrap_err().to_string();
+        assert!(refused.contains("passwordPath") && refused.contains("without a byte-order mark"), "{refused}");
     }
 
     #[test]

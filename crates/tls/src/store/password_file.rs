@@ -15,17 +15,12 @@ pub(super) fn candidates(contents: &[u8]) -> io::Result<Vec<String>> {
         text.strip_suffix('\n').map_or(text, |line| line.strip_suffix('\r').unwrap_or(line)).to_owned()
     });
     let cleaned = TextFile::new(contents)
-        .ok()
-        .and_then(|file| Some(str::from_utf8(&file.bytes).ok()?.trim_end_matches(['\r', '\n']).to_owned()));
-    let mut candidates: Vec<_> = literal.into_iter().chain(cleaned).collect();
-    candidates.dedup();
-    if candidates.is_empty() {
-        return Err(io::Error::new(
-            io::ErrorKind::InvalidData,
-            "it is neither UTF-8 nor UTF-16; save the password file as UTF-8",
-        ));
+        .and_then(|file| Ok(file.exact_text()?.trim_end_matches(['\r', '\n']).to_owned()));
+    match (literal, cleaned) {
+        (Some(literal), Ok(cleaned)) if literal != cleaned => Ok(vec![literal, cleaned]),
+        (Some(password), _) | (None, Ok(password)) => Ok(vec![password]),
+        (None, Err(error)) => Err(io::Error::new(io::ErrorKind::InvalidData, error)),
     }
-    Ok(candidates)
 }
 
 #[cfg(test)]
@@ -43,6 +38,7 @@ mod tests {
             (b"a\n\n", &["a\n", "a"]),
             (b"\xef\xbb\xbfa", &["\u{feff}a", "a"]),
             (b"\xff\xfea\0\r\0\n\0", &["a"]),
+            (b"a\0b\0", &["a\0b\0"]),
             (b"", &[""]),
         ] {
             assert_eq!(candidates(contents).unwrap(), expected);

@@ -9,7 +9,7 @@ use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print_stderr;
 use zabra_config::ENV_FILES;
 use zabra_config::flags::shell::loads_flags;
-use zabra_config::properties::plain;
+use zabra_config::text::TextFile;
 
 /// Fails if `zookeeper-env.sh` or `java.env` may contain server settings. The image cannot run these files,
 /// and ignoring them could drop access restrictions.
@@ -25,14 +25,18 @@ pub(super) fn check(conf: &Path) -> Result<(), Failure> {
             Err(Failure::new(Code::Invocation, text))
         };
         let bytes = match fs::read(&file) {
-            Ok(bytes) => plain(&bytes),
+            Ok(bytes) => bytes,
             // Docker mounts an empty directory in place of a missing file, and zkEnv.sh skips that too.
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::IsADirectory) => continue,
             Err(error) => return refuse(format!("cannot check the file for server settings ({error})")),
         };
+        let text = match TextFile::new(&bytes) {
+            Ok(text) => text,
+            Err(error) => return refuse(format!("cannot check the file for server settings ({error})")),
+        };
         let variable = |name: &str| env::var_os(name).map(|value| value.to_string_lossy().into_owned());
         if let Some(index) =
-            String::from_utf8_lossy(&bytes).lines().position(|line| may_configure(line, variable))
+            text.text().lines().position(|line| may_configure(line, variable))
         {
             return refuse(format!("line {} may contain server settings", index + 1));
         }
@@ -67,6 +71,8 @@ mod tests {
                 let refused = check(conf.path()).unwrap_err();
                 assert!(refused.text().contains(&format!("{name}: line 2 ")), "{}", refused.text());
             }
+            fs::write(conf.path().join(name), &utf16[2..]).unwrap();
+            assert!(check(conf.path()).unwrap_err().text().contains("UTF-16 without a byte-order mark"));
             fs::write(conf.path().join(name), "JVMFLAGS=-Xmx1g\n").unwrap();
             assert!(check(conf.path()).is_ok());
         }

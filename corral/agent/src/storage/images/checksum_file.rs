@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use zabra_types::text::TextFile;
+
 /// The maximum size of a checksum file in bytes.
 pub(in crate::storage) const BYTES_MAX: usize = 1 << 20;
 
@@ -38,8 +40,8 @@ impl<'a> Line<'a> {
 /// `is_own` means that the checksum file is named after the image. It may then use another name for the image, as
 /// happens when both files are links to a dated build.
 pub(in crate::storage) fn find(bytes: &[u8], name: &str, is_own: bool) -> Result<String, String> {
-    let text = String::from_utf8_lossy(bytes);
-    let text = text.trim_start_matches('\u{feff}');
+    let file = TextFile::new(bytes).map_err(|error| format!("cannot be read: {error}"))?;
+    let text = file.text();
     let text = text.split_once("-----BEGIN PGP SIGNED MESSAGE-----").map_or(text, |(_, signed)| signed);
     let text = text.split_once("-----BEGIN PGP SIGNATURE-----").map_or(text, |(signed, _)| signed);
     // A clear-signed file may escape any line with a dash.
@@ -66,7 +68,7 @@ pub fn fuzz_checksum_file(bytes: &[u8]) {
     for checksum in [true, false].into_iter().filter_map(|is_own| find(bytes, "a.img", is_own).ok()) {
         let (prefix, digest) = checksum.split_at("{SHA-256}".len());
         assert!(ALGORITHMS.iter().any(|it| (it.1, it.2) == (prefix, digest.len())), "{checksum}");
-        assert!(String::from_utf8_lossy(bytes).to_ascii_lowercase().contains(digest), "{checksum}");
+        assert!(TextFile::with_nuls(bytes).text().to_ascii_lowercase().contains(digest), "{checksum}");
     }
 }
 

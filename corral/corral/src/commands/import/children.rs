@@ -59,14 +59,17 @@ pub(super) fn find(disk: &Path, own: Header, given: &Path) -> Children {
             names.push(key_of(file));
         } else if key_of(file).ends_with(".vbox") {
             let content = Part::whole(file.clone()).and_then(|part| part.read(text::BYTES_MAX));
-            let pairs = virtualbox::parents_and_children(
-                &text::decode(&content.unwrap_or_default()).unwrap_or_default(),
-            );
+            let text = text::decode(&content.unwrap_or_default());
+            found.is_incomplete |= text.is_none();
+            let pairs = virtualbox::parents_and_children(&text.unwrap_or_default());
             registered.extend(
                 pairs.into_iter().map(|(parent, child)| (key(&parent), file.with_file_name("").join(child))),
             );
         } else {
-            headers.push((file, header::read(opened, 0, bytes)));
+            let header = header::read(opened, 0, bytes);
+            // A VMDK that has no header, and is not made of sectors, is a descriptor that cannot be decoded.
+            found.is_incomplete |= key_of(file).ends_with(".vmdk") && header == Header::default() && !bytes.is_multiple_of(512);
+            headers.push((file, header));
         }
     }
 

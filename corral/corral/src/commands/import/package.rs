@@ -133,10 +133,19 @@ fn read(file: &Path, directories: &[Directory]) -> Result<Package, String> {
         return Err(format!(
             "{given} is a Proxmox VE backup; unpack it with `vma extract`, and import its qemu-server.conf"
         ));
-    } else if read_text(&given)?.is_some_and(|text| !vmdk::is_descriptor(&text)) {
+    } else if read_text(&given)?.map_or(is_named_as_descriptor(&name), |text| !vmdk::is_descriptor(&text)) {
         return describe(&given, &Neighbors::Directories(directories));
     }
     bare_disk(given, &name)
+}
+
+/// Such a file is refused if it is not text, instead of being uploaded as a disk.
+fn is_named_as_descriptor(name: &str) -> bool {
+    [".ovf", ".xml", ".vbox", ".vmx", ".conf"].iter().any(|extension| name.ends_with(extension))
+}
+
+fn not_text(part: &Part) -> String {
+    format!("{part} is not a text file of at most 8 MiB, or is UTF-16 without a byte-order mark; save it as UTF-8")
 }
 
 /// Returns the content of a small text file, or `None` for any other file.
@@ -207,7 +216,7 @@ fn check_raw(part: &Part) -> Result<(), String> {
 
 fn describe(descriptor: &Part, neighbors: &Neighbors<'_>) -> Result<Package, String> {
     let text =
-        read_text(descriptor)?.ok_or_else(|| format!("{descriptor} is not a text file of at most 8 MiB"))?;
+        read_text(descriptor)?.ok_or_else(|| not_text(descriptor))?;
     let mut definition = formats::parse(&text).map_err(|problem| format!("{descriptor} {problem}"))?;
     let checksums = neighbors.checksums(descriptor)?;
     if let Some(checksum) = checksums.get(&descriptor.name())
@@ -317,7 +326,7 @@ impl Neighbors<'_> {
         let Some(part) = self.with_extension(descriptor, "mf")?.filter(|part| part.bytes > 0) else {
             return Ok(BTreeMap::new());
         };
-        let text = read_text(&part)?.ok_or_else(|| format!("the manifest {part} is not a text file"))?;
+        let text = read_text(&part)?.ok_or_else(|| format!("the manifest {}", not_text(&part)))?;
         manifest::parse(&text).map_err(|problem| format!("the manifest {part} {problem}"))
     }
 }

@@ -44,13 +44,26 @@ fn esxi() -> Files {
     ]
 }
 
+fn utf16(text: &str) -> Vec<u8> {
+    text.encode_utf16().flat_map(u16::to_le_bytes).collect()
+}
+
+#[test]
+fn descriptor_in_utf16_without_a_byte_order_mark_is_reported() {
+    let error = open(&write(&vec![("web.xml", utf16("<domain/>"))]), "web.xml", false).unwrap_err();
+    assert!(error.ends_with("UTF-16 without a byte-order mark; save it as UTF-8"), "{error}");
+    for name in ["clone.vmdk", "web.vbox"] {
+        let home = write(&[esxi(), vec![(name, utf16("createType=\"vmfsSparse\""))]].concat());
+        assert!(open(&home, "web.xml", false).unwrap().contains("next to it that are unreadable"), "{name}");
+    }
+}
+
 #[test]
 fn vmdk_with_a_snapshot_is_refused_however_it_is_named() {
-    let utf16 = |text: &str| text.encode_utf16().flat_map(u16::to_le_bytes).collect();
     for child in [
         ("web-000001.vmdk", vmdk_descriptor(b"parentFileNameHint=\"web.vmdk\"")),
         ("clone.VMDK", vmdk_descriptor(br#"PARENTFILENAMEHINT = "C:\VMs\WEB.vmdk""#)),
-        ("clone.vmdk", utf16("createType=\"vmfsSparse\"\nparentFileNameHint=\"/vmfs/volumes/a/web.vmdk\"")),
+        ("clone.vmdk", utf16("\u{feff}createType=\"vmfsSparse\"\nparentFileNameHint=\"/vmfs/volumes/a/web.vmdk\"")),
         ("clone.vmdk", sparse_vmdk("parentFileNameHint=\"web.vmdk\"")),
         // The parent's name is in Shift JIS.
         ("clone.vmdk", vmdk_descriptor(b"parentCID=12ab34cd\nparentFileNameHint=\"\x95\x5c.vmdk\"")),

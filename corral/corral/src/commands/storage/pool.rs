@@ -257,7 +257,7 @@ fn split_url(url: &str) -> Result<(&str, &str), &'static str> {
 /// Returns the key of `user` from the output of `ceph auth get-key` or `ceph auth get`.
 fn key_of<'a>(text: &'a str, user: &str) -> Option<&'a str> {
     let mut lines =
-        text.trim_start_matches('\u{feff}').lines().map(str::trim).filter(|line| !line.is_empty());
+        text.lines().map(str::trim).filter(|line| !line.is_empty());
     let key = if lines.clone().any(|line| line.starts_with('[')) {
         let section = format!("[client.{user}]");
         let entries =
@@ -282,7 +282,7 @@ mod tests {
             "[client.admin]\r\n\tkey = AQA=\r\n[client.corral]\r\n\tcaps mon = \"x\"\r\n\tkey = AQ/+b==\r\n";
         assert_eq!(key_of(keyring, "corral"), Some("AQ/+b=="));
         assert_eq!(key_of(keyring, "other"), None);
-        assert_eq!(key_of("\u{feff}\nAQB=\n", "corral"), Some("AQB="));
+        assert_eq!(key_of("\nAQB=\n", "corral"), Some("AQB="));
         assert_eq!(key_of("Error ENOENT: failed to find client.corral", "corral"), None);
     }
 

@@ -8,6 +8,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corral_daemon::Failure;
 use corral_model::USER_DATA_MAX;
+use zabra_types::text::ByteOrderMark;
 
 use crate::output::print_notice;
 
@@ -56,7 +57,7 @@ fn problem(data: &[u8]) -> Option<String> {
     if is_gzip || is_mime || start.is_empty() || OTHER_HEADERS.iter().any(|it| start.starts_with(it)) {
         return None;
     }
-    if [&b"\xef\xbb\xbf"[..], b"\xff\xfe", b"\xfe\xff"].iter().any(|mark| data.starts_with(mark)) {
+    if ByteOrderMark::of(data).is_some() {
         return Some(
             "begins with a byte-order mark, so cloud-init ignores it; save it as UTF-8 without one".into(),
         );

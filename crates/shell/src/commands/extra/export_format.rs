@@ -55,7 +55,8 @@ impl Document {
     /// Parses an export file.
     pub(super) fn read(text: &[u8]) -> Result<Self, String> {
         let file = TextFile::new(text).map_err(|error| error.to_string())?;
-        let document: Self = serde_json::from_slice(&file.bytes).map_err(|error| error.to_string())?;
+        let text = file.exact_text().map_err(|error| error.to_string())?;
+        let document: Self = serde_json::from_str(text).map_err(|error| error.to_string())?;
         if document.format != FORMAT {
             return Err(format!("its format is {}, not {FORMAT}", document.format));
         }

@@ -6,6 +6,7 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use zabra_types::text::{NotText, TextFile};
 
 use crate::error::StoreFault;
 use crate::store::StoreRole;
@@ -58,10 +59,13 @@ impl Marker {
 /// Returns the certificate and private key blocks of a PEM file. Blocks of other types are skipped with a
 /// warning.
 pub(super) fn blocks(bytes: &[u8], role: StoreRole) -> Result<Vec<Block>, StoreFault> {
-    // PEM is ASCII, so dropping NUL bytes is enough to read UTF-16.
-    let bytes: Vec<_> = bytes.iter().copied().filter(|byte| *byte != 0).collect();
-    let text =
-        String::from_utf8_lossy(&bytes).replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n");
+    let file = TextFile::with_nuls(bytes);
+    // Concatenated files can have a byte-order mark before each block.
+    let text = file.text().replace('\u{feff}', "").replace("\r\n", "\n").replace('\r', "\n");
+    // Any text may surround the blocks, even NULs, so an unreadable block would be skipped silently.
+    if let Some((before, _)) = text.split_once("-\0-\0-") {
+        return Err(StoreFault::damaged(NotText::Nul { line: before.split('\n').count() }.to_string()));
+    }
     let mut found = Vec::new();
     let mut markers = markers(&text).into_iter().peekable();
     while let Some(marker) = markers.next() {

@@ -66,7 +66,7 @@ fn rows(path: &Path) -> Result<Vec<(String, Value)>, Failure> {
     let bad = |what: String| Failure::new(Code::Invocation, format!("{}: {what}", path.display()));
     let bytes = fs::read(path).map_err(|error| bad(error.to_string()))?;
     let file = TextFile::new(&bytes).map_err(|error| bad(error.to_string()))?;
-    let all: Value = serde_json::from_slice(&file.bytes).map_err(|error| bad(error.to_string()))?;
+    let all: Value = serde_json::from_str(file.text()).map_err(|error| bad(error.to_string()))?;
     let rows = all["rows"]
         .as_array()
         .ok_or_else(|| bad("the file is not the output of zabra bench run --json".to_owned()))?;

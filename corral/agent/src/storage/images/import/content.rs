@@ -1,5 +1,7 @@
 //! Identifies a file by its first bytes, whatever its name or declared format.
 
+use zabra_types::text::TextFile;
+
 use super::vmdk;
 
 /// The number of bytes from the start of a file that [`identify`] needs to detect its format. ISO 9660 has
@@ -110,9 +112,8 @@ pub(super) fn identify(head: &[u8]) -> Content {
 
 fn describe(head: &[u8]) -> Content {
     let is_text = head.iter().all(|byte| !byte.is_ascii_control() || byte.is_ascii_whitespace());
-    let text = head.strip_prefix(b"\xef\xbb\xbf").unwrap_or(head).trim_ascii_start();
-    Content::NoDisk(match (is_text, text.first()) {
-        (true, Some(b'<')) => "an HTML or XML page",
+    Content::NoDisk(match (is_text, TextFile::with_nuls(head).text().trim_ascii_start().starts_with('<')) {
+        (true, true) => "an HTML or XML page",
         (true, _) => "a text file",
         (false, _) => "a file of unknown type without a boot sector",
     })

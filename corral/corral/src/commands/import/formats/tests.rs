@@ -266,12 +266,12 @@ fn text_is_the_same_in_every_encoding() {
         windows.chars().map(|it| u8::try_from(it).unwrap()).collect(),
         format!("{text}\0\0").into_bytes(),
     ];
-    for form in [windows.clone(), format!("\u{feff}{windows}")] {
-        forms.extend(
-            [u16::to_le_bytes, u16::to_be_bytes].map(|bytes| form.encode_utf16().flat_map(bytes).collect()),
-        );
-        forms.push(form.into_bytes());
+    let marked = format!("\u{feff}{windows}");
+    for bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+        forms.push(marked.encode_utf16().flat_map(bytes).collect());
+        assert_eq!(text::decode(&Vec::from_iter(windows.encode_utf16().flat_map(bytes))), None);
     }
+    forms.extend([windows.into_bytes(), marked.into_bytes()]);
     for bytes in forms {
         assert_eq!(text::decode(&bytes).as_deref(), Some(text), "{bytes:?}");
     }
