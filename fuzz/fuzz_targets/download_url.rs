@@ -5,7 +5,7 @@
 #[expect(dead_code)]
 mod url;
 
-use url::Url;
+use self::url::Url;
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
 

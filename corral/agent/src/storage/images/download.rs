@@ -91,7 +91,7 @@ pub(crate) async fn exchange(
     let url = Url::parse(url)?;
     let route = proxy::route(&url, |name| std::env::var(name).ok())?;
     let mut connection = timeout(CONNECT_TIMEOUT, Connection::open(&url, route, ca)).await??;
-    let request = build(&url.host_header());
+    let request = build(url.host_header());
     let (head, body) = connection.request(&url, request, body).await?.into_parts();
     Ok((head.status, Limited::new(body, bytes_max).collect().await?.to_bytes()))
 }

@@ -72,6 +72,19 @@ async fn download_is_refused_if_the_host_name_resolves_only_to_disallowed_addres
 }
 
 #[tokio::test]
+async fn address_in_any_notation_is_checked_before_the_connection() {
+    let (listener, address) = listen();
+    for host in ["0x7f.1", "2130706433", "0177.0.0.1", "a.invalid\\@127.1"] {
+        let url = format!("http://{host}:{}/", address.port());
+        let error = fetch(&url, &|it| it != address).await.unwrap_err();
+        assert!(error.contains("127.0.0.1 has no public address"), "{error}");
+        let served = serve(&listener, &["200 OK\r\n\r\na disk"]);
+        assert_eq!(fetch(&url, &|it| it == address).await.unwrap(), "a disk");
+        assert!(served.join().unwrap()[0].contains(&format!("Host: {address}\r\n")));
+    }
+}
+
+#[tokio::test]
 async fn download_fails_on_a_bad_http_response() {
     let (listener, address) = listen();
     for (responses, expected) in [

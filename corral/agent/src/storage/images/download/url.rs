@@ -2,8 +2,8 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use hyper::Uri;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
+use url::Position;
 
 use super::Cause;
 
@@ -11,108 +11,79 @@ use super::Cause;
 /// servers send them anyway.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(b'`');
 
+/// The characters that the `url` crate would encode or interpret in a path or query, as a browser does. That would
+/// invalidate the signature of a pre-signed URL, so they are encoded for the parser, and decoded again for the request.
+const SHIELDED: &AsciiSet = &CONTROLS.add(b'%').add(b'\'').add(b'\\').add(b'^').add(b'{').add(b'}');
+
 /// An `http` or `https` URL.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Url {
-    is_https: bool,
+    /// The URL without its credentials and fragment, and with the [`SHIELDED`] characters encoded.
+    parsed: url::Url,
     /// The URL's credentials in the form `user:password`, still percent-encoded.
     credentials: Option<String>,
-    /// The host name or IP address. An IPv6 address is enclosed in brackets.
-    host: String,
-    port: u16,
-    path: String,
-    /// The URL's query string including the leading `?`, or an empty string if there is none.
-    query: String,
 }
 
 impl Url {
     /// Parses an absolute URL. Error messages do not include the URL, because it may contain a password.
     pub(super) fn parse(text: &str) -> Result<Self, Cause> {
-        let (credentials, text) = split_credentials(&escape(text.as_bytes()));
-        let uri: Uri = text.parse().map_err(|error| format!("the URL is invalid: {error}"))?;
-        let (is_https, default_port) = match uri.scheme_str() {
-            Some("http") => (false, 80),
-            Some("https") => (true, 443),
-            _ => return Err("only http and https URLs can be downloaded".into()),
-        };
-        let authority =
-            uri.authority().filter(|authority| !authority.host().is_empty()).ok_or("the URL has no host")?;
-        // `Uri` accepts brackets anywhere in the authority, and ignores any text between the host and the last colon.
-        let host = authority.host();
-        let is_ipv6 = host.starts_with('[') && host.contains(':');
-        if !is_ipv6 && host.contains(['[', ']']) {
-            return Err("the URL's host is invalid; only an IPv6 address may be in brackets".into());
-        }
-        let port = match authority.as_str().strip_prefix(host) {
-            Some("" | ":") => Some(default_port),
-            rest => rest.and_then(|rest| rest.strip_prefix(':')?.parse().ok()),
-        };
-        let port = port.ok_or("the URL's port is invalid")?;
-        Ok(Self {
-            is_https,
-            credentials,
-            host: host.to_ascii_lowercase(),
-            port,
-            path: without_dot_segments(uri.path()),
-            query: uri.query().map(|query| format!("?{query}")).unwrap_or_default(),
-        })
+        Self::resolve(None, text.as_bytes())
     }
 
     /// Resolves the `Location` of a redirect. Credentials are kept only for the same scheme, host and port.
     pub(super) fn join(&self, location: &[u8]) -> Result<Self, Cause> {
-        let location = escape(location);
-        let (origin, path) = (self.origin(), &self.path);
-        let mut next = Self::parse(&match location.as_bytes() {
-            _ if has_scheme(&location) => location,
-            [] => format!("{origin}{}", self.target()),
-            [b'/', b'/', ..] => format!("{}:{location}", self.scheme()),
-            [b'/', ..] => format!("{origin}{location}"),
-            [b'?', ..] => format!("{origin}{path}{location}"),
-            _ => format!("{origin}{}/{location}", path.rsplit_once('/').map_or("", |(parent, _)| parent)),
-        })?;
-        if next.credentials.is_none() && next.origin() == origin {
+        let mut next = Self::resolve(Some(&self.parsed), location)?;
+        if next.credentials.is_none() && next.origin() == self.origin() {
             next.credentials.clone_from(&self.credentials);
         }
         Ok(next)
     }
 
+    fn resolve(base: Option<&url::Url>, reference: &[u8]) -> Result<Self, Cause> {
+        let (credentials, text) = split_credentials(&escape(reference));
+        let text = percent_encode(text.as_bytes(), SHIELDED).to_string();
+        let parsed = url::Url::options().base_url(base).parse(&text);
+        let parsed = parsed.map_err(|error| format!("the URL is invalid: {error}"))?;
+        if !["http", "https"].contains(&parsed.scheme()) {
+            return Err("only http and https URLs can be downloaded".into());
+        }
+        if parsed.authority().contains('@') {
+            return Err("the URL is invalid: exactly two slashes must precede its user name".into());
+        }
+        Ok(Self { parsed, credentials })
+    }
+
     pub(super) fn is_https(&self) -> bool {
-        self.is_https
+        self.parsed.scheme() == "https"
     }
 
-    fn scheme(&self) -> &'static str {
-        if self.is_https { "https" } else { "http" }
-    }
-
-    /// The host's name or address, without brackets.
+    /// The host's name or address, without brackets. An address has its canonical form here and in all requests, so a
+    /// proxy cannot read a form such as `0x7f.1` differently from the check of the address.
     pub(super) fn host(&self) -> &str {
-        self.host.trim_matches(['[', ']'])
+        self.parsed[Position::BeforeHost..Position::AfterHost].trim_matches(['[', ']'])
     }
 
     pub(super) fn port(&self) -> u16 {
-        self.port
+        self.parsed.port_or_known_default().expect("HTTP and HTTPS should have default ports")
     }
 
     pub(super) fn host_and_port(&self) -> String {
-        format!("{}:{}", self.host, self.port)
+        format!("{}:{}", &self.parsed[Position::BeforeHost..Position::AfterHost], self.port())
     }
 
     /// Returns the value of the `Host` header. A default port is omitted, because including it would
     /// invalidate the signature of a pre-signed URL.
-    pub(super) fn host_header(&self) -> String {
-        match (self.is_https, self.port) {
-            (false, 80) | (true, 443) => self.host.clone(),
-            _ => self.host_and_port(),
-        }
+    pub(super) fn host_header(&self) -> &str {
+        self.parsed.authority()
     }
 
     pub(super) fn origin(&self) -> String {
-        format!("{}://{}", self.scheme(), self.host_header())
+        self.parsed[..Position::AfterPort].to_owned()
     }
 
     /// Returns the HTTP request target, which is the URL's path followed by its query string.
     pub(super) fn target(&self) -> String {
-        format!("{}{}", self.path, self.query)
+        percent_decode_str(&self.parsed[Position::BeforePath..]).decode_utf8_lossy().into_owned()
     }
 
     /// The value of the `Authorization` header, if the URL has credentials.
@@ -126,21 +97,16 @@ impl Url {
     }
 }
 
-/// Returns whether a reference starts with a scheme, as defined in RFC 3986, section 3.1.
-fn has_scheme(reference: &str) -> bool {
-    reference.split_once(':').is_some_and(|(scheme, _)| {
-        scheme.starts_with(|first: char| first.is_ascii_alphabetic())
-            && scheme.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte))
-    })
-}
-
-/// Splits a URL into its credentials and the rest. This is done before parsing, because [`Uri`] rejects
-/// characters that are common in passwords.
+/// Splits a URL into its credentials and the rest. This is done before parsing, so that a password may contain any
+/// punctuation that does not end the authority.
 fn split_credentials(url: &str) -> (Option<String>, String) {
-    let Some((scheme, rest)) = url.split_once("://") else { return (None, url.to_owned()) };
+    let is_scheme = |start: &str| start.is_empty() || start.ends_with(':') && !start.contains(['/', '?']);
+    let Some((scheme, rest)) = url.split_once("//").filter(|(start, _)| is_scheme(start)) else {
+        return (None, url.to_owned());
+    };
     let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
     match authority.rsplit_once('@') {
-        Some((credentials, server)) => (Some(credentials.to_owned()), format!("{scheme}://{server}{target}")),
+        Some((credentials, server)) => (Some(credentials.to_owned()), format!("{scheme}//{server}{target}")),
         None => (None, url.to_owned()),
     }
 }
@@ -148,22 +114,6 @@ fn split_credentials(url: &str) -> (Option<String>, String) {
 /// Percent-encodes the bytes that a URL cannot contain, and drops the fragment.
 fn escape(text: &[u8]) -> String {
     percent_encode(text.split(|byte| *byte == b'#').next().unwrap_or_default(), ESCAPED).to_string()
-}
-
-/// Resolves `.` and `..` in an absolute path.
-fn without_dot_segments(path: &str) -> String {
-    let mut kept = Vec::new();
-    for segment in path.split('/').skip(1) {
-        match segment {
-            "." => {}
-            ".." => drop(kept.pop()),
-            _ => kept.push(segment),
-        }
-    }
-    if path.ends_with("/.") || path.ends_with("/..") {
-        kept.push("");
-    }
-    format!("/{}", kept.join("/"))
 }
 
 #[cfg(test)]
@@ -182,6 +132,50 @@ mod tests {
         }
         for text in ["http://", "http://:80/", "http://a.example:65536/", "/image", "ftp://a.example/"] {
             assert!(Url::parse(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn host_is_the_same_for_the_address_check_and_for_a_proxy() {
+        let base = Url::parse("http://b.example/").unwrap();
+        for (authority, host) in [
+            ("0x7f.1", "127.0.0.1"),
+            ("2130706433", "127.0.0.1"),
+            ("0177.0.0.01.", "127.0.0.1"),
+            ("a.example@127.1", "127.0.0.1"),
+            ("a.example\\@127.0.0.1", "127.0.0.1"),
+            ("127.0.0.1#@a.example", "127.0.0.1"),
+            ("127.0.0.1?@a.example", "127.0.0.1"),
+            ("[::FFFF:127.0.0.1]", "[::ffff:7f00:1]"),
+            ("XN--bcher-kva.example", "xn--bcher-kva.example"),
+            ("a_b.example.", "a_b.example."),
+        ] {
+            let url = Url::parse(&format!("http://{authority}/a")).unwrap();
+            assert_eq!((url.host(), url.host_header()), (host.trim_matches(['[', ']']), host), "{authority}");
+            assert_eq!((url.origin(), url.host_and_port()), (format!("http://{host}"), format!("{host}:80")));
+            assert_eq!(base.join(format!("//{authority}/a").as_bytes()).unwrap(), url);
+        }
+        for authority in ["127.0.0.1\\.a.example", "127.0.0.%31", "127.0.0.\t1", "１27.0.0.1", "/u@a.example"] {
+            assert!(Url::parse(&format!("http://{authority}/a")).is_err(), "{authority}");
+        }
+        for location in ["\\\\127.0.0.1/a", "/\\127.0.0.1/a", "?a=http://u@127.0.0.1/"] {
+            assert_eq!(base.join(location.as_bytes()).unwrap().origin(), base.origin(), "{location}");
+        }
+    }
+
+    #[test]
+    fn path_and_query_of_a_signed_url_are_sent_unchanged() {
+        let punctuation = "!$%&'()*+,-.:;=@[\\]^_{|}~";
+        let base = Url::parse("https://a.example/").unwrap();
+        for target in [
+            "/a%2fb%2F//%2e%2E/%25%zz?",
+            "/a?disposition=attachment%3B%20filename*=UTF-8''a.img&Signature=a%2Bb+c/~_%3d",
+            &format!("/{punctuation}?{punctuation}/../?"),
+        ] {
+            let url = Url::parse(&format!("https://a.example{target}")).unwrap();
+            for url in [url.join(b"").unwrap(), base.join(target.as_bytes()).unwrap(), url] {
+                assert_eq!(url.target(), target);
+            }
         }
     }
 
