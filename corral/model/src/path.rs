@@ -468,5 +468,14 @@ mod tests {
     #[test]
     fn special_characters_in_a_catalog_name_are_percent_encoded_in_its_znode_path() {
         assert_eq!(catalog_name("users", 7, "a/ü b"), "/catalog/names/users:7:a%2F%C3%BC b");
+        // These names are stored, so the encoding of no character may change.
+        let name: String = (0..128_u8).map(char::from).chain("é€😀".chars()).collect();
+        assert_eq!(
+            with_name(String::new(), &name),
+            "%00%01%02%03%04%05%06%07%08%09%0A%0B%0C%0D%0E%0F%10%11%12%13%14%15%16%17%18%19%1A%1B%1C%1D\
+             %1E%1F %21%22%23%24%25%26%27%28%29%2A%2B%2C-.%2F0123456789%3A%3B%3C%3D%3E%3F@ABCDEFGHIJKLM\
+             NOPQRSTUVWXYZ%5B%5C%5D%5E_%60abcdefghijklmnopqrstuvwxyz%7B%7C%7D%7E%7F%C3%A9%E2%82%AC%F0%9F\
+             %98%80"
+        );
     }
 }
