@@ -88,6 +88,8 @@ use alloc::vec::Vec;
 use core::fmt::{Display, Write as _};
 use core::str::FromStr;
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
 use crate::catalog::{Cloud, Group, KeyPair, Offering, Removed, Template, Zone};
 use crate::encryption::Member;
 use crate::host::Host;
@@ -199,16 +201,11 @@ pub fn membership(member: &ProjectMember, project: AccountId) -> String {
     format!("{}/project.{project}", member.user.map_or_else(|| account(member.account), user))
 }
 
-fn with_name(start: String, name: &str) -> String {
-    name.bytes().fold(start, |mut path, byte| {
-        // Names may contain characters that are not allowed in a path.
-        if byte.is_ascii_alphanumeric() || b"-_.@ ".contains(&byte) {
-            path.push(char::from(byte));
-        } else {
-            write!(path, "%{byte:02X}").expect("writing to a String should not fail");
-        }
-        path
-    })
+fn with_name(mut path: String, name: &str) -> String {
+    // Names may contain characters that are not allowed in a path.
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'@').remove(b' ');
+    path.extend(utf8_percent_encode(name, ESCAPED));
+    path
 }
 
 /// Returns the path of the leader election among a zone's controllers.

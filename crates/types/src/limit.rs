@@ -2,12 +2,14 @@
 
 use alloc::borrow::ToOwned;
 use alloc::format;
-use alloc::string::String;
+use alloc::string::{String, ToString};
 use alloc::vec::Vec;
-use core::fmt::{self, Write};
+use core::fmt;
 use core::net::IpAddr;
 use core::num::NonZeroU32;
 use core::str::FromStr;
+
+use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use crate::{Identity, SessionId, validate_path};
 
@@ -193,28 +195,17 @@ fn parse_identity(text: &str) -> Option<Identity> {
 
 /// Decodes `%XX`, with which a value can contain spaces.
 fn unescape(text: &str) -> Option<String> {
-    let mut parts = text.split('%');
-    let mut bytes = parts.next()?.as_bytes().to_vec();
-    for part in parts {
-        let (digits, rest) = part.split_at_checked(2)?;
-        bytes.push(u8::from_str_radix(digits, 16).ok().filter(|_| !digits.starts_with('+'))?);
-        bytes.extend_from_slice(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
+    // The decoder would take any other `%` literally, and the rule would silently select no client.
+    let is_escape = |rest: &str| rest.bytes().take(2).filter(u8::is_ascii_hexdigit).count() == 2;
+    let decoded = percent_decode_str(text).decode_utf8().ok()?;
+    text.split('%').skip(1).all(is_escape).then(|| decoded.into_owned())
 }
 
 /// Encodes a value with `%XX`. Commas and asterisks are encoded only if `is_ambiguous`.
 fn escape(text: &str, is_ambiguous: bool) -> String {
-    let mut escaped = String::new();
-    for byte in text.bytes() {
-        if byte.is_ascii_graphic() && !b"%\\".contains(&byte) && !(is_ambiguous && b",*".contains(&byte)) {
-            escaped.push(char::from(byte));
-        } else {
-            // Writing to a string cannot fail.
-            let _ = write!(escaped, "%{byte:02X}");
-        }
-    }
-    escaped
+    const ALWAYS: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'\\');
+    const AMBIGUOUS: &AsciiSet = &ALWAYS.add(b',').add(b'*');
+    utf8_percent_encode(text, if is_ambiguous { AMBIGUOUS } else { ALWAYS }).to_string()
 }
 
 impl FromStr for LimitRule {

@@ -42,8 +42,7 @@ pub(super) fn decrypt(algorithm: Der<'_>, password: &str, data: &[u8]) -> Result
 /// Decrypts a PEM key with OpenSSL's legacy encryption. `header` is the cipher's name, a comma and the IV in hexadecimal.
 pub(super) fn decrypt_legacy(header: &str, password: &str, data: &[u8]) -> Result<Vec<u8>, StoreFault> {
     let (cipher, hex) = header.split_once(',').unwrap_or_default();
-    let byte = |at| u8::from_str_radix(hex.get(at..at + 2)?, 16).ok();
-    let iv = (0..hex.len()).step_by(2).map(byte).collect::<Option<Vec<_>>>().filter(|iv| iv.len() >= 8);
+    let iv = base16ct::mixed::decode_vec(hex).ok().filter(|iv| iv.len() >= 8);
     let iv = iv.ok_or_else(|| StoreFault::damaged("the key's DEK-Info header has no valid IV"))?;
     // This is `EVP_BytesToKey` with MD5 and one round. The salt is the start of the IV.
     let seed = [password.as_bytes(), &iv[..8]].concat();

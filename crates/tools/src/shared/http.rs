@@ -9,6 +9,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::{Body, Bytes, Incoming};
 use hyper::client::conn::http1;
 use hyper::{Method, Request, Response, StatusCode, header};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use hyper_util::rt::TokioIo;
 use zabra_client::Dial;
 use zabra_probe as probe;
@@ -95,9 +96,5 @@ pub(crate) async fn exchange(
 
 /// Percent-encodes the value of a query parameter.
 pub(crate) fn encode(value: &str) -> String {
-    let encoded = |byte: u8| match byte.is_ascii_alphanumeric() {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    value.bytes().map(encoded).collect()
+    utf8_percent_encode(value, NON_ALPHANUMERIC).to_string()
 }

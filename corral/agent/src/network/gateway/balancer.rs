@@ -8,7 +8,7 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
-use corral_model::{AccountId, RuleId, VmId};
+use corral_model::{AccountId, RuleId, VmId, hex};
 use corral_store::Store;
 use sha2::{Digest as _, Sha256};
 use tokio::task::JoinSet;
@@ -203,7 +203,7 @@ async fn close_outdated(home: &Home, services: &[Service]) -> Result<(), Error> 
 }
 
 fn directory_name(account: AccountId) -> String {
-    Sha256::digest(account.as_bytes())[..NAME_LENGTH / 2].iter().map(|byte| format!("{byte:02x}")).collect()
+    hex(&Sha256::digest(account.as_bytes())[..NAME_LENGTH / 2])
 }
 
 /// Returns the home of an account's own process in the shared network's gateway.

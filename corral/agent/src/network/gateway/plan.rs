@@ -8,7 +8,7 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use corral_model::{
-    AccountId, Acl, AclRule, Algorithm, Balancer, BalancerProtocol, CertificateId, Cidr, EgressRule,
+    hex,    AccountId, Acl, AclRule, Algorithm, Balancer, BalancerProtocol, CertificateId, Cidr, EgressRule,
     EndpointOwner, Epoch, FirewallRule, ForwardRule, GatewayAddress, GatewayLimits, HealthCheck, Ipv6Rule,
     Ipv6Subnet, Lease, NetworkEntry, NetworkId, Ports, PublicAddressId, RuleAction, RuleId, Traffic,
     Transport, VmId, ZoneId,
@@ -51,7 +51,7 @@ pub(super) const OUTER: &str = "out";
 
 /// Returns the name of the interface that connects a VPC's gateway to `tier`.
 pub(in crate::network) fn tier_interface(tier: NetworkId) -> String {
-    tier.as_bytes()[..6].iter().fold(INNER.into(), |name, byte| format!("{name}{byte:02x}"))
+    format!("{INNER}{}", hex(&tier.as_bytes()[..6]))
 }
 
 /// The records of a tier that exists on this host.

@@ -1,6 +1,6 @@
 //! The names of the namespaces and devices that Corral creates, and the ports that it uses.
 
-use corral_model::{HostId, Lease, NetworkId};
+use corral_model::{HostId, Lease, NetworkId, hex};
 
 use super::program;
 
@@ -69,8 +69,7 @@ pub(in crate::network) struct Names {
 
 impl Names {
     pub(in crate::network) fn new(host: HostId) -> Self {
-        let short: String = host.as_bytes()[..6].iter().map(|byte| format!("{byte:02x}")).collect();
-        Self { prefix: format!("corral-{short}") }
+        Self { prefix: format!("corral-{}", hex(&host.as_bytes()[..6])) }
     }
 
     /// Returns the name of the namespace that holds a network's bridge.

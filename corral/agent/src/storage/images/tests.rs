@@ -55,7 +55,7 @@ fn disk(fill: u8) -> Vec<u8> {
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().fold(String::new(), |text, byte| format!("{text}{byte:02x}"))
+    corral_model::hex(&Sha256::digest(bytes))
 }
 
 fn ok(body: impl AsRef<[u8]>) -> Vec<u8> {

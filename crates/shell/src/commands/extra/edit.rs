@@ -126,17 +126,10 @@ impl EditFormat {
 
 fn from_hex(text: &[u8]) -> Result<Vec<u8>, String> {
     let digits: Vec<u8> = text.iter().copied().filter(|byte| !byte.is_ascii_whitespace()).collect();
-    if digits.len() % 2 == 1 {
-        return Err("the edited text has an odd number of hex digits".to_owned());
+    if let Some(byte) = digits.iter().find(|byte| !byte.is_ascii_hexdigit()) {
+        return Err(format!("{} is not a hex digit", char::from(*byte)));
     }
-    let digit = |byte: u8| {
-        char::from(byte).to_digit(16).ok_or_else(|| format!("{} is not a hex digit", char::from(byte)))
-    };
-    let byte = |pair: &[u8]| match pair {
-        [high, low] => Ok((digit(*high)? << 4 | digit(*low)?) as u8),
-        _ => Err("the edited text has an odd number of hex digits".to_owned()),
-    };
-    digits.chunks(2).map(byte).collect()
+    base16ct::mixed::decode_vec(digits).map_err(|_| "the edited text has an odd number of hex digits".to_owned())
 }
 
 /// The temporary file that the editor opens. It is removed on drop unless `keep` was called.

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use corral_model::{DiskId, Epoch, HostId, TemplateId, WriteGrant};
+use corral_model::{DiskId, Epoch, HostId, TemplateId, WriteGrant, hex};
 use rustix::process::Pid;
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
@@ -535,7 +535,7 @@ fn is_absent(error: &io::Error) -> bool {
 /// Node names have at most 31 characters. The usual name, which earlier releases use too, therefore leaves out
 /// the last byte of the id. If that name belongs to another file, the whole id is encoded instead.
 fn choose_node(nodes: &BTreeMap<String, String>, id: &[u8; 16]) -> (String, bool) {
-    let usual = id[..15].iter().fold("n".into(), |name: String, byte| format!("{name}{byte:02x}"));
+    let usual = format!("n{}", hex(&id[..15]));
     let (whole, own_file) = (encode_id("w", id), format!("{}.qcow2", DiskId::from_bytes(*id)));
     let is_taken = nodes.get(&usual).is_some_and(|file| !file.contains(&own_file));
     let name = if is_taken || nodes.contains_key(&whole) { whole } else { usual };

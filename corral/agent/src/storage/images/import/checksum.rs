@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use corral_model::hex;
 use sha2::digest::DynDigest;
 use tokio::io::AsyncReadExt as _;
 
@@ -23,7 +24,6 @@ pub(super) async fn verify(file: &Path, expected: &str) -> Result<(), ImportErro
     while let read @ 1.. = file.read(&mut buffer).await? {
         digest.update(&buffer[..read]);
     }
-    let actual =
-        digest.finalize().iter().fold(algorithm.to_owned(), |text, byte| format!("{text}{byte:02x}"));
+    let actual = format!("{algorithm}{}", hex(&digest.finalize()));
     if actual == expected { Ok(()) } else { Err(ImportError::Checksum { expected: expected.into(), actual }) }
 }
