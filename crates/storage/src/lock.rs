@@ -11,7 +11,6 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{FlockOperation, flock};
 use rustix::io::Errno;
 use thiserror::Error;
 use tracing::warn;
@@ -101,14 +100,14 @@ impl DirLock {
                     return Ok(());
                 }
             }
-            match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            match file.try_lock().map_err(io::Error::from) {
                 Ok(()) => {}
-                Err(Errno::INTR) => continue,
-                Err(Errno::WOULDBLOCK) if begun.elapsed() < RELEASE_WAIT_MAX => {
+                Err(error) if error.kind() == ErrorKind::Interrupted => continue,
+                Err(error) if error.kind() == ErrorKind::WouldBlock && begun.elapsed() < RELEASE_WAIT_MAX => {
                     std::thread::sleep(RETRY_INTERVAL);
                     continue;
                 }
-                Err(error) => return Err(error.into()),
+                Err(error) => return Err(error),
             }
             // The previous holder may have removed the file, in which case other processes would lock a new
             // file of the same name. The retry is time-limited because some file systems report a new inode

@@ -46,10 +46,7 @@ fn text_of(value: &Any<'_>) -> Option<String> {
         Tag::PrintableString | Tag::Utf8String | Tag::T61String | Tag::Ia5String | Tag::GeneralString => {
             Some(String::from_utf8_lossy(value.data).into_owned())
         }
-        Tag::BmpString => {
-            let units = value.data.as_chunks::<2>().0.iter().copied().map(u16::from_be_bytes);
-            Some(char::decode_utf16(units).map(|unit| unit.unwrap_or(char::REPLACEMENT_CHARACTER)).collect())
-        }
+        Tag::BmpString => Some(String::from_utf16be_lossy(value.data)),
         _ => None,
     }
 }

@@ -5,14 +5,13 @@ pub(crate) mod keyring;
 pub(crate) mod waiting;
 
 use std::fmt::Display;
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use corral_agent::KEYS_DIRECTORY;
 use corral_model::{HostId, ZoneId};
-use rustix::fs::{FlockOperation, Mode, flock};
-use rustix::io::Errno;
+use rustix::fs::Mode;
 use rustix::process::umask;
 use zabra_storage::{Disk as _, RealDisk};
 use zabra_system::file::{sync_dirs, sync_existing};
@@ -45,10 +44,10 @@ pub(crate) fn lock(data: &Path) -> Result<File, Failure> {
 }
 
 /// Like [`lock`]. The inner error means that another process holds the lock.
-pub(crate) fn try_lock(data: &Path) -> Result<Result<File, Errno>, Failure> {
+pub(crate) fn try_lock(data: &Path) -> Result<Result<File, TryLockError>, Failure> {
     let path = data.join("lock");
     let file = File::create(&path).map_err(Failure::file("write", &path))?;
-    Ok(flock(&file, FlockOperation::NonBlockingLockExclusive).map(|()| file))
+    Ok(file.try_lock().map(|()| file))
 }
 
 /// Makes the daemon's files and the `key_file` durable. An earlier process may have been killed between renaming a file

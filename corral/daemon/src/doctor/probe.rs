@@ -1,6 +1,6 @@
 //! Collects the facts about this host. No probe makes a lasting change.
 
-use std::fs::{self, File};
+use std::fs::{self, File, TryLockError};
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,8 +10,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use corral_agent::host::inspect;
 use corral_agent::host::inspect::LibvirtFacts;
 use corral_agent::{LibvirtOptions, Tunnel, detect_network_facts};
-use rustix::fs::{Access, FlockOperation, access, flock, statfs, statvfs};
-use rustix::io::Errno;
+use rustix::fs::{Access, access, statfs, statvfs};
 use rustix::process::geteuid;
 use zabra_types::text::ByteOrderMark;
 use serde_json::Value;
@@ -259,7 +258,7 @@ fn data_directory(data: &Path, real: Option<&RealHost>, will_open: bool) -> Data
             .is_ok_and(|system| u64::try_from(system.f_type).is_ok_and(|kind| kind == TMPFS)),
         is_used: data.join("host.id").exists(),
         is_running: match File::open(data.join("lock")) {
-            Ok(lock) => Some(flock(&lock, FlockOperation::NonBlockingLockShared) == Err(Errno::WOULDBLOCK)),
+            Ok(lock) => Some(matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock))),
             Err(error) => (error.kind() != ErrorKind::PermissionDenied).then_some(false),
         },
     }

@@ -7,7 +7,6 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use rustix::fs::{FlockOperation, flock};
 use tokio::sync::mpsc;
 
 use super::records::{read_if_present, remove};
@@ -61,7 +60,7 @@ impl Recovery {
     pub fn request(self, data: &Path, argument: &str) -> Result<String, Failure> {
         let is_running = || {
             let lock = File::open(data.join("lock")).map_err(Failure::file("read", data.join("lock")))?;
-            Ok::<_, Failure>(flock(&lock, FlockOperation::NonBlockingLockShared).is_err())
+            Ok::<_, Failure>(lock.try_lock_shared().is_err())
         };
         let not_running = || {
             Failure::Local(format!(

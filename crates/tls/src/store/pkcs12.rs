@@ -196,9 +196,7 @@ impl Attributes {
             match attribute.oid()?.as_str() {
                 FRIENDLY_NAME => {
                     let (_, name) = attribute.enter(SET)?.any()?;
-                    let units: Vec<_> =
-                        name.as_chunks::<2>().0.iter().copied().map(u16::from_be_bytes).collect();
-                    found.alias = Some(String::from_utf16_lossy(&units));
+                    found.alias = Some(String::from_utf16be_lossy(name));
                 }
                 LOCAL_KEY_ID => found.key_id = Some(attribute.expect(SET)?.to_vec()),
                 TRUSTED_KEY_USAGE => found.trusted = true,

@@ -10,7 +10,6 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::process;
 
-use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, geteuid, test_kill_process};
 
 /// The directory in which JVMs create their `hsperfdata_USER` directories, regardless of `TMPDIR`.
@@ -53,7 +52,7 @@ impl JpsEntry {
         // Remove any file left by an earlier process with the same pid.
         let _ = fs::remove_file(&path);
         let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
-        flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+        file.try_lock()?;
         let command = [&[CLASS.to_owned()], arguments].concat().join(" ");
         file.write_all(&counters(&[
             ("java.property.java.vm.name", NAME),
@@ -114,7 +113,7 @@ fn is_stale(path: &Path) -> bool {
     let has_our_size = fs::symlink_metadata(path).is_ok_and(|file| file.is_file() && file.len() == SIZE);
     has_our_size
         && fs::read(path).is_ok_and(|bytes| bytes.windows(NAME.len()).any(|word| word == NAME.as_bytes()))
-        && File::open(path).is_ok_and(|file| flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok())
+        && File::open(path).is_ok_and(|file| file.try_lock().is_ok())
 }
 
 /// Encodes string counters in the JVM's PerfData format, version 2.0: a header, then one entry per name and
@@ -190,7 +189,7 @@ mod tests {
         fs::write(java, [0; 65536]).unwrap();
         fs::copy(&listing.path, &held).unwrap();
         let holder = File::open(&held).unwrap();
-        flock(&holder, FlockOperation::NonBlockingLockExclusive).unwrap();
+        holder.try_lock().unwrap();
         let _again = JpsEntry::publish_below(temporary.path(), &[]).unwrap();
         assert_eq!(numbers(temporary.path()), [process::id(), 2_000_000_002, 2_000_000_003]);
     }

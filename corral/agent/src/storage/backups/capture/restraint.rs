@@ -4,7 +4,7 @@
 //! survives a crash of its host. If the agent dies or hangs, a watchdog process lets the guest continue. If both die, the
 //! next agent does.
 
-use std::fs::File;
+use std::fs::{File, TryLockError};
 use std::io::{self, Read as _, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{ExitCode, Stdio};
@@ -12,8 +12,6 @@ use std::time::Duration;
 
 use corral_libvirt::{Pause, Refusal};
 use corral_model::{Instance, VmId, ZoneId};
-use rustix::fs::{FlockOperation, flock};
-use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
@@ -115,7 +113,7 @@ pub(in crate::storage) fn release_guests(disks: &Disks) {
         tokio::spawn(async move {
             // A watchdog keeps the file locked. Its resume must not come after a new pause.
             let is_locked =
-                |file: File| flock(file, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK);
+                |file: File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
             while File::open(&file).is_ok_and(is_locked) {
                 sleep(RETRY_DELAY).await;
             }
@@ -232,7 +230,7 @@ impl Restraint {
 
 /// Starts this process's executable as a watchdog, which inherits the lock on the marker file through its stdout.
 fn start_watchdog(path: &Path, file: File) -> io::Result<Child> {
-    flock(&file, FlockOperation::NonBlockingLockExclusive)?;
+    file.try_lock()?;
     // This path works even after an upgrade has replaced the executable's file.
     let mut command = Command::new("/proc/self/exe");
     command.arg(WATCHDOG).arg(path).stdin(Stdio::piped()).stdout(file).stderr(Stdio::null());

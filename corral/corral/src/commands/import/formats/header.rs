@@ -60,9 +60,8 @@ fn guid(bytes: &[u8], at: usize) -> Option<String> {
     (a | b | c | d | e != 0).then(|| format!("{a:08x}-{b:04x}-{c:04x}-{d:04x}-{e:012x}"))
 }
 
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let units: Vec<_> = bytes.as_chunks().0.iter().copied().map(unit).take_while(|it| *it != 0).collect();
-    String::from_utf16_lossy(&units)
+fn before_nul(text: &str) -> String {
+    text.split('\0').next().unwrap_or_default().into()
 }
 
 /// Reads the header of the image that is `bytes` long, and begins at `offset` in `file`.
@@ -143,7 +142,7 @@ fn vhd(source: &mut Source<impl Read + Seek>, footer: &[u8], header: &mut Header
     if big(footer, 60, 4)? == DIFFERENCING {
         let dynamic = source.read(big(footer, 16, 8)?, 1024);
         header.parent_ids.extend(guid(&dynamic, 40));
-        header.parent_paths.push(utf16(dynamic.get(64..576)?, u16::from_be_bytes));
+        header.parent_paths.push(before_nul(&String::from_utf16be_lossy(dynamic.get(64..576)?)));
     }
     Some(())
 }
@@ -173,7 +172,7 @@ fn vhdx(source: &mut Source<impl Read + Seek>, header: &mut Header) -> Option<()
     {
         let field = |offset, length| {
             let rest = locator.get(usize::try_from(little(entry, offset, 4)?).ok()?..)?;
-            Some(utf16(rest.get(..usize::try_from(little(entry, length, 2)?).ok()?)?, u16::from_le_bytes))
+            Some(before_nul(&String::from_utf16le_lossy(rest.get(..usize::try_from(little(entry, length, 2)?).ok()?)?)))
         };
         let (key, value) = (field(0, 8)?, field(4, 10)?);
         if key.starts_with("parent_linkage") {
