@@ -8,16 +8,13 @@ mod cgroup;
 mod environment;
 #[path = "../../crates/system/src/launch.rs"]
 mod launch;
-#[path = "../../crates/load/src/proc_files.rs"]
-mod load;
+#[path = "../../crates/system/src/proc_files.rs"]
+#[expect(unused_imports)]
+mod proc_files;
 #[path = "../../crates/system/src/process.rs"]
 mod process;
-#[path = "../../crates/system/src/process_table.rs"]
-mod process_table;
 #[path = "../../crates/system/src/processes.rs"]
 mod processes;
-#[path = "../../crates/tools/src/commands/ensemble/join/routes.rs"]
-mod routes;
 #[path = "../../crates/system/src/version.rs"]
 mod version;
 
@@ -73,31 +70,10 @@ fn command_line_and_environment(bytes: &[u8]) {
 }
 
 fn tables(text: &str) {
-    process::usage_of(text, 0.0);
     assert!(process::kilobytes(text, "VmRSS:").is_none_or(|bytes| bytes % 1024 == 0));
     launch::owner(text, "Uid:");
-    process_table::parse_stat(text);
     assert!(environment::name_in(text, 1000).is_none_or(|name| !name.contains([':', '\n'])));
-    assert!(processes::listening_sockets(text, 2181).is_empty() || text.contains(":0885"));
-
-    // A process chooses its own name, which must not shift the fields after it.
-    let stat = format!("7 ({text}) S 1 7 7 0 -1 0 0 0 0 0 100 200 0 0 20 0 1 0 500 4096 1\n");
-    let usage = process::Usage { cpu_seconds: 3.0, start_seconds: 5.0, virtual_bytes: 4096.0 };
-    assert_eq!(process::usage_of(&stat, 0.0), Some(usage));
-}
-
-fn load_generator(text: &str) {
-    load::schedstat_cpu_nanos(text);
-    assert!(load::busy_ticks(text).is_none() || text.starts_with("cpu "));
-}
-
-fn routing_table(text: &str) {
-    let (own, near) = ([172, 17, 0, 2].into(), [172, 17, 9, 1].into());
-    assert_eq!(routes::is_same_subnet(own, near, text), routes::is_same_subnet(near, own, text));
-    // These addresses differ in every bit, so only a default route covers both.
-    assert!(!routes::is_same_subnet(own, [83, 238, 255, 253].into(), text));
-    let [network, mask] = [[172, 17, 0, 0], [255, 255, 0, 0]].map(u32::from_ne_bytes);
-    assert!(routes::is_same_subnet(own, near, &format!("{text}\neth0 {network:08X} 0 1 0 0 0 {mask:08X}\n")));
+    assert!(proc_files::parse_route(text).is_none_or(|route| text.contains(&route.interface)));
 }
 
 libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
@@ -106,7 +82,5 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     cgroup_name(&text);
     command_line_and_environment(bytes);
     tables(&text);
-    load_generator(&text);
-    routing_table(&text);
     corral_agent::fuzz_proc_files(&text);
 });

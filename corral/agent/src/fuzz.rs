@@ -74,12 +74,9 @@ pub fn fuzz_log_cursor(bytes: &[u8]) {
 pub fn fuzz_network_output(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
     network::fuzz::check_output(&text);
-    // The host's traffic comes from `/proc`, like its other counters.
-    let host = crate::host::monitor::machine::parse([&text; 4], |_| true);
-    assert!(host.is_none_or(|host| host.memory_used <= host.memory));
 }
 
-/// Reads `text` as `/proc/cpuinfo`, `/proc/net/tcp`, `/proc/self/uid_map` and `/etc/subuid`.
+/// Reads `text` as `/proc/cpuinfo`, `/proc/self/uid_map` and `/etc/subuid`.
 ///
 /// # Panics
 /// A parser reports something that is not in `text`.
@@ -89,7 +86,6 @@ pub fn fuzz_proc_files(text: &str) {
     let labels = ["family", "model", "stepping", "microcode", "unknown"];
     assert!(signature.split_whitespace().all(|word| labels.contains(&word) || text.contains(word)));
     assert!(!signature.contains('\n'), "{signature:?}");
-    assert!(!crate::host::shutdown::has_clients(text, 2181) || text.contains(":0885"));
     let starts_at_zero = text.split_whitespace().any(|word| word.parse() == Ok(0_u64));
     let has_ranges = text.split_whitespace().any(|word| word.parse::<u64>().is_ok());
     assert!(!crate::storage::is_mapped(text, 0) || starts_at_zero || !has_ranges);
@@ -122,7 +118,6 @@ mod tests {
         include_bytes!("../tests/fixtures/network_output/ip-neigh"),
         include_bytes!("../tests/fixtures/network_output/ip-rule"),
         include_bytes!("../tests/fixtures/network_output/nft-set"),
-        include_bytes!("../tests/fixtures/network_output/proc-net-tcp"),
     ];
 
     /// Returns `sample` with a few short pieces replaced, and sometimes without its end.

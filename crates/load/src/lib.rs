@@ -11,7 +11,6 @@ mod floor;
 mod link;
 mod measure;
 pub mod paced;
-mod proc_files;
 pub mod requests;
 mod route;
 mod row;

@@ -5,9 +5,8 @@ use std::io::{self, Seek, SeekFrom, Write};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use zabra_system::process::{kilobytes, usage_of};
-
-use crate::proc_files::{busy_ticks, schedstat_cpu_nanos};
+use zabra_system::proc_files::{self, Machine, Schedstat, ticks};
+use zabra_system::process::kilobytes;
 
 /// A process on this machine.
 #[derive(Clone, Copy, Debug)]
@@ -26,9 +25,7 @@ impl Process {
 
     /// Returns the CPU time that the process has used in user and kernel mode.
     pub fn cpu(self) -> io::Result<Duration> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.0))?;
-        let cpu = usage_of(&stat, 0.0).and_then(|usage| Duration::try_from_secs_f64(usage.cpu_seconds).ok());
-        cpu.ok_or_else(|| unreadable("/proc/<pid>/stat"))
+        proc_files::stat(self.0).map(|stat| ticks(stat.utime + stat.stime))
     }
 
     /// Returns the process's CPU time with microsecond precision, excluding threads that have exited. Use
@@ -36,11 +33,8 @@ impl Process {
     pub fn cpu_exact(self) -> io::Result<Duration> {
         let mut nanos = 0;
         for thread in fs::read_dir(format!("/proc/{}/task", self.0))? {
-            match fs::read_to_string(thread?.path().join("schedstat")) {
-                Ok(stat) => {
-                    nanos += schedstat_cpu_nanos(&stat)
-                        .ok_or_else(|| unreadable("/proc/<pid>/task/*/schedstat"))?
-                }
+            match proc_files::read::<Schedstat>(thread?.path().join("schedstat")) {
+                Ok(stat) => nanos += stat.sum_exec_runtime,
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
                 Err(error) => return Err(error),
             }
@@ -51,22 +45,13 @@ impl Process {
     /// Returns the resident set size in bytes.
     pub fn resident(self) -> io::Result<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.0))?;
-        kilobytes(&status, "VmRSS:").ok_or_else(|| unreadable("/proc/<pid>/status"))
+        kilobytes(&status, "VmRSS:").ok_or_else(|| io::Error::other(format!("/proc/{}/status has no VmRSS", self.0)))
     }
 }
 
 /// Returns the non-idle CPU time of the whole machine since boot, summed over all CPUs.
 pub fn busy() -> io::Result<Duration> {
-    let stat = fs::read_to_string("/proc/stat")?;
-    busy_ticks(&stat).map(ticks).ok_or_else(|| unreadable("/proc/stat"))
-}
-
-fn ticks(count: u64) -> Duration {
-    Duration::from_secs_f64(count as f64 / rustix::param::clock_ticks_per_second() as f64)
-}
-
-fn unreadable(what: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{what} has an unexpected format"))
+    Ok(Machine::read()?.busy)
 }
 
 /// Returns the median time of 200 writes of 4 KiB, each followed by an fsync, to a preallocated file in

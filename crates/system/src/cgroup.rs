@@ -30,6 +30,15 @@ pub fn memory_available_of(groups: &str) -> Option<u64> {
     least_available(|path| read_with(groups, path))
 }
 
+/// Returns a process's cgroup for a controller of version 1, given the text of its `/proc/PID/cgroup`. The empty name
+/// selects version 2.
+pub fn path_of<'g>(groups: &'g str, controller: &str) -> Option<&'g str> {
+    groups.lines().find_map(|line| {
+        let (controllers, path) = line.split_once(':')?.1.split_once(':')?;
+        controllers.split(',').any(|name| name == controller).then_some(path)
+    })
+}
+
 fn read_with(groups: &str, path: &Path) -> Option<String> {
     if path == Path::new("/proc/self/cgroup") { Some(groups.to_owned()) } else { read_text(path) }
 }
@@ -91,7 +100,7 @@ impl Mount {
         let (mut mount, mut file_system) = (mount.split(' ').skip(3), file_system.split(' '));
         let is_v2 = match (file_system.next()?, file_system.nth(1)?) {
             ("cgroup2", _) => true,
-            ("cgroup", options) if has_memory(options) => false,
+            ("cgroup", options) if options.split(',').any(|name| name == "memory") => false,
             _ => return None,
         };
         Some(Self { root: unescaped(mount.next()?), point: unescaped(mount.next()?), is_v2 })
@@ -99,10 +108,7 @@ impl Mount {
 
     /// Returns this process's cgroup relative to the mount point, given the text of `/proc/self/cgroup`.
     fn own_group<'g>(&self, groups: &'g str) -> Option<&'g Path> {
-        let group = groups.lines().find_map(|line| {
-            let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
-            (if self.is_v2 { controllers.is_empty() } else { has_memory(controllers) }).then_some(group)
-        })?;
+        let group = path_of(groups, if self.is_v2 { "" } else { "memory" })?;
         let relative = Path::new(group).strip_prefix(&self.root).ok()?;
         relative.components().all(|part| matches!(part, Component::Normal(_))).then_some(relative)
     }
@@ -113,10 +119,6 @@ impl Mount {
 fn unescaped(path: &str) -> PathBuf {
     // The backslash comes last, because the digits after it must not be decoded again.
     path.replace(r"\040", " ").replace(r"\011", "\t").replace(r"\012", "\n").replace(r"\134", r"\").into()
-}
-
-fn has_memory(list: &str) -> bool {
-    list.split(',').any(|name| name == "memory")
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ mod dir_lock;
 pub mod environment;
 pub mod file;
 pub mod launch;
+pub mod proc_files;
 pub mod process;
 pub mod process_table;
 pub mod processes;

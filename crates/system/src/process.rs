@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use crate::proc_files::{Machine, stat, ticks};
+
 /// Memory figures, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Memory {
@@ -51,10 +53,8 @@ pub fn allowed_cpus() -> Option<usize> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
     let mask = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed:"))?;
     let allowed = mask.chars().filter_map(|digit| digit.to_digit(16)).map(|bits| bits.count_ones() as usize);
-    // The mask can include CPUs that are offline. `/proc/stat` has a line for each one that is online.
-    let stat = fs::read_to_string("/proc/stat").ok()?;
-    let online = stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu ")).count();
-    Some(online.min(allowed.sum()))
+    // The mask can include CPUs that are offline.
+    Some(Machine::read().ok()?.cpus.min(allowed.sum()))
 }
 
 /// Returns the process's file descriptor count and limit.
@@ -79,15 +79,14 @@ pub struct Usage {
     pub virtual_bytes: f64,
 }
 
-/// Clock ticks per second in `/proc` (`USER_HZ`), the same on all supported architectures.
-const TICKS_PER_SECOND: f64 = 100.0;
-
 /// Returns the process's resource usage, or `None` if `/proc` is unavailable.
 pub fn usage() -> Option<Usage> {
-    let own = fs::read_to_string("/proc/self/stat").ok()?;
-    let machine = fs::read_to_string("/proc/stat").ok()?;
-    let boot = machine.lines().find_map(|line| line.strip_prefix("btime ")?.trim().parse::<f64>().ok())?;
-    usage_of(&own, boot)
+    let own = stat("self").ok()?;
+    Some(Usage {
+        cpu_seconds: seconds(own.utime + own.stime),
+        start_seconds: Machine::read().ok()?.boot_seconds as f64 + seconds(own.starttime),
+        virtual_bytes: own.vsize as f64,
+    })
 }
 
 /// The process's CPU time and resident memory. Cheap to read, so suitable for frequent sampling.
@@ -101,22 +100,15 @@ pub struct Footprint {
 
 /// Returns the process's CPU time and resident memory, or `None` if `/proc` is unavailable.
 pub fn footprint() -> Option<Footprint> {
-    let own = fs::read_to_string("/proc/self/stat").ok()?;
+    let own = stat("self").ok()?;
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let cpu_seconds = usage_of(&own, 0.0)?.cpu_seconds;
+    let cpu_seconds = seconds(own.utime + own.stime);
     Some(Footprint { cpu_seconds, resident: kilobytes(&status, "VmRSS:") })
 }
 
-/// Parses `/proc/PID/stat`. `boot` is the machine's boot time in seconds since the Unix epoch.
-pub fn usage_of(stat: &str, boot: f64) -> Option<Usage> {
-    // The second field is the program name in parentheses, which may contain any character.
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
-    let number = |index: usize| fields.get(index)?.parse::<f64>().ok();
-    Some(Usage {
-        cpu_seconds: (number(11)? + number(12)?) / TICKS_PER_SECOND,
-        start_seconds: boot + number(19)? / TICKS_PER_SECOND,
-        virtual_bytes: number(20)?,
-    })
+/// `Duration::as_secs_f64` would add a rounding error, which the metrics would print.
+fn seconds(count: u64) -> f64 {
+    ticks(count).as_millis() as f64 / 1000.0
 }
 
 /// Finds a line of the form `Name:   123 kB` and returns its value in bytes.
@@ -139,14 +131,6 @@ mod tests {
         assert_eq!(kilobytes(&format!("VmRSS:\t{} kB", u64::MAX), "VmRSS:"), None);
     }
 
-    #[test]
-    fn proc_stat_file_is_parsed_even_if_the_program_name_contains_parentheses() {
-        let stat = "7 (a) b (c) S 1 7 7 0 -1 4194560 1 2 3 4 150 50 0 0 20 0 9 0 1234 4096 77 0";
-        let expected = Usage { cpu_seconds: 2.0, start_seconds: 1012.34, virtual_bytes: 4096.0 };
-        assert_eq!(usage_of(stat, 1000.0), Some(expected));
-        assert_eq!(usage_of("7 (a) S 1", 1000.0), None);
-    }
-
     #[cfg(target_os = "linux")]
     #[test]
     fn memory_usage_and_file_descriptor_counts_of_the_current_process_are_plausible() {
@@ -154,5 +138,7 @@ mod tests {
         assert!(descriptors.open.unwrap() > 0 && descriptors.max.unwrap() >= descriptors.open.unwrap());
         let memory = memory();
         assert!(memory.resident.unwrap() < memory.max.unwrap());
+        let usage = usage().unwrap();
+        assert!(usage.virtual_bytes > memory.resident.unwrap() as f64 && usage.start_seconds > 1e9);
     }
 }

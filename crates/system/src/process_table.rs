@@ -6,6 +6,7 @@ use std::path::Path;
 
 use crate::environment::name_in;
 use crate::launch::{owner, words};
+use crate::proc_files::{pids, stat};
 
 /// A running process. Its command line may contain secrets, so this type does not implement `Debug`.
 #[derive(Clone, Default)]
@@ -27,14 +28,20 @@ pub struct Process {
 impl Process {
     /// Returns the processes that the caller can see, without zombies.
     pub fn all() -> Vec<Self> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        entries.filter_map(|entry| Self::find(entry.file_name().to_str()?.parse().ok()?)).collect()
+        pids().filter_map(Self::find).collect()
     }
 
     /// Returns the process with this id, unless it has ended.
     pub fn find(pid: u32) -> Option<Self> {
-        let process = parse_stat(&String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?))?;
-        Some(Self { words: words(&fs::read(format!("/proc/{pid}/cmdline")).ok()?), ..process })
+        let stat = stat(pid).ok().filter(|stat| stat.state != 'Z')?;
+        Some(Self {
+            pid: stat.pid.try_into().ok()?,
+            parent: stat.ppid.try_into().ok()?,
+            session: stat.session.try_into().ok()?,
+            started: stat.starttime,
+            ignores_hangup: stat.sigignore & 1 == 1,
+            words: words(&fs::read(format!("/proc/{pid}/cmdline")).ok()?),
+        })
     }
 
     /// Returns the file name in a word of the command line, without the `-` that marks a login shell.
@@ -61,24 +68,6 @@ impl Process {
     }
 }
 
-/// Parses `/proc/PID/stat`. Returns `None` for a zombie.
-pub(crate) fn parse_stat(text: &str) -> Option<Process> {
-    // The program's name is in parentheses, and may contain any character.
-    let (pid, rest) = (text.split_once(" (")?.0, text.rsplit_once(") ")?.1);
-    let fields: Vec<_> = rest.split(' ').collect();
-    // The numbers are those of proc(5).
-    let field = |number: usize| fields.get(number - 3).copied();
-    field(3).filter(|state| *state != "Z")?;
-    Some(Process {
-        pid: pid.parse().ok()?,
-        parent: field(4)?.parse().ok()?,
-        session: field(6)?.parse().ok()?,
-        started: field(22)?.parse().ok()?,
-        ignores_hangup: field(33)?.parse::<u64>().ok()? & 1 == 1,
-        words: Vec::new(),
-    })
-}
-
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use super::*;
@@ -89,13 +78,5 @@ mod tests {
         assert_eq!(own.parent, std::os::unix::process::parent_id());
         assert_eq!(own.ignores_hangup, crate::process::ignores_signal(1));
         assert_eq!(own.words, std::env::args_os().collect::<Vec<_>>());
-    }
-
-    #[test]
-    fn program_name_cannot_shift_the_fields() {
-        let rest = (7..=52).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
-        let found = parse_stat(&format!("9 (a) Z (1 ) S 4 5 6 {rest}")).unwrap();
-        assert_eq!((found.pid, found.parent, found.session, found.started), (9, 4, 6, 22));
-        assert!(found.ignores_hangup && parse_stat(&format!("9 (a) Z 4 5 6 {rest}")).is_none());
     }
 }

@@ -4,12 +4,14 @@
 use std::fmt;
 use std::fs;
 use std::io;
-use std::os::unix::ffi::OsStringExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use zabra_config::properties::Properties;
 use zabra_storage::{DataDirs, VERSION_DIR};
+
+use crate::launch::words;
+use crate::proc_files::{TcpState, all_tcp_sockets, pids};
 
 /// The main classes of the ZooKeeper server.
 const ZOOKEEPER_CLASSES: [&str; 2] =
@@ -20,9 +22,6 @@ const COMMAND_SHOWN_MAX: usize = 120;
 
 /// The maximum size in bytes of another process's configuration file.
 const CONFIG_LEN_MAX: u64 = 16 << 20;
-
-/// The `LISTEN` state in `/proc/net/tcp`.
-const LISTENING: &str = "0A";
 
 /// A running Zabra or Apache ZooKeeper server process.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -164,10 +163,8 @@ fn listener_on(port: u16) -> Option<String> {
 
 /// Returns the sockets that listen on `port`, as the targets of the links in `/proc/PID/fd`.
 fn sockets_on(port: u16) -> Vec<PathBuf> {
-    let tables =
-        ["/proc/net/tcp", "/proc/net/tcp6"].map(|table| fs::read_to_string(table).unwrap_or_default());
-    let inodes = tables.iter().flat_map(|table| listening_sockets(table, port));
-    inodes.map(|inode| format!("socket:[{inode}]").into()).collect()
+    let sockets = all_tcp_sockets().filter(|it| it.state == TcpState::Listen && it.local_address.port() == port);
+    sockets.map(|socket| format!("socket:[{}]", socket.inode).into()).collect()
 }
 
 fn has_one_of(pid: u32, sockets: &[PathBuf]) -> bool {
@@ -175,29 +172,13 @@ fn has_one_of(pid: u32, sockets: &[PathBuf]) -> bool {
     files.any(|file| fs::read_link(file.path()).is_ok_and(|to| sockets.contains(&to)))
 }
 
-/// Returns the inodes of the sockets that listen on `port`.
-pub(crate) fn listening_sockets(table: &str, port: u16) -> Vec<&str> {
-    let end = format!(":{port:04X}");
-    let of_line = |line: &'_ str| -> bool {
-        let mut fields = line.split_whitespace().skip(1);
-        fields.next().is_some_and(|local| local.ends_with(&end)) && fields.nth(1) == Some(LISTENING)
-    };
-    table.lines().filter(|line| of_line(line)).filter_map(|line| line.split_whitespace().nth(9)).collect()
-}
-
 fn is_java(pid: u32) -> bool {
     fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"java"))
 }
 
-fn pids() -> impl Iterator<Item = u32> {
-    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok())
-}
-
 fn command_line(pid: u32) -> Option<Vec<PathBuf>> {
     let bytes = fs::read(format!("/proc/{pid}/cmdline")).ok()?;
-    let words = bytes.strip_suffix(&[0]).unwrap_or(&bytes).split(|&byte| byte == 0);
-    Some(words.map(|word| PathBuf::from(std::ffi::OsString::from_vec(word.to_vec()))).collect())
+    Some(words(&bytes).into_iter().map(PathBuf::from).collect())
 }
 
 /// Parses a process's command line. For a Zabra or ZooKeeper server, returns a flag that is true for
@@ -283,15 +264,6 @@ mod tests {
         ] {
             assert_eq!(arguments(line), expected, "{line}");
         }
-    }
-
-    #[test]
-    fn listening_socket_inodes_are_found_by_port() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n   \
-            0: 0100007F:0885 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4711 1 0 100 0 0 10 0\n   \
-            1: 0100007F:0885 0100007F:D431 01 00000000:00000000 00:00000000 00000000  1000        0 4712 1 0 20 4 30 10 -1\n";
-        assert_eq!(listening_sockets(table, 2181), ["4711"]);
-        assert!(listening_sockets(table, 2182).is_empty());
     }
 
     #[cfg(target_os = "linux")]

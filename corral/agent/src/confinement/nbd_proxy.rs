@@ -24,6 +24,7 @@ use rustix::net::{Shutdown, shutdown, sockopt};
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
+use zabra_system::proc_files::{TcpState, tcp_sockets};
 
 const ARGUMENT: &str = "--nbd-proxy";
 
@@ -172,15 +173,9 @@ pub(crate) fn keep_alive(socket: &TcpStream) -> io::Result<()> {
 
 /// Returns the user who owns the other end of an established IPv4 connection within this host.
 fn peer_user(client: &TcpStream) -> Option<u32> {
-    let text = |address| match address {
-        Ok(SocketAddr::V4(it)) => {
-            Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(it.ip().octets()), it.port()))
-        }
-        _ => None,
-    };
-    let wanted = format!(": {} {} 01 ", text(client.peer_addr())?, text(client.local_addr())?);
-    let sockets = std::fs::read_to_string("/proc/self/net/tcp").ok()?;
-    sockets.lines().find(|line| line.contains(&wanted))?.split_whitespace().nth(7)?.parse().ok()
+    let wanted = (client.peer_addr().ok()?, client.local_addr().ok()?);
+    let mut sockets = tcp_sockets("/proc/self/net/tcp").ok()?.into_iter();
+    Some(sockets.find(|it| it.state == TcpState::Established && (it.local_address, it.remote_address) == wanted)?.uid)
 }
 
 /// Forwards the handshake, one option at a time, until an export is open. `export` replaces the names that the client sends.

@@ -12,6 +12,7 @@ use corral_libvirt::{Domain, Refusal};
 use corral_model::{Epoch, GuestState, HostReport, VmId};
 use futures_util::future::join_all;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
+use zabra_system::proc_files::{TcpState, tcp_sockets};
 
 use crate::compute::CALL_RETRY_DELAY;
 use crate::error::Error;
@@ -127,21 +128,17 @@ async fn power_off(libvirt: &LibvirtOptions, domain: &Domain) -> Result<(), Erro
 }
 
 async fn await_no_clients(directory: &Path) {
-    let read = |file: &Path| std::fs::read_to_string(file).unwrap_or_default();
-    let Ok(address) = read(&directory.join("exports.address")).parse::<SocketAddr>() else { return };
-    let table = Path::new(if address.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" });
-    while has_clients(&read(table), address.port()) {
+    let address = std::fs::read_to_string(directory.join("exports.address")).unwrap_or_default();
+    let Ok(address) = address.parse::<SocketAddr>() else { return };
+    while has_clients(address) {
         sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Returns whether a table in the format of `/proc/net/tcp` has an established connection to the local `port`.
-pub(crate) fn has_clients(table: &str, port: u16) -> bool {
-    let port = format!(":{port:04X}");
-    table.lines().any(|line| {
-        let fields: Vec<_> = line.split_whitespace().collect();
-        matches!(fields[..], [_, local, _, "01", ..] if local.ends_with(&port))
-    })
+/// Returns whether the port of `server` has an established incoming connection.
+fn has_clients(server: SocketAddr) -> bool {
+    let sockets = tcp_sockets(if server.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" }).unwrap_or_default();
+    sockets.iter().any(|it| it.state == TcpState::Established && it.local_address.port() == server.port())
 }
 
 /// The instances that the last shutdown of this host has stopped.
@@ -195,8 +192,13 @@ mod tests {
 
     #[test]
     fn only_an_established_incoming_connection_is_a_client() {
-        let line = |local, remote, state| format!("  0: 0100000A:{local} 0200000A:{remote} {state} 0:0\n");
-        assert!(has_clients(&line("1F9E", "C000", "01"), 8094));
-        assert!(!has_clients(&(line("1F9E", "0000", "0A") + &line("C000", "1F9E", "01")), 8094));
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let _client = std::net::TcpStream::connect(address).unwrap();
+        let (accepted, _) = listener.accept().unwrap();
+        // A read of the table can miss a socket while other connections change.
+        assert!((0..5).any(|_| has_clients(address)));
+        accepted.shutdown(std::net::Shutdown::Write).unwrap();
+        assert!(!(0..5).all(|_| has_clients(address)));
     }
 }

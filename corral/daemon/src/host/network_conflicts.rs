@@ -1,11 +1,11 @@
 //! Finds the routes and servers of this host that keep libvirt from starting the network `corral0`.
 
-use std::fs;
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::net::SocketAddrV4;
 
 use corral_model::Cidr;
 use rustix::io::Errno;
 use rustix::net::{AddressFamily, SocketType, bind, socket, sockopt};
+use zabra_system::proc_files::{Route, all_tcp_sockets, routes};
 
 /// The fix for a DNS server that listens on all addresses.
 pub(crate) const FREE_PORT_53: &str = "libvirt's dnsmasq needs port 53 on corral0. Find the other server with `sudo ss -lntup sport = :53`, and \
@@ -24,21 +24,14 @@ impl RouteConflict {
          Corral puts that network behind NAT, so it cannot be the LAN's own range";
 
     pub(crate) fn find(range: Cidr) -> Option<Self> {
-        Self::among(&fs::read_to_string("/proc/self/net/route").ok()?, range)
+        Self::among(&routes(), range)
     }
 
-    fn among(routes: &str, range: Cidr) -> Option<Self> {
-        // The kernel prints each address as a number in the CPU's byte order.
-        let address = |hex| u32::from_str_radix(hex, 16).ok().map(|it| Ipv4Addr::from(it.to_ne_bytes()));
-        let conflicts = routes.lines().filter_map(|line| {
-            let [interface, first, router, _, _, _, _, mask, ..] =
-                line.split_whitespace().collect::<Vec<_>>()[..]
-            else {
-                return None;
-            };
-            let route = Cidr::new(address(first)?, address(mask)?.to_bits().count_ones().try_into().ok()?);
+    fn among(routes: &[Route], range: Cidr) -> Option<Self> {
+        let conflicts = routes.iter().filter_map(|Route { interface, destination, mask, gateway }| {
+            let route = Cidr::new(*destination, mask.to_bits().count_ones().try_into().ok()?);
             // A wide route, such as the default one or a VPN's, is meant to have exceptions.
-            let is_neighbor = address(router)?.is_unspecified() && route.prefix() >= 16;
+            let is_neighbor = gateway.is_unspecified() && route.prefix() >= 16;
             (interface != "corral0" && (route == range || is_neighbor && route.overlaps(range))).then(|| {
                 Self {
                     is_fatal: route == range,
@@ -62,12 +55,7 @@ pub(crate) fn is_port_53_taken() -> bool {
     };
     match [SocketType::STREAM, SocketType::DGRAM].map(try_bind) {
         // Without privileges, the kernel's tables must do. They do not show whether an IPv6 socket also takes IPv4.
-        [Err(Errno::ACCESS), _] => ["tcp", "tcp6"].iter().any(|table| {
-            let sockets = fs::read_to_string(format!("/proc/self/net/{table}")).unwrap_or_default();
-            sockets.lines().any(|line| {
-                line.split_whitespace().nth(1).is_some_and(|it| it.trim_start_matches('0') == ":0035")
-            })
-        }),
+        [Err(Errno::ACCESS), _] => all_tcp_sockets().any(|it| it.local_address.ip().is_unspecified() && it.local_address.port() == 53),
         results => results.contains(&Err(Errno::ADDRINUSE)),
     }
 }
@@ -97,7 +85,6 @@ mod tests {
 
     #[test]
     fn only_an_equal_route_is_fatal_and_wide_routes_are_no_conflict() {
-        let hex = |address: Ipv4Addr| format!("{:08X}", u32::from_ne_bytes(address.octets()));
         let routes = [
             ("eth0", "0.0.0.0/0", [192, 168, 1, 1]),
             ("eth0", "192.168.1.0/24", [0; 4]),
@@ -107,13 +94,8 @@ mod tests {
         ]
         .map(|(interface, range, router)| {
             let range: Cidr = range.parse().unwrap();
-            let [first, router, mask] = [range.address(), router.into(), range.netmask()].map(hex);
-            format!("{interface}\t{first}\t{router}\t0001\t0\t0\t0\t{mask}\t0\t0\t0\n")
+            Route { interface: interface.into(), destination: range.address(), mask: range.netmask(), gateway: router.into() }
         });
-        let table = format!(
-            "Iface\tDestination\tGateway\tFlags\tRefCnt\tUse\tMetric\tMask\tMTU\n{}",
-            routes.concat()
-        );
         for (range, is_fatal) in [
             ("192.168.1.0/24", Some(true)),
             ("172.16.5.0/24", Some(true)),
@@ -121,7 +103,7 @@ mod tests {
             ("10.77.0.0/24", None),
             ("192.168.2.0/24", None),
         ] {
-            let found = RouteConflict::among(&table, range.parse().unwrap());
+            let found = RouteConflict::among(&routes, range.parse().unwrap());
             assert_eq!(found.map(|it| it.is_fatal), is_fatal, "{range}");
         }
     }

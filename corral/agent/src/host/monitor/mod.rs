@@ -1,7 +1,7 @@
 //! Measures a host and its VMs, and keeps their recent history in memory. Nothing here writes to the ensemble.
 
 mod guests;
-pub(crate) mod machine;
+mod machine;
 mod samples;
 mod simulated;
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 use zabra_system::file::{Access, AtomicFile};
+use zabra_system::proc_files::stat;
 
 use super::dnsmasq;
 use crate::error::{Error, unless_missing};
@@ -145,7 +146,7 @@ impl Home {
         let entries = fs::read_dir("/proc").map_err(Error::file("listing", "/proc"))?;
         let pids = entries.filter_map(|entry| Pid::from_raw(entry.ok()?.file_name().to_str()?.parse().ok()?));
         let mut pids: Vec<_> = pids.filter(|&pid| self.runs(pid, program) && self.owns(pid)).collect();
-        pids.sort_by_cached_key(|&pid| Reverse(start_time(pid)));
+        pids.sort_by_cached_key(|&pid| Reverse(stat(pid.as_raw_nonzero()).ok().map(|it| it.starttime)));
         for pid in pids.into_iter().skip(spared) {
             self.kill(pid, program).await?;
         }
@@ -191,10 +192,4 @@ impl Home {
         }
         self.write(&loaded, &tables, None).map(drop)
     }
-}
-
-/// Returns the time at which a process started, in clock ticks since the boot.
-fn start_time(pid: Pid) -> Option<u64> {
-    let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
-    stat.rsplit_once(')')?.1.split_whitespace().nth(19)?.parse().ok()
 }

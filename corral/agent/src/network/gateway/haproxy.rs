@@ -3,10 +3,12 @@
 //! Each load balancer is a `listen` section named after its rule's id. Each server is named after its address.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{Ipv4Addr, SocketAddrV4};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use corral_model::{Algorithm, BalancerProtocol, RuleId};
+use zabra_system::proc_files::tcp_sockets;
 
 use super::plan::{GatewayPlan, Member, Service};
 
@@ -327,18 +329,10 @@ fn seconds(value: u32) -> u32 {
     value.clamp(1, 86_400)
 }
 
-/// Returns the remote ends of the open connections in `/proc/net/tcp`.
+/// Returns the remote ends of the open connections in a table such as `/proc/PID/net/tcp`.
 ///
 /// Unlike HAProxy's statistics, that file includes the connections of the processes from before a reload.
-pub(super) fn open_connections(table: &str) -> impl Iterator<Item = SocketAddrV4> {
-    table.lines().filter_map(|line| {
-        let fields: Vec<_> = line.split_whitespace().collect();
-        let (ip, port) = fields.get(2)?.split_once(':')?;
-        // A socket without an inode has been closed by its process.
-        if *fields.get(9)? == "0" {
-            return None;
-        }
-        let ip = Ipv4Addr::from(u32::from_str_radix(ip, 16).ok()?.to_ne_bytes());
-        Some(SocketAddrV4::new(ip, u16::from_str_radix(port, 16).ok()?))
-    })
+pub(super) fn open_connections(table: &str) -> io::Result<BTreeSet<SocketAddr>> {
+    // A socket without an inode has been closed by its process.
+    Ok(tcp_sockets(table)?.iter().filter(|it| it.inode != 0).map(|it| it.remote_address).collect())
 }

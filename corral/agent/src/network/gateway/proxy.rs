@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::SocketAddrV4;
 use std::time::Duration;
 
 use corral_model::{RuleId, VmId};
@@ -132,9 +131,7 @@ impl Proxy {
         if services.iter().any(|service| service.members.iter().any(|member| member.is_draining)) {
             let pid = home.process(PROGRAM, PROGRAM).ok_or_else(|| failure("exited unexpectedly".into()))?;
             let file = format!("/proc/{}/net/tcp", pid.as_raw_nonzero());
-            connected.extend(haproxy::open_connections(
-                &fs::read_to_string(&file).map_err(Error::file("reading", &file))?,
-            ));
+            connected = haproxy::open_connections(&file).map_err(Error::file("reading", &file))?;
         }
         let mut health = Health::default();
         for service in services {
@@ -146,7 +143,7 @@ impl Proxy {
                 let is_needed =
                     matches!(state, Some(State::Up | State::Unchecked)) && !service.is_all_draining();
                 if member.is_draining
-                    && (is_needed || connected.contains(&SocketAddrV4::new(member.ip, service.private_port)))
+                    && (is_needed || connected.contains(&(member.ip, service.private_port).into()))
                 {
                     health.busy.insert(member.vm);
                 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
+use zabra_system::proc_files::{has_ended, pids};
 
 /// The environment variable that marks the programs of an agent's tasks.
 pub(super) const VARIABLE: &str = "CORRAL_TASKS";
@@ -39,8 +40,7 @@ pub(crate) fn kill(mark: &str) {
         PROGRAMS.iter().any(|name| read("comm").starts_with(name.as_bytes()))
             && read("environ").split(|byte| *byte == 0).any(|it| it == wanted.as_bytes())
     };
-    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
-    let pids = processes.filter_map(|entry| Pid::from_raw(entry.file_name().to_str()?.parse().ok()?));
+    let pids = pids().filter_map(|pid| Pid::from_raw(pid.cast_signed()));
     let orphans: Vec<_> = pids.filter(|pid| is_marked(*pid)).collect();
     for &pid in &orphans {
         // With a pidfd, the signal cannot reach another process that has been given the same id.
@@ -51,13 +51,7 @@ pub(crate) fn kill(mark: &str) {
         };
     }
     let deadline = Instant::now() + EXIT_TIMEOUT;
-    while orphans.iter().any(|pid| is_alive(*pid)) && Instant::now() < deadline {
+    while orphans.iter().any(|pid| !has_ended(pid.as_raw_pid().cast_unsigned())) && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(10));
     }
-}
-
-/// Returns whether a process may still have files open. A zombie without other threads has none.
-fn is_alive(pid: Pid) -> bool {
-    std::fs::read_to_string(format!("/proc/{}/status", pid.as_raw_nonzero()))
-        .is_ok_and(|status| !(status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n")))
 }

@@ -48,7 +48,7 @@ async fn lower_one(process: u32) {
 
 /// Returns the cgroup for tasks, if this process has a raised weight. `own` is the text of `/proc/self/cgroup`.
 fn group_for_tasks(root: &Path, own: &str) -> Option<PathBuf> {
-    let own = own.lines().find_map(|line| line.strip_prefix("0::/"))?;
+    let own = zabra_system::cgroup::path_of(own, "")?.strip_prefix('/')?;
     let weight: u32 = std::fs::read_to_string(root.join(own).join("cpu.weight")).ok()?.trim().parse().ok()?;
     (weight > DEFAULT_WEIGHT).then(|| root.join(GROUP))
 }

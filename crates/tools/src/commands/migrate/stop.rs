@@ -1,6 +1,5 @@
 //! `zabra migrate stop`: stops a server that no service manager controls.
 
-use std::fs;
 use std::path::PathBuf;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -11,6 +10,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use zabra_cli::escape::one_field;
 use zabra_cli::exit::{Code, Failure};
 use zabra_cli::stdio::print_stderr;
+use zabra_system::proc_files::has_ended;
 use zabra_system::process_table::Process;
 use zabra_system::processes::ServerProcess;
 
@@ -82,10 +82,4 @@ pub(super) fn run(StopArguments { config }: &StopArguments) -> Result<(), Failur
         ));
     }
     Ok(())
-}
-
-/// A zombie with one thread has closed its files, and only waits for its parent.
-fn has_ended(pid: u32) -> bool {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    status.is_empty() || status.contains("\nState:\tZ") && status.contains("\nThreads:\t1\n")
 }

@@ -17,10 +17,8 @@ use crate::confinement::nbd_proxy;
 
 /// Returns the processes whose names start with `qemu`.
 pub(in crate::storage) fn qemu_processes() -> impl Iterator<Item = Pid> {
-    fs::read_dir("/proc").into_iter().flatten().flatten().filter_map(|entry| {
-        let pid = Pid::from_raw(entry.file_name().to_str()?.parse().ok()?)?;
-        fs::read(entry.path().join("comm")).ok()?.starts_with(b"qemu").then_some(pid)
-    })
+    let is_qemu = |pid: &u32| fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"qemu"));
+    zabra_system::proc_files::pids().filter(is_qemu).filter_map(|pid| Pid::from_raw(pid.cast_signed()))
 }
 
 /// Returns duplicates of a process's connected TCP sockets, each with its peer. This needs the right to trace the process.

@@ -9,7 +9,7 @@ use zabra_tls::TlsContext;
 use zabra_types::{Endpoint, Host, Members, PeerRole, ServerId, ServerSpec};
 
 use super::JoinArguments;
-use super::routes::{ROUTES, is_same_subnet};
+use super::routes::is_same_subnet;
 use crate::commands::ensemble::members::UsedIds;
 use crate::commands::ensemble::resolve::resolve;
 
@@ -160,7 +160,7 @@ fn endpoints(server: &ServerSpec) -> Vec<Endpoint> {
 /// Returns the local IP address that this machine would use to connect to the ensemble members. No packets
 /// are sent.
 fn own_address(members: &Members) -> OwnAddress {
-    let routes = std::fs::read_to_string(ROUTES).unwrap_or_default();
+    let routes = zabra_system::proc_files::routes();
     let towards = |server: &ServerSpec| {
         let member = *resolve(&server.addresses.first()?.host).first()?;
         let any: IpAddr =

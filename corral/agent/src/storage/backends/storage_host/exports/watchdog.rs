@@ -15,6 +15,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
+use zabra_system::proc_files::{self, Io};
 
 use super::{Daemon, PID_FILE, stray};
 use crate::error::Error;
@@ -36,7 +37,7 @@ pub(super) struct Watchdog {
 }
 
 /// The moment at which a request was sent, and the daemon's I/O counters at that moment.
-pub(super) struct Request(Instant, Option<String>);
+pub(super) struct Request(Instant, Option<[u64; 3]>);
 
 impl Daemon {
     pub(super) fn begin_request(&self) -> Request {
@@ -125,15 +126,12 @@ fn sync_a_file(file: &Path) {
 }
 
 /// Returns the bytes that a process has read from and written to disks. Its other counters include the monitor's traffic.
-fn io_counters(pid: Pid) -> Option<String> {
-    let all = fs::read_to_string(format!("/proc/{}/io", pid.as_raw_nonzero())).ok()?;
-    Some(all.lines().filter(|line| line.contains("_bytes")).collect())
+fn io_counters(pid: Pid) -> Option<[u64; 3]> {
+    let io: Io = proc_files::read(format!("/proc/{}/io", pid.as_raw_nonzero())).ok()?;
+    Some([io.read_bytes, io.write_bytes, io.cancelled_write_bytes])
 }
 
 /// Returns whether a thread of the process is in uninterruptible sleep.
 fn waits_for_disk(pid: Pid) -> bool {
-    let threads =
-        fs::read_dir(format!("/proc/{}/task", pid.as_raw_nonzero())).into_iter().flatten().flatten();
-    let mut states = threads.filter_map(|thread| fs::read_to_string(thread.path().join("status")).ok());
-    states.any(|status| status.contains("State:\tD"))
+    proc_files::threads(pid.as_raw_nonzero()).any(|thread| thread.state == 'D')
 }

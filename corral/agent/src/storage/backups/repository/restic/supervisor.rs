@@ -10,6 +10,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::process::Command;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
+use zabra_system::proc_files::{self, Io};
 
 use crate::shared::process::task::TaskPrograms;
 use crate::shared::process::{Event, Process, STDERR_KEPT, take_lines};
@@ -211,10 +212,8 @@ impl Activity {
     }
 
     fn idle(&mut self) -> Duration {
-        let counters = self.pid.and_then(|pid| std::fs::read_to_string(format!("/proc/{pid}/io")).ok());
-        let fields = counters.iter().flat_map(|text| text.lines()).filter_map(|line| line.split_once(": "));
-        let wanted = fields.filter(|(name, _)| matches!(*name, "rchar" | "wchar"));
-        let transferred: u64 = wanted.filter_map(|(_, value)| value.parse::<u64>().ok()).sum();
+        let counters = self.pid.and_then(|pid| proc_files::read::<Io>(format!("/proc/{pid}/io")).ok());
+        let transferred = counters.map_or(0, |io| io.rchar + io.wchar);
         if transferred >= self.transferred + ACTIVITY_BYTES {
             (self.at, self.transferred) = (Instant::now(), transferred);
         }
