@@ -115,6 +115,7 @@ pub use address_map::AddressMap;
 pub use address_set::{AddressSet, IpRange};
 pub use alert::{Alert, AlertEvent, AlertSeverity, Delivery, DeliveryFailure, DeliveryState, Webhook};
 pub use backup::*;
+pub use base16ct::lower::encode_string as hex;
 pub use bitmap_cleanup::BitmapCleanup;
 pub use capacity::{Resources, Size};
 pub use catalog::{
@@ -219,7 +220,6 @@ pub use survey::StorageSurvey;
 pub use system_users::SystemUsers;
 pub use target::{JobCommand, Target};
 pub use task::{Original, Task, TaskReport, TaskReports, TaskResult, Tasks};
-pub use base16ct::lower::encode_string as hex;
 pub use text::counted;
 pub use timeline::Timeline;
 pub use topology::{Area, Cluster, Pod};

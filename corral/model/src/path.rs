@@ -203,7 +203,8 @@ pub fn membership(member: &ProjectMember, project: AccountId) -> String {
 
 fn with_name(mut path: String, name: &str) -> String {
     // Names may contain characters that are not allowed in a path.
-    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'@').remove(b' ');
+    const ESCAPED: &AsciiSet =
+        &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'@').remove(b' ');
     path.extend(utf8_percent_encode(name, ESCAPED));
     path
 }

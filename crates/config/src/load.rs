@@ -191,7 +191,9 @@ fn read_properties(bytes: &[u8], home: &Place, report: &mut Report) -> Option<Pr
     let mark = ByteOrderMark::of(bytes);
     if let Some(mark) = mark {
         let text = match mark {
-            ByteOrderMark::Utf8 => "begins with a byte-order mark, which ZooKeeper would treat as part of the first line",
+            ByteOrderMark::Utf8 => {
+                "begins with a byte-order mark, which ZooKeeper would treat as part of the first line"
+            }
             ByteOrderMark::Utf16 => "is saved as UTF-16, which ZooKeeper cannot read",
         };
         let text = format!("{text}; save the file as ASCII text without a byte-order mark");

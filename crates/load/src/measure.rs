@@ -45,7 +45,8 @@ impl Process {
     /// Returns the resident set size in bytes.
     pub fn resident(self) -> io::Result<u64> {
         let status = fs::read_to_string(format!("/proc/{}/status", self.0))?;
-        kilobytes(&status, "VmRSS:").ok_or_else(|| io::Error::other(format!("/proc/{}/status has no VmRSS", self.0)))
+        kilobytes(&status, "VmRSS:")
+            .ok_or_else(|| io::Error::other(format!("/proc/{}/status has no VmRSS", self.0)))
     }
 }
 

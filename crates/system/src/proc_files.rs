@@ -140,7 +140,9 @@ pub fn routes() -> Vec<Route> {
 pub(crate) fn parse_route(line: &str) -> Option<Route> {
     // The kernel prints each address as a number in the CPU's byte order.
     let address = |hex| u32::from_str_radix(hex, 16).ok().map(|it| Ipv4Addr::from(it.to_ne_bytes()));
-    let [interface, destination, gateway, _, _, _, _, mask, ..] = Vec::from_iter(line.split_ascii_whitespace())[..] else {
+    let [interface, destination, gateway, _, _, _, _, mask, ..] =
+        Vec::from_iter(line.split_ascii_whitespace())[..]
+    else {
         return None;
     };
     Some(Route {
@@ -157,7 +159,8 @@ mod tests {
 
     #[test]
     fn time_of_guests_is_not_counted_twice() {
-        let text = "cpu  100 1 20 800 30 2 3 4 90 1\ncpu0 1 1 1 1\ncpu1 1 1 1 1\nctxt 5\nbtime 7\nprocesses 9\n";
+        let text =
+            "cpu  100 1 20 800 30 2 3 4 90 1\ncpu0 1 1 1 1\ncpu1 1 1 1 1\nctxt 5\nbtime 7\nprocesses 9\n";
         let machine = Machine::of(KernelStats::from_read(text.as_bytes(), &SYSTEM).unwrap());
         let [busy, idle] = [1300, 8300].map(Duration::from_millis);
         assert_eq!(machine, Machine { cpus: 2, busy, idle, boot_seconds: 7 });
@@ -167,8 +170,12 @@ mod tests {
     fn route_may_have_a_negative_metric() {
         let (destination, gateway, mask) = ([10, 9, 0, 0], [10, 1, 0, 1], [255, 255, 0, 0]);
         let [a, b, c] = [destination, gateway, mask].map(u32::from_ne_bytes);
-        let route = parse_route(&format!("eth0\t{a:08X}\t{b:08X}\t0003\t0\t0\t-16769024\t{c:08X}\t0\t0\t0")).unwrap();
-        assert_eq!([route.destination, route.gateway, route.mask].map(|it| it.octets()), [destination, gateway, mask]);
+        let route =
+            parse_route(&format!("eth0\t{a:08X}\t{b:08X}\t0003\t0\t0\t-16769024\t{c:08X}\t0\t0\t0")).unwrap();
+        assert_eq!(
+            [route.destination, route.gateway, route.mask].map(|it| it.octets()),
+            [destination, gateway, mask]
+        );
     }
 
     #[cfg(target_os = "linux")]
@@ -180,7 +187,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let program = directory.path().join(std::ffi::OsStr::from_bytes(b"a) Z (1 \xe4\n)"));
         std::os::unix::fs::symlink("/bin/sh", &program).unwrap();
-        let mut child = Command::new(program).args(["-c", "echo; read line"]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let mut child = Command::new(program)
+            .args(["-c", "echo; read line"])
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
         io::Read::read_exact(child.stdout.as_mut().unwrap(), &mut [0]).unwrap();
         let (pid, found) = (child.id(), stat(child.id()).unwrap());
         assert_eq!((&*found.comm, found.ppid.cast_unsigned()), ("a) Z (1 \u{fffd}\n)", std::process::id()));

@@ -163,7 +163,8 @@ fn listener_on(port: u16) -> Option<String> {
 
 /// Returns the sockets that listen on `port`, as the targets of the links in `/proc/PID/fd`.
 fn sockets_on(port: u16) -> Vec<PathBuf> {
-    let sockets = all_tcp_sockets().filter(|it| it.state == TcpState::Listen && it.local_address.port() == port);
+    let sockets =
+        all_tcp_sockets().filter(|it| it.state == TcpState::Listen && it.local_address.port() == port);
     sockets.map(|socket| format!("socket:[{}]", socket.inode).into()).collect()
 }
 

@@ -23,9 +23,9 @@ mod watch;
 
 pub use acl::{Acl, Perms};
 pub use auth::{AuthSchemes, Identity, NoSchemes};
+pub use base16ct::lower::encode_string as hex;
 pub use chain::chain;
 pub use error::KeeperError;
-pub use base16ct::lower::encode_string as hex;
 pub use id::{Epoch, ServerId, SessionId, Xid, Zxid};
 pub use limit::{AddressRange, LimitError, LimitRule, LimitScope};
 pub use members::{Endpoint, Host, MemberError, Members, PeerAddress, PeerRole, ServerSpec};

@@ -275,8 +275,7 @@ mod tests {
     #[test]
     fn escaped_form_of_each_character_is_stable() {
         let text: String = (0..128_u8).map(char::from).chain("é€😀".chars()).collect();
-        let escaped =
-            "%00%01%02%03%04%05%06%07%08%09%0A%0B%0C%0D%0E%0F%10%11%12%13%14%15%16%17%18%19%1A%1B%1C%1D\
+        let escaped = "%00%01%02%03%04%05%06%07%08%09%0A%0B%0C%0D%0E%0F%10%11%12%13%14%15%16%17%18%19%1A%1B%1C%1D\
              %1E%1F%20!\"#$%25&'()*+,-./0123456789:;<=>?@ABCDEFGHIJKLMNOPQRSTUVWXYZ[%5C]^_`abcdefghijkl\
              mnopqrstuvwxyz{|}~%7F%C3%A9%E2%82%AC%F0%9F%98%80";
         assert_eq!(escape(&text, false), escaped);

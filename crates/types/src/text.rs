@@ -27,7 +27,8 @@ pub enum ByteOrderMark {
 impl ByteOrderMark {
     /// Returns the mark with which `contents` begin.
     pub fn of(contents: &[u8]) -> Option<Self> {
-        Encoding::for_bom(contents).map(|(encoding, _)| if encoding == UTF_8 { Self::Utf8 } else { Self::Utf16 })
+        Encoding::for_bom(contents)
+            .map(|(encoding, _)| if encoding == UTF_8 { Self::Utf8 } else { Self::Utf16 })
     }
 }
 
@@ -139,7 +140,10 @@ mod tests {
         let contents = utf16("\u{feff}a=é😀", u16::to_le_bytes);
         assert_eq!(TextFile::new(&contents).unwrap().latin_1().as_ref(), b"a=\xe9\\ud83d\\ude00");
         assert_eq!(TextFile::new(b"a=\xe9").unwrap().latin_1().as_ref(), b"a=\xe9");
-        assert_eq!(TextFile::new(b"\xef\xbb\xbfa=\xc3\xa9\xe9").unwrap().latin_1().as_ref(), b"a=\xc3\xa9\xe9");
+        assert_eq!(
+            TextFile::new(b"\xef\xbb\xbfa=\xc3\xa9\xe9").unwrap().latin_1().as_ref(),
+            b"a=\xc3\xa9\xe9"
+        );
     }
 
     #[test]

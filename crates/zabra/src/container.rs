@@ -28,12 +28,12 @@ use zabra_cli::exit::{Code, Failure};
 use zabra_cli::signals;
 use zabra_cli::stdio::{print, print_stderr};
 use zabra_client::{Dial, Tcp};
+use zabra_config::text::TextFile;
 use zabra_config::{Config, Endpoint, Flags, Members, Mode};
 use zabra_probe::{self as probe, Cause, ProbeResult};
 use zabra_system::chain;
 use zabra_system::file::{Access, write_atomically};
 use zabra_tools::commands::ensemble::{self, JoinArguments};
-use zabra_config::text::TextFile;
 use zabra_tools::shared::server_files::without_keys;
 
 use self::configuration::{StatefulSetMember, Variables};
@@ -114,8 +114,9 @@ fn start(variables: &Variables, mut directories: Directories, log_format: LogFor
     signals::exit_on_signal_until_caught().map_err(|error| cannot_start(&error))?;
     // The next steps would find no members in a file that is not text, and might edit it.
     if let Ok(bytes) = fs::read(&directories.file) {
-        TextFile::new(&bytes)
-            .map_err(|error| Failure::new(Code::Invocation, format!("{}: {error}", directories.file.display())))?;
+        TextFile::new(&bytes).map_err(|error| {
+            Failure::new(Code::Invocation, format!("{}: {error}", directories.file.display()))
+        })?;
     }
     check(variables, &directories)?;
     directories.remember_file();

@@ -175,7 +175,11 @@ pub(crate) fn keep_alive(socket: &TcpStream) -> io::Result<()> {
 fn peer_user(client: &TcpStream) -> Option<u32> {
     let wanted = (client.peer_addr().ok()?, client.local_addr().ok()?);
     let mut sockets = tcp_sockets("/proc/self/net/tcp").ok()?.into_iter();
-    Some(sockets.find(|it| it.state == TcpState::Established && (it.local_address, it.remote_address) == wanted)?.uid)
+    Some(
+        sockets
+            .find(|it| it.state == TcpState::Established && (it.local_address, it.remote_address) == wanted)?
+            .uid,
+    )
 }
 
 /// Forwards the handshake, one option at a time, until an export is open. `export` replaces the names that the client sends.

@@ -137,7 +137,8 @@ async fn await_no_clients(directory: &Path) {
 
 /// Returns whether the port of `server` has an established incoming connection.
 fn has_clients(server: SocketAddr) -> bool {
-    let sockets = tcp_sockets(if server.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" }).unwrap_or_default();
+    let sockets =
+        tcp_sockets(if server.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" }).unwrap_or_default();
     sockets.iter().any(|it| it.state == TcpState::Established && it.local_address.port() == server.port())
 }
 

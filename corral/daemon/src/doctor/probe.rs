@@ -12,9 +12,9 @@ use corral_agent::host::inspect::LibvirtFacts;
 use corral_agent::{LibvirtOptions, Tunnel, detect_network_facts};
 use rustix::fs::{Access, access, statfs, statvfs};
 use rustix::process::geteuid;
-use zabra_types::text::ByteOrderMark;
 use serde_json::Value;
 use tokio::time::timeout;
+use zabra_types::text::ByteOrderMark;
 
 use super::facts::{
     AppArmor, Clock, ClosedPath, DataDirectory, Facts, KeyFile, KeyState, Libvirt, Port, Programs, Purpose,
@@ -275,7 +275,11 @@ fn key_file(data: &Path, options: &Up) -> KeyFile {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
             KeyState::Missing
         }
-        Err(_) if fs::read(&path).is_ok_and(|bytes| ByteOrderMark::of(&bytes) == Some(ByteOrderMark::Utf16)) => KeyState::Utf16,
+        Err(_)
+            if fs::read(&path).is_ok_and(|bytes| ByteOrderMark::of(&bytes) == Some(ByteOrderMark::Utf16)) =>
+        {
+            KeyState::Utf16
+        }
         Err(error) => KeyState::Unreadable(error.to_string()),
     };
     KeyFile {

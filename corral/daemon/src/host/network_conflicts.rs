@@ -55,7 +55,8 @@ pub(crate) fn is_port_53_taken() -> bool {
     };
     match [SocketType::STREAM, SocketType::DGRAM].map(try_bind) {
         // Without privileges, the kernel's tables must do. They do not show whether an IPv6 socket also takes IPv4.
-        [Err(Errno::ACCESS), _] => all_tcp_sockets().any(|it| it.local_address.ip().is_unspecified() && it.local_address.port() == 53),
+        [Err(Errno::ACCESS), _] => all_tcp_sockets()
+            .any(|it| it.local_address.ip().is_unspecified() && it.local_address.port() == 53),
         results => results.contains(&Err(Errno::ADDRINUSE)),
     }
 }
@@ -94,7 +95,12 @@ mod tests {
         ]
         .map(|(interface, range, router)| {
             let range: Cidr = range.parse().unwrap();
-            Route { interface: interface.into(), destination: range.address(), mask: range.netmask(), gateway: router.into() }
+            Route {
+                interface: interface.into(),
+                destination: range.address(),
+                mask: range.netmask(),
+                gateway: router.into(),
+            }
         });
         for (range, is_fatal) in [
             ("192.168.1.0/24", Some(true)),

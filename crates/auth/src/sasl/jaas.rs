@@ -338,9 +338,8 @@ Server { c.D required; };
     #[test]
     fn properties_and_escapes_are_expanded_like_java() {
         let read = |value: &str| {
-            let file = format!(
-                "Other {{ a.B required a=\"${{unset}}\"; }};\nS {{ a.B required a=\"{value}\"; }};"
-            );
+            let file =
+                format!("Other {{ a.B required a=\"${{unset}}\"; }};\nS {{ a.B required a=\"{value}\"; }};");
             find_section(&file, "S")
                 .map(|modules| modules.unwrap()[0].options["a"].clone())
                 .map_err(|error| error.line)

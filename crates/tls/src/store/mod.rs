@@ -140,7 +140,9 @@ pub(crate) fn open(
     }
     store.map(Some).map_err(|fault| match (&fault, &options.password_path) {
         // ZooKeeper accepts a NUL in a password, so it is reported only if the password is wrong.
-        (StoreFault::WrongPassword { .. }, Some(file)) if let Err(error) = TextFile::new(passwords[0].as_bytes()) => {
+        (StoreFault::WrongPassword { .. }, Some(file))
+            if let Err(error) = TextFile::new(passwords[0].as_bytes()) =>
+        {
             TlsError::store(setting("passwordPath"), file, std::io::Error::other(error).into())
         }
         _ => wrong(fault),
@@ -375,13 +377,17 @@ mod tests {
     #[test]
     fn password_file_in_utf16_needs_a_byte_order_mark() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let options = StoreOptions { password_path: Some(file.path().into()), ..options("keytool.jks", "", None) };
+        let options =
+            StoreOptions { password_path: Some(file.path().into()), ..options("keytool.jks", "", None) };
         let utf16: Vec<_> = "\u{feff}secret\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
         fs::write(&file, &utf16).unwrap();
         open(Prefix::Client, StoreRole::Key, &options).unwrap();
         fs::write(&file, &utf16[2..]).unwrap();
         let refused = open(Prefix::Client, StoreRole::Key, &options).unwrap_err().to_string();
-        assert!(refused.contains("passwordPath") && refused.contains("without a byte-order mark"), "{refused}");
+        assert!(
+            refused.contains("passwordPath") && refused.contains("without a byte-order mark"),
+            "{refused}"
+        );
     }
 
     #[test]

@@ -35,9 +35,7 @@ pub(super) fn check(conf: &Path) -> Result<(), Failure> {
             Err(error) => return refuse(format!("cannot check the file for server settings ({error})")),
         };
         let variable = |name: &str| env::var_os(name).map(|value| value.to_string_lossy().into_owned());
-        if let Some(index) =
-            text.text().lines().position(|line| may_configure(line, variable))
-        {
+        if let Some(index) = text.text().lines().position(|line| may_configure(line, variable)) {
             return refuse(format!("line {} may contain server settings", index + 1));
         }
         print_stderr(&format!(

@@ -26,7 +26,8 @@ pub(super) fn read() -> Option<HostReading> {
 /// container has none, so there all interfaces but loopback count.
 fn traffic(devices: &InterfaceDeviceStatus, is_physical: impl Fn(&str) -> bool) -> TrafficCounters {
     let interfaces = devices.0.values().filter(|it| it.name != "lo");
-    let interfaces: Vec<_> = interfaces.map(|it| (is_physical(&it.name), it.recv_bytes, it.sent_bytes)).collect();
+    let interfaces: Vec<_> =
+        interfaces.map(|it| (is_physical(&it.name), it.recv_bytes, it.sent_bytes)).collect();
     let has_physical = interfaces.iter().any(|(is_physical, ..)| *is_physical);
     let counted = interfaces.into_iter().filter(|(is_physical, ..)| *is_physical == has_physical);
     counted.fold(TrafficCounters::default(), |sum, (_, received, sent)| TrafficCounters {
@@ -54,7 +55,8 @@ mod tests {
 
     #[test]
     fn traffic_of_virtual_interfaces_is_not_counted_twice() {
-        let line = |(name, received, sent)| format!("{name}: {received} 1 0 0 0 0 0 0 {sent} 1 0 0 0 0 0 0\n");
+        let line =
+            |(name, received, sent)| format!("{name}: {received} 1 0 0 0 0 0 0 {sent} 1 0 0 0 0 0 0\n");
         let file = tempfile::NamedTempFile::new().unwrap();
         let lines = [("lo", 7, 7), ("eth0", 10, 20), ("br0", 5, 6)].map(line).concat();
         fs::write(&file, format!("Inter-|\n face |\n{lines}")).unwrap();

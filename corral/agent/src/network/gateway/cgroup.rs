@@ -41,7 +41,8 @@ impl Hierarchy {
             return Self::V2(root.join("corral"));
         }
         Self::V1(CONTROLLERS.map(|controller| {
-            let group = zabra_system::cgroup::path_of(own, controller).map(|group| group.trim_start_matches('/'));
+            let group =
+                zabra_system::cgroup::path_of(own, controller).map(|group| group.trim_start_matches('/'));
             // In a container, the agent's own group can be mounted as the root.
             let mounted = root.join(controller);
             group.map(|group| mounted.join(group)).filter(|own| own.exists()).unwrap_or(mounted)

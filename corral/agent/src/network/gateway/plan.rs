@@ -8,10 +8,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use corral_model::{
-    hex,    AccountId, Acl, AclRule, Algorithm, Balancer, BalancerProtocol, CertificateId, Cidr, EgressRule,
+    AccountId, Acl, AclRule, Algorithm, Balancer, BalancerProtocol, CertificateId, Cidr, EgressRule,
     EndpointOwner, Epoch, FirewallRule, ForwardRule, GatewayAddress, GatewayLimits, HealthCheck, Ipv6Rule,
     Ipv6Subnet, Lease, NetworkEntry, NetworkId, Ports, PublicAddressId, RuleAction, RuleId, Traffic,
-    Transport, VmId, ZoneId,
+    Transport, VmId, ZoneId, hex,
 };
 use serde::{Deserialize, Serialize};
 

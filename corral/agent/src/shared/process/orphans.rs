@@ -51,7 +51,8 @@ pub(crate) fn kill(mark: &str) {
         };
     }
     let deadline = Instant::now() + EXIT_TIMEOUT;
-    while orphans.iter().any(|pid| !has_ended(pid.as_raw_pid().cast_unsigned())) && Instant::now() < deadline {
+    while orphans.iter().any(|pid| !has_ended(pid.as_raw_pid().cast_unsigned())) && Instant::now() < deadline
+    {
         std::thread::sleep(Duration::from_millis(10));
     }
 }

@@ -68,7 +68,8 @@ pub(super) fn find(disk: &Path, own: Header, given: &Path) -> Children {
         } else {
             let header = header::read(opened, 0, bytes);
             // A VMDK that has no header, and is not made of sectors, is a descriptor that cannot be decoded.
-            found.is_incomplete |= key_of(file).ends_with(".vmdk") && header == Header::default() && !bytes.is_multiple_of(512);
+            found.is_incomplete |=
+                key_of(file).ends_with(".vmdk") && header == Header::default() && !bytes.is_multiple_of(512);
             headers.push((file, header));
         }
     }

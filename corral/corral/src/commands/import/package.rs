@@ -145,7 +145,9 @@ fn is_named_as_descriptor(name: &str) -> bool {
 }
 
 fn not_text(part: &Part) -> String {
-    format!("{part} is not a text file of at most 8 MiB, or is UTF-16 without a byte-order mark; save it as UTF-8")
+    format!(
+        "{part} is not a text file of at most 8 MiB, or is UTF-16 without a byte-order mark; save it as UTF-8"
+    )
 }
 
 /// Returns the content of a small text file, or `None` for any other file.
@@ -215,8 +217,7 @@ fn check_raw(part: &Part) -> Result<(), String> {
 }
 
 fn describe(descriptor: &Part, neighbors: &Neighbors<'_>) -> Result<Package, String> {
-    let text =
-        read_text(descriptor)?.ok_or_else(|| not_text(descriptor))?;
+    let text = read_text(descriptor)?.ok_or_else(|| not_text(descriptor))?;
     let mut definition = formats::parse(&text).map_err(|problem| format!("{descriptor} {problem}"))?;
     let checksums = neighbors.checksums(descriptor)?;
     if let Some(checksum) = checksums.get(&descriptor.name())

@@ -63,7 +63,10 @@ fn vmdk_with_a_snapshot_is_refused_however_it_is_named() {
     for child in [
         ("web-000001.vmdk", vmdk_descriptor(b"parentFileNameHint=\"web.vmdk\"")),
         ("clone.VMDK", vmdk_descriptor(br#"PARENTFILENAMEHINT = "C:\VMs\WEB.vmdk""#)),
-        ("clone.vmdk", utf16("\u{feff}createType=\"vmfsSparse\"\nparentFileNameHint=\"/vmfs/volumes/a/web.vmdk\"")),
+        (
+            "clone.vmdk",
+            utf16("\u{feff}createType=\"vmfsSparse\"\nparentFileNameHint=\"/vmfs/volumes/a/web.vmdk\""),
+        ),
         ("clone.vmdk", sparse_vmdk("parentFileNameHint=\"web.vmdk\"")),
         // The parent's name is in Shift JIS.
         ("clone.vmdk", vmdk_descriptor(b"parentCID=12ab34cd\nparentFileNameHint=\"\x95\x5c.vmdk\"")),

@@ -256,8 +256,7 @@ fn split_url(url: &str) -> Result<(&str, &str), &'static str> {
 
 /// Returns the key of `user` from the output of `ceph auth get-key` or `ceph auth get`.
 fn key_of<'a>(text: &'a str, user: &str) -> Option<&'a str> {
-    let mut lines =
-        text.lines().map(str::trim).filter(|line| !line.is_empty());
+    let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let key = if lines.clone().any(|line| line.starts_with('[')) {
         let section = format!("[client.{user}]");
         let entries =

@@ -129,7 +129,8 @@ fn from_hex(text: &[u8]) -> Result<Vec<u8>, String> {
     if let Some(byte) = digits.iter().find(|byte| !byte.is_ascii_hexdigit()) {
         return Err(format!("{} is not a hex digit", char::from(*byte)));
     }
-    base16ct::mixed::decode_vec(digits).map_err(|_| "the edited text has an odd number of hex digits".to_owned())
+    base16ct::mixed::decode_vec(digits)
+        .map_err(|_| "the edited text has an odd number of hex digits".to_owned())
 }
 
 /// The temporary file that the editor opens. It is removed on drop unless `keep` was called.

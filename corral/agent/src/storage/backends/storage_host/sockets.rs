@@ -17,7 +17,8 @@ use crate::confinement::nbd_proxy;
 
 /// Returns the processes whose names start with `qemu`.
 pub(in crate::storage) fn qemu_processes() -> impl Iterator<Item = Pid> {
-    let is_qemu = |pid: &u32| fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"qemu"));
+    let is_qemu =
+        |pid: &u32| fs::read(format!("/proc/{pid}/comm")).is_ok_and(|name| name.starts_with(b"qemu"));
     zabra_system::proc_files::pids().filter(is_qemu).filter_map(|pid| Pid::from_raw(pid.cast_signed()))
 }
 

@@ -112,8 +112,7 @@ pub(in crate::storage) fn release_guests(disks: &Disks) {
         let Some(turn) = marker.kind.turns().try_enter(marker.guest.vm) else { continue };
         tokio::spawn(async move {
             // A watchdog keeps the file locked. Its resume must not come after a new pause.
-            let is_locked =
-                |file: File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+            let is_locked = |file: File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
             while File::open(&file).is_ok_and(is_locked) {
                 sleep(RETRY_DELAY).await;
             }

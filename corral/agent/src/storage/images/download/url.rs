@@ -155,7 +155,8 @@ mod tests {
             assert_eq!((url.origin(), url.host_and_port()), (format!("http://{host}"), format!("{host}:80")));
             assert_eq!(base.join(format!("//{authority}/a").as_bytes()).unwrap(), url);
         }
-        for authority in ["127.0.0.1\\.a.example", "127.0.0.%31", "127.0.0.\t1", "１27.0.0.1", "/u@a.example"] {
+        for authority in ["127.0.0.1\\.a.example", "127.0.0.%31", "127.0.0.\t1", "１27.0.0.1", "/u@a.example"]
+        {
             assert!(Url::parse(&format!("http://{authority}/a")).is_err(), "{authority}");
         }
         for location in ["\\\\127.0.0.1/a", "/\\127.0.0.1/a", "?a=http://u@127.0.0.1/"] {

@@ -172,7 +172,9 @@ fn vhdx(source: &mut Source<impl Read + Seek>, header: &mut Header) -> Option<()
     {
         let field = |offset, length| {
             let rest = locator.get(usize::try_from(little(entry, offset, 4)?).ok()?..)?;
-            Some(before_nul(&String::from_utf16le_lossy(rest.get(..usize::try_from(little(entry, length, 2)?).ok()?)?)))
+            Some(before_nul(&String::from_utf16le_lossy(
+                rest.get(..usize::try_from(little(entry, length, 2)?).ok()?)?,
+            )))
         };
         let (key, value) = (field(0, 8)?, field(4, 10)?);
         if key.starts_with("parent_linkage") {

@@ -10,7 +10,11 @@ pub(crate) fn decode(bytes: &[u8]) -> Option<String> {
     let file = TextFile::with_nuls(bytes);
     // VMware writes descriptors in the code page of its host. The names in them must still match those of the files.
     let is_latin_1 = file.exact_text().is_err() && ByteOrderMark::of(bytes) != Some(ByteOrderMark::Utf16);
-    let text = if is_latin_1 { file.latin_1().iter().copied().map(char::from).collect() } else { file.text().to_owned() };
+    let text = if is_latin_1 {
+        file.latin_1().iter().copied().map(char::from).collect()
+    } else {
+        file.text().to_owned()
+    };
     // VMware pads a descriptor with zeros, and some Windows tools end a file with Ctrl-Z.
     let text = text.trim_end_matches(['\0', '\x1a']);
     let is_text = !text.is_empty() && !text.contains(|it: char| it.is_ascii_control() && !it.is_whitespace());

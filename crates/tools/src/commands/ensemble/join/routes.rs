@@ -15,7 +15,8 @@ pub(super) fn is_same_subnet(own: IpAddr, other: IpAddr, routes: &[Route]) -> bo
     if own.is_loopback() && other.is_loopback() {
         return true;
     }
-    let mut direct = routes.iter().filter(|route| route.gateway.is_unspecified() && !route.mask.is_unspecified());
+    let mut direct =
+        routes.iter().filter(|route| route.gateway.is_unspecified() && !route.mask.is_unspecified());
     direct.any(|route| own & route.mask == route.destination && other & route.mask == route.destination)
 }
 
@@ -27,10 +28,11 @@ mod tests {
     /// gateway.
     #[test]
     fn address_counts_as_same_subnet_only_if_routed_without_a_gateway() {
-        let routes = [[[0; 4], [172, 17, 0, 1], [0; 4]], [[172, 17, 0, 0], [0; 4], [255, 255, 0, 0]]].map(|route| {
-            let [destination, gateway, mask] = route.map(Into::into);
-            Route { interface: "eth0".into(), destination, mask, gateway }
-        });
+        let routes =
+            [[[0; 4], [172, 17, 0, 1], [0; 4]], [[172, 17, 0, 0], [0; 4], [255, 255, 0, 0]]].map(|route| {
+                let [destination, gateway, mask] = route.map(Into::into);
+                Route { interface: "eth0".into(), destination, mask, gateway }
+            });
         let near =
             |other: &str| is_same_subnet("172.17.0.2".parse().unwrap(), other.parse().unwrap(), &routes);
         assert!(near("172.17.9.1"));

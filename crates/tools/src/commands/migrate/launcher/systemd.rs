@@ -17,7 +17,8 @@ pub(super) struct Service<'a> {
 impl<'a> Service<'a> {
     /// Parses `/proc/PID/cgroup`.
     pub(super) fn of(cgroups: &'a str) -> Option<Self> {
-        let mut paths = ["name=systemd", ""].into_iter().filter_map(|name| zabra_system::cgroup::path_of(cgroups, name));
+        let mut paths =
+            ["name=systemd", ""].into_iter().filter_map(|name| zabra_system::cgroup::path_of(cgroups, name));
         let path = paths.find(|path| path.ends_with(".service"))?;
         Some(Self { unit: path.rsplit('/').next()?, is_of_user: path.contains("/user@") })
     }
