@@ -455,10 +455,10 @@ impl Draft {
             self.report.problem(whole(), text);
             return None;
         };
-        let obstacle = match file.form {
-            Some(form) => Some(form.to_string()),
-            None if line.trim() != line => Some("whitespace around the number".to_owned()),
-            None => None,
+        let obstacle = match ByteOrderMark::of(&bytes) {
+            Some(ByteOrderMark::Utf8) => Some("a byte-order mark"),
+            Some(ByteOrderMark::Utf16) => Some("UTF-16"),
+            None => (line.trim() != line).then_some("whitespace around the number"),
         };
         if let Some(obstacle) = obstacle {
             let text = format!(
