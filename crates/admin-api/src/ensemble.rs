@@ -206,7 +206,7 @@ pub enum ElectionReason {
 }
 
 impl ElectionReason {
-    /// Returns whether the previous leader gave up its role deliberately. Releases before 0.1.5 know no such reason.
+    /// Returns whether the previous leader gave up its role deliberately.
     pub const fn is_deliberate(self) -> bool {
         !matches!(self, Self::Startup | Self::ConnectionLost | Self::QuorumLost)
     }

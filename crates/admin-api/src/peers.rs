@@ -125,10 +125,10 @@ pub struct Report {
     pub status: ServerStatus,
     /// The member's activity during the last ten minutes, as one sample.
     pub recent: Sample,
-    /// The elections as the member saw them, newest first, except for the deliberate ones.
+    /// The elections as the member saw them, newest first.
     pub elections: Vec<Election>,
-    /// The other elections. Releases before 0.1.5 would reject the whole report if `elections` had their reasons.
-    #[serde(default)]
+    /// Further elections. Only release 0.1.5 sends this list, and it also accepts these elections in the first one.
+    #[serde(default, skip_serializing)]
     pub deliberate_elections: Vec<Election>,
 }
 

@@ -18,7 +18,7 @@ pub struct Voters {
 }
 
 impl Voters {
-    /// Reads the voters from a response to `srvr+`. ZooKeeper and releases before 0.1.5 do not report them.
+    /// Reads the voters from a response to `srvr+`. ZooKeeper does not report them.
     pub fn from_report(report: &str) -> Option<Self> {
         let ids = report.lines().find_map(|line| line.strip_prefix("Voters: "))?.split(' ');
         Some(Self {

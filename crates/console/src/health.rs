@@ -45,7 +45,7 @@ pub(crate) fn health(
 /// the id of the member that gave it.
 pub(crate) fn merge_elections(mut accounts: Vec<(i64, &Election)>) -> Vec<Election> {
     // A member that started later does not know the previous leader, and one that was cut off was
-    // unavailable for longer than the ensemble. Earlier releases take a handover for a failure.
+    // unavailable for longer than the ensemble. One that missed a handover takes it for a failure.
     accounts.sort_by_key(|(witness, election)| {
         let Election { epoch, from, to, unavailable_ms, time, reason } = **election;
         (Reverse(epoch), from.is_none(), !reason.is_deliberate(), *witness != to, unavailable_ms, time)

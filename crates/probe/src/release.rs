@@ -1,8 +1,11 @@
-//! The releases of Apache ZooKeeper that can share an ensemble with Zabra, and the releases that can lose data.
+//! The releases of Apache ZooKeeper that can share an ensemble with Zabra, and the releases of Zabra that cannot.
 
 use std::fmt;
 
-/// A release of Apache ZooKeeper, as its major, minor and patch number.
+/// The oldest release of Zabra that can share an ensemble with this one.
+const OLDEST_ZABRA: Release = Release(0, 1, 5);
+
+/// A release, as its major, minor and patch number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Release(pub u32, pub u32, pub u32);
 
@@ -39,22 +42,11 @@ impl Release {
 
 /// Returns a warning about a member that reports `version` in its `srvr` response, and the advice that goes with it.
 pub fn release_warning(version: &str) -> Option<(String, &'static str)> {
-    let number = version.split(',').next()?;
-    // Releases 0.1.0 to 0.1.3 all report this version, and share the fault.
-    if number.ends_with("-zabra-0.1.0") {
+    let own = version.split_once("-zabra-").and_then(|(_, own)| Release::of(own));
+    if own.is_some_and(|own| own < OLDEST_ZABRA) {
         return Some((
-            "runs Zabra 0.1.3 or earlier, which can lose acknowledged writes if a voter starts with an empty or old \
-             dataDir."
-                .to_owned(),
-            "Upgrade all members, one at a time, before you replace a disk or bring back an old server.",
-        ));
-    }
-    if number.ends_with("-zabra-0.1.4") {
-        return Some((
-            "runs Zabra 0.1.4, which can lose acknowledged writes if voters are removed by a rolling restart, or if \
-             a script deletes old logs."
-                .to_owned(),
-            "Upgrade all members, one at a time, before you remove voters from zoo.cfg or delete log files.",
+            format!("runs a release of Zabra before {OLDEST_ZABRA}, which cannot share an ensemble with this one."),
+            "Upgrade it to 0.1.5 first, or stop everything and upgrade at once.",
         ));
     }
     let release = Release::of(version)?;
@@ -98,8 +90,9 @@ mod tests {
     fn only_zabra_before_0_1_5_gets_a_warning() {
         let warning =
             |own: &str| release_warning(&format!("3.9.5-zabra-{own}, built on 2026-11-21 00:00 UTC"));
-        assert!(warning("0.1.0").unwrap().0.starts_with("runs Zabra 0.1.3 or earlier"));
-        assert!(warning("0.1.4").unwrap().0.starts_with("runs Zabra 0.1.4, "));
+        for version in ["0.1.0", "0.1.4", "0.1.4-dev613"] {
+            assert!(warning(version).unwrap().0.starts_with("runs a release of Zabra before 0.1.5"), "{version}");
+        }
         for version in ["0.1.5", "0.1.10", "0.1.40", "10.1.0", env!("CARGO_PKG_VERSION")] {
             assert_eq!(warning(version), None, "{version}");
         }

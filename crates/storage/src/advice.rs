@@ -5,7 +5,7 @@
 macro_rules! or_resync {
     () => {
         "If the other servers of an ensemble have a quorum, this server can copy their data, and no write is lost. If a \
-         voter runs ZooKeeper or Zabra before 0.1.4, first set db.autocreate=false, so that this server does not vote \
+         voter runs ZooKeeper, first set db.autocreate=false, so that this server does not vote \
          without data. Move version-2 out of dataDir and dataLogDir, but keep myid and any configuration files. Then \
          start it."
     };

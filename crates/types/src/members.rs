@@ -78,7 +78,7 @@ impl ServerSpec {
 
 impl Members {
     /// Returns whether any line has a TLS client address. ZooKeeper before 3.10 ignores both client addresses of such a
-    /// line, and Zabra before 0.1.5 cannot parse it.
+    /// line.
     pub fn has_secure_ports(&self) -> bool {
         self.servers.values().any(|server| server.secure_client.is_some())
     }

@@ -102,7 +102,7 @@ pub(crate) struct Census {
 /// The latest information from another member.
 #[derive(Debug)]
 pub(crate) struct Report {
-    /// `None` for ZooKeeper and earlier releases.
+    /// `None` for ZooKeeper.
     pub(crate) record: Option<HistoryRecord>,
     /// Without a record, the rank is known only from the member's vote for itself.
     pub(crate) rank: Option<Rank>,

@@ -116,7 +116,7 @@ impl fmt::Display for TransferError {
         match self {
             Self::NotLeader => f.write_str("this server is not the leader; send the request to the leader"),
             Self::Unsupported => f.write_str(
-                "a voter runs ZooKeeper or an older Zabra, or has failover.timeout=off or oraclePath; restart the leader instead",
+                "a voter runs ZooKeeper, or has failover.timeout=off or oraclePath; restart the leader instead",
             ),
             Self::VotersDiffer(server) => write!(
                 f,

@@ -399,9 +399,7 @@ impl Learner {
             }
             _ => self.silence + pulse.elapsed,
         };
-        let is_isolated = self.suspicion.is_isolated();
         if let Some((heartbeats, line, _)) = self.heartbeats() {
-            heartbeats.review_delay(ctx, line, is_isolated);
             heartbeats.handle_pulse(ctx, line, pulse);
         }
         let silence = match &self.phase {

@@ -31,7 +31,7 @@ pub(crate) struct Reach(BTreeMap<ServerId, Member>);
 
 #[derive(Debug, Default)]
 struct Member {
-    /// Whether the member's release answers probes with any configuration. Other members may be silent and healthy.
+    /// Whether the member runs Zabra, which answers probes with any configuration. Other members may be silent and healthy.
     answers: bool,
     /// The last pulse at which the member was watched.
     watched: Option<Now>,
@@ -75,7 +75,7 @@ impl Reach {
         }
     }
 
-    /// Records a vote. The releases that add a history record to their votes also answer every probe.
+    /// Records a vote. A member that adds a history record to its votes also answers every probe.
     pub(crate) fn note_vote(&mut self, from: ServerId, has_record: bool) {
         self.0.entry(from).or_default().answers = has_record;
         self.note_message(from, false);

@@ -95,7 +95,7 @@ pub(crate) struct Scenario {
     /// Whether the ensemble has two voters and a quorum oracle, which lets one of them continue without the
     /// other.
     pub(crate) oracle: bool,
-    /// The servers that exchange heartbeats, as a range of their indexes. The others behave like an older release.
+    /// The servers that exchange heartbeats, as a range of their indexes. The others behave like ZooKeeper.
     pub(crate) with_heartbeats: Range<usize>,
     /// Whether every second client sends requests about as rarely as an idle client pings.
     pub(crate) has_quiet_clients: bool,
@@ -237,7 +237,7 @@ impl Scenario {
         self.fault_kinds.extend([(3, FaultKind::DeadConnection), (2, FaultKind::LargePacketLoss)]);
     }
 
-    /// Returns whether the first server lacks features of this release.
+    /// Returns whether the first server lacks features of Zabra, as ZooKeeper does.
     pub(crate) fn has_older_release(&self) -> bool {
         self.with_heartbeats.start > 0
     }

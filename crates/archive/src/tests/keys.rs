@@ -63,7 +63,7 @@ fn pieces_that_another_member_wrote_with_other_keys_cause_a_new_base() {
         second.wait("there is a base", |status| status.bases == 1);
         second.wait_archived();
         second.stop();
-        // An earlier release, or a member that crashed, uploads no base.
+        // A member that crashed uploads no base.
         let added = site.files("0000000000/base").into_iter().filter(|file| !bases.contains(file));
         added.for_each(|file| std::fs::remove_file(file).unwrap());
 

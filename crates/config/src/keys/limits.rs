@@ -5,24 +5,11 @@ use zabra_types::{LimitError, LimitRule};
 use super::Parse::{Family, Long};
 use super::{Bound, InvalidValue, Key};
 use crate::draft::Draft;
-use crate::report::NoticeKind;
 
 fn rule(draft: &mut Draft, name: &str, value: &str) -> Result<(), InvalidValue> {
     let invalid = |error: LimitError| InvalidValue::expected(error.to_string());
     LimitRule::check_name(name).map_err(invalid)?;
-    let rule = match value.parse::<LimitRule>() {
-        Ok(rule) => rule,
-        Err(error) => {
-            // Earlier releases accept a list or wildcard as a literal name, so such a file must still start.
-            let escaped = value.replace('*', "%2A").replace(',', "%2C");
-            let Ok(literal) = escaped.parse::<LimitRule>() else { return Err(invalid(error)) };
-            let subject = draft.subject(&format!("limit.{name}"));
-            let text =
-                format!("the selector is taken as one literal name, so the rule may limit nothing: {error}");
-            draft.report.notice(NoticeKind::Literal, subject, text);
-            literal
-        }
-    };
+    let rule = value.parse::<LimitRule>().map_err(invalid)?;
     draft.config.limits.rules.insert(name.to_owned(), rule);
     Ok(())
 }

@@ -66,7 +66,7 @@ pub enum QueryError {
     #[error("{0}")]
     Unreachable(String),
     /// The member is running, but does not know this protocol.
-    #[error("the server runs ZooKeeper or an older Zabra")]
+    #[error("the server runs ZooKeeper")]
     Unsupported,
     /// The member is running, but does not answer this server.
     #[error("{0}")]
@@ -88,7 +88,7 @@ pub(super) enum Identity {
     OtherName,
     /// The id matches, but the server's own line has no host name to compare.
     NoName,
-    /// The server runs ZooKeeper or an older Zabra.
+    /// The server runs ZooKeeper.
     Unsupported,
 }
 

@@ -88,7 +88,7 @@ impl Preparer {
         }
         let node = self.get_node(at, CONFIG_PATH)?;
         self.check_acl(at, from, &mut draft.acl_cache, &node, Perms::WRITE)?;
-        // An older Zabra could no longer follow, and an older ZooKeeper would lose its client ports.
+        // An older ZooKeeper would lose its client ports.
         let adds_secure_ports = members.has_secure_ports() && !current.has_secure_ports();
         if !is_usable || adds_secure_ports && !quorum.all_read_secure_ports(&members) {
             return Err(KeeperError::BadArguments);

@@ -232,7 +232,7 @@ impl RevalidateRequest {
         QuorumPacket::with_data(PacketKind::Revalidate, applied.max(Zxid::ZERO), data.into())
     }
 
-    /// Reads the client's idle time in milliseconds from a claim. It is 0 in the claims of earlier releases.
+    /// Reads the client's idle time in milliseconds from a claim. It is 0 if the field is missing.
     pub fn decode_idle_ms(data: Option<&[u8]>) -> i32 {
         let field = data.and_then(|data| data.get(12..)?.first_chunk());
         field.map_or(0, |bytes| i32::from_be_bytes(*bytes))

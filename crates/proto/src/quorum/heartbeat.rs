@@ -285,7 +285,7 @@ fn put_time(out: &mut Vec<u8>, time: Now) {
     put_duration(out, Some(since_origin(time)));
 }
 
-/// The limit is an optional last field, which earlier releases neither send nor read.
+/// The limit is the last field, and is left out if there is none.
 fn put_data_limit(out: &mut Vec<u8>, limit: Option<u64>) {
     if let Some(limit) = limit {
         out.put_i64(limit.cast_signed());
@@ -346,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn data_limit_is_appended_to_the_format_of_earlier_releases() {
+    fn data_limit_is_an_optional_last_field() {
         let messages = |data_limit| {
             let reply = BeatReply { data_limit, ..BeatReply::default() };
             [Heartbeat::Beat(Beat { data_limit, ..Beat::default() }), Heartbeat::Reply(reply)]

@@ -68,7 +68,7 @@ pub struct Notification {
     pub version: i32,
     /// The sender's membership configuration as text; `None` in older formats.
     pub config: Option<String>,
-    /// The sender's history record. It follows the configuration, where ZooKeeper and earlier releases ignore it.
+    /// The sender's history record. It follows the configuration, where ZooKeeper ignores it.
     pub history: Option<Bytes>,
 }
 

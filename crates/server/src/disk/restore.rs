@@ -84,8 +84,8 @@ pub(crate) enum RestoreError {
     ReadBack(String),
     /// The restore took effect, but the members with these ids have other data than the leader.
     #[error(
-        "the leader has the restored data, but these members have different data: {0}. Upgrade them if they run an \
-         earlier release, and restore again"
+        "the leader has the restored data, but these members have different data: {0}. Check their logs and \
+         disks, and restore again"
     )]
     MembersDiffer(String),
     /// The restored snapshot would use the disk reserve. Contains its approximate size in bytes.

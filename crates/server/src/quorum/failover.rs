@@ -85,7 +85,7 @@ pub(super) fn report_event(ensemble: &Ensemble, event: FailoverEvent) {
             match is_on {
                 true => info!("fast failover is on"),
                 false => info!(
-                    "fast failover is off, because a voter runs ZooKeeper or an older Zabra, or has failover.timeout=off or oraclePath"
+                    "fast failover is off, because a voter runs ZooKeeper, or has failover.timeout=off or oraclePath"
                 ),
             }
         }

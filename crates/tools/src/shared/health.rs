@@ -17,7 +17,7 @@ pub(crate) async fn query(dial: &dyn Dial, server: &str, answer: &ProbeResult) -
     }
 }
 
-/// Shortens a server's version string to its product and release, such as `Zabra 0.1.4` or `ZooKeeper 3.9.5`.
+/// Shortens a server's version string to its product and release, such as `Zabra 0.2.0` or `ZooKeeper 3.9.5`.
 pub(crate) fn product(version: &str) -> String {
     let version = version.split(',').next().unwrap_or_default();
     match version.split_once("-zabra-") {
@@ -27,7 +27,7 @@ pub(crate) fn product(version: &str) -> String {
     }
 }
 
-/// Returns the id of the ensemble member that sent a report. Earlier releases do not report it.
+/// Returns the id of the ensemble member that sent a report.
 pub(crate) fn server_id(report: &io::Result<String>) -> Option<i64> {
     report.as_ref().ok()?.lines().find_map(|line| line.strip_prefix("Server id: ")?.parse().ok())
 }

@@ -68,11 +68,11 @@ pub(crate) struct Survey {
     /// Whether the server supports TTL znodes.
     pub(crate) extended_types: bool,
     pub(crate) has_oracle: bool,
-    /// The server's `jute.maxbuffer`. Earlier releases do not report it.
-    pub(crate) request_len_max: Option<usize>,
+    /// The server's `jute.maxbuffer`.
+    pub(crate) request_len_max: usize,
     /// The size of the largest znode that the server can load from a snapshot.
     pub(crate) field_len_max: Option<usize>,
-    /// The status of archiving, if it is on. Earlier releases do not report it.
+    /// The status of archiving, if it is on.
     pub(crate) archive: Option<ArchiveStatus>,
     /// The id of the archive at the server's `archive.url`.
     pub(crate) archive_id: Option<String>,
@@ -82,9 +82,6 @@ pub(crate) struct Survey {
     leader_client_port: Option<u16>,
     /// A random id that identifies the server process.
     instance: Option<String>,
-    /// Whether the server stores restored znodes whose zxids are higher than its own.
-    #[serde(default)]
-    restores_any_zxid: bool,
 }
 
 impl Survey {

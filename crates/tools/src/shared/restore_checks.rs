@@ -5,12 +5,11 @@ use zabra_cli::stdio::print_stderr;
 use zabra_tree::Tree;
 
 use crate::shared::large_node::LargeNode;
-use crate::shared::remote::{MemberCheck, Remote, Server};
+use crate::shared::remote::{MemberCheck, Server};
 
 /// Fails if the servers, which `target` names, would lose znodes of `tree`. Returns its largest znode, if that
 /// exceeds the default limit.
 pub(crate) fn check_compatible(
-    remote: &Remote,
     leader: &Server,
     target: &str,
     tree: &Tree,
@@ -23,19 +22,6 @@ pub(crate) fn check_compatible(
     }
     let large = LargeNode::in_tree(tree);
     large.iter().try_for_each(|large| large.check(leader.survey.field_len_max))?;
-    if leader.survey.members().is_some()
-        && Some(tree.highest_zxid().epoch().get()) > leader.survey.current_epoch
-    {
-        let outdated = remote.outdated_members(leader);
-        if !outdated.is_empty() {
-            let text = format!(
-                "nothing was changed: the source has later zxids than {target}, and the release of Zabra on {} would \
-                 drop such znodes. Upgrade all members first, or create a new ensemble with --to",
-                outdated.join(", ")
-            );
-            return Err(Failure::new(Code::Invocation, text));
-        }
-    }
     Ok(large)
 }
 

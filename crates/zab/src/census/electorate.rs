@@ -167,7 +167,7 @@ impl<'a> Electorate<'a> {
         let Some(best) = candidates.filter_map(|(_, record)| *record).max_by_key(|it| it.rank()) else {
             return true;
         };
-        // ZooKeeper and earlier releases send no record, and may have the best log.
+        // ZooKeeper sends no record, and may have the best log.
         records.iter().any(|(_, record)| record.is_none())
             || records.iter().filter_map(|(_, record)| *record).all(|record| {
                 record.rank() <= best.rank() && record.lineage().is_within(best.lineage()) != Some(false)

@@ -155,7 +155,6 @@ impl Leader {
     pub(super) fn send_beats(&mut self, ctx: &mut Context<'_>, is_due: impl Fn(LinkId, &Contact) -> bool) {
         let Some(epoch) = self.established().filter(|_| self.retired.is_none()) else { return };
         let timeout = ctx.state.health.timeout(ctx.options);
-        let hold_time = ctx.state.health.hold_time(ctx.options);
         let confirmed = self.lease_start(ctx);
         let healthy = self.healthy_voters(ctx);
         let common = Beat {
@@ -172,11 +171,7 @@ impl Leader {
             };
             let lease = contact.lease(confirmed);
             contact.granted = contact.granted.max(lease);
-            // A voter of an earlier release doubles its timeout at each report, so a few hiccups of its link would
-            // delay the next failover by seconds.
-            let is_earlier = |id| ctx.membership.is_voter(id) && !ctx.state.health.reach.answers(id);
-            let patience = if learner.server.is_some_and(is_earlier) { hold_time } else { timeout };
-            let is_cut_off = contact.silence >= patience || self.heartbeats.silence >= timeout;
+            let is_cut_off = contact.silence >= timeout || self.heartbeats.silence >= timeout;
             let has_healthy_quorum = is_quorum_without(ctx, &healthy, learner.server);
             let beat = Beat {
                 lease,

@@ -53,7 +53,7 @@ struct Transfer {
     cause: TransferCause,
     /// The follower must answer a heartbeat from this time, and acknowledge this transaction.
     goal: (Now, Zxid),
-    /// Whether the follower's disk has completed a write. Earlier releases are not asked.
+    /// Whether the follower's disk has completed a write.
     is_ready: bool,
     waited: Duration,
     step: Step,
@@ -119,16 +119,13 @@ impl Leader {
         let Candidate { server, link, .. } =
             wanted.max().ok_or(to.map_or(TransferError::NoCandidate, TransferError::Unfit))?;
         let goal = (ctx.now, ctx.state.history.last());
-        let is_ready = !ctx.state.health.reach.answers(server);
-        if !is_ready {
-            ctx.send_packet(link, Heartbeat::Prepare.to_packet());
-        }
+        ctx.send_packet(link, Heartbeat::Prepare.to_packet());
         self.transfers.current = Some(Transfer {
             to: server,
             link,
             cause,
             goal,
-            is_ready,
+            is_ready: false,
             waited: Duration::ZERO,
             step: Step::CatchingUp,
         });

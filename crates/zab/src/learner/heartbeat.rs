@@ -11,9 +11,6 @@ use crate::delay::Delay;
 use crate::reach::Pulse;
 use crate::{CloseReason, FailoverEvent, Lease, Output, StoreOp, Ticket};
 
-/// How long a leader's average round-trip time can stay high after its cause has gone.
-const DELAY_MEMORY: Duration = Duration::from_secs(10);
-
 /// A learner's state for the heartbeats of one leader.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
@@ -30,8 +27,6 @@ pub(super) struct Heartbeats {
     /// The time of the last heartbeat on the link before the leader's last request for the active sessions.
     asked: Now,
     reported: Now,
-    /// The time until which the leader is not told this learner's round-trip time to a quorum.
-    hides_delay_until: Now,
     /// The write that must complete before this follower may take over, and the time of its start.
     trial: Option<(Ticket, Now)>,
 }
@@ -109,9 +104,7 @@ impl Heartbeats {
             sent: ctx.now,
             answers,
             reported: self.reported,
-            quorum_delay: health
-                .quorum_delay(ctx.membership, ctx.options.id, Delay::smoothed)
-                .filter(|_| ctx.now >= self.hides_delay_until),
+            quorum_delay: health.quorum_delay(ctx.membership, ctx.options.id, Delay::smoothed),
             is_healthy: ctx.is_healthy() && !is_stuck,
             data_limit: health.data_limit,
         }
@@ -142,15 +135,6 @@ impl Heartbeats {
         health.shared_data_limit = beat.data_limit;
         health.set_lease(lease.map_or(Lease::None, Lease::Since), ctx.out);
         ctx.keep_clients();
-    }
-
-    /// Keeps a leader of an earlier release from handing over to this learner because of a delay that is not the
-    /// leader's fault. Such a leader takes bulk writes, or a failure of the whole network, for its own slow network.
-    pub(super) fn review_delay(&mut self, ctx: &Context<'_>, line: &LeaderLink, is_isolated: bool) {
-        let is_busy = || ctx.state.history.exceeds(ctx.state.applied, ctx.options.window_min);
-        if !ctx.state.health.reach.answers(line.leader) && (is_isolated || is_busy()) {
-            self.hides_delay_until = ctx.now + DELAY_MEMORY;
-        }
     }
 
     /// Records that the leader has asked for the active sessions.

@@ -78,10 +78,6 @@ impl Suspicion {
     }
 
     /// Returns whether this learner has lost contact with a quorum, and not only with the leader.
-    pub(super) fn is_isolated(&self) -> bool {
-        !self.isolated.is_zero()
-    }
-
     pub(super) fn is_suspected(&self) -> bool {
         self.is_suspected
     }

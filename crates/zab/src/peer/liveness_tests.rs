@@ -457,22 +457,6 @@ fn hiccups_of_one_link_do_not_slow_the_next_failover() {
 }
 
 #[test]
-fn voter_of_an_earlier_release_is_told_only_of_a_long_silence_of_its_link() {
-    let (mut cluster, [leader, earlier, _]) = start();
-    cluster.crash(earlier);
-    cluster.tracks_histories = false;
-    heal(&mut cluster);
-    run_for(&mut cluster, ms(3000));
-    assert!(is_leader(&cluster, leader));
-    cluster.trace.clear();
-    cluster.stalled.insert([earlier, leader]);
-    run_for(&mut cluster, ms(1400));
-    assert!(!has_traced(&cluster, earlier, "Suspected"));
-    run_for(&mut cluster, ms(6000));
-    assert!(has_traced(&cluster, earlier, "Suspected"));
-}
-
-#[test]
 fn only_a_leader_that_was_deposed_for_a_short_silence_raises_the_timeout() {
     let raised: Vec<_> = [1000, 4000]
         .into_iter()

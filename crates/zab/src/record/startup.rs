@@ -1,4 +1,4 @@
-//! Checks a stored record against the log. ZooKeeper and earlier releases change the log without updating the record,
+//! Checks a stored record against the log. ZooKeeper changes the log without updating the record,
 //! and an operator can delete or replace either.
 
 use alloc::vec::Vec;

@@ -26,7 +26,7 @@ const NO_LINK: LinkId = LinkId(0);
 /// A simulated ensemble.
 pub(crate) struct Cluster {
     pub(crate) now: Now,
-    /// Whether the servers that start from now on compare their histories. Otherwise they act like older releases.
+    /// Whether the servers that start from now on compare their histories. Otherwise they act like ZooKeeper.
     pub(crate) tracks_histories: bool,
     /// See [`HistoryOptions::waits_for_recovery`].
     pub(crate) waits_for_recovery: bool,

@@ -89,7 +89,7 @@ impl Process {
             is_log_durable: true,
             packet_len_max: disk::LIMIT.0,
         };
-        // This server alternates between an older release and this one.
+        // This server alternates between acting like ZooKeeper and like Zabra.
         let is_older = machine.boot == 1 || machine.boot % 2 == 1 && machine.has_joined;
         if !(env.scenario.has_older_release() && index == 0 && is_older) {
             peer.track_history(options, record, has_lost_data);

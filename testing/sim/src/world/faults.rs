@@ -127,7 +127,7 @@ impl World {
                     && (!self.env.scenario.reconfig || self.env.scenario.regroup && self.is_spare(server));
                 // A voter that has never joined counts as a lost disk.
                 if bearable && self.servers.iter().all(|server| server.machine.has_joined) {
-                    // Older releases are safe only with `db.autocreate=false`.
+                    // ZooKeeper is safe only with `db.autocreate=false`.
                     let autocreate =
                         !self.env.scenario.has_older_release() && !self.env.schedule.rng.one_in(3);
                     self.crash(server, Crash::KILL);

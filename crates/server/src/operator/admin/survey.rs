@@ -74,7 +74,7 @@ pub(super) fn whereabouts(endpoints: &Endpoints) -> Fields {
     fields([
         ("admin_port", endpoints.admin_address.get().map(|address| address.port()).into()),
         ("instance", format!("{:016x}", endpoints.instance.get_or_init(options::random)).into()),
-        // A restore looks for members of earlier releases, whose snapshots drop znodes with high zxids.
+        // Without this field, `zabra restore` of release 0.1.5 refuses a source with later zxids.
         ("restores_any_zxid", true.into()),
     ])
 }

@@ -73,13 +73,11 @@ impl Inspector {
     }
 
     fn report(&self) -> Report {
-        let (deliberate_elections, elections) =
-            self.elections().into_iter().partition(|election| election.reason.is_deliberate());
         Report {
             status: self.status(),
             recent: self.summary(Resolution::Fine),
-            elections,
-            deliberate_elections,
+            elections: self.elections(),
+            deliberate_elections: Vec::new(),
         }
     }
 

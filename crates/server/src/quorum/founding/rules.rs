@@ -1,7 +1,7 @@
 //! Decides whether a server whose data volume may have been lost may create an empty database.
 //!
 //! The election already keeps an empty member from voting beside one with data. This check adds a wait for silent
-//! voters, and also works beside ZooKeeper and earlier releases.
+//! voters, and also works beside ZooKeeper.
 //!
 //! Zab is safe as long as a voter remembers what it acknowledged. An empty volume looks the same on the first start and after a
 //! loss, so a server that finds one starts without a database. Such a server is not counted in elections or in discovery, and can

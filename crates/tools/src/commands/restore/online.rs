@@ -31,7 +31,7 @@ pub(super) fn restore(
         Some(members) => format!("the ensemble of {} servers at {}", members.servers.len(), leader.name),
         None => format!("the server at {}", leader.name),
     };
-    let large = check_compatible(remote, &leader, &target, &state.tree)?;
+    let large = check_compatible(&leader, &target, &state.tree)?;
     // This comes before the next check, whose session adds transactions.
     if state.unreached.is_some() {
         state.refuse_missing_write(remote.next_write(&leader, state.tree.last_zxid()))?;

@@ -28,8 +28,7 @@ pub(super) fn restore(arguments: &RestoreArguments, path: &str) -> Result<(), Fa
     let (url, route) = (console.url(), format!("restore?recursive=true&path={}{point}", encode(path)));
     let plan: RestorePlan = console.call(Method::GET, &route, Vec::new())?;
     let RestorePlan { created, changed, deleted, .. } = plan;
-    // Earlier releases do not report the zxid, and accept no time.
-    let zxid = if plan.zxid.is_empty() { point.trim_start_matches("&zxid=") } else { &plan.zxid };
+    let zxid = &plan.zxid;
     print_stderr(&format!(
         "The source is the history of {url} at {zxid}. The target is {path} on the same server."
     ));

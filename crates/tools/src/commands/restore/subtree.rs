@@ -113,7 +113,7 @@ fn compare_and_write(
     }
     if let Some(large) = largest(&plan.writes) {
         // Only an administrator may ask for the limit. Others learn of it when the write fails.
-        large.check(remote.find_serving().ok().and_then(|server| server.survey.request_len_max))?;
+        large.check(remote.find_serving().ok().map(|server| server.survey.request_len_max))?;
     }
     let count = |wanted: &str| plan.writes.iter().filter(|(_, write)| operation(write) == wanted).count();
     let summary = format!(

@@ -57,7 +57,7 @@ impl<'a> ArchivePlan<'a> {
         else {
             let text = format!(
                 "nothing was changed: --take-over-archive needs the archive at the servers' archive.url as SOURCE, but {} does \
-                 not report that it reads {}. Check its archive.url and its log, and upgrade it if it runs an earlier release",
+                 not report that it reads {}. Check its archive.url and its log",
                 leader.name, source.name
             );
             return Err(Failure::new(Code::Invocation, text));

@@ -113,7 +113,7 @@ impl Remote {
         let report = self
             .command(&server, command, false)
             .and_then(|answer| serde_json::from_value(answer).map_err(|error| error.to_string()))
-            .map_err(|why| format!("cannot read its history, which earlier releases do not report: {why}"))?;
+            .map_err(|why| format!("cannot read its history: {why}"))?;
         Ok(MemberHistory { id, server, report })
     }
 }

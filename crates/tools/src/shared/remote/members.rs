@@ -1,14 +1,13 @@
-//! Checks the members of an ensemble before and after a restore.
+//! Checks the members of an ensemble after a restore.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use zabra_probe::{ProbeResult, query_srvr};
 use zabra_types::{ServerId, ServerSpec, Zxid};
 
-use super::http::Endpoint;
 use super::transfer::Restored;
-use super::{Remote, SURVEY_TIMEOUT, Server};
+use super::{Remote, Server};
 use crate::shared::when;
 
 /// How long a member's number of znodes may differ from the leader's, because clients are writing.
@@ -23,17 +22,6 @@ pub(crate) struct MemberCheck {
 }
 
 impl Remote {
-    /// Returns the addresses of the members that run a release of Zabra that drops restored znodes whose zxids
-    /// are higher than the ensemble's. Members that cannot be reached are left out.
-    pub(crate) fn outdated_members(&self, leader: &Server) -> Vec<String> {
-        if !leader.survey.restores_any_zxid {
-            return vec![leader.name.clone()];
-        }
-        let mut addresses: BTreeSet<_> = self.addresses.iter().filter(|_| !self.is_admin).cloned().collect();
-        addresses.extend(self.member_addresses(leader).into_values());
-        addresses.into_iter().filter(|address| self.is_outdated(address)).collect()
-    }
-
     /// Returns the client addresses of the members, where they are known. A member without a usable port in the
     /// member list is assumed to use the same one as the leader, unless it shares its host with another member.
     pub(super) fn member_addresses(&self, leader: &Server) -> BTreeMap<ServerId, String> {
@@ -53,23 +41,6 @@ impl Remote {
             Some((server.id, format!("{host}:{port}")))
         };
         servers.values().filter_map(address).collect()
-    }
-
-    fn is_outdated(&self, address: &str) -> bool {
-        // The refusal of a request without credentials has the needed fields too.
-        let endpoint =
-            Endpoint { address: address.to_owned(), dial: self.configuration.dial(), authorization: None };
-        match endpoint.send(&self.runtime, "survey", None, SURVEY_TIMEOUT) {
-            Ok(response) => {
-                let answer = response.json();
-                answer["instance"].is_string() && answer["restores_any_zxid"] != true
-            }
-            // ZooKeeper and the first releases of Zabra do not speak HTTP on the client port.
-            Err(error) if error.kind() == std::io::ErrorKind::ConnectionAborted => {
-                self.srvr(address).srvr_fields().is_some_and(|fields| fields.version.contains("-zabra-"))
-            }
-            Err(_) => false,
-        }
     }
 
     /// Confirms for each member that it has the restored data. The leader has compared checksums where it could,

@@ -29,10 +29,10 @@ pub(crate) struct Restored {
     pub(crate) sessions_ended: u64,
     pub(crate) ephemerals_removed: u64,
     pub(crate) warning: String,
-    /// The leader's findings about each member. A standalone server and earlier releases report none.
+    /// The leader's findings about each member. A standalone server reports none.
     #[serde(default)]
     pub(crate) members: Vec<RestoredMember>,
-    /// The directory with the leader's previous data. Earlier releases do not report it.
+    /// The directory with the leader's previous data.
     pub(crate) old_files: Option<String>,
 }
 

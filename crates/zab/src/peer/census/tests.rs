@@ -342,7 +342,7 @@ fn emptied_voter_does_not_revive_a_deposed_leader() {
 
 #[test]
 fn old_member_does_not_depose_a_rebuilt_ensemble() {
-    for is_older_release in [false, true] {
+    for is_zookeeper in [false, true] {
         let mut cluster = cluster(3, &[]);
         for _ in 0..3 {
             start(&mut cluster, &[1, 2, 3]);
@@ -352,7 +352,7 @@ fn old_member_does_not_depose_a_rebuilt_ensemble() {
         let old = disk(&mut cluster, 3).clone();
         let mut rebuilt = self::cluster(3, &[1, 2]);
         *disk(&mut rebuilt, 3) = old;
-        rebuilt.tracks_histories = !is_older_release;
+        rebuilt.tracks_histories = !is_zookeeper;
         start(&mut rebuilt, &[3]);
         assert_eq!(rebuilt.role(id(2)), Some(Role::Leading(Epoch::new(1))));
         assert_eq!([conflicts(&rebuilt, 1), conflicts(&rebuilt, 2)], [[3], [3]]);
@@ -366,7 +366,7 @@ fn old_member_does_not_depose_a_rebuilt_ensemble() {
         write(&mut rebuilt);
         crash(&mut rebuilt, &[1, 3]);
         *disk(&mut rebuilt, 3) = disk(&mut rebuilt, 2).clone();
-        rebuilt.tracks_histories = !is_older_release;
+        rebuilt.tracks_histories = !is_zookeeper;
         start(&mut rebuilt, &[3]);
         rebuilt.tracks_histories = true;
         start(&mut rebuilt, &[1]);

@@ -130,17 +130,14 @@ fn stopping_leader_pauses_writes_until_a_quorum_of_every_list_has_its_log() {
 
 #[test]
 fn stopping_leader_hands_over_and_follows_if_the_lists_are_equal() {
-    for is_earlier_release in [false, true] {
-        let mut cluster = start(3, options);
-        cluster.tracks_histories = !is_earlier_release;
-        restart_with(&mut cluster, 1, 1..=3);
-        cluster.call(id(3), |peer, now, out| {
-            peer.mark_as_stopping();
-            assert_eq!(peer.pause_writes(now, out), None);
-        });
-        let leader = transfer(&mut cluster, None).unwrap();
-        assert!(matches!(cluster.role(id(3)), Some(Role::Following { leader: it, .. }) if it == leader));
-    }
+    let mut cluster = start(3, options);
+    restart_with(&mut cluster, 1, 1..=3);
+    cluster.call(id(3), |peer, now, out| {
+        peer.mark_as_stopping();
+        assert_eq!(peer.pause_writes(now, out), None);
+    });
+    let leader = transfer(&mut cluster, None).unwrap();
+    assert!(matches!(cluster.role(id(3)), Some(Role::Following { leader: it, .. }) if it == leader));
 }
 
 #[test]

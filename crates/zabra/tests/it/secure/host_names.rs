@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use zabra_client::Client;
 use zabra_testkit::{
-    Ensemble, EnsembleSpec, JvmOptions, Program, ServerProcess, ServerSpec, ZooKeeperInstall, eventually,
+    Ensemble, EnsembleSpec, JvmOptions, ServerProcess, ServerSpec, ZooKeeperInstall, eventually,
     free_port, write_myid,
 };
 use zabra_tls::rustls::ClientConnection;
@@ -52,26 +52,16 @@ fn set(ensemble: &mut Ensemble, id: u8, key: &str, value: &str) {
     ensemble.server_mut(id).spec_mut().config.set(key, value);
 }
 
-/// Selects a server that does not verify for the next start: the release in `ZABRA_OLD_BIN`, which ignores the
-/// setting, or else this one with verification off.
-fn downgrade(ensemble: &mut Ensemble, id: u8) {
-    let old = std::env::var_os("ZABRA_OLD_BIN");
-    set(ensemble, id, VERIFICATION, if old.is_some() { "true" } else { "false" });
-    let program = old.map_or_else(zabra_program, |old| Program::Native(vec![old, "server".into()]));
-    ensemble.member_mut(id).set_program(program);
-}
-
 /// Creates an ensemble that has run without verification.
 fn start_old(ca: &TestCa, certificates: &[&str]) -> Ensemble {
     let mut ensemble = create(ca, certificates);
-    (1..).zip(certificates).for_each(|(id, _)| downgrade(&mut ensemble, id));
+    (1..).zip(certificates).for_each(|(id, _)| set(&mut ensemble, id, VERIFICATION, "false"));
     ensemble.start().unwrap();
     ensemble
 }
 
 fn upgrade(ensemble: &mut Ensemble, id: u8) {
     ensemble.server_mut(id).stop().unwrap();
-    ensemble.member_mut(id).set_program(zabra_program());
     set(ensemble, id, VERIFICATION, "true");
     ensemble.server_mut(id).spawn().unwrap();
 }
@@ -239,7 +229,7 @@ fn rolling_upgrade_keeps_its_quorum_with_certificates_for_other_hosts() {
     ensemble.server_mut(1).restart().unwrap();
     wait_for_refusal(&ca, &ensemble, 1);
 
-    downgrade(&mut ensemble, 2);
+    set(&mut ensemble, 2, VERIFICATION, "false");
     ensemble.start().unwrap();
     write(2, "/before/rolled-back");
 }

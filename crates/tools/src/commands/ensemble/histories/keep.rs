@@ -180,7 +180,7 @@ impl<'a> Plan<'a> {
                 format!("nothing was changed: server {} has other data now; try again", self.chosen.id);
             return Err(Failure::new(Code::Unexpected, text));
         }
-        check_compatible(remote, &leader.server, "the serving ensemble", &tree)?;
+        check_compatible(&leader.server, "the serving ensemble", &tree)?;
         // Servers refuse a client that has seen a higher zxid, whichever history it comes from.
         let epochs = self.abandoning.iter().map(|member| &member.server.survey).map(|survey| {
             Epoch::new(survey.accepted_epoch.unwrap_or(0)).max(Zxid::from_raw(survey.last_zxid).epoch())

@@ -183,7 +183,7 @@ pub(crate) fn reconfig_failure(error: &Error, ensemble: &EnsembleSession) -> Fai
         Some(KeeperError::BadArguments | KeeperError::MarshallingError) => {
             "the leader rejected the new membership. Having fewer than two voters requires standaloneEnabled=false \
              in the zoo.cfg of all servers, and no two servers can have the same address. The first secure client port in a line \
-             requires that all voters are running, with Zabra 0.1.5 or later"
+             requires that all voters are up and run Zabra"
                 .to_owned()
         }
         _ => error.to_string(),
