@@ -37,6 +37,7 @@ mod liveness;
 mod log_transfers;
 mod observer_master;
 mod oracle;
+mod outdated;
 mod pause;
 #[cfg(test)]
 mod random;
@@ -333,6 +334,7 @@ impl Leader {
         if self.retired.is_some() && !self.is_quorum_synced(ctx.options.id, ctx.membership.committed()) {
             return Verdict::LEAVE;
         }
+        self.admit_refused_if_needed(ctx);
         Verdict::Stay
     }
 

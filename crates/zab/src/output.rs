@@ -197,6 +197,13 @@ pub enum Output {
     HoldWrites,
     /// Log an event.
     Failover(FailoverEvent),
+    /// Log an error about a learner that runs a release of Zabra before 0.1.5.
+    Outdated {
+        /// The learner's id, if it has one.
+        server: Option<ServerId>,
+        /// Whether the learner is refused. Otherwise it serves clients, because the quorum needed such learners.
+        is_refused: bool,
+    },
     /// This server must stop, because the data on disk contradicts the protocol state.
     Fatal(&'static str),
 }
@@ -335,6 +342,8 @@ pub enum CloseReason {
     OtherHistory,
     /// The other server has seen this one with transactions that it no longer has.
     RolledBack,
+    /// The learner runs a release of Zabra before 0.1.5, and the quorum does not depend on it.
+    Outdated,
 }
 
 impl fmt::Display for CloseReason {
@@ -382,6 +391,7 @@ impl fmt::Display for CloseReason {
             Self::Deposed => f.write_str("a quorum has no contact with the leader (failover.timeout)"),
             Self::OtherHistory => f.write_str("the other server has another history; compare them with `zabra ensemble histories`"),
             Self::RolledBack => f.write_str("this server has lost transactions that it once had, and rejoins as an empty member"),
+            Self::Outdated => f.write_str("the learner runs a release of Zabra before 0.1.5; upgrade it to 0.1.5 first, or stop everything and upgrade at once"),
             Self::Throttled => f.write_str("too many observers are synchronizing at the same time"),
             Self::MembersChanged => f.write_str("a reconfiguration changed the leader or this server's role"),
         }

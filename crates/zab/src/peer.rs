@@ -10,6 +10,8 @@ mod liveness_tests;
 #[cfg(test)]
 mod mismatch_tests;
 #[cfg(test)]
+mod outdated_tests;
+#[cfg(test)]
 mod reconfig;
 mod retry;
 mod stopping;

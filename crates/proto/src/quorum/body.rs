@@ -85,10 +85,11 @@ impl AckEpochData {
     /// The flag of a learner that can parse `server.N` lines with a secure client port.
     pub const SECURE_PORTS: i32 = 1;
 
-    /// Reads the flags that a Zabra learner appends for a Zabra leader. Releases before 0.1.5 send none.
-    pub fn decode_flags(data: Option<&[u8]>) -> i32 {
+    /// Reads the flags that a Zabra learner appends for a Zabra leader. Returns `None` for ZooKeeper, and for
+    /// Zabra before 0.1.5.
+    pub fn decode_flags(data: Option<&[u8]>) -> Option<i32> {
         let flags = data.and_then(|data| data.get(size_of::<i32>()..)?.first_chunk());
-        flags.map_or(0, |flags| i32::from_be_bytes(*flags))
+        flags.map(|flags| i32::from_be_bytes(*flags))
     }
 
     /// Encodes the body, followed by `flags`.
@@ -341,7 +342,7 @@ mod tests {
     fn ack_epoch_data_round_trips_and_rejects_invalid_bodies() {
         for promise in [None, Some(0), Some(5), Some(0x7fff_ffff)] {
             let data = AckEpochData(promise.map(Epoch::new));
-            for (bytes, flags) in [(data.to_bytes(), 0), (data.to_bytes_with_flags(5), 5)] {
+            for (bytes, flags) in [(data.to_bytes(), None), (data.to_bytes_with_flags(5), Some(5))] {
                 assert_eq!(AckEpochData::decode(Some(&bytes)), Ok(data));
                 assert_eq!(AckEpochData::decode_flags(Some(&bytes)), flags);
             }

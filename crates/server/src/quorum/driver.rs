@@ -455,6 +455,7 @@ impl<'a> OutputExecutor<'a> {
             }
             Output::Reported { link, report } => serving_state.serving.note_report(link, report),
             Output::Failover(event) => failover::report_event(ensemble, event),
+            Output::Outdated { server, is_refused } => role_log::note_outdated(server, is_refused),
             Output::SaveHistory(update) => {
                 ensemble.history_update.send_replace(Some(update));
             }

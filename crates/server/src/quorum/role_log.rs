@@ -3,12 +3,22 @@
 //! The outputs that explain the end of a role precede [`Output::Became`](zabra_zab::Output::Became), so the first
 //! reason is kept until then. The ports log which members are running, and which ones leave.
 
-use tracing::{info, warn};
+use tracing::{error, info, warn};
 use zabra_proto::HandOverCause;
 use zabra_types::ServerId;
 use zabra_zab::{CloseReason, LinkId, Peer, Role, StepDownCause, SyncMode};
 
 use crate::state::{Ensemble, Journal, RoleEnd};
+
+pub(super) fn note_outdated(server: Option<ServerId>, is_refused: bool) {
+    const ADVICE: &str = "upgrade it to 0.1.5 first, or stop everything and upgrade at once";
+    let server = server.map(ServerId::get);
+    if is_refused {
+        error!(server, "refusing a member that runs a release of Zabra before 0.1.5; {ADVICE}");
+    } else {
+        error!(server, "a member runs a release of Zabra before 0.1.5, but the quorum depends on such members; {ADVICE}");
+    }
+}
 
 /// Logs a leader transfer once, although a learner can hear of it from both the old and the new leader.
 pub(super) fn note_hand_over(ensemble: &Ensemble, to: ServerId, cause: HandOverCause) {

@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use zabra_types::{Epoch, ServerId, Zxid};
 
+use super::outdated::CommitProgress;
 use super::{Leader, Phase, Stage};
 use crate::census::ElectionCase;
 use crate::context::Context;
@@ -25,6 +26,7 @@ pub(super) struct Admission {
     pub(super) is_seeding: bool,
     /// Each decision has the round of pings that it waits for, once the epoch is established.
     pending: Vec<(Decision, Option<Round>)>,
+    pub(super) progress: CommitProgress,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

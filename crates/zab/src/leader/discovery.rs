@@ -165,8 +165,10 @@ impl Leader {
         let (Some(learner), Some(epoch)) = (self.learners.get_mut(&link), self.stage.epoch()) else {
             return Ok(());
         };
-        learner.reads_secure_ports =
-            AckEpochData::decode_flags(packet.data.as_deref()) & AckEpochData::SECURE_PORTS != 0;
+        let flags = AckEpochData::decode_flags(packet.data.as_deref());
+        learner.reads_secure_ports = flags.is_some_and(|flags| flags & AckEpochData::SECURE_PORTS != 0);
+        // Only Zabra replaces its log. An observer master may not have asked for the flags.
+        learner.is_outdated = learner.replaces_log && flags.is_none() && !matches!(self.stage, Stage::Relaying { .. });
         let last = packet.zxid;
         if last.raw() >= 0 && last.epoch() > epoch {
             return Err(CloseReason::AheadOfLeader(current.unwrap_or(epoch), last));
@@ -185,6 +187,9 @@ impl Leader {
         }
         let last = if needs_snapshot { Zxid::NONE } else { last };
         learner.enter(Phase::Promised { last }, beat);
+        if self.refuse_if_outdated(ctx, link, last) {
+            return Ok(());
+        }
         match self.stage {
             Stage::Promising { .. } => self.finish_discovery(ctx),
             Stage::Relaying { .. } if self.is_ahead_of_commit(last) => {}

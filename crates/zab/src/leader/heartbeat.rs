@@ -94,6 +94,7 @@ impl Leader {
         let has_healthy_quorum = is_quorum_without(ctx, &self.healthy_voters(ctx), Some(own));
         ctx.state.health.watch_others(has_healthy_quorum, pulse);
         self.review_health(ctx);
+        self.admit_refused_if_needed(ctx);
         self.send_beats(ctx, |_, _| true);
         self.continue_transfer(ctx, pulse)
     }

@@ -22,6 +22,8 @@ pub(super) struct Learner {
     pub(super) is_extended: bool,
     /// Whether the learner has announced that it can parse `server.N` lines with a secure client port.
     pub(super) reads_secure_ports: bool,
+    /// Whether the learner runs a release of Zabra before 0.1.5.
+    pub(super) is_outdated: bool,
     pub(super) data: LearnerData,
     /// Whether the leader records this learner's ACKEPOCH and ACK packets for quorum decisions: true for
     /// followers, false for observers. Recorded acknowledgements only count towards a quorum while the
@@ -112,6 +114,9 @@ pub(super) enum Phase {
     Offered,
     /// The learner has accepted the epoch and is waiting for a quorum to do so. Its history ends at `last`.
     Promised { last: Zxid },
+    /// The learner is outdated, and is synchronized only if the quorum comes to depend on it. It counts as a
+    /// follower that may still come. Its history ends at `last`.
+    Refused { last: Zxid },
     /// The leader is searching its on-disk log for the learner's last zxid, `last`, to decide how to
     /// synchronize it.
     Searching { last: Zxid, ticket: Ticket },
@@ -263,6 +268,7 @@ impl Learner {
             replaces_log: false,
             is_extended: false,
             reads_secure_ports: false,
+            is_outdated: false,
             data: LearnerData::NotComparedYet,
             counts: false,
             phase: Phase::Connected,
@@ -324,7 +330,8 @@ impl Learner {
             | Phase::Introduced
             | Phase::Delayed
             | Phase::Offered
-            | Phase::Promised { .. } => (LearnerPhase::Discovery, None, None),
+            | Phase::Promised { .. }
+            | Phase::Refused { .. } => (LearnerPhase::Discovery, None, None),
             Phase::Searching { .. } => (LearnerPhase::Synchronization, None, None),
             Phase::Syncing(syncing) => (LearnerPhase::Synchronization, Some(syncing.mode), None),
             Phase::CatchingUp(progress) => (LearnerPhase::Synchronization, Some(progress.mode), None),

@@ -179,7 +179,11 @@ impl LeaderWorld {
     fn promise(&mut self, command: &Command<'_>) -> Result<Vec<String>, String> {
         let ScriptZxid(last) = command.value(1)?;
         let current = command.option("epoch")?.map(Epoch::new);
-        self.receive(command, QuorumPacket::ack_epoch(last, AckEpochData(current)))
+        let mut packet = QuorumPacket::ack_epoch(last, AckEpochData(current));
+        if let Some(flags) = command.option("flags")? {
+            packet.data = Some(AckEpochData(current).to_bytes_with_flags(flags));
+        }
+        self.receive(command, packet)
     }
 
     fn acknowledge(&mut self, command: &Command<'_>) -> Result<Vec<String>, String> {

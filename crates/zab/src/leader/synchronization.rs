@@ -353,6 +353,9 @@ impl Leader {
         if let Some(follower) = learner.follower() {
             self.broadcast.note_ack(follower, flow.acked);
         }
+        if learner.is_outdated {
+            ctx.out.push(Output::Outdated { server: learner.server, is_refused: false });
+        }
         let votes = learner.votes(ctx.membership);
         learner.enter(Phase::Active(flow), beat);
         if let Some(contact) = &mut learner.contact {

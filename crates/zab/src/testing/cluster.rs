@@ -49,6 +49,8 @@ pub(crate) struct Cluster {
     pub(crate) hung: BTreeSet<ServerId>,
     /// Servers that find a digest mismatch when they start.
     pub(crate) mismatched: BTreeSet<ServerId>,
+    /// Servers whose ACKEPOCH packets have no flags, like those of a release before 0.1.5.
+    pub(crate) outdated: BTreeSet<ServerId>,
     /// The latest lease of each server.
     pub(crate) leases: BTreeMap<ServerId, Lease>,
     /// The latest report of active sessions that any leader has received.
@@ -150,6 +152,7 @@ impl Cluster {
             stalled: BTreeSet::new(),
             hung: BTreeSet::new(),
             mismatched: BTreeSet::new(),
+            outdated: BTreeSet::new(),
             leases: BTreeMap::new(),
             reported: Now::default(),
             synced: Vec::new(),
@@ -424,7 +427,12 @@ impl Cluster {
                     to: [VecDeque::new(), VecDeque::from([Item::Connect])],
                 });
             }
-            Output::Send { link, packet } => self.send(id, link, Item::Packet(packet)),
+            Output::Send { link, mut packet } => {
+                if packet.kind == PacketKind::AckEpoch && self.outdated.contains(&id) {
+                    packet.data = packet.data.map(|data| data.slice(..size_of::<i32>()));
+                }
+                self.send(id, link, Item::Packet(packet));
+            }
             Output::SendLog { link, after, before } => self.send(id, link, Item::Log { after, before }),
             Output::SendSnapshot { link } => self.send(id, link, Item::Snapshot),
             Output::Close { link, why } => {
@@ -487,6 +495,7 @@ impl Cluster {
             | Output::KeepClients(_)
             | Output::Shed(_)
             | Output::Failover(_)
+            | Output::Outdated { .. }
             | Output::ComputeDigest(_)
             | Output::Integrity(_)
             | Output::LearnerGone(_) => {}

@@ -24,6 +24,10 @@ pub(crate) fn output(output: &Output) -> Option<String> {
         Output::KeepClients(_) | Output::Shed(_) | Output::HoldWrites | Output::Failover(_) => {
             format!("{output:?}")
         }
+        Output::Outdated { server, is_refused } => {
+            let server = server.map_or("observer".to_string(), |server| server.to_string());
+            format!("{} outdated {server}", if *is_refused { "refuses" } else { "keeps" })
+        }
         Output::Redial(to) => format!("redials {to}"),
         Output::Connect { leader, .. } => format!("connects to {leader}"),
         Output::ConnectToMaster { master, .. } => format!("connects to follower {master}"),

@@ -15,6 +15,7 @@ mod logs;
 mod memory_limit;
 mod observers;
 mod oracle;
+mod outdated;
 mod receiving;
 mod repair;
 mod replaced;
