@@ -398,14 +398,13 @@ fn passwords_do_not_appear_in_debug_output() {
 }
 
 #[test]
-fn list_or_wildcard_in_a_limit_rule_stays_literal_with_a_notice() {
+fn list_or_wildcard_in_a_limit_rule_is_an_error_unless_escaped() {
     for (selector, literal) in
         [("path=/jobs/*", "path=/jobs/%2A"), ("identity=sasl:a,sasl:b", "identity=sasl:a%2Csasl:b")]
     {
         let (line, escaped) = (format!("limit.a={selector} rate=1"), format!("limit.a={literal} rate=1"));
-        assert_eq!(config(&line).limits.rules, config(&escaped).limits.rules);
-        let found = notices(&line);
-        assert!(found.len() == 1 && found[0].1.contains("without wildcards"), "{found:?}");
+        let found = problems(&line);
+        assert!(found.contains("without wildcards") && found.contains("%2C and %2A"), "{found}");
         assert!(notices(&escaped).is_empty());
     }
 }
