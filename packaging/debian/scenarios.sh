@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# The scenarios of packaging/debian/lifecycle. /out/new.deb is the package under test, and /out/old.deb is release 0.1.4's.
+# The scenarios of packaging/debian/lifecycle. /out/new.deb is the package under test, and /out/old.deb is the previous release's.
 
 # On a clean host the service starts, survives upgrades and a removal, and leaves nothing after a purge.
 clean() {
@@ -390,14 +390,12 @@ debian_leftover() {
   check_manifest
 }
 
-# After an upgrade from 0.1.4, nothing counts as created.
+# The service and the record of what the package has created survive an upgrade and a rollback.
 upgrade() {
+  save_manifest
   apt install /out/old.deb
   write_znode
-  dpkg --unpack /out/new.deb
-  # Another package may do this while the unit is missing.
-  systemctl daemon-reload
-  dpkg --configure zabra
+  apt install /out/new.deb
   check_zabra_serves
   apt install /out/old.deb
   check_zabra_serves
@@ -415,12 +413,24 @@ upgrade_after_reboot() {
   check_zabra_serves
   check_znode
   apt purge zabra
+  check_manifest
+}
+
+# After an upgrade from a package without a record, nothing counts as created.
+upgrade_unrecorded() {
+  apt install /out/old.deb
+  write_znode
+  rm -r /var/lib/zabra-package /usr/bin/zk*.sh /usr/lib/systemd/system/zabra.service
+  apt install /out/new.deb
+  check_zabra_serves
+  check_znode
+  apt purge zabra
   compgen -G "$DATA/version-2/log.*"
   [[ -f /etc/zookeeper/conf/zoo.cfg && -z $(find /etc/systemd /usr/lib/systemd /etc/logrotate.d -name 'zookeeper*' -o -name 'zabra*') ]]
   getent passwd zookeeper
 }
 
-# Release 0.1.4 was installed beside a ZooKeeper.
+# The previous release was installed beside a ZooKeeper.
 # Usage: upgrade_beside none|etc|init
 upgrade_beside() {
   install_tarball
@@ -439,55 +449,4 @@ upgrade_beside_after_reboot() {
   [[ $1 != etc ]] || [[ $(systemctl is-enabled zookeeper) == enabled ]]
   [[ $1 != none ]] || start_tarball
   check_znode
-  [[ $1 == none ]] || return 0
-  # A downgrade does not enable the service either.
-  apt install /out/new.deb
-  apt install /out/old.deb
-  [[ $(systemctl is-enabled zookeeper || true) == disabled ]]
-}
-
-# Release 0.1.4's service already serves a member's data. The upgrade leaves it running, and its advice ends that for good.
-# Usage: upgrade_on_member_data none|init
-upgrade_on_member_data() {
-  install_tarball
-  launch "$1"
-  write_znode
-  if [[ $1 == none ]]; then stop_tarball; else systemctl stop zookeeper && eventually has_no_process java; fi
-  apt install /out/old.deb
-  check_zabra_serves
-  server="$(processes zabra)"
-  apt install /out/new.deb
-  [[ $(processes zabra) == "$server" ]] || fail "the upgrade stops or restarts the service"
-  said "may differ from its ensemble"
-  said "apt purge zabra"
-  apt purge zabra
-  has_no_process zabra
-  apt install /out/new.deb
-  said "without its service"
-  reboot
-}
-upgrade_on_member_data_after_reboot() {
-  check_zabra_has_not_run
-  [[ $1 != none ]] || start_tarball
-  check_znode
-}
-
-# Release 0.1.4's service has failed beside a server that was migrated since, and could take its port at the next boot.
-upgrade_beside_zabra() {
-  mkdir /srv/data
-  printf '%s\n' clientPort=2181 dataDir=/srv/data admin.enableServer=false >/srv/zoo.cfg
-  printf '%s\n' '[Service]' 'ExecStart=/out/zabra server /srv/zoo.cfg' '[Install]' WantedBy=multi-user.target \
-    >/etc/systemd/system/coordinator.service
-  systemctl enable --now coordinator
-  write_znode
-  apt install /out/old.deb
-  eventually systemctl is-failed zookeeper
-  server="$(processes zabra)"
-  apt install /out/new.deb
-  [[ $(processes zabra) == "$server" ]] || fail "the upgrade restarts the other server"
-  reboot
-}
-upgrade_beside_zabra_after_reboot() {
-  check_znode
-  [[ $(systemctl show zookeeper --property LoadState --value) == not-found ]] || fail "the package's service is still there"
 }

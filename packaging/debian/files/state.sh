@@ -24,9 +24,6 @@ STATE=/var/lib/zabra-package
 record() { echo "$1" >>"$STATE/created"; }
 was_created() { grep -qsxF "$1" "$STATE/created"; }
 
-# Succeeds for the releases that keep no record, and for an empty version.
-is_unrecorded() { dpkg --compare-versions "$1" le 0.1.4; }
-
 as_service() { setpriv --reuid zookeeper --regid "$(id -g zookeeper)" --init-groups env -i PATH="$PATH" "$@"; }
 
 # Prints the commands that print the flags from Debian's files. The server's user may be unable to read $DEFAULTS, and

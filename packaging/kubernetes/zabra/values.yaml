@@ -246,8 +246,8 @@ extraVolumeMounts: []
 extraInitContainers: []
 extraContainers: []
 
-# How long a restarted server must be ready before the next one restarts. Defaults to 5, or to 35 when upgrading from a chart without
-# this value. Kubernetes before 1.34 ignores this value, so above 5 the chart delays the readiness probe instead.
+# How long a restarted server must be ready before the next one restarts. Defaults to 5, or to 35 during a migration from
+# ZooKeeper. Kubernetes before 1.34 ignores this value, so above 5 the chart delays the readiness probe instead.
 minReadySeconds: null
 # How long a terminating server keeps serving, so that the Service can drop it first. Needs Kubernetes 1.30.
 shutdownDelaySeconds: 5

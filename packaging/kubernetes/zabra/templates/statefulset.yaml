@@ -2,7 +2,6 @@
 {{- $layout := include "zabra.layout" . | fromYaml -}}
 {{- $state := include "zabra.state" . | fromYaml -}}
 {{- $archive := .Values.archive | default dict -}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $layout.statefulSet -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -16,9 +15,8 @@ spec:
   podManagementPolicy: Parallel
   # Scaling to zero, for example for maintenance, keeps the data. A removed server joins as a new member if it is added back.
   persistentVolumeClaimRetentionPolicy: {whenScaled: Retain, whenDeleted: Retain}
-  {{- /* ZooKeeper and the servers of an earlier chart find a restarted peer only through DNS, which caches the old address for 30 seconds. */}}
-  {{- $isEarlier := or $layout.hasZooKeeper (and $running (not (dig "metadata" "annotations" "zabra/chart" "" $running))) }}
-  {{- $minReady := ternary (ternary 35 5 (not (not $isEarlier))) .Values.minReadySeconds (kindIs "invalid" .Values.minReadySeconds) }}
+  {{- /* ZooKeeper finds a restarted peer only through DNS, which caches the old address for 30 seconds. */}}
+  {{- $minReady := ternary (ternary 35 5 (not (not $layout.hasZooKeeper))) .Values.minReadySeconds (kindIs "invalid" .Values.minReadySeconds) }}
   minReadySeconds: {{ $minReady }}
   updateStrategy:
     type: RollingUpdate
