@@ -45,7 +45,9 @@ pub fn release_warning(version: &str) -> Option<(String, &'static str)> {
     let own = version.split_once("-zabra-").and_then(|(_, own)| Release::of(own));
     if own.is_some_and(|own| own < OLDEST_ZABRA) {
         return Some((
-            format!("runs a release of Zabra before {OLDEST_ZABRA}, which cannot share an ensemble with this one."),
+            format!(
+                "runs a release of Zabra before {OLDEST_ZABRA}, which cannot share an ensemble with this one."
+            ),
             "Upgrade it to 0.1.5 first, or stop everything and upgrade at once.",
         ));
     }
@@ -91,7 +93,10 @@ mod tests {
         let warning =
             |own: &str| release_warning(&format!("3.9.5-zabra-{own}, built on 2026-11-21 00:00 UTC"));
         for version in ["0.1.0", "0.1.4", "0.1.4-dev613"] {
-            assert!(warning(version).unwrap().0.starts_with("runs a release of Zabra before 0.1.5"), "{version}");
+            assert!(
+                warning(version).unwrap().0.starts_with("runs a release of Zabra before 0.1.5"),
+                "{version}"
+            );
         }
         for version in ["0.1.5", "0.1.10", "0.1.40", "10.1.0", env!("CARGO_PKG_VERSION")] {
             assert_eq!(warning(version), None, "{version}");

@@ -1,9 +1,11 @@
 //! Rolling migration test. Replaces the servers of an ensemble one by one, keeping their data directories,
-//! while clients write. A release that cannot run beside Zabra is replaced on all servers at once.
+//! while clients write. A release that cannot run beside Zabra is replaced on all servers at once. With
+//! `--from`, the same steps upgrade an ensemble of another build of Zabra, and roll it back.
 
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Write};
+use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -43,6 +45,16 @@ pub(crate) struct Args {
     /// Use another ZooKeeper release, such as 3.6.4, installed with `testing/interop/install 3.6.4`.
     #[arg(long)]
     release: Option<String>,
+    /// Start from this `zabra` binary instead of ZooKeeper, to test a rolling upgrade and its rollback.
+    #[arg(long, value_name = "BINARY", conflicts_with_all = ["rehearse", "release"])]
+    from: Option<PathBuf>,
+}
+
+impl Args {
+    /// Returns the implementation on which the ensemble starts and ends.
+    const fn origin(&self) -> ServerKind {
+        if self.from.is_some() { ServerKind::OtherBuild } else { ServerKind::ZooKeeper }
+    }
 }
 
 const VOTERS: u8 = 3;
@@ -53,8 +65,11 @@ const SNAP_SYNC_LOG_LINE: &str = "Getting a snapshot from leader";
 
 /// Runs the test and returns whether it passed.
 pub(crate) fn run(args: &Args) -> Result<bool, Failure> {
-    let programs = Programs::find(args.rehearse, args.release.as_deref())?;
-    let mut server = ServerSpec::new(programs.of(ServerKind::ZooKeeper)).with_property("interop.log", "INFO");
+    let mut programs = Programs::find(args.rehearse, args.release.as_deref())?;
+    if let Some(binary) = &args.from {
+        programs = programs.with_other_build(binary)?;
+    }
+    let mut server = ServerSpec::new(programs.of(args.origin())).with_property("interop.log", "INFO");
     if !programs.release.has(Feature::InitialSnapshot) {
         server = server.with("snapshot.trust.empty", "true");
     }
@@ -108,7 +123,7 @@ impl Migration {
         }
         self.step("nothing happens", args, |it| it.check_status(it.programs.release.needs_stop()))?;
         for _ in 0..args.rounds {
-            for kind in [ServerKind::Zabra, ServerKind::ZooKeeper] {
+            for kind in [ServerKind::Zabra, args.origin()] {
                 if self.programs.release.needs_stop() {
                     self.step(&format!("all become {kind:?}"), args, |it| {
                         it.replace_at_once(kind, args.kill)
@@ -207,7 +222,8 @@ impl Migration {
         {
             let output = Command::new(&zabra[0]).args(["status", &target]).env_clear().output()?;
             let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            let is_healthy = output.status.success() && !text.contains("not responding");
+            let is_healthy = output.status.success()
+                && !["not responding", "stop everything"].iter().any(|it| text.contains(it));
             expect(is_healthy && text.contains("stop all members") == warns, || {
                 format!("`zabra status {target}` printed:\n{text}")
             })?;

@@ -1,7 +1,7 @@
 """The interface for scenarios."""
 
 from .checks import Failure, expect, wait_for
-from .context import PREVIOUS_RELEASE, ROLELESS_RELEASE, Context
+from .context import PREVIOUS_RELEASE, Context
 from .namespace import Namespace
 from .release import Release
 from .runner import scenario
@@ -10,7 +10,6 @@ from .writer import Writer
 
 __all__ = [
     "PREVIOUS_RELEASE",
-    "ROLELESS_RELEASE",
     "Context",
     "Failure",
     "Namespace",

@@ -15,9 +15,7 @@ from .checks import Result, run
 from .cluster import ROOT, Cluster
 from .release import Installer, Release, Values
 
-PREVIOUS_RELEASE = "8b9bd52e"
-# The last release whose chart has no Role, and whose servers do not record their first quorum.
-ROLELESS_RELEASE = "0cf569a2"
+PREVIOUS_RELEASE = "3bb4c921"
 CHART = "packaging/kubernetes/zabra"
 
 

@@ -28,20 +28,6 @@ def ports(k: Context) -> list[int]:
     return [port["port"] for port in k.get("service", "zoo")["spec"]["ports"]]
 
 
-# This scenario takes long, so it starts early.
-@scenario
-def mixed_chart_and_image(k: Context) -> None:
-    """A release without a membership record upgrades with --reuse-values, first the chart and then the image."""
-    zoo = k.install(old="2d030332")
-    _, old_image = k.chart_and_image("2d030332")
-    with zoo.writer() as writer:
-        zoo.upgrade({"image.tag": old_image.split(":")[1]}, flags=["--reuse-values"])
-        expect(k.get("statefulset", "zoo")["spec"]["minReadySeconds"] == 35, "the old servers get no time for DNS")
-        expect(k.get("configmap", "zoo-membership")["data"]["createUntil"] == "0", "an upgrade may create a database")
-        k.note(f"new chart: paused {writer.take_longest_pause():.2f} s")
-        zoo.upgrade({"image.tag": k.image.split(":")[1], "minReadySeconds": 35}, flags=["--reuse-values"])
-
-
 @scenario
 def failed_scale_down(k: Context) -> None:
     """A scale-down that is refused removes no member, and servers rejoin after one that fails later."""

@@ -3,7 +3,7 @@
 import json
 import time
 
-from kube import ROLELESS_RELEASE, Context, Release, expect, scenario, wait_for
+from kube import Context, Release, expect, scenario, wait_for
 
 # With this initLimit of 4 s, a removed server rejoins after 24 s.
 QUICK = {
@@ -131,25 +131,15 @@ def unreachable_api(k: Context) -> None:
 
 
 @scenario
-def rollback_to_release_without_record(k: Context) -> None:
-    """An upgraded release rolls back to a chart and an image that do not record the first quorum."""
-    zoo = k.install(old=ROLELESS_RELEASE)
-    with zoo.writer():
-        zoo.upgrade()
-        zoo.rollback()
-    images = {k.get("pod", pod)["spec"]["containers"][0]["image"] for pod in zoo.pods}
-    expect(images == {k.chart_and_image(ROLELESS_RELEASE)[1]}, f"the pods run {images}")
-
-
-@scenario
 def user_without_roles(k: Context) -> None:
-    """A user who may not create Roles upgrades with the default values, and installs with recordQuorum=false."""
+    """A user who may not create Roles installs with recordQuorum=false, and upgrades with any value."""
     k.kubectl("create", "rolebinding", "editor", "--clusterrole=edit", "--user=editor")
     flags, values = ["--kube-as-user=editor"], QUICK | {"replicas": 1}
-    k.install("zoo", values, old=ROLELESS_RELEASE, flags=flags).upgrade(flags=flags)
+    without, with_record = values | {"recordQuorum": False}, values | {"recordQuorum": True}
+    k.install("zoo", without, flags=flags).upgrade(with_record, flags=flags)
     expect(record(k)["createUntil"] == "0", "the upgrade did not end the permission")
-    k.install("stopped", values | {"replicas": 0}, old=ROLELESS_RELEASE, flags=flags).upgrade(values, flags=flags)
+    k.install("stopped", without | {"replicas": 0}, flags=flags).upgrade(with_record, flags=flags)
     new = Release(k, "new")
     refused = new.install(values, flags=flags, check=False)
     expect("forbidden" in refused.stderr, f"the user may create Roles: {refused.stderr}")
-    new.install(values | {"recordQuorum": False}, flags=flags)
+    new.install(without, flags=flags)

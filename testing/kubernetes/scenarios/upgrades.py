@@ -2,22 +2,17 @@
 
 from collections.abc import Iterator, Sequence
 
-from kube import PREVIOUS_RELEASE, ROLELESS_RELEASE, Context, Release, Tls, Writer, expect, scenario, wait_for
-
-# The last release whose servers find a restarted peer only through DNS.
-DNS_RELEASE = "2d030332"
+from kube import PREVIOUS_RELEASE, Context, Release, Tls, Writer, expect, scenario, wait_for
 
 
-def roll(zoo: Release, writer: Writer, leaders: Sequence[int], old: str | None = None) -> Iterator[float]:
+def roll(zoo: Release, writer: Writer, leaders: Sequence[int]) -> Iterator[float]:
     """Upgrades once for each position of the leader, and yields the longest pause of each upgrade."""
     for number, ordinal in enumerate(leaders):
-        # The earlier release cannot transfer the leadership, but its elections favour the last pod.
-        if not old:
-            zoo.move_leader(zoo.pods[ordinal])
+        zoo.move_leader(zoo.pods[ordinal])
         leader = zoo.leader()
         before = set(map(zoo.k.pod_ip, zoo.pods))
         writer.take_longest_pause()
-        zoo.upgrade({"environment.UPGRADE": str(number)}, old=old)
+        zoo.upgrade({"environment.UPGRADE": str(number)})
         pause = writer.take_longest_pause()
         expect(before.isdisjoint(map(zoo.k.pod_ip, zoo.pods)), "the upgrade did not replace every pod")
         zoo.k.note(f"upgrade with {leader} as the leader: longest pause {pause:.2f} s")
@@ -43,18 +38,8 @@ def rolling_upgrades_with_tls(k: Context) -> None:
     expect_short_pauses(k.install("zoo", {"tls.secret": "zoo-tls"}), [0, 2, 1, 0, 2], tls)
 
 
-@scenario
-def rolling_upgrades_control(k: Context) -> None:
-    """The earlier release depends on DNS, so the same measurement must find a long pause in it."""
-    zoo = k.install(old=DNS_RELEASE)
-    with zoo.writer() as writer:
-        # Whether a cached address is stale at the wrong moment is a matter of chance.
-        found = any(pause > 5 for pause in roll(zoo, writer, [2] * 8, old=DNS_RELEASE))
-    expect(found, "the earlier release showed no long pause, so this cluster cannot show that they are gone")
-
-
-def upgrade_from_earlier_release(k: Context, release: str, flags: list[str]) -> None:
-    zoo = k.install("zoo", {"configuration": ["maxSessionTimeout=50000"]}, old=release)
+def upgrade_from_previous_release(k: Context, flags: list[str]) -> None:
+    zoo = k.install("zoo", {"configuration": ["maxSessionTimeout=50000"]}, old=PREVIOUS_RELEASE)
     secret = k.get("secret", "zoo-super")["data"]
     with zoo.writer() as writer:
         zoo.upgrade(flags=flags)
@@ -70,19 +55,13 @@ def upgrade_from_earlier_release(k: Context, release: str, flags: list[str]) -> 
 @scenario
 def upgrade_in_place(k: Context) -> None:
     """A release of the previous chart and image upgrades in place, and can then grow."""
-    upgrade_from_earlier_release(k, PREVIOUS_RELEASE, [])
+    upgrade_from_previous_release(k, [])
 
 
 @scenario
 def upgrade_reusing_values(k: Context) -> None:
     """An upgrade in place also works with --reuse-values, which leaves the new values undefined."""
-    upgrade_from_earlier_release(k, ROLELESS_RELEASE, ["--reuse-values"])
-
-
-@scenario
-def upgrade_from_dns_release(k: Context) -> None:
-    """Servers that depend on DNS also upgrade in place without a long pause."""
-    upgrade_from_earlier_release(k, DNS_RELEASE, [])
+    upgrade_from_previous_release(k, ["--reuse-values"])
 
 
 @scenario

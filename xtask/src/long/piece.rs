@@ -20,7 +20,7 @@ const SEED: &str = "{seed}";
 const SEED_END: &str = "{seed-end}";
 
 /// These variables make a script test something else, which would be recorded as the same piece if it inherited them.
-const OVERRIDES: [&str; 8] = [
+const OVERRIDES: [&str; 7] = [
     "CORRAL_BIN",
     "CORRAL_OLD_BIN",
     "INTEROP_CLIENT_RELEASE",
@@ -28,7 +28,6 @@ const OVERRIDES: [&str; 8] = [
     "ZABRA",
     "ZABRA_BIN",
     "ZABRA_ENSEMBLE_BIN",
-    "ZABRA_OLD_BIN",
 ];
 
 /// A command whose result is recorded on its own.

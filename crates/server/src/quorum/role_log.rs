@@ -16,7 +16,10 @@ pub(super) fn note_outdated(server: Option<ServerId>, is_refused: bool) {
     if is_refused {
         error!(server, "refusing a member that runs a release of Zabra before 0.1.5; {ADVICE}");
     } else {
-        error!(server, "a member runs a release of Zabra before 0.1.5, but the quorum depends on such members; {ADVICE}");
+        error!(
+            server,
+            "a member runs a release of Zabra before 0.1.5, but the quorum depends on such members; {ADVICE}"
+        );
     }
 }
 

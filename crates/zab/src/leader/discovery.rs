@@ -168,7 +168,8 @@ impl Leader {
         let flags = AckEpochData::decode_flags(packet.data.as_deref());
         learner.reads_secure_ports = flags.is_some_and(|flags| flags & AckEpochData::SECURE_PORTS != 0);
         // Only Zabra replaces its log. An observer master may not have asked for the flags.
-        learner.is_outdated = learner.replaces_log && flags.is_none() && !matches!(self.stage, Stage::Relaying { .. });
+        learner.is_outdated =
+            learner.replaces_log && flags.is_none() && !matches!(self.stage, Stage::Relaying { .. });
         let last = packet.zxid;
         if last.raw() >= 0 && last.epoch() > epoch {
             return Err(CloseReason::AheadOfLeader(current.unwrap_or(epoch), last));

@@ -16,7 +16,8 @@ const TIMINGS: [FailoverTimeout; 2] = [FailoverTimeout::Adaptive, FailoverTimeou
 /// Starts the servers in `order`, each after the previous one has settled. The leader is the one with the highest
 /// id in the first quorum.
 fn start(members: Members, failover: FailoverTimeout, outdated: &[i64], order: &[i64]) -> Cluster {
-    let mut cluster = Cluster::new(members, |id| Options { failover, reconfig: true, ..testing::options(id) });
+    let mut cluster =
+        Cluster::new(members, |id| Options { failover, reconfig: true, ..testing::options(id) });
     cluster.tracks_histories = true;
     // Empty voters create an ensemble only if all of them take part.
     let all: Vec<_> = cluster.servers.keys().copied().collect();
@@ -115,7 +116,8 @@ fn refused_voter_retries_once_per_init_limit_and_causes_no_election() {
         let mut cluster = with_refused_voter(failover);
         let Options { tick, init_limit, .. } = testing::options(id(2));
         run_for(&mut cluster, tick * init_limit * 10);
-        let count = |text| cluster.trace.iter().filter(|it| it.starts_with("2 ") && it.contains(text)).count();
+        let count =
+            |text| cluster.trace.iter().filter(|it| it.starts_with("2 ") && it.contains(text)).count();
         assert!((8..=10).contains(&count("refuses outdated 3")));
         assert!((8..=10).contains(&count("upgrade it to 0.1.5 first")));
         assert!([1, 2].iter().all(|server| !has_traced(&cluster, id(*server), "is looking")));

@@ -333,7 +333,9 @@ impl Process {
                 self.app.hold_writes();
             }
             Output::Failover(event) => env.counts.depositions += u64::from(event == FailoverEvent::Deposed),
-            Output::Outdated { server, .. } => panic!("the leader takes {server:?} for a release before 0.1.5"),
+            Output::Outdated { server, .. } => {
+                panic!("the leader takes {server:?} for a release before 0.1.5")
+            }
             Output::Redial(to) => self.redial(machine, env, to),
             Output::DialPeers => self.dial_peers(machine, env),
             Output::Connect { link, leader } => self.connect(machine, env, link, leader, ConnKind::Quorum),

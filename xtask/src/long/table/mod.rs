@@ -34,6 +34,7 @@ pub(super) fn release_set() -> Vec<String> {
         &rollback,
         "ensemble/mixed",
         "ensemble/migrate",
+        "ensemble/previous-release/upgrade",
         "external",
         "compatibility",
         "tools/xtask",

@@ -187,7 +187,6 @@ fn packages(workspace: &Workspace) -> Vec<Piece> {
         lifecycle("takeover"),
         lifecycle("takeover-settings"),
         lifecycle("upgrades"),
-        lifecycle("repairs"),
         built.run("packages/image", "packaging/image/test").programs(&["skopeo"]),
         built.run("packages/kerberos-image", "env VARIANT=kerberos packaging/image/test"),
         built.run("packages/kubernetes/chart", "packaging/kubernetes/test").programs(&["promtool"]),

@@ -2,7 +2,7 @@
 
 use super::common::{NEXTEST, debug_products, release_zabra};
 use crate::long::piece::{Build, Piece, Prerequisite};
-use crate::long::release::{self, Release};
+use crate::long::release;
 
 const PREVIOUS: &str = release::PREVIOUS.commit;
 
@@ -150,26 +150,6 @@ fn ensemble() -> Vec<Piece> {
                 .programs(&["mvn", "javac"]),
         );
     }
-    for (name, release) in [("ensemble/outdated", "0cf569a2"), ("ensemble/outdated-0.1.4", "8b9bd52e")] {
-        pieces.push(
-            debug_products()
-                .run(name, format!("testing/ensemble/outdated {{built}}/{release}/zabra"))
-                .root()
-                .programs(&["curl", "ip", "jq", "unshare"])
-                .build(Build::Earlier { release, name: "zabra" }),
-        );
-    }
-    let upgrade = "secure::host_names::rolling_upgrade_keeps_its_quorum";
-    pieces.push(
-        debug_products()
-            .run(
-                "ensemble/wrong-hosts-0.1.4",
-                format!("env ZABRA_OLD_BIN={{built}}/8b9bd52e/zabra {NEXTEST} --run-ignored=only {upgrade}"),
-            )
-            .programs(&["openssl"])
-            .build(Build::Earlier { release: "8b9bd52e", name: "zabra" })
-            .nextest(""),
-    );
     let (current, previous) = ("{built}/debug/zabra", &*format!("{{built}}/{PREVIOUS}/zabra"));
     for (role, leader, other) in [("follows", current, previous), ("leads", previous, current)] {
         let command =
@@ -182,6 +162,16 @@ fn ensemble() -> Vec<Piece> {
                 .prepare("cargo build --locked -p zabra-ensemble"),
         );
     }
+    pieces.push(
+        debug_products()
+            .run(
+                "ensemble/previous-release/upgrade",
+                format!("env ZABRA_BIN={current} cargo run --locked -p zabra-ensemble -- migrate --from {previous}"),
+            )
+            .zookeeper_clients()
+            .build(Build::Earlier { release: PREVIOUS, name: "zabra" })
+            .prepare("cargo build --locked -p zabra-ensemble"),
+    );
     // `ensemble/migrate` covers the current release.
     for release in
         ["3.4.5", "3.4.6", "3.4.14", "3.5.10", "3.6.4", "3.7.2", "3.8.4", "3.9.3", "3.9.5", "3.9.7"]
@@ -235,9 +225,7 @@ fn kubernetes() -> Vec<Piece> {
             command: "test -e /sys/fs/cgroup/memory/tasks".into(),
             advice: "the cluster needs cgroup v1; boot with systemd.unified_cgroup_hierarchy=0".into(),
         })
-        .build(Build::Earlier { release: "2d030332", name: "zabra" })
-        .build(Build::Earlier { release: "0cf569a2", name: "zabra" })
-        .build(Build::Earlier { release: "8b9bd52e", name: "zabra" });
+        .build(Build::Earlier { release: PREVIOUS, name: "zabra" });
     let run = "env ZABRA_RELEASES={built} testing/kubernetes/run --jobs 4";
     KUBERNETES_SCENARIOS
         .map(|name| template.run(format!("kubernetes/{name}"), format!("{run} {name}")))
@@ -245,33 +233,26 @@ fn kubernetes() -> Vec<Piece> {
 }
 
 fn drills() -> Vec<Piece> {
-    let mut template = release_zabra().root().programs(&["ip", "unshare", "faketime"]);
+    let template = release_zabra().root().programs(&["ip", "unshare", "faketime"]);
     let careless = template.harness("drills/careless", "zabra-drills", "", "--careless --seeds 0..30");
-    let (mut releases, mut rollbacks) = (String::new(), Vec::new());
-    {
-        let Release { commit: release, .. } = release::PREVIOUS;
-        template = template.build(Build::Earlier { release, name: "zabra" });
-        releases += &format!(" --release {{built}}/{release}/zabra");
-        let steps = "release,roll-back,elect,outage,upgrade,elect,roll-back,restart-all";
-        let arguments = format!("--seeds 0..3 --steps {steps} --release {{built}}/{release}/zabra");
-        rollbacks.push(template.harness(
-            &format!("drills/rollback/{release}"),
-            "zabra-drills",
-            "",
-            &arguments,
-        ));
-    }
-    let drill =
-        |name, seeds| template.harness(name, "zabra-drills", "", &format!("--seeds {seeds}{releases}"));
-    let fresh = drill("drills/fresh", "{seed}..{seed-end}").fresh_seeds(20);
-    [vec![drill("drills/000-019", "0..20"), fresh, careless], rollbacks].concat()
+    let template = template.build(Build::Earlier { release: PREVIOUS, name: "zabra" });
+    let drill = |name: &str, arguments: &str| {
+        template.harness(name, "zabra-drills", "", &format!("{arguments} --release {{built}}/{PREVIOUS}/zabra"))
+    };
+    let steps = "release,roll-back,elect,outage,upgrade,elect,roll-back,restart-all";
+    vec![
+        drill("drills/000-019", "--seeds 0..20"),
+        drill("drills/fresh", "--seeds {seed}..{seed-end}").fresh_seeds(20),
+        careless,
+        drill(&format!("drills/rollback/{PREVIOUS}"), &format!("--seeds 0..3 --steps {steps}")),
+    ]
 }
 
 fn routines() -> Vec<Piece> {
     let template = release_zabra().root().zookeeper().programs(&["ip", "unshare"]);
-    let template = template.build(Build::Earlier { release: "8b9bd52e", name: "zabra" });
+    let template = template.build(Build::Earlier { release: PREVIOUS, name: "zabra" });
     // Shrinking would start ZooKeeper too often for the timeout.
-    let options = "--routines --jobs 4 --no-shrink --baseline {built}/8b9bd52e/zabra";
+    let options = format!("--routines --jobs 4 --no-shrink --baseline {{built}}/{PREVIOUS}/zabra");
     let piece =
         |name, seeds| template.harness(name, "zabra-drills", "", &format!("--seeds {seeds} {options}"));
     vec![

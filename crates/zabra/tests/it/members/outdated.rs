@@ -5,8 +5,8 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use zabra_proto::{
-    AckEpochData, FieldLimit, LearnerInfo, PROTOCOL_VERSION_EXTENDED, PacketKind, QuorumPacket, ReceivedPacket,
-    SessionTouch, split_packet,
+    AckEpochData, FieldLimit, LearnerInfo, PROTOCOL_VERSION_EXTENDED, PacketKind, QuorumPacket,
+    ReceivedPacket, SessionTouch, split_packet,
 };
 use zabra_types::{ServerId, Zxid};
 
@@ -35,10 +35,14 @@ fn follow(mut link: TcpStream, id: u8, last: Zxid) {
             continue;
         };
         let bytes: Vec<u8> = inbox.drain(..len).collect();
-        let ReceivedPacket::Known(packet) = QuorumPacket::decode(&bytes.into(), limit).unwrap() else { continue };
+        let ReceivedPacket::Known(packet) = QuorumPacket::decode(&bytes.into(), limit).unwrap() else {
+            continue;
+        };
         reply = match packet.kind {
             PacketKind::LeaderInfo => Some(QuorumPacket::ack_epoch(last, AckEpochData(None))),
-            PacketKind::NewLeader | PacketKind::Proposal => Some(QuorumPacket::bare(PacketKind::Ack, packet.zxid)),
+            PacketKind::NewLeader | PacketKind::Proposal => {
+                Some(QuorumPacket::bare(PacketKind::Ack, packet.zxid))
+            }
             PacketKind::Ping => Some(SessionTouch::ping_reply(packet.zxid, [])),
             _ => None,
         };
@@ -52,13 +56,15 @@ fn outdated_follower_is_refused_until_the_quorum_needs_it() {
     let (outdated, other) = (leader % 3 + 1, (leader + 1) % 3 + 1);
     ensemble.server_mut(outdated).stop().unwrap();
     write(ensemble.server(leader), "/before");
-    let srvr = zabra_testkit::four_letter(ensemble.server(leader).addr(), "srvr", Duration::from_secs(30)).unwrap();
+    let srvr =
+        zabra_testkit::four_letter(ensemble.server(leader).addr(), "srvr", Duration::from_secs(30)).unwrap();
     let zxid = srvr.lines().find_map(|line| line.strip_prefix("Zxid: 0x")).unwrap();
     let epoch = Zxid::from_raw(i64::from_str_radix(zxid, 16).unwrap()).epoch();
 
     let link = TcpStream::connect(("127.0.0.1", ensemble.member(leader).quorum_port())).unwrap();
     let follower = std::thread::spawn(move || follow(link, outdated, Zxid::new(epoch, 1)));
-    let wait_for_log = |server, text: &str| wait_until(server, text, |it| it.log_tail(usize::MAX).contains(text));
+    let wait_for_log =
+        |server, text: &str| wait_until(server, text, |it| it.log_tail(usize::MAX).contains(text));
     wait_for_log(
         ensemble.server(leader),
         "refusing a member that runs a release of Zabra before 0.1.5; upgrade it to 0.1.5 first, or stop everything",

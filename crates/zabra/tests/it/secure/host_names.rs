@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use zabra_client::Client;
 use zabra_testkit::{
-    Ensemble, EnsembleSpec, JvmOptions, ServerProcess, ServerSpec, ZooKeeperInstall, eventually,
-    free_port, write_myid,
+    Ensemble, EnsembleSpec, JvmOptions, ServerProcess, ServerSpec, ZooKeeperInstall, eventually, free_port,
+    write_myid,
 };
 use zabra_tls::rustls::ClientConnection;
 use zabra_tls::{TlsContext, TlsOptions};
