@@ -237,7 +237,12 @@ fn drills() -> Vec<Piece> {
     let careless = template.harness("drills/careless", "zabra-drills", "", "--careless --seeds 0..30");
     let template = template.build(Build::Earlier { release: PREVIOUS, name: "zabra" });
     let drill = |name: &str, arguments: &str| {
-        template.harness(name, "zabra-drills", "", &format!("{arguments} --release {{built}}/{PREVIOUS}/zabra"))
+        template.harness(
+            name,
+            "zabra-drills",
+            "",
+            &format!("{arguments} --release {{built}}/{PREVIOUS}/zabra"),
+        )
     };
     let steps = "release,roll-back,elect,outage,upgrade,elect,roll-back,restart-all";
     vec![
