@@ -84,26 +84,6 @@ pub fn about_vm(refusal: &str) -> Option<&str> {
     refusal.strip_prefix("the VM ")
 }
 
-/// Returns the fault in a pool's URL, without the advice of a server without hints to put the key into the URL.
-pub fn pool_url_fault(error: &str) -> Option<&str> {
-    Some(error.strip_prefix("url is not valid: ")?.split_once(". The format is")?.0)
-}
-
-/// Returns whether a server without error kinds has refused to remove a pool that it will remove later.
-pub fn is_pool_busy(error: &str) -> bool {
-    error.starts_with("Corral is still ")
-}
-
-/// Returns whether a server without SSH tunnels has refused one.
-pub fn lacks_tunnels(error: &str) -> bool {
-    error.starts_with("type=ssh ")
-}
-
-/// Returns the parameter that a server without error kinds does not know.
-pub fn unknown_parameter(error: &str) -> Option<&str> {
-    error.split_once(" has no parameter ").filter(|(command, _)| !command.contains(' '))?.1.split(';').next()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -133,22 +113,9 @@ mod tests {
         check(is_booting, "web cannot be reached, because its network is not ready");
         check(has_never_run, "web has no serial log, because it has never run");
         check(
-            is_pool_busy,
-            "Corral is still creating or deleting disks in the storage pool a; try again later",
-        );
-        check(is_pool_busy, "Corral is still running on the storage host a; stop it there");
-        check(
             may_be_simulated,
             "web has no serial log: it has never run on its current host, or it is simulated",
         );
         assert_eq!(about_vm("the VM is not running"), Some("is not running"));
-        let url = "url is not valid: the Ceph pool is missing. The format is rbd://USER:KEY@MONITOR[,MONITOR...][:PORT]/POOL";
-        assert_eq!(pool_url_fault(url), Some("the Ceph pool is missing"));
-        check(lacks_tunnels, "type=ssh must be vnc, serial or log");
-        assert_eq!(
-            unknown_parameter("createVolume has no parameter corralx; did you mean size?"),
-            Some("corralx")
-        );
-        assert_eq!(unknown_parameter("the VM a has no parameter b"), None);
     }
 }

@@ -1,7 +1,6 @@
 //! Builds the command line's message from the fields of an API error. `corral api` prints the API's own text instead.
 
 use corral_daemon::Failure;
-use corral_model::released_text;
 use corral_responses::{ErrorDetails, ErrorKind};
 use zabra_cli::escape::one_field;
 
@@ -94,10 +93,7 @@ pub(super) fn verbatim(code: u16, text: &str) -> Failure {
 /// Returns the error with the command line's options and commands. A busy server gives [`Failure::Interrupted`].
 pub(super) fn explain(code: u16, text: &str, details: &ErrorDetails) -> Failure {
     let (parameter, problem) = (details.corralparameter.as_deref(), details.corralproblem.as_deref());
-    let unknown = match details.corralkind {
-        None => released_text::unknown_parameter(text),
-        kind => parameter.filter(|_| kind == Some(ErrorKind::UnknownParameter)),
-    };
+    let unknown = parameter.filter(|_| details.corralkind == Some(ErrorKind::UnknownParameter));
     let mut message = match (unknown, parameter.zip(problem)) {
         _ if code == COMMAND_UNAVAILABLE => {
             "this command is not available to you, or the server runs an earlier release".into()
@@ -108,12 +104,7 @@ pub(super) fn explain(code: u16, text: &str, details: &ErrorDetails) -> Failure 
         (_, Some((name, problem))) if details.corralkind == Some(ErrorKind::Invalid) => {
             format!("{} {problem}", own_name(name))
         }
-        _ => match released_text::pool_url_fault(text) {
-            Some(fault) => {
-                format!("{fault}; use a URL like rbd://USER@MONITOR1,MONITOR2/POOL, and --key-file")
-            }
-            None => problem.unwrap_or(text).to_owned(),
-        },
+        _ => problem.unwrap_or(text).to_owned(),
     };
     message.extend(details.corralhint.iter().flat_map(|hint| [" with ", own_name(hint)]));
     match details.corralkind {
@@ -167,13 +158,6 @@ mod tests {
         let unknown = json!({ "corralkind": "unknown_parameter", "corralparameter": "corralx" });
         assert!(explained("unused", unknown).to_string().contains("does not support corralx;"));
         assert!(matches!(explained("wait", json!({ "corralkind": "busy" })), Failure::Interrupted(_)));
-    }
-
-    #[test]
-    fn released_server_never_recommends_a_key_in_the_url() {
-        let text = "url is not valid: the Ceph pool is missing. The format is rbd://USER:KEY@MONITOR/POOL";
-        let message = explained(text, json!({})).to_string();
-        assert!(message.contains("--key-file") && !message.contains("KEY@"), "{message}");
     }
 
     #[test]

@@ -42,18 +42,13 @@ impl Client {
         of_all: bool,
         filters: &Parameters,
     ) -> Result<Vec<Row<T>>, Failure> {
-        self.list(&[filters, self.owner_filters(of_all)?].concat())
+        self.list(&[filters, self.owner_filters(of_all)].concat())
     }
 
     /// Returns the filters that [`list_owned`](Self::list_owned) adds.
-    pub(crate) fn owner_filters(&self, of_all: bool) -> Result<&'static Parameters<'static>, Failure> {
-        if !of_all || self.project.is_some() {
-            return Ok(&[]);
-        }
-        // `listall` omits the resources of projects unless `projectid` is -1, for which a server of an earlier release
-        // lists nothing at all.
-        let has_projects = !self.page::<Project>(ALL, 1)?.is_empty();
-        Ok(if has_projects { &[("listall", "true"), (PROJECT_ID, "-1")] } else { ALL })
+    pub(crate) fn owner_filters(&self, of_all: bool) -> &'static Parameters<'static> {
+        // `listall` omits the resources of projects unless `projectid` is -1.
+        if of_all && self.project.is_none() { &[("listall", "true"), (PROJECT_ID, "-1")] } else { &[] }
     }
 
     /// Returns up to [`PAGE_SIZE`] rows. The first page has the number 1.

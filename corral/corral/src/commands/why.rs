@@ -46,7 +46,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    /// Lists the candidates of a kind. The caller's role or an earlier release may not know the kind.
+    /// Lists the candidates of a kind. The caller's role may not allow that.
     fn list<T: Listed>(&self) -> Vec<Row<T>> {
         self.client.list(id_filter(self.name).as_slice()).unwrap_or_default()
     }

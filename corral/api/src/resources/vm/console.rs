@@ -108,10 +108,6 @@ fn ticket(request: &Request<'_>, vm: VmId, kind: ConsoleKind) -> Result<ConsoleT
     let entry = world.hosts.get(&host).filter(|entry| entry.alive);
     let entry = entry.ok_or("the VM is on a host where Corral is not running")?;
     let is_simulated = entry.facts.as_ref().is_some_and(|facts| facts.hypervisor == Hypervisor::Pretended);
-    // Earlier releases do not record themselves as members.
-    if !world.members.get(&host).is_some_and(|member| member.alive) {
-        return Err("the VM is on a host that runs an earlier release; upgrade that host".into());
-    }
     Ok(ConsoleTicket {
         id: Uuid::new_v4(),
         user: request.caller.user,

@@ -37,7 +37,7 @@ fn metrics<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Hand
         };
         let (count, vms, zone, homes) = api.read(caller, parameters, list).await?;
         let current = api.monitoring.current(homes.values().copied().collect()).await;
-        // A host of an earlier release has no metrics port, and a firewall may block that of another host.
+        // A firewall may block the metrics port of a host.
         let mut silent = homes.clone();
         silent.retain(|_, host| !current.contains_key(host) && is_real(&api.cache.world(), *host));
         let queried = query_usage(api, zone, &silent).await;

@@ -16,8 +16,7 @@ pub(crate) fn run(client: &Client, json: bool) -> Result<(), Failure> {
     let hosts = client.list::<Host>(&[])?;
     let quorum = if json { None } else { voters::fetch(client) };
     if !json && output::is_terminal() {
-        // A server of an earlier release has no metrics.
-        let metrics = client.list::<HostMetrics>(&[]).unwrap_or_default();
+        let metrics = client.list::<HostMetrics>(&[])?;
         let running = |host: &Host| {
             // The VMs of a host that is out of reach may still be running.
             let known = metrics.iter().find(|it| it.host.id == host.id && host.state == "Up");
@@ -48,7 +47,7 @@ pub(crate) fn run(client: &Client, json: bool) -> Result<(), Failure> {
         encryption_status::warn_about_plaintext(client);
     }
     quorum.iter().for_each(voters::print_summary);
-    topology::print_disabled(client, &hosts);
+    topology::print_disabled(client, &hosts)?;
     for pool in pools {
         let state = if pool.state == "Up" { "up" } else { "down" };
         say!("storage pool {} at {} is {state}", pool.name, pool.ipaddress);
@@ -56,9 +55,8 @@ pub(crate) fn run(client: &Client, json: bool) -> Result<(), Failure> {
     for reason in hosts.iter().filter_map(|host| host.corralreason.as_deref()) {
         say!("{}", one_field(reason));
     }
-    profile::print_notices(client);
-    // A server of an earlier release has no alerts.
-    for alert in client.list::<Alert>(&[]).unwrap_or_default() {
+    profile::print_notices(client)?;
+    for alert in client.list::<Alert>(&[])? {
         let is_printed = match &*alert.kind {
             "quorum-degraded" => quorum.iter().any(|quorum| quorum.degraded),
             "host-disk-full" | "host-disk-low" | "nat-lost" | "uplink-down" => hosts

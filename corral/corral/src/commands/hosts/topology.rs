@@ -179,18 +179,18 @@ fn run_common<T: Group>(client: &Client, command: CommonCommand) -> Result<(), F
 }
 
 /// Prints the disabled pods and clusters that contain any of `hosts`.
-pub(crate) fn print_disabled(client: &Client, hosts: &[Row<Host>]) {
-    fn print<T: Group>(client: &Client, hosts: &[Row<Host>]) {
-        // A server of an earlier release may lack the list.
-        for group in client.list::<T>(&[]).unwrap_or_default() {
+pub(crate) fn print_disabled(client: &Client, hosts: &[Row<Host>]) -> Result<(), Failure> {
+    fn print<T: Group>(client: &Client, hosts: &[Row<Host>]) -> Result<(), Failure> {
+        for group in client.list::<T>(&[])? {
             let (name, members) = (one_field(group.name()), one_field(&group.members(hosts).join(", ")));
             if group.state_and_pod().0 == "Disabled" && !members.is_empty() {
                 say!("{} {name} is disabled, so no new VMs are placed on {members}", T::NOUN);
             }
         }
+        Ok(())
     }
-    print::<Pod>(client, hosts);
-    print::<Cluster>(client, hosts);
+    print::<Pod>(client, hosts)?;
+    print::<Cluster>(client, hosts)
 }
 
 /// Enables or disables a host.

@@ -180,7 +180,7 @@ fn replace_history(data: &Path, command: &Command) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns the state of the voters, or `None` if the server is of an earlier release.
+/// Returns the state of the voters, or `None` if the request fails, as it does for all but root administrators.
 pub(crate) fn fetch(client: &Client) -> Option<Quorum> {
     client.call_for("getQuorum", &[]).ok()
 }

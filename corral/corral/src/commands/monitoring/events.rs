@@ -60,7 +60,7 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         ("startdate", arguments.since.as_deref()),
         ("archived", arguments.archived.then_some("true")),
     ]);
-    let mut events = newest(client, &[&filters, client.owner_filters(arguments.all)?].concat(), arguments)?;
+    let mut events = newest(client, &[&filters, client.owner_filters(arguments.all)].concat(), arguments)?;
     if let Some(kind) = arguments.kind.as_deref().filter(|kind| events.is_empty() || kind.is_empty()) {
         require_known_type(client, kind)?;
     }

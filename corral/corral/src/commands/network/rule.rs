@@ -264,7 +264,6 @@ fn list(client: &Client) -> Result<Vec<Rule>, Failure> {
         let to = rule.destcidrlist.as_deref().filter(|list| !list.is_empty()).unwrap_or("0.0.0.0/0");
         rules.push(Rule { kind: "egress", on, ports, peer: format!("to {to}"), action, id });
     }
-    // Servers of earlier releases have neither dual-stack networks nor this command.
     if networks.iter().any(|network| network.ipv6.is_some()) {
         for rule in client.list_with::<FirewallRule>("listIpv6FirewallRules", &[])? {
             let Some(network) = networks.iter().find(|network| network.id == rule.networkid) else {

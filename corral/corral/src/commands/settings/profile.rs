@@ -61,11 +61,12 @@ fn lines(notice: &SecurityNotice) -> String {
     )
 }
 
-/// Prints the current notices. A server of an earlier release has none.
-pub(crate) fn print_notices(client: &Client) {
-    for notice in client.list::<SecurityNotice>(&[]).unwrap_or_default() {
+/// Prints the current notices.
+pub(crate) fn print_notices(client: &Client) -> Result<(), Failure> {
+    for notice in client.list::<SecurityNotice>(&[])? {
         print_notice(format_args!("security: {} {}", one_field(&notice.summary), one_field(&notice.advice)));
     }
+    Ok(())
 }
 
 /// Returns the current notices of the cloud in `data`, or none unless this host serves its API.

@@ -12,11 +12,6 @@ use crate::output::{print_notice, say, table};
 /// The maximum number of similar names in an error message.
 const SUGGESTIONS_MAX: usize = 6;
 
-/// Lists the catalog. A server of an earlier release has none.
-fn entries(client: &Client) -> Result<Vec<Row<CatalogImage>>, Failure> {
-    if client.may_call("listCatalogImages")? { client.list(&[]) } else { Ok(Vec::new()) }
-}
-
 fn names(entry: &CatalogImage) -> impl Iterator<Item = &str> {
     std::iter::once(&entry.name).chain(&entry.aliases).map(String::as_str)
 }
@@ -38,7 +33,7 @@ pub(crate) fn print_list(client: &Client, json: bool) -> Result<(), Failure> {
 
 /// Adds a catalog image unless it is there already. With `refresh`, gets the publisher's current build.
 pub(crate) fn add(client: &Client, name: &str, refresh: bool) -> Result<(), Failure> {
-    let entries = entries(client)?;
+    let entries = client.list::<CatalogImage>(&[])?;
     let entry = find(&entries, name).ok_or_else(|| {
         let similar = suggestion(name, &[], &entries);
         Failure::Refused(format!(
@@ -103,7 +98,7 @@ impl Choice {
             return existing(name);
         }
         let is_miscased = |it: &Row<Template>| it.name != name && it.name.eq_ignore_ascii_case(name);
-        let entries = entries(client)?;
+        let entries = client.list::<CatalogImage>(&[])?;
         match find(&entries, name) {
             Some(entry) if exists(&entry.name) => existing(&entry.name),
             Some(entry) => Ok(Self::Catalog(Box::new(entry.clone()))),

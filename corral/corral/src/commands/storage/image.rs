@@ -92,8 +92,7 @@ fn resolve(client: &Client, name: &str, is_trusted: fn(&Template) -> bool) -> Re
 /// Returns whether an administrator owns the image. The `isfeatured` flag is not enough to trust an image,
 /// because the owner of a featured image can still rename it.
 pub(super) fn is_from_admin(image: &Template) -> bool {
-    // Older Corral servers do not return `accounttype`. Fall back to `isfeatured`, which only administrators can set.
-    image.accounttype.map_or(image.isfeatured, |kind| kind == ADMIN)
+    image.accounttype == Some(ADMIN)
 }
 
 /// Returns the images that a name can refer to: the caller's own, and those of administrators.
@@ -265,12 +264,11 @@ mod tests {
     }
 
     #[test]
-    fn image_counts_as_from_an_administrator_if_its_account_type_says_so_or_it_is_featured_and_has_no_account_type()
-     {
+    fn only_the_account_type_marks_an_image_as_from_an_administrator() {
         let trusts = |accounttype, isfeatured| {
             is_from_admin(&Template { accounttype, isfeatured, ..Template::default() })
         };
-        assert!(trusts(Some(1), false) && trusts(None, true));
-        assert!(!trusts(Some(0), true) && !trusts(None, false));
+        assert!(trusts(Some(1), false));
+        assert!(!trusts(Some(0), true) && !trusts(None, true));
     }
 }

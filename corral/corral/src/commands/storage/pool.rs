@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use clap::Subcommand;
 use corral_daemon::Failure;
-use corral_model::released_text::is_pool_busy;
 use corral_responses::StoragePool;
 use serde::Deserialize;
 use zabra_cli::escape::one_field;
@@ -151,7 +150,6 @@ fn remove(client: &Client, id: &str, force: bool) -> Result<(), Failure> {
         }
         match client.call("deleteStoragePool", &[("id", id), ("forced", &force.to_string())]) {
             Err(Failure::Interrupted(_)) if may_wait() => Ok(None),
-            Err(Failure::Refused(text)) if is_pool_busy(&text) && may_wait() => Ok(None),
             result => result.map(Some),
         }
     });

@@ -147,7 +147,7 @@ pub(crate) fn replace_disks(client: &Client, command: &str, id: (&str, &str)) ->
 
 /// Prints the command that undoes `job`, if that job has kept disks of the VM or volume `name`.
 pub(crate) fn print_hint(client: &Client, job: &str, name: &str) {
-    // The job has succeeded, and a server of an earlier release lacks this list.
+    // The job has succeeded, so a failure here must not fail the command.
     let Ok(mut rows) = client.list_owned::<ReplacedDisks>(true, &[("id", job)]) else { return };
     // With a period of 0, the list has the disks until the controller's next round.
     rows.retain(|it| it.expires != it.created);

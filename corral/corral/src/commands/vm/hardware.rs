@@ -32,8 +32,6 @@ pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
     if let Some(profile) = arguments.profile {
         vm = client.call_for("updateVirtualMachine", &[("id", &*vm.id), parameter(profile)])?;
     }
-    let unknown = "the API server runs an earlier release, which does not know hardware profiles; upgrade it";
-    let profile = vm.corralhardware.as_deref().ok_or_else(|| Failure::Refused(unknown.into()))?;
-    say!("{}  {profile}", vm.name);
+    say!("{}  {}", vm.name, vm.corralhardware.as_deref().unwrap_or("-"));
     Ok(())
 }

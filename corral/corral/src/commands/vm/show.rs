@@ -21,10 +21,9 @@ pub(crate) fn run(client: &Client, name: &str, json: bool) -> Result<(), Failure
         client.project().map(|it| format!("--project {} ", shell_word(&it.name))).unwrap_or_default();
     let has_login = vm.keypairs.is_some() && !is_simulated(&vm);
     let ssh = has_login.then(|| format!("corral {project}ssh {}", shell_word(name)));
-    // A server of an earlier release has no backups.
     let of_vm = [("virtualmachineid", &*vm.id)];
-    let backups = client.list_owned::<Backup>(true, &of_vm).unwrap_or_default();
-    let schedules = client.list_owned::<BackupSchedule>(true, &of_vm).unwrap_or_default();
+    let backups = client.list_owned::<Backup>(true, &of_vm)?;
+    let schedules = client.list_owned::<BackupSchedule>(true, &of_vm)?;
     let last_backup = backups.iter().rfind(|backup| backup.status == "BackedUp");
     if json {
         vm.add_field("volumes", &volumes);
@@ -85,7 +84,7 @@ pub(super) fn volumes_of(client: &Client, vm: &VirtualMachine) -> Result<Vec<Row
     client.list_owned(true, &[("virtualmachineid", &vm.id)])
 }
 
-/// Returns whether a VM would fail over. A server of an earlier release reports only the VM's flag.
+/// Returns whether a VM would fail over.
 pub(super) fn would_fail_over(vm: &VirtualMachine) -> bool {
     vm.haenable && vm.corralnofailover.is_none()
 }

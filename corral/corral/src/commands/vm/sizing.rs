@@ -117,8 +117,8 @@ fn require_custom(client: &Client) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::Refused(
-        "--cpus and --memory are not available, because allow.custom.vm.sizes is false or the server runs an earlier \
-         release; pass --size with a name from `corral size ls`"
+        "--cpus and --memory are not available, because allow.custom.vm.sizes is false; pass --size with \
+         a name from `corral size ls`"
             .into(),
     ))
 }

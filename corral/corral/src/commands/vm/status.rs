@@ -46,8 +46,8 @@ pub(crate) struct Changes(Vec<Row<Event>>);
 impl Changes {
     pub(crate) fn of(client: &Client, id: &str) -> Result<Self, Failure> {
         let mut events = client.list::<Event>(&[("resourceid", id)])?;
-        // Archiving an event does not undo its change. A server of an earlier release may refuse the parameter.
-        events.extend(client.list(&[("resourceid", id), ("archived", "true")]).unwrap_or_default());
+        // Archiving an event does not undo its change.
+        events.extend(client.list(&[("resourceid", id), ("archived", "true")])?);
         events.retain(|event| event.level != "ERROR" && !event.kind.starts_with("VM.CONSOLE"));
         events.sort_by(|a, b| b.created.cmp(&a.created));
         Ok(Self(events))

@@ -27,8 +27,6 @@ const LINE_MAX: usize = 1 << 20;
 enum End {
     /// The VM has left the host, which has sent all of its output.
     Left,
-    /// The host has ignored the request to follow the log.
-    Unsupported,
     Stdout(io::Error),
 }
 
@@ -46,11 +44,6 @@ pub(crate) fn run(client: &Client, name: &str) -> Result<(), Failure> {
     loop {
         match block_on(follower.copy(&machine)) {
             Ok(End::Left) => {}
-            Ok(End::Unsupported) => {
-                return Err(Failure::Refused(format!(
-                    "{name} is on a host that runs an earlier release; upgrade that host, or omit --follow"
-                )));
-            }
             Ok(End::Stdout(error)) if error.kind() == ErrorKind::BrokenPipe => return Ok(()),
             Ok(End::Stdout(error)) => return Err(Failure::file("write to", "stdout")(error)),
             Err(failure) => {
@@ -82,15 +75,15 @@ impl Follower {
     async fn copy(&mut self, machine: &Machine) -> Result<End, Failure> {
         let (mut output, mut input) = machine.follow_log().await?;
         input.send(format!("{}\n", serde_json::json!(self.cursor)).into_bytes()).await;
-        let (mut received, mut end) = (Vec::new(), End::Unsupported);
+        let (mut received, mut end) = (Vec::new(), None);
+        let invalid =
+            || Failure::Refused(format!("the host of {} has sent no valid log; try again", machine.name));
         let silent = |_| Failure::Refused(format!("the host of {} does not respond", machine.name));
         while let Some(data) = timeout(SILENCE_TIMEOUT, output.next()).await.map_err(silent)?? {
             received.extend_from_slice(&data);
             while let Some(at) = received.iter().position(|byte| *byte == b'\n') {
                 let chunk = serde_json::from_slice::<LogChunk>(&received[..at]).ok();
-                let Some((bytes, chunk)) = chunk.and_then(|it| Some((it.output()?, it))) else {
-                    return Ok(End::Unsupported);
-                };
+                let (bytes, chunk) = chunk.and_then(|it| Some((it.output()?, it))).ok_or_else(invalid)?;
                 received.drain(..=at);
                 if chunk.follows_gap {
                     print_notice(format_args!(
@@ -102,12 +95,12 @@ impl Follower {
                 {
                     return Ok(End::Stdout(error));
                 }
-                (self.cursor, self.problem, end) = (Some(chunk.cursor), None, End::Left);
+                (self.cursor, self.problem, end) = (Some(chunk.cursor), None, Some(End::Left));
             }
             if received.len() > LINE_MAX {
-                return Ok(End::Unsupported);
+                return Err(invalid());
             }
         }
-        Ok(end)
+        end.ok_or_else(invalid)
     }
 }

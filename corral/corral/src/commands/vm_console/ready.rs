@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use corral_daemon::Failure;
 use corral_model::ConsoleKind;
-use corral_model::released_text::{is_booting, lacks_tunnels};
+use corral_model::released_text::is_booting;
 use corral_responses::VirtualMachine;
 use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpStream;
@@ -124,12 +124,6 @@ pub(super) async fn connect_ssh(
                 )));
             }
             Err(failure) if is_booting(&failure.to_string()) => tokio::time::sleep(POLL_INTERVAL).await,
-            Err(Failure::Refused(reason)) if lacks_tunnels(&reason) => {
-                let endpoint = client.endpoint();
-                return Err(Failure::Refused(format!(
-                    "the API server at {endpoint} runs a release without SSH tunnels; upgrade it"
-                )));
-            }
             opened => return opened.map(|tunnel| SshConnection::Tunnel(Box::new(tunnel))),
         }
     }
