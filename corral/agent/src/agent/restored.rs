@@ -19,7 +19,7 @@ use crate::storage::backends::ceph::CephPools;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long an elected controller may take to notice a restore. Release 0.1.3 and earlier never do.
+/// How long an elected controller may take to notice a restore.
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long the hypervisor and Ceph may take to describe a disk. The disk's storage may hang.

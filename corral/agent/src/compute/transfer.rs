@@ -181,8 +181,7 @@ impl Transfer {
         let copied = relay.as_ref().map(|relay| copied(sent_disks, relay.qemu_address));
         let begin = libvirt.begin_migration(domain, copied.as_ref());
         let Offer { xml, cookie } = self.with_timeout_or_cancel(BEGIN_TIMEOUT, "libvirt", begin).await??;
-        let xml = xml::without_consoles(&xml::without_tokens(&xml)?, &belongings.log)
-            .ok_or_else(|| Error::Migration("libvirt's description of the VM is not valid XML".into()))?;
+        let xml = xml::without_tokens(&xml)?;
         let invitation = relay.as_ref().map(|relay| relay.invitation);
         let offer = OfferMessage { xml, cookie: cookie.0, belongings, disks: invitation };
         let ready: ReadyMessage = self.exchange("offer", &offer, "ready", BEGIN_TIMEOUT).await?;

@@ -1,15 +1,10 @@
 //! The serial port and the VNC server of a domain.
-//!
-//! Release `e200f0f` writes the serial port directly to the log, has no VNC server, and can receive only such
-//! domains. A guest sees no difference, so every migration offers the domain in that form, and the destination
-//! adds the consoles if it supports them.
 
 use std::fmt::Display;
 
 use corral_model::ConsoleKind;
 
 use super::element::{Element, element};
-use super::hardware::remove_cpu_shares;
 
 /// Returns a serial port that users reach through libvirt, and whose output is also appended to `log`.
 pub(super) fn serial_port(log: impl Display) -> Element {
@@ -28,41 +23,20 @@ pub(super) fn vnc_server() -> Element {
         .child(element("listen").attr("type", "none"))
 }
 
-/// Replaces the serial port and the VNC server of a domain.
-fn replace(domain: &mut Element, serial: &Element, has_vnc: bool) {
+/// Replaces the serial port and the VNC server of an incoming domain with those of this host.
+pub(super) fn replace(domain: &mut Element, log: &str) {
     for devices in domain.find_mut("devices") {
         // libvirt derives `console` from the serial port.
         devices.remove("console", |_| true);
         devices.remove("graphics", |_| true);
         if let Some(first) = devices.find_mut("serial").next() {
-            first.clone_from(serial);
+            *first = serial_port(log);
         }
         // libvirt would add a video card for the VNC server, and a running guest's hardware must not change.
-        if has_vnc && devices.find("video").next().is_some() {
+        if devices.find("video").next().is_some() {
             devices.push(vnc_server());
         }
     }
-}
-
-/// Gives an incoming domain its consoles on this host.
-pub(super) fn add(domain: &mut Element, log: &str) {
-    replace(domain, &serial_port(log), true);
-}
-
-/// Returns a domain's XML in the form that every release can receive, or `None` if the XML is invalid.
-pub(crate) fn without_consoles(description: &str, log: &str) -> Option<String> {
-    let mut domain = Element::parse(description)?;
-    let serial = element("serial")
-        .attr("type", "file")
-        .child(element("source").attr("path", log).attr("append", "on"))
-        .child(element("target").attr("port", 0));
-    replace(&mut domain, &serial, false);
-    remove_cpu_shares(&mut domain);
-    // The earlier release searches the text for attributes with libvirt's quotes: double in the metadata, and single
-    // in the devices. Quotes within values are escaped.
-    let text = domain.to_string();
-    let (head, devices) = text.split_at(text.find("<devices>")?);
-    Some(format!("{head}{}", devices.replace('"', "'")))
 }
 
 /// Returns whether a domain has the device that a console needs.
@@ -93,22 +67,17 @@ mod tests {
 
     fn received(xml: &str) -> String {
         let mut domain = Element::parse(xml).unwrap();
-        add(&mut domain, "/b");
+        replace(&mut domain, "/b");
         domain.to_string()
     }
 
     #[test]
-    fn offered_domain_names_its_log_only_in_the_attribute_that_an_earlier_release_rewrites() {
-        let offered = without_consoles(RUNNING, "/a").unwrap();
-        assert_eq!((consoles(RUNNING), consoles(&offered)), ([true; 2], [false; 2]));
-        assert!(offered.contains("path='/a'") && offered.matches("/a").count() == 1, "{offered}");
-    }
-
-    #[test]
     fn received_domain_gets_consoles_but_no_new_hardware() {
-        let offered = without_consoles(RUNNING, "/a").unwrap();
-        // The source offers the running form if it has been downgraded.
-        for xml in [received(&offered), received(RUNNING)] {
+        // Release 0.1.5 offers a domain in this form.
+        let offered =
+            "<domain><devices><serial type='file'><source path='/a'/></serial><video/></devices></domain>";
+        assert_eq!((consoles(RUNNING), consoles(offered)), ([true; 2], [false; 2]));
+        for xml in [received(offered), received(RUNNING)] {
             assert_eq!(consoles(&xml), [true; 2]);
             assert!(xml.contains(r#"file="/b""#) && !xml.contains("/a") && !xml.contains("pts"), "{xml}");
         }

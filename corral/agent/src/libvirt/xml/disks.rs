@@ -259,8 +259,8 @@ pub(crate) fn domain_disks(description: &str, vm: VmId) -> Result<Vec<DomainDisk
     Ok(all(&parse(description)?).filter_map(|disk| DomainDisk::read(disk, vm)).collect())
 }
 
-/// Removes the tokens of exports from a domain's XML. The destination of a migration has its own, and release `e200f0f`
-/// looks for the name without one.
+/// Removes the tokens of exports from a domain's XML. The destination of a migration has its own, and the XML
+/// passes through the ensemble.
 pub(crate) fn without_tokens(description: &str) -> Result<String, Error> {
     let mut domain = parse(description)?;
     let sources = all(&domain).flat_map(|disk| disk.find("source"));

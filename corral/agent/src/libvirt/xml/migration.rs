@@ -31,7 +31,7 @@ pub(crate) fn for_destination(
     }
     dac::remove_labels(&mut domain);
     hardware::remove_cpu_shares(&mut domain);
-    consoles::add(&mut domain, &new.log);
+    consoles::replace(&mut domain, &new.log);
     disks::replace_sources(&mut domain, guest.vm, &guest.disks)?;
     cd::replace_media(&mut domain, &guest.cd)?;
     for nvram in domain.find_mut("os").flat_map(|os| os.find_mut("nvram")) {

@@ -22,7 +22,7 @@ pub(crate) use self::backups::{
 };
 pub(crate) use self::boot_test::{TEST_PREFIX, is_test_of, test_domain, test_name};
 pub(crate) use self::cd::{cd_updates, is_cd_target};
-pub(crate) use self::consoles::{has_console, without_consoles};
+pub(crate) use self::consoles::has_console;
 pub(crate) use self::dac::{qemu_ids, system_user};
 pub(crate) use self::disks::{
     CopyState, DiskKind, DomainDisk, attached_disk, ceph_secret, copy_destination, copy_state, disk_target,

@@ -106,10 +106,8 @@ fn migration_and_hot_plug_follow_the_running_domain_and_not_the_record() {
     for (running, recorded) in [(Legacy, Windows), (Windows, Legacy)] {
         let shares = "<cputune><shares>20000</shares></cputune><devices>";
         let xml = domain_with_kvm(&with_profile(7, running)).replace("<devices>", shares);
-        let (offered, guest) =
-            (without_consoles(&xml, &specifics(7).log).unwrap(), with_profile(8, recorded));
-        assert!(!offered.contains("shares"), "{offered}");
-        let arrived = for_destination(&offered, &specifics(7), &specifics(8), true, &guest).unwrap();
+        let arrived =
+            for_destination(&xml, &specifics(7), &specifics(8), true, &with_profile(8, recorded)).unwrap();
         let sorted = |xml: &str| {
             let mut tags: Vec<_> = xml.split('<').map(String::from).collect();
             tags.sort();
@@ -126,10 +124,9 @@ fn migration_and_hot_plug_follow_the_running_domain_and_not_the_record() {
 
 #[test]
 fn migration_takes_volumes_out_of_an_io_thread() {
-    let started = domain_with_kvm(&sample_guest(7))
+    let offered = domain_with_kvm(&sample_guest(7))
         .replace("<devices>", "<iothreads>1</iothreads><devices>")
         .replace(" error_policy=", r#" iothread="1" error_policy="#);
-    let offered = without_consoles(&started, &specifics(7).log).unwrap();
     assert!(offered.contains(" iothread="), "{offered}");
     let arrived = for_destination(&offered, &specifics(7), &specifics(8), true, &sample_guest(8)).unwrap();
     // The seed disk still refers to the thread.
@@ -230,13 +227,7 @@ fn hot_plugged_disk_gets_its_own_port_only_if_the_vm_has_it() {
 
 #[test]
 fn migration_rewrites_only_disks_host_paths_epoch_and_network_filter_in_domain_xml() {
-    let offered = without_consoles(&sample_domain(7, true), &specifics(7).log).unwrap();
-    // Release e200f0f searches for exactly these texts.
-    for text in
-        [r#" epoch="7""#, &format!(" name='{VM}@7.host'"), " file='/a&apos;b/seed@7'", " path='/log@7'"]
-    {
-        assert!(offered.contains(text), "{text} in {offered}");
-    }
+    let offered = sample_domain(7, true);
     let mut guest = sample_guest(8);
     let adapt = |old, is_filtered, guest: &_| {
         for_destination(&offered, &specifics(old), &specifics(8), is_filtered, guest)
@@ -283,7 +274,7 @@ fn destination_of_a_migration_decides_the_system_user_and_the_disk_rates() {
     }
     assert_eq!([system_user(&confined), system_user(&started(7, false))], [Some(70_000), None]);
     for (from, to) in [(false, true), (true, true), (true, false)] {
-        let offered = without_consoles(&started(7, from), &specifics(7).log).unwrap();
+        let offered = started(7, from);
         let arrived = for_destination(&offered, &specifics(7), &specifics(8), true, &guest(8, to));
         assert_eq!(arrived.unwrap(), started(8, to));
     }
