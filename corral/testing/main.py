@@ -30,7 +30,6 @@ MODULES = {
         "gateways",
         "balancers",
         "tls",
-        "upgrade",
         "health",
         "paths",
         "secondary",

@@ -9,13 +9,10 @@ import signal
 import socket
 from pathlib import Path
 
-from networks.cloud import Guest, Host, Rig, processes, scenario
+from networks.cloud import Guest, Rig, processes, scenario
 from networks.services import Load, balance, gateway_host
 from rig.cloudstack import ApiError, Json
 from rig.node import exchange, spawn, until
-from rig.scenarios import registrar
-
-upgrade_scenario = registrar(Rig, is_bare=True, is_default=False)
 
 
 def shared_network(rig: Rig) -> str:
@@ -113,46 +110,41 @@ def measured_balancers(rig: Rig) -> list[str]:
     return sorted(re.findall(r'^corral_lb_connections_total{lb_id="([^"]*)"', text, re.M))
 
 
-def restart_with(host: Host, binary: str) -> None:
-    host.stop()
-    host.program = [binary]
-    host.start()
-
-
-@upgrade_scenario
-def single_process_is_adopted(rig: Rig) -> None:
-    """The one HAProxy of release 2d030332 (CORRAL_OLD_BIN) keeps its connections while accounts leave it."""
-    old, new = os.environ["CORRAL_OLD_BIN"], os.environ["CORRAL_BIN"]
-    for host in (rig.s, *rig.hosts):
-        host.program = [old]
-    rig.start()
+@scenario
+def common_process_is_ended(rig: Rig) -> None:
+    """A restarted agent keeps the accounts' processes, but ends one that release 0.1.2 started for all accounts."""
     rig.add_public_range()
-    ada, bob = Tenant(rig, "ada"), Tenant(rig, "bob")
-    ada.api("createLBHealthCheckPolicy", lbruleid=ada.rule, pingpath="/health")
-    host, common = gateway_host(rig, shared_network(rig)), process_of(ada.rule)
-    assert process_of(bob.rule) == common
-    with ada.hold() as first, bob.hold() as second:
-        with Load(rig.outside, ada.address, 80) as idle, Load(rig.outside, bob.address, 80) as moved:
-            restart_with(host, new)
-            ada.api("updateLoadBalancerRule", id=ada.rule, description="a change that needs no reload")
-            assert process_of(ada.rule) == process_of(bob.rule) == common, "the upgrade should reload nothing"
-            connections = []
-            for algorithm in ["source", "roundrobin"] * 9:
-                bob.api("updateLoadBalancerRule", id=bob.rule, algorithm=algorithm)
-                connections.append(bob.hold())
-            assert process_of(ada.rule) == common != process_of(bob.rule)
-            restart_with(host, new)
-            ada.balance(81)
-            assert common not in (process_of(ada.rule), process_of(bob.rule))
-            assert gateway_sockets(rig).count(":80 ") == 2, "the old process should have closed its sockets"
-            assert exchange(first) and exchange(second), "the old process should keep its connections"
-        assert idle.failed == moved.failed == 0, (idle.failed, moved.failed)
-    until(lambda: common not in processes("haproxy"), "the old process ends after its last connection")
+    ada = Tenant(rig, "ada")
+    host, own = gateway_host(rig, shared_network(rig)), process_of(ada.rule)
+    (config,) = Path("/run/corral").rglob("haproxy.cfg")
+    directory, gateway = config.parent, config.parent.parent
 
-    restart_with(host, old)
-    until(lambda: len(processes("haproxy")) == 1, "the earlier release replaces the accounts' processes")
-    for tenant in (ada, bob):
-        rig.outside.reach(tenant.public, 80)
+    def restart(description: str) -> None:
+        host.start()
+        ada.api("updateLoadBalancerRule", id=ada.rule, description=description)
+
+    with ada.hold() as held:
+        host.stop()
+        # The common process has ended, and the account's process has got its PID.
+        shutil.copy(directory / "haproxy.pid", gateway)
+        restart("a job that needs the report of the restarted agent")
+        until(lambda: not (gateway / "haproxy.pid").exists(), "the stale file is removed")
+        assert exchange(held) and processes("haproxy") == [own]
+
+    host.stop()
+    os.kill(own, signal.SIGKILL)
+    until(lambda: not processes("haproxy"), "the account's process has ended")
+    (gateway / "haproxy.cfg").write_text(config.read_text().replace(str(directory), str(gateway)))
+    shutil.copytree(directory, gateway, ignore=shutil.ignore_patterns("haproxy.*"), dirs_exist_ok=True)
+    shutil.rmtree(directory)
+    files = ("-f", f"{gateway}/haproxy.cfg", "-p", f"{gateway}/haproxy.pid")
+    rig.s.run("nsenter", f"--net=/run/netns/{gateway.name}", "haproxy", "-D", *files)
+    (common,) = processes("haproxy")
+    rig.outside.reach(ada.public, 80)
+    restart("another such job")
+    until(lambda: common not in processes("haproxy") and config.exists(), "the account has its own process again")
+    assert processes("haproxy") == [process_of(ada.rule)]
+    rig.outside.reach(ada.public, 80)
 
 
 def serve_strictly(guest: Guest, port: int) -> list[bool]:

@@ -18,7 +18,7 @@ use super::daemon::Home;
 use super::haproxy::{self, PROGRAM};
 use super::plan::{GatewayPlan, Service};
 use super::proxy::{self, CONFIG, Health, PID_FILE, Proxy};
-use crate::error::Error;
+use crate::error::{Error, unless_missing};
 use crate::network::kernel::program;
 
 /// The number of hexadecimal digits in the name of an account's directory. HAProxy allows only 95 bytes in the path of
@@ -35,15 +35,13 @@ const FAILURE: &str =
 /// The HAProxy processes of one gateway.
 #[derive(Debug, Default)]
 pub(super) struct Balancers {
-    /// The process in the gateway's own directory. On the shared network, only an earlier release starts it.
+    /// The only process of an isolated network's gateway.
     common: Proxy,
-    /// Whether the earlier release's process has refused a command, so that all accounts must leave it.
-    is_common_unusable: bool,
     /// The accounts' own processes, by the name of their directory.
     accounts: BTreeMap<String, AccountProxy>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct AccountProxy {
     proxy: Proxy,
     /// The time of the last failure, and the load balancers at that time.
@@ -67,18 +65,7 @@ impl Balancers {
             }
             return result;
         }
-        let is_inherited = self.common.poll(home).await?.is_some();
-        if !is_inherited {
-            // An account's process could otherwise get that PID, and be taken for the common one.
-            let _ = (fs::remove_file(home.path(PID_FILE)), fs::remove_file(home.path(CONFIG)));
-        }
-        let inherited =
-            home.read(CONFIG).filter(|_| is_inherited && !self.is_common_unusable).unwrap_or_default();
-        let inherited = haproxy::sections(&inherited);
-        let is_unchanged = |service: &Service| {
-            inherited.get(&service.id).is_some_and(|it| haproxy::describes(it, service, &home.directory))
-        };
-
+        end_common_process(home).await?;
         let mut groups: BTreeMap<_, _> = account_directories(home).map(|name| (name, Vec::new())).collect();
         for service in plan.tcp_balancers() {
             groups.entry(directory_name(service.account)).or_default().push(service.clone());
@@ -86,12 +73,7 @@ impl Balancers {
         let mut tasks = JoinSet::new();
         for (name, services) in groups {
             let own = home.subdirectory(&name);
-            if !own.directory.exists() && services.iter().all(is_unchanged) {
-                continue;
-            }
-            let known = self.accounts.remove(&name);
-            let mut account =
-                known.unwrap_or_else(|| AccountProxy { proxy: self.common.successor(), failure: None });
+            let mut account = self.accounts.remove(&name).unwrap_or_default();
             let (plan, store) = (Arc::clone(plan), store.clone());
             tasks.spawn(async move {
                 let result = account.reconcile(&own, (&plan, &store), &services).await;
@@ -103,13 +85,6 @@ impl Balancers {
             self.accounts.extend(account.map(|account| (name, account)));
             results.push(result);
         }
-        if is_inherited {
-            let has_own =
-                |service: &Service| account_home(home, service.account).process(PROGRAM, PROGRAM).is_some();
-            let staying: Vec<_> =
-                plan.tcp_balancers().filter(|it| is_unchanged(it) && !has_own(it)).cloned().collect();
-            results.push(self.serve_inherited(home, plan, &staying).await);
-        }
         let mut all = Health::default();
         for result in results {
             let Health { unhealthy, busy, failed } = result?;
@@ -119,34 +94,23 @@ impl Balancers {
         }
         Ok(all)
     }
+}
 
-    /// Keeps the process of an earlier release serving `staying`, the load balancers of the accounts that have changed
-    /// nothing but members. It is never reloaded or told to stop, because that would end its connections after an hour.
-    async fn serve_inherited(
-        &mut self,
-        home: &Home,
-        plan: &GatewayPlan,
-        staying: &[Service],
-    ) -> Result<Health, Error> {
-        let kept: BTreeSet<_> = staying.iter().map(|service| service.id).collect();
-        if haproxy::sections(&home.read(CONFIG).unwrap_or_default()).len() > kept.len() {
-            // Linux 5.14 and later then pass the connections that wait in a closing socket to the account's new socket.
-            let _ = home.run("tee", &["/proc/sys/net/ipv4/tcp_migrate_req"], "1").await;
-            proxy::close_listeners(home, &kept).await?;
-        }
-        if let Err(error) = self.common.update_members(home, plan, staying).await
-            && !std::mem::replace(&mut self.is_common_unusable, true)
-        {
-            return Err(error);
-        }
-        if staying.is_empty()
-            && let Some(pid) = home.process(PROGRAM, PROGRAM)
-            && proxy::send(home, "show info").await?.lines().any(|line| line == "CurrConns: 0")
-        {
-            home.kill(pid, PROGRAM).await?;
-        }
-        self.common.observe(home, staying)
+/// Ends the one process that served all accounts of the shared network up to release 0.1.2. It survives upgrades, and
+/// would keep serving ports that now belong to other accounts.
+async fn end_common_process(home: &Home) -> Result<(), Error> {
+    let Some(pid) = home.read(PID_FILE) else { return Ok(()) };
+    // If that process has ended, an account's process may have its PID.
+    let has_pid =
+        |name: String| home.subdirectory(&name).read(PID_FILE).is_some_and(|it| it.trim() == pid.trim());
+    if let Some(pid) = home.process(PROGRAM, PROGRAM).filter(|_| !account_directories(home).any(has_pid)) {
+        tracing::warn!("ending the HAProxy process that all accounts share, and its connections");
+        home.kill(pid, PROGRAM).await?;
     }
+    for file in [CONFIG, PID_FILE].map(|name| home.path(name)) {
+        unless_missing(fs::remove_file(&file)).map_err(Error::file("removing", file))?;
+    }
+    Ok(())
 }
 
 impl AccountProxy {

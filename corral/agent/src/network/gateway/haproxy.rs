@@ -296,11 +296,6 @@ pub(super) fn sections(config: &str) -> BTreeMap<RuleId, &str> {
     texts.filter_map(|text| Some((text.split_whitespace().nth(1)?.parse().ok()?, text))).collect()
 }
 
-/// Returns whether a process with the section `text` can provide `service` without a reload.
-pub(super) fn describes(text: &str, service: &Service, directory: &Path) -> bool {
-    fixed_lines(text).eq(fixed_lines(&section(service, &Servers::default(), directory)))
-}
-
 /// Returns whether the section `text` has the port and the protocol that `service` asks for.
 pub(super) fn listens_like(text: &str, service: &Service, directory: &Path) -> bool {
     text.starts_with(&(listener(service, directory) + "  balance "))

@@ -51,6 +51,7 @@ const RECORD_FILE: &str = "gateway.json";
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Record {
+    /// A running gateway of release 0.1.5 may have the alias in its file.
     #[serde(alias = "split_epoch")]
     epoch: Epoch,
     /// The public IP addresses that may be configured on the gateway. Each address is recorded here before it
@@ -212,13 +213,7 @@ impl Instance {
     }
 
     fn save(&self) -> Result<(), Error> {
-        let mut json =
-            serde_json::to_string(&self.record).expect("a gateway's record should serialize to JSON");
-        // Release 2d030332 would leave the accounts' HAProxy processes running beside its own. Without the epoch, it
-        // rebuilds the gateway instead.
-        if balancer::account_directories(&self.home).next().is_some() {
-            json = json.replacen("\"epoch\"", "\"split_epoch\"", 1);
-        }
+        let json = serde_json::to_string(&self.record).expect("a gateway's record should serialize to JSON");
         self.home.write(RECORD_FILE, &json, None).map(drop)
     }
 

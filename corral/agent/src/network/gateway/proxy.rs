@@ -54,11 +54,6 @@ pub(super) struct Proxy {
 }
 
 impl Proxy {
-    /// Returns a proxy that takes over load balancers from this one, and knows their members' health.
-    pub(super) fn successor(&self) -> Self {
-        Self { servers: self.servers.clone(), certificates: Certificates::default() }
-    }
-
     /// Starts, updates, reloads or stops HAProxy in `home`, so that it provides `services`.
     pub(super) async fn reconcile(
         &mut self,
@@ -98,7 +93,7 @@ impl Proxy {
     }
 
     /// Reads the servers' states, and returns the process if it runs. Kills a process that does not answer.
-    pub(super) async fn poll(&mut self, home: &Home) -> Result<Option<Pid>, Error> {
+    async fn poll(&mut self, home: &Home) -> Result<Option<Pid>, Error> {
         let Some(pid) = home.process(PROGRAM, PROGRAM) else { return Ok(None) };
         match show_servers(home).await {
             Ok(shown) => self.servers.update(shown),
@@ -110,7 +105,7 @@ impl Proxy {
         Ok(Some(pid))
     }
 
-    pub(super) async fn update_members(
+    async fn update_members(
         &mut self,
         home: &Home,
         plan: &GatewayPlan,
@@ -126,7 +121,7 @@ impl Proxy {
         Ok(())
     }
 
-    pub(super) fn observe(&self, home: &Home, services: &[Service]) -> Result<Health, Error> {
+    fn observe(&self, home: &Home, services: &[Service]) -> Result<Health, Error> {
         let mut connected = BTreeSet::new();
         if services.iter().any(|service| service.members.iter().any(|member| member.is_draining)) {
             let pid = home.process(PROGRAM, PROGRAM).ok_or_else(|| failure("exited unexpectedly".into()))?;

@@ -385,11 +385,7 @@ fn tls_balancer_without_a_certificate_rejects_connections_and_never_counts_as_a_
 }
 
 #[test]
-fn health_check_of_release_2d030332_keeps_its_section_and_a_new_one_sends_a_host() {
-    let released = format!(
-        "listen {RULE}\n  bind 198.51.100.10:80\n  balance roundrobin\n  option httpchk GET /up\n  timeout check 2s\n  \
-         # members: port 8080 check inter 5s rise 2 fall 1\n"
-    );
+fn only_a_new_health_check_sends_a_host() {
     let checked = |sends_host| {
         let (description, path) = (String::new(), "/up".into());
         let check = HealthCheck {
@@ -407,7 +403,7 @@ fn health_check_of_release_2d030332_keeps_its_section_and_a_new_one_sends_a_host
             ..balancer(BalancerProtocol::Tcp, &[2])
         })])
     };
-    assert!(haproxy::describes(&released, &checked(false).plan().balancers[0], Path::new("/run/g")));
+    assert!(checked(false).haproxy(&[]).contains("  option httpchk GET /up\n"));
     assert!(checked(true).haproxy(&[]).contains("uri /up ver HTTP/1.1 hdr Host %[srv_name]:8080\n"));
 }
 
