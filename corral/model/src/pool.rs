@@ -153,9 +153,6 @@ pub struct PoolReport {
     /// tokens. An export without one needs none.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub tokens: BTreeMap<String, String>,
-    /// Whether the storage daemon dates from an earlier release, and reveals the tokens to every client.
-    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
-    pub lists_exports: bool,
     /// The latest time that the storage host found its volumes replaced by older copies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback: Option<Rollback>,

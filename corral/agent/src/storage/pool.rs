@@ -252,7 +252,6 @@ impl PoolAgent {
                 holds_guests,
                 missing_mount,
                 rollback: self.grants.rollback.clone(),
-                lists_exports: self.exports.lacks_gate().await,
                 ..report
             };
             if report != self.reported.record {

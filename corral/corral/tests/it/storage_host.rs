@@ -53,8 +53,12 @@ impl StorageHost {
     }
 
     fn start(&self) -> Cloud {
+        self.spawn().ready()
+    }
+
+    fn spawn(&self) -> Cloud {
         let (home, address) = (self.home.path(), self.address());
-        Cloud::start_with(&self.data(), |up| {
+        Cloud::spawn(&self.data(), |up| {
             up.env("PATH", format!("{}:{}", std::env::var("PATH").unwrap(), home.display()));
             up.args([
                 "--hosts",
@@ -351,31 +355,43 @@ fn export_needs_its_token_from_the_next_start_on_an_upgraded_host() {
 
 #[test]
 #[ignore = "needs qemu-img, qemu-io, qemu-nbd and qemu-storage-daemon"]
-fn daemon_of_an_earlier_release_serves_its_guests_and_is_replaced_once_it_is_idle() {
+fn daemon_without_a_gate_prevents_the_start_until_it_exports_no_volume() {
     let host = StorageHost::new();
     let (data, promise) = (host.data().display().to_string(), grant(1));
-    let stored = json!({ "volumes": { DISK.to_string(): promise }, "forgotten": 0 });
-    fs::write(host.data().join("promises.json"), stored.to_string()).unwrap();
-    let (node, writer) = (format!("n{}", &DISK.to_string().replace('-', "")[..30]), promise.host.unwrap());
-    let arguments = format!(
-        "--daemonize --pidfile {data}/exports.pid --nbd-server addr.type=inet,addr.host=127.0.0.1,addr.port={} \
-         --chardev socket,id=control,path={data}/exports.sock,server=on,wait=off --monitor chardev=control \
-         --blockdev driver=qcow2,node-name={node},file.driver=file,file.filename={data}/volumes/{DISK}.qcow2 \
-         --export type=nbd,id=v{DISK}.1.{writer},node-name={node},name={DISK}@{promise},writable=on",
-        host.port + 3
-    );
-    assert!(Command::new("qemu-storage-daemon").args(arguments.split(' ')).status().unwrap().success());
+    let start_daemon = |disks: &str| {
+        let arguments = format!(
+            "--daemonize --pidfile {data}/exports.pid --nbd-server addr.type=inet,addr.host=127.0.0.1,addr.port={} \
+             --chardev socket,id=control,path={data}/exports.sock,server=on,wait=off --monitor chardev=control {disks}",
+            host.port + 3
+        );
+        let mut daemon = Command::new("qemu-storage-daemon");
+        assert!(daemon.args(arguments.split_whitespace()).status().unwrap().success());
+    };
+    start_daemon(&format!(
+        "--blockdev driver=qcow2,node-name=disk,file.driver=file,file.filename={data}/volumes/{DISK}.qcow2 \
+         --export type=nbd,id=v{DISK}.1.{},node-name=disk,name={DISK}@{promise},writable=on",
+        promise.host.unwrap()
+    ));
     let mut guest = Guest::open(&host.url(promise));
-    let _cloud = host.start();
-    host.announce(true);
-    host.request(promise);
-    eventually("the export is reported", || host.report().filter(|it| it.state == VolumeState::Open));
+    let (refused, log) = (host.spawn(), host.home.path().join("log"));
+    let refusal = format!("keep running: the VM of disk {DISK}.");
+    eventually("the host refuses to start", || {
+        fs::read_to_string(&log).unwrap().contains(&refusal).then_some(())
+    });
+    assert!(!refused.wait());
     assert!(guest.run("write -f -P 1 0 512").contains("wrote") && host.lists_exports());
 
     drop(guest);
-    host.request(WriteGrant { host: None, ..promise });
-    eventually("the export is closed", || host.report().filter(|it| it.state == VolumeState::Closed));
+    host.kill_daemon();
+    start_daemon("");
+    let cloud = host.start();
+    host.announce(true);
     host.request(grant(2));
-    assert!(Guest::open(&host.secret_url(grant(2))).run("read -P 1 0 512").contains("read 512/512"));
-    assert!(!host.lists_exports());
+    let mut guest = Guest::open(&host.secret_url(grant(2)));
+    assert!(guest.run("read -P 1 0 512").contains("read 512/512") && !host.lists_exports());
+
+    // A daemon with a gate outlasts a restart of Corral.
+    assert!(cloud.end("TERM"));
+    let _cloud = host.start();
+    assert!(guest.run("write -f -P 2 0 512").contains("wrote"));
 }

@@ -368,15 +368,7 @@ fn pools_that_do_not_separate_accounts_are_reported_in_a_strict_cloud() {
         zone.networking.strict = strict;
         watched.commit(&Transaction::default().overwrite(path::zone(ZONE), &zone));
     };
-    let pool = watched.change_pool(|_| {});
-    let mut report = watched.cloud.world().pools.status(pool).unwrap().record.clone();
-    report.lists_exports = true;
-    watched.commit(&Transaction::default().overwrite(path::pool_report(ZONE, pool), &report));
-    for strict in [false, true] {
-        set_strict(&mut watched, strict);
-        assert_eq!(watched.summary("exports-open").is_some(), strict);
-    }
-
+    set_strict(&mut watched, true);
     let access = serde_json::from_str(r#"{"monitors": [], "pool": "rbd", "user": "a", "key": "a"}"#).unwrap();
     watched.change_pool(|pool| pool.ceph = Some(access));
     assert_eq!(watched.summary("ceph-pool-shared"), None);

@@ -31,7 +31,6 @@ pub(super) const CEPH_POOL_DOWN: Kind = kind("ceph-pool-down", 12, Critical, 30,
 pub(super) const CEPH_UNREACHABLE: Kind = kind("ceph-unreachable", 12, Warning, 60, 60);
 pub(super) const CEPH_WARNING: Kind = kind("ceph-warning", 12, Warning, 30, 60);
 pub(super) const CEPH_POOL_SHARED: Kind = kind("ceph-pool-shared", 12, Warning, 30, 30);
-pub(super) const EXPORTS_OPEN: Kind = kind("exports-open", 12, Warning, 30, 30);
 pub(super) const DISK_CONFLICT: Kind = kind("disk-conflict", 12, Critical, 5, 5);
 pub(super) const DISKS_WENT_BACK: Kind = kind("disks-went-back", 12, Critical, 0, 0);
 pub(super) const MOUNT_MISSING: Kind = kind("mount-missing", 12, Critical, 0, 5);
@@ -89,7 +88,6 @@ pub const KINDS: &[&Kind] = &[
     &CEPH_UNREACHABLE,
     &CEPH_WARNING,
     &CEPH_POOL_SHARED,
-    &EXPORTS_OPEN,
     &DISK_CONFLICT,
     &DISKS_WENT_BACK,
     &MOUNT_MISSING,

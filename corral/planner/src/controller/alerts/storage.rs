@@ -9,8 +9,7 @@ use corral_model::{PoolId, PoolProbe, Scope, TargetState, VmId, VolumeLocation, 
 
 use super::kinds::{
     CEPH_POOL_DOWN, CEPH_POOL_SHARED, CEPH_UNREACHABLE, CEPH_WARNING, DISK_CONFLICT, DISKS_WENT_BACK,
-    EXPORTS_OPEN, LOCAL_STORAGE_FILLING, MOUNT_MISSING, POOL_FILLING, STORAGE_HOST_DOWN,
-    STORAGE_HOST_UNREACHABLE,
+    LOCAL_STORAGE_FILLING, MOUNT_MISSING, POOL_FILLING, STORAGE_HOST_DOWN, STORAGE_HOST_UNREACHABLE,
 };
 use super::scan::{Scan, clause, listed};
 use crate::controller::paths;
@@ -138,22 +137,8 @@ pub(super) fn isolation(scan: &mut Scan<'_>) {
     if !world.is_strict() {
         return;
     }
-    let mut owners: BTreeMap<PoolId, BTreeSet<_>> = BTreeMap::new();
-    for (id, pool) in world.pools.specs() {
-        if pool.ceph.is_some() {
-            owners.insert(id, BTreeSet::new());
-        } else if world.pools.status(id).is_some_and(|report| report.lists_exports) {
-            scan.found(
-                &EXPORTS_OPEN,
-                id,
-                format!(
-                    "The disks on storage host {} need no authentication, because an earlier release started its storage daemon.",
-                    pool.name
-                ),
-                "Stop the VMs that use it, move their volumes away, or reboot it. Corral replaces the daemon as soon as it is idle.",
-            );
-        }
-    }
+    let ceph_pools = world.pools.specs().filter(|(_, pool)| pool.ceph.is_some());
+    let mut owners: BTreeMap<PoolId, BTreeSet<_>> = ceph_pools.map(|(id, _)| (id, BTreeSet::new())).collect();
     if owners.is_empty() {
         return;
     }

@@ -18,7 +18,6 @@ use std::time::Duration;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use corral_model::{DiskId, Epoch, HostId, TemplateId, WriteGrant, hex};
-use rustix::process::Pid;
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 use tokio::sync::Mutex;
@@ -30,7 +29,6 @@ use crate::error::Error;
 use crate::shared::process;
 use crate::storage::backends::export_names::{image_name, volume_name, with_token};
 use crate::storage::backends::storage_host::qmp::{EXPORT_DELETED, Qmp};
-use crate::storage::backends::storage_host::sockets::send_without_delay;
 
 /// How long to wait for room in the backlog of the daemon's control socket.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,10 +77,6 @@ struct Daemon {
     is_private: bool,
     /// Whether a new daemon gets a gate.
     wants_gate: bool,
-    /// The process ID of the connected daemon, if it should have a gate but listens on the port itself.
-    without_gate: Option<Pid>,
-    /// The images that were last shared.
-    images: Vec<(TemplateId, PathBuf)>,
     watchdog: Watchdog,
 }
 
@@ -156,9 +150,6 @@ impl Exports {
         match &mut *self.0.lock().await {
             ExportBackend::Simulated(open) => Ok(open.clone()),
             ExportBackend::Daemon(daemon) => {
-                if daemon.end_if_idle_without_gate().await? {
-                    daemon.share_images(daemon.images.clone()).await?;
-                }
                 Ok(daemon.ids().await?.iter().filter_map(|id| parse_export_id(id)).collect())
             }
         }
@@ -252,17 +243,8 @@ struct Export {
 
 impl Daemon {
     fn new(address: SocketAddr, directory: &Path) -> Self {
-        let (qmp, is_private, wants_gate, without_gate, images, watchdog) = Default::default();
-        Self {
-            directory: directory.into(),
-            address,
-            qmp,
-            is_private,
-            wants_gate,
-            without_gate,
-            images,
-            watchdog,
-        }
+        let (qmp, is_private, wants_gate, watchdog) = Default::default();
+        Self { directory: directory.into(), address, qmp, is_private, wants_gate, watchdog }
     }
 
     fn socket(&self) -> PathBuf {
@@ -326,12 +308,7 @@ impl Daemon {
         };
         let stream = stream.map_err(Error::file("connecting to", self.socket()))?;
         self.check_address()?;
-        let pid = stream.peer_cred().ok().and_then(|peer| Pid::from_raw(peer.pid()?));
         self.qmp = Some(Qmp::negotiate(stream).await?);
-        self.without_gate = pid.filter(|&pid| self.wants_gate && gate::has_own_port(pid));
-        if let Some(Err(error)) = pid.map(send_without_delay) {
-            tracing::debug!(%error, "cannot set TCP_NODELAY on the sockets of qemu-storage-daemon");
-        }
         self.keep_gate()
     }
 
@@ -400,12 +377,9 @@ impl Daemon {
     }
 
     async fn share_images(&mut self, images: Vec<(TemplateId, PathBuf)>) -> Result<(), Error> {
-        self.images.clone_from(&images);
         if images.is_empty() && !self.is_running().await {
             return Ok(());
         }
-        self.connected().await?;
-        self.end_if_idle_without_gate().await?;
         let ids = self.ids().await?;
         let shared: BTreeSet<TemplateId> =
             ids.iter().filter_map(|id| id.strip_prefix("image-")?.parse().ok()).collect();

@@ -23,7 +23,7 @@ pub(in crate::storage) fn qemu_processes() -> impl Iterator<Item = Pid> {
 }
 
 /// Returns duplicates of a process's connected TCP sockets, each with its peer. This needs the right to trace the process.
-pub(in crate::storage) fn connections(pid: Pid) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
+fn connections(pid: Pid) -> io::Result<Vec<(TcpStream, SocketAddr)>> {
     let with_peer = |socket: TcpStream| socket.peer_addr().ok().map(|peer| (socket, peer));
     Ok(sockets(pid)?.into_iter().filter_map(with_peer).collect())
 }
@@ -31,14 +31,6 @@ pub(in crate::storage) fn connections(pid: Pid) -> io::Result<Vec<(TcpStream, So
 /// Returns whether a process has a connected socket of any kind. This needs the right to trace the process.
 pub(in crate::storage) fn has_peers(pid: Pid) -> io::Result<bool> {
     Ok(sockets(pid)?.iter().any(|socket| rustix::net::getpeername(socket).is_ok()))
-}
-
-/// Turns off Nagle's algorithm for a process's TCP sockets. New connections inherit this from their listener.
-///
-/// The NBD server of QEMU 7.2 leaves the algorithm on, which delays the responses to concurrent requests by up to 40 ms.
-pub(in crate::storage) fn send_without_delay(pid: Pid) -> io::Result<()> {
-    // Only TCP sockets have an IP address.
-    sockets(pid)?.iter().filter(|it| it.local_addr().is_ok()).try_for_each(|it| it.set_nodelay(true))
 }
 
 /// Returns duplicates of all sockets of a process, of any kind.

@@ -214,7 +214,7 @@ impl Daemon {
     fn task_export_name(&self, task: TaskId) -> Result<String, Error> {
         let (file, name) = (self.directory.join(SECRET_FILE), format!("task-{task}"));
         let secret = match std::fs::read(&file) {
-            // An earlier release has started the daemon, and may have exported the task.
+            // The file system was full when the daemon started.
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(name),
             secret => secret.map_err(Error::file("reading", file))?,
         };

@@ -1,26 +1,41 @@
 //! Keeps the gate in front of the daemon. The gate owns the TCP port, and the daemon listens only on a Unix socket.
 
-use std::fs::File;
+use std::collections::BTreeSet;
+use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::net::TcpListener;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use rustix::process::Pid;
+use corral_model::DiskId;
 use tokio::time::{Instant, sleep};
 
-use super::{Daemon, ExportBackend, Exports, PID_FILE};
+use super::{Daemon, ExportBackend, Exports, PID_FILE, parse_export_id};
 use crate::confinement::nbd_proxy::Proxy;
 use crate::error::Error;
-use crate::storage::backends::storage_host::sockets::connections;
 
 /// How long the gate of a daemon that has just ended may keep the port.
 const PORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Exports {
-    /// Returns whether a daemon of an earlier release is still running, and lists its exports to every client.
-    pub(crate) async fn lacks_gate(&self) -> bool {
-        matches!(&*self.0.lock().await, ExportBackend::Daemon(daemon) if daemon.without_gate.is_some())
+    /// Ends a daemon that a release before 0.1.4 has started. It survives upgrades, has no gate, and reveals the tokens of
+    /// its exports to every client. If it exports volumes, it keeps running, and those volumes are returned.
+    ///
+    /// # Errors
+    /// Such a daemon does not respond or does not exit.
+    pub async fn end_daemon_without_gate(&self) -> Result<BTreeSet<DiskId>, Error> {
+        let ExportBackend::Daemon(daemon) = &mut *self.0.lock().await else { return Ok(BTreeSet::new()) };
+        if !has_own_port(&daemon.directory.join(PID_FILE)) {
+            return Ok(BTreeSet::new());
+        }
+        let volumes: BTreeSet<_> =
+            daemon.ids().await?.iter().filter_map(|id| Some(parse_export_id(id)?.0)).collect();
+        if volumes.is_empty() {
+            tracing::info!("ending the idle qemu-storage-daemon, so that it stops listing its exports");
+            daemon.qmp = None;
+            Self::stop_daemon(&daemon.directory).await?;
+        }
+        Ok(volumes)
     }
 }
 
@@ -44,7 +59,7 @@ impl Daemon {
 
     /// Starts the gate of the running daemon, unless the gate is running.
     pub(super) fn keep_gate(&self) -> Result<(), Error> {
-        if !self.wants_gate || self.without_gate.is_some() {
+        if !self.wants_gate {
             return Ok(());
         }
         let start = || {
@@ -57,27 +72,14 @@ impl Daemon {
         }
     }
 
-    /// Ends a daemon that has no gate, if it serves nothing but images and has no clients. Returns whether it did.
-    pub(super) async fn end_if_idle_without_gate(&mut self) -> Result<bool, Error> {
-        let Some(pid) = self.without_gate else { return Ok(false) };
-        let nodes = self.nodes().await?;
-        let is_image =
-            |file: &String| self.images.iter().any(|(id, _)| file.contains(&format!("images/{id}.")));
-        if !nodes.values().all(is_image) || connections(pid).is_ok_and(|clients| !clients.is_empty()) {
-            return Ok(false);
-        }
-        tracing::info!("restarting the idle qemu-storage-daemon, so that it stops listing its exports");
-        (self.qmp, self.without_gate) = (None, None);
-        Exports::stop_daemon(&self.directory).await.map(|()| true)
-    }
-
     fn port_failure(&self, error: &io::Error) -> Error {
         Error::Storage(format!("cannot serve disks at {}: {error}", self.address))
     }
 }
 
-/// Returns whether a daemon listens on the TCP port itself.
-pub(super) fn has_own_port(pid: Pid) -> bool {
-    std::fs::read_to_string(format!("/proc/{}/cmdline", pid.as_raw_nonzero()))
+/// Returns whether the daemon of `pid_file` listens on the TCP port itself.
+fn has_own_port(pid_file: &Path) -> bool {
+    fs::read_to_string(pid_file)
+        .and_then(|pid| fs::read_to_string(format!("/proc/{}/cmdline", pid.trim())))
         .is_ok_and(|command| command.contains("--nbd-server\0addr.type=inet,"))
 }
