@@ -41,7 +41,7 @@ impl HistoryGate {
                 is_admitted
             });
         }
-        // An earlier release sends no report, but its epoch reveals a recovery.
+        // The host is busy, or a firewall blocks the port of its reports. Its server's epoch still reveals a recovery.
         let is_admitted = match self.peers.probe(&[address].into(), PATIENT).await[..] {
             [(_, Answer::Serving(epoch))] => self.witness.history().admits(&Position::of_epoch(epoch)),
             // The server refuses the session itself, and the contact keeps the session alive during an election.

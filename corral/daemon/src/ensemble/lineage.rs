@@ -30,7 +30,7 @@ pub(super) const ABANDONED: i64 = i64::MAX;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     pub(super) epoch: u32,
-    /// Empty if the server is of an earlier release, which reports only its epoch.
+    /// Empty if only the server's epoch is known, because its host's report did not arrive.
     #[serde(serialize_with = "encode", deserialize_with = "decode")]
     lineage: Lineage,
 }
@@ -177,7 +177,7 @@ pub(super) enum Verdict {
 }
 
 impl CloudMemory {
-    /// Returns the history of a server of an earlier release.
+    /// Returns the history of a server whose host's report did not arrive.
     pub(super) fn of_epoch(epoch: u32, roster: Roster) -> Self {
         Self { position: Position::of_epoch(epoch), roster, ..Self::default() }
     }
@@ -187,7 +187,7 @@ impl CloudMemory {
         if !self.position.is_blank() {
             return self.position.matches(position);
         }
-        // Earlier releases remembered only the voters.
+        // A data directory without `history.json` has only the voters.
         !self.roster.is_reconfigured() || position.epoch >= Zxid::from_raw(self.roster.version).epoch().get()
     }
 
@@ -241,7 +241,7 @@ impl CloudMemory {
     }
 
     /// Keeps the generation from falling when a host changes from `before` to this history. A restore on new hosts and a
-    /// recovery by an earlier release also get a higher one, which they need to take over Ceph pools.
+    /// recovery whose report did not arrive also get a higher one, which they need to take over Ceph pools.
     pub(super) fn inherit_generation(&mut self, before: &Self) {
         let is_fork = self.position.has_new_fork(&before.position);
         self.generation = self.generation.max(before.generation.saturating_add(is_fork.into()));
@@ -305,7 +305,7 @@ impl CloudMemory {
         if self.record_of(other).is_some() {
             return Verdict::Stay;
         }
-        // New hosts and earlier releases do not know which history their restore or recovery has replaced.
+        // New hosts do not know which history their restore has replaced, and an epoch alone does not say it.
         let is_expected = serving.iter().any(|&server| is_voter(server) || listed.contains(&server));
         let is_successor = other.replaced.is_empty() && other.position.has_new_fork(&self.position);
         // The command line can name a former voter, whose recovery must not count.
@@ -429,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_by_an_earlier_release_is_followed_only_on_a_current_voter() {
+    fn recovery_without_a_report_is_followed_only_on_a_current_voter() {
         let recovered = CloudMemory { replaced: Vec::new(), ..recovered_on(1) };
         assert_eq!(verdict(&original(), NoQuorum, &recovered), Yield);
         assert_eq!(verdict(&CloudMemory::of_epoch(1, roster(0, &[4, 5, 6])), NoQuorum, &recovered), Stay);

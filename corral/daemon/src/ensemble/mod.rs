@@ -305,8 +305,8 @@ impl Ensemble {
             }
             embedded.peers.transport.until_refused(|refusals| !refusals.without_tls.is_empty()).await;
             say!(
-                "A server does not accept TLS, and this host sends no plaintext. If the servers run an earlier release, upgrade \
-                 them, or start a new host with --no-encryption."
+                "A server does not accept TLS, and this host sends no plaintext. If the cloud is not encrypted, start a new \
+                 host with --no-encryption."
             );
         }
         pending().await

@@ -38,9 +38,9 @@ pub(super) async fn is_used_by(client: &HostClient, server: SocketAddr) -> Resul
     match timeout(CONFIRMATION_TIMEOUT, question).await {
         Ok(Ok(answer)) => Ok(Some(answer == "true")),
         _ => Err(Failure::Local(format!(
-            "the server at {server} answers in plaintext, and its host did not prove that it has the cloud's key. If that \
-             host runs an earlier release and the cloud is not encrypted, start this host with --no-encryption. Otherwise \
-             check that both hosts use the same --key file"
+            "the server at {server} answers in plaintext, and its host did not prove that it has the cloud's key. Check \
+             that both hosts use the same --key file, and that TCP port 8097 is open between them. If the cloud is not \
+             encrypted, you can also start this host with --no-encryption"
         ))),
     }
 }

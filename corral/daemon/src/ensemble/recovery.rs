@@ -91,7 +91,7 @@ impl Recovery {
             if started.elapsed() > ACCEPT_TIMEOUT && std::fs::remove_file(&request).is_ok() {
                 return Err(Failure::Local(
                     "Corral on this host did not accept the request. Run this command on a voter that was started with \
-                     --hosts or --join, and restart Corral there if it is of an earlier release"
+                     --hosts or --join"
                         .into(),
                 ));
             }

@@ -174,7 +174,7 @@ impl Embedded {
         let is_familiar = epoch.is_some_and(|epoch| own.position.matches(&Position::of_epoch(epoch)))
             && !self.witness.rivals.borrow().contains(&address);
         if report.is_none() && epoch.is_some() && !(is_familiar && own.roster.id_of(address).is_some()) {
-            // A busy host must not pass for one of an earlier release.
+            // An epoch alone says much less than a report, so a busy host gets more time.
             report = self.witness.exchange(address, limit, PATIENT).await;
         }
         if let Some(report) = report {

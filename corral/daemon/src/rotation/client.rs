@@ -16,7 +16,7 @@ use crate::failure::Failure;
 /// How long a running process may take to answer, which includes a restart.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// How long a process may run without the socket, before it counts as one of an earlier release.
+/// How long a process may run without the socket, which it creates during its start.
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How long the data directory may be unlocked during a restart.
@@ -66,7 +66,7 @@ impl Request {
                 || started.elapsed() > ANSWER_TIMEOUT
             {
                 return Err(Failure::Local(format!(
-                    "Corral on this host does not answer ({error}). If it is of an earlier release, upgrade and restart it"
+                    "Corral on this host does not answer ({error}). Read its log, and try again when it is ready"
                 )));
             } else {
                 last_running = Instant::now();
