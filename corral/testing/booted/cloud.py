@@ -30,7 +30,7 @@ T = TypeVar("T")
 
 HERE = Path(__file__).resolve().parent
 CONFIGURATION = "/etc/corral/corral.conf"
-EARLIER_RELEASE = "0cf569a2"
+EARLIER_RELEASE = "3bb4c921"
 # The package that a scenario needs besides Corral's.
 FURTHER_PACKAGES = {"power_cut": "zabra", "upgrade": EARLIER_RELEASE}
 # The longest that Corral allows, because an emulated host can be busy for many seconds.

@@ -80,12 +80,12 @@ def hardware(vm: Vm, host: BootedHost) -> list[str]:
 
 @scenario
 def upgrade(rig: PairRig) -> None:
-    """A VM of an earlier release runs through its host's upgrade, migrates, and restarts with the same hardware.
+    """A VM of the previous release runs through its host's upgrade, migrates, and restarts with the same hardware.
 
     Its first host is also the storage host, which serves the disk throughout.
     """
     old, new = rig.h1, rig.h2
-    with rig.step("set up the earlier release, and start a VM"):
+    with rig.step("set up the previous release, and start a VM"):
         current, rig.control.program = rig.control.program, [os.environ["CORRAL_OLD_BIN"]]
         rig.found()
 
@@ -109,7 +109,6 @@ def upgrade(rig: PairRig) -> None:
         rig.control.program = current
         rig.control.start()
         rig.await_hosts()
-        eventually(lambda: vm.cpu_weight(old) != 100, "the running VM gets its CPU weight")
         assert (vm.await_writes(old), vm.process(old)) == (boot, process), "the upgrade has restarted the VM"
     with rig.step("migrate"):
         rig.corral("move", "web", new.name)

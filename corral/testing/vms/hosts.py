@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import re
 import shutil
 import socket
@@ -17,7 +18,7 @@ from rig.node import add_node, run, running, stopped, until
 from rig.scenarios import registrar
 from vms import installer
 from vms.linux import FIRST, HERE, Guest
-from vms.two_hosts import OLD_BIN, TIMEOUT_S, Rig
+from vms.two_hosts import TIMEOUT_S, Rig
 
 scenario = registrar(Rig)
 on_request = registrar(Rig, is_default=False)
@@ -56,26 +57,37 @@ def plaintext_of_migration(rig: Rig) -> set[str]:
     return {kind for kind, pattern in markers.items() if re.search(pattern.encode(), frames)}
 
 
-@registrar(Rig, is_default=bool(OLD_BIN))
-def mixed(rig: Rig) -> None:
-    """A guest of the release in CORRAL_OLD_BIN has no consoles, and migrates between both releases. Run it first."""
-    assert OLD_BIN, "this scenario needs CORRAL_OLD_BIN"
-    rig.s.refuses("started by an earlier release", "attach", "web")
-    rig.s.refuses("started by an earlier release", "vnc", "web")
-    assert "ready, boot" in rig.corral("log", "web")
-    downgraded = rig.other
-    downgraded.stop()
-    rig.join(downgraded, is_old=True)
-    rig.settle_unharmed()
-    # The second migration to the earlier release is that of a guest with consoles.
-    for _ in range(2):
-        rig.migrate()
-        rig.s.refuses("host that runs an earlier release", "attach", "web")
-        rig.migrate()
+@on_request
+def upgrade(rig: Rig) -> None:
+    """The guest keeps writing while its hosts are upgraded from CORRAL_OLD_BIN, and migrates between both releases."""
+
+    def upgrade_host(host: Host) -> None:
+        """Also checks that the guest's process and an open connection to it survive."""
+        print(f"   {host.name} is upgraded")
+        process = rig.host.qemu(rig.vm)
+        with rig.connection() as connection:
+            host.stop()
+            rig.await_writes()
+            host.program = [os.environ["CORRAL_BIN"]]
+            host.start()
+            rig.settle_unharmed()
+            connection.finish()
+        assert rig.host.qemu(rig.vm) == process, "the guest has another process"
+
+    def assert_consoles() -> None:
         start_shell(rig)
         until_answer(lambda: console_answers(rig.s), "the serial console answers")
-    downgraded.stop()
-    downgraded.start()
+        assert "-vnc" in rig.arguments(rig.host)
+
+    # The order is that of the manual: the origin of the image, the storage host with the controller, and the others.
+    for host in (rig.o, rig.s, rig.host):
+        upgrade_host(host)
+    previous = rig.other
+    for _ in range(2):
+        rig.migrate()
+        assert_consoles()
+    upgrade_host(previous)
+    rig.migrate()
 
 
 @scenario
@@ -355,8 +367,6 @@ def disks(rig: Rig) -> None:
         read = f'dd if=/dev/$disk count=1 iflag=direct | grep -a "^{word} {serial}"'
         return rig.guest.attempt(f"for disk in vdc vdd; do {read}; done | wc -l").splitlines()[-1:] == ["2"]
 
-    # A cloud that began with separate networks has the format of an earlier release.
-    rig.corral("set", "storage.volumes", "true")
     for name in ("one", "two"):
         rig.corral("volume", "create", name, "1G", "--attach", "web")
     until_answer(lambda: rig.guest.attempt("ls /dev/vdd") == "/dev/vdd\n", "the guest sees both disks")
@@ -380,7 +390,6 @@ def uefi(rig: Rig) -> None:
     """A guest's UEFI variable survives a reboot, a migration, and a failover after a power failure."""
     image = rig.work / "uefi.raw"
     shell.build_counter(image)
-    rig.corral("set", "storage.volumes", "true")
     rig.o.corral("image", "add", "efi", str(image), "--uefi")
     rig.corral("run", "efi", "--name", "efi", "--size", "small")
     vm = rig.s.api("listVirtualMachines", name="efi")[0]["id"]

@@ -18,9 +18,9 @@ def install_tools() -> None:
     libvirt_function("install_missing", "busybox", "busybox")
 
 
-def build_image(assets: Path, terminal: str = "") -> None:
+def build_image(assets: Path) -> None:
     """Builds image.qcow2, and leaves the kernel's package unpacked in `system`."""
-    command = ["env", f"GRUB_TERMINAL={terminal}", f"{HERE}/image", f"{assets}/image.qcow2", f"{assets}/system"]
+    command = [f"{HERE}/image", f"{assets}/image.qcow2", f"{assets}/system"]
     subprocess.run(command, check=True)
 
 

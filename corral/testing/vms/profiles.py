@@ -6,7 +6,6 @@ from rig.node import until
 from rig.scenarios import registrar
 from vms import linux, two_hosts
 from vms.linux import Guest
-from vms.two_hosts import OLD_BIN
 
 # The CPUs' sockets, the queues of the NICs, the HPET, and the PCI devices with the features that their drivers use.
 INVENTORY = """echo sockets $(grep 'physical id' /proc/cpuinfo | sort -u | wc -l)
@@ -25,7 +24,7 @@ class Rig(two_hosts.Rig):
     def start(self) -> None:
         self.prepare_hosts()
         self.start_corral(self.s, "api,controller,storage")
-        self.join(self.a, is_old="upgrade" in self.options.names)
+        self.join(self.a)
         self.join(self.b)
         self.corral("image", "add", "test", str(self.options.assets / "image.qcow2"))
 
@@ -78,23 +77,3 @@ def variants(rig: Rig) -> None:
         assert option in arguments, f"{option} in {arguments}"
     assert not source.qemu(rig.vm)
     rig.corral("volume", "detach", "data")
-
-
-@registrar(Rig, is_default=False)
-def upgrade(rig: Rig) -> None:
-    """A VM that the release in CORRAL_OLD_BIN has started keeps its hardware on an upgraded host."""
-    assert OLD_BIN, "this scenario needs the binary of 0cf569a2 in CORRAL_OLD_BIN"
-    rig.deploy()
-    before = rig.guest.run(INVENTORY)
-    assert before.splitlines()[:3] == ["sockets 2", "queues 1", "hpet 1"], before
-    rig.corral("move", "web", "b")
-    rig.corral("stop", "--force", "web")
-    rig.s.refuses("upgrade or remove these hosts: a", "hardware", "web", "standard")
-    rig.a.stop()
-    rig.join(rig.a)
-    rig.corral("host", "drain", "a")
-    rig.corral("start", "web")
-    rig.guest.await_boot(2, 300)
-    assert rig.b.qemu(rig.vm) and rig.guest.run(INVENTORY) == before, "the upgrade has changed the hardware"
-    rig.corral("stop", "--force", "web")
-    assert "standard" in rig.corral("hardware", "web", "standard")

@@ -5,8 +5,8 @@
     o     10.99.0.3     an API server, on which the image was added
 
 The guest writes the name of its boot and a number to its disk five times a second. The rig reads that disk: once a
-later boot has written, no earlier one may, and no boot's number goes back. With CORRAL_OLD_BIN, an earlier release
-starts the guest, and the hosts are upgraded under it.
+later boot has written, no earlier one may, and no boot's number goes back. For the scenario `upgrade`, all hosts
+start with the binary in CORRAL_OLD_BIN.
 """
 
 import contextlib
@@ -25,7 +25,6 @@ from rig.scenarios import Cloud, Options
 from vms import installer, linux
 from vms.linux import FIRST, HERE, Guest, numbers
 
-OLD_BIN = os.environ.get("CORRAL_OLD_BIN")
 TIMEOUT_S = 300
 
 
@@ -47,8 +46,7 @@ class Rig(Cloud):
         if "iso" in names:
             installer.build_installer(assets)
         else:
-            # Guests of an earlier release may have no video card.
-            linux.build_image(assets, "serial" if OLD_BIN else "")
+            linux.build_image(assets)
         if "keys" in names:
             cloud_init.unpack(assets)
 
@@ -59,8 +57,8 @@ class Rig(Cloud):
         self.corral = self.s.corral
         # The host of the guest and the other one, and the number of boots, when the cloud was last calm.
         self.host, self.other, self.boots = self.a, self.b, 0
-        # Whether each host has a guest network of its own, as in a cloud of an earlier release.
-        self.is_separate = bool(OLD_BIN) or "adopt" in options.names
+        # Whether each host has a guest network of its own.
+        self.is_separate = "adopt" in options.names
         self.guest = Guest(self.a)
         self.writes, self.readers = self.work / "writes.log", contextlib.ExitStack()
 
@@ -71,14 +69,14 @@ class Rig(Cloud):
         """Starts Corral. A host without guests uses the libvirt of host a, or it would simulate its disks."""
         socket = (host if host.has_libvirt else self.a).socket
         arguments = ["--key", str(self.work / "key"), "--session-timeout", "10", "--libvirt", str(socket)]
-        arguments += ["--no-encryption"] if "encrypt" in self.options.names and not OLD_BIN else []
+        arguments += ["--no-encryption"] if "encrypt" in self.options.names else []
         current, host.program = host.program, program or host.program
         host.start(*arguments, "--hosts" if host is self.s else "--join", self.s.address, "--only", roles)
-        # Commands and later starts use the current release.
+        # Commands and later starts use the usual program.
         host.program = current
 
-    def join(self, host: Host, *, is_old: bool = False) -> None:
-        self.start_corral(host, "agent,api" if host is self.a else "agent", [OLD_BIN] if is_old and OLD_BIN else None)
+    def join(self, host: Host) -> None:
+        self.start_corral(host, "agent,api" if host is self.a else "agent")
 
     def prepare_hosts(self) -> None:
         """Starts libvirt on both hosts, and creates the cloud's key meanwhile."""
@@ -90,15 +88,14 @@ class Rig(Cloud):
 
     def start(self) -> None:
         self.prepare_hosts()
-        if OLD_BIN:
-            # An earlier release cannot join a cloud that this one has created.
-            self.start_corral(self.s, "api,controller,storage", [OLD_BIN])
-            self.s.stop()
+        if "upgrade" in self.options.names:
+            for host in (self.s, self.a, self.b, self.o):
+                host.program = [os.environ["CORRAL_OLD_BIN"]]
         # Without the capability to create namespaces, Corral creates a cloud whose networks do not span hosts.
         restricted = ["setpriv", "--bounding-set", "-sys_admin", *self.s.program] if self.is_separate else None
         self.start_corral(self.s, "api,controller,storage", restricted)
         for host in (self.a, self.b):
-            self.join(host, is_old=True)
+            self.join(host)
             rules = host.nft("list table inet corral_8091")
             assert re.search('iifname "corral0" tcp dport 8091-809[57] drop', rules), "guests reach the ensemble"
         self.start_corral(self.o, "api")
@@ -109,11 +106,6 @@ class Rig(Cloud):
         self.domain = f"corral-{self.vm}"
         self.read_disk()
         self.settle()
-        if OLD_BIN:
-            for host in (self.a, self.b):
-                host.stop()
-                host.start()
-            self.settle_unharmed()
         names = ("images", "volumes", "seeds", "logs")
         files = [path for name in names for path in self.work.glob(f"?/data/{name}/**/*") if path.is_file()]
         exposed = [path for path in files if path.stat().st_mode & 0o077]

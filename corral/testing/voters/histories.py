@@ -1,9 +1,6 @@
 """Recoveries and restores, and the hosts that have missed them."""
 
-import os
-
 from rig.node import until
-from rig.scenarios import registrar
 from voters.cloud import (
     TIMEOUT_S,
     Rig,
@@ -151,25 +148,3 @@ def absent_host(rig: Rig) -> None:
     kill(*(host for host in voters if host is not survivor))
     recover(survivor)
     until(lambda: survivor.prints("Running", "start", "db"), "the VM starts without the lost voters", TIMEOUT_S, 1)
-
-
-@registrar(Rig, is_bare=True, is_default=False)
-def mixed(rig: Rig) -> None:
-    """Hosts of this release and of CORRAL_OLD_BIN replace a voter, and follow each other's recoveries."""
-    old = [os.environ["CORRAL_OLD_BIN"]]
-    for host in rig.hosts[::2]:
-        host.program = old
-    rig.start()
-    voters, made = rig.replace(rig.hosts[-1], rig.hosts[:1]), {"first"}
-    for is_old in (True, False):
-        survivor = next(voter for voter in voters if (voter.program == old) == is_old)
-        lost = [voter for voter in voters if voter is not survivor]
-        kill(*lost)
-        recover(survivor)
-        change(survivor, survivor.name)
-        made.add(survivor.name)
-        start(*lost)
-        await_changes(rig.hosts, made)
-        voters = rig.await_voters(survivor)
-        if is_old and all(voter.program == old for voter in voters):
-            voters = rig.replace(survivor, voters)

@@ -1,7 +1,6 @@
 """Rotations of the cloud's key that are interrupted, that a host misses, and that precede a restore."""
 
 import json
-import os
 import signal
 import subprocess
 from collections.abc import Callable
@@ -152,20 +151,3 @@ def earlier_state(rig: RotationRig) -> None:
     h1.corral("voters", "restore", "--yes")
     rig.check_cloud(key, {"first"})
     assert admin_key(h1) == admin
-
-
-@registrar(RotationRig, is_bare=True, is_default=False)
-def earlier_release(rig: RotationRig) -> None:
-    """The rotation is refused until the host with CORRAL_OLD_BIN is upgraded."""
-    h1, *_, h4 = rig.hosts
-    h4.program = [os.environ["CORRAL_OLD_BIN"]]
-    rig.start()
-    key, h4.program = h1.corral("key"), h1.program
-    for host, reason in ((h1, "these hosts run an earlier release: h4"), (h4, "upgrade and restart it")):
-        refusal = host.attempt("key", "rotate", "-", "--yes", stdin=key)
-        assert refusal.returncode == 1 and reason in refusal.stderr and not (host.data / "keys").exists(), refusal
-    h4.stop()
-    h4.start()
-    stage(rig.hosts, key)
-    switch(h4, key)
-    rig.check_cloud(key, {"first"})

@@ -3,16 +3,12 @@
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 use corral_store::Store;
 use serde_json::Value;
 use zabra_testkit::{eventually, free_ports};
 
 use crate::cloud::Cloud;
-use crate::encryption::connect;
-
-const KEY: &str = "the key of this test";
 
 /// The base64 of a script that contains a password.
 const USER_DATA: &str = "IyEvYmluL3NoCmVjaG8gcm9vdDpodW50ZXIyIHwgY2hwYXNzd2QK";
@@ -163,58 +159,38 @@ fn new_cloud_writes_no_secret_to_its_log_files_and_works_from_a_copy() {
     stored.assert_readable(&Cloud::start_with(&copy, |up| up.args(["--pretend", "--only", "api"])));
 }
 
-/// `cargo xtask long corral` selects this module by its name, and provides the earlier binary.
+/// `cargo xtask long corral/upgrade` selects this module by its name, and provides the previous binary.
 mod upgrade {
     use super::*;
+    use crate::upgrade::{TestCloud, Version};
 
     #[test]
-    #[ignore = "needs a build of an earlier release; run `cargo xtask long corral`"]
-    fn secrets_of_an_earlier_release_are_sealed_once_the_format_version_is_raised() {
-        let old =
-            std::env::var("CORRAL_OLD_BIN").expect("set CORRAL_OLD_BIN, or run `cargo xtask long corral`");
-        let directory = tempfile::tempdir().unwrap();
-        let (data, key) = (directory.path().join("data"), directory.path().join("key"));
-        fs::write(&key, KEY).unwrap();
-        let address = format!("127.0.0.1:{}", free_ports(7).unwrap().start);
-        let start = |binary: &str, roles: &str| {
-            let arguments =
-                ["--pretend", "--hosts", &address, "--address", &address, "--only", roles, "--key"];
-            Cloud::spawn_binary(binary, &data, |up| up.args(arguments).arg(&key)).ready()
-        };
-        let stored_text = || {
-            let runtime = tokio::runtime::Runtime::new().unwrap();
-            runtime.block_on(async { znodes(&connect(&data, &address, KEY).await).await })
-        };
-        let all = "agent,api,controller";
-
-        let cloud = start(&old, all);
+    #[ignore = "needs the binary of the previous release"]
+    fn secrets_that_the_previous_release_stored_at_format_2_are_sealed() {
+        let (site, all) = (TestCloud::recorded_by("e200f0f"), "agent,api,controller");
+        let stored_text = || site.with_store(async |store| znodes(store).await);
+        let cloud = site.start(Version::Old, "0", all);
+        // The recorded cloud has the names that `Stored` uses.
+        cloud.line_ok("rm web");
+        let ada = cloud.api(&["listUsers", "listall=true", "username=ada"]);
+        cloud.api(&["updateUser", &format!("id={}", text(&ada["user"][0]["id"])), "username=recorded"]);
         let stored = Stored::create(&cloud);
+        assert_eq!(stored.found_in(&stored_text()).len(), stored.secrets.len());
         assert!(cloud.end("TERM"));
 
-        // At version 2, new secrets stay readable for the earlier release.
-        let cloud = start(crate::corral_bin(), all);
-        stored.assert_readable(&cloud);
-        cloud.api(&["updateVirtualMachine", &format!("id={}", stored.vm), &format!("userdata={USER_DATA}")]);
-        assert_eq!(status(&cloud), "off");
-        let before = stored_text();
-        assert!(!before.contains("sealed:"));
-        assert_eq!(stored.found_in(&before).len(), stored.secrets.len());
-        assert!(cloud.end("TERM"));
-
-        // Without a controller, the pass cannot start before the crash.
-        let cloud = start(crate::corral_bin(), "agent,api");
-        cloud.line_ok("set cloud.format.version 3");
+        // Without a controller, the sealing cannot start before the crash.
+        let cloud = site.start(Version::New, "0", "agent,api");
         assert_eq!(status(&cloud), "sealing");
         stored.assert_readable(&cloud);
         cloud.end("KILL");
 
-        let cloud = start(crate::corral_bin(), all);
-        let deadline = Instant::now() + Duration::from_secs(60);
-        while status(&cloud) != "sealed" {
-            assert!(Instant::now() < deadline, "the secrets were not sealed");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+        let cloud = site.start(Version::New, "0", all);
+        eventually("the secrets are sealed", || (status(&cloud) == "sealed").then_some(()));
         assert_eq!(stored.found_in(&stored_text()), Vec::<&String>::new());
+        stored.assert_readable(&cloud);
+        assert!(cloud.end("TERM"));
+
+        let cloud = site.start(Version::Old, "0", all);
         stored.assert_readable(&cloud);
         cloud.line_ok("start web");
     }

@@ -27,7 +27,7 @@ impl Site {
     }
 
     /// Replaces the key with one that does not require TLS, which the oldest release lacks.
-    pub(crate) fn with_old_key(self) -> Self {
+    fn with_old_key(self) -> Self {
         std::fs::write(self.root.path().join("key"), "the key of an earlier release").unwrap();
         self
     }
@@ -37,16 +37,12 @@ impl Site {
     }
 
     /// Starts a host with `--hosts` or `--join` and the addresses of `others`.
-    pub(crate) fn spawn_binary(&self, binary: &str, number: usize, option: &str, others: &[usize]) -> Cloud {
+    pub(crate) fn spawn(&self, number: usize, option: &str, others: &[usize]) -> Cloud {
         let others: Vec<_> = others.iter().map(|&other| &*self.addresses[other]).collect();
-        Cloud::spawn_binary(binary, &self.directory(number), |up| {
+        Cloud::spawn(&self.directory(number), |up| {
             up.args(["--pretend", option, &others.join(","), "--address", &self.addresses[number]]);
             up.args(["--session-timeout", "10", "--key"]).arg(self.root.path().join("key"))
         })
-    }
-
-    pub(crate) fn spawn(&self, number: usize, option: &str, others: &[usize]) -> Cloud {
-        self.spawn_binary(crate::corral_bin(), number, option, others)
     }
 
     fn found(&self) -> [Cloud; 3] {

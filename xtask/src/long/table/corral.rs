@@ -2,17 +2,10 @@
 
 use super::common::NEXTEST;
 use crate::long::piece::{Build, Piece, Prerequisite};
+use crate::long::release::PREVIOUS;
 
-/// The nextest filter for the tests that need the `corral` binary of an earlier release.
+/// The nextest filter for the tests that need the `corral` binary of the previous release.
 const UPGRADES: &str = "package(corral)&test(/^(secrets::)?upgrade::/)";
-/// The upgrade tests that also apply to `2d030332`. The others enable a feature that it already has.
-const RECENT_UPGRADES: &str =
-    "package(corral)&test(/^upgrade::(controller_running|rolling_upgrade|format_version)/)";
-/// The upgrade tests that apply to `0cf569a2`, which already has ISOs, projects and format version 4.
-const OUTDATED_UPGRADES: &str =
-    "package(corral)&test(/^upgrade::(controller_running|host_of_an|rolling_upgrade_and_rollback)/)";
-/// The upgrade tests that apply to `8b9bd52e`, whose hosts raise no alert.
-const LATEST_UPGRADES: &str = "package(corral)&test(/^upgrade::(controller_running|rolling_upgrade_and_rollback|state_that|features_of)/)";
 /// The nextest filter for the tests of networks, storage and clusters with `cs`, Libcloud and Ansible, and of
 /// monitoring with Prometheus.
 const CLOUDSTACK_CLIENTS: &str = "package(corral)&test(/^((network|storage)_clients|topology|monitoring)::/)";
@@ -55,7 +48,11 @@ const NETWORKS: [Group; 31] = [
         "gateways",
         "addresses_of_the_shared_network single_host no_proxy_arp unusable_haproxy missing_uplink",
     ),
-    ("balancers/accounts", "balancers", "accounts_are_independent health_checks_send_a_host"),
+    (
+        "balancers/accounts",
+        "balancers",
+        "accounts_are_independent health_checks_send_a_host common_process_is_ended",
+    ),
     ("balancers/tls", "tls", "replacement inputs_and_refusals headers"),
     ("gateways/failover", "gateways", "lifecycle failover gateway_cut_from_ensemble"),
     ("gateways/fences", "gateways", "yield_fence yield_fence_control silenced_gateway_is_replaced"),
@@ -247,14 +244,7 @@ pub(super) fn pieces() -> Vec<Piece> {
 fn tests() -> Vec<Piece> {
     let nextest = |filter: &str| format!("{NEXTEST} --run-ignored=all -E {filter}");
     let template = Piece::template().build(Build::Debug).nextest("");
-    // A cloud with hosts of 0.1.3 or earlier notices no restore.
-    let oldest = format!("{UPGRADES}&!test(/^upgrade::(state_that|features_of)/)");
-    let upgrade = |release, filter: &str| {
-        let command = format!("env CORRAL_OLD_BIN={{built}}/{release}/corral {}", nextest(filter));
-        template
-            .run(format!("corral/upgrade/{release}"), command)
-            .build(Build::Earlier { release, name: "corral" })
-    };
+    let upgrade = template.run(format!("corral/upgrade/{}", PREVIOUS.commit), nextest(UPGRADES));
     let clients = template
         .run("corral/clients", nextest(CLOUDSTACK_CLIENTS))
         .cloudstack_clients()
@@ -275,13 +265,7 @@ fn tests() -> Vec<Piece> {
         format!("env ZABRA_TEST_ROUNDS=20 {NEXTEST} survive_a_fault_at_any_step several_pages_of_backups");
     [
         vec![Piece::template().run("corral/planner", sweeps).nextest("")],
-        upgrade("e200f0f", &oldest).partitions("count", 3),
-        vec![
-            upgrade("2d030332", RECENT_UPGRADES),
-            upgrade("0cf569a2", OUTDATED_UPGRADES),
-            upgrade("8b9bd52e", LATEST_UPGRADES),
-            template.run("corral/retries", nextest(KILLS)),
-        ],
+        vec![with_previous_release(upgrade), template.run("corral/retries", nextest(KILLS))],
         vec![
             template.run("corral/voters", nextest(&format!("{VOTERS}&!{EMERGENCIES}"))),
             template.run("corral/emergencies", nextest(&format!("{VOTERS}&{EMERGENCIES}"))),
@@ -291,6 +275,12 @@ fn tests() -> Vec<Piece> {
         ceph.partitions("count", 4),
     ]
     .concat()
+}
+
+/// Builds the previous release for a piece, and passes its binary in `CORRAL_OLD_BIN`.
+fn with_previous_release(mut piece: Piece) -> Piece {
+    piece.command.insert_str(0, &format!("env CORRAL_OLD_BIN={{built}}/{}/corral ", PREVIOUS.commit));
+    piece.build(Build::Earlier { release: PREVIOUS.commit, name: "corral" })
 }
 
 fn script_template() -> Piece {
@@ -325,41 +315,29 @@ fn networks() -> Vec<Piece> {
         "wg",
         "wireguard-go",
     ]);
-    let upgrades = "networks.upgrade networks.balancers.single_process_is_adopted";
-    let mut upgrade = scenarios(&template, "network/upgrade", upgrades)
-        .build(Build::Earlier { release: "2d030332", name: "corral" });
-    upgrade.command.insert_str(0, "env CORRAL_OLD_BIN={built}/2d030332/corral ");
     let benchmark =
         scenarios(&template, "api-benchmark", "networks.api_benchmark.full_neighbour").with_long_timeout();
-    [grouped(&template, "network/", "networks", &NETWORKS), vec![upgrade, benchmark]].concat()
+    [grouped(&template, "network/", "networks", &NETWORKS), vec![benchmark]].concat()
 }
 
 fn vms() -> Vec<Piece> {
     let template = script_template();
     let screen =
         scenarios(&template, "guest/screen", "vms.screen.browser").programs(&["node", "npm", "chromium"]);
-    let mut mixed = scenarios(&template, "hosts/mixed", "vms.hosts.mixed vms.hosts.adopt vms.hosts.encrypt")
-        .build(Build::Earlier { release: "e200f0f", name: "corral" });
-    mixed.command.insert_str(0, "env CORRAL_OLD_BIN={built}/e200f0f/corral ");
+    let upgrade = with_previous_release(scenarios(&template, "hosts/upgrade", "vms.hosts.upgrade"));
     let restore_tests = scenarios(
         &template,
         "backups/restore-tests",
         "vms.restore_tests.boot vms.restore_tests.uefi vms.restore_tests.state",
     );
-    let mut upgrade = scenarios(&template, "hardware/upgrade", "vms.profiles.upgrade")
-        .build(Build::Earlier { release: "0cf569a2", name: "corral" });
-    upgrade.command.insert_str(0, "env CORRAL_OLD_BIN={built}/0cf569a2/corral ");
-    [grouped(&template, "", "vms", &VMS), vec![screen, mixed, restore_tests, upgrade]].concat()
+    [grouped(&template, "", "vms", &VMS), vec![screen, upgrade, restore_tests]].concat()
 }
 
 fn histories() -> Vec<Piece> {
     let template = script_template().programs(&["nft"]);
-    let mut mixed = scenarios(&template, "histories/mixed", "voters.histories.mixed")
-        .build(Build::Earlier { release: "0cf569a2", name: "corral" });
-    mixed.command.insert_str(0, "env CORRAL_OLD_BIN={built}/0cf569a2/corral ");
     let disks = scenarios(&template, "histories/disks", "storage.split.shared_disks");
     let copies = scenarios(&template, "histories/copies", "storage.copies.shared_disks");
-    [grouped(&template, "histories/", "voters", &HISTORIES), vec![mixed, disks, copies]].concat()
+    [grouped(&template, "histories/", "voters", &HISTORIES), vec![disks, copies]].concat()
 }
 
 fn rotation() -> Vec<Piece> {
@@ -369,12 +347,9 @@ fn rotation() -> Vec<Piece> {
         ("kills/some", "rotation", "some_hosts_killed"),
         ("absences", "rotation", "sleeping_hosts earlier_state"),
     ];
-    let mut mixed = scenarios(&template, "rotation/mixed", "voters.rotation.earlier_release")
-        .build(Build::Earlier { release: "0cf569a2", name: "corral" });
-    mixed.command.insert_str(0, "env CORRAL_OLD_BIN={built}/0cf569a2/corral ");
     let removed = scenarios(&template, "rotation/removed-host", "networks.rotation.removed_host");
     let disks = scenarios(&template, "rotation/disks", "storage.rotation.running_vm");
-    [grouped(&template, "rotation/", "voters", &groups), vec![mixed, removed, disks]].concat()
+    [grouped(&template, "rotation/", "voters", &groups), vec![removed, disks]].concat()
 }
 
 fn storage() -> Vec<Piece> {
@@ -461,9 +436,7 @@ fn restic() -> Vec<Piece> {
 
 fn booted() -> Vec<Piece> {
     let template = script_template().with_booted_hosts();
-    let mut upgrade = scenarios(&template, "booted/upgrade", "booted.pair.upgrade")
-        .build(Build::Earlier { release: "0cf569a2", name: "corral" });
-    upgrade.command.insert_str(0, "env CORRAL_OLD_BIN={built}/0cf569a2/corral ");
+    let upgrade = with_previous_release(scenarios(&template, "booted/upgrade", "booted.pair.upgrade"));
     [grouped(&template, "booted/", "booted", &BOOTED), vec![upgrade], later_debian()].concat()
 }
 
