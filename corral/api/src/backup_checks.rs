@@ -77,15 +77,8 @@ fn vm_snapshot_requires_a_freeze_only_with_quiescevm() {
 }
 
 #[test]
-fn backups_and_freezes_need_format_version_4() {
-    for line in [
-        format!("createBackup virtualmachineid={ID}"),
-        format!("assignVirtualMachineToBackupOffering virtualmachineid={ID}&backupofferingid={ID}"),
-        format!("importBackupOffering name=b&description=b&externalid={ID}"),
-        format!("createSnapshot volumeid={VOLUME}&quiescevm=true"),
-    ] {
-        let at = |version: u8| plan(&line, path::CLOUD, "/layout", &version.into());
-        assert!(at(4).unwrap().snapshots.specs().all(|(_, snapshot)| snapshot.freeze), "{line}");
-        assert!(at(3).err().unwrap().contains("corral set cloud.format.version 4"), "{line}");
-    }
+fn snapshot_requires_a_freeze_with_quiescevm() {
+    let line = format!("createSnapshot volumeid={VOLUME}&quiescevm=true");
+    let written = plan(&line, path::CLOUD, "/layout", &corral_model::Cloud::LAYOUT.into()).unwrap();
+    assert!(written.snapshots.specs().next().unwrap().1.freeze);
 }

@@ -257,42 +257,6 @@ mod tests {
         }
     }
 
-    #[test]
-    fn pods_and_clusters_cannot_be_changed_at_format_version_2() {
-        use super::*;
-
-        let mut old = CLOUD.clone();
-        let cloud = json!({ "layout": 2, "zone": ID.to_string() }).to_string();
-        old.apply_znode(path::CLOUD, Some((cloud.as_bytes(), 1))).unwrap();
-        let (pod, cluster) = (PodId::default_of(ID.into()), ClusterId::default_of(ID.into()));
-        let kind = "clustertype=CloudManaged&hypervisor=KVM";
-        for (name, form) in [
-            ("createPod", format!("name=b&zoneid={ID}")),
-            ("updatePod", format!("id={pod}&name=b")),
-            ("addCluster", format!("clustername=b&podid={pod}&zoneid={ID}&{kind}")),
-            ("updateCluster", format!("id={cluster}&allocationstate=Disabled")),
-        ] {
-            let command = available(caller(Role::Admin)).find(|command| command.name == name).unwrap();
-            let Action::Change(plan) = command.action else { panic!("{name} changes nothing") };
-            let pairs: Vec<_> = form_urlencoded::parse(form.as_bytes()).into_owned().collect();
-            let (parameters, sealer) = (&Parameters::new(&pairs), &corral_store::Sealer::new("key"));
-            let refusal = |world| {
-                let request = Request {
-                    host: None,
-                    is_stale: false,
-                    sealer,
-                    world,
-                    caller: caller(Role::Admin),
-                    parameters,
-                    label: command.label(),
-                };
-                plan(&request).err().map(|error| error.text)
-            };
-            assert_eq!(refusal(&*CLOUD), None, "{name}");
-            assert!(refusal(&old).unwrap().contains("corral set cloud.format.version 3"), "{name}");
-        }
-    }
-
     proptest! {
         #[test]
         fn arbitrary_command_parameters_never_cause_a_panic(

@@ -78,8 +78,8 @@ impl Template {
 /// The root record of the cloud.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cloud {
-    /// The version of the format in which the cluster state is stored. A Corral process refuses to start
-    /// unless it [supports](Self::is_supported) this version.
+    /// The version of the format in which the cluster state is stored. A process acts only while the
+    /// [format](Self::format) is its own.
     pub layout: u32,
     /// The cloud's zone.
     pub zone: ZoneId,
@@ -89,51 +89,34 @@ impl Cloud {
     /// The znode path of the cloud's root record.
     pub const PATH: &str = "/cloud";
 
-    /// The latest version of the storage format that this build reads and writes. Version 3 adds networks
-    /// that span hosts, encryption, data volumes, snapshots, Ceph pools and sealed secrets. Version 4 adds backups of
-    /// VMs, the guest agent, devices other than virtio, and the [features for tenants](Self::has_tenant_features).
-    /// Version 5 adds LAN networks, login passwords and clones.
+    /// The version of the storage format that this build reads and writes.
     ///
-    /// Two kinds of change need no new version: a new directory, which earlier builds ignore, and a new
-    /// optional field that can safely be lost. (The release at commit `e200f0f` drops unknown fields when it
-    /// rewrites a record; later ones keep them.) Any other change, such as a new enum variant, may be written
-    /// only after an operator has raised the cloud's `layout` version.
+    /// Two kinds of change need no new version: a new directory, which the previous release ignores, and a new optional
+    /// field that it can safely disregard. Any other change, such as a new enum variant, needs one.
     pub const LAYOUT: u32 = 5;
 
-    /// The earliest version of the storage format that this build reads and writes.
+    /// The earliest version of the storage format that this build migrates.
     pub const OLDEST_LAYOUT: u32 = 2;
 
-    /// Returns the lowest version of the storage format that supports these network settings.
-    pub const fn layout_for(networking: &ZoneNetworking) -> u32 {
-        if networking.strict {
-            4
-        } else if networking.overlay || networking.encrypted {
-            3
-        } else {
-            Self::OLDEST_LAYOUT
+    /// Compares the version of the storage format with those that this build knows.
+    pub const fn format(&self) -> StateFormat {
+        match self.layout {
+            Self::LAYOUT => StateFormat::Current,
+            Self::OLDEST_LAYOUT..Self::LAYOUT => StateFormat::Older,
+            _ => StateFormat::Unsupported,
         }
     }
+}
 
-    /// Returns whether the format version allows data volumes, snapshots and Ceph pools.
-    pub const fn has_volumes(&self) -> bool {
-        self.layout >= 3
-    }
-
-    /// Returns whether the format version allows backups, the guest agent, and devices other than virtio.
-    pub const fn has_backups(&self) -> bool {
-        self.layout >= 4
-    }
-
-    /// Returns whether the format version allows the strict profile, rate limits, certificates, IPv6, secondary
-    /// addresses and VPCs.
-    pub const fn has_tenant_features(&self) -> bool {
-        self.layout >= 4
-    }
-
-    /// Returns whether this build can open the cloud.
-    pub fn is_supported(&self) -> bool {
-        (Self::OLDEST_LAYOUT..=Self::LAYOUT).contains(&self.layout)
-    }
+/// How the format of a cluster state relates to this build.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StateFormat {
+    /// The state must be migrated before it is used.
+    Older,
+    /// The format that this build reads and writes.
+    Current,
+    /// A later release has written the state, or a build from before the first release.
+    Unsupported,
 }
 
 /// A zone: a set of hosts that share a network and a controller.

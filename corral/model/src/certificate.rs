@@ -12,7 +12,7 @@ use crate::secret::{Purpose, Secret};
 
 plain_resource!(Certificate, CertificateId, Directory::Zone("certificates"));
 
-/// A server certificate with its private key. Requires version 4 of the cluster state format.
+/// A server certificate with its private key.
 ///
 /// The chain and the key never change, so a gateway reads the record once and does not watch it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -115,7 +115,7 @@ pub struct Upload {
     /// The host on which a `file:` URL is valid. `None` for other URLs, which any host can download.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<HostId>,
-    /// The place of the disk in the file, if a VM's descriptor gives it. Needs version 4 of the cluster state format.
+    /// The place of the disk in the file, if a VM's descriptor gives it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub extent: Option<FileExtent>,
 }

@@ -68,19 +68,19 @@ pub struct Member {
     /// The port on which the process serves its metrics. `None` in a single-host cloud.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub metrics: Option<MetricsAddress>,
-    /// Whether the process knows the [`UefiStore`](crate::UefiStore) of a VM. Earlier releases do not.
+    /// Always set, because release 0.1.5 takes a process without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keeps_uefi: bool,
-    /// Whether the process knows the [`HardwareProfile`](crate::HardwareProfile) of a VM. Earlier releases do not.
+    /// Always set, because release 0.1.5 takes a process without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_hardware_profiles: bool,
-    /// Whether the process knows the [`MacAddress`](crate::MacAddress) of a NIC. Earlier releases do not.
+    /// Always set, because release 0.1.5 takes a process without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keeps_macs: bool,
-    /// Whether the process knows [`Balancer::is_http`](crate::Balancer::is_http). Earlier releases do not.
+    /// Always set, because release 0.1.5 takes a process without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_http_balancers: bool,
-    /// Whether the process can replace the cloud's key. Earlier releases cannot.
+    /// Always set, because release 0.1.5 takes a process without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub rotates_key: bool,
     /// The latest format version that the process supports. 0 if it supports only versions up to 3.
@@ -113,14 +113,6 @@ pub struct MemberEntry {
     pub alive: bool,
     /// The id of that session, or 0.
     pub session: i64,
-}
-
-impl MemberEntry {
-    /// Returns the process's record if it shows that the process supports the format version `layout`.
-    pub fn supporting(&self, layout: u32) -> Option<&Versioned<Member>> {
-        let is_current = |member: &Member| !self.alive || member.session == Some(self.session);
-        self.member.as_ref().filter(|member| member.layout >= layout && is_current(member))
-    }
 }
 
 agent_resource!(Member, HostId, Directory::Zone("members"), MemberEntry.member, NoStatus);

@@ -35,6 +35,6 @@ pub enum FailureKind {
     Unavailable,
     /// The operation failed on a host.
     Host,
-    /// The result would exceed a quota. Requires version 3 of the cluster state format.
+    /// The result would exceed a quota.
     OverQuota,
 }

@@ -185,10 +185,10 @@ pub struct StorageFacts {
     /// The reason why the host cannot boot VMs with UEFI, with the fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uefi_problem: Option<String>,
-    /// Whether the host gives CD drives to its VMs. Earlier versions of Corral do not.
+    /// Always set, because release 0.1.5 takes a host without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_cd_drives: bool,
-    /// Whether the host gives VMs their [`HardwareProfile`](crate::HardwareProfile). Earlier versions of Corral do not.
+    /// Always set, because release 0.1.5 takes a host without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_hardware_profiles: bool,
     /// The layouts of the variable stores that the host's UEFI firmware can use. `None` if the host runs an earlier
@@ -198,19 +198,19 @@ pub struct StorageFacts {
     /// The reason why the host cannot run restic, with the fix.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restic_problem: Option<String>,
-    /// Whether the host gives disks the serial numbers in [`Vm::serials`](crate::Vm::serials).
+    /// Always set, because release 0.1.5 takes a host without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub keeps_serials: bool,
-    /// Whether the host obeys [`HostStoragePlan::held`].
+    /// Always set, because release 0.1.5 takes a host without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub holds_restored_vms: bool,
-    /// Whether the host opens the exports of storage hosts with [their tokens](crate::PoolReport::tokens).
+    /// Always set, because release 0.1.5 takes a host without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub uses_export_tokens: bool,
     /// The identity of the host's data directory, which a copy of the directory does not share.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub directory_id: Option<DirectoryId>,
-    /// Whether the host can check and repair backup repositories. Earlier versions of Corral cannot.
+    /// Always set, because release 0.1.5 takes a host without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_repository_checks: bool,
 }

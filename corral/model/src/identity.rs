@@ -44,7 +44,7 @@ pub struct Account {
     pub domain: DomainId,
     /// The permissions of the account's users.
     pub role: Role,
-    /// Whether the users may only view what `role` can view. Requires version 3 of the cluster state format.
+    /// Whether the users may only view what `role` can view.
     pub is_read_only: bool,
     /// Whether the account is enabled, locked or disabled. A suspended project is disabled.
     pub standing: AccessState,
@@ -223,7 +223,7 @@ pub struct PasswordHash {
     pub hash: String,
 }
 
-/// The login session of a browser or program. From format version 3, the id and key are stored as hashes.
+/// The login session of a browser or program. The id and key are stored as hashes, except in format 2.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Session {
     /// The session id, which the client sends in its cookie.

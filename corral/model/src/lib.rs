@@ -119,8 +119,8 @@ pub use base16ct::lower::encode_string as hex;
 pub use bitmap_cleanup::BitmapCleanup;
 pub use capacity::{Resources, Size};
 pub use catalog::{
-    Affinity, Cloud, Download, Group, ImageFormat, KeyPair, Offering, Placement, Removed, Strategy, Template,
-    TemplateState, Tombstone, Zone,
+    Affinity, Cloud, Download, Group, ImageFormat, KeyPair, Offering, Placement, Removed, StateFormat,
+    Strategy, Template, TemplateState, Tombstone, Zone,
 };
 pub use cd::{CdChange, CdDrive, CdDrives, CdOrder, CdResult};
 pub use ceph::{CephAccess, CephKey, Monitor};

@@ -28,7 +28,7 @@ pub struct NetworkFacts {
     /// Whether the host serves the API, and therefore needs its own address in the shared network.
     #[serde(default)]
     pub wants_address: bool,
-    /// Whether the host gives SSH host keys to guests, and opens tunnels to their SSH ports.
+    /// Always set, because release 0.1.5 takes a host without this flag for an older one.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub has_ssh: bool,
 }
@@ -63,7 +63,7 @@ pub struct ZoneNetworking {
     /// The name of each host's external network interface, on which gateways get their public IP addresses.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uplink: Option<String>,
-    /// Whether `security.profile` is `strict`. Requires `overlay`, and version 4 of the cluster state format.
+    /// Whether `security.profile` is `strict`. Requires `overlay`.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub strict: bool,
     /// The VMs that were named [`METADATA_NAME`] when the cloud was upgraded from a release without a metadata service.

@@ -10,7 +10,7 @@ use crate::id::{AccountId, UserId};
 use crate::notes::Notes;
 
 /// The part of a project that an ordinary [`Account`](crate::Account) lacks. The project's id, name, domain and state are
-/// those of the account that holds it. Requires version 3 of the cluster state format.
+/// those of the account that holds it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Project {
     /// The project's description.

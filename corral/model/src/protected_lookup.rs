@@ -34,7 +34,7 @@ fn repository_server(address: &str) -> Option<&str> {
 }
 
 impl World {
-    /// Returns the stored protected set, which every process caches. A cloud has none before format version 4.
+    /// Returns the stored protected set, which every process caches. A cloud has none until a controller has run.
     pub fn protected(&self) -> Option<&ProtectedSet> {
         Some(&self.protected_sets.get(&self.cloud.as_ref()?.zone)?.record)
     }
@@ -93,7 +93,7 @@ impl World {
         let hosts = self.hosts.specs().map(|(id, host)| (id, &host.name));
         let pools = self.pools.specs().filter(|(_, pool)| pool.ceph.is_none());
         let pools = pools.map(|(id, pool)| (HostId::from_bytes(*id.as_bytes()), &pool.name));
-        // A removed host leaves its record behind, which matters only if it is from this release.
+        // A removed host leaves its record behind, which matters only if its release could publish addresses.
         let others = self.members.specs().filter(|(_, it)| it.layout >= 4).map(|(id, it)| (id, &it.name));
         let is_silent = |id| self.members.spec(id).is_none_or(|member| member.network.is_none());
         hosts.chain(pools).chain(others).filter(|(id, _)| is_silent(*id)).map(|(_, name)| name).collect()

@@ -11,7 +11,7 @@ use crate::resource::{Directory, NoStatus, Resource, plain_resource};
 
 plain_resource!(QuotaTurn, QuotaTurnId, Directory::Zone("quotaturns"));
 
-/// The limits of the account or domain with the same UUID. Requires version 3 of the cluster state format.
+/// The limits of the account or domain with the same UUID.
 ///
 /// Usage is not stored. Every transaction that adds to a limited resource rewrites this record instead, so that two
 /// such transactions conflict.

@@ -11,7 +11,7 @@ use crate::work::derive_id;
 
 plain_resource!(Rebalance, RebalanceId, Directory::Zone("rebalances"));
 
-/// A list of migrations that the controller runs one after another. Requires version 3 of the cluster state format.
+/// A list of migrations that the controller runs one after another.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rebalance {
     /// The cluster whose hosts are balanced.

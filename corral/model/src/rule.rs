@@ -156,7 +156,6 @@ pub enum BalancerProtocol {
     /// TCP, with the client's address sent to the member in a PROXY protocol header.
     TcpProxy,
     /// TLS from clients, and plain TCP to members. Without a certificate, the load balancer refuses all connections.
-    /// Requires version 4 of the cluster state format.
     Ssl,
     /// UDP datagrams.
     Udp,

@@ -1,4 +1,4 @@
-//! The addresses that a NIC has in addition to its own. They require version 4 of the cluster state format.
+//! The addresses that a NIC has in addition to its own.
 
 use serde::{Deserialize, Serialize};
 

@@ -229,7 +229,7 @@ impl HasSecret for Extract {
 
 impl World {
     /// Returns whether a record still holds a secret or a login session in plain text. Uploads and downloads are not
-    /// checked, because they need format version 3 and are therefore sealed from the start.
+    /// checked, because format 2 did not have them.
     pub fn has_plain_secrets(&self) -> bool {
         self.users
             .values()

@@ -40,7 +40,7 @@ pub struct Snapshot {
     /// The VM snapshot that this snapshot is a part of. The API does not list such a snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub vm_snapshot: Option<VmSnapshotId>,
-    /// Whether the guest agent must freeze a running guest's file systems. Requires version 4 of the cluster state format.
+    /// Whether the guest agent must freeze a running guest's file systems.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub freeze: bool,
     /// The time of the request, in milliseconds since 1970.
@@ -219,7 +219,7 @@ pub struct VmSnapshot {
     pub account: AccountId,
     /// The VM. Its VM snapshots are deleted when it is expunged.
     pub vm: VmId,
-    /// Whether the guest agent must freeze a running guest's file systems. Requires version 4 of the cluster state format.
+    /// Whether the guest agent must freeze a running guest's file systems.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub freeze: bool,
     /// The time of the request, in milliseconds since 1970.

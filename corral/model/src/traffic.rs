@@ -51,7 +51,6 @@ pub enum Traffic {
         /// The ICMP code, or `None` for all codes.
         code: Option<u8>,
     },
-    /// Packets with an IP protocol number other than those of TCP, UDP and ICMP. Requires version 4 of the cluster
-    /// state format.
+    /// Packets with an IP protocol number other than those of TCP, UDP and ICMP.
     Protocol(u8),
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A VM's disk controller and NIC model. Anything but virtio needs version 4 of the cluster state format.
+/// A VM's disk controller and NIC model.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VirtualDevices {
@@ -11,7 +11,7 @@ pub struct VirtualDevices {
     /// The model of the VM's NICs.
     pub nics: NicModel,
     /// The PCI slot of the first NIC, after which Linux names the interface, as in `ens18`. Without one, the NIC has a
-    /// PCIe port. Needs version 5 of the cluster state format.
+    /// PCIe port.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nic_slot: Option<u8>,
 }

@@ -100,7 +100,7 @@ pub struct Vm {
     /// them and cleared this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restoring_from: Option<BackupId>,
-    /// Like `restoring_from`, for the snapshot of another VM. Requires version 5 of the cluster state format.
+    /// Like `restoring_from`, for the snapshot of another VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cloning_from: Option<VmSnapshotId>,
     /// The serial numbers of the attached volumes that do not have their [default](DiskSerial::of). Only the controller
@@ -150,13 +150,13 @@ pub struct Seed {
     /// The user data, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_data: Option<Secret>,
-    /// Present once the SSH keys have been reset. Requires version 3 of the cluster state format.
+    /// Present once the SSH keys have been reset.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_reset: Option<KeyReset>,
     /// The private SSH host key, if the VM is older than the cloud's key. Otherwise it derives from that key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_key: Option<Secret>,
-    /// The SHA-512 crypt hash of the default user's password. Requires version 5 of the cluster state format.
+    /// The SHA-512 crypt hash of the default user's password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
     /// The salts of the earlier passwords, the most recent first. The guest never installs one of those again.
@@ -380,8 +380,7 @@ pub enum VmCommand {
         host: Option<HostId>,
     },
     /// Live-migrates the VM together with its local disks. The volumes in
-    /// [`Job::placements`](crate::Job::placements) also move to the given locations. Requires version 3 of the
-    /// cluster state format.
+    /// [`Job::placements`](crate::Job::placements) also move to the given locations.
     MigrateWithVolumes {
         /// The required host, if the user chose one.
         host: Option<HostId>,
@@ -395,13 +394,11 @@ pub enum VmCommand {
     Recover,
     /// Deletes the volume and the records of a destroyed VM.
     Expunge,
-    /// Attaches and detaches NICs until they match the VM's spec. Requires version 3 of the cluster state
-    /// format.
+    /// Attaches and detaches NICs until they match the VM's spec.
     UpdateNics,
-    /// Inserts or ejects an ISO. Requires version 3 of the cluster state format, whose controllers leave an unknown
-    /// command pending.
+    /// Inserts or ejects an ISO.
     ChangeCd(CdChange),
-    /// Gives a NIC a secondary address. Requires version 4 of the cluster state format.
+    /// Gives a NIC a secondary address.
     AddAddress(SecondaryRequest),
     /// Releases a secondary address.
     RemoveAddress(SecondaryAddressId),

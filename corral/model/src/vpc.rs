@@ -26,8 +26,7 @@ pub enum NetworkRole {
     Vpc(Vpc),
     /// The record is a tier of the given VPC.
     Tier(NetworkId),
-    /// The record is a LAN network. It has no gateway, and its `range`, `router` and `domain` are placeholders. Requires
-    /// version 5 of the cluster state format.
+    /// The record is a LAN network. It has no gateway, and its `range`, `router` and `domain` are placeholders.
     Lan(Lan),
 }
 

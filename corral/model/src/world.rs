@@ -238,9 +238,9 @@ impl World {
         Some((id, &self.zones.get(&id)?.record))
     }
 
-    /// Returns whether the format version of the cluster state is 5 or later.
-    pub fn has_format_5(&self) -> bool {
-        self.cloud.as_ref().is_some_and(|cloud| cloud.layout >= 5)
+    /// Returns whether the cluster state has another format than the one that this build acts on.
+    pub fn has_other_format(&self) -> bool {
+        self.cloud.as_ref().is_some_and(|cloud| cloud.format() != crate::StateFormat::Current)
     }
 
     /// Returns whether `security.profile` is `strict`.

@@ -5,7 +5,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use corral_model::{Cloud, EncryptionStage, HostId, Member, Transaction, World, path};
+use corral_model::{EncryptionStage, HostId, Member, Transaction, World, path};
 
 /// The maximum number of hosts to list in one message.
 const NAMED_MAX: usize = 5;
@@ -84,13 +84,7 @@ fn move_to(world: &World, stage: EncryptionStage) -> Option<Transaction> {
     zone.networking.encrypted = stage > EncryptionStage::Off;
     zone.networking.switching =
         Some(stage).filter(|stage| matches!(stage, EncryptionStage::Accepting | EncryptionStage::Sending));
-    let transaction = Transaction::default().set(path::zone(cloud.zone), known, &zone);
-    let layout = Cloud::layout_for(&zone.networking);
-    if !zone.networking.encrypted || cloud.layout >= layout {
-        return Some(transaction);
-    }
-    // Earlier versions cannot encrypt, and refuse to start at this format version.
-    Some(transaction.set(path::CLOUD.into(), cloud, &Cloud { layout, ..cloud.record.clone() }))
+    Some(Transaction::default().set(path::zone(cloud.zone), known, &zone))
 }
 
 pub(crate) fn connected(world: &World) -> impl Iterator<Item = (HostId, &Member)> {
@@ -113,7 +107,7 @@ pub(crate) fn participants(world: &World) -> BTreeMap<HostId, &str> {
 /// Describes the hosts that prevent the cloud from advancing beyond the encryption stage `stage`, or returns
 /// `None` if there are none.
 fn obstacles(world: &World, stage: EncryptionStage) -> Option<String> {
-    const ABSENT: &str = "is offline or runs an earlier release. Start this release of Corral on that host";
+    const ABSENT: &str = "is offline. Start Corral on that host";
     let participants = participants(world);
     let mut found = Vec::new();
     for (id, name) in &participants {
@@ -198,10 +192,10 @@ mod tests {
         world.apply_znode(&path::member_alive(ZONE, id(number)), None).unwrap();
     }
 
-    /// Returns an unencrypted cloud of format version 2 with two connected hosts.
+    /// Returns an unencrypted cloud with two connected hosts.
     fn cloud() -> World {
         let mut world = World::default();
-        put(&mut world, path::CLOUD, &json!({ "layout": 2, "zone": ZONE }));
+        put(&mut world, path::CLOUD, &json!({ "layout": 5, "zone": ZONE }));
         put(&mut world, &path::zone(ZONE), &json!({ "name": "here", "network": "10.77.0.0", "prefix": 24 }));
         for number in [1, 2] {
             let host = Host { name: format!("h{number}"), ..Host::default() };
@@ -222,7 +216,6 @@ mod tests {
     fn each_encryption_stage_begins_only_when_all_hosts_have_reached_the_previous_one() {
         assert_eq!((status(&cloud()).as_str(), advance(&cloud())), ("off", None));
         let mut world = switching_cloud();
-        assert_eq!(world.cloud.as_ref().unwrap().layout, 3);
         for current in [EncryptionStage::Accepting, EncryptionStage::Sending, EncryptionStage::Enforcing] {
             assert_eq!(stage(&world), current);
             report(&mut world, 1, |member| member.stage = current);
@@ -267,7 +260,7 @@ mod tests {
             put(world, &path::pool(ZONE, id), &json!(pool));
             put(world, &path::pool_alive(ZONE, id), &json!(1));
         });
-        assert!(old_pool.contains("disks is offline or runs an earlier release"));
+        assert!(old_pool.contains("disks is offline"));
     }
 
     #[test]

@@ -1,19 +1,15 @@
-//! Decides whether a host has the CPU, the machine type and the hardware profile that a VM needs.
+//! Decides whether a host has the CPU and the machine type that a VM needs.
 
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::settings::{Definition, GUEST_CPU_MODEL, GUEST_MACHINE_TYPE};
-use corral_model::{Facts, GuestHardware, HardwareFacts, HostId, Hypervisor, Scope, Vm, VmId, World};
-
-use crate::encryption::connected;
+use corral_model::{Facts, GuestHardware, HardwareFacts, HostId, Hypervisor, Scope, VmId, World};
 
 /// The reason why a host's hardware does not suit a VM.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Mismatch {
-    Profile,
     CpuModel,
     MachineType,
     NoKvm,
@@ -27,10 +23,6 @@ impl Mismatch {
     /// Returns the phrase that follows "1 host", and the one that follows "2 hosts".
     pub(crate) const fn description(self) -> (&'static str, &'static str) {
         match self {
-            Self::Profile => (
-                "runs an earlier version of Corral, which lacks the VM's hardware profile",
-                "run an earlier version of Corral, which lacks the VM's hardware profile",
-            ),
             Self::CpuModel => ("lacks the VM's CPU model", "lack the VM's CPU model"),
             Self::MachineType => ("lacks the VM's machine type", "lack the VM's machine type"),
             Self::NoKvm => ("does not use KVM", "do not use KVM"),
@@ -74,33 +66,6 @@ pub(crate) fn check_offered(guest: &GuestHardware, host: &Facts) -> Result<(), M
         return Err(Mismatch::MachineType);
     }
     Ok(())
-}
-
-fn has_profiles(host: &Facts) -> bool {
-    host.storage.as_ref().is_some_and(|storage| storage.has_hardware_profiles)
-}
-
-/// Returns whether `host` would start the VM with other hardware than its profile describes.
-pub(crate) fn ignores_profile(host: &Facts, vm: &Vm) -> bool {
-    !vm.hardware_profile.is_legacy() && !has_profiles(host)
-}
-
-/// Like [`ignores_profile`], for a restart that does not search for a host.
-pub(crate) fn lacks_profile(world: &World, vm: &Vm, host: HostId) -> bool {
-    let facts = world.hosts.get(&host).and_then(|entry| entry.facts.as_ref());
-    facts.is_some_and(|facts| ignores_profile(facts, vm))
-}
-
-/// Returns the names of the hosts whose release does not know hardware profiles. They include the connected hosts
-/// without VMs, because an earlier controller would place a VM on any host.
-pub fn hosts_without_profiles(world: &World) -> Vec<&str> {
-    let is_earlier = |id: &HostId| {
-        world.hosts.get(id).and_then(|entry| entry.facts.as_ref()).is_some_and(|facts| !has_profiles(facts))
-    };
-    let hosts = world.hosts.specs().filter(|(id, _)| is_earlier(id)).map(|(id, it)| (id, it.name.as_str()));
-    let members = connected(world).filter(|(_, member)| !member.has_hardware_profiles);
-    let all: BTreeMap<_, _> = members.map(|(id, it)| (id, it.name.as_str())).chain(hosts).collect();
-    all.into_values().collect()
 }
 
 /// Refuses a CPU model or machine type that a host in `scope` lacks, because no VM could start on that host.

@@ -79,17 +79,14 @@ pub(crate) fn probe(host: &HostEntry, pool: PoolId) -> Option<&PoolProbe> {
     host.report.as_ref().filter(|_| host.alive && !host.is_quiet())?.storage.pools.get(&pool)
 }
 
-/// The problem of a host whose facts say nothing about storage.
-pub(crate) const EARLIER_VERSION: &str = "it runs an earlier version of Corral; upgrade Corral on that host";
-
 /// Returns the reason why a host cannot use Ceph, with the fix.
 pub(crate) fn ceph_problem(facts: &Facts) -> Option<&str> {
-    facts.storage.as_ref().map_or(Some(EARLIER_VERSION), |storage| storage.ceph_problem.as_deref())
+    facts.storage.as_ref()?.ceph_problem.as_deref()
 }
 
 /// Returns the reason why a host cannot run restic, with the fix.
 pub(crate) fn restic_problem(facts: &Facts) -> Option<&str> {
-    facts.storage.as_ref().map_or(Some(EARLIER_VERSION), |storage| storage.restic_problem.as_deref())
+    facts.storage.as_ref()?.restic_problem.as_deref()
 }
 
 /// Returns whether a host is connected and has the programs that Ceph needs.

@@ -9,7 +9,8 @@
 //! - [`replacements`] keeps an agent from opening an outdated disk, or deleting the current one.
 //! - [`fence::Fence`] decides which addresses an agent accepts from which hosts.
 //! - [`power::Scheduler`] decides when a silent host is powered off.
-//! - [`settings::change`] checks a change to the network settings, and [`settings::enable_volumes`] the switch to volumes.
+//! - [`settings::change`] checks a change to the network settings.
+//! - [`format`] finds the hosts that are too old for this release.
 //!
 //! The same input always gives the same output, and no state is kept between calls. Any process can therefore make the next
 //! call, and a lost result is simply computed again. This crate has no I/O, reads no clock and uses no randomness.
@@ -22,6 +23,7 @@ pub mod certificate;
 pub mod controller;
 pub mod encryption;
 pub mod fence;
+pub mod format;
 pub mod hardware;
 mod health;
 pub mod host;

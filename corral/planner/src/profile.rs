@@ -7,9 +7,8 @@ use corral_model::settings::{SECURITY_ALLOW_EMULATION, SECURITY_ALLOW_NESTING};
 use corral_model::{AccountId, HostId, Hypervisor, Scope, Transaction, World, path};
 
 use crate::encryption::{participants, summary};
-use crate::settings::require_format_4;
 
-/// Returns the transaction that makes the cloud strict or trusted. Making it strict raises the format version to 4.
+/// Returns the transaction that makes the cloud strict or trusted.
 ///
 /// # Errors
 /// A host could not enforce the strict profile at once. The message says which, and what to do.
@@ -19,10 +18,12 @@ pub fn set(world: &World, is_strict: bool) -> Result<Transaction, String> {
     if zone.networking.strict == is_strict {
         return Ok(Transaction::default().check(path::zone(id), zone));
     }
-    let transaction = if is_strict { check_ready(world)? } else { Transaction::default() };
+    if is_strict {
+        check_ready(world)?;
+    }
     let mut changed = zone.record.clone();
     changed.networking.strict = is_strict;
-    Ok(transaction.set(path::zone(id), zone, &changed))
+    Ok(Transaction::default().set(path::zone(id), zone, &changed))
 }
 
 /// Returns whether the VMs of `account` may run in QEMU's software emulation.
@@ -49,7 +50,7 @@ pub(crate) fn lacks_kvm(world: &World, account: AccountId, host: HostId) -> bool
     facts.is_some_and(|facts| facts.hypervisor == Hypervisor::Qemu) && !may_emulate(world, account)
 }
 
-fn check_ready(world: &World) -> Result<Transaction, String> {
+fn check_ready(world: &World) -> Result<(), String> {
     if !world.zone().is_some_and(|(_, zone)| zone.networking.overlay) {
         return Err(
             "the strict profile needs network.overlay; run `corral set network.overlay true` first".into()
@@ -61,14 +62,14 @@ fn check_ready(world: &World) -> Result<Transaction, String> {
         ));
     }
     // The guests of an offline host may still run, and would keep their access to the hosts.
-    let absent = participants(world).into_iter().filter(|(id, _)| {
-        world.members.get(id).is_none_or(|entry| !entry.alive || entry.supporting(4).is_none())
-    });
+    let absent = participants(world)
+        .into_iter()
+        .filter(|(id, _)| world.members.get(id).is_none_or(|entry| !entry.alive));
     if let Some(names) = summary(absent.map(|(_, name)| name.into()).collect(), ", ") {
         return Err(format!(
-            "not all hosts are ready for the strict profile; start this release of Corral on these hosts, or remove them \
+            "not all hosts are ready for the strict profile; start Corral on these hosts, or remove them \
              with `corral host rm`: {names}"
         ));
     }
-    require_format_4(world, "the strict profile")
+    Ok(())
 }

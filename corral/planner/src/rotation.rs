@@ -8,7 +8,7 @@ use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
 use corral_model::settings::ALL;
-use corral_model::{Cloud, EncryptionStage, HostId, Role, Scope, User, World};
+use corral_model::{EncryptionStage, HostId, Role, Scope, User, World};
 
 use crate::encryption::{connected, participants, stage, summary};
 
@@ -19,15 +19,6 @@ pub const UNENCRYPTED: &str = "this cloud is not encrypted, so a new key would k
 pub fn refusal(world: &World, without: &[String]) -> Option<String> {
     if stage(world) < EncryptionStage::Enforcing {
         return Some(UNENCRYPTED.into());
-    }
-    let is_old = |id: &HostId| {
-        let is_connected = world.hosts.get(id).is_some_and(|host| host.alive)
-            || world.members.get(id).is_some_and(|member| member.alive);
-        is_connected && !can_rotate(world, *id)
-    };
-    let old = included(world, without).filter(|(id, _)| is_old(id)).map(|(_, name)| name.into());
-    if let Some(names) = summary(old.collect(), ", ") {
-        return Some(format!("these hosts run an earlier release: {names}. Upgrade them first"));
     }
     let plain = included(world, without)
         .filter(|(id, _)| world.members.spec(*id).is_some_and(|member| member.plaintext_ensemble));
@@ -64,7 +55,7 @@ pub fn obstacles(world: &World, ready: &BTreeSet<HostId>, without: &[String]) ->
     let describe = |(id, name): (HostId, &str)| {
         let is_shared = names.iter().filter(|other| **other == name).count() > 1;
         let name = if is_shared { format!("{name} ({id})") } else { name.to_string() };
-        match can_rotate(world, id) {
+        match is_connected(world, id) {
             true => format!("{name} does not have the new key yet, or was given another one"),
             false => format!("{name} is offline"),
         }
@@ -92,7 +83,10 @@ pub fn obstacles(world: &World, ready: &BTreeSet<HostId>, without: &[String]) ->
 
 /// Returns the names of the hosts that have not connected since the switch to the new key.
 pub fn stragglers(world: &World, without: &[String]) -> Vec<String> {
-    included(world, without).filter(|(id, _)| !can_rotate(world, *id)).map(|(_, name)| name.into()).collect()
+    included(world, without)
+        .filter(|(id, _)| !is_connected(world, *id))
+        .map(|(_, name)| name.into())
+        .collect()
 }
 
 /// Returns whether a user may change anything in the cloud, and so can read the files of its hosts.
@@ -162,10 +156,8 @@ fn included<'a>(world: &'a World, without: &'a [String]) -> impl Iterator<Item =
     participants(world).into_iter().filter(move |(id, name)| !is_left_out(*id, name))
 }
 
-/// Returns whether a host is connected, with a release that can replace its key.
-fn can_rotate(world: &World, host: HostId) -> bool {
-    let entry = world.members.get(&host).filter(|entry| entry.alive);
-    entry.and_then(|entry| entry.supporting(Cloud::OLDEST_LAYOUT)).is_some_and(|member| member.rotates_key)
+fn is_connected(world: &World, host: HostId) -> bool {
+    world.members.get(&host).is_some_and(|entry| entry.alive)
 }
 
 #[cfg(test)]
@@ -191,21 +183,17 @@ mod tests {
             name: format!("h{number}"),
             address: Some(address(number)),
             ensemble: [1, 2, 3].map(address).into(),
-            rotates_key: true,
-            layout: Cloud::LAYOUT,
-            session: Some(1),
             ..Member::default()
         };
         change(&mut member);
         put(world, &Member::path(ZONE, id(number)), &json!(member));
         world.apply_znode(&path::member_alive(ZONE, id(number)), Some((b"1", 0))).unwrap();
-        world.members.get_mut(&id(number)).unwrap().session = 1;
     }
 
     /// Returns a cloud with three connected voters.
     fn cloud(is_encrypted: bool) -> World {
         let mut world = World::default();
-        put(&mut world, path::CLOUD, &json!({ "layout": 3, "zone": ZONE }));
+        put(&mut world, path::CLOUD, &json!({ "layout": 5, "zone": ZONE }));
         put(&mut world, &path::zone(ZONE), &json!({ "name": "here", "network": "10.77.0.0", "prefix": 24 }));
         let mut zone = world.zone().unwrap().1.clone();
         zone.networking.encrypted = is_encrypted;
@@ -219,22 +207,13 @@ mod tests {
     }
 
     #[test]
-    fn rotation_needs_encryption_and_upgraded_hosts() {
+    fn rotation_needs_encryption_between_hosts_and_to_the_ensemble() {
         assert_eq!(refusal(&cloud(false), &[]).as_deref(), Some(UNENCRYPTED));
         assert_eq!(refusal(&cloud(true), &[]), None);
-        type Change = fn(&mut Member);
-        let changes: [(Change, &str); 3] = [
-            (|it| it.rotates_key = false, "earlier release: h2"),
-            // After a rollback, the record is left from the later release.
-            (|it| it.session = Some(7), "earlier release: h2"),
-            (|it| it.plaintext_ensemble = true, "in plaintext: h2"),
-        ];
-        for (change, text) in changes {
-            let mut world = cloud(true);
-            report(&mut world, 2, change);
-            assert!(refusal(&world, &[]).unwrap().contains(text), "{text}");
-            assert_eq!(refusal(&world, &["h2".into()]), None);
-        }
+        let mut world = cloud(true);
+        report(&mut world, 2, |it| it.plaintext_ensemble = true);
+        assert!(refusal(&world, &[]).unwrap().contains("in plaintext: h2"));
+        assert_eq!(refusal(&world, &["h2".into()]), None);
     }
 
     #[test]

@@ -56,7 +56,6 @@ enum Refusal {
     Network,
     LanForbidden,
     Bridge,
-    Volumes,
     Uefi,
     UefiLayout,
     Ceph,
@@ -99,7 +98,6 @@ impl Refusal {
             Self::Bridge => {
                 ("lacks the bridge of the VM's LAN network", "lack the bridge of the VM's LAN network")
             }
-            Self::Volumes => ("runs an earlier version of Corral", "run an earlier version of Corral"),
             Self::Uefi => ("lacks UEFI firmware", "lack UEFI firmware"),
             Self::UefiLayout => (
                 "lacks the firmware that the VM's UEFI variables need",
@@ -183,8 +181,6 @@ struct Policy<'a> {
     has_fixed_hardware: bool,
     /// Whether the VM would have a disk on the host.
     has_local_disk: bool,
-    /// Whether the host must support more than a VM's original root disk.
-    has_volumes: bool,
     /// The Ceph pools that hold the VM's disks.
     ceph: BTreeSet<PoolId>,
     /// The storage hosts that hold the VM's disks.
@@ -211,8 +207,6 @@ impl<'a> Policy<'a> {
                 || search.local_mib > 0
                 || search.migration_source.is_none()
                     && allocation.is_some_and(|it| it.host.is_some() && it.is_tied_to_host()),
-            has_volumes: !ceph.is_empty()
-                || allocation.is_some_and(|allocation| !allocation.disks.is_empty()),
             ceph,
             storage_hosts,
         }
@@ -389,12 +383,7 @@ impl HostSearch<'_> {
     }
 
     fn check_storage(&self, host: &HostEntry, facts: &Facts, policy: &Policy<'_>) -> Result<(), Refusal> {
-        if !self.vm.cd.is_empty() && !facts.storage.as_ref().is_some_and(|storage| storage.has_cd_drives) {
-            return Err(Refusal::Volumes);
-        }
-        let Some(storage) = &facts.storage else {
-            return if policy.has_volumes || self.vm.uefi { Err(Refusal::Volumes) } else { Ok(()) };
-        };
+        let Some(storage) = &facts.storage else { return Ok(()) };
         if self.vm.uefi && storage.uefi_problem.is_some() {
             return Err(Refusal::Uefi);
         }
@@ -414,9 +403,6 @@ impl HostSearch<'_> {
     }
 
     fn check_hardware(&self, id: HostId, facts: &Facts, policy: &Policy<'_>) -> Result<(), Mismatch> {
-        if hardware::ignores_profile(facts, self.vm) {
-            return Err(Mismatch::Profile);
-        }
         match policy.migrant {
             Some(migrant) => migrant.check(facts, self.only.is_some()),
             None if policy.has_fixed_hardware => {
@@ -585,8 +571,7 @@ pub(crate) fn find_disk_host(
         })?;
         let location = Some(VolumeLocation::Host(id)).filter(|&it| !health::is_unmounted(world, it))?;
         let free_mib = ledger.free_disk_mib(location)?;
-        let is_current = entry.facts.as_ref()?.storage.is_some();
-        (is_current && tags.is_subset(&host.labels) && free_mib >= size_mib).then_some((free_mib, id))
+        (tags.is_subset(&host.labels) && free_mib >= size_mib).then_some((free_mib, id))
     };
     let best = world.hosts.iter().filter_map(free_mib).max();
     best.map(|(_, id)| id).ok_or_else(|| {

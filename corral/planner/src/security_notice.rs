@@ -96,13 +96,6 @@ pub fn before_strict(world: &World, strict: &World, now_ms: i64) -> Vec<Notice> 
             "Disk limits apply from each VM's next start.",
         ),
     ]);
-    if world.cloud.as_ref().is_some_and(|cloud| !cloud.has_tenant_features()) {
-        notices.push(Severity::Warning.notice(
-            "format",
-            "The format version of the cluster state rises to 4, permanently.",
-            "Earlier releases of Corral cannot run in this cloud afterwards.",
-        ));
-    }
     notices.extend(over_quota(world, strict, now_ms));
     notices.extend(current(strict));
     notices

@@ -146,11 +146,13 @@ async fn publish_status(store: &Store, cache: &StateCache, leader: &str, stall: 
     }
 }
 
-/// Returns whether the cache is in sync, and agents have had time to reconnect after the last outage.
+/// Returns whether the cache is in sync and has this release's format, and agents have had time to reconnect after the
+/// last outage.
 pub(crate) fn is_settled(store: &Store, cache: &StateCache) -> bool {
     let grace_period = store.client().session_timeout() * OUTAGE_GRACE_SESSION_TIMEOUTS;
     let contact = *cache.sync_state.borrow();
     matches!(contact, SyncState::InSync(back) if back.is_none_or(|back| back.elapsed() > grace_period))
+        && !cache.world().has_other_format()
 }
 
 /// If `path` is a znode that reserves an IP address, returns all reserved addresses. Otherwise returns none.
@@ -216,8 +218,9 @@ mod tests {
         let records = jobs
             .iter()
             .fold(Transaction::default(), |all, &id| all.create(path::receipt(zone, id), &expired));
-        let records =
-            records.create(path::zone(zone), &record).create(path::CLOUD.into(), &Cloud { layout: 2, zone });
+        let records = records
+            .create(path::zone(zone), &record)
+            .create(path::CLOUD.into(), &Cloud { layout: Cloud::LAYOUT, zone });
         store.commit(&records).await.unwrap();
         store.client().set_acl(format!("/{zone}/receipts/02"), [Acl::world(Perms::READ)]).await.unwrap();
 

@@ -7,6 +7,7 @@
 //! This crate makes no decisions itself.
 
 mod alerter;
+mod backup;
 mod cache;
 mod clock;
 mod control;
@@ -30,6 +31,7 @@ mod time_zones;
 mod voters;
 
 pub use alerter::{Attempt, run_alerter};
+pub use backup::StateBackup;
 pub use cache::StateCache;
 pub use clock::now_ms;
 pub use control::control;

@@ -67,7 +67,7 @@ pub trait PowerDriver: Send + Sync + 'static {
 /// elected. `cache` must hold the whole cluster state. Never returns.
 pub async fn manage_power(store: &Store, cache: StateCache, driver: impl PowerDriver) {
     let driver = Arc::new(driver);
-    while cache.until(|world| world.has_format_3() && !world.power.is_empty()).await.is_ok() {
+    while cache.until(|world| !world.power.is_empty()).await.is_ok() {
         if let Err(error) = lead(store, &cache, &driver).await {
             tracing::error!(%error, "the power management of hosts failed; restarting it");
         }

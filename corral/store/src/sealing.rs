@@ -1,7 +1,7 @@
-//! Seals the secrets that a cloud stored in plain text before its format version was raised.
+//! Seals the secrets that a cloud stored in plain text in format 2.
 //!
 //! The pass keeps no progress of its own: the records that still hold plain text are its remaining work. It therefore
-//! continues after a crash, and also seals a record that an API server wrote just as the version was raised.
+//! continues after a crash, and also seals a record that an API server wrote just as the format was migrated.
 
 use std::time::Duration;
 
@@ -21,13 +21,12 @@ const BATCH_BYTES: usize = 300_000;
 /// How long the pass waits for its own writes to appear in the cache.
 const OWN_WRITES_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Seals all secrets in plain text whenever the cloud has format version 3. `cache` must hold the whole cluster state.
-/// Never returns.
+/// Seals all secrets in plain text. `cache` must hold the whole cluster state. Never returns.
 pub async fn keep_secrets_sealed(store: &Store, mut cache: StateCache) {
     loop {
         let zone = {
             let world = cache.world_and_mark_seen();
-            world.zone().map(|(zone, _)| zone).filter(|_| world.has_format_3() && world.has_plain_secrets())
+            world.zone().map(|(zone, _)| zone).filter(|_| world.has_plain_secrets())
         };
         let mut has_failed = false;
         if let Some(zone) = zone {

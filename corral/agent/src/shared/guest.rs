@@ -40,8 +40,6 @@ pub(crate) struct GuestSpec {
     pub(crate) hardware: GuestHardware,
     /// The profile of a VM that starts. A migrating VM keeps the hardware that it has.
     pub(crate) profile: HardwareProfile,
-    /// Whether the VM gets a channel for the QEMU guest agent. A migrating VM keeps the devices that it has.
-    pub(crate) has_agent_channel: bool,
     pub(crate) cd: GuestCd,
     pub(crate) devices: VirtualDevices,
     /// The id of the user and group of QEMU, or `None` for those that libvirt gives to all VMs.
@@ -71,7 +69,6 @@ impl GuestSpec {
             firmware: None,
             hardware: hardware::configured(records, host),
             profile: HardwareProfile::Legacy,
-            has_agent_channel: records.cloud.as_ref().is_some_and(|cloud| cloud.has_backups()),
             cd: GuestCd::empty(true),
             devices,
             system_user: None,

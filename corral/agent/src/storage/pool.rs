@@ -104,8 +104,6 @@ pub struct PoolAgent {
     grants: Saved<StoredGrants>,
     /// The exports that were open at the last observation.
     open: BTreeSet<(DiskId, WriteGrant)>,
-    /// The hosts in the current actions that can open an export with a token. Earlier releases cannot.
-    token_users: BTreeSet<HostId>,
     reserve: Reserve,
     stamp: Stamp,
     failures: BTreeMap<DiskId, (WriteGrant, String)>,
@@ -183,7 +181,6 @@ impl PoolAgent {
             worker,
             grants: promises,
             open: BTreeSet::new(),
-            token_users: BTreeSet::new(),
             failures,
             restored: reported.restored.clone(),
             reported,
@@ -257,7 +254,6 @@ impl PoolAgent {
             if report != self.reported.record {
                 self.report(report).await?;
             }
-            self.token_users = self.find_token_users(&decision.actions).await?;
             if !self.carry_out(&plan, decision.actions).await {
                 self.wait().await?;
             }
@@ -305,23 +301,6 @@ impl PoolAgent {
         {
             tracing::warn!(%error, "cannot record that the VMs whose disks went back have been stopped");
         }
-    }
-
-    async fn find_token_users(&self, actions: &[(DiskId, PoolAction)]) -> Result<BTreeSet<HostId>, Error> {
-        let writer = |(_, action): &(DiskId, PoolAction)| match action {
-            PoolAction::Grant(grant) | PoolAction::OpenStandby(grant) => grant.host,
-            _ => None,
-        };
-        let mut hosts: BTreeSet<_> = actions.iter().filter_map(writer).collect();
-        let paths: Vec<_> = hosts.iter().map(|&host| path::facts(self.setup.zone, host)).collect();
-        let records = self.store.read(paths).await?;
-        let features = |host: &HostId| records.hosts.get(host)?.facts.as_ref()?.storage.as_ref();
-        hosts.retain(|host| features(host).is_some_and(|it| it.uses_export_tokens));
-        Ok(hosts)
-    }
-
-    fn needs_token(&self, grant: WriteGrant) -> bool {
-        grant.host.is_some_and(|host| self.token_users.contains(&host))
     }
 
     /// Performs the volume actions that can run now. Returns whether anything changed, in which case the
@@ -381,17 +360,15 @@ impl PoolAgent {
     fn save_grants(&mut self, new: BTreeMap<DiskId, WriteGrant>) -> Result<(), Error> {
         let unopened =
             new.iter().filter(|&(&id, grant)| grant.host.is_some() && !self.is_open_since(id, grant.epoch));
-        let unopened: Vec<_> = unopened.map(|(&id, &grant)| (id, grant, self.needs_token(grant))).collect();
+        let unopened: Vec<_> = unopened.map(|(&id, &grant)| (id, grant)).collect();
         self.change_grants(|grants| {
             grants.volumes.extend(&new);
             for (&id, &grant) in &new {
                 grants.tokens.expire(id, Some(grant));
             }
-            for &(id, grant, needs_token) in &unopened {
+            for &(id, grant) in &unopened {
                 grants.write_through.entry(id).or_insert(grant.epoch);
-                if needs_token {
-                    grants.tokens.issue(id, grant);
-                }
+                grants.tokens.issue(id, grant);
             }
         })
     }
@@ -503,10 +480,9 @@ impl PoolAgent {
             PoolAction::Close(promise) => self.exports.close(volume_id, promise).await,
             PoolAction::Open(promise) => self.export(plan, volume_id, promise).await,
             PoolAction::OpenStandby(promise) => {
-                let needs_token = self.needs_token(promise);
                 self.change_grants(|grants| {
                     grants.write_through.entry(volume_id).or_insert(promise.epoch);
-                    if needs_token {
+                    if promise.host.is_some() {
                         grants.tokens.issue(volume_id, promise);
                     }
                 })?;

@@ -104,7 +104,7 @@ impl Change {
             has_job: false,
             event: None,
         };
-        let transaction = transaction.create(path::receipt(zone, id), &request.protect(receipt));
+        let transaction = transaction.create(path::receipt(zone, id), &request.sealer.sealed(receipt));
         Ok(Self { transaction, answer: Answer::job(id) })
     }
 

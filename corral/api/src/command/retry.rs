@@ -56,11 +56,7 @@ pub(crate) async fn change_once(
     mut plan: impl FnMut(&World) -> Result<Change, ApiError>,
 ) -> Result<Answer, ApiError> {
     let Some(request) = parameters.text(PARAMETER)? else { return api.change(plan).await };
-    let zone = {
-        let world = api.cache.world();
-        world.require_format_3("request IDs").map_err(ApiError::parameter)?;
-        world.zone().ok_or_else(|| ApiError::internal("the cloud is not set up yet"))?.0
-    };
+    let zone = api.cache.world().zone().ok_or_else(|| ApiError::internal("the cloud is not set up yet"))?.0;
     let (id, digest) = (receipt_id(caller, request), digest(parameters));
     let (znode, sealer) = (path::receipt(zone, id), api.store.sealer());
     let changed = api.change(|world| {

@@ -23,26 +23,6 @@ pub(crate) fn saved_size_mib(volume: &SavedVolume) -> Result<u64, ApiError> {
 }
 
 impl<'a> Request<'a> {
-    /// Fails unless the cloud's format version allows backups. `feature` must be a plural such as "backups".
-    pub(crate) fn require_backups(&self, feature: &str) -> Result<(), ApiError> {
-        if self.world.cloud.as_ref().is_some_and(|cloud| cloud.has_backups()) {
-            return Ok(());
-        }
-        Err(ApiError::parameter(format_args!(
-            "{feature} need version 4 of the cluster state format; ask an administrator to upgrade all hosts and run \
-             `corral set cloud.format.version 4`"
-        )))
-    }
-
-    /// Reads `quiescevm` for a snapshot.
-    pub(crate) fn wants_freeze(&self) -> Result<bool, ApiError> {
-        let is_wanted = self.parameters.flag("quiescevm", false);
-        if is_wanted {
-            self.require_backups("snapshots with frozen file systems")?;
-        }
-        Ok(is_wanted)
-    }
-
     /// Converts the controller's reason for refusing a command to an error that the caller may see.
     pub(crate) fn refusal(&self, reason: &str) -> ApiError {
         ApiError::parameter(hide_host_names(self.world, self.caller.role, reason))
@@ -85,7 +65,6 @@ impl<'a> Request<'a> {
         id: VmId,
         vm: &Vm,
     ) -> Result<(&'a Versioned<BackupAssignment>, &'a BackupOffering), ApiError> {
-        self.require_backups("backups")?;
         let assignment = self.world.backup_assignments.get(&id);
         let found = assignment.and_then(|it| Some((it, self.world.backup_offerings.get(&it.offering)?)));
         let (assignment, offering) = found.ok_or_else(|| {

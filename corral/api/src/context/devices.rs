@@ -26,15 +26,7 @@ type Details = BTreeMap<String, String>;
 
 /// Returns `current` with the changes that the request's `details` ask for.
 pub(crate) fn requested(request: &Request<'_>, current: VirtualDevices) -> Result<VirtualDevices, ApiError> {
-    let devices = apply(&request.parameters.pairs("details")?, current)?;
-    if devices.nic_slot.is_some() {
-        corral_planner::settings::require_format_5(request.world, "the detail nicSlot")
-            .map_err(ApiError::parameter)?;
-    }
-    if !devices.is_default() {
-        request.require_backups("devices other than virtio")?;
-    }
-    Ok(devices)
+    apply(&request.parameters.pairs("details")?, current)
 }
 
 fn apply(details: &Details, current: VirtualDevices) -> Result<VirtualDevices, ApiError> {

@@ -1,7 +1,6 @@
 //! The key of the `details` parameter that chooses a VM's hardware profile, and the profile of a new VM.
 
-use corral_model::{HardwareProfile, Notes, Role};
-use corral_planner::hardware::hosts_without_profiles;
+use corral_model::{HardwareProfile, Notes};
 
 use crate::context::request::Request;
 use crate::error::ApiError;
@@ -21,14 +20,10 @@ pub(crate) fn requested(request: &Request<'_>) -> Result<Option<HardwareProfile>
             "there is no hardware profile named {name}; use standard, windows or legacy"
         ))
     })?;
-    if !profile.is_legacy() {
-        check_supported(request)?;
-    }
     Ok(Some(profile))
 }
 
-/// Returns the profile of a new VM, given the notes and the name of the OS type of its template or ISO. By default, that
-/// is `legacy` while the cloud cannot run the others everywhere.
+/// Returns the profile of a new VM, given the notes and the name of the OS type of its template or ISO.
 pub(crate) fn for_new_vm(
     request: &Request<'_>,
     template: Option<&Notes>,
@@ -36,7 +31,6 @@ pub(crate) fn for_new_vm(
 ) -> Result<HardwareProfile, ApiError> {
     Ok(match requested(request)? {
         Some(profile) => profile,
-        None if check_supported(request).is_err() => HardwareProfile::Legacy,
         None if os.starts_with("Windows")
             || template.is_some_and(|it| it.settings.contains_key(RAN_AS_WINDOWS)) =>
         {
@@ -53,22 +47,6 @@ pub(crate) fn inherit(template: &mut Notes, profile: Option<HardwareProfile>, pa
     if profile.map_or_else(of_parent, |it| it == HardwareProfile::Windows) {
         template.settings.insert(RAN_AS_WINDOWS.into(), true.into());
     }
-}
-
-fn check_supported(request: &Request<'_>) -> Result<(), ApiError> {
-    request.require_backups("hardware profiles")?;
-    let earlier = hosts_without_profiles(request.world);
-    if earlier.is_empty() {
-        return Ok(());
-    }
-    let advice = if request.caller.role == Role::Admin {
-        format!("upgrade or remove these hosts: {}", earlier.join(", "))
-    } else {
-        "ask an administrator to upgrade them".into()
-    };
-    Err(ApiError::parameter(format_args!(
-        "hardware profiles need this release of Corral on all hosts; {advice}"
-    )))
 }
 
 #[cfg(test)]

@@ -35,7 +35,6 @@ fn on_lan<'w>(world: &'w World, new: &NicRequest) -> Option<&'w Vm> {
 pub(crate) fn check(request: &Request<'_>, nics: &[NicRequest]) -> Result<(), ApiError> {
     let world = request.world;
     request.require_overlay("kept MAC addresses")?;
-    corral_planner::settings::require_kept_macs(world).map_err(ApiError::parameter)?;
     for (nic, mac) in nics.iter().filter_map(|nic| Some((nic, nic.mac?))) {
         let refusal = |reason: String| {
             Err(ApiError::parameter(format_args!(

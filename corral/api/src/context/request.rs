@@ -1,8 +1,8 @@
 //! The context passed to command handlers, with helpers for lookups and access checks.
 
 use corral_model::{
-    Account, AccountId, DomainId, HasSecret, HostId, Job, JobCommand, JobId, Purpose, Role, Transaction,
-    Versioned, Vm, VmCommand, VmId, World, Zone, ZoneId, path,
+    Account, AccountId, DomainId, HostId, Job, JobCommand, JobId, Purpose, Role, Transaction, Versioned, Vm,
+    VmCommand, VmId, World, Zone, ZoneId, path,
 };
 use corral_store::Sealer;
 use uuid::Uuid;
@@ -70,12 +70,6 @@ impl<'a> Request<'a> {
         self.world
             .zone()
             .ok_or_else(|| ApiError::internal("the cloud is not set up yet: the cluster state has no zone"))
-    }
-
-    /// Seals the secret of a record that is about to be stored. At format version 2 the secret stays in plain text,
-    /// because hosts of an earlier release must be able to read it.
-    pub(crate) fn protect<T: HasSecret>(&self, record: T) -> T {
-        if self.world.has_format_3() { self.sealer.sealed(record) } else { record }
     }
 
     /// Returns a VM's user data in base64.

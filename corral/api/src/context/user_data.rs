@@ -15,13 +15,7 @@ pub(crate) fn read(request: &Request<'_>) -> Result<Option<Secret>, ApiError> {
     // triple that, and there may be line breaks.
     let text = request.parameters.long_text("userdata", USER_DATA_MAX * 5)?;
     let data = text.map(normalize).transpose()?.filter(|data| !data.is_empty());
-    Ok(data.map(|data| {
-        if request.world.has_format_3() {
-            request.sealer.seal(Purpose::USER_DATA, &data)
-        } else {
-            Secret::from_stored(data)
-        }
-    }))
+    Ok(data.map(|data| request.sealer.seal(Purpose::USER_DATA, &data)))
 }
 
 fn normalize(text: &str) -> Result<String, ApiError> {

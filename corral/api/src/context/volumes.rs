@@ -1,8 +1,8 @@
 //! Looks up volumes and snapshots, and checks who may use them.
 
 use corral_model::{
-    AccountId, Cloud, HostId, Job, Notes, Resource as _, Role, Snapshot, SnapshotId, Transaction, Versioned,
-    Vm, VmId, Volume, VolumeAllocation, VolumeId, VolumeLocation, VolumeSpec, World, ZoneId, path,
+    AccountId, HostId, Job, Notes, Resource as _, Role, Snapshot, SnapshotId, Transaction, Versioned, Vm,
+    VmId, Volume, VolumeAllocation, VolumeId, VolumeLocation, VolumeSpec, World, ZoneId, path,
 };
 use serde_json::Value;
 use uuid::Uuid;
@@ -143,11 +143,6 @@ pub(crate) fn describe_location(world: &World, location: VolumeLocation) -> (Uui
     }
 }
 
-/// Returns whether the cloud's format version allows data volumes and the other storage features.
-pub(crate) fn has_volumes(world: &World) -> bool {
-    world.cloud.as_deref().is_some_and(Cloud::has_volumes)
-}
-
 /// Returns whether a job of the volume, or of one of `vms`, is unfinished.
 pub(crate) fn has_unfinished_job(world: &World, volume: VolumeId, vms: &[Option<VmId>]) -> bool {
     let concerns = |job: &Job| {
@@ -172,17 +167,6 @@ pub(crate) fn size_mib(parameters: &Parameters, name: &str) -> Result<Option<u64
 }
 
 impl<'a> Request<'a> {
-    /// Fails unless the storage features are turned on. `feature` must be a plural such as "snapshots".
-    pub(crate) fn require_volumes(&self, feature: &str) -> Result<(), ApiError> {
-        if has_volumes(self.world) {
-            return Ok(());
-        }
-        Err(ApiError::parameter(format_args!(
-            "{feature} need the setting storage.volumes, which is turned off; ask an administrator to run \
-             `corral set storage.volumes true`"
-        )))
-    }
-
     /// Looks up the volume whose ID is in parameter `name`, and checks that the caller may access it.
     pub(crate) fn volume(&self, name: &str) -> Result<VolumeView<'a>, ApiError> {
         self.volume_by_id(name, self.parameters.required_id(name)?)

@@ -1,6 +1,6 @@
 //! The public SSH host key that Corral has given to a VM.
 
-use corral_model::{HostEntry, TemplateId, Vm, VmId, World};
+use corral_model::{TemplateId, Vm, VmId, World};
 use corral_store::HostKey;
 use serde_json::Value;
 use ssh_key::{HashAlg, PublicKey};
@@ -11,18 +11,11 @@ use crate::context::request::Request;
 /// The key in a VM's notes. A VM without it may have been initialized without Corral's host key.
 const KEY: &str = "corralhostkey";
 
-/// Returns whether a host gives host keys to guests and opens SSH tunnels.
-pub(crate) fn supports_ssh(host: &HostEntry) -> bool {
-    host.facts.as_ref().and_then(|facts| facts.network.as_ref()).is_some_and(|network| network.has_ssh)
-}
-
-/// Returns the entry for the notes of a VM that gets a new root volume. There is none if the first boot could happen
-/// on a host of an earlier release.
+/// Returns the entry for the notes of a VM that gets a new root volume.
 pub(crate) fn host_key_setting(request: &Request<'_>, vm: VmId) -> Option<(String, Value)> {
-    let mut hosts = request.world.hosts.values().filter(|host| host.alive && host.facts.is_some());
     let stored = request.world.vms.spec(vm).and_then(|known| known.seed.host_key.as_ref());
     let key = HostKey::stored_or_derived(request.sealer, vm, stored).ok()?;
-    hosts.all(supports_ssh).then(|| (KEY.into(), key.public_line().into()))
+    Some((KEY.into(), key.public_line().into()))
 }
 
 /// Returns whether Corral has given a VM its host key.

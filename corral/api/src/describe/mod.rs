@@ -30,7 +30,7 @@ pub(crate) use self::catalog::{OS_NAME, OS_TYPE, PHYSICAL_NETWORK, RELEASE};
 pub(crate) use self::group::{affinity_group, security_group_summary};
 pub(crate) use self::guest::{DISK_GIB, LOGIN_USER, MEMORY_MIB, login_user_entry, login_user_setting};
 pub(crate) use self::host::{host, host_location, host_with_record, resource_state};
-pub(crate) use self::host_key::{forget_host_key, has_host_key, host_key_setting, supports_ssh};
+pub(crate) use self::host_key::{forget_host_key, has_host_key, host_key_setting};
 pub(crate) use self::ipv6::network_ipv6;
 pub(crate) use self::nic::{nics, secondary_address};
 pub(crate) use self::offering::{

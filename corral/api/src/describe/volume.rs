@@ -10,7 +10,7 @@ use corral_responses as responses;
 use super::owner::owner;
 use super::tag::tags;
 use crate::auth::caller::Caller;
-use crate::context::volumes::{VolumeRecord, VolumeView, describe_location, has_volumes, is_occupying};
+use crate::context::volumes::{VolumeRecord, VolumeView, describe_location, is_occupying};
 use crate::time::time;
 
 /// Returns the oldest unfinished job of each volume.
@@ -87,7 +87,7 @@ pub(crate) fn volume(
         storagetype: if is_shared { "shared" } else { "local" }.into(),
         hypervisor: "KVM".into(),
         provisioningtype: "thin".into(),
-        isextractable: has_volumes(world) && view.is_extractable(world),
+        isextractable: view.is_extractable(world),
         zoneid: zone.map(|(id, _)| id.to_string()),
         zonename: zone.map(|(_, zone)| zone.name.clone()),
         tags: tags(world, volume.account, "Volume", &volume.api_id.to_string(), view.notes()),

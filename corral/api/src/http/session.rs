@@ -202,7 +202,7 @@ impl Api {
             let mut user = known.record.clone();
             user.sessions.retain(|session| session.expires_ms > now_ms());
             user.sessions.drain(..user.sessions.len().saturating_sub(SESSIONS_MAX - 1));
-            user.sessions.push(if world.has_format_3() { hash_session(&session) } else { session.clone() });
+            user.sessions.push(hash_session(&session));
             let transaction = Transaction::default().set(path::user(id), known, &user);
             let event = audit::of_session(world, id, "USER.LOGIN", "logged in", now_ms());
             let transaction = audit::with_events(world, transaction, event);

@@ -162,7 +162,7 @@ pub(crate) fn traffic(parameters: &Parameters, lowest: u16) -> Result<Traffic, A
     read_traffic(parameters, lowest, false)
 }
 
-/// Like [`traffic`], but also accepts any IP protocol number. Storing one requires format version 4.
+/// Like [`traffic`], but also accepts any IP protocol number.
 pub(crate) fn traffic_or_protocol(parameters: &Parameters, lowest: u16) -> Result<Traffic, ApiError> {
     read_traffic(parameters, lowest, true)
 }

@@ -129,9 +129,6 @@ fn chosen_role(request: &Request<'_>) -> Result<(Role, bool), ApiError> {
     if role > request.caller.role {
         return Err(ApiError::denied("you cannot create an account with a higher role than your own"));
     }
-    if is_read_only {
-        request.world.require_format_3("read-only roles").map_err(ApiError::parameter)?;
-    }
     Ok((role, is_read_only))
 }
 

@@ -9,7 +9,6 @@ use corral_model::{
     Transaction, VmId, VmState, World,
 };
 use corral_planner::certificate::{Validity, validity};
-use corral_planner::settings::{require_format_4, require_http_balancers};
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -192,34 +191,13 @@ pub(super) fn is_http(
             Err(ApiError::parameter("only a load balancer that terminates TLS has a mode"))
         }
         _ if after.protocol != BalancerProtocol::Ssl => Ok(false),
-        (Some(true), None | Some(false)) => {
-            require_http_balancers(world).map(|()| true).map_err(ApiError::parameter)
-        }
         (Some(is_http), _) | (None, Some(is_http)) => Ok(is_http),
         (None, None) => match &*world.setting(&LB_TLS_MODE, Scope::Account(owner)) {
-            "http" => require_http_balancers(world).map(|()| true).map_err(ApiError::parameter),
-            "auto" => Ok([443, 8443].contains(&after.public_port) && require_http_balancers(world).is_ok()),
+            "http" => Ok(true),
+            "auto" => Ok([443, 8443].contains(&after.public_port)),
             _ => Ok(false),
         },
     }
-}
-
-/// Returns the writes that must accompany a record for TLS, which hosts of earlier releases cannot read.
-pub(super) fn allow_tls(world: &World) -> Result<Transaction, ApiError> {
-    require_format_4(world, "format version 4, which TLS in load balancers needs")
-        .map_err(ApiError::parameter)
-}
-
-/// Extends a transaction that stores `balancer` with the writes that its protocol needs.
-fn with_format(
-    world: &World,
-    balancer: &Balancer,
-    mut transaction: Transaction,
-) -> Result<Transaction, ApiError> {
-    if balancer.protocol == BalancerProtocol::Ssl {
-        transaction.writes.splice(..0, allow_tls(world)?.writes);
-    }
-    Ok(transaction)
 }
 
 fn list_balancers(request: &Request<'_>) -> Result<Answer, ApiError> {
@@ -269,7 +247,6 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let mut rule = address.new_listener(RuleAction::Balance(action.clone()))?;
     addressing::keep_spelling(&mut rule.notes, parameters, "cidrlist");
     let transaction = address.create_listener(request, id, &rule, &action.sources)?;
-    let transaction = with_format(request.world, &action, transaction)?;
     let answer = describe_balancer(request.world, &address.network, id, &rule, &action);
     let operation = operation(id, &rule, &action, "creating");
     Ok(operation
@@ -319,7 +296,6 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
             &Rule { action: RuleAction::Firewall(opening), ..known.record.clone() },
         );
     }
-    let transaction = with_format(request.world, &action, transaction)?;
     let answer = describe_balancer(request.world, &found.network, found.id, &rule, &action);
     operation(found.id, &rule, &action, "updating").apply(
         request,

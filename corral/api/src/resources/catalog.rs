@@ -9,7 +9,7 @@ use crate::auth::caller::Caller;
 use crate::command::{Command, PAGE, flag, id, list, text};
 use crate::context::networks::has_overlay;
 use crate::context::request::Request;
-use crate::context::volumes::{SIZE_MAX_GIB, has_volumes};
+use crate::context::volumes::SIZE_MAX_GIB;
 use crate::describe::{OsType, RELEASE};
 use crate::error::ApiError;
 use crate::output::answer::Answer;
@@ -78,7 +78,7 @@ fn describe_capabilities(world: &World, caller: Caller) -> responses::Capabiliti
         allowuserviewdestroyedvm: true,
         allowuserexpungerecovervm: true,
         defaultuipagesize: 20,
-        kvmsnapshotenabled: has_volumes(world),
+        kvmsnapshotenabled: true,
         userpublictemplateenabled: template::may_publish(world, caller, caller.account),
         projectinviterequired: false,
         allowusercreateprojects: project::may_create(world, caller),

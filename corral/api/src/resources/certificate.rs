@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 use uuid::Uuid;
 use zabra_tls::ServerIdentity;
 
-use super::balancer::{REPORTS_TCP, allow_tls, balancer, operation};
+use super::balancer::{REPORTS_TCP, balancer, operation};
 use super::rule::Found;
 use crate::change::Change;
 use crate::command::{Command, OWNER, OWNERS, PAGE, PreparationFuture, flag, id, text};
@@ -164,7 +164,7 @@ fn upload(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     let id: CertificateId = Uuid::new_v4().into();
     Ok(Change {
-        transaction: allow_tls(request.world)?.create(Certificate::path(zone, id), &record),
+        transaction: Transaction::default().create(Certificate::path(zone, id), &record),
         answer: Answer::named("sslcert", &describe_certificate(request.world, id, &record)),
     })
 }

@@ -29,7 +29,6 @@ pub(super) fn begin<C: JobCommand>(
     command: &C,
 ) -> Result<Change, ApiError> {
     let caller = request.caller;
-    request.world.require_format_3("deleting with resources").map_err(ApiError::parameter)?;
     if scope.accounts.contains_key(&caller.account) {
         return Err(ApiError::parameter("you cannot delete the domain that contains your own account"));
     }

@@ -156,7 +156,6 @@ pub(super) fn chosen<'a>(
     name: &str,
 ) -> Result<Option<(DiskOfferingId, &'a DiskOffering)>, ApiError> {
     let Some(id) = request.parameters.id(name)? else { return Ok(None) };
-    request.require_volumes("data volumes")?;
     let offering = request.world.disk_offerings.get(&id).ok_or_else(|| ApiError::no_such(name, id))?;
     if !is_active(offering) {
         return Err(ApiError::parameter(format_args!(
@@ -234,7 +233,6 @@ fn offerings(request: &Request<'_>) -> Result<Answer, ApiError> {
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let parameters = request.parameters;
-    request.require_volumes("disk offerings")?;
     request.check_zone()?;
     let (name, size_mib) = (parameters.required("name")?, size_mib(parameters, "disksize")?);
     if size_mib.is_some() == parameters.flag("customized", false) {
@@ -318,9 +316,10 @@ fn save(
     if is_active(&offering) && others.any(|(_, other)| is_active(other) && other.name == offering.name) {
         offering.name = describe::repeated_offering_name(id, &offering.name);
     }
-    let (rates, has_format) = disk_rates::read(request, offering.rates)?;
+    let rates = disk_rates::read(request, offering.rates)?;
     let offering = &DiskOffering { rates, ..offering };
-    let mut transaction = has_format.put(DiskOffering::path(request.zone()?.0, id), known, offering);
+    let mut transaction =
+        Transaction::default().put(DiskOffering::path(request.zone()?.0, id), known, offering);
     let old_name = known.filter(|known| is_active(known)).map(|known| &known.name);
     let new_name = is_active(offering).then_some(&offering.name);
     if let Some(name) = old_name.filter(|_| old_name != new_name) {

@@ -1,7 +1,6 @@
 //! The parameters with which service offerings and disk offerings limit disk I/O.
 
-use corral_model::{DiskRate, DiskRates, Transaction};
-use corral_planner::settings::require_format_4;
+use corral_model::{DiskRate, DiskRates};
 
 use crate::command::{Parameter, long};
 use crate::context::request::Request;
@@ -30,19 +29,15 @@ const AMOUNT_MAX: u64 = 1_000_000_000_000_000;
 
 const BURST_SECONDS_MAX: u64 = 86_400;
 
-/// Returns `known` with the values of the request, and the transaction that lets the cloud store the result.
-pub(super) fn read(request: &Request<'_>, known: DiskRates) -> Result<(DiskRates, Transaction), ApiError> {
+/// Returns `known` with the values of the request.
+pub(super) fn read(request: &Request<'_>, known: DiskRates) -> Result<DiskRates, ApiError> {
     let parameters = request.parameters;
-    let rates = DiskRates {
+    Ok(DiskRates {
         bytes_read: read_one(parameters, "bytesreadrate", known.bytes_read)?,
         bytes_write: read_one(parameters, "byteswriterate", known.bytes_write)?,
         iops_read: read_one(parameters, "iopsreadrate", known.iops_read)?,
         iops_write: read_one(parameters, "iopswriterate", known.iops_write)?,
-    };
-    if rates == known {
-        return Ok((rates, Transaction::default()));
-    }
-    Ok((rates, require_format_4(request.world, "disk rates").map_err(ApiError::parameter)?))
+    })
 }
 
 fn read_one(parameters: &Parameters, name: &str, known: DiskRate) -> Result<DiskRate, ApiError> {

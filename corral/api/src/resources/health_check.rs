@@ -103,7 +103,7 @@ fn requested_check(request: &Request<'_>) -> Result<HealthCheck, ApiError> {
         timeout_s: number("responsetimeout", 60, 2)?,
         rise: number("healthythreshold", 100, 2)?,
         fall: number("unhealthythreshold", 100, 1)?,
-        sends_host: request.world.cloud.as_ref().is_some_and(|cloud| cloud.has_tenant_features()),
+        sends_host: true,
     })
 }
 

@@ -112,9 +112,6 @@ fn replace(request: &Request<'_>, change: impl FnOnce(&mut Host)) -> Result<(Tra
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let labels = request.parameters.has("hosttags").then_some(labels(request.parameters.text("hosttags")?));
     let is_disabled = is_disabled(request.parameters)?;
-    if is_disabled == Some(true) {
-        request.world.require_format_3("disabled hosts").map_err(ApiError::parameter)?;
-    }
     let (transaction, answer) = replace(request, |host| {
         host.is_disabled = is_disabled.unwrap_or(host.is_disabled);
         if let Some(labels) = labels {

@@ -124,7 +124,7 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     let claim = claim(request, owner, &entry.name, id)?;
     let template = new_template(request, owner, entry, current(&copies, owner).map(|(id, _)| id))?;
     let answer = template::answer(request, id, &template);
-    let mut transaction = Transaction::default().create(path::template(id), &request.protect(template));
+    let mut transaction = Transaction::default().create(path::template(id), &request.sealer.sealed(template));
     transaction.writes.extend(claim.writes);
     for (id, failed) in copies.into_iter().filter(|(_, it)| it.account == owner && has_failed(it)) {
         transaction = transaction.delete_unchanged(path::template(id), failed);
@@ -175,7 +175,6 @@ fn new_template(
     notes.settings.insert(DISK_GIB.into(), entry.disk_gib.into());
     notes.settings.insert(MEMORY_MIB.into(), entry.memory_mib.into());
     if entry.firmware == Firmware::Uefi {
-        request.require_volumes("VMs with UEFI")?;
         notes.settings.insert("details".into(), json!({ "UEFI": "LEGACY" }));
     }
     let is_admin = request.caller.role == Role::Admin;

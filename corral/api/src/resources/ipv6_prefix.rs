@@ -6,7 +6,6 @@ use corral_model::{
     AddressSet, Cidr6, IpRange, Ipv6Prefix, Ipv6PrefixId, Ipv6Subnet, Ipv6Uplink, NetworkId, NetworkSpec,
     Resource as _, Role, Transaction, World, ZoneId,
 };
-use corral_planner::settings::require_format_4;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -89,8 +88,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         )));
     }
     let (id, prefix) = (Uuid::new_v4().into(), Ipv6Prefix { range, created_ms: now_ms() });
-    let transaction = require_format_4(world, "IPv6").map_err(ApiError::parameter)?;
-    let transaction = transaction.create(Ipv6Prefix::path(zone, id), &prefix);
+    let transaction = Transaction::default().create(Ipv6Prefix::path(zone, id), &prefix);
     let answer = Answer::named("guestnetworkipv6prefix", &describe(world, zone, id, &prefix));
     operation(request, id, range, "adding").complete(request, transaction, answer)
 }

@@ -2,7 +2,6 @@
 //! [public ranges](super::public_range) pass their IPv6 requests to this module.
 
 use corral_model::{Ipv6Uplink, PublicRangeId, Resource as _, Transaction, Versioned, World, ZoneId};
-use corral_planner::settings::require_format_4;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -37,8 +36,7 @@ pub(super) fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         )));
     }
     let range = requested(request, None)?;
-    let transaction = require_format_4(world, "IPv6").map_err(ApiError::parameter)?;
-    let transaction = transaction.create(Ipv6Uplink::path(zone, zone), &range);
+    let transaction = Transaction::default().create(Ipv6Uplink::path(zone, zone), &range);
     operation(request, &range, "adding").respond(
         request,
         transaction,

@@ -6,7 +6,6 @@ use corral_model::settings::NETWORK_BRIDGE;
 use corral_model::{AccountId, Cidr, Lan, MacAddress, Role, Scope, TargetState, VmId, World};
 use corral_planner::machines::machines;
 use corral_planner::quota::Holder;
-use corral_planner::settings::require_format_5;
 use uuid::Uuid;
 
 use super::network_offering::OfferingView;
@@ -42,7 +41,6 @@ pub(super) fn requested(request: &Request<'_>, owner: AccountId) -> Result<Optio
     if let Some(name) = OF_GATEWAYS.iter().find(|name| parameters.is_set(name)) {
         return Err(lan_lacks(parameters.required("name")?, name));
     }
-    require_format_5(world, "LAN networks").map_err(ApiError::parameter)?;
     corral_planner::lan::obstacle(world).map_or(Ok(()), |reason| Err(ApiError::parameter(reason)))?;
     let default = || world.setting(&NETWORK_BRIDGE, Scope::Cloud);
     let bridge = parameters.text("corralbridge")?.map_or_else(default, Into::into);

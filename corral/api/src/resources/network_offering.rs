@@ -7,7 +7,6 @@ use corral_model::{
     NetworkId, NetworkOffering, NetworkOfferingId, NetworkSpec, Notes, Resource as _, Role, Transaction,
     Versioned, World,
 };
-use corral_planner::settings::require_format_4;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -415,7 +414,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
              networks are built in; pass guestiptype=Isolated"
         )));
     }
-    let (network_rate, transaction) = network_rate::requested(request)?;
+    let network_rate = network_rate::requested(request)?;
     let mut offering = NetworkOffering {
         name: check_name(name)?.into(),
         display_text: parameters.text("displaytext")?.unwrap_or(name).into(),
@@ -429,12 +428,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     };
     recorded::store(&mut offering.notes, RECORDED, parameters)?;
     let id = Uuid::new_v4().into();
-    // A rate's transaction only raises the format too.
-    let transaction = match offering.is_dual_stack {
-        true => require_format_4(request.world, "IPv6").map_err(ApiError::parameter)?,
-        false => transaction,
-    };
-    let transaction = transaction.create(NetworkOffering::path(request.zone()?.0, id), &offering);
+    let transaction = Transaction::default().create(NetworkOffering::path(request.zone()?.0, id), &offering);
     Ok(Change { transaction, answer: answer(id, &offering) })
 }
 

@@ -19,7 +19,6 @@ use crate::command::{
     text,
 };
 use crate::context::request::Request;
-use crate::context::volumes::has_volumes;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
@@ -241,15 +240,9 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     recorded::store(&mut notes, RECORDED, parameters)?;
     keep_spelling(&mut notes, "hosttags", parameters.text("hosttags")?);
     keep_spelling(&mut notes, "storagetags", parameters.text("tags")?);
-    let mut storage = storage_needs(parameters)?;
-    if !storage.tags.is_empty() {
-        request.require_volumes("storage tags")?;
-    }
-    // Older hosts would ignore the storage type, so it is only recorded until the storage features are on.
-    storage.is_local &= has_volumes(request.world);
-    let (network_rate, has_network_format) = network_rate::requested(request)?;
+    let (storage, network_rate) = (storage_needs(parameters)?, network_rate::requested(request)?);
     let id: OfferingId = Uuid::new_v4().into();
-    let (disk_rates, has_format) = disk_rates::read(request, corral_model::DiskRates::default())?;
+    let disk_rates = disk_rates::read(request, corral_model::DiskRates::default())?;
     let offering = Offering {
         disk_rates,
         storage,
@@ -267,9 +260,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         created_ms: now_ms(),
         notes,
     };
-    // Either transaction raises the format version, which must happen only once.
-    let transaction = if network_rate.is_some() { has_network_format } else { has_format };
-    let transaction = transaction
+    let transaction = Transaction::default()
         .create(path::catalog_name("offerings", "all", &offering.name), &id)
         .create(path::offering(id), &offering);
     Ok(Change {
@@ -309,15 +300,11 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     if parameters.has("storagetags") {
         offering.storage.tags = labels(parameters.text("storagetags")?);
         keep_spelling(&mut offering.notes, "storagetags", parameters.text("storagetags")?);
-        if !offering.storage.tags.is_empty() {
-            request.require_volumes("storage tags")?;
-        }
     }
     match parameters.text("state")?.map(str::to_lowercase).as_deref() {
         None => {}
         Some("active") => drop(offering.notes.settings.remove("state")),
         Some("inactive") => {
-            world.require_format_3("inactive service offerings").map_err(ApiError::parameter)?;
             offering.notes.settings.insert("state".into(), "Inactive".into());
         }
         Some(_) => return Err(invalid!("state", "must be Active or Inactive")),
@@ -356,7 +343,7 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 fn describe_offering(world: &World, id: OfferingId, offering: &Offering) -> responses::ServiceOffering {
     // In a cloud without pools, an offering without storage tags puts root volumes on hosts.
     let uses_pools = world.pools.specs().next().is_some() || !offering.storage.tags.is_empty();
-    let is_shared = has_volumes(world) && !offering.storage.is_local && uses_pools;
+    let is_shared = !offering.storage.is_local && uses_pools;
     let (notes, storage_type) = (&offering.notes, if is_shared { "shared" } else { "local" });
     let name = describe::offering_name(id, &offering.name);
     responses::ServiceOffering {

@@ -84,7 +84,6 @@ impl<'a> Edit<'a> {
     pub(super) fn new(request: &Request<'a>, name: &str) -> Result<Self, ApiError> {
         let (world, host) = (request.world, request.parameters.required_id(name)?);
         let record = world.hosts.spec(host).ok_or_else(|| ApiError::no_such(name, host))?;
-        world.require_format_3("power management and host HA").map_err(ApiError::parameter)?;
         let spec = world.power.spec(host).map(|spec| spec.record.clone()).unwrap_or_default();
         Ok(Self { request: *request, host, name: &record.name, spec })
     }

@@ -161,7 +161,6 @@ fn first_admin(request: &Request<'_>) -> Result<(ProjectMember, DomainId), ApiEr
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
-    world.require_format_3("projects").map_err(ApiError::parameter)?;
     if !may_create(world, request.caller) {
         return Err(ApiError::denied(
             "only administrators can create projects; ask one to create the project, or to allow it",

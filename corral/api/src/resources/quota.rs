@@ -2,7 +2,6 @@
 
 use corral_model::{DomainId, Role, Transaction, World};
 use corral_planner::quota::{self, Holder, ResourceType, Usage};
-use corral_planner::settings::require_format_4;
 use corral_responses as responses;
 
 use super::domain::managed_domain;
@@ -131,7 +130,6 @@ fn count(request: &Request<'_>) -> Result<Answer, ApiError> {
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
-    world.require_format_3("quotas").map_err(ApiError::parameter)?;
     let holder = holder(request)?
         .ok_or_else(|| ApiError::parameter("pass projectid, domainid, or account and domainid"))?;
     let kind = chosen_types(request, holder)?[0];
@@ -147,13 +145,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         Some(limit) => quota.limits.insert(kind.name().into(), limit),
         None => quota.limits.remove(kind.name()),
     };
-    // A server of an earlier release would not enforce the limit.
-    let transaction = if kind.is_extension() && limit.is_some() {
-        require_format_4(world, &format!("a quota of {}", kind.title())).map_err(ApiError::parameter)?
-    } else {
-        Transaction::default()
-    };
-    let transaction = transaction.put(quota.znode(zone, holder.id()), known, &quota);
+    let transaction = Transaction::default().put(quota.znode(zone, holder.id()), known, &quota);
     let max = limit.unwrap_or_else(|| max(holder.default_limit(world, kind)));
     let answer = responses::ResourceLimit {
         scope: scope(world, holder, kind),

@@ -92,7 +92,6 @@ fn generate(request: &Request<'_>) -> Result<Answer, ApiError> {
 
 fn execute(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, cluster, (zone, _)) = (request.world, cluster(request)?, request.zone()?);
-    world.require_format_3("rebalancing plans").map_err(ApiError::parameter)?;
     let steps = requested_steps(request, cluster)?;
     if let Some((id, _)) =
         world.rebalances.specs().find(|(_, it)| it.cluster == cluster && it.current().is_some())

@@ -52,7 +52,6 @@ fn reconnect<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Ha
 fn plan(request: &Request<'_>, id: HostId) -> Result<Change, ApiError> {
     let (world, (zone, _)) = (request.world, request.zone()?);
     let known = world.hosts.spec(id).ok_or_else(|| ApiError::no_such("id", id))?;
-    world.require_format_3("requests to reconnect a host").map_err(ApiError::parameter)?;
     let entry = &world.hosts[&id];
     if !entry.alive {
         return Err(ApiError::internal(format_args!(

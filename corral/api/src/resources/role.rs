@@ -58,8 +58,7 @@ pub(super) fn role_id(role: Role, is_read_only: bool) -> String {
 }
 
 fn roles(request: &Request<'_>) -> Result<Answer, ApiError> {
-    let offered = ROLES.into_iter().filter(|(_, is_read_only)| !is_read_only || request.world.has_format_3());
-    let mut rows = to_rows(offered, describe_role);
+    let mut rows = to_rows(ROLES, describe_role);
     // CloudStack calls the type of the root administrators `Admin`.
     match request.parameters.text("type")? {
         Some(kind) if kind.eq_ignore_ascii_case("Admin") => {

@@ -1,9 +1,9 @@
 //! The secondary addresses of NICs.
 
 use corral_model::{
-    Lease, RuleAction, SecondaryAddress, SecondaryAddressId, SecondaryRequest, VmCommand, VmId, World,
+    Lease, RuleAction, SecondaryAddress, SecondaryAddressId, SecondaryRequest, Transaction, VmCommand, VmId,
+    World,
 };
-use corral_planner::settings::require_format_4;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -45,7 +45,6 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
     let network = request.network_by_id("nicid", nic.network)?;
     network.refuse_lan("secondary addresses")?;
     check_address(&network, address)?;
-    let transaction = require_format_4(world, "secondary addresses").map_err(ApiError::parameter)?;
     let wanted = SecondaryRequest { id: Uuid::new_v4().into(), nic: nic.id, address: address.map(Lease) };
     // The job's result has the allocated address instead, for as long as the NIC has it.
     let result = responses::SecondaryAddress {
@@ -61,7 +60,8 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
         description: format!("adding a secondary address to {}", vm.name),
     };
     let command = VmCommand::AddAddress(wanted);
-    let change = operation.queue(request, nic.vm, &command, transaction, Answer::named(RESULT, &result))?;
+    let change =
+        operation.queue(request, nic.vm, &command, Transaction::default(), Answer::named(RESULT, &result))?;
     Ok(change.with_id(wanted.id))
 }
 

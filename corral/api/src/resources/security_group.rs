@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{
     AccountId, GroupRule, NetworkId, NetworkSpec, Notes, Remote, RuleId, SecurityGroup, SecurityGroupId,
-    Traffic, Transaction, Versioned, Vm, VmId, World, ZoneId, path,
+    Transaction, Versioned, Vm, VmId, World, ZoneId, path,
 };
-use corral_planner::settings::require_format_4;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -319,12 +318,7 @@ fn authorize(request: &Request<'_>, direction: Direction) -> Result<Change, ApiE
     // Terraform takes the ID of its rule from the result, which must therefore have only the new rules.
     let mut added =
         SecurityGroup { ingress: BTreeMap::new(), egress: BTreeMap::new(), ..known.record.clone() };
-    let mut transaction = match traffic {
-        Traffic::Protocol(_) => {
-            require_format_4(request.world, "protocol numbers").map_err(ApiError::parameter)?
-        }
-        _ => Transaction::default(),
-    };
+    let mut transaction = Transaction::default();
     for remote in requested_remotes(request, known.account)? {
         let (rule_id, rule, rules) =
             (Uuid::new_v4().into(), GroupRule { traffic, remote }, direction.rules_mut(&mut group));

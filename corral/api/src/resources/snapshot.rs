@@ -132,7 +132,6 @@ pub(super) fn default_name(source: &str, created_ms: i64) -> String {
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
-    request.require_volumes("snapshots")?;
     request.check_zone_in("zoneids")?;
     let (view, (zone, _), created_ms) = (request.volume("volumeid")?, request.zone()?, now_ms());
     let id: SnapshotId = Uuid::new_v4().into();
@@ -150,7 +149,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         offering: view.spec().and_then(|spec| spec.offering),
         interval: None,
         vm_snapshot: None,
-        freeze: request.wants_freeze()?,
+        freeze: request.parameters.flag("quiescevm", false),
         created_ms,
         notes: initial_notes(request.parameters)?,
     };

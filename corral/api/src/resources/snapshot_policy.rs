@@ -96,7 +96,6 @@ fn saved_ms(policy: &SnapshotPolicy) -> Option<i64> {
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
-    request.require_volumes("snapshots")?;
     request.check_zone_in("zoneids")?;
     let (view, (zone, _)) = (request.volume("volumeid")?, request.zone()?);
     let interval = parse_interval("intervaltype", parameters.required("intervaltype")?)?;

@@ -282,7 +282,6 @@ impl TagEdit<'_> {
     }
 
     fn storage_resource(&mut self, kind: &str, id: Uuid) -> Result<(), ApiError> {
-        self.request.require_volumes("tags on volumes and snapshots")?;
         let (world, (zone, _)) = (self.request.world, self.request.zone()?);
         let no_such = || ApiError::no_such("resourceids", id);
         let snapshot = world.snapshots.spec(id.into()).filter(|snapshot| snapshot.vm_snapshot.is_none());

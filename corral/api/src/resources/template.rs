@@ -268,7 +268,7 @@ fn register_image(request: &Request<'_>, format: ImageFormat, is_iso: bool) -> R
     for settings in [RECORDED, RECORDED_ON_REGISTER, EXTRACTABLE, iso::BOOTABLE] {
         recorded::store(&mut notes, settings, parameters)?;
     }
-    store_password_flag(request, &mut notes)?;
+    recorded::store(&mut notes, PASSWORD, request.parameters)?;
     store_details(request, &mut notes)?;
     store_login_user(request, &mut notes)?;
     if !is_iso {
@@ -304,14 +304,13 @@ fn register_image(request: &Request<'_>, format: ImageFormat, is_iso: bool) -> R
     check_publishing(request, &template)?;
     let id: TemplateId = Uuid::new_v4().into();
     let row = describe_template(request, id, &template);
-    let transaction = Transaction::default().create(path::template(id), &request.protect(template));
+    let transaction = Transaction::default().create(path::template(id), &request.sealer.sealed(template));
     Ok(Change { transaction, answer: Answer::list(if is_iso { "iso" } else { "template" }, 1, &[row]) })
 }
 
 /// Creates a template, and a job that copies a volume or snapshot into it.
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
-    request.require_volumes("templates from volumes and snapshots")?;
     check_zones(request)?;
     let id: TemplateId = Uuid::new_v4().into();
     let (template, job, checks) = match (parameters.is_set("snapshotid"), parameters.is_set("volumeid")) {
@@ -366,7 +365,7 @@ fn copy_of(
         os.store_for_template(&mut notes);
     }
     recorded::store(&mut notes, RECORDED_ON_CREATE, parameters)?;
-    store_password_flag(request, &mut notes)?;
+    recorded::store(&mut notes, PASSWORD, request.parameters)?;
     let user = parent.and_then(|id| world.templates.get(&id)?.notes.settings.get(describe::LOGIN_USER));
     notes.settings.extend(user.map(|user| (describe::LOGIN_USER.into(), user.clone())));
     Ok(Template {
@@ -404,7 +403,6 @@ fn store_details(request: &Request<'_>, notes: &mut Notes) -> Result<(), ApiErro
                  dataDiskController, nicAdapter and UEFI=LEGACY, which selects UEFI without Secure Boot"
             )));
         }
-        request.require_volumes("VMs with UEFI")?;
         notes.settings.insert("details".into(), json!({ key: value }));
     }
     Ok(())
@@ -415,14 +413,6 @@ fn store_format(notes: &mut Notes, format: &str) {
         Some(format) => notes.settings.insert(FORMAT.into(), format.into()),
         None => notes.settings.remove(FORMAT),
     };
-}
-
-fn store_password_flag(request: &Request<'_>, notes: &mut Notes) -> Result<(), ApiError> {
-    if request.parameters.flag("passwordenabled", false) {
-        corral_planner::settings::require_format_5(request.world, "login passwords")
-            .map_err(ApiError::parameter)?;
-    }
-    recorded::store(notes, PASSWORD, request.parameters)
 }
 
 fn store_login_user(request: &Request<'_>, notes: &mut Notes) -> Result<(), ApiError> {
@@ -493,7 +483,7 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
     for settings in [RECORDED, SORT_KEY, iso::BOOTABLE] {
         recorded::store(&mut template.notes, settings, parameters)?;
     }
-    store_password_flag(request, &mut template.notes)?;
+    recorded::store(&mut template.notes, PASSWORD, request.parameters)?;
     if parameters.flag("cleanupdetails", false) {
         template.notes.settings.remove("details");
         devices::store(&mut template.notes, VirtualDevices::default());

@@ -320,8 +320,12 @@ fn register_keys(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = target_user(request)?;
     let keys = ApiKeys { api_key: password::secret(), secret_key: Secret::from_stored(password::secret()) };
     let answer = Answer::named("userkeys", &describe_keys(request, Some(&keys))?);
-    let Change { transaction, .. } =
-        replace(request, id, known, &request.protect(User { keys: Some(keys), ..known.record.clone() }));
+    let Change { transaction, .. } = replace(
+        request,
+        id,
+        known,
+        &request.sealer.sealed(User { keys: Some(keys), ..known.record.clone() }),
+    );
     Ok(Change { transaction, answer })
 }
 

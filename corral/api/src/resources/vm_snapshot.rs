@@ -107,7 +107,6 @@ fn state(world: &World, id: VmSnapshotId) -> (&'static str, Option<String>) {
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
-    request.require_volumes("snapshots")?;
     if parameters.flag("snapshotmemory", false) {
         return Err(ApiError::parameter(
             "Corral does not support snapshotmemory=true, because it takes snapshots of disks only; omit it",
@@ -128,7 +127,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         description: parameters.text("description")?.unwrap_or_default().into(),
         account: known.account,
         vm,
-        freeze: request.wants_freeze()?,
+        freeze: request.parameters.flag("quiescevm", false),
         hardware_profile: Some(known.hardware_profile),
         created_ms: Lineage::new(world, Some(vm)).next_ms(vm, now_ms),
         notes: Notes::default(),

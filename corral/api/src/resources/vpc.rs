@@ -4,7 +4,6 @@ use corral_model::{
     Cidr, NetworkCommand, NetworkId, NetworkRole, NetworkSpec, Notes, PublicAddress, Resource as _,
     Transaction, Vpc,
 };
-use corral_planner::settings::require_format_4;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -192,9 +191,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: NetworkId = Uuid::new_v4().into();
     let vpc = NetworkView::isolated(zone, id, &spec);
     let (address_id, address) = public_address::new(request, account, &vpc, "sourcenatipaddress")?;
-    let mut transaction = require_format_4(request.world, "VPCs").map_err(ApiError::parameter)?;
-    transaction.writes.extend(Request::check_account_exists(account).writes);
-    let transaction = transaction
+    let transaction = Request::check_account_exists(account)
         .create(NetworkSpec::path(zone, id), &spec)
         .create(PublicAddress::path(zone, address_id), &PublicAddress { source_nat: true, ..address });
     let result = Answer::named("vpc", &describe_vpc(request, &vpc, &spec));

@@ -111,9 +111,6 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
         is_disabled: is_disabled(parameters)?.unwrap_or(known.is_disabled),
         ..known.record.clone()
     };
-    if zone.is_disabled {
-        request.world.require_format_3("a disabled zone").map_err(ApiError::parameter)?;
-    }
     let answer = Answer::new(&describe_zone(id, &zone, None));
     for Parameter { name, .. } in FIXED {
         let value = answer.field(name);

@@ -2,12 +2,7 @@
 
 use std::fs;
 
-use corral_model::path;
-use serde_json::Value;
-use zabra_testkit::eventually;
-
 use crate::cloud::Cloud;
-use crate::hosts::JoinedCloud;
 use crate::user::{User, text};
 
 fn profile(cloud: &Cloud, vm: &str) -> String {
@@ -44,26 +39,4 @@ fn profile_follows_the_guest_os_and_changes_only_while_the_vm_is_stopped() {
     let report = cloud.run_ok(&["import", file.to_str().unwrap()]);
     assert!(!report.contains("local time"), "{report}");
     assert_eq!(profile(&cloud, "files"), "windows");
-}
-
-#[test]
-fn new_vms_are_legacy_while_a_host_runs_an_earlier_release() {
-    let hosts = JoinedCloud::new();
-    let (cloud, _a) = (hosts.start("records", "api,controller,storage"), hosts.start("a", "agent"));
-    cloud.line_ok("run hello --name web");
-    cloud.line_ok("stop web");
-    let zone = text(&cloud.api(&["listZones"])["zone"][0]["id"]).parse().unwrap();
-    hosts.edit_cluster_state(async |store| {
-        let path = path::facts(zone, hosts.id("a").parse().unwrap());
-        let mut facts: Value = serde_json::from_slice(&store.client().get(&path).await.unwrap().0).unwrap();
-        facts["storage"]["has_hardware_profiles"] = false.into();
-        store.client().set(&path, facts.to_string()).await.unwrap();
-    });
-    eventually("the API has the facts", || {
-        (!cloud.run(&["hardware", "web", "standard"]).status.success()).then_some(())
-    });
-    assert!(cloud.line_err("run hello --hardware windows").contains("upgrade or remove these hosts"));
-    assert!(cloud.line_err("start web").contains("lacks the VM's hardware profile"));
-    cloud.line_ok("run hello --name db");
-    assert_eq!(["web", "db"].map(|vm| profile(&cloud, vm)), ["standard", "legacy"]);
 }

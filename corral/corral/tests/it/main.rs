@@ -34,6 +34,7 @@ mod isos;
 mod kept_behaviour;
 mod lan;
 mod local_capacity;
+mod migration;
 mod mirror;
 mod mistakes;
 mod monitoring;

@@ -58,6 +58,40 @@ fn corral_opens_data_directories_written_by_earlier_releases() {
     }
 }
 
+/// Returns the recorded responses, with the corrections and the effects of the migration to the current format.
+fn expected_answers(recording: &Path) -> Map<String, Value> {
+    let mut answers: Map<String, Value> =
+        serde_json::from_slice(&fs::read(recording.with_extension("json")).unwrap()).unwrap();
+    answers.values_mut().for_each(correct_flags);
+    let format = corral_model::Cloud::LAYOUT.to_string();
+    let migrated =
+        [("cloud.format.version", &*format), ("secrets.status", "sealed"), ("storage.volumes", "true")];
+    for row in answers["listConfigurations listall=true"]["configuration"].as_array_mut().unwrap() {
+        if let Some((name, value)) = migrated.iter().find(|(name, _)| row["name"] == *name) {
+            *row = json!({ "name": name, "value": value });
+        }
+    }
+    answers
+}
+
+/// Returns whether the controller changes the response to a query. It deletes jobs, their events and replaced disks after
+/// a day, and takes scheduled backups.
+fn is_history(query: &str) -> bool {
+    ["listAsyncJobs", "listEvents", "listBackup", "listReplacedDisks"]
+        .iter()
+        .any(|list| query.starts_with(list))
+}
+
+/// Asserts that a cloud has the current format, and everything that a recording had except its history.
+pub(crate) fn assert_recorded_state(cloud: &Cloud, recording: &Path) {
+    let answers = expected_answers(recording);
+    assert_answers(cloud, &Vec::from_iter(answers.iter().filter(|(query, _)| !is_history(query))));
+    assert_eq!(
+        cloud.line_ok("set cloud.format.version --show").trim(),
+        corral_model::Cloud::LAYOUT.to_string()
+    );
+}
+
 /// Sets the flags that earlier releases always reported as false.
 fn correct_flags(recorded: &mut Value) {
     // Each recording has at most one VM snapshot.
@@ -84,17 +118,9 @@ fn open_and_change(recording: &Path) {
     assert!(
         Command::new("cp").arg("-r").arg(recording.join(".")).arg(data.path()).status().unwrap().success()
     );
-    let mut answers: Map<String, Value> =
-        serde_json::from_slice(&fs::read(recording.with_extension("json")).unwrap()).unwrap();
-    answers.values_mut().for_each(correct_flags);
-    let (history, state): (Vec<_>, Vec<_>) = answers.iter().partition(|(query, _)| {
-        ["listAsyncJobs", "listEvents", "listBackup", "listReplacedDisks"]
-            .iter()
-            .any(|list| query.starts_with(list))
-    });
+    let answers = expected_answers(recording);
+    let history = Vec::from_iter(answers.iter().filter(|(query, _)| is_history(query)));
 
-    // The controller deletes jobs, their events and replaced disks after a day, and takes scheduled backups. So
-    // compare those lists while only the API is running.
     let cloud = Cloud::start_with(data.path(), |up| up.args(["--pretend", "--only", "api"]));
     // The API hides the entries of the event log after a week. The first release had no such log.
     let has_event_log = !recording.ends_with("e200f0f/corral");
@@ -109,7 +135,7 @@ fn open_and_change(recording: &Path) {
 
     // The backup repository's address leads through the working directory.
     let cloud = Cloud::start_with(data.path(), |up| up.arg("--pretend").current_dir(data.path()));
-    assert_answers(&cloud, &state);
+    assert_recorded_state(&cloud, recording);
     let has_custom_sizes = cloud.line_ok("set allow.custom.vm.sizes --show").trim() == "true";
     assert_eq!(has_custom_sizes, !is_created_by("e200f0f") && !is_created_by("2d030332"));
     let login = cloud.api(&["login", "username=ada", "password=example-password", "domain=/research"]);
@@ -249,13 +275,6 @@ fn differences(path: &str, recorded: &Value, found: &Value) -> Vec<String> {
         _ if !found.is_null() && LOCAL_FIELDS.iter().any(|field| path.ends_with(field)) => Vec::new(),
         // The descriptions of settings are help texts in the binary, whose wording may change.
         _ if found.is_string() && path.starts_with("$.configuration[") && path.ends_with(".description") => {
-            Vec::new()
-        }
-        // A release with a new format accepts that format's version too.
-        _ if path.ends_with(".corralaccepts")
-            && (recorded == "a whole number from 2 to 3" || recorded == "a whole number from 2 to 4")
-            && *found == format!("a whole number from 2 to {}", corral_model::Cloud::LAYOUT) =>
-        {
             Vec::new()
         }
         _ if CORRECTED

@@ -1,4 +1,4 @@
-//! Tests that the ensemble holds no secret in plain text, in new clouds and in clouds of an earlier release.
+//! Tests that the ensemble holds no secret in plain text.
 
 use std::fs;
 use std::path::Path;

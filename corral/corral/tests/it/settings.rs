@@ -79,7 +79,12 @@ fn scopes_inherit_and_reset(cloud: &Cloud, admin: &User, host: &str) {
     assert_eq!(format["configuration"]["value"], "5");
     let format = admin.send("updateConfiguration name=cloud.format.version value=4");
     assert_eq!(format["configuration"]["value"], "5");
+    let format = admin.send("updateConfiguration name=cloud.format.version value=5");
+    assert_eq!(format["configuration"]["value"], "5");
+    let volumes = admin.send("updateConfiguration name=storage.volumes value=true");
+    assert_eq!(volumes["configuration"]["value"], "true");
     for (line, said) in [
+        ("updateConfiguration name=storage.volumes value=false".into(), "cannot be turned off"),
         (format!("updateConfiguration name=placement.strategy value=pack hostid={host}"), "whole cloud"),
         (format!("listConfigurations zoneid={zone} hostid={host}"), "one scope"),
         (format!("listConfigurations accountid={host}"), "does not exist"),

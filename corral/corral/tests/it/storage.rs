@@ -3,12 +3,10 @@
 use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpListener;
-use std::process::Command;
 
 use serde_json::{Value, json};
 use zabra_testkit::eventually;
 
-use crate::clients;
 use crate::cloud::{Cloud, corral};
 use crate::networks::{id, split};
 use crate::user::{User, text};
@@ -495,42 +493,6 @@ fn account_cannot_see_or_use_the_storage_of_another_account() {
     admin.refused(&delete, 536, "still has volumes");
     eve.send(&format!("deleteVolume id={eves_volume}"));
     admin.send(&delete);
-}
-
-#[test]
-fn cloud_of_an_earlier_release_refuses_storage_commands_until_they_are_turned_on() {
-    let data = tempfile::tempdir().unwrap();
-    let recorded = clients::root().join("testing/promises/data/e200f0f/corral/.");
-    assert!(Command::new("cp").arg("-r").arg(recorded).arg(data.path()).status().unwrap().success());
-    let cloud = Cloud::start(data.path());
-    let admin = User::admin(&cloud);
-    let (root, zone) = (admin.send("listVolumes")["volume"][0].clone(), admin.zone());
-    let (volume, vm) = (id(&root), text(&root["virtualmachineid"]));
-    let deploy = admin.tiny_vm().map(|(name, id)| format!("{name}={id}")).join(" ");
-    for line in [
-        "createDiskOffering name=a disksize=1".into(),
-        "createServiceOffering name=a cpunumber=1 cpuspeed=1 memory=64 tags=ssd".into(),
-        "createVolume name=a".into(),
-        format!("createSnapshot volumeid={volume}"),
-        format!("createStoragePool name=a zoneid={zone} url=rbd://a:{CEPH_KEY}@127.0.0.1/a"),
-        format!("createTags resourcetype=Volume resourceids={volume} tags[0].a=b"),
-        format!("createTemplate name=a volumeid={volume}"),
-        format!("createVMSnapshot virtualmachineid={vm}"),
-        format!("deployVirtualMachine {deploy} boottype=UEFI"),
-        format!("migrateVirtualMachineWithVolume virtualmachineid={vm}"),
-        format!("resizeVolume id={volume} size=100"),
-        format!("updateVolume id={volume} name=a"),
-    ] {
-        admin.refused(&line, 431, "`corral set storage.volumes true`");
-    }
-    assert_eq!(admin.count("listDiskOfferings"), 0);
-
-    let switch = [("name", "storage.volumes"), ("value", "true")];
-    eventually("the host has reported its features", || admin.call("updateConfiguration", &switch).ok());
-    assert_eq!(admin.ok("updateConfiguration", &switch)["configuration"]["value"], "true");
-    assert_eq!(admin.count("listDiskOfferings"), 4);
-    admin.create_volume("");
-    admin.refused("updateConfiguration name=storage.volumes value=false", 431, "cannot be turned off");
 }
 
 #[test]

@@ -1,6 +1,8 @@
 //! Tests of a storage host with the real `qemu-storage-daemon`. The test plays the controller, and `qemu-io` plays the
 //! guest.
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
@@ -26,12 +28,17 @@ fn grant(epoch: u64) -> WriteGrant {
 struct StorageHost {
     home: tempfile::TempDir,
     port: u16,
+    /// The tokens that the storage host has published. A guest would still know one that has expired.
+    tokens: RefCell<BTreeMap<String, String>>,
 }
 
 impl StorageHost {
     fn new() -> Self {
-        let host =
-            Self { home: tempfile::tempdir().unwrap(), port: zabra_testkit::free_ports(7).unwrap().start };
+        let host = Self {
+            home: tempfile::tempdir().unwrap(),
+            port: zabra_testkit::free_ports(7).unwrap().start,
+            tokens: RefCell::default(),
+        };
         fs::write(host.home.path().join("key"), KEY).unwrap();
         // `corral up` looks for the emulator and libvirt's socket, although a storage host uses neither.
         for name in ["qemu-system-x86_64", "libvirt"] {
@@ -107,7 +114,18 @@ impl StorageHost {
         })
     }
 
+    /// Returns the URL of an export, with its token if it has one.
     fn url(&self, promise: WriteGrant) -> String {
+        let mut tokens = self.tokens.borrow_mut();
+        tokens.extend(self.with_store(async |store, zone, pool| {
+            let records = store.read([path::excerpt(zone, grant(0).host.unwrap(), pool)]).await.unwrap();
+            records.pools.status(pool).map(|report| report.tokens.clone()).unwrap_or_default()
+        }));
+        let token = tokens.get(&format!("{DISK}@{promise}")).map(|token| format!(".{token}"));
+        self.url_without_token(promise) + &token.unwrap_or_default()
+    }
+
+    fn url_without_token(&self, promise: WriteGrant) -> String {
         format!("nbd://127.0.0.1:{}/{DISK}@{promise}", self.port + 3)
     }
 
@@ -284,30 +302,11 @@ fn daemon_of_a_replaced_data_directory_is_ended_once_it_has_no_clients() {
 }
 
 impl StorageHost {
-    /// Publishes the facts of the host in the grants, as its agent would.
-    fn announce(&self, uses_export_tokens: bool) {
-        let facts = json!({
-            "address": "127.0.0.1", "hypervisor": "qemu", "version": "", "cpus": 1, "mhz": 1, "memory_mib": 1, "disk_mib": 1,
-            "storage": { "uses_export_tokens": uses_export_tokens },
-        });
-        self.with_store(async |store, zone, _| {
-            let host = grant(0).host.unwrap();
-            let path = path::facts(zone, host);
-            store.create_missing_znodes([path::host(zone, host), path.clone()].into_iter()).await.unwrap();
-            store.commit(&Transaction::default().overwrite(path, &facts)).await.unwrap();
-        });
-    }
-
     /// Waits for the token of a grant, and returns the URL with it.
     fn secret_url(&self, promise: WriteGrant) -> String {
-        let token = eventually("the storage host has published a token", || {
-            self.with_store(async |store, zone, pool| {
-                let records = store.read([path::excerpt(zone, promise.host?, pool)]).await.unwrap();
-                records.pools.status(pool)?.tokens.get(&format!("{DISK}@{promise}")).cloned()
-            })
-        });
-        let url = format!("{}.{token}", self.url(promise));
-        eventually("the disk is exported", || opens(&url).then_some(()));
+        self.await_export(promise);
+        let url = self.url(promise);
+        assert_ne!(url, self.url_without_token(promise));
         url
     }
 
@@ -324,23 +323,27 @@ fn opens(url: &str) -> bool {
 
 #[test]
 #[ignore = "needs qemu-img, qemu-io, qemu-nbd and qemu-storage-daemon"]
-fn export_needs_its_token_from_the_next_start_on_an_upgraded_host() {
+fn export_needs_its_token_from_the_next_start_of_its_vm() {
     let host = StorageHost::new();
+    // A release without tokens has made this grant.
+    let stored = json!({ "volumes": { DISK.to_string(): grant(1) }, "write_through": { DISK.to_string(): 1 }, "forgotten": 0 });
+    fs::write(host.data().join("promises.json"), stored.to_string()).unwrap();
     let cloud = host.start();
-    host.announce(false);
     host.request(grant(1));
     host.await_export(grant(1));
     // The running VM reconnects with the name that it has.
-    host.announce(true);
     host.kill_daemon();
     host.await_export(grant(1));
+    assert!(opens(&host.url_without_token(grant(1))));
 
     host.request(grant(2));
     let url = host.secret_url(grant(2));
-    assert!(!host.is_exported(grant(2)) && !host.lists_exports());
+    assert!(!opens(&host.url_without_token(grant(2))) && !host.lists_exports());
     host.request_with(json!({ "promise": grant(2), "beside": grant(3) }));
     let arrived = host.secret_url(grant(3));
-    assert!(!host.is_exported(grant(3)) && url[url.len() - 32..] != arrived[arrived.len() - 32..]);
+    assert!(
+        !opens(&host.url_without_token(grant(3))) && url[url.len() - 32..] != arrived[arrived.len() - 32..]
+    );
     host.request(grant(3));
     eventually("the first token has expired", || (!opens(&url)).then_some(()));
     host.kill_daemon();

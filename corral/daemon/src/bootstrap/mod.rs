@@ -1,5 +1,6 @@
-//! Creates the initial cluster state of a new cloud.
+//! Creates the initial cluster state of a new cloud, and opens an existing one.
 
+pub(crate) mod format;
 pub(crate) mod hello;
 mod upgrade;
 
@@ -11,13 +12,14 @@ use corral_agent::{Tunnel, detect_network_facts};
 use corral_model::settings::{HOST_RESERVED_MEM_MB, HOST_RESERVED_MEM_PERCENT};
 use corral_model::{
     AccessState, Account, AccountId, ApiKeys, Cloud, Domain, DomainId, Offering, OfferingId, Placement,
-    Purpose, Resource as _, Role, Scope, SettingValues, Size, Transaction, User, UserId, Zone, ZoneId,
-    ZoneNetworking, hex, path,
+    Purpose, Resource as _, Role, Scope, SettingValues, Size, StateFormat, Transaction, User, UserId, World,
+    Zone, ZoneId, ZoneNetworking, hex, path,
 };
 use corral_planner::MemoryReserve;
 use corral_store::{Sealer, StateCache, Store};
 use uuid::Uuid;
 
+use self::format::FormatCheck;
 use crate::ensemble::HostRole;
 use crate::failure::Failure;
 use crate::host::encryption::needs_tunnel;
@@ -71,8 +73,16 @@ async fn first_networking(options: &Up, address: Option<SocketAddr>) -> Result<Z
 }
 
 /// Checks the cloud against the options and this release, and adds what an earlier release has not stored.
-pub(crate) async fn open(store: &Store, cache: &StateCache, options: &Up) -> Result<(), Failure> {
-    cache.until(|world| world.zone().is_some() && !world.users.is_empty()).await?;
+pub(crate) async fn open(
+    store: &Store,
+    cache: &StateCache,
+    options: &Up,
+    format: &FormatCheck<'_>,
+) -> Result<(), Failure> {
+    // This release may be unable to decode the other records of an unsupported format.
+    let is_unsupported = |cloud: &Cloud| cloud.format() == StateFormat::Unsupported;
+    let is_loaded = |world: &World| world.zone().is_some() && !world.users.is_empty();
+    cache.until(|world| is_loaded(world) || world.cloud.as_deref().is_some_and(is_unsupported)).await?;
     if let Some((_, zone)) = cache.world().zone()
         && options.network.is_some_and(|asked| asked != Network { first: zone.network, prefix: zone.prefix })
     {
@@ -82,20 +92,8 @@ pub(crate) async fn open(store: &Store, cache: &StateCache, options: &Up) -> Res
              start another cloud with --data DIR"
         )));
     }
-    let Some(cloud) = cache.world().cloud.clone() else {
-        return Err(Failure::Interrupted("the cluster state is being loaded again".into()));
-    };
-    if !cloud.is_supported() {
-        return Err(Failure::Local(format!(
-            "another version of Corral created or upgraded this cloud: its cluster state has layout version {}, but this Corral reads only \
-             versions {} to {}. Install that version of Corral, or start another cloud with --data DIR",
-            cloud.layout,
-            Cloud::OLDEST_LAYOUT,
-            Cloud::LAYOUT
-        )));
-    }
-    upgrade::keep_earlier_behaviour(store, cloud.zone).await?;
-    Ok(store.ensure_directories(cloud.zone).await?)
+    let cloud = format.pass(store, cache).await?;
+    Ok(upgrade::complete(store, cloud.zone).await?)
 }
 
 /// Refuses a range that libvirt would refuse on this host, because a cloud cannot change its range.

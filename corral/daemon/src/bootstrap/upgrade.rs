@@ -19,19 +19,28 @@ const ATTEMPTS: u32 = 10;
 /// How long to wait for a conflicting write to reach the cache.
 const CONFLICT_WAIT: Duration = Duration::from_secs(1);
 
-pub(super) async fn keep_earlier_behaviour(store: &Store, zone: ZoneId) -> Result<(), Error> {
+/// Adds what an earlier release has not stored. Writes nothing if that has been done.
+pub(super) async fn complete(store: &Store, zone: ZoneId) -> Result<(), Error> {
+    keep_earlier_behaviour(store, zone).await?;
+    store.ensure_directories(zone).await
+}
+
+async fn keep_earlier_behaviour(store: &Store, zone: ZoneId) -> Result<(), Error> {
     if store.exists(&ControllerStatus::DIRECTORY.path(zone)).await? {
         return Ok(());
     }
+    store.create_missing_znodes(SettingValues::DIRECTORY.znodes(zone).into_iter()).await?;
+    // Most processes do not cache the whole cluster state.
+    let cache = &mut StateCache::start(store).await?;
     // Release 0cf569a2 added certificates, custom sizes and the metadata service. Its TLS carried any protocol.
     if store.exists(&Certificate::DIRECTORY.path(zone)).await? {
         let keep_tcp = |world: &World| match world.certificates.is_empty() {
             true => Transaction::default(),
             false => keep_default(world, zone, &LB_TLS_MODE.definition, "tcp"),
         };
-        return commit(store, zone, keep_tcp).await;
+        return commit(store, cache, keep_tcp).await;
     }
-    commit(store, zone, |world| {
+    commit(store, cache, |world| {
         let mut transaction = keep_default(world, zone, &ALLOW_CUSTOM_VM_SIZES.definition, "false");
         transaction.writes.extend(keep_data_servers(world, zone).writes);
         transaction
@@ -39,10 +48,13 @@ pub(super) async fn keep_earlier_behaviour(store: &Store, zone: ZoneId) -> Resul
     .await
 }
 
-/// Commits the transaction that `plan` derives from the whole cluster state, which most processes do not cache.
-async fn commit(store: &Store, zone: ZoneId, plan: impl Fn(&World) -> Transaction) -> Result<(), Error> {
-    store.create_missing_znodes(SettingValues::DIRECTORY.znodes(zone).into_iter()).await?;
-    let (mut cache, mut attempts) = (StateCache::start(store).await?, 0);
+/// Commits the transaction that `plan` derives from `cache`, and plans again after a conflict.
+pub(super) async fn commit(
+    store: &Store,
+    cache: &mut StateCache,
+    plan: impl Fn(&World) -> Transaction,
+) -> Result<(), Error> {
+    let mut attempts = 0;
     loop {
         attempts += 1;
         let transaction = plan(&cache.world_and_mark_seen());

@@ -7,7 +7,7 @@ use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use corral_model::{Cloud, Directory, Host, Resource as _, Roster, Vm, ZoneId};
+use corral_model::{Cloud, Directory, Host, Resource as _, Roster, StateFormat, Vm, ZoneId};
 use rustix::process::geteuid;
 use zabra_storage::VERSION_DIR;
 use zabra_tree::Tree;
@@ -51,7 +51,7 @@ impl Restore {
                 "it has no cluster state at {ROOT}. If the cloud uses --ensemble, restore that ensemble instead"
             )));
         };
-        if !cloud.is_supported() {
+        if cloud.format() == StateFormat::Unsupported {
             let layout = cloud.layout;
             return Err(refuse(format!(
                 "this release cannot read version {layout} of the cluster state. Use the release that has saved it"
@@ -83,7 +83,7 @@ impl Restore {
         };
         let records = Records::of(&self.data);
         let current = match records.has_data().then(|| rebuild::load(records.path())) {
-            Some(Ok(tree)) => summary(&tree) + &lowered_format(&tree, &self.tree).unwrap_or_default(),
+            Some(Ok(tree)) => summary(&tree),
             Some(Err(error)) => format!("unreadable ({error})"),
             None if data_dir::is_member(&self.data) => "none".into(),
             None => "none, and the directory belongs to no cloud. To name another one, pass --data".into(),
@@ -114,16 +114,6 @@ impl Restore {
 
 fn cloud_of(tree: &Tree) -> Option<Cloud> {
     serde_json::from_slice(tree.get(&format!("{ROOT}{}", Cloud::PATH))?.data()?).ok()
-}
-
-/// Returns a further line of the description, if `backup` has a lower format version than the `current` state.
-fn lowered_format(current: &Tree, backup: &Tree) -> Option<String> {
-    let (from, to) = (cloud_of(current)?.layout, cloud_of(backup)?.layout);
-    (to < from).then(|| {
-        format!(
-            "\nThe backup lowers the format version from {from} to {to}. Afterwards, run `corral set cloud.format.version {from}`."
-        )
-    })
 }
 
 fn read(source: &Path) -> Result<Tree, String> {

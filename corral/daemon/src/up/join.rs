@@ -8,7 +8,7 @@ use corral_model::{EncryptionStage, path};
 use corral_store::{StateCache, Store};
 use tokio::time::sleep;
 
-use crate::bootstrap;
+use crate::bootstrap::{self, format::FormatCheck};
 use crate::data_dir::{is_member, load_or_create_key, state_is_missing};
 use crate::ensemble::{ClusterOptions, Ensemble, HostRole};
 use crate::failure::Failure;
@@ -109,7 +109,11 @@ pub(super) async fn ensure_cloud(
 /// Loads the part of the cluster state that this host's roles need, and checks it against the options.
 ///
 /// Call it after [`ensure_cloud`]. A cache that watches the founding reads each of thousands of new znodes separately.
-pub(super) async fn load_cloud(store: &Store, options: &Up) -> Result<StateCache, Failure> {
+pub(super) async fn load_cloud(
+    store: &Store,
+    options: &Up,
+    format: &FormatCheck<'_>,
+) -> Result<StateCache, Failure> {
     // Agents watch only the state that concerns them. Otherwise each of a thousand hosts would read every
     // change.
     let cache = if options.hosts.sees_cloud() {
@@ -117,7 +121,7 @@ pub(super) async fn load_cloud(store: &Store, options: &Up) -> Result<StateCache
     } else {
         StateCache::of_catalog(store).await?
     };
-    persist(async || bootstrap::open(store, &cache, options).await).await?;
+    persist(async || bootstrap::open(store, &cache, options, format).await).await?;
     // Switching here would skip the checks of the other hosts, and the preview.
     if options.strict && !cache.world().is_strict() {
         return Err(Failure::Local(

@@ -22,6 +22,7 @@ use self::logging::Log;
 use self::no_quorum::NoQuorum;
 use self::process::Process;
 use self::signal::ShutdownSignal;
+use crate::bootstrap::format::FormatCheck;
 use crate::data_dir::keyring::Keyring;
 use crate::data_dir::waiting::AwaitedServers;
 use crate::data_dir::{self, api_file};
@@ -34,7 +35,7 @@ use crate::rotation::{Joined, Rotation};
 /// The end of a run without a failure.
 enum Outcome {
     Stopped,
-    /// The key file has a new key.
+    /// The key file has a new key, or the cluster state has another format.
     MustRestart,
 }
 
@@ -59,7 +60,9 @@ fn restart() -> Failure {
         std::env::current_exe().ok().filter(|it| it.exists()).unwrap_or_else(|| "/proc/self/exe".into());
     let mut arguments = std::env::args_os();
     let error = Command::new(program).arg0(arguments.next().unwrap_or_default()).args(arguments).exec();
-    Failure::Local(format!("cannot restart with the cloud's new key: {error}. Start Corral again"))
+    Failure::Local(format!(
+        "cannot restart after a change of the cloud's key or format: {error}. Start Corral again"
+    ))
 }
 
 async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure> {
@@ -80,12 +83,13 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
         Listening::prepare(&options.listen, bound, (own.map(|own| own.ip()), host_name), data, key)?;
     let no_quorum = NoQuorum::new(&listener, listening.security.clone(), options.max_connections_per_host)?;
     let (session, (starting, started)) = (OnceCell::new(), oneshot::channel());
+    let format = FormatCheck::new(data, &ensemble);
     let serve_cloud = async {
         let store = join::connect(&ensemble, hosts, key).await?;
         session.get_or_init(|| store.clone());
         Keyring::of(data).finish(key)?;
         join::ensure_cloud(data, &store, options, own).await?;
-        let cache = join::load_cloud(&store, options).await?;
+        let cache = join::load_cloud(&store, options, &format).await?;
         let zone = cache.world().zone().map(|(id, _)| id);
         zone.map_or(Ok(()), |zone| data_dir::remember_zone(data, zone, hosts.ensemble.is_some()))?;
         // Save this before the host's id. A data directory with only an id is taken for that of an earlier release.
@@ -95,7 +99,8 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
         };
         let host = join::persist(find_host).await?;
 
-        let process = Process { options, key, log, ensemble: &ensemble, host: &host, host_name };
+        let is_upgrade = format.has_found_older();
+        let process = Process { options, key, log, ensemble: &ensemble, host: &host, host_name, is_upgrade };
         data_dir::mark_simulated(data, !host.hypervisor.is_real());
         let checkup = async { Ok(checkup::run(data, options, &host.hypervisor).await) };
         let (components, checkup) = tokio::try_join!(process.start(), checkup)?;
@@ -112,15 +117,16 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
         // The host stays present until it has announced its shutdown, or the controller would restart its VMs elsewhere.
         host.shut_down().await;
         rotation.await_other_hosts().await;
+        let format_has_changed = registration.format_has_changed;
         drop(registration);
         // Close the ensemble session, so that the next start does not have to wait for it to expire.
         let _ = timeout(SHUTDOWN_TIMEOUT, store.close()).await;
-        Ok::<_, Failure>((host, ending))
+        Ok::<_, Failure>((host, ending, format_has_changed))
     };
     let ended = tokio::select! {
         ended = serve_cloud => ended.map(Some),
         failure = ensemble.watch(key) => Err(failure),
-        never = no_quorum.explain(data, &ensemble, &session, started) => match never {},
+        never = no_quorum.explain(data, &ensemble, &session, &format, started) => match never {},
         () = rotation.run(&ensemble) => Ok(None),
     };
     if ended.is_err() {
@@ -130,7 +136,9 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
     let ended = if rotation.has_switched() { ended.ok().flatten() } else { ended? };
     ensemble.stop().await;
     match ended {
-        Some((host, ending)) if ending.was_received() || !rotation.has_switched() => {
+        Some((host, ending, format_has_changed))
+            if ending.was_received() || !(rotation.has_switched() || format_has_changed) =>
+        {
             api_file::forget_process(data)?;
             print_exit_message(&host.hypervisor);
             Ok(Outcome::Stopped)

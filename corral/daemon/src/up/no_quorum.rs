@@ -1,4 +1,5 @@
-//! Answers on the API's port while the start waits for a quorum. The port is open by then, so clients would hang.
+//! Answers on the API's port while the start waits for a quorum or a migration. The port is open by then, so clients
+//! would hang.
 
 use std::cell::OnceCell;
 use std::convert::Infallible;
@@ -13,6 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 use zabra_net::transport::Security;
 
+use crate::bootstrap::format::FormatCheck;
 use crate::data_dir::waiting::AwaitedServers;
 use crate::ensemble::Ensemble;
 use crate::failure::Failure;
@@ -48,12 +50,14 @@ impl NoQuorum {
         Ok(Self { port, security, host_connections_max })
     }
 
-    /// Refuses requests whenever `store` has been unset or disconnected for a while, until `started` completes.
+    /// Refuses requests whenever `store` has been unset or disconnected for a while or `format` holds the start back,
+    /// until `started` completes.
     pub(super) async fn explain(
         self,
         data: &Path,
         ensemble: &Ensemble,
         store: &OnceCell<Store>,
+        format: &FormatCheck<'_>,
         started: oneshot::Receiver<()>,
     ) -> Infallible {
         let is_connected = || store.get().is_some_and(|store| store.client().server().is_some());
@@ -61,7 +65,13 @@ impl NoQuorum {
             let mut connected_at = Instant::now();
             loop {
                 sleep(CHECK_INTERVAL).await;
-                if is_connected() {
+                if let Some(text) = format.refusal().filter(|_| is_connected()) {
+                    let _serving = self.refuse(text);
+                    while format.refusal() == Some(text) && is_connected() {
+                        sleep(CHECK_INTERVAL).await;
+                    }
+                    connected_at = Instant::now();
+                } else if is_connected() {
                     connected_at = Instant::now();
                 } else if connected_at.elapsed() >= GRACE {
                     self.refuse_until(data, ensemble, is_connected).await;
@@ -80,17 +90,23 @@ impl NoQuorum {
         pending().await
     }
 
-    async fn refuse_until(&self, data: &Path, ensemble: &Ensemble, is_connected: impl Fn() -> bool) {
-        let Some(waiting) = ensemble.awaited_servers().await.filter(|_| !is_connected()) else { return };
-        let Ok(listener) = self.port.try_clone().and_then(TcpListener::from_std) else { return };
-        waiting.save(data);
+    /// Answers all requests with `text` until the result is dropped.
+    fn refuse(&self, text: &'static str) -> Option<oneshot::Sender<()>> {
+        let listener = self.port.try_clone().and_then(TcpListener::from_std).ok()?;
         let (stop, stopped) = oneshot::channel::<()>();
-        let (security, router) = (self.security.clone(), server::unavailable(REFUSAL));
-        // As a task, the server finishes the requests that it has accepted, even if this future is dropped.
+        let (security, router) = (self.security.clone(), server::unavailable(text));
+        // As a task, the server finishes the requests that it has accepted, even if the caller's future is dropped.
         let stopped = async {
             let _ = stopped.await;
         };
         tokio::spawn(server::serve(listener, security, router, self.host_connections_max, stopped));
+        Some(stop)
+    }
+
+    async fn refuse_until(&self, data: &Path, ensemble: &Ensemble, is_connected: impl Fn() -> bool) {
+        let Some(waiting) = ensemble.awaited_servers().await.filter(|_| !is_connected()) else { return };
+        let Some(stop) = self.refuse(REFUSAL) else { return };
+        waiting.save(data);
         let probes = async {
             loop {
                 sleep(PROBE_INTERVAL).await;

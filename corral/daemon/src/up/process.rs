@@ -1,15 +1,17 @@
 //! Starts and runs the components of a host that has joined its cloud.
 
+use std::future::pending;
+
 use axum::Router;
 use axum::http::StatusCode;
 use corral_agent::{Agent, PoolAgent, Presence};
 use corral_api::Api;
-use corral_model::MetricsAddress;
+use corral_model::{MetricsAddress, World};
 use corral_store::{keep_secrets_sealed, manage_power};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::net::TcpListener;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::banner::print_banner;
 use super::checkup::Checkup;
@@ -43,6 +45,8 @@ pub(super) struct Process<'a> {
     pub(super) ensemble: &'a Ensemble,
     pub(super) host: &'a ThisHost<'a>,
     pub(super) host_name: &'a str,
+    /// Whether the cluster state had an older format when the process started.
+    pub(super) is_upgrade: bool,
 }
 
 /// The components that must have started before the process reports that it is ready.
@@ -57,6 +61,8 @@ pub(super) struct Components<'a> {
 pub(super) struct Registration<'a> {
     _agent: Option<Presence>,
     _member: Encryption<'a>,
+    /// Whether the components were stopped because the cluster state has another format.
+    pub(super) format_has_changed: bool,
 }
 
 impl<'a> Process<'a> {
@@ -94,7 +100,8 @@ impl<'a> Process<'a> {
         print_banner(endpoint, self.host, self.options, checkup, hosts, &components.first_image);
     }
 
-    /// Runs all components until `ending` arrives and the requests in progress have finished or timed out.
+    /// Runs all components until `ending` arrives and the requests in progress have finished or timed out, or until the
+    /// format of the cluster state changes.
     pub(super) async fn run(
         self,
         components: Components<'a>,
@@ -121,9 +128,10 @@ impl<'a> Process<'a> {
         let (consoles, console_tls) = (host.consoles(), channel::Tls::new(key)?);
         let console_route = proxy::router(monitoring.api(), host.id, consoles.clone(), console_tls.clone());
         let router = self.router(&monitoring, console_route);
-        let mut presence = None;
+        let (mut presence, mut format_has_changed) = (None, false);
         // Unlike `select!`, this set polls only the component that was woken.
         let mut running = FuturesUnordered::from_iter([
+            self.await_other_format().map(|()| format_has_changed = true).boxed_local(),
             server::serve(
                 listener,
                 security,
@@ -151,7 +159,9 @@ impl<'a> Process<'a> {
         }
         if is_controller {
             running.extend([
-                controller::supervise(store, cache, zone).boxed_local(),
+                self.await_upgraded_hosts()
+                    .then(|()| controller::supervise(store, cache, zone))
+                    .boxed_local(),
                 keep_secrets_sealed(store, cache.clone()).boxed_local(),
                 manage_power(store, cache.clone(), Ipmitool).boxed_local(),
             ]);
@@ -159,7 +169,26 @@ impl<'a> Process<'a> {
         running.next().await;
         drop(running);
         drop(alerter);
-        Ok(Registration { _agent: presence, _member: encryption })
+        Ok(Registration { _agent: presence, _member: encryption, format_has_changed })
+    }
+
+    /// Completes when the cache shows another format, at the latest after the next reconnection. The process then
+    /// restarts, because its start migrates an older format and refuses a later one.
+    async fn await_other_format(self) {
+        if self.host.cache.until(World::has_other_format).await.is_err() {
+            return pending().await;
+        }
+        tracing::warn!("the format of the cluster state has changed, so Corral restarts. VMs keep running");
+    }
+
+    /// Gives the other hosts of a cloud that was upgraded at once the time to start. They all waited for the migration,
+    /// and the controller of the fastest one would otherwise take the others for lost.
+    async fn await_upgraded_hosts(self) {
+        let ThisHost { store, cache, .. } = self.host;
+        if self.is_upgrade {
+            let are_back = cache.until(|world| world.hosts.values().all(|host| host.alive));
+            let _ = timeout(store.client().session_timeout() * 2, are_back).await;
+        }
     }
 
     /// Returns the routes of the API's port.

@@ -1,7 +1,7 @@
 //! Backups of VMs in restic repositories.
 //!
 //! The repository is authoritative. A [`Backup`] record only caches a [`Manifest`], so an empty cloud can list and
-//! restore everything. All of these records and tasks need version 4 of the cluster state format.
+//! restore everything.
 
 mod capture;
 mod manifest;

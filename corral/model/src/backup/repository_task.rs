@@ -72,7 +72,7 @@ pub enum RepositoryTask {
     },
 }
 
-/// Work that finds or repairs damage. It needs a host with `StorageFacts::has_repository_checks`, and returns [`Findings`].
+/// Work that finds or repairs damage. It returns [`Findings`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Maintenance {

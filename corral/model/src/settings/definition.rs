@@ -37,10 +37,6 @@ pub struct Definition {
     pub category: &'static str,
     /// Whether the value is stored sealed, and is never shown.
     pub is_secret: bool,
-    /// Whether storing a value needs format version 3, because hosts of earlier releases would not obey it.
-    pub needs_format_3: bool,
-    /// Whether storing a value raises the format version to 4, because hosts of earlier releases would not obey it.
-    pub needs_format_4: bool,
     /// The maximum length of a value, in bytes.
     pub bytes_max: usize,
     /// Reads the cloud's value, if it is part of another record.
@@ -189,8 +185,6 @@ impl<T> Setting<T> {
             scopes: &[],
             category: "Advanced",
             is_secret: false,
-            needs_format_3: false,
-            needs_format_4: false,
             bytes_max: TEXT_MAX,
             in_record: None,
             description: "",
@@ -211,16 +205,6 @@ impl<T> Setting<T> {
 
     pub(super) const fn up_to_bytes(mut self, bytes_max: usize) -> Self {
         self.definition.bytes_max = bytes_max;
-        self
-    }
-
-    pub(super) const fn needs_format_3(mut self) -> Self {
-        self.definition.needs_format_3 = true;
-        self
-    }
-
-    pub(super) const fn needs_format_4(mut self) -> Self {
-        self.definition.needs_format_4 = true;
         self
     }
 

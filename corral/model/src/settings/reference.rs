@@ -23,15 +23,9 @@ fn row(setting: &Definition) -> String {
     let default = if setting.default.is_empty() { "empty".into() } else { format!("`{}`", setting.default) };
     let default = default + &setting.strict_default.map(|it| format!("; strict: `{it}`")).unwrap_or_default();
     let scopes: Vec<_> = setting.scopes.iter().map(|kind| kind.name()).collect();
-    let format = match (setting.needs_format_3, setting.in_record) {
-        _ if setting.needs_format_4 => " Raises the format version to 4.",
-        (false, _) => "",
-        (true, None) => " Needs format version 3.",
-        (true, Some(_)) => " A value for a narrower scope needs format version 3.",
-    };
     let secret = if setting.is_secret { " Secret." } else { "" };
     let (name, accepted, meaning) = (setting.name, setting.accepted_values(), setting.description());
-    format!("| `{name}` | {default} | {accepted} | {} | {meaning}{format}{secret} |\n", scopes.join(", "))
+    format!("| `{name}` | {default} | {accepted} | {} | {meaning}{secret} |\n", scopes.join(", "))
 }
 
 #[test]

@@ -31,19 +31,15 @@ const CLUSTERS: &[ScopeKind] = &[ScopeKind::Cluster];
 const TENANTS: &[ScopeKind] = &[ScopeKind::Domain, ScopeKind::Account];
 
 const fn default_quota(name: &'static str, category: &'static str, strict: &'static str) -> Setting<i64> {
-    Setting::signed(name, "-1", -1, i64::MAX).when_strict(strict).category(category).needs_format_3()
+    Setting::signed(name, "-1", -1, i64::MAX).when_strict(strict).category(category)
 }
 
 const fn disk_rate(name: &'static str, strict: &'static str) -> Setting<u64> {
-    Setting::integer(name, "0", 0, 1_000_000_000_000).when_strict(strict).category("Storage").needs_format_4()
+    Setting::integer(name, "0", 0, 1_000_000_000_000).when_strict(strict).category("Storage")
 }
 
 const fn network_limit(name: &'static str, strict: &'static str, max: u32) -> Setting<i64> {
-    Setting::signed(name, "-1", -1, max as i64)
-        .when_strict(strict)
-        .per(TENANTS)
-        .category("Network")
-        .needs_format_4()
+    Setting::signed(name, "-1", -1, max as i64).when_strict(strict).per(TENANTS).category("Network")
 }
 
 /// The settings that only networks which span hosts can enforce.
@@ -72,22 +68,18 @@ declare! {
     /// The CPU that a host may allocate to VMs, as a multiple of its physical CPU.
     CPU_OVERPROVISIONING_FACTOR: Hundredths = Setting::decimal("cpu.overprovisioning.factor", "4.0", 10, 10_000)
         .per(CLUSTERS_AND_HOSTS)
-        .needs_format_3()
         .in_record(|world| Some(Hundredths(world.zone()?.1.placement.cpu_percent).to_string()));
     /// The memory that a host may allocate to VMs, as a multiple of its physical memory.
     MEM_OVERPROVISIONING_FACTOR: Hundredths = Setting::decimal("mem.overprovisioning.factor", "1.0", 10, 10_000)
         .per(CLUSTERS_AND_HOSTS)
-        .needs_format_3()
         .in_record(|world| Some(Hundredths(world.zone()?.1.placement.memory_percent).to_string()));
     /// The memory that a host keeps for itself, in MiB. A new cloud with real VMs sets it to 1024.
     HOST_RESERVED_MEM_MB: u64 = Setting::integer("host.reserved.mem.mb", "256", 0, 1 << 24)
-        .per(CLUSTERS_AND_HOSTS)
-        .needs_format_3();
+        .per(CLUSTERS_AND_HOSTS);
     /// The percentage of its memory that a host keeps for itself, in addition to host.reserved.mem.mb. A new cloud with
     /// real VMs sets it to 3.
     HOST_RESERVED_MEM_PERCENT: u64 = Setting::integer("host.reserved.mem.percent", "0", 0, 90)
-        .per(CLUSTERS_AND_HOSTS)
-        .needs_format_3();
+        .per(CLUSTERS_AND_HOSTS);
     /// Whether running VMs are live-migrated from busy hosts to idle ones.
     DRS_AUTOMATIC_ENABLE: bool = Setting::boolean("drs.automatic.enable", "false")
         .in_record(|world| Some(world.zone()?.1.placement.balance.to_string()));
@@ -123,15 +115,13 @@ declare! {
         "a list such as 10.0.0.5:443/tcp,10.0.8.0/24:53,10.0.9.9 without link-local addresses",
         |text| Opening::parse_list(text).is_ok(),
     )
-    .up_to_bytes(8 << 10)
-    .needs_format_4();
+    .up_to_bytes(8 << 10);
     /// The addresses that guests cannot reach under either profile, unless they are public addresses of the cloud.
     NETWORK_GUEST_DENY: String =
         Setting::text("network.guest.deny", "", "a list such as 10.0.0.0/8,192.168.1.7", |text| {
             text.parse::<AddressSet>().is_ok()
         })
-        .up_to_bytes(8 << 10)
-        .needs_format_4();
+        .up_to_bytes(8 << 10);
     /// Whether networks span hosts. Isolated networks and load balancers need this setting. It cannot be turned off
     /// once it is on.
     NETWORK_OVERLAY: bool = Setting::boolean("network.overlay", "false")
@@ -167,24 +157,21 @@ declare! {
 
     // Storage
 
-    /// The format version of the cluster state, which is 5 in a new cloud. Raise it after all hosts are upgraded. It cannot be lowered.
-    CLOUD_FORMAT_VERSION: u64 = Setting::integer("cloud.format.version", "3", 2, 5)
+    /// The format version of the cluster state, which Corral raises by itself. Setting it to 3, 4 or 5 succeeds and changes nothing.
+    CLOUD_FORMAT_VERSION: u64 = Setting::integer("cloud.format.version", "5", 2, 5)
         .in_record(|world| Some(world.cloud.as_ref()?.layout.to_string()));
-    /// Whether data volumes, snapshots, Ceph pools and UEFI are available. It cannot be turned off once it is on.
-    STORAGE_VOLUMES: bool = Setting::boolean("storage.volumes", "true")
-        .in_record(|world| Some(world.cloud.as_ref()?.has_volumes().to_string()));
+    /// Always true: data volumes, snapshots, Ceph pools and UEFI cannot be turned off.
+    STORAGE_VOLUMES: bool = Setting::boolean("storage.volumes", "true").in_record(|_| Some("true".into()));
     /// The space that a storage pool may allocate to volumes and snapshots, as a multiple of its capacity.
     STORAGE_OVERPROVISIONING_FACTOR: Hundredths =
         Setting::decimal("storage.overprovisioning.factor", "1.0", 10, 10_000)
             .per(&[ScopeKind::Pool])
-            .category("Storage")
-            .needs_format_3();
+            .category("Storage");
     /// The space that a host may allocate to local volumes and snapshots, as a multiple of the size of its file system.
     STORAGE_LOCAL_OVERPROVISIONING_FACTOR: Hundredths =
         Setting::decimal("storage.local.overprovisioning.factor", "1.0", 10, 10_000)
             .per(HOSTS)
-            .category("Storage")
-            .needs_format_3();
+            .category("Storage");
     /// The bytes per second that a VM may read from each disk whose offering sets no rate. 0 means no limit.
     DISK_BYTES_READ_RATE: u64 = disk_rate("vm.disk.throttling.bytes_read_rate", "250000000");
     /// The bytes per second that a VM may write to each disk whose offering sets no rate. 0 means no limit.
@@ -195,7 +182,7 @@ declare! {
     DISK_IOPS_WRITE_RATE: u64 = disk_rate("vm.disk.throttling.iops_write_rate", "5000");
     /// Whether accounts other than root administrators may make their templates public.
     ALLOW_PUBLIC_USER_TEMPLATES: bool =
-        Setting::boolean("allow.public.user.templates", "true").per(TENANTS).needs_format_3();
+        Setting::boolean("allow.public.user.templates", "true").per(TENANTS);
     /// The images that users can add by name, as JSON. If empty, the built-in catalog applies.
     IMAGE_CATALOG: String =
         Setting::text("image.catalog", "", "an image catalog in JSON", |_| true).up_to_bytes(32 << 10);
@@ -217,7 +204,7 @@ declare! {
 
     /// How many hosts may fail while all VMs with high availability can still restart. Deployments and starts that
     /// would use this capacity are refused.
-    HA_RESERVE_HOSTS: u64 = Setting::integer("ha.reserve.hosts", "0", 0, 32).needs_format_3();
+    HA_RESERVE_HOSTS: u64 = Setting::integer("ha.reserve.hosts", "0", 0, 32);
     /// The allocated share of a storage pool, or of a host's local storage, at which an alert is raised.
     STORAGE_NOTIFICATION_THRESHOLD: Hundredths =
         Setting::decimal("pool.storage.allocated.capacity.notificationthreshold", "0.85", 10, 100)
@@ -232,20 +219,18 @@ declare! {
     // VMs and hosts
 
     /// How long the VMs of a host that has lost its session wait for it, before they are restarted on other hosts.
-    FAILOVER_DELAY: Duration = Setting::seconds("failover.delay", "0", 0, 86_400).per(CLUSTERS_AND_HOSTS).needs_format_3();
+    FAILOVER_DELAY: Duration = Setting::seconds("failover.delay", "0", 0, 86_400).per(CLUSTERS_AND_HOSTS);
     /// How long the VMs of a host whose Corral process was stopped cleanly wait for it, before they are restarted on
     /// other hosts.
     FAILOVER_SHUTDOWN_DELAY: Duration =
-        Setting::seconds("failover.shutdown.delay", "300", 0, 86_400).per(CLUSTERS_AND_HOSTS).needs_format_3();
+        Setting::seconds("failover.shutdown.delay", "300", 0, 86_400).per(CLUSTERS_AND_HOSTS);
 
     /// The user and group ids that the strict profile gives to VMs, one each. No host may use them for anything else.
     SECURITY_VM_USERS: String =
-        Setting::text("security.vm.users", "2100000000-2100999999", "a range of 256 to 4000000 ids between 65536 and 2147483647", are_user_ids)
-            .needs_format_4();
+        Setting::text("security.vm.users", "2100000000-2100999999", "a range of 256 to 4000000 ids between 65536 and 2147483647", are_user_ids);
     /// The TCP ports of Ceph's monitors and OSDs. Under the strict profile, QEMU cannot connect to other ports.
     SECURITY_VM_CEPH_PORTS: String =
-        Setting::text("security.vm.ceph.ports", "3300,6789,6800-7568", "ports and ranges, separated by commas", are_ports)
-            .needs_format_4();
+        Setting::text("security.vm.ceph.ports", "3300,6789,6800-7568", "ports and ranges, separated by commas", are_ports);
 
     // Backups
 
@@ -274,9 +259,9 @@ declare! {
 
     // Power management and secrets
 
-    /// Whether the secrets in the cluster state are encrypted: off (format version 2), sealing or sealed.
-    SECRETS_STATUS: String = Setting::read_only("secrets.status", "off").in_record(|world| {
-        world.has_format_3().then(|| if world.has_plain_secrets() { "sealing" } else { "sealed" }.into())
+    /// Whether the secrets in the cluster state are encrypted: sealing (just after a migration from format 2) or sealed.
+    SECRETS_STATUS: String = Setting::read_only("secrets.status", "sealed").in_record(|world| {
+        Some(if world.has_plain_secrets() { "sealing" } else { "sealed" }.into())
     });
     /// How long a host with HA must stay silent after its VMs are due to fail over, before it is powered off.
     HOST_HA_FENCE_DELAY: Duration = Setting::seconds("host.ha.fence.delay", "30", 1, 86_400).per(HOSTS);
@@ -352,19 +337,19 @@ declare! {
     /// The default quota of an account: the number of projects that it administers, or -1 for no limit.
     MAX_ACCOUNT_PROJECTS: i64 = default_quota("max.account.projects", "Account Defaults", "5");
     /// The default quota of an account or project: the number of SSH key pairs, or -1 for no limit.
-    MAX_ACCOUNT_SSH_KEYPAIRS: i64 = default_quota("max.account.ssh.keypairs", "Account Defaults", "100").needs_format_4();
+    MAX_ACCOUNT_SSH_KEYPAIRS: i64 = default_quota("max.account.ssh.keypairs", "Account Defaults", "100");
     /// The default quota of an account or project: the number of affinity groups, or -1 for no limit.
-    MAX_ACCOUNT_AFFINITY_GROUPS: i64 = default_quota("max.account.affinity.groups", "Account Defaults", "100").needs_format_4();
+    MAX_ACCOUNT_AFFINITY_GROUPS: i64 = default_quota("max.account.affinity.groups", "Account Defaults", "100");
     /// The default quota of an account: the number of users, or -1 for no limit.
-    MAX_ACCOUNT_USERS: i64 = default_quota("max.account.users", "Account Defaults", "100").needs_format_4();
+    MAX_ACCOUNT_USERS: i64 = default_quota("max.account.users", "Account Defaults", "100");
     /// The default quota of an account or project: the number of TLS certificates, or -1 for no limit.
-    MAX_ACCOUNT_CERTIFICATES: i64 = default_quota("max.account.certificates", "Account Defaults", "100").needs_format_4();
+    MAX_ACCOUNT_CERTIFICATES: i64 = default_quota("max.account.certificates", "Account Defaults", "100");
     /// The default quota of an account or project: the number of volumes that are offered for download, or -1 for no limit.
-    MAX_ACCOUNT_DOWNLOADS: i64 = default_quota("max.account.downloads", "Account Defaults", "5").needs_format_4();
+    MAX_ACCOUNT_DOWNLOADS: i64 = default_quota("max.account.downloads", "Account Defaults", "5");
     /// The default quota of an account or project: the number of unfinished jobs, or -1 for no limit.
-    MAX_ACCOUNT_PENDING_JOBS: i64 = default_quota("max.account.pending.jobs", "Account Defaults", "100").needs_format_4();
+    MAX_ACCOUNT_PENDING_JOBS: i64 = default_quota("max.account.pending.jobs", "Account Defaults", "100");
     /// The default quota of an account or project: the size of its records in the cluster state in MiB, or -1 for no limit.
-    MAX_ACCOUNT_CLUSTER_STATE: i64 = default_quota("max.account.cluster.state", "Account Defaults", "16").needs_format_4();
+    MAX_ACCOUNT_CLUSTER_STATE: i64 = default_quota("max.account.cluster.state", "Account Defaults", "16");
     /// The default quota of a project: the number of VMs, or -1 for no limit.
     MAX_PROJECT_USER_VMS: i64 = default_quota("max.project.user.vms", "Project Defaults", "20");
     /// The default quota of a project: the number of virtual CPUs, or -1 for no limit.
@@ -424,9 +409,9 @@ declare! {
     /// The default quota of a domain: the number of projects, or -1 for no limit.
     MAX_DOMAIN_PROJECTS: i64 = default_quota("max.domain.projects", "Domain Defaults", "25");
     /// The default quota of a domain: the number of accounts, or -1 for no limit.
-    MAX_DOMAIN_ACCOUNTS: i64 = default_quota("max.domain.accounts", "Domain Defaults", "50").needs_format_4();
+    MAX_DOMAIN_ACCOUNTS: i64 = default_quota("max.domain.accounts", "Domain Defaults", "50");
     /// The default quota of a domain: the number of domains below it, or -1 for no limit.
-    MAX_DOMAIN_SUBDOMAINS: i64 = default_quota("max.domain.subdomains", "Domain Defaults", "20").needs_format_4();
+    MAX_DOMAIN_SUBDOMAINS: i64 = default_quota("max.domain.subdomains", "Domain Defaults", "20");
     /// How many days events are kept.
     EVENT_PURGE_DELAY: u64 = Setting::integer("event.purge.delay", "7", 1, 3650);
     /// How many events are kept. Beyond that, the account that made the most changes loses its oldest events.
@@ -440,17 +425,17 @@ declare! {
     /// Whether the VMs of accounts other than root administrators may run on hosts without KVM. Software emulation does
     /// not isolate a guest from its host.
     SECURITY_ALLOW_EMULATION: bool =
-        Setting::boolean("security.allow.emulation", "true").when_strict("false").per(TENANTS).needs_format_4();
+        Setting::boolean("security.allow.emulation", "true").when_strict("false").per(TENANTS);
     /// Whether the guests of accounts other than root administrators see the CPU features vmx and svm, which expose KVM's code
     /// for nested virtualization. The strict default applies only to new VMs, and a value that you set also to existing ones.
     SECURITY_ALLOW_NESTING: bool =
-        Setting::boolean("security.allow.nested.virtualization", "true").when_strict("false").per(TENANTS).needs_format_4();
+        Setting::boolean("security.allow.nested.virtualization", "true").when_strict("false").per(TENANTS);
 
     // Logins
 
     /// How long a login session lasts. A change applies to new sessions.
     LOGIN_SESSION_TIMEOUT: Duration =
-        Setting::seconds("login.session.timeout", "28800", 60, 2_592_000).per(TENANTS).needs_format_3();
+        Setting::seconds("login.session.timeout", "28800", 60, 2_592_000).per(TENANTS);
     /// How many logins for one user name may fail within login.failure.window. 0 means no limit.
     LOGIN_FAILURES_PER_USER: u64 = Setting::integer("login.failures.per.user", "10", 0, 10_000);
     /// How many logins from one client address may fail within login.failure.window. The same limit applies to wrong
@@ -460,10 +445,10 @@ declare! {
     LOGIN_FAILURE_WINDOW: Duration = Setting::seconds("login.failure.window", "300", 1, 3600);
     /// How much of one CPU core each API server spends on an account's requests, in percent. Further requests wait. 0
     /// means no limit.
-    API_ACCOUNT_CPU_PERCENT: u64 = Setting::integer("api.account.cpu.percent", "0", 0, 100).when_strict("25").per(TENANTS).needs_format_3();
+    API_ACCOUNT_CPU_PERCENT: u64 = Setting::integer("api.account.cpu.percent", "0", 0, 100).when_strict("25").per(TENANTS);
     /// How many KiB per second each API server writes to the cluster state for an account. Further changes wait. 0 means
     /// no limit.
-    API_ACCOUNT_WRITE_RATE: u64 = Setting::integer("api.account.write.rate", "0", 0, 1_000_000).when_strict("128").per(TENANTS).needs_format_3();
+    API_ACCOUNT_WRITE_RATE: u64 = Setting::integer("api.account.write.rate", "0", 0, 1_000_000).when_strict("128").per(TENANTS);
 
     // Consoles
 

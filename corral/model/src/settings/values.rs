@@ -1,9 +1,7 @@
-//! Reads and writes the values of settings, and guards the features that need a recent format version.
+//! Reads and writes the values of settings.
 
 use alloc::borrow::Cow;
 use alloc::collections::BTreeMap;
-use alloc::format;
-use alloc::string::String;
 
 use super::definition::{Definition, Setting, Value};
 use crate::id::{AccountId, ZoneId};
@@ -109,25 +107,6 @@ impl World {
         let known = self.settings.entry(scope.id()).or_insert_with(empty);
         known.record.values.insert(setting.definition.name.into(), text.into());
     }
-
-    /// Returns whether the cluster state has format version 3 or later, so that no host runs an earlier release.
-    pub fn has_format_3(&self) -> bool {
-        self.cloud.as_ref().is_some_and(|cloud| cloud.layout >= 3)
-    }
-
-    /// Refuses a feature that hosts of an earlier release would ignore or could not decode.
-    ///
-    /// # Errors
-    /// The format version is 2. The message says how to raise it.
-    pub fn require_format_3(&self, feature: &str) -> Result<(), String> {
-        if self.has_format_3() {
-            return Ok(());
-        }
-        Err(format!(
-            "the cluster state has format version 2, which does not support {feature}; upgrade all hosts, then run \
-             `corral set cloud.format.version 3`"
-        ))
-    }
 }
 
 /// Returns the transaction that stores a value for `scope`, or removes the scope's value if `text` is `None`. Does
@@ -150,6 +129,8 @@ pub fn store(
 
 #[cfg(test)]
 mod tests {
+    use alloc::format;
+
     use core::time::Duration;
 
     use super::*;

@@ -6,11 +6,9 @@ use super::round::Round;
 
 pub(super) fn plan(round: &mut Round<'_>) {
     let (world, zone) = (round.world, round.zone);
-    // A controller of an earlier release would leave the record outdated.
-    let is_supported = world.cloud.as_ref().is_some_and(|cloud| cloud.has_tenant_features());
     let is_useful = || world.is_strict() || world.members.specs().any(|(_, member)| member.network.is_some());
     let stored = world.protected_sets.get(&zone);
-    if !is_supported || round.is_excluded(zone) || (stored.is_none() && !is_useful()) {
+    if round.is_excluded(zone) || (stored.is_none() && !is_useful()) {
         return;
     }
     let wanted = world.protected_set();

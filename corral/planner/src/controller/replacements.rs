@@ -26,10 +26,9 @@ const REPORT_TIMEOUT_MS: i64 = 15_000;
 pub(super) fn are_awaited(round: &mut Round<'_>, elected_ms: Option<i64>) -> bool {
     let world = round.world;
     let is_reading = |host| world.hosts.status(host).is_some_and(|it| !it.storage.unread.is_empty());
-    world.cloud.as_ref().is_some_and(|cloud| cloud.has_volumes())
-        && (world.hosts.iter().any(|(&id, host)| host.is_quiet() || host.alive && is_reading(id))
-            || world.pools.values().any(|pool| pool.is_quiet())
-            || timeline::unreported(world).next().is_some())
+    (world.hosts.iter().any(|(&id, host)| host.is_quiet() || host.alive && is_reading(id))
+        || world.pools.values().any(|pool| pool.is_quiet())
+        || timeline::unreported(world).next().is_some())
         && elected_ms.is_none_or(|elected_ms| round.is_before(elected_ms + REPORT_TIMEOUT_MS))
 }
 

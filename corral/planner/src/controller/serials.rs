@@ -4,23 +4,16 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
-use corral_model::{Disk, DiskSerial, SavedVolume, VolumeId, World, derive_id};
+use corral_model::{Disk, DiskSerial, SavedVolume, VolumeId, derive_id};
 
 use super::vm::VmDraft;
 
-/// Returns the serial number for a volume that is restored from `saved`. Returns `None` while a host would ignore the
-/// number, because it would then change under the guest when that host is upgraded.
-pub(super) fn restored(world: &World, saved: &SavedVolume) -> Option<DiskSerial> {
-    let mut facts = world.hosts.values().filter_map(|host| host.facts.as_ref());
-    facts.all(|it| it.storage.as_ref().is_some_and(|it| it.keeps_serials)).then(|| saved.guest_serial())
-}
-
 /// Gives the disks that a restore has just attached their saved numbers. They take precedence over the VM's other
 /// disks, or the restored system would mount a volume that was not restored.
-pub(super) fn restore(world: &World, draft: &mut VmDraft<'_>, disks: &[(Disk, &SavedVolume)]) {
+pub(super) fn restore(draft: &mut VmDraft<'_>, disks: &[(Disk, &SavedVolume)]) {
     let attached = draft.allocation.all_disks(draft.id, &draft.spec);
     let saved = disks.iter().filter_map(|&(disk, saved)| {
-        Some((attached.iter().find(|it| it.disk == disk)?.volume, restored(world, saved)?))
+        Some((attached.iter().find(|it| it.disk == disk)?.volume, saved.guest_serial()))
     });
     let mut wanted: Vec<_> = saved.collect();
     let others = current(draft, |volume| wanted.iter().all(|&(id, _)| id != volume));

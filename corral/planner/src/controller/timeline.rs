@@ -25,7 +25,7 @@ pub(super) fn update(round: &mut Round<'_>, exclusions: &Exclusions) -> bool {
     let before = stored.map_or_else(|| Timeline { epoch, ..Timeline::default() }, |it| it.record.clone());
     // A recovery continues from a voter's latest state, and its purpose is to restart the VMs of the lost hosts.
     let is_recovered = Timeline::is_recovery(exclusions.recovered_epoch, epoch);
-    let is_restored = Timeline::has_jumped(before.epoch, epoch) && !is_recovered && records_recoveries(world);
+    let is_restored = Timeline::has_jumped(before.epoch, epoch) && !is_recovered;
     let next = if is_restored {
         hold_vms(round);
         let hosts = world.hosts.keys().copied().map(Agent::Host);
@@ -59,13 +59,6 @@ fn hold_vms(round: &mut Round<'_>) {
 /// Returns the time at which the latest restore was noticed, if there was one.
 pub(super) fn restored_ms(world: &World) -> Option<i64> {
     world.timelines.values().map(|it| it.restored_ms).find(|&restored_ms| restored_ms > 0)
-}
-
-/// Returns whether all hosts record their recoveries. A recovery on a host of release `0cf569a2` looks like a restore. That
-/// release does not announce repository checks either.
-fn records_recoveries(world: &World) -> bool {
-    let mut facts = world.hosts.values().filter_map(|host| host.facts.as_ref());
-    facts.all(|it| it.storage.as_ref().is_some_and(|it| it.has_repository_checks))
 }
 
 /// Iterates over the agents that are still awaited.

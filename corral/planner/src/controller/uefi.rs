@@ -1,9 +1,8 @@
 //! Creates a store for the UEFI variables of each VM that boots with UEFI, and deletes the stores of deleted VMs.
 
-use corral_model::{Resource as _, TargetState, Transaction, UefiStore, VmId, World, path};
+use corral_model::{Resource as _, TargetState, Transaction, UefiStore, VmId, path};
 
 use super::round::Round;
-use crate::encryption::connected;
 
 pub(super) fn plan(round: &mut Round<'_>) {
     let (world, zone) = (round.world, round.zone);
@@ -11,9 +10,6 @@ pub(super) fn plan(round: &mut Round<'_>) {
         let is_gone = Transaction::default().check_absent(path::vm(zone, vm));
         let without_image = is_gone.delete(UefiStore::image_path(zone, vm));
         decide(round, vm, without_image.delete_unchanged(UefiStore::path(zone, vm), store));
-    }
-    if !is_supported_everywhere(world) {
-        return;
     }
     for (vm, _) in world.vms.specs().filter(|(vm, spec)| spec.uefi && !world.uefi_stores.contains_key(vm)) {
         let allocation = world.vms.status(vm);
@@ -25,14 +21,6 @@ pub(super) fn plan(round: &mut Round<'_>) {
         };
         decide(round, vm, store.create(zone, vm));
     }
-}
-
-/// Returns whether no process runs an earlier release. Such a host would start a VM with the firmware's defaults, and
-/// such a controller would keep the variables when it replaces the root volume.
-fn is_supported_everywhere(world: &World) -> bool {
-    let mut facts = world.hosts.values().filter_map(|host| host.facts.as_ref());
-    facts.all(|facts| facts.storage.as_ref().is_some_and(|storage| storage.uefi_layouts.is_some()))
-        && connected(world).all(|(_, member)| member.keeps_uefi)
 }
 
 fn decide(round: &mut Round<'_>, vm: VmId, transaction: Transaction) {

@@ -34,8 +34,6 @@ fn require(condition: bool, text: &str) -> Check {
 /// # Errors
 /// The command would fail. The message says why, and what to do.
 pub fn check_volume_command(world: &World, id: VolumeId, command: &VolumeCommand) -> Result<(), Failure> {
-    let is_enabled = world.cloud.as_ref().is_some_and(|cloud| cloud.has_volumes());
-    require(is_enabled, "this cloud does not support volumes yet; run `corral set storage.volumes true`")?;
     let volume = world.volume(id).ok_or_else(|| refusal("the volume no longer exists"))?;
     let record = world.data_volumes.status(id);
     let is_destroyed = record.is_some_and(|record| record.destroyed_ms.is_some());
@@ -216,18 +214,11 @@ pub(super) fn check_location(
     };
     let is_ceph = |location: VolumeLocation| location.pool().is_some_and(|pool| world.is_ceph(pool));
     let facts = world.hosts.get(&host).and_then(|entry| entry.facts.as_ref());
-    let problem = facts.and_then(|facts| match &facts.storage {
-        None => Some(("use volumes", health::EARLIER_VERSION)),
-        Some(_) if is_ceph(location) || others.any(is_ceph) => {
-            Some(("use Ceph", health::ceph_problem(facts)?))
+    match facts.and_then(|facts| health::ceph_problem(facts)) {
+        Some(problem) if is_ceph(location) || others.any(is_ceph) => {
+            Err(refusal(format!("host {} cannot use Ceph: {problem}", host::name(world, host))))
         }
-        Some(_) => None,
-    });
-    match problem {
-        Some((what, problem)) => {
-            Err(refusal(format!("host {} cannot {what}: {problem}", host::name(world, host))))
-        }
-        None => Ok(()),
+        _ => Ok(()),
     }
 }
 

@@ -121,9 +121,9 @@ pub fn limiting(world: &World, account: AccountId, kinds: &[ResourceType]) -> Ve
 }
 
 /// Returns whether the API caps one of `kinds` for an account even without a quota. The API checks that cap against its
-/// cache, so the change must claim the account's quota. Format version 2 has no quota records.
+/// cache, so the change must claim the account's quota.
 fn is_capped(world: &World, account: AccountId, kinds: &[ResourceType]) -> bool {
-    kinds.contains(&ResourceType::PublicIp) && world.has_format_3() && !world.is_root_admin(account)
+    kinds.contains(&ResourceType::PublicIp) && !world.is_root_admin(account)
 }
 
 /// Returns whether any account or domain may have a limit.

@@ -24,22 +24,19 @@ struct Watched {
 impl Watched {
     fn new(cloud: Cloud) -> Self {
         let mut watched = Self { cloud, timers: Timers::default() };
-        watched.run_current_release(true);
+        watched.run_release(corral_model::Cloud::LAYOUT);
         watched
     }
 
-    /// Makes all hosts announce the features of this release, or those of an earlier one.
-    fn run_current_release(&mut self, has_hardware_profiles: bool) {
+    /// Makes all connected hosts and storage hosts announce a release whose latest format version is `layout`.
+    fn run_release(&mut self, layout: u32) {
         let (world, mut all) = (self.cloud.world(), Transaction::default());
-        for (&id, entry) in &world.hosts {
-            let mut facts = entry.facts.clone().unwrap().record;
-            facts.storage.get_or_insert_default().has_hardware_profiles = has_hardware_profiles;
-            all = all.overwrite(path::facts(ZONE, id), &facts);
-        }
-        for (&id, entry) in &world.members {
-            let mut member = entry.member.clone().unwrap().record;
-            member.has_hardware_profiles = has_hardware_profiles;
-            all = all.overwrite(corral_model::Member::path(ZONE, id), &member);
+        let pools =
+            world.pools.iter().map(|(id, it)| (corral_model::HostId::from_bytes(*id.as_bytes()), it.session));
+        for (id, session) in world.hosts.iter().map(|(&id, it)| (id, it.session)).chain(pools) {
+            let (path, known) = (corral_model::Member::path(ZONE, id), world.members.spec(id));
+            let member = known.map(|it| it.record.clone()).unwrap_or_default();
+            all = all.put(path, known, &corral_model::Member { layout, session: Some(session), ..member });
         }
         self.commit(&all);
     }
@@ -591,10 +588,9 @@ fn each_missing_dependency_of_a_host_raises_its_alert_and_appears_in_the_console
 /// Makes the process of the first host the controller, and stores its status.
 fn elect(watched: &mut Watched, set_aside: Vec<corral_model::SetAside>) {
     use corral_model::{ControllerStatus, Member};
-    let (host, member) =
-        (watched.host(0), Member { name: "h0".into(), has_hardware_profiles: true, ..Member::default() });
+    let (host, member) = (watched.host(0), Member { name: "h0".into(), ..Member::default() });
     let alive = Transaction::default()
-        .create(Member::path(ZONE, host), &member)
+        .overwrite(Member::path(ZONE, host), &member)
         .create(path::member_alive(ZONE, host), &7);
     watched.commit(
         &alive.create(ControllerStatus::path(ZONE, ZONE), &ControllerStatus { session: 7, set_aside }),
@@ -644,22 +640,24 @@ fn resource_that_is_set_aside_is_named_and_does_not_count_as_a_stall() {
 #[test]
 fn host_with_an_outdated_release_is_reported_until_it_is_upgraded() {
     let mut watched = Watched::new(Cloud::with_pools(1, 2, 0, Rules::ALL));
-    watched.run_current_release(false);
+    watched.run_release(4);
     assert!(watched.summary("release-outdated").unwrap().contains("2 hosts (h0"));
-    watched.run_current_release(true);
+    watched.run_release(corral_model::Cloud::LAYOUT);
     assert_eq!(watched.summary("release-outdated"), None);
 }
 
 #[test]
-fn earlier_release_raises_an_alert_once_a_vm_has_a_hardware_profile() {
-    let mut watched = Watched::with_vms(1, 1, 100);
-    watched.run_current_release(false);
-    assert_eq!(watched.summary("hardware-profile-unsupported"), None);
-    let mut vm = watched.cloud.world().vms.spec(watched.vm()).unwrap().record.clone();
-    vm.hardware_profile = corral_model::HardwareProfile::Standard;
-    let change = Transaction::default().overwrite(path::vm(ZONE, watched.vm()), &vm);
-    watched.commit(&change);
-    assert!(watched.summary("hardware-profile-unsupported").unwrap().ends_with("profile of 1 VM (vm-1)."));
+fn alert_of_a_retired_kind_is_cleared_but_not_one_of_a_later_release() {
+    for (kind, is_cleared) in [("hardware-profile-unsupported", true), ("of-a-later-release", false)] {
+        let mut watched = Watched::new(Cloud::with_pools(1, 2, 0, Rules::ALL));
+        watched.run_release(4);
+        assert!(watched.summary("release-outdated").is_some());
+        let (id, known) =
+            watched.cloud.world().alerts.specs().find(|(_, it)| it.kind == "release-outdated").unwrap();
+        let renamed = corral_model::Alert { kind: kind.into(), ..known.record.clone() };
+        watched.commit(&Transaction::default().overwrite(corral_model::Alert::path(ZONE, id), &renamed));
+        assert_eq!(watched.summary(kind).is_none(), is_cleared, "{kind}");
+    }
 }
 
 #[test]

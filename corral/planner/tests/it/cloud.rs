@@ -98,7 +98,7 @@ impl Cloud {
             session: 0,
             answers: BTreeMap::new(),
         };
-        let mut cloud = Self::with_zone(model, seed, ZONE, 2);
+        let mut cloud = Self::with_zone(model, seed, ZONE);
         for number in 0..hosts {
             let id = HostId::from_bytes([number + 10; 16]);
             let network = NetworkFacts { wants_address: number == 0, ..NetworkFacts::default() };

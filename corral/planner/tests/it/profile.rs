@@ -73,8 +73,8 @@ fn vm_with_a_local_disk_does_not_restart_on_a_host_that_has_lost_kvm() {
     assert_eq!(cloud.hosts_of(vm), [1]);
 }
 
-/// Returns a cloud of format version 2 with a running VM, all of whose processes run this release.
-fn upgraded_world() -> World {
+/// Returns a cloud with a running VM, all of whose processes are connected.
+fn connected_world() -> World {
     let mut world = settled(2, 1).world().clone();
     world.zones.values_mut().for_each(|zone| zone.record.networking.overlay = true);
     for entry in world.hosts.values_mut() {
@@ -84,7 +84,7 @@ fn upgraded_world() -> World {
         let entry = world.members.entry(id).or_default();
         let member = Member {
             name: format!("h{number}"),
-            layout: 4,
+            layout: corral_model::Cloud::LAYOUT,
             session: Some(entry.session),
             ..Member::default()
         };
@@ -94,39 +94,19 @@ fn upgraded_world() -> World {
 }
 
 #[test]
-fn kept_mac_addresses_need_every_process_to_know_them() {
-    let mut world = upgraded_world();
-    for id in Vec::from_iter(world.members.keys().copied()) {
-        let error = corral_planner::settings::require_kept_macs(&world).unwrap_err();
-        assert!(error.contains("upgrade Corral on these hosts"), "{error}");
-        world.members.get_mut(&id).unwrap().member.as_mut().unwrap().record.keeps_macs = true;
-    }
-    corral_planner::settings::require_kept_macs(&world).unwrap();
-}
-
-#[test]
-fn switch_raises_the_format_and_checks_every_host() {
-    let world = upgraded_world();
-    let transaction = profile::set(&world, true).unwrap();
-    let written = corral_planner::quota::written_by(&transaction);
-    assert!(written.is_strict() && written.cloud.unwrap().layout == 4);
-    for &id in world.members.keys() {
-        assert!(transaction.writes.iter().any(|write| write.path() == Member::path(ZONE, id)));
-    }
+fn switch_is_allowed_while_all_hosts_are_connected() {
+    assert!(corral_planner::quota::written_by(&profile::set(&connected_world(), true).unwrap()).is_strict());
 }
 
 #[test]
 fn switch_is_refused_unless_every_host_can_enforce_it() {
     let refusal = |change: fn(&mut World)| {
-        let mut world = upgraded_world();
+        let mut world = connected_world();
         change(&mut world);
         profile::set(&world, true).unwrap_err()
     };
     let offline = refusal(|world| world.members.values_mut().next().unwrap().alive = false);
-    let earlier = refusal(|world| {
-        world.members.values_mut().next().unwrap().member.as_mut().unwrap().record.layout = 0
-    });
-    assert!(offline.ends_with(": h0") && offline == earlier, "{offline}\n{earlier}");
+    assert!(offline.ends_with(": h0"), "{offline}");
     let local =
         refusal(|world| world.zones.values_mut().for_each(|zone| zone.record.networking.overlay = false));
     assert!(local.contains("needs network.overlay"), "{local}");
@@ -134,12 +114,11 @@ fn switch_is_refused_unless_every_host_can_enforce_it() {
 
 #[test]
 fn preview_names_what_keeps_the_strict_cloud_from_being_safe() {
-    let world = upgraded_world();
+    let world = connected_world();
     assert_eq!(security_notice::current(&world), []);
     let mut strict = security_notice::as_strict(&world);
     let notices = security_notice::before_strict(&world, &strict, 0);
     for (check, text) in [
-        ("format", "rises to 4"),
         ("emulation", "h0, h1. These VMs of ordinary accounts are not isolated from them: /vm-1"),
         ("plaintext", "encrypted"),
         ("host-ha", "h0, h1"),

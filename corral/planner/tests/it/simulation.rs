@@ -58,8 +58,8 @@ impl<M> DerefMut for Cloud<M> {
 }
 
 impl<M: Model> Cloud<M> {
-    /// Creates a cloud with one empty zone. `layout` is the version of the cluster state format.
-    pub(crate) fn with_zone(model: M, seed: u64, zone: ZoneId, layout: u32) -> Self {
+    /// Creates a cloud with one empty zone.
+    pub(crate) fn with_zone(model: M, seed: u64, zone: ZoneId) -> Self {
         let mut cloud = Self {
             model,
             rng: fastrand::Rng::with_seed(seed),
@@ -71,7 +71,7 @@ impl<M: Model> Cloud<M> {
             caller: (ACCOUNT, None),
         };
         let records = Transaction::default()
-            .create(path::CLOUD.into(), &json!({"layout": layout, "zone": zone}))
+            .create(path::CLOUD.into(), &json!({"layout": corral_model::Cloud::LAYOUT, "zone": zone}))
             .create(path::zone(zone), &json!({"name": "zone", "network": "10.77.0.0"}));
         cloud.commit(&records);
         cloud

@@ -1,8 +1,6 @@
 //! The controller's part in keeping UEFI variables. The tests save variables as an agent would.
 
-use corral_model::{
-    Epoch, Member, Resource as _, StorageFacts, StorageNeeds, Transaction, UefiStore, VmCommand, VmId,
-};
+use corral_model::{Epoch, Resource as _, StorageFacts, StorageNeeds, UefiStore, VmCommand, VmId};
 
 use crate::cloud::Cloud;
 use crate::simulate;
@@ -17,20 +15,12 @@ impl Cloud {
         for (host, layout) in layouts.iter().enumerate() {
             cloud.set_firmware(host, Some(layout));
         }
-        cloud.set_members_keep_uefi(true);
         cloud
     }
 
     fn set_firmware(&mut self, host: usize, layout: Option<&str>) {
         let uefi_layouts = layout.map(|layout| [layout.into()].into());
         self.set_storage_facts(host, StorageFacts { uefi_layouts, ..StorageFacts::default() });
-    }
-
-    fn set_members_keep_uefi(&mut self, keeps_uefi: bool) {
-        let all = self.world().members.keys().fold(Transaction::default(), |all, &id| {
-            all.overwrite(Member::path(ZONE, id), &Member { keeps_uefi, ..Member::default() })
-        });
-        self.ensemble.commit(&all).unwrap();
     }
 
     fn deploy_with_uefi(&mut self, storage: StorageNeeds) -> VmId {
@@ -64,24 +54,14 @@ impl Cloud {
 }
 
 #[test]
-fn stores_are_created_only_when_no_process_runs_an_earlier_release() {
+fn store_is_created_only_for_a_vm_with_uefi_and_admits_its_instance() {
     let mut cloud = Cloud::with_firmware(0, &["a", "a"]);
-    cloud.set_firmware(1, None);
     let vm = cloud.deploy_with_uefi(tagged("nbd"));
     cloud.deploy_on(local());
-    assert_eq!(cloud.vm_job_error(vm, VmCommand::Migrate { host: None }), None);
-    assert!(cloud.world().uefi_stores.is_empty());
-
-    cloud.set_members_keep_uefi(false);
-    cloud.set_firmware(1, Some("a"));
-    cloud.settle();
-    assert!(cloud.world().uefi_stores.is_empty());
-
-    cloud.set_members_keep_uefi(true);
     cloud.settle();
     assert_eq!(Vec::from_iter(cloud.world().uefi_stores.keys()), [&vm]);
     let (store, epoch) = (&cloud.world().uefi_stores[&vm], cloud.epoch_of(vm));
-    assert!(store.admits(epoch) && !store.admits(Epoch(epoch.0 - 1)));
+    assert!(store.admits(epoch));
 }
 
 #[test]

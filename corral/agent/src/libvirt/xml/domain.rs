@@ -63,7 +63,7 @@ pub(crate) fn domain(
         .child(consoles::serial_port(files.log.display()))
         .child(rng)
         .children(is_pc.then(pc_devices).into_iter().flatten())
-        .children((is_pc && guest.has_agent_channel).then(backups::agent_devices).into_iter().flatten())
+        .children(is_pc.then(backups::agent_devices).into_iter().flatten())
         .children(is_pc.then(consoles::vnc_server));
     let mut domain = element("domain")
         .attr("type", kind)

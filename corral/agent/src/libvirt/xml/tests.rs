@@ -51,7 +51,6 @@ fn sample_guest(epoch: u8) -> GuestSpec {
         firmware: Some(Firmware { code: "/code.fd".into(), template: "/vars.fd".into() }),
         hardware: GuestHardware::default(),
         profile: HardwareProfile::Legacy,
-        has_agent_channel: true,
         system_user: None,
         cd: crate::shared::guest::GuestCd {
             drives: vec![Some(format!("/data{epoch}/a.iso").into())],

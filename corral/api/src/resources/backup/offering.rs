@@ -107,7 +107,6 @@ fn render(request: &Request<'_>, mut all: Vec<responses::BackupOffering>) -> Res
 
 fn import(request: &Request<'_>) -> Result<Change, ApiError> {
     let (world, parameters, (zone, _)) = (request.world, request.parameters, request.zone()?);
-    request.require_backups("backup offerings")?;
     request.check_zone()?;
     let repository: BackupRepositoryId = parameters.required_id("externalid")?;
     let known = world.backup_repositories.spec(repository);
@@ -178,7 +177,6 @@ fn check_schedules(request: &Request<'_>, vm: VmId, offering: BackupOfferingId) 
 }
 
 fn assign(request: &Request<'_>) -> Result<Change, ApiError> {
-    request.require_backups("backups")?;
     let ((id, vm), (zone, _)) = (request.vm("virtualmachineid")?, request.zone()?);
     let ((offering, chosen), known) =
         (named(request, "backupofferingid")?, request.world.backup_assignments.get(&id));

@@ -7,7 +7,6 @@ use corral_model::{
     RepositoryStatus, Resource as _, Role, Transaction, Versioned, World,
 };
 use corral_planner::controller::backups::{check_repository_command, check_repository_idle, directories};
-use corral_planner::settings::require_format_4;
 use corral_responses as responses;
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -24,7 +23,6 @@ use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{described_rows, filtered, keep, to_rows};
 use crate::parameters::Parameters;
-use crate::resources::disk_offering::with_default_disk_offerings;
 use crate::time::now_ms;
 
 const ID: Parameter = id("id").about("The ID of a backup repository (see listBackupRepositories)");
@@ -166,14 +164,8 @@ fn add<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> HandlerF
 fn plan_add(request: &Request<'_>, id: BackupRepositoryId) -> Result<Change, ApiError> {
     request.check_zone()?;
     let repository = repository_spec::read(request, id, None)?;
-    let (world, (zone, _)) = (request.world, request.zone()?);
-    let mut transaction =
-        require_format_4(world, "format version 4, which backups need").map_err(ApiError::parameter)?;
-    // Leaving format version 2 also turns on data volumes.
-    if !world.has_format_3() && world.disk_offerings.is_empty() {
-        transaction = with_default_disk_offerings(transaction, zone, repository.created_ms);
-    }
-    transaction = transaction.create(BackupRepository::path(zone, id), &repository);
+    let (zone, _) = request.zone()?;
+    let mut transaction = Transaction::default().create(BackupRepository::path(zone, id), &repository);
     // The caller means the directory that this host sees.
     let host = request.host.filter(|_| repository.is_directory());
     if host.is_some() {

@@ -106,7 +106,6 @@ fn create<'a>(api: &'a Api, caller: Caller, parameters: &'a Parameters) -> Handl
 
 fn plan_create(request: &Request<'_>, id: PoolId) -> Result<Change, ApiError> {
     let (world, parameters) = (request.world, request.parameters);
-    request.require_volumes("Ceph pools")?;
     request.check_zone()?;
     let ceph = ceph_access(request, id)?;
     let mut hypervisors =
@@ -163,7 +162,7 @@ fn ceph_access(request: &Request<'_>, id: PoolId) -> Result<CephAccess, ApiError
         Some((_, other)) => {
             Err(ApiError::parameter(format_args!("this Ceph pool has already been added as {}", other.name)))
         }
-        None => Ok(request.protect(ceph)),
+        None => Ok(request.sealer.sealed(ceph)),
     }
 }
 
@@ -180,7 +179,6 @@ fn capacity_mib(parameters: &Parameters) -> Result<Option<u64>, ApiError> {
 }
 
 fn named<'a>(request: &Request<'a>) -> Result<(PoolId, &'a Versioned<Pool>), ApiError> {
-    request.require_volumes("changes to storage pools")?;
     match request.location("id", request.parameters.required_id("id")?)? {
         VolumeLocation::Pool(id) => {
             Ok((id, request.world.pools.spec(id).ok_or_else(|| ApiError::no_such("id", id))?))

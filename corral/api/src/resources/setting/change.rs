@@ -9,10 +9,7 @@ use corral_model::{
     Opening, Placement, Purpose, Resource as _, Scope, SettingChange, SettingHistory, Strategy, Transaction,
     World, Zone, ZoneId, path,
 };
-use corral_planner::quota::written_by;
-use corral_planner::settings::{
-    NetworkSetting, change as change_network, enable_volumes, raise_format, raise_format_to, require_format_4,
-};
+use corral_planner::settings::{NetworkSetting, change as change_network};
 use corral_planner::{encryption, hardware, profile};
 use corral_responses as responses;
 
@@ -23,7 +20,6 @@ use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::parameters::image_catalog;
-use crate::resources::disk_offering::with_default_disk_offerings;
 use crate::time::now_ms;
 
 // The names of the settings whose value for the cloud is part of the zone's or the cloud's record.
@@ -96,9 +92,7 @@ pub(super) fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
     setting.normalize(setting.default).map_err(ApiError::parameter)?;
     if [VOLUMES, FORMAT].contains(&setting.name) {
         let name = setting.name;
-        return Err(ApiError::parameter(format_args!(
-            "{name} cannot be reset, because a change is permanent"
-        )));
+        return Err(ApiError::parameter(format_args!("{name} cannot be reset, because Corral manages it")));
     }
     let (transaction, mut answer) = apply(request, setting, scope, None)?;
     answer.scope = scope::cloudstack_name(scope.kind()).into();
@@ -143,10 +137,8 @@ fn apply(
     let (world, (zone, _), now_ms) = (request.world, request.zone()?, now_ms());
     let (old, _) = world.setting_text(setting, scope);
     let (new, source) = match (text, world.wider_scope(scope)) {
-        // Scripts for earlier releases ask for version 3 or 4, which later versions include.
-        (Some(asked @ ("3" | "4")), _) if setting.name == FORMAT && *old >= *asked => {
-            (old.clone(), Some(scope))
-        }
+        // Scripts ask for the version that they need, which the current one includes.
+        (Some(asked), _) if setting.name == FORMAT && asked != "2" => (old.clone(), Some(scope)),
         (Some(text), _) => (text.into(), Some(scope)),
         (None, wider) => {
             let inherited = wider.map(|wider| world.setting_text(setting, wider));
@@ -162,11 +154,6 @@ fn apply(
             (Transaction::default().check_same(path::settings(zone, scope), known), false)
         }
         None => {
-            if setting.needs_format_3 && text.is_some() {
-                let narrower = scope.resource().map(|_| format!(" for one {}", scope.kind().name()));
-                let feature = format!("setting {}{}", setting.name, narrower.unwrap_or_default());
-                world.require_format_3(&feature).map_err(ApiError::parameter)?;
-            }
             let has_overlay = world.zone().is_some_and(|(_, zone)| zone.networking.overlay);
             if setting.name == settings::NETWORK_GUEST_DENY.definition.name && text.is_some() && !has_overlay
             {
@@ -174,11 +161,7 @@ fn apply(
                     "network.guest.deny needs network.overlay; set network.overlay to true first",
                 ));
             }
-            let mut store = settings::store(world, zone, setting, scope, text);
-            if setting.needs_format_4 && text.is_some() {
-                let raised = require_format_4(world, &format!("the setting {}", setting.name));
-                store.writes.extend(raised.map_err(ApiError::parameter)?.writes);
-            }
+            let store = settings::store(world, zone, setting, scope, text);
             (store.check_exists(path::of_scope(zone, scope)), true)
         }
     };
@@ -198,30 +181,17 @@ fn apply(
         account: world.scope_name(Scope::Account(request.caller.account)).unwrap_or_default().into(),
         at_ms: now_ms,
     };
-    let mut changes = Vec::new();
-    // Network settings can raise the format version too, which also turns the storage features on.
-    if let Some(cloud) = written_by(&transaction).cloud {
-        if !world.has_format_3() && world.disk_offerings.is_empty() {
-            transaction = with_default_disk_offerings(transaction, zone, now_ms);
-        }
-        let old = Some(world.setting(&CLOUD_FORMAT_VERSION, scope).to_string());
-        let new = Some(cloud.layout.to_string());
-        let raised = SettingChange { name: FORMAT.into(), old, new, ..change.clone() };
-        changes.extend((setting.name != FORMAT).then_some(raised));
-    }
-    changes.extend(is_change.then_some(change));
-    if !changes.is_empty() {
+    if is_change {
         let known = world.setting_history.get(&scope.id());
         let earlier = known.into_iter().flat_map(|known| known.changes.iter().cloned());
-        let mut history = SettingHistory { scope, changes: earlier.chain(changes).collect() };
+        let mut history = SettingHistory { scope, changes: earlier.chain([change]).collect() };
         history.prune(now_ms);
         transaction = transaction.put(SettingHistory::path(zone, scope.id()), known, &history);
     }
     Ok((transaction, describe_setting(world, setting, scope, &new, source)))
 }
 
-/// Changes a setting that earlier releases read from the zone's or the cloud's record. Returns `None` for any other
-/// setting.
+/// Changes a setting that is part of the zone's or the cloud's record. Returns `None` for any other setting.
 fn change_record(world: &World, zone: ZoneId, name: &str, text: &str) -> Option<Result<Transaction, String>> {
     let (known, is_on) = (world.zones.get(&zone)?, text == "true");
     let (placement, percent) = (known.placement, Hundredths::from_text(text).unwrap_or_default().0);
@@ -238,18 +208,13 @@ fn change_record(world: &World, zone: ZoneId, name: &str, text: &str) -> Option<
         OVERLAY => change_network(world, NetworkSetting::Overlay(is_on)),
         UPLINK => change_network(world, NetworkSetting::Uplink(Some(text.into()))),
         PROFILE => profile::set(world, text == "strict"),
-        VOLUMES if is_on => enable_volumes(world),
-        FORMAT if text == "5" => raise_format_to(world, 5, "format version 5"),
-        FORMAT if text == "4" => require_format_4(world, "format version 4"),
-        FORMAT if text == "3" => raise_format(world, "format version 3"),
-        VOLUMES | FORMAT if !world.has_format_3() => {
-            Ok(Transaction::default().check(path::zone(zone), known))
+        VOLUMES if !is_on => {
+            Err("storage.volumes cannot be turned off, because VMs depend on their volumes".into())
         }
-        VOLUMES => Err("storage.volumes cannot be turned off, because VMs depend on their volumes".into()),
-        FORMAT => {
-            Err("cloud.format.version cannot be lowered, because earlier releases cannot read the records"
-                .into())
+        FORMAT if text == "2" => {
+            Err("cloud.format.version cannot be lowered, because Corral manages it".into())
         }
+        VOLUMES | FORMAT => Ok(Transaction::default().check(path::zone(zone), known)),
         _ => return None,
     })
 }

@@ -143,21 +143,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
     filtered("iso", rows, parameters)
 }
 
-/// Fails unless all hosts know ISOs. An earlier version would import one as a disk, and start VMs without it.
-fn check_supported(request: &Request<'_>) -> Result<(), ApiError> {
-    request.require_volumes("ISOs")?;
-    let mut facts = request.world.hosts.values().filter_map(|host| host.facts.as_ref());
-    if facts.any(|facts| !facts.storage.as_ref().is_some_and(|storage| storage.has_cd_drives)) {
-        return Err(ApiError::parameter(
-            "ISOs cannot be used while a host runs an earlier version of Corral; ask an administrator to upgrade or \
-             remove that host",
-        ));
-    }
-    Ok(())
-}
-
 fn register(request: &Request<'_>) -> Result<Change, ApiError> {
-    check_supported(request)?;
     super::register_image(request, ImageFormat::Raw, true)
 }
 
@@ -186,7 +172,6 @@ fn usable<'a>(
     account: AccountId,
     id: TemplateId,
 ) -> Result<&'a Versioned<Template>, ApiError> {
-    check_supported(request)?;
     let iso = request.world.templates.get(&id).filter(|it| it.is_iso);
     let iso = iso.ok_or_else(|| ApiError::no_such("id", id))?;
     if !iso.public {

@@ -5,9 +5,7 @@ use corral_model::{Area, Cluster, ClusterId, Pod, Resource as _, Role, Scope, Tr
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::{
-    allocation_state, check_count, check_name, is_disabled, name_path, require_format, reserve_name,
-};
+use super::{allocation_state, check_count, check_name, is_disabled, name_path, reserve_name};
 use crate::change::Change;
 use crate::command::{Command, Fixed, PAGE, Unsupported, flag, id, text};
 use crate::context::request::Request;
@@ -122,7 +120,6 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
 /// Returns the id of a new cluster, and the transaction that creates it.
 pub(super) fn create(request: &Request<'_>, cluster: &Cluster) -> Result<(ClusterId, Transaction), ApiError> {
     let (world, id) = (request.world, Uuid::new_v4().into());
-    require_format(request)?;
     check_count(KIND, world.clusters.len())?;
     world.pod(cluster.pod).ok_or_else(|| ApiError::no_such("podid", cluster.pod))?;
     let created = store(request, id, cluster)?;
@@ -134,7 +131,6 @@ pub(super) fn create(request: &Request<'_>, cluster: &Cluster) -> Result<(Cluste
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
-    require_format(request)?;
     let (id, parameters) = (request.parameters.required_id("id")?, request.parameters);
     let before = request.world.cluster(id).ok_or_else(|| ApiError::no_such("id", id))?;
     let cluster = Cluster {

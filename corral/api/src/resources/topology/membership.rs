@@ -4,7 +4,7 @@ use corral_model::{Cluster, ClusterId, Host, HostId, PodId, Resource as _, Role,
 use corral_planner::StorageUsage;
 use corral_responses as responses;
 
-use super::{chosen_area, cluster, is_disabled, require_format};
+use super::{chosen_area, cluster, is_disabled};
 use crate::change::Change;
 use crate::command::{Command, Fixed, Ignored, Unsupported, id, list, text};
 use crate::context::request::Request;
@@ -49,9 +49,6 @@ fn add(request: &Request<'_>) -> Result<Change, ApiError> {
         is_disabled: is_disabled(parameters)?.unwrap_or(known.is_disabled),
         ..known.record.clone()
     };
-    if host != known.record {
-        require_format(request)?;
-    }
     if parameters.has("hosttags") {
         host.labels = labels(parameters.text("hosttags")?);
     }

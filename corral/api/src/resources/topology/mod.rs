@@ -58,10 +58,6 @@ pub(super) const fn allocation_state(is_disabled: bool) -> &'static str {
     if is_disabled { "Disabled" } else { "Enabled" }
 }
 
-fn require_format(request: &Request<'_>) -> Result<(), ApiError> {
-    request.world.require_format_3("changes to pods and clusters").map_err(ApiError::parameter)
-}
-
 fn check_count(kind: &str, count: usize) -> Result<(), ApiError> {
     if count >= GROUPS_MAX {
         return Err(ApiError::limit(format_args!("a zone can have at most {GROUPS_MAX} {kind}")));

@@ -6,9 +6,7 @@ use corral_model::{Area, Pod, PodId, PublicRange, Resource as _, Role, Transacti
 use corral_responses as responses;
 use uuid::Uuid;
 
-use super::{
-    allocation_state, check_count, check_name, is_disabled, name_path, require_format, reserve_name,
-};
+use super::{allocation_state, check_count, check_name, is_disabled, name_path, reserve_name};
 use crate::change::Change;
 use crate::command::{Command, PAGE, Parameter, Unsupported, flag, id, text};
 use crate::context::request::Request;
@@ -71,14 +69,12 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
 }
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
-    require_format(request)?;
     request.check_zone()?;
     check_count(KIND, request.world.pods.len())?;
     store(request, Uuid::new_v4().into(), Pod { name: String::new(), is_disabled: false, range: None })
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
-    require_format(request)?;
     let id = request.parameters.required_id("id")?;
     store(request, id, request.world.pod(id).ok_or_else(|| ApiError::no_such("id", id))?.into_owned())
 }

@@ -2,7 +2,6 @@
 
 use corral_model::{ROOT_DEVICE, Resource as _, Role, Transaction, Vm, VmId, VmSnapshot, VmSnapshotId};
 use corral_planner::controller::copies::check_clone;
-use corral_planner::settings::require_format_5;
 use corral_responses as responses;
 
 use super::deploy::{self, DeployOptions};
@@ -41,7 +40,6 @@ pub(crate) const COMMANDS: &[Command] = &[Command::change(
 
 fn create(given: &Request<'_>) -> Result<Change, ApiError> {
     let (world, (zone, _)) = (given.world, given.zone()?);
-    require_format_5(world, "clones of VMs").map_err(ApiError::parameter)?;
     let snapshot_id: VmSnapshotId = given.parameters.required_id("vmsnapshotid")?;
     let missing = || ApiError::no_such("vmsnapshotid", snapshot_id);
     let snapshot = world.vm_snapshots.spec(snapshot_id).ok_or_else(missing)?;

@@ -17,7 +17,6 @@ use crate::command::{Command, HandlerFuture, Unsupported, flag, id, text};
 use crate::context::api::Api;
 use crate::context::console_access::{CONSOLE_PATH, sign};
 use crate::context::request::Request;
-use crate::describe::supports_ssh;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::parameters::Parameters;
@@ -131,16 +130,12 @@ fn ssh_host(world: &World, vm: VmId, host: HostId) -> Result<HostId, &'static st
     if world.nets.spec(network).is_some_and(|spec| spec.is_lan()) {
         return Err("the VM is in a LAN network, which has no SSH tunnel; connect to its address");
     }
-    let (host, outdated) = if network == NetworkId::default_of(zone) {
-        (host, "the VM is on a host whose release has no SSH tunnel; upgrade that host")
-    } else {
-        let gateway = world.nets.status(world.gateway_network(network)).and_then(|network| network.gateway);
-        let gateway = gateway.filter(|it| world.hosts.get(&it.host).is_some_and(|host| host.alive));
-        let outdated =
-            "the VM is in a network whose gateway is on a host with an earlier release; upgrade that host";
-        (gateway.ok_or(SSH_NO_ROUTE)?.host, outdated)
-    };
-    if world.hosts.get(&host).is_some_and(supports_ssh) { Ok(host) } else { Err(outdated) }
+    if network == NetworkId::default_of(zone) {
+        return Ok(host);
+    }
+    let gateway = world.nets.status(world.gateway_network(network)).and_then(|network| network.gateway);
+    let gateway = gateway.filter(|it| world.hosts.get(&it.host).is_some_and(|host| host.alive));
+    Ok(gateway.ok_or(SSH_NO_ROUTE)?.host)
 }
 
 /// `origin` is the scheme and host at which the client reached the API.

@@ -176,7 +176,6 @@ pub(super) fn add_start_job(
             "podid and clusterid apply to one start of a VM; with startvm=false, pass them to startVirtualMachine",
         ));
     }
-    // Earlier versions ignore `area`. In a cloud that they can join, the only pod and cluster hold all hosts.
     let (id, mut job) = (Uuid::new_v4().into(), request.new_job(vm, &command, created_ms));
     (job.area, job.account) = (area, request.job_owner(owner));
     Ok((id, transaction.create(job.znode(request.zone()?.0, id), &job)))
@@ -202,9 +201,7 @@ fn boots_with_uefi(request: &Request<'_>, template: TemplateId) -> Result<bool, 
     match request.parameters.text("boottype")? {
         None => Ok(template::needs_uefi(request.world, template)),
         Some(kind) if kind.eq_ignore_ascii_case("BIOS") => Ok(false),
-        Some(kind) if kind.eq_ignore_ascii_case("UEFI") => {
-            request.require_volumes("VMs with UEFI").map(|()| true)
-        }
+        Some(kind) if kind.eq_ignore_ascii_case("UEFI") => Ok(true),
         Some(kind) => Err(invalid!("boottype" = kind, "must be BIOS or UEFI")),
     }
 }

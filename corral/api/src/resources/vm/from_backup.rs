@@ -124,8 +124,6 @@ fn create(given: &Request<'_>) -> Result<Change, ApiError> {
     let options = deploy::choose_without_template(request, account, root_mib(parameters, manifest)?)?;
     let (id, mut vm, mut checks) = deploy::new_vm(request, account, options)?;
     (vm.restoring_from, vm.uefi, vm.devices) = (Some(backup_id), saved.uefi, saved.devices);
-    // The backup may come from a cloud with a later format. The NIC's name is no reason to refuse it.
-    vm.devices.nic_slot.take_if(|_| !request.world.has_format_5());
     vm.hardware_profile = saved.hardware_profile.unwrap_or_default();
     if !given.parameters.is_set("serviceofferingid") {
         vm.restart = saved.restart;

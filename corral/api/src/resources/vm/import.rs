@@ -68,10 +68,7 @@ pub(crate) const COMMANDS: &[Command] = &[
     .returns::<responses::Volume>(),
 ];
 
-const FEATURE: &str = "imports of VMs";
-
 fn create_vm(request: &Request<'_>) -> Result<Change, ApiError> {
-    request.require_backups(FEATURE)?;
     request.check_zone()?;
     custom_size::check_detail_keys(request.parameters, &deploy::detail_keys())?;
     let account = request.owner()?;
@@ -102,7 +99,6 @@ fn keep_macs(request: &Request<'_>, id: VmId, vm: &mut Vm) -> Result<(), ApiErro
 }
 
 fn import_volume(request: &Request<'_>) -> Result<Change, ApiError> {
-    request.require_backups(FEATURE)?;
     let ((id, vm), parameters) = (request.vm("virtualmachineid")?, request.parameters);
     let upload = upload(request)?;
     match &*parameters.required("type")?.to_ascii_uppercase() {
@@ -149,7 +145,7 @@ fn upload(request: &Request<'_>) -> Result<Upload, ApiError> {
         return Err(ApiError::parameter("the disk image is empty, or does not lie within its file"));
     }
     let url = image_url(request, "import volumes")?;
-    Ok(request.protect(Upload {
+    Ok(request.sealer.sealed(Upload {
         host: request.host.filter(|_| url.starts_with("file:")),
         url: Secret::from_stored(url),
         format: if extent.is_raw { ImageFormat::Raw } else { ImageFormat::Qcow2 },

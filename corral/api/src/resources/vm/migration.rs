@@ -16,7 +16,7 @@ use crate::change::Change;
 use crate::change::operation::UserOperation;
 use crate::command::{Command, PAGE, Unsupported, flag, id, map};
 use crate::context::request::Request;
-use crate::context::volumes::{VolumeView, has_unfinished_job, has_volumes};
+use crate::context::volumes::{VolumeView, has_unfinished_job};
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
@@ -68,7 +68,6 @@ fn migrate(request: &Request<'_>) -> Result<Change, ApiError> {
 }
 
 fn migrate_with_volumes(request: &Request<'_>) -> Result<Change, ApiError> {
-    request.require_volumes("migrations with volumes")?;
     let ((vm, known), (zone, _)) = (request.vm("virtualmachineid")?, request.zone()?);
     let host = destination(request)?;
     // An earlier job may still start the VM.
@@ -151,7 +150,7 @@ pub(crate) fn other_hosts<'a>(request: &'a Request<'_>) -> Result<Vec<Row<'a>>, 
     let place = place.ok_or_else(|| {
         ApiError::parameter(format_args!("the VM's state is {state}; only a running VM can migrate"))
     })?;
-    let moves_disks = place.is_tied_to_host() && has_volumes(world);
+    let moves_disks = place.is_tied_to_host();
     let usage = StorageUsage::of(world);
     let search = if moves_disks { destinations_with_volumes } else { destinations };
     let suitable = search(world, &usage, vm);

@@ -3,7 +3,6 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corral_model::{JobId, Purpose, Receipt, Secret, Vm, derive_id, path};
-use corral_planner::settings::require_format_5;
 use corral_responses::{self as responses, JobResult};
 use sha_crypt::{PasswordHasher as _, ShaCrypt};
 use sha2::{Digest as _, Sha256};
@@ -29,7 +28,6 @@ const SALT_LEN: usize = 12;
 
 /// Gives a VM the password in the request, or else a random one, which it returns sealed.
 pub(super) fn set(request: &Request<'_>, vm: &mut Vm) -> Result<Option<Secret>, ApiError> {
-    require_format_5(request.world, "login passwords").map_err(ApiError::parameter)?;
     let given = request.parameters.text("password")?;
     let password = given.map_or_else(generate, Into::into);
     if password.len() > PASSWORD_MAX {

@@ -23,8 +23,6 @@ pub(crate) const COMMANDS: &[Command] =
 
 fn reset(request: &Request<'_>) -> Result<Change, ApiError> {
     let (id, known) = request.vm("id")?;
-    // A host with an earlier release would start the VM with its old keys still in effect.
-    request.world.require_format_3("resets of SSH keys").map_err(ApiError::parameter)?;
     // Ansible names no owner, even if the VM and its key pairs belong to another account or to a project.
     let is_implied = !request.names_owner();
     let owner = if is_implied && request.world.is_project(known.account) {

@@ -162,7 +162,6 @@ pub(super) fn check_offering_applies(view: &VolumeView<'_>) -> Result<(), ApiErr
 }
 
 fn update(request: &Request<'_>) -> Result<Change, ApiError> {
-    request.require_volumes("changes to volumes")?;
     let (view, (zone, _)) = (request.volume("id")?, request.zone()?);
     let (name, protect) =
         (request.parameters.text("name")?, request.parameters.maybe_flag("deleteprotection"));

@@ -122,7 +122,6 @@ fn from_snapshot(request: &Request<'_>) -> Result<(VolumeSpec, Transaction), Api
 
 fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let parameters = request.parameters;
-    request.require_volumes("data volumes")?;
     request.check_zone()?;
     let vm = parameters.is_set("virtualmachineid").then(|| request.vm("virtualmachineid")).transpose()?;
     let (mut spec, mut checks) = if parameters.is_set("snapshotid") {
@@ -168,7 +167,6 @@ pub(super) fn check_same_account(volume: AccountId, vm: AccountId) -> Result<(),
 
 fn upload(request: &Request<'_>) -> Result<Change, ApiError> {
     let parameters = request.parameters;
-    request.require_volumes("data volumes")?;
     request.check_zone()?;
     let offering = disk_offering::chosen(request, "diskofferingid")?;
     if let Some((_, offering)) = offering.filter(|(_, offering)| offering.size_mib.is_some()) {
@@ -187,7 +185,8 @@ fn upload(request: &Request<'_>) -> Result<Change, ApiError> {
         anywhere: request.caller.role == Role::Admin,
         extent: None,
     };
-    let mut spec = new_spec(request.owner()?, offering, VolumeOrigin::Upload(request.protect(upload)), 0);
+    let mut spec =
+        new_spec(request.owner()?, offering, VolumeOrigin::Upload(request.sealer.sealed(upload)), 0);
     spec.name = parameters.required("name")?.into();
     add(request, Uuid::new_v4().into(), spec, None, Transaction::default())
 }

@@ -50,7 +50,6 @@ pub(crate) fn queue(
     operation: UserOperation,
     command: &VolumeCommand,
 ) -> Result<Change, ApiError> {
-    request.require_volumes("changes to volumes")?;
     check(request.world, view, command)?;
     let mut result = describe::volume(request.world, request.caller, view, None);
     if matches!(command, VolumeCommand::Destroy { expunge: true }) {

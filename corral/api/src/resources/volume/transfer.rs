@@ -91,7 +91,6 @@ fn adopt(request: &Request<'_>) -> Result<Change, ApiError> {
 }
 
 fn extract(request: &Request<'_>) -> Result<Change, ApiError> {
-    request.require_volumes("downloads of volumes")?;
     request.check_zone()?;
     let (view, (zone, record)) = (request.volume("id")?, request.zone()?);
     if request.caller.role != Role::Admin && !view.is_extractable(request.world) {
@@ -101,7 +100,7 @@ fn extract(request: &Request<'_>) -> Result<Change, ApiError> {
         )));
     }
     let token = DownloadToken::new(format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple()));
-    let command = VolumeCommand::Extract { token: request.protect(token) };
+    let command = VolumeCommand::Extract { token: request.sealer.sealed(token) };
     check(request.world, &view, &command)?;
     // Clients get this stored result once the download has expired.
     let expired = responses::VolumeDownload {

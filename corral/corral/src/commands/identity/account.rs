@@ -97,10 +97,9 @@ impl Role {
         };
         let roles = client.list::<responses::Role>(&[])?;
         roles.iter().find(|role| role.name == name).map(|role| role.id.clone()).ok_or_else(|| {
-            Failure::Refused(
-                "this cloud has no read-only accounts yet. Upgrade all hosts, then run `corral set cloud.format.version 3`"
-                    .into(),
-            )
+            Failure::Refused(format!(
+                "this cloud has no role named {name}; `corral api listRoles` lists its roles"
+            ))
         })
     }
 }

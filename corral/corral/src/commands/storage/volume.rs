@@ -247,7 +247,7 @@ pub(crate) fn check_name(client: &Client, name: &str, advice: &str) -> Result<()
 pub(crate) fn custom_offering(client: &Client) -> Result<String, Failure> {
     let offerings = client.list::<DiskOffering>(&[])?;
     let advice = if offerings.is_empty() {
-        "this cloud has no disk offerings; if it was upgraded, enable volumes with `corral set storage.volumes true`"
+        "this cloud has no disk offerings; an administrator can add one with `corral disk-offering add`"
     } else {
         "this cloud has no disk offering for any size; choose one with --offering (`corral disk-offering ls`)"
     };

@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use clap::Args;
 use corral_daemon::Failure;
-use corral_model::settings::CLOUD_FORMAT_VERSION;
 use corral_responses::{QueuedJob, VirtualMachine, VmSnapshot};
 use serde::de::IgnoredAny;
 
@@ -81,15 +80,6 @@ fn check_name(client: &Client, source: &str, name: &str) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Fails if the cloud's format has no clones. Only administrators can read the setting, but the API checks it before it
-/// looks for the snapshot.
-fn check_format(client: &Client) -> Result<(), Failure> {
-    match client.start(CREATE, &[("vmsnapshotid", &uuid::Uuid::nil().to_string())]) {
-        Err(failure) if failure.to_string().contains(CLOUD_FORMAT_VERSION.definition.name) => Err(failure),
-        _ => Ok(()),
-    }
-}
-
 /// Requests the snapshot's deletion right after the clone. The controller delays the deletion until the copies are
 /// complete, so both finish even if this process ends.
 fn through_temporary_snapshot(
@@ -99,7 +89,6 @@ fn through_temporary_snapshot(
     parameters: &Parameters,
 ) -> Result<Row<VirtualMachine>, Failure> {
     check_name(client, source, name)?;
-    check_format(client)?;
     let interrupted = interrupt::catch_signals().map_err(Failure::local)?;
     let label = format!("clone-{}", &uuid::Uuid::new_v4().to_string()[..8]);
     let description = format!("Temporary, for the clone {name}");

@@ -62,7 +62,7 @@ fn finding_of_an_unknown_vm_says_that_it_has_no_network() {
     let cloud = Cloud::start(data);
     cloud.line_ok("run hello --name late");
     assert!(cloud.end("TERM"));
-    assert!(!restore(data, backup, &["--yes"]).unwrap().contains("format version"));
+    restore(data, backup, &["--yes"]).unwrap();
     let cloud = Cloud::start(data);
     eventually("the VM is listed", || {
         let found = cloud.line_ok("findings");

@@ -14,7 +14,7 @@ use super::kinds::{
 use super::scan::{Scan, listed};
 use super::storage;
 use crate::controller::host;
-use crate::hardware::hosts_without_profiles;
+use crate::format::{TOO_OLD, outdated_hosts};
 use crate::ledger::MemoryReserve;
 use crate::reserve::Reserve;
 
@@ -156,17 +156,16 @@ pub(super) fn memory_reserve(scan: &mut Scan<'_>) {
     scan.found(&MEMORY_RESERVE_LOW, scan.round.zone, summary, advice);
 }
 
-/// Detects hosts that run release 0.1.3 or earlier. Those releases report no version, and are recognized
-/// by their lack of hardware profiles.
+/// Detects an old process that was cut off during the migration and has reconnected. It checked the format only at its start.
 pub(super) fn outdated_releases(scan: &mut Scan<'_>) {
-    let names = hosts_without_profiles(scan.world);
+    let names = outdated_hosts(scan.world);
     if !names.is_empty() {
         let summary = format!(
-            "Corral 0.1.3 or earlier runs on {} ({}), and can lose data in a recovery, a restore or the retention of backups.",
+            "{TOO_OLD} runs on {} ({}), and can damage VMs and their records.",
             counted(names.len(), "host"),
             listed(names.iter().copied())
         );
-        let advice = "Upgrade those hosts. Then follow the checks for damage in the changelog of 0.1.4.";
+        let advice = "Stop Corral on those hosts now, which leaves their VMs running. Then upgrade it and start it again.";
         scan.found(&RELEASE_OUTDATED, scan.round.zone, summary, advice);
     }
 }

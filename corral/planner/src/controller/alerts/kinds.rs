@@ -50,8 +50,6 @@ pub(super) const RELEASE_OUTDATED: Kind = kind("release-outdated", 14, Warning, 
 pub(super) const STRAY_GUEST: Kind = kind("stray-guest", 7, Warning, 30, 30);
 pub(super) const SOFTWARE_EMULATION: Kind = kind("software-emulation", 7, Warning, 30, 30);
 pub(super) const NESTED_VIRTUALIZATION: Kind = kind("nested-virtualization", 8, Warning, 30, 30);
-pub(super) const HARDWARE_PROFILE_UNSUPPORTED: Kind =
-    kind("hardware-profile-unsupported", 7, Warning, 30, 30);
 pub(super) const NO_GATEWAY: Kind = kind("no-gateway", 9, Critical, 30, 30);
 pub(super) const HOST_NETWORK: Kind = kind("host-network", 11, Critical, 30, 60);
 pub(super) const ADDRESSES_LOW: Kind = kind("addresses-low", 24, Warning, 0, 0);
@@ -107,7 +105,6 @@ pub const KINDS: &[&Kind] = &[
     &STRAY_GUEST,
     &SOFTWARE_EMULATION,
     &NESTED_VIRTUALIZATION,
-    &HARDWARE_PROFILE_UNSUPPORTED,
     &NO_GATEWAY,
     &HOST_NETWORK,
     &ADDRESSES_LOW,
@@ -132,6 +129,10 @@ pub const KINDS: &[&Kind] = &[
     &BACKUP_REPOSITORY_SHARED,
     &STATE_NOT_SAVED,
 ];
+
+/// The kinds that only earlier releases raise. A stored alert of such a kind is cleared. Other unknown kinds may be a later
+/// release's, and stay.
+pub(super) const RETIRED: &[&str] = &["hardware-profile-unsupported"];
 
 /// The kind of the alerts that administrators generate.
 pub const MANUAL: &str = "manual";

@@ -10,7 +10,7 @@ use corral_model::{
     Alert, AlertEvent, AlertId, Resource as _, Scope, Transaction, Write, derive_id, settings,
 };
 
-use super::kinds::{MANUAL, type_name};
+use super::kinds::{MANUAL, RETIRED, type_name};
 use super::outbox::{self, Outbox};
 use super::progress::Backlog;
 use super::scan::{Finding, Key, Scan};
@@ -100,7 +100,11 @@ impl Planner<'_, '_> {
             |alert: &Alert| !alert.needs_attention() || scan.round.now_ms - alert.raised_ms > DAY_MS;
         let manual = scan.world.alerts.specs().filter(|(_, alert)| alert.kind == MANUAL && alert.is_active());
         let over = manual.filter(|(_, alert)| is_over(alert)).map(|(id, _)| id);
-        over.chain(scan.duplicates.iter().copied()).for_each(|id| self.clear(id));
+        let retired =
+            scan.world.alerts.specs().filter(|(_, it)| it.is_active() && RETIRED.contains(&&*it.kind));
+        over.chain(retired.map(|(id, _)| id))
+            .chain(scan.duplicates.iter().copied())
+            .for_each(|id| self.clear(id));
     }
 
     /// Keeps the timer of a change running, and returns whether it has run for `seconds`.

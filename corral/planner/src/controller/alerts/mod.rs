@@ -56,7 +56,6 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     vms::failing,
     vms::restored_state,
     vms::nesting,
-    vms::unsupported_profiles,
     networks::gateways,
     networks::host_troubles,
     networks::addresses,

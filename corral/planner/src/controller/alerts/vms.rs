@@ -12,13 +12,13 @@ use corral_model::{
 };
 
 use super::kinds::{
-    FENCING_BLOCKED, HARDWARE_PROFILE_UNSUPPORTED, Kind, NESTED_VIRTUALIZATION, NO_ROOM_FOR_RESTART,
-    STATE_WENT_BACK, VM_CANNOT_START, VM_CRASHING, VM_STALLED,
+    FENCING_BLOCKED, Kind, NESTED_VIRTUALIZATION, NO_ROOM_FOR_RESTART, STATE_WENT_BACK, VM_CANNOT_START,
+    VM_CRASHING, VM_STALLED,
 };
 use super::scan::{Scan, clause, listed};
 use crate::controller::vm::{self, OUTDATED};
 use crate::controller::{host, timeline, volume};
-use crate::{hardware, health, profile};
+use crate::{health, profile};
 
 /// How long a restarted VM must run before it no longer counts as crashing, in milliseconds.
 const STABLE_MS: i64 = 10 * 60 * 1000;
@@ -79,25 +79,6 @@ pub(super) fn nesting(scan: &mut Scan<'_>) {
             owner.name
         );
         scan.found(&NESTED_VIRTUALIZATION, account, summary, advice);
-    }
-}
-
-/// Detects hosts that have joined with an earlier release, or were rolled back, after VMs got hardware profiles.
-pub(super) fn unsupported_profiles(scan: &mut Scan<'_>) {
-    let (world, zone) = (scan.world, scan.round.zone);
-    let hosts = hardware::hosts_without_profiles(world);
-    if hosts.is_empty() {
-        return;
-    }
-    let vms = deployed(world).filter(|(_, vm, _)| !vm.hardware_profile.is_legacy());
-    let vms: Vec<_> = vms.map(|(_, vm, _)| (vm, ())).collect();
-    if !vms.is_empty() {
-        scan.found(
-            &HARDWARE_PROFILE_UNSUPPORTED,
-            zone,
-            format!("The release on {} lacks the hardware profile of {}.", listed(hosts), described(&vms)),
-            "These VMs do not start on such a host. If one becomes the controller, they can start with other hardware. Upgrade those hosts, or stop each VM and run `corral hardware VM legacy`.",
-        );
     }
 }
 

@@ -100,23 +100,6 @@ impl<'r, 'w> Access<'r, 'w> {
         self.run_on(step, agent, task)
     }
 
-    /// Like [`run`](Self::run) for a job's only task, but uses a host that `is_preferred` if there is one.
-    pub(super) fn run_preferring(
-        &mut self,
-        step: u8,
-        task: RepositoryTask,
-        is_preferred: impl Fn(&HostEntry) -> bool,
-    ) -> JobStep<RepositoryResult> {
-        if self.work.agent(step).is_none() {
-            let mut hosts = able_hosts(self.round)?;
-            hosts.retain(|id| is_preferred(&self.round.world.hosts[id]));
-            if let Some(agent) = self.choose_among(&hosts) {
-                return self.run_on(step, agent, task);
-            }
-        }
-        self.run(step, task)
-    }
-
     /// Waits until the job may start to remove data, and returns the host that does so.
     pub(super) fn wait_to_remove(&self) -> JobStep<Agent> {
         let world = self.round.world;
@@ -153,31 +136,16 @@ impl<'r, 'w> Access<'r, 'w> {
         step: u8,
         maintenance: Maintenance,
     ) -> JobStep<(Findings, Option<String>)> {
-        let world = self.round.world;
-        let is_able = |host: &HostId| {
-            let facts = world.hosts.get(host).and_then(|entry| entry.facts.as_ref()?.storage.as_ref());
-            facts.is_some_and(|it| it.has_repository_checks)
-        };
-        let too_old = || {
-            Halt::unavailable(format!(
-                "the hosts that can use the backup repository {} run an earlier release, which cannot check or repair it; \
-                 upgrade them",
-                self.spec.name
-            ))
-        };
         let agent = match self.work.agent(step) {
             Some(agent) => agent,
             None if self.spec.pruner.is_some() && matches!(maintenance, Maintenance::Repair { .. }) => {
-                let pruner = self.wait_to_remove()?;
-                self.spec.pruner.filter(is_able).map(|_| pruner).ok_or_else(too_old)?
+                self.wait_to_remove()?
             }
-            None => {
-                let hosts = Vec::from_iter(able_hosts(self.round)?.into_iter().filter(is_able));
-                self.choose_among(&hosts).ok_or_else(too_old)?
-            }
+            None => self.choose_host()?,
         };
         let result = self.run_on(step, agent, RepositoryTask::maintain(maintenance))?;
-        let lacking = || Halt::failed("the host did not check the repository; upgrade the host");
+        let lacking =
+            || Halt::failed("the host reported no result of its check of the repository; try again");
         Ok((result.findings.ok_or_else(lacking)?, result.defect))
     }
 

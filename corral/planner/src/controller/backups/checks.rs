@@ -175,9 +175,6 @@ pub fn backups_in_use(world: &World) -> BTreeMap<BackupId, i64> {
 }
 
 fn existing_vm(world: &World, vm: VmId) -> Result<(&Vm, Option<&VmAllocation>), String> {
-    if !world.cloud.as_ref().is_some_and(|cloud| cloud.has_backups()) {
-        return Err("this cloud does not support backups yet; run `corral set cloud.format.version 4`".into());
-    }
     let spec = world.vms.spec(vm).ok_or("the VM no longer exists")?;
     let allocation = world.vms.status(vm).map(|allocation| &allocation.record);
     match allocation.map(|allocation| allocation.wanted) {

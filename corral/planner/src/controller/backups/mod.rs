@@ -71,9 +71,6 @@ pub(super) fn plan(round: &mut Round<'_>) {
     take::plan(round);
     readers::release(round);
     let world = round.world;
-    if !world.cloud.as_ref().is_some_and(|cloud| cloud.has_backups()) {
-        return;
-    }
     let (catalog, busy) = (catalog(world), checks::busy_backups(world));
     for (id, job) in current_jobs::<BackupCommand>(world) {
         match &job.command {

@@ -83,7 +83,7 @@ fn run(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>, catalog: &Catalog<'
     let outcome = match command {
         RepositoryCommand::Remove => return delete_records(access),
         RepositoryCommand::Add | RepositoryCommand::Sync => in_time(access, |it| synchronize(it, job)),
-        RepositoryCommand::SaveState => in_time(access, |it| save_state(it, job)),
+        RepositoryCommand::SaveState => in_time(access, |it| save_state(it)),
         RepositoryCommand::Prune => removal::prune(access),
         RepositoryCommand::Expire => removal::expire(access, catalog),
         RepositoryCommand::Check => {
@@ -197,11 +197,8 @@ fn check_unique(access: &Access<'_, '_>, restic_id: &str) -> JobStep {
     }
 }
 
-fn save_state(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>) -> JobStep {
-    // Perhaps only a host of an earlier release reaches the repository, so retries and users' commands choose among all.
-    let may_try = access.retries == 0 && is_periodic(job.id, job.record);
-    let is_preferred = |host: &_| may_try && writers::compares_saves(host);
-    let result = access.run_preferring(FIRST, RepositoryTask::SaveState, is_preferred)?;
+fn save_state(access: &mut Access<'_, '_>) -> JobStep {
+    let result = access.run(FIRST, RepositoryTask::SaveState)?;
     writers::note_saved_state(&mut access.status, &result, access.round.now_ms);
     Ok(())
 }

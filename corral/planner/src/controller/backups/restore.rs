@@ -37,8 +37,7 @@ pub(in crate::controller) fn create_from_backup(
     let location = op.choose_location(size_mib)?;
     let new = create_disk(op, 0, location, size_mib, source)?;
     op.replace_disk(op.volume.id, new.disk, new.size_mib, None);
-    let serial = serials::restored(op.round.world, saved);
-    op.edit(|record| record.serial = serial);
+    op.edit(|record| record.serial = Some(saved.guest_serial()));
     Ok(())
 }
 
@@ -130,7 +129,7 @@ pub(in crate::controller) fn restore_vm(op: &mut VolumeOperation<'_, '_>, id: Ba
         }
     }
     if let Some(draft) = &mut op.draft {
-        serials::restore(world, draft, &restored);
+        serials::restore(draft, &restored);
         // This also applies to a new VM, whose record may come from an earlier API server.
         draft.spec.hardware_profile = manifest.vm.hardware_profile.unwrap_or(draft.spec.hardware_profile);
     }
@@ -305,7 +304,7 @@ fn add_volume(
     let record = VolumeAllocation {
         replaces: Some(saved.id),
         restored_for: Some(draft.id),
-        serial: serials::restored(world, saved),
+        serial: Some(saved.guest_serial()),
         ..VolumeAllocation::default()
     };
     new_volumes::add(op, &spec, device, new, record);

@@ -77,16 +77,7 @@ pub fn check_snapshot_deletion(world: &World, snapshot: SnapshotId) -> Result<()
 /// # Errors
 /// The reason why not, for the user.
 pub fn check_vm_snapshot(world: &World, vm: VmId) -> Result<(), String> {
-    let root = volume_with_data(world, VolumeId::root_of(vm))?;
-    let can_capture = world.cloud.as_ref().is_some_and(|cloud| cloud.has_backups());
-    if !can_capture && volumes_of(world, vm).len() > 1 && check_stopped(world, &root).is_err() {
-        return Err(
-            "the volumes of a running VM cannot be captured at one moment in this cloud; stop the VM, \
-                    take a snapshot of each volume, or run `corral set cloud.format.version 4`"
-                .into(),
-        );
-    }
-    Ok(())
+    volume_with_data(world, VolumeId::root_of(vm)).map(drop)
 }
 
 /// Checks that a VM can be reverted to one of its VM snapshots, without the data volumes whose parts have a gap.

@@ -41,8 +41,7 @@ fn request_parts(op: &mut VolumeOperation<'_, '_>, id: VmSnapshotId) -> JobStep 
     };
     check_vm_snapshot(world, vm).map_err(Halt::refused)?;
     let volumes = volumes_of(world, vm);
-    let can_capture = world.cloud.as_ref().is_some_and(|cloud| cloud.has_backups());
-    let guest = op.instance()?.filter(|_| can_capture && (volumes.len() > 1 || spec.freeze));
+    let guest = op.instance()?.filter(|_| volumes.len() > 1 || spec.freeze);
     let orders = all(volumes.iter().zip(0..).map(|(&volume, number)| {
         check_snapshot(world, volume).map_err(Halt::refused)?;
         let (part, known) = (derive_id(id, number), world.volume(volume).ok_or(Halt::Wait)?);

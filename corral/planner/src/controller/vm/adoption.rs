@@ -296,13 +296,10 @@ pub(super) fn awaits_hosts(world: &World, job: &VmJob<'_>) -> bool {
         && !is_stopped_by_user(world, job.target)
 }
 
-/// Returns whether a host has described a held VM. A host of an earlier release neither holds nor describes VMs.
+/// Returns whether a host has described a held VM.
 fn has_answered(world: &World, host: HostId, vm: VmId) -> bool {
     let entry = &world.hosts[&host];
-    let holds =
-        entry.facts.as_ref().and_then(|it| it.storage.as_ref()).is_some_and(|it| it.holds_restored_vms);
-    !entry.is_quiet()
-        && (!holds || entry.report.as_ref().is_some_and(|it| it.storage.found.contains_key(&vm)))
+    !entry.is_quiet() && entry.report.as_ref().is_some_and(|it| it.storage.found.contains_key(&vm))
 }
 
 /// Returns whether a job from the backup would stop or move an instance.

@@ -46,14 +46,11 @@ impl VmPlanner<'_, '_> {
                 None => self.store_cd_change(job, vm, change),
             };
         }
-        let facts = self.world.hosts.get(&host).and_then(|entry| entry.facts.as_ref()?.storage.as_ref());
         let powers_off = |command: &VmCommand| {
             matches!(command, VmCommand::Stop { forced: true } | VmCommand::Destroy { expunge: true })
         };
         let obstacle = if host::is_lost(self.round, host) {
             "the VM's host is down; try again when the host is back, or when the VM runs on another one"
-        } else if !facts.is_some_and(|facts| facts.has_cd_drives) {
-            "the VM's host runs an earlier version of Corral; upgrade the host, and restart the VM"
         } else if job.queued.iter().any(powers_off) {
             "the change of the ISO was abandoned in favor of a later command to power off the VM"
         } else {

@@ -15,7 +15,6 @@ use corral_model::{
 use super::nics::with_nics;
 use super::planner::{DeployedVm, Location, NEVER_STARTED, VmJob, VmPlanner, has_ended};
 use crate::controller::{garbage, host, nic, queue, timeline, volume};
-use crate::hardware::lacks_profile;
 use crate::profile;
 
 impl VmPlanner<'_, '_> {
@@ -307,10 +306,6 @@ impl VmPlanner<'_, '_> {
             if vm.allocation.host.is_some_and(|host| profile::lacks_kvm(self.world, vm.spec.account, host)) {
                 let text =
                     "the VM cannot start again on its host, which lacks KVM (security.allow.emulation)";
-                return self.fail(job, vm, FailureKind::Refused, text.into());
-            }
-            if vm.allocation.host.is_some_and(|host| lacks_profile(self.world, vm.spec, host)) {
-                let text = "the VM's host runs an earlier version of Corral, which lacks the VM's hardware profile; upgrade the host";
                 return self.fail(job, vm, FailureKind::Refused, text.into());
             }
             let location = vm.allocation.host.map(|host| Location { host, pool: vm.allocation.pool });

@@ -10,7 +10,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Cloud, Failure, FailureKind, HostId, ROOT_DEVICE, VmId, VmState, VolumeId, VolumeLocation, World,
+    Failure, FailureKind, HostId, ROOT_DEVICE, VmId, VmState, VolumeId, VolumeLocation, World,
 };
 
 use super::disks::VmDraft;
@@ -37,11 +37,6 @@ pub fn check_migration_with_volumes(
     placements: &BTreeMap<VolumeId, VolumeLocation>,
 ) -> Result<Option<HostId>, Failure> {
     let refuse = |text: String| Err(Failure::new(FailureKind::Refused, text));
-    if world.cloud.as_ref().is_none_or(|cloud| cloud.layout <= Cloud::OLDEST_LAYOUT) {
-        return refuse(
-            "this cloud does not support volumes yet; run `corral set storage.volumes true`".into(),
-        );
-    }
     let Some(vm) = DeployedVm::find(world, id) else {
         return refuse("only a running VM can be migrated".into());
     };

@@ -8,7 +8,6 @@ use corral_model::{
 
 use super::planner::{DeployedVm, Stray, VmPlanner, has_ended};
 use crate::controller::{host, volume};
-use crate::hardware::lacks_profile;
 
 /// The text of the event that records the repair of outdated records. The alert planner looks for it.
 pub(in crate::controller) const OUTDATED: &str =
@@ -166,9 +165,7 @@ impl VmPlanner<'_, '_> {
     /// newer instance that neither the backup nor any disk records.
     pub(super) fn restart_if_outranked(&mut self, vm: DeployedVm<'_>, host: HostId) {
         let newer = self.newer_instances.get(&vm.id);
-        if !newer.is_some_and(|&(epoch, other)| epoch >= vm.allocation.epoch && other != host)
-            || lacks_profile(self.world, vm.spec, host)
-        {
+        if !newer.is_some_and(|&(epoch, other)| epoch >= vm.allocation.epoch && other != host) {
             return;
         }
         let transaction = if vm.allocation.pools().next().is_none() {

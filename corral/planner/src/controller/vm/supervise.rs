@@ -8,7 +8,6 @@ use corral_model::settings::VM_RESTART_LIMIT;
 use corral_model::{DesiredState, Ending, EventKind, GuestState, HostId, Scope, TargetState, VmAllocation};
 
 use super::planner::{DeployedVm, VmPlanner};
-use crate::hardware::lacks_profile;
 use crate::profile;
 
 /// The time without a failure after which the count of failures is reset, in milliseconds: one hour.
@@ -88,10 +87,7 @@ impl VmPlanner<'_, '_> {
     /// its disk in a storage pool prefers another host, unless that is much more loaded.
     fn host_for_retry(&self, vm: DeployedVm<'_>) -> Option<HostId> {
         if vm.allocation.is_tied_to_host() {
-            return vm.allocation.host.filter(|&host| {
-                !profile::lacks_kvm(self.world, vm.spec.account, host)
-                    && !lacks_profile(self.world, vm.spec, host)
-            });
+            return vm.allocation.host.filter(|&host| !profile::lacks_kvm(self.world, vm.spec.account, host));
         }
         self.find_host(vm, None, vm.allocation.host).ok()
     }

@@ -71,7 +71,7 @@ impl Cloud {
             fails: |_, _| false,
             outcomes: BTreeMap::new(),
         };
-        let mut cloud = Self::with_zone(model, seed << 8 | u64::from(number), zone, 4);
+        let mut cloud = Self::with_zone(model, seed << 8 | u64::from(number), zone);
         cloud.caller = (admin, Some("admin".into()));
         // Ten minutes after a full hour.
         cloud.now_ms = 277_778 * HOUR_MS + 10 * MINUTE_MS;
@@ -81,7 +81,7 @@ impl Cloud {
             .create(path::account(user), &account("ada", "user"));
         cloud.commit(&accounts);
         for id in HOSTS {
-            let storage = json!({"has_repository_checks": true});
+            let storage = json!({});
             cloud
                 .add_host(id, json!({"cpus": 8, "memory_mib": 4000, "disk_mib": 20_000, "storage": storage}));
             cloud.open_session(Agent::Host(id), 0);

@@ -176,34 +176,19 @@ fn restarted_cloud_expires_its_older_backups_once_no_other_cloud_has_saved_its_s
     assert_eq!((cloud.ready().len(), kinds(&mut cloud)), (1, Vec::new()));
 }
 
-fn downgrade(cloud: &mut Cloud, host: HostId) {
+fn remove_restic(cloud: &mut Cloud, host: HostId) {
     let mut facts = cloud.world().hosts[&host].facts.as_ref().unwrap().record.clone();
-    facts.storage.as_mut().unwrap().has_repository_checks = false;
+    facts.storage.as_mut().unwrap().restic_problem = Some("install restic".into());
     cloud.commit(&Transaction::default().overwrite(path::facts(cloud.zone, host), &facts));
 }
 
 #[test]
-fn upgraded_host_saves_the_state_unless_it_cannot_reach_the_repository() {
-    let (mut cloud, ..) = original_and_copy();
-    assert_eq!(cloud.status().host, Some(HOSTS[0]));
-    downgrade(&mut cloud, HOSTS[0]);
-    let savers = |cloud: &mut Cloud| {
-        cloud.log.clear();
-        cloud.pass(65 * MINUTE_MS);
-        Vec::from_iter(cloud.log.iter().filter(|(_, task)| matches!(task, SaveState)).map(|it| it.0))
-    };
-    assert_eq!(savers(&mut cloud), [HOSTS[1]]);
-    cloud.fails = |host, task| host == HOSTS[1] && matches!(task, SaveState);
-    assert_eq!(savers(&mut cloud).last(), Some(&HOSTS[0]));
-}
-
-#[test]
-fn retention_does_not_wait_after_an_election_if_no_host_compares_the_saved_states() {
+fn retention_does_not_wait_after_an_election_if_no_host_can_save_the_state() {
     let (mut cloud, _, older) = original_and_copy();
     cloud.exclusions.elected_ms = Some(cloud.now_ms);
     cloud.pass(HOUR_MS);
     assert_eq!(cloud.ready()[0], older);
-    HOSTS.into_iter().for_each(|host| downgrade(&mut cloud, host));
+    HOSTS.into_iter().for_each(|host| remove_restic(&mut cloud, host));
     cloud.settle();
     assert!(!cloud.ready().contains(&older));
 }

@@ -63,12 +63,11 @@ impl Cloud {
     pub(super) fn new(seed: u64) -> Self {
         let agents = HOSTS.map(Agent::Host).into_iter().chain(STORAGE_HOSTS.map(Agent::Pool));
         let agents = agents.map(|agent| (agent, ModelAgent::default())).collect();
-        let mut cloud = Self::with_zone(Copies { agents, serial: 100, ..Copies::default() }, seed, ZONE, 3);
+        let mut cloud = Self::with_zone(Copies { agents, serial: 100, ..Copies::default() }, seed, ZONE);
         for (number, id) in HOSTS.into_iter().enumerate() {
             let facts = json!({
                 "cpus": 8, "memory_mib": 8000, "disk_mib": CAPACITY_MIB, "exports": "127.0.0.1:1",
-                "storage": {"ceph_problem": (number == 2).then_some("install ceph-common"), "keeps_serials": true,
-                    "has_hardware_profiles": true},
+                "storage": {"ceph_problem": (number == 2).then_some("install ceph-common")},
             });
             cloud.add_host(id, facts);
         }
@@ -80,14 +79,13 @@ impl Cloud {
         cloud
     }
 
-    /// Like [`new`](Self::new), with version 4 of the cluster state format and a backup repository.
+    /// Like [`new`](Self::new), with a backup repository.
     pub(super) fn with_backups() -> Self {
         let mut cloud = Self::new(0);
         let spec = json!({"name": "vault", "address": "/vault", "credentials": "", "created_ms": 0});
         let status =
             json!({"restic_id": "restic", "synced_ms": cloud.now_ms, "state_saved_ms": cloud.now_ms});
         let records = Transaction::default()
-            .overwrite(path::CLOUD.into(), &json!({"layout": 4, "zone": ZONE}))
             .create(BackupRepository::path(ZONE, REPOSITORY), &spec)
             .create(BackupRepository::status_path(ZONE, REPOSITORY), &status);
         cloud.commit(&records);
@@ -539,22 +537,9 @@ impl Cloud {
             // The guest finds a volume by its serial number.
             let spec = world.vms.spec(vm).unwrap();
             let by_serial = disks.iter().find(|it| spec.disk_serial(it.volume) == saved.guest_serial());
-            let restored = by_serial.or_else(|| {
-                assert!(!self.keeps_serials(), "a volume has lost its serial number");
-                disks
-                    .iter()
-                    .find(|it| it.volume == saved.id || it.device + saved.device == 0 || is_copy(it.volume))
-            });
-            let volume = restored.expect("a volume was not restored").volume;
+            let volume = by_serial.expect("a volume was not restored, or has lost its serial number").volume;
             self.model.history.entry(volume).or_default().push(self.model.backed_up[&(backup, saved.id)]);
         }
-    }
-
-    fn keeps_serials(&self) -> bool {
-        self.world()
-            .hosts
-            .values()
-            .all(|host| host.facts.as_ref().unwrap().storage.as_ref().unwrap().keeps_serials)
     }
 
     /// Asserts that each disk of a VM has the dirty bitmap of `backup`, and no other.

@@ -1,11 +1,11 @@
-//! The hardware profile in backups and VM snapshots, and on hosts that run an earlier release.
+//! The hardware profile in backups and VM snapshots.
 
 use corral_model::HardwareProfile::{self, Legacy, Standard, Windows};
-use corral_model::{Transaction, Vm, VmCommand, VmId, VolumeCommand, VolumeId, path};
+use corral_model::{Transaction, Vm, VmId, VolumeCommand, VolumeId, path};
 
 use super::backups::{cloud_with, restore};
-use super::cloud::{Cloud, HOSTS};
-use super::{KINDS, START, STOP};
+use super::cloud::Cloud;
+use super::{KINDS, STOP};
 use crate::simulation::ZONE;
 
 fn set_profile(cloud: &mut Cloud, vm: VmId, hardware_profile: HardwareProfile) {
@@ -41,31 +41,4 @@ fn profile_comes_back_with_a_backup_a_vm_snapshot_and_an_undo() {
     let (copy, job) = cloud.restore_as_new_vm(backup, KINDS[1], false);
     cloud.complete(job);
     assert_eq!(profile(&cloud, copy), Windows);
-}
-
-#[test]
-fn vm_with_a_profile_neither_starts_on_an_earlier_host_nor_migrates_to_one() {
-    for location in [KINDS[0], KINDS[1]] {
-        let (mut cloud, vm) = cloud_with(&[location]);
-        set_profile(&mut cloud, vm, Standard);
-        for host in HOSTS {
-            let mut facts = cloud.world().hosts[&host].facts.as_ref().unwrap().record.clone();
-            facts.storage.as_mut().unwrap().has_hardware_profiles = false;
-            cloud.commit(&Transaction::default().overwrite(path::facts(ZONE, host), &facts));
-        }
-        let assert_refused = |cloud: &mut Cloud, command: VmCommand| {
-            let job = cloud.submit(vm, &command);
-            cloud.settle();
-            let text = cloud.failure(job).unwrap().text;
-            assert!(text.contains("lacks the VM's hardware profile"), "{command:?}: {text}");
-        };
-        if location.pool().is_some() {
-            assert_refused(&mut cloud, VmCommand::Migrate { host: Some(HOSTS[1]) });
-        }
-        assert_refused(&mut cloud, VmCommand::Reboot { forced: false });
-        cloud.run(vm, &STOP);
-        assert_refused(&mut cloud, START);
-        set_profile(&mut cloud, vm, Legacy);
-        cloud.run(vm, &START);
-    }
 }

@@ -3,12 +3,11 @@
 
 use std::collections::BTreeSet;
 
-use corral_model::{BackupId, DiskSerial, Transaction, VmId, VolumeCommand, VolumeId, VolumeOrigin, path};
+use corral_model::{BackupId, DiskSerial, VmId, VolumeCommand, VolumeId, VolumeOrigin};
 
 use super::backups::{cloud_with, restore, volumes};
-use super::cloud::{Cloud, HOSTS, in_backup};
+use super::cloud::{Cloud, in_backup};
 use super::{KINDS, START, STOP};
-use crate::simulation::ZONE;
 
 fn serials(cloud: &Cloud, vm: VmId) -> Vec<DiskSerial> {
     let spec = cloud.world().vms.spec(vm).unwrap();
@@ -120,16 +119,4 @@ fn restored_volume_has_the_saved_serial_number_unless_the_vm_has_that_number() {
     [original, copy].into_iter().for_each(|volume| cloud.run(volume, &VolumeCommand::Detach));
     attach(&mut cloud, copy, vm);
     assert_eq!(serials(&cloud, vm)[1..], [DiskSerial::of(original)]);
-}
-
-#[test]
-fn restore_keeps_no_serial_numbers_while_a_host_would_ignore_them() {
-    let (mut cloud, vm) = cloud_with(&KINDS[..2]);
-    let mut facts = cloud.world().hosts[&HOSTS[2]].facts.as_ref().unwrap().record.clone();
-    facts.storage.as_mut().unwrap().keeps_serials = false;
-    cloud.commit(&Transaction::default().overwrite(path::facts(ZONE, HOSTS[2]), &facts));
-    let backup = cloud.back_up(vm);
-    let (copy, job) = cloud.restore_as_new_vm(backup, KINDS[1], true);
-    cloud.complete(job);
-    assert!(cloud.world().vms.spec(copy).unwrap().serials.is_empty());
 }

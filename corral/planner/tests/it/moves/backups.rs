@@ -228,16 +228,6 @@ fn vm_fails_over_after_an_election_a_recovery_or_the_operators_consent() {
 }
 
 #[test]
-fn vm_fails_over_after_a_recovery_that_a_host_of_an_earlier_release_has_not_recorded() {
-    let mut cloud = restored_without_witnesses();
-    let mut facts = cloud.world().hosts[&HOSTS[1]].facts.as_ref().unwrap().record.clone();
-    facts.storage.as_mut().unwrap().has_repository_checks = false;
-    cloud.commit(&Transaction::default().overwrite(path::facts(ZONE, HOSTS[1]), &facts));
-    (0..4).for_each(|_| _ = cloud.step());
-    assert_eq!(cloud.allocation().host, Some(HOSTS[1]));
-}
-
-#[test]
 fn disks_are_not_replaced_while_hosts_have_not_reported_since_a_restore() {
     let mut cloud = restored_without_witnesses();
     cloud.step();

@@ -52,11 +52,11 @@ impl Cloud {
             acknowledged: BTreeMap::new(),
         };
         // No test reseeds the cloud with this seed, which would repeat the ids of the first jobs.
-        let mut cloud = Self::with_zone(model, u64::MAX, ZONE, 3);
+        let mut cloud = Self::with_zone(model, u64::MAX, ZONE);
         cloud.exclusions.ensemble_epoch = Some(1);
         let facts = json!({
             "cpus": 8, "memory_mib": 8000, "disk_mib": 10 * SIZE_MIB, "exports": "127.0.0.1:1",
-            "storage": {"has_repository_checks": true},
+            "storage": {},
         });
         HOSTS.into_iter().for_each(|id| cloud.add_host(id, facts.clone()));
         STORAGE_HOSTS.into_iter().for_each(|id| cloud.add_storage_host(id, 10 * SIZE_MIB));

@@ -71,7 +71,6 @@ fn cloud_without_overlay_networks_writes_only_the_earlier_storage_format() {
     cloud.submit(cloud.first_vm(), &VmCommand::Migrate { host: None });
     cloud.settle();
     assert!(cloud.error_of(refused).contains("network.overlay"));
-    assert_eq!(cloud.world().cloud.as_ref().unwrap().layout, 2);
     for (path, node) in cloud.ensemble.nodes().filter(|(path, _)| !path.ends_with("/facts")) {
         let text = node.map(|(data, _)| String::from_utf8_lossy(data)).unwrap_or_default();
         assert!(!["/nets/", "/peers/", "/counters/"].iter().any(|new| path.contains(new)), "{path}");
@@ -97,13 +96,9 @@ fn enabling_the_overlay_requires_all_hosts_and_keeps_addresses_and_running_vms()
     assert!(
         change(&cloud, NetworkSetting::Overlay(true))
             .unwrap_err()
-            .contains("host h1: it runs an earlier version")
+            .contains("host h1: it has not reported its network features")
     );
     cloud.set_abilities(1, Some(NetworkFacts::default()));
-    let mut with_old_storage = cloud.world().clone();
-    with_old_storage.members.clear();
-    let refusal = settings::change(&with_old_storage, NetworkSetting::Overlay(true)).unwrap_err();
-    assert!(refusal.contains("storage host s0"), "{refusal}");
 
     let before = cloud.world().clone();
     cloud.submit(cloud.first_vm(), &VmCommand::Reboot { forced: true });
@@ -115,7 +110,7 @@ fn enabling_the_overlay_requires_all_hosts_and_keeps_addresses_and_running_vms()
     cloud.settle();
     cloud.assert_networks_converged(0);
     let world = cloud.world();
-    assert_eq!((world.cloud.as_ref().unwrap().layout, world.nets.spec(SHARED).unwrap().mtu), (3, 1500));
+    assert_eq!(world.nets.spec(SHARED).unwrap().mtu, 1500);
     assert!(world.nics().eq(before.nics()));
     assert!(
         world

@@ -19,8 +19,7 @@ impl Cloud {
         zone.networking.strict = is_strict;
         let emulation = &SECURITY_ALLOW_EMULATION.definition;
         let transaction = settings::store(world, ZONE, emulation, Scope::Cloud, Some("true"))
-            .overwrite(path::zone(ZONE), &zone)
-            .overwrite(path::CLOUD.into(), &corral_model::Cloud { layout: 4, zone: ZONE });
+            .overwrite(path::zone(ZONE), &zone);
         self.commit(&transaction);
         self.settle();
     }
@@ -81,7 +80,6 @@ fn protected_set_follows_a_hosts_subnets_but_not_its_failure() {
     let member = Member { network: Some(network), ..Member::default() };
     cloud.commit(&Transaction::default().create(Member::path(ZONE, host), &member));
     cloud.settle();
-    assert_eq!(cloud.world().protected(), None, "an earlier release may become the controller");
     cloud.switch_profile(true);
     let before = cloud.world().protected_sets[&ZONE].clone();
     assert!(before.addresses.contains([192, 0, 2, 9].into()));

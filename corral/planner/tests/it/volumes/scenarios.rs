@@ -474,22 +474,6 @@ fn job_from_a_backup_does_not_delete_the_disk_that_it_created() {
     }
 }
 
-#[test]
-fn volumes_need_the_new_format_which_needs_every_host() {
-    let mut cloud = Cloud::new(0, 2);
-    let vm = cloud.deploy_on(StorageNeeds::default());
-    cloud.settle();
-    let root = VolumeId::root_of(vm);
-    assert_fails(cloud.ask_volume(root, grow(2000)), "corral set storage.volumes true");
-    cloud.set_storage_facts(0, StorageFacts::default());
-    assert_fails(settings::enable_volumes(cloud.world()).map(drop), "host h1: it runs an earlier version");
-    cloud.set_storage_facts(1, StorageFacts::default());
-    cloud.ensemble.commit(&settings::enable_volumes(cloud.world()).unwrap()).unwrap();
-    assert_eq!(cloud.ask_volume(root, grow(2000)), Ok(()));
-    assert!(cloud.world().vms.status(vm).unwrap().disks.is_empty(), "a single root disk needs no list");
-    cloud.finish();
-}
-
 /// Stops a VM with a local root disk on a host that was wrongly declared off. The VM's instance keeps running.
 fn stopped_on_a_false_declaration(data: StorageNeeds) -> (Cloud, VmId, VolumeId) {
     let (mut cloud, vm, volume) = running(local(), data);

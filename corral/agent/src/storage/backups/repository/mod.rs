@@ -16,7 +16,6 @@ mod restic;
 mod scratch;
 mod session;
 mod simulated;
-mod state;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -42,6 +41,9 @@ use crate::storage::work::context::TaskContext;
 use crate::storage::work::partial::Partial;
 use crate::storage::work::progress::Progress;
 use crate::storage::work::qemu_img::Input;
+
+/// The name of the cluster state in its snapshot.
+const STATE_FILE: &str = "cluster-state.backup";
 
 /// Performs a task.
 pub(in crate::storage) async fn run(
@@ -163,8 +165,8 @@ async fn perform(
             removal::prune(session, (&context.store, zone), unfinished).await?
         }
         RepositoryTask::SaveState => {
-            let file = state::backup_file(&context.store).await?;
-            session.save_bytes(state::FILE, &file, &catalog::state_tags(zone, context.task)).await?;
+            let file = corral_store::StateBackup::take(&context.store).await.map_err(Problem::other)?.file;
+            session.save_bytes(STATE_FILE, &file, &catalog::state_tags(zone, context.task)).await?;
             (result.state_ms, result.previous_state_ms) =
                 session.catalog().await?.state_times(zone, context.task);
         }

@@ -317,7 +317,7 @@ async fn saved_cluster_state_is_exact_while_it_changes() {
     writer.abort();
 
     let files = files_below(&cloud.directory());
-    let (_, bytes) = files.iter().find(|(path, _)| path.ends_with(super::state::FILE)).unwrap();
+    let (_, bytes) = files.iter().find(|(path, _)| path.ends_with(super::STATE_FILE)).unwrap();
     let (_, tree) = zabra_backup::read(Cursor::new(bytes), &|_| ()).unwrap();
     tree.check().unwrap();
     let [first, last] = ["/apps/corral/!", "/apps/corral/~"].map(|path| tree.get(path).unwrap());

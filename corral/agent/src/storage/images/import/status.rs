@@ -72,8 +72,8 @@ impl ImportStatus {
         updated.download.progress = self.progress.lock().filter(|_| updated.state == TemplateState::Fetching);
         if matches!(updated.state, TemplateState::Ready { .. }) {
             updated.checksum = self.checksum.lock().clone().or(updated.checksum);
-            // The API stores the detail `UEFI` in the same way, and needs the same format version for it.
-            if *self.needs_uefi.lock() && world.cloud.as_ref().is_some_and(|cloud| cloud.has_volumes()) {
+            // The API stores the detail `UEFI` in the same way.
+            if *self.needs_uefi.lock() {
                 updated.notes.settings.entry("details".into()).or_insert_with(|| json!({ "UEFI": "LEGACY" }));
             }
             if let Download { replaces: Some(earlier_id), catalog_name: Some(name), .. } = &known.download {

@@ -1,25 +1,23 @@
 //! Writes the cluster state in the format of `zabra backup`.
 //!
-//! The znodes are read through the agent's session, so this works on any host and with any ensemble, and includes no
+//! The znodes are read through this host's session, so this works on any host and with any ensemble, and includes no
 //! other application's data. A recursive watch reports the znodes that change during the reading, and these are read again.
 //! A server delivers each event before any later response, so the copy is exact once a round ends without an event.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use corral_store::Store;
-use jiff::Timestamp;
+use corral_model::{Cloud, World, hex, path};
+use ring::digest::{Context, SHA256};
 use zabra_backup::Origin;
 use zabra_client::{Acl, AddWatchMode, Client, Stat, Zxid};
 use zabra_proto::AclList;
 use zabra_tree::{TreeLoader, TreeOptions};
 use zabra_types::{StatPersisted, WallTime};
 
-use super::problem::Problem;
+use crate::clock::now_ms;
+use crate::store::{Store, apply_or_log};
 
-/// The name of the file in its snapshot.
-pub(super) const FILE: &str = "cluster-state.backup";
-
-/// The number of znodes that are requested at once. The agent's other requests wait behind them.
+/// The number of znodes that are requested at once. The host's other requests wait behind them.
 const BATCH_MAX: usize = 128;
 
 /// The number of rounds after which the cluster state counts as too busy.
@@ -34,19 +32,51 @@ struct Znode {
     stat: Stat,
 }
 
-/// Returns the contents of a backup file.
-pub(super) async fn backup_file(store: &Store) -> Result<Vec<u8>, Problem> {
-    let failed = |reason: String| Problem::other(format!("cannot read the cluster state: {reason}"));
-    let (znodes, zxid) = match read(store.client()).await {
-        Ok(Some(copy)) => copy,
-        Ok(None) => {
-            return Err(failed("it kept changing, or the connection to the ensemble was lost".into()));
+/// A copy of the cluster state as it was at one zxid.
+pub struct StateBackup {
+    /// The contents of a backup file.
+    pub file: Vec<u8>,
+    /// The root record in the copy.
+    pub cloud: Option<Cloud>,
+    /// Sixteen hex digits that depend only on the paths and the data of the saved znodes.
+    pub fingerprint: String,
+}
+
+impl std::fmt::Debug for StateBackup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("StateBackup").field("fingerprint", &self.fingerprint).finish_non_exhaustive()
+    }
+}
+
+impl StateBackup {
+    /// Reads the whole cluster state.
+    ///
+    /// # Errors
+    /// A message for users, if the ensemble cannot be reached or the state keeps changing.
+    pub async fn take(store: &Store) -> Result<Self, String> {
+        let failed = |reason: String| format!("cannot read the cluster state: {reason}");
+        let copy = read(store.client()).await.map_err(|error| failed(error.to_string()))?;
+        let (znodes, zxid) = copy
+            .ok_or_else(|| failed("it kept changing, or the connection to the ensemble was lost".into()))?;
+        let (root, mut world) = (store.root().to_owned(), World::default());
+        apply_or_log(&mut world, path::CLOUD, znodes.get(path::CLOUD).map(|it| (&it.data[..], 0)));
+        let cloud = world.cloud.map(|cloud| cloud.record);
+        let encoded = tokio::task::spawn_blocking(move || {
+            encode(&root, &znodes, zxid).map(|file| Self { file, cloud, fingerprint: fingerprint(&znodes) })
+        });
+        encoded.await.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
+    }
+}
+
+fn fingerprint(znodes: &BTreeMap<String, Znode>) -> String {
+    let mut sum = Context::new(&SHA256);
+    for (path, znode) in znodes.iter().filter(|(_, it)| it.stat.ephemeral_owner == 0) {
+        for part in [path.as_bytes(), &znode.data] {
+            sum.update(&(part.len() as u64).to_be_bytes());
+            sum.update(part);
         }
-        Err(error) => return Err(failed(error.to_string())),
-    };
-    let root = store.root().to_owned();
-    let encoded = tokio::task::spawn_blocking(move || encode(&root, &znodes, zxid)).await;
-    encoded.map_err(|error| failed(error.to_string()))?.map_err(|error| failed(error.to_string()))
+    }
+    hex(&sum.finish().as_ref()[..8])
 }
 
 /// Returns all znodes as they were at one zxid, or `None` if that could not be established.
@@ -138,7 +168,7 @@ fn encode(root: &str, znodes: &BTreeMap<String, Znode>, zxid: Zxid) -> std::io::
         source: format!("the cluster state of Corral at {root}"),
         members: None,
         last_write: znodes.values().map(|it| it.stat.mtime).max().map(WallTime::from_millis),
-        created: WallTime::from_millis(Timestamp::now().as_millisecond()),
+        created: WallTime::from_millis(now_ms()),
         owner_rules: options.owner_rules,
     };
     let mut file = Vec::new();

@@ -1,0 +1,124 @@
+//! Finds the hosts that are too old for this release, and raises the format of the cluster state once there are none.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use corral_model::{Cloud, HostId, Member, Resource as _, StateFormat, Transaction, World, path};
+
+use crate::encryption::connected;
+
+/// The releases that cannot run beside this one, for messages.
+pub const TOO_OLD: &str = "Corral before 0.1.5";
+
+/// The latest format version of the oldest release that can run beside this one.
+const PREVIOUS_LAYOUT: u32 = 5;
+
+/// Returns the names of the connected hosts and storage hosts that run a release before 0.1.5. A later one is listed too,
+/// for a moment after it has got a new session. Offline hosts are not, because an old release does not start in a migrated
+/// cloud.
+pub fn outdated_hosts(world: &World) -> Vec<&str> {
+    // The first release writes no `Member`, and after a rollback it leaves that of the later release in place.
+    let is_outdated = |id: HostId, session: i64| {
+        world.members.spec(id).is_none_or(|it| it.layout < PREVIOUS_LAYOUT || it.session != Some(session))
+    };
+    let members = world.members.iter().filter(|(_, entry)| entry.alive);
+    let members = members.filter_map(|(&id, it)| Some((id, it.session, &it.member.as_ref()?.name)));
+    let pools = world.pools.iter().filter(|&(&id, entry)| entry.alive && !world.is_ceph(id));
+    let pools = pools.filter_map(|(id, it)| {
+        Some((HostId::from_bytes(*id.as_bytes()), it.session, &it.pool.as_ref()?.name))
+    });
+    let hosts = world.hosts.iter().filter(|(_, entry)| entry.alive);
+    let hosts = hosts.filter_map(|(&id, it)| Some((id, it.session, &it.host.as_ref()?.name)));
+    let outdated = members.chain(pools).chain(hosts).filter(|&(id, session, _)| is_outdated(id, session));
+    let names: BTreeMap<_, _> = outdated.map(|(id, _, name)| (id, name.as_str())).collect();
+    names.into_values().collect()
+}
+
+/// Returns the transaction that raises an older format to the current one, unless a host is [outdated](outdated_hosts).
+/// Committing fails if a connected host has changed its record since the check.
+pub fn raise(world: &World) -> Option<Transaction> {
+    let cloud = world.cloud.as_ref().filter(|cloud| cloud.format() == StateFormat::Older)?;
+    if !outdated_hosts(world).is_empty() {
+        return None;
+    }
+    let members = connected(world).filter_map(|(id, _)| Some((id, world.members.spec(id)?)));
+    let checks = members.fold(Transaction::default(), |checks, (id, member)| {
+        checks.check(Member::path(cloud.zone, id), member)
+    });
+    Some(checks.set(path::CLOUD.into(), cloud, &Cloud { layout: Cloud::LAYOUT, ..cloud.record.clone() }))
+}
+
+#[cfg(test)]
+mod tests {
+    use alloc::string::{String, ToString as _};
+
+    use corral_model::{Host, PoolId, Write, ZoneId};
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    const ZONE: ZoneId = ZoneId::from_bytes([9; 16]);
+    const HOST: HostId = HostId::from_bytes([1; 16]);
+    const POOL: PoolId = PoolId::from_bytes([1; 16]);
+
+    fn put(world: &mut World, path: &str, record: &Value) {
+        world.apply_znode(path, Some((record.to_string().as_bytes(), 0))).unwrap();
+    }
+
+    /// Returns a cloud of format 4 with one machine, whose `Member` has a format version and a session.
+    fn cloud(member: Option<(u32, i64)>, alive: &[String]) -> World {
+        let mut world = World::default();
+        put(&mut world, path::CLOUD, &json!(Cloud { layout: 4, zone: ZONE }));
+        put(&mut world, &path::host(ZONE, HOST), &json!(Host { name: "h".into(), ..Host::default() }));
+        put(&mut world, &path::pool(ZONE, POOL), &json!({ "name": "h", "address": "", "disk_mib": 0 }));
+        if let Some((layout, session)) = member {
+            let member = Member { name: "h".into(), layout, session: Some(session), ..Member::default() };
+            put(&mut world, &Member::path(ZONE, HOST), &json!(member));
+        }
+        alive.iter().for_each(|path| put(&mut world, path, &json!(7)));
+        world
+    }
+
+    fn roles() -> [String; 3] {
+        [path::alive(ZONE, HOST), path::pool_alive(ZONE, POOL), path::member_alive(ZONE, HOST)]
+    }
+
+    #[test]
+    fn connected_host_of_an_old_release_prevents_the_migration() {
+        let [host, pool, member] = roles().map(|path| [path]);
+        for world in [
+            cloud(None, &host),
+            cloud(None, &pool),
+            cloud(Some((4, 7)), &member),
+            cloud(Some((4, 7)), &roles()),
+            // These hosts were rolled back.
+            cloud(Some((5, 6)), &host),
+            cloud(Some((5, 6)), &member),
+        ] {
+            assert_eq!((outdated_hosts(&world), raise(&world)), (["h"].into(), None));
+        }
+    }
+
+    #[test]
+    fn offline_and_upgraded_hosts_allow_the_migration() {
+        for world in [cloud(None, &[]), cloud(Some((4, 6)), &[]), cloud(Some((5, 7)), &roles())] {
+            let written = crate::quota::written_by(&raise(&world).unwrap());
+            assert_eq!(written.cloud.unwrap().layout, Cloud::LAYOUT);
+        }
+    }
+
+    #[test]
+    fn migration_checks_the_records_of_connected_hosts() {
+        let writes = raise(&cloud(Some((5, 7)), &roles())).unwrap().writes;
+        assert!(writes.contains(&Write::Check { path: Member::path(ZONE, HOST), version: 0 }), "{writes:?}");
+    }
+
+    #[test]
+    fn current_and_unsupported_formats_are_not_migrated() {
+        for layout in [Cloud::OLDEST_LAYOUT - 1, Cloud::LAYOUT, Cloud::LAYOUT + 1] {
+            let mut world = cloud(None, &[]);
+            put(&mut world, path::CLOUD, &json!(Cloud { layout, zone: ZONE }));
+            assert_eq!(raise(&world), None, "{layout}");
+        }
+    }
+}
