@@ -10,7 +10,7 @@ use std::process::Command;
 fn main() {
     println!("cargo::rerun-if-env-changed=CARGO_PKG_VERSION");
     let version = env::var("CARGO_PKG_VERSION").unwrap_or_default();
-    let commit = commit().map(|commit| format!(" ({commit})")).unwrap_or_default();
+    let commit = commit().map_or_default(|commit| format!(" ({commit})"));
     println!("cargo::rustc-env=VERSION_WITH_COMMIT={version}{commit}");
     // A position-independent debug build applies up to half a million relocations at each start, and the tests start
     // thousands of processes. Release builds stay position-independent, which ASLR needs.

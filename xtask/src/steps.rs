@@ -55,7 +55,7 @@ impl Steps {
 
 /// Returns a step's command-line name.
 pub(crate) fn name_of(step: &impl clap::ValueEnum) -> String {
-    step.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    step.to_possible_value().map_or_default(|value| value.get_name().to_owned())
 }
 
 fn minutes(time: Duration) -> String {

@@ -83,7 +83,7 @@ impl Workspace {
             let targets = package["targets"].as_array().into_iter().flatten();
             for target in targets.filter(|target| target["kind"][0] != "test") {
                 let file = target["src_path"].as_str().map(Path::new);
-                let file = file.map(|file| file.strip_prefix(&self.root).unwrap_or(file));
+                let file = file.map(|file| file.trim_prefix(&self.root));
                 roots.extend(package["name"].as_str().zip(file));
             }
         }

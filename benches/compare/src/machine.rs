@@ -55,6 +55,6 @@ impl Machine {
 /// Runs a program and returns the first line of its stdout, or of its stderr if stdout is empty.
 pub(crate) fn first_output_line(program: impl AsRef<OsStr>, arguments: &[&str]) -> String {
     let said = Command::new(program).args(arguments).output().ok();
-    let said = said.map(|output| [output.stdout, output.stderr].concat()).unwrap_or_default();
+    let said = said.map_or_default(|output| [output.stdout, output.stderr].concat());
     String::from_utf8_lossy(&said).lines().next().unwrap_or("?").to_owned()
 }

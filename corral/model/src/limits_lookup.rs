@@ -46,7 +46,7 @@ impl World {
             spec.disk_rates
         } else {
             let offering = self.data_volumes.spec(volume).and_then(|volume| volume.offering);
-            offering.and_then(|id| self.disk_offerings.get(&id)).map(|it| it.rates).unwrap_or_default()
+            offering.and_then(|id| self.disk_offerings.get(&id)).map_or_default(|it| it.rates)
         };
         own.or_defaults(self, Scope::Account(spec.account))
     }

@@ -337,7 +337,7 @@ impl World {
         let Some(known) = self.uefi_stores.spec(vm) else {
             return Transaction::default().check_absent(UefiStore::path(zone, vm));
         };
-        let started = self.vms.status(vm).map(|allocation| allocation.epoch).unwrap_or_default();
+        let started = self.vms.status(vm).map_or_default(|allocation| allocation.epoch);
         let closed = UefiStore { epoch: known.epoch.max(started), is_closed: true, layout };
         closed.replace(zone, vm, known, Vec::new())
     }

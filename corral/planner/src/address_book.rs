@@ -93,7 +93,7 @@ impl<'a> AddressBook<'a> {
         let planned = self.changed.entry((network, number)).or_insert_with(|| {
             let stored = world.nets.get(&network).and_then(|entry| entry.pages.get(&number));
             let stored = stored.map(|page| Versioned::clone(page));
-            let page = stored.as_ref().map(|page| page.record.clone()).unwrap_or_default();
+            let page = stored.as_ref().map_or_default(|page| page.record.clone());
             PlannedPage { page, stored, unwritten: BTreeMap::new() }
         });
         planned.unwritten.insert(lease, endpoint.clone());
@@ -161,8 +161,7 @@ impl<'a> AddressBook<'a> {
         network: NetworkId,
         changes: &PageChanges,
     ) -> Transaction {
-        let stored =
-            || self.world.nets.get(&network).map(|entry| entry.log_slots.clone()).unwrap_or_default();
+        let stored = || self.world.nets.get(&network).map_or_default(|entry| entry.log_slots.clone());
         let versions = self.log_slots.entry(network).or_insert_with(stored);
         let slot = (0..PageChanges::SLOTS).min_by_key(|slot| versions.get(slot)).unwrap_or_default();
         let before = versions.get(&slot).map(|&version| Versioned::new(PageChanges::default(), version));

@@ -94,7 +94,7 @@ impl Fence {
         for (&number, page) in &entry.pages {
             let before = pages.get(&number);
             if before.is_none_or(|before| !Arc::ptr_eq(&before.seen, page)) {
-                let exceptions = before.map(|before| before.exceptions_for(page)).unwrap_or_default();
+                let exceptions = before.map_or_default(|before| before.exceptions_for(page));
                 pages.insert(number, AcceptedPage { seen: page.clone(), exceptions });
             }
         }

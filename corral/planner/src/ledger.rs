@@ -25,7 +25,7 @@ pub(crate) const VOLUMES_MAX: usize = 1500;
 /// described its hardware.
 pub fn capacity(world: &World, host: HostId) -> Resources {
     let facts = world.hosts.get(&host).and_then(|entry| entry.facts.as_deref());
-    facts.map(|facts| Allowance::of(world, Scope::Host(host)).capacity(facts)).unwrap_or_default()
+    facts.map_or_default(|facts| Allowance::of(world, Scope::Host(host)).capacity(facts))
 }
 
 /// Returns the number of virtual CPUs of the VMs to which a host has allocated CPU time.
@@ -110,7 +110,7 @@ impl<'a> Ledger<'a> {
         let hosts = world.hosts.iter().filter_map(|(&id, host)| {
             let scope = world.configured_scope(Scope::Host(id));
             let allowance = *allowances.entry(scope).or_insert_with(|| Allowance::of(world, scope));
-            let capacity = host.facts.as_deref().map(|facts| allowance.capacity(facts)).unwrap_or_default();
+            let capacity = host.facts.as_deref().map_or_default(|facts| allowance.capacity(facts));
             let stored_mib = usage.stored_mib(VolumeLocation::Host(id));
             Some((id, PlannedHost { stored_mib, ..PlannedHost::new(host.plan.clone()?, capacity) }))
         });

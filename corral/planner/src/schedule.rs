@@ -197,7 +197,7 @@ impl<'a> Policy<'a> {
             world,
             cluster: allocation.and_then(|allocation| world.cluster_of(allocation.host?)),
             home: home.and_then(|allocation| allocation.host),
-            placement: zone.map(|zone| zone.placement).unwrap_or_default(),
+            placement: zone.map_or_default(|zone| zone.placement),
             has_overlay: zone.is_some_and(|zone| zone.networking.overlay),
             is_lan_forbidden: world.lans_of(search.vm).next().is_some() && lan::obstacle(world).is_some(),
             may_emulate: profile::may_emulate(world, search.vm.account),
@@ -416,7 +416,7 @@ impl HostSearch<'_> {
     /// resource, in thousandths.
     fn utilization(&self, planned: &PlannedHost, facts: &Facts) -> Result<u64, Refusal> {
         // Resources that the VM already holds on this host are not counted twice.
-        let own = planned.plan.guests.get(&self.id).map(|guest| guest.granted).unwrap_or_default();
+        let own = planned.plan.guests.get(&self.id).map_or_default(|guest| guest.granted);
         let needs = needs(self.vm.size, facts.hypervisor, self.has_pool);
         let (granted, has) = (planned.granted(), planned.capacity);
         let share = |granted: u64, own: u64, needs: u64, has: u64, refusal| {

@@ -83,7 +83,7 @@ impl NetworkCache {
 
 fn planned_networks(world: &World, host: HostId) -> BTreeSet<NetworkId> {
     let plan = world.hosts.get(&host).and_then(|host| host.plan.as_ref());
-    plan.map(|plan| plan.network.networks.clone()).unwrap_or_default()
+    plan.map_or_default(|plan| plan.network.networks.clone())
 }
 
 /// The current records of one network.

@@ -360,7 +360,7 @@ impl Store {
                 Err(Error::DiskFull(format!("the file system of {}", directory.display())))
             }
             (Err(Error::DiskFull(place)), None) => {
-                let server = self.client.server().map(|server| format!(" at {server}")).unwrap_or_default();
+                let server = self.client.server().map_or_default(|server| format!(" at {server}"));
                 Err(Error::DiskFull(place + &server))
             }
             (result, _) => result,

@@ -62,7 +62,7 @@ pub async fn manage_voters(
     while guard.is_held() {
         let round = async {
             let roster = driver.roster(store).await?;
-            let joining = cache.world().quorum().map(|record| record.joining.clone()).unwrap_or_default();
+            let joining = cache.world().quorum().map_or_default(|record| record.joining.clone());
             let servers = roster.servers.values().copied().chain(joining.iter().map(|voter| voter.address));
             let serving = driver.serving(servers.collect()).await;
             if std::mem::replace(&mut last_round, Instant::now()).elapsed() > OUTAGE_THRESHOLD {

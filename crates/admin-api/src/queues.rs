@@ -116,11 +116,7 @@ impl Claim {
             ("Curator", is_hex(uuid, 36).then_some(word.strip_prefix('-')?)?)
         } else if let Some((uuid, word)) = base.split_at_checked(32).filter(|(uuid, _)| is_hex(uuid, 32)) {
             ("kazoo", is_hex(uuid, 32).then_some(word)?)
-        } else if base
-            .strip_prefix("x-")
-            .and_then(|rest| rest.strip_suffix('-'))
-            .is_some_and(|session| session.parse::<i64>().is_ok())
-        {
+        } else if base.strip_circumfix("x-", '-').is_some_and(|session| session.parse::<i64>().is_ok()) {
             ("ZooKeeper", "lock-")
         } else {
             ("Curator", base)

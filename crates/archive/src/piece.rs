@@ -283,7 +283,7 @@ pub(crate) fn start_span(
         log_len: old.map_or(0, |old| old.log_len),
         encrypted: !keys.recipients.is_empty(),
         body_hash: sha256(&[]),
-        edge: old.map(|old| old.edge.clone()).unwrap_or_default(),
+        edge: old.map_or_default(|old| old.edge.clone()),
         signer: keys.signer.verifier(),
     };
     finish(header, &[], keys.signer)

@@ -25,7 +25,7 @@ pub fn head(path: &str, exported: &str) -> String {
     let fields = json!({ "format": FORMAT, "version": VERSION, "path": path, "exported": exported });
     // Leave the object open so that the nodes can follow.
     let text = fields.to_string();
-    format!("{},\"nodes\":[", text.strip_suffix('}').unwrap_or(&text))
+    format!("{},\"nodes\":[", text.trim_suffix('}'))
 }
 
 /// The last line of an export file, which closes the `nodes` array and the JSON document.

@@ -76,7 +76,7 @@ pub(super) fn check(
 /// addresses conflict only on the same machine.
 fn machine(server: &ServerSpec) -> String {
     let host = server.addresses.iter().map(|address| &address.host).find(|host| !is_loopback(host));
-    host.filter(|host| !host.is_any()).map(|host| host.to_string().to_ascii_lowercase()).unwrap_or_default()
+    host.filter(|host| !host.is_any()).map_or_default(|host| host.to_string().to_ascii_lowercase())
 }
 
 fn listen_addresses(server: &ServerSpec) -> Vec<(&Host, u16, PortKind)> {
@@ -117,7 +117,7 @@ pub fn is_loopback(host: &Host) -> bool {
         Host::Any => false,
         Host::Ip(ip) => ip.to_canonical().is_loopback(),
         Host::Name(name) => {
-            let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
+            let name = name.trim_suffix('.').to_ascii_lowercase();
             let first = name.split('.').next().unwrap_or_default();
             let is_local_domain = name == first || name[first.len()..].starts_with(".localdomain");
             name.ends_with(".localhost")

@@ -34,7 +34,7 @@ pub fn decode_integer(text: &str) -> Option<i64> {
 
 /// Parses like `Double.parseDouble`, but accepts only finite decimal numbers.
 pub(super) fn parse_real(text: &str) -> Option<f64> {
-    let digits = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text);
+    let digits = text.trim_suffix(['d', 'D', 'f', 'F']);
     if digits.contains(|c: char| c.is_alphabetic() && !matches!(c, 'e' | 'E')) {
         return None;
     }

@@ -140,5 +140,5 @@ impl Config {
 
 /// Returns the name of the key that a file line or a `-D` flag sets.
 fn canonical(written: &str) -> &str {
-    written.strip_prefix("-D").map_or(written, |flag| flag.strip_prefix("zookeeper.").unwrap_or(flag))
+    written.strip_prefix("-D").map_or(written, |flag| flag.trim_prefix("zookeeper."))
 }

@@ -470,7 +470,7 @@ impl Shell {
     }
 
     async fn process(&mut self, words: &[String], out: &Out) -> Result<(), Fault> {
-        let name = words.first().map(String::as_str).unwrap_or_default();
+        let name = words.first().map_or_default(String::as_str);
         let Some(command) = find(name) else {
             let fault = Fault::unknown_command(name, out.mode());
             return Err(match suggest_command(name) {
@@ -561,7 +561,7 @@ impl Shell {
         let out = self.out();
         out.note(format!("  {}", typed.line));
         let marks = "^".repeat(width(place));
-        let hint = hint.map(|hint| format!(" {hint}")).unwrap_or_default();
+        let hint = hint.map_or_default(|hint| format!(" {hint}"));
         out.note(format!("  {}{marks}{hint}", " ".repeat(before)));
     }
 }

@@ -179,7 +179,7 @@ impl Parser<'_> {
             return self.find(name.split('=').next().unwrap_or(name), true).is_none();
         }
         let name = name.split('=').next().unwrap_or(name);
-        let first = name.chars().next().map(String::from).unwrap_or_default();
+        let first = name.chars().next().map_or_default(String::from);
         let option = self.find(name, false).is_some() || self.find(&first, false).is_some();
         !option || word.parse::<f64>().is_ok()
     }
@@ -287,11 +287,7 @@ fn exception(class: &str, text: &str) -> Fault {
 /// Strips the surrounding double quotes from an option value, unless it contains further double quotes.
 /// Mirrors commons-cli's `Util.stripLeadingAndTrailingQuotes`.
 fn strip_quotes(value: &str) -> &str {
-    value
-        .strip_prefix('"')
-        .and_then(|value| value.strip_suffix('"'))
-        .filter(|inner| !inner.contains('"'))
-        .unwrap_or(value)
+    value.strip_circumfix('"', '"').filter(|inner| !inner.contains('"')).unwrap_or(value)
 }
 
 #[cfg(test)]

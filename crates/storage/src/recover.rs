@@ -408,7 +408,7 @@ fn restore_range(
         while let Some(entry) = log.next()? {
             let (zxid, offset) = (entry.zxid, entry.offset);
             if let Some(found) = decode_txn(entry.payload).err().map(DamageKind::BadRecord) {
-                let (file, last) = (log.file().map(PathBuf::from).unwrap_or_default(), recovered.last_zxid);
+                let (file, last) = (log.file().map_or_default(PathBuf::from), recovered.last_zxid);
                 return Err(Box::new(Damage { file, offset, last, torn: false, found }).into());
             }
             recovered.last_zxid = zxid;

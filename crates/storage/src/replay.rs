@@ -136,7 +136,7 @@ impl Batch {
             let Some(entry) = reader.next()? else { return Ok(false) };
             let (zxid, offset, start) = (entry.zxid, entry.offset, self.payloads.len());
             self.payloads.extend_from_slice(entry.payload);
-            let file = reader.file().map(|file| file.as_os_str()).unwrap_or_default();
+            let file = reader.file().map_or_default(|file| file.as_os_str());
             if self.files.last().is_none_or(|last| last.as_os_str() != file) {
                 self.files.push(file.into());
             }

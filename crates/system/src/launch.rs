@@ -69,7 +69,7 @@ impl Launch {
 }
 
 fn strings(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
-    bytes.strip_suffix(&[0]).unwrap_or(bytes).split(|&byte| byte == 0)
+    bytes.trim_suffix(&[0]).split(|&byte| byte == 0)
 }
 
 pub(crate) fn words(bytes: &[u8]) -> Vec<OsString> {

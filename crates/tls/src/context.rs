@@ -409,7 +409,7 @@ fn prepare_for_clients(verifier: &mut CertificateVerifier) -> Vec<String> {
         ],
         (Some(anchors), _) => anchors.unsupported(),
     };
-    let names = verifier.anchors.as_deref().map(Anchors::names).unwrap_or_default();
+    let names = verifier.anchors.as_deref().map_or_default(Anchors::names);
     // Each name is preceded by two bytes of length.
     if names.iter().map(|name| name.as_ref().len() + 2).sum::<usize>() <= CA_NAMES_MAX {
         verifier.authorities = names.into();

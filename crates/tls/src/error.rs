@@ -52,7 +52,7 @@ pub enum StoreFault {
         setting: String,
     },
     /// The password does not decrypt the store or one of its keys.
-    #[error("the password is wrong{}", .alias.as_ref().map(|alias| format!(" for the key {alias}")).unwrap_or_default())]
+    #[error("the password is wrong{}", .alias.as_ref().map_or_default(|alias| format!(" for the key {alias}")))]
     WrongPassword {
         /// The alias of the private key that could not be decrypted, or `None` if the error is not specific
         /// to one key entry.

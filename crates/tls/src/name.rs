@@ -164,7 +164,7 @@ fn matches_pattern(host: &str, pattern: &str) -> bool {
         None => host == pattern,
         // A wildcard is allowed only in the first label, and other labels must follow it.
         Some((begin, end)) if !begin.contains('.') && end.contains('.') && !end.contains('*') => {
-            let rest = host.strip_prefix(begin).and_then(|rest| rest.strip_suffix(end));
+            let rest = host.strip_circumfix(begin, end);
             rest.is_some_and(|label| !label.contains('.') && (!label.is_empty() || !begin.is_empty()))
         }
         Some(_) => false,

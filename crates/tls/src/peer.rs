@@ -41,12 +41,12 @@ impl Peer {
 
     /// Returns the subject, formatted like Java's `X500Principal.getName()`.
     pub fn subject(&self) -> String {
-        parse(&self.certificate).map(|certificate| java_name(certificate.subject())).unwrap_or_default()
+        parse(&self.certificate).map_or_default(|certificate| java_name(certificate.subject()))
     }
 
     /// Returns the host names and IP addresses that the certificate is valid for.
     pub fn hosts(&self) -> Vec<String> {
-        parse(&self.certificate).map(|certificate| host_names(&certificate)).unwrap_or_default()
+        parse(&self.certificate).map_or_default(|certificate| host_names(&certificate))
     }
 
     /// Checks that the peer's certificate is valid for one of the given host names or IP addresses.

@@ -80,7 +80,7 @@ pub(crate) fn in_new_leader(membership: &Membership) -> String {
 
 fn with_commented_members(members: &Members, others: Option<&Members>) -> String {
     let mut text = members.to_string();
-    for line in others.map(ToString::to_string).unwrap_or_default().lines() {
+    for line in others.map_or_default(ToString::to_string).lines() {
         text += "\n#";
         text += line;
     }

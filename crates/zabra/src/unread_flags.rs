@@ -37,7 +37,7 @@ pub(crate) fn check(
     }
     let (refused, others): (Vec<_>, Vec<_>) = unread.into_iter().partition(|flag| flag.restricts_access);
     let script = if has_sourced { None } else { start_script_of(config) };
-    let place = script.map(|script| format!(" in {}", script.display())).unwrap_or_default();
+    let place = script.map_or_default(|script| format!(" in {}", script.display()));
     for flag in others {
         output.info(&format!(
             "{flag}: warning: the server reads flags from SERVER_JVMFLAGS{place}, and not from here"

@@ -142,8 +142,7 @@ fn print_outcome(out: &mut impl Write, outcome: &Outcome, args: &Args) -> io::Re
         Some((time, violation)) => {
             writeln!(out, "seed {seed}: FAILED at {time}: {violation}")?;
             let sabotage = args.sabotage.and_then(|sabotage| sabotage.to_possible_value());
-            let sabotage =
-                sabotage.map(|value| format!(" --sabotage {}", value.get_name())).unwrap_or_default();
+            let sabotage = sabotage.map_or_default(|value| format!(" --sabotage {}", value.get_name()));
             let flag = |is_set, flag| if is_set { flag } else { "" };
             let flags = [
                 flag(args.reconfig, " --reconfig"),

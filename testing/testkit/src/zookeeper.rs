@@ -62,7 +62,7 @@ impl ZooKeeperInstall {
         let jars = cache.join(part);
         let version = std::fs::read_dir(&jars).into_iter().flatten().flatten().find_map(|entry| {
             let name = entry.file_name().into_string().ok()?;
-            let version = name.strip_prefix("zookeeper-")?.strip_suffix(".jar")?;
+            let version = name.strip_circumfix("zookeeper-", ".jar")?;
             version.starts_with(|first: char| first.is_ascii_digit()).then(|| version.to_owned())
         });
         let Some(version) = version else {

@@ -99,7 +99,7 @@ impl Resolver<'_> {
         match name.as_str() {
             "crate" => self.resolve(&[], rest),
             "self" => self.resolve(module, rest),
-            "super" => module.split_last().map(|(_, parent)| self.resolve(parent, rest)).unwrap_or_default(),
+            "super" => module.split_last().map_or_default(|(_, parent)| self.resolve(parent, rest)),
             "*" => {
                 let children = self.index.subtree(module).filter(|(path, _)| path.len() == module.len() + 1);
                 children.map(|(path, _)| (path.clone(), Some(name.clone()))).collect()

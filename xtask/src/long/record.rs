@@ -88,7 +88,7 @@ impl Row {
 
     /// The columns have fixed widths, so that a new row changes no other line.
     fn format(&self, name: &str) -> String {
-        let seed = self.seed.map(|seed| format!(" {seed}")).unwrap_or_default();
+        let seed = self.seed.map_or_default(|seed| format!(" {seed}"));
         let duration = self.duration.map_or(UNKNOWN.into(), |time| format!("{}s", time.as_secs()));
         let (outcome, ended) = (self.outcome.name(), self.ended);
         format!("{name:<40} {} {outcome:<9} {duration:>5} {ended:.0}{seed}\n", self.commit)

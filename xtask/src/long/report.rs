@@ -45,7 +45,7 @@ pub(super) fn status(
             continue;
         };
         let state = if is_due && row.outcome == Outcome::Passed { "due" } else { row.outcome.name() };
-        let duration = row.duration.map(minutes).unwrap_or_default();
+        let duration = row.duration.map_or_default(minutes);
         let (commit, ended) = (&row.commit, row.ended);
         writeln!(out, "{:<40} {state:<9} {duration:>6}  {commit}  {ended:.0}{}", piece.name, remark(piece))?;
     }

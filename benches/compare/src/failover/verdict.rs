@@ -130,7 +130,7 @@ impl Count {
 }
 
 pub(super) fn name(value: &impl clap::ValueEnum) -> String {
-    value.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
+    value.to_possible_value().map_or_default(|value| value.get_name().to_owned())
 }
 
 pub(super) fn seconds(millis: u64) -> String {

@@ -75,7 +75,7 @@ fn distant(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Result
 fn standalone(programs: &Programs, rows: &[Row], rounds: &mut Rounds<'_>) -> Result<(), Failure> {
     let has_readers = rows.iter().any(|row| matches!(row.subject, Subject::Reader(_)));
     let delay = has_readers.then(FsyncDelay::build).transpose()?;
-    let variables = delay.as_ref().map(FsyncDelay::variables).unwrap_or_default();
+    let variables = delay.as_ref().map_or_default(FsyncDelay::variables);
     let mut warm_ups: Vec<Load> = Vec::new();
     for load in rows.iter().flat_map(|row| match row.subject {
         Subject::Standalone(load) => vec![load],

@@ -66,7 +66,7 @@ pub(super) fn line(environment: &Environment, line: &Line) -> String {
 }
 
 fn cell(cell: &Cell, kind: Kind) -> String {
-    let cpu = cell.cpu_us.map(|cpu| format!(" ({})", rounded(cpu, 3))).unwrap_or_default();
+    let cpu = cell.cpu_us.map_or_default(|cpu| format!(" ({})", rounded(cpu, 3)));
     format!("{}{}{cpu}", if cell.noisy { "~" } else { "" }, figure(cell.value, kind))
 }
 

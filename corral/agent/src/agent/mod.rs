@@ -208,7 +208,7 @@ impl Agent {
     fn read_plan(&mut self) -> HostPlan {
         let world = self.cache.world_and_mark_seen();
         let plan = world.hosts.get(&self.setup.id).and_then(|host| host.plan.as_ref());
-        plan.map(|plan| plan.record.clone()).unwrap_or_default()
+        plan.map_or_default(|plan| plan.record.clone())
     }
 
     async fn observe(&mut self, plan: &HostPlan) -> Result<ObservedHost, Error> {

@@ -4,7 +4,6 @@
 //! closed to guests. The source's migration port is free, because a host takes part in one migration at a time.
 //! The destination therefore connects to the source, and both agents relay to QEMU on the loopback interface.
 
-use std::convert::Infallible;
 use std::io::{self, Read as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -60,7 +59,7 @@ impl SourceRelay {
     }
 
     /// Relays QEMU's connections, of which there is one for each disk. Dropping the future closes them.
-    pub(super) async fn run(self) -> Infallible {
+    pub(super) async fn run(self) -> ! {
         let mut relays = JoinSet::new();
         while let Ok((qemu, _)) = self.from_qemu.accept().await {
             // Without a destination, QEMU sees its connection close and fails the migration.

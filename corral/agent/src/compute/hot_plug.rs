@@ -105,7 +105,7 @@ impl HotPlug {
         if self.device(disk).await?.is_none() {
             return Ok(());
         }
-        let detail = detached.err().map(|error| format!(" ({error})")).unwrap_or_default();
+        let detail = detached.err().map_or_default(|error| format!(" ({error})"));
         Err(Error::Storage(format!(
             "the guest has not released the disk{detail}. Check that the guest has booted and supports PCI hot plug, or \
              stop the VM"

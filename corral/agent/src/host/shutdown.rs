@@ -152,7 +152,7 @@ impl StoppedWithHost {
         let saved = Saved::<BTreeMap<VmId, Epoch>>::open(directory.join(STOPPED_FILE));
         let saved = saved
             .inspect_err(|error| tracing::warn!(%error, "ignoring a list of stopped VMs; delete the file"));
-        Self(saved.map(|saved| (*saved).clone()).unwrap_or_default())
+        Self(saved.map_or_default(|saved| (*saved).clone()))
     }
 
     /// Returns the VMs in `report` whose instances were stopped by a shutdown of the host.

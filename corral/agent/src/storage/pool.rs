@@ -79,7 +79,7 @@ struct StoredGrants {
 
 impl StoredGrants {
     fn went_back(&self) -> BTreeSet<DiskId> {
-        self.rollback.as_ref().map(|it| it.disks.clone()).unwrap_or_default()
+        self.rollback.as_ref().map_or_default(|it| it.disks.clone())
     }
 
     fn write_back(&self) -> BTreeSet<DiskId> {
@@ -412,7 +412,7 @@ impl PoolAgent {
         let id = self.setup.id;
         let world = self.cache.world_and_mark_seen();
         let plan = world.pools.get(&id).and_then(|pool| pool.plan.as_ref());
-        let mut plan = plan.map(|plan| plan.record.clone()).unwrap_or_default();
+        let mut plan = plan.map_or_default(|plan| plan.record.clone());
         drop(world);
         self.replacements.apply(&plan.replacements);
         guard_pool(&mut plan, &self.replacements.current);

@@ -114,7 +114,7 @@ impl StorageReconciler {
     /// Returns the paths of the records that [`guest_disk`](Self::guest_disk) needs.
     pub(crate) fn pool_paths(&self, zone: ZoneId, attached: &AttachedDisk) -> Vec<String> {
         let paths = |pool| vec![path::pool(zone, pool), path::excerpt(zone, self.host, pool)];
-        attached.disk.location.pool().map(paths).unwrap_or_default()
+        attached.disk.location.pool().map_or_default(paths)
     }
 
     /// Returns how a VM on this host reaches an existing disk. A local disk counts as used from now on.

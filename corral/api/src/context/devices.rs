@@ -74,7 +74,7 @@ pub(crate) fn in_notes(notes: &Notes) -> VirtualDevices {
 
 /// Returns the devices that VMs get from a template by default.
 pub(crate) fn of_template(world: &World, id: TemplateId) -> VirtualDevices {
-    world.templates.get(&id).map(|template| in_notes(&template.notes)).unwrap_or_default()
+    world.templates.get(&id).map_or_default(|template| in_notes(&template.notes))
 }
 
 /// Makes `devices` the default for the VMs of the template with these notes.

@@ -22,7 +22,7 @@ pub(crate) fn host_with_record(
 ) -> Option<responses::Host> {
     let entry = world.hosts.get(&id)?;
     let (facts, zone) = (entry.facts.as_deref(), world.zone());
-    let granted = entry.plan.as_ref().map(|plan| plan.granted()).unwrap_or_default();
+    let granted = entry.plan.as_ref().map_or_default(|plan| plan.granted());
     let resourcestate = if world.is_declared_off(id) { "Degraded" } else { resource_state(entry, host) };
     let capabilities = facts.map(|facts| match facts.hypervisor {
         Hypervisor::Kvm => "hvm",

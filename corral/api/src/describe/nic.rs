@@ -17,7 +17,7 @@ pub(crate) fn nics(world: &World, vm: VmId, allocation: &VmAllocation) -> Vec<re
         let network = NetworkView::find(world, nic.network)?;
         let is_lan = network.lan().is_some();
         let address = world.address_of(Nic { id: nic.id, vm, network: nic.network, lease: nic.lease });
-        let text = |address: Option<Ipv4Addr>| address.map(|it| it.to_string()).unwrap_or_default();
+        let text = |address: Option<Ipv4Addr>| address.map_or_default(|it| it.to_string());
         Some(responses::Nic {
             id: nic.id.to_string(),
             virtualmachineid: vm.to_string(),

@@ -94,8 +94,7 @@ pub(crate) fn volume(
         owner: owner(world, volume.account),
         disk_rates: volume
             .attached
-            .map(|(vm, _)| super::disk_rates(world.disk_rates(vm, volume.id)))
-            .unwrap_or_default(),
+            .map_or_default(|(vm, _)| super::disk_rates(world.disk_rates(vm, volume.id))),
         virtualsize: size,
         destroyed: allocation.is_some_and(|allocation| allocation.destroyed_ms.is_some()),
         deleteprotection: view.is_protected(),

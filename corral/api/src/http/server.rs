@@ -220,7 +220,7 @@ fn origin(is_https: bool, uri: &Uri, headers: &HeaderMap) -> String {
     let is_https = is_https || headers.get("x-forwarded-proto").is_some_and(|scheme| scheme == "https");
     let host = headers.get(header::HOST).and_then(|host| Authority::try_from(host.as_bytes()).ok());
     let host = host.or_else(|| uri.authority().cloned());
-    host.map(|host| format!("{}://{host}", if is_https { "https" } else { "http" })).unwrap_or_default()
+    host.map_or_default(|host| format!("{}://{host}", if is_https { "https" } else { "http" }))
 }
 
 /// Builds an error response in the format used by the route in `uri`. `body` is all or part of the request

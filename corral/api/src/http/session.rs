@@ -108,7 +108,7 @@ fn login_domain(world: &World, parameters: &Parameters) -> Result<String, ApiErr
     let path = parameters.text("domain")?.unwrap_or("/").trim_matches('/');
     // Some clients start the path with the root domain's name, and others do not.
     let path = if path.eq_ignore_ascii_case("root") { "" } else { path };
-    let path = path.strip_prefix("ROOT/").unwrap_or(path);
+    let path = path.trim_prefix("ROOT/");
     Ok(match parameters.id::<DomainId>("domainid")? {
         Some(id) if world.domains.contains_key(&id) => domain_path(world, id),
         Some(id) => id.to_string(),

@@ -159,7 +159,7 @@ impl Parameters {
 
     /// Splits a comma-separated parameter. Returns an empty list if it is missing.
     pub(crate) fn list(&self, name: &str) -> Vec<&str> {
-        let value = self.values.get(name).map(|given| given.value.as_str()).unwrap_or_default();
+        let value = self.values.get(name).map_or_default(|given| given.value.as_str());
         value.split(',').map(str::trim).filter(|item| !item.is_empty()).collect()
     }
 

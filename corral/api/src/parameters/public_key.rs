@@ -113,7 +113,7 @@ impl fmt::Display for PublicKey {
 /// Returns the MD5 fingerprint of an OpenSSH public key. Text that is not a valid key gets the fingerprint of
 /// empty data.
 pub fn fingerprint(public_key: &str) -> String {
-    colon_separated_md5(&public_key.parse::<PublicKey>().map(|key| key.blob).unwrap_or_default())
+    colon_separated_md5(&public_key.parse::<PublicKey>().map_or_default(|key| key.blob))
 }
 
 fn colon_separated_md5(bytes: &[u8]) -> String {

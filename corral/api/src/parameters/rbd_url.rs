@@ -33,7 +33,7 @@ fn parse_parts(url: &str) -> Result<CephAccess, &'static str> {
     let (identity, place) = rest.split_once('@').ok_or("the Ceph user and key are missing")?;
     let (user, key) = identity.split_once(':').ok_or("the Ceph key is missing")?;
     let (monitors, pool) = place.split_once('/').ok_or("the Ceph pool is missing")?;
-    let user = user.strip_prefix("client.").unwrap_or(user);
+    let user = user.trim_prefix("client.");
     if !is_name(user) {
         return Err(
             "the Ceph user must begin with a letter or digit, and contain only letters, digits, '.', '-' and '_'",
@@ -83,7 +83,7 @@ fn parse_monitor(text: &str) -> Result<Monitor, &'static str> {
         Some((host, port)) if !text.ends_with(']') => (host, Some(port)),
         _ => (text, None),
     };
-    let host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+    let host = match host.strip_circumfix('[', ']') {
         Some(address) => address.parse::<Ipv6Addr>().ok().map(|address| address.to_string()),
         None => (host.parse::<Ipv4Addr>().is_ok() || is_host_name(host)).then(|| host.to_ascii_lowercase()),
     };
@@ -122,7 +122,7 @@ pub fn fuzz_rbd_url(bytes: &[u8]) {
     assert!(has_only(user, b".-_") && has_only(pool, b".-_") && has_only(key.expose(), b"+/="), "{access:?}");
     assert!(monitors.iter().all(|monitor| has_only(&monitor.host, b".-:")), "{access:?}");
     let format = |Monitor { host, port }: &Monitor| {
-        let port = port.map(|port| format!(":{port}")).unwrap_or_default();
+        let port = port.map_or_default(|port| format!(":{port}"));
         if host.contains(':') { format!("[{host}]{port}") } else { format!("{host}{port}") }
     };
     let monitors = monitors.iter().map(format).collect::<Vec<_>>().join(",");

@@ -79,7 +79,7 @@ fn is_server(text: &str) -> bool {
         None => (text, None),
     };
     let is_port = |port: &str| !port.starts_with(['+', '0']) && port.parse::<u16>().is_ok();
-    let is_host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+    let is_host = match host.strip_circumfix('[', ']') {
         Some(address) => address.parse::<Ipv6Addr>().is_ok(),
         None => {
             host.starts_with(|first: char| first.is_ascii_alphanumeric())

@@ -69,7 +69,7 @@ fn check_overlap(world: &World, lan: &Lan, owner: AccountId) -> Result<(), ApiEr
 
 /// Parses `20`, or the URI `vlan://20` that CloudStack also accepts.
 fn vlan_id(text: &str) -> Result<u16, ApiError> {
-    let id = text.strip_prefix("vlan://").unwrap_or(text).parse().ok();
+    let id = text.trim_prefix("vlan://").parse().ok();
     id.filter(|id| (1..=4094).contains(id))
         .ok_or_else(|| invalid!("vlan" = text, "must be a number from 1 to 4094"))
 }

@@ -234,7 +234,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         display_text: parameters.text("displaytext")?.unwrap_or(name).into(),
         account: Some(account),
         mtu: if lan.is_some() { Lan::MTU } else { NetworkSpec::MTU },
-        role: lan.map(NetworkRole::Lan).unwrap_or_default(),
+        role: lan.map_or_default(NetworkRole::Lan),
         range,
         router,
         ipv6: None,

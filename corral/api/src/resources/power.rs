@@ -84,7 +84,7 @@ impl<'a> Edit<'a> {
     pub(super) fn new(request: &Request<'a>, name: &str) -> Result<Self, ApiError> {
         let (world, host) = (request.world, request.parameters.required_id(name)?);
         let record = world.hosts.spec(host).ok_or_else(|| ApiError::no_such(name, host))?;
-        let spec = world.power.spec(host).map(|spec| spec.record.clone()).unwrap_or_default();
+        let spec = world.power.spec(host).map_or_default(|spec| spec.record.clone());
         Ok(Self { request: *request, host, name: &record.name, spec })
     }
 

@@ -268,7 +268,7 @@ fn respond(
 fn describe_project(world: &World, usage: &Usage, id: AccountId, account: &Account) -> responses::Project {
     let (project, (total, running)) = (account.project.as_deref(), count_vms(world, id));
     let owner = |admin: &ProjectMember| responses::ProjectOwner {
-        account: world.accounts.get(&admin.account).map(|it| it.name.clone()).unwrap_or_default(),
+        account: world.accounts.get(&admin.account).map_or_default(|it| it.name.clone()),
         accountid: admin.account.to_string(),
         user: admin.user.and_then(|id| Some(world.users.get(&id)?.name.clone())),
         userid: admin.user.map(|id| id.to_string()),
@@ -277,7 +277,7 @@ fn describe_project(world: &World, usage: &Usage, id: AccountId, account: &Accou
     responses::Project {
         id: id.to_string(),
         name: account.name.clone(),
-        displaytext: project.map(|it| it.display_text.clone()).unwrap_or_default(),
+        displaytext: project.map_or_default(|it| it.display_text.clone()),
         domainid: account.domain.to_string(),
         domain: domain_name(world, account.domain),
         owner: project.into_iter().flat_map(Project::admins).map(owner).collect(),

@@ -447,7 +447,7 @@ fn describe_address(
         tags: describe::tags(world, spec.account, "PublicIpAddress", &id.to_string(), &spec.notes),
         association: Some(responses::AddressAssociation {
             allocated: time(spec.created_ms),
-            associatednetworkid: inner.map(|it| it.to_string()).unwrap_or_default(),
+            associatednetworkid: inner.map_or_default(|it| it.to_string()),
             associatednetworkname: inner.and_then(|it| NetworkView::find(world, it)).map(|it| it.name.into()),
             vpcid: vpc.map(|vpc| vpc.id.to_string()),
             vpcname: vpc.map(|vpc| vpc.name.into()),

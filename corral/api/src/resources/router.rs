@@ -111,7 +111,7 @@ fn describe_router(world: &World, network: &NetworkView<'_>, shows_host: bool) -
         guestipaddress: unless_vpc(gateway.inner.0.to_string()),
         guestnetmask: unless_vpc(network.range.netmask().to_string()),
         networkdomain: spec.domain.clone(),
-        publicip: source_nat.map(|address| address.allocation.address.to_string()).unwrap_or_default(),
+        publicip: source_nat.map_or_default(|address| address.allocation.address.to_string()),
         vpcid: if network.is_vpc() { network.id.to_string() } else { String::new() },
         isredundantrouter: false,
         zoneid: network.zone.to_string(),

@@ -354,7 +354,7 @@ fn copy_of(
     if vm.map_or_else(|| parent.is_some_and(|parent| needs_uefi(world, parent)), |vm| vm.uefi) {
         notes.settings.insert("details".into(), json!({ "UEFI": "LEGACY" }));
     }
-    let of_parent = || parent.map(|parent| devices::of_template(world, parent)).unwrap_or_default();
+    let of_parent = || parent.map_or_default(|parent| devices::of_template(world, parent));
     devices::store(&mut notes, vm.map_or_else(of_parent, |vm| vm.devices));
     let parent_notes = parent.and_then(|id| world.templates.get(&id)).map(|it| &it.notes);
     hardware_profile::inherit(&mut notes, vm.map(|vm| vm.hardware_profile), parent_notes);

@@ -52,7 +52,7 @@ pub(super) fn subnet(request: &Request<'_>, vpc: &NetworkView<'_>) -> Result<(Ci
 
 /// Fails if the request gives a tier another DNS suffix than its VPC's, under which the tiers resolve each other's VMs.
 pub(super) fn check_domain(request: &Request<'_>, vpc: &NetworkView<'_>) -> Result<String, ApiError> {
-    let domain = vpc.spec().map(|spec| spec.domain.clone()).unwrap_or_default();
+    let domain = vpc.spec().map_or_default(|spec| spec.domain.clone());
     if addressing::dns_suffix(request.parameters)?.is_some_and(|it| !it.eq_ignore_ascii_case(&domain)) {
         return Err(ApiError::parameter(format_args!(
             "a tier has the DNS suffix of its VPC; omit networkdomain or pass networkdomain={domain}"

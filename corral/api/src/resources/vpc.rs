@@ -262,7 +262,7 @@ fn describe_vpc(request: &Request<'_>, vpc: &NetworkView<'_>, spec: &NetworkSpec
         cidr: addressing::spelled(&spec.notes, "cidr", &[spec.range]),
         networkdomain: spec.domain.clone(),
         zoneid: vpc.zone.to_string(),
-        zonename: world.zone().map(|(_, zone)| zone.name.clone()).unwrap_or_default(),
+        zonename: world.zone().map_or_default(|(_, zone)| zone.name.clone()),
         vpcofferingid: OFFERING.to_string(),
         vpcofferingname: OFFERING_NAME.into(),
         service: OfferingView::of_tiers().services(true),

@@ -131,7 +131,7 @@ impl Summary {
 }
 
 fn items(value: &Value) -> &[Value] {
-    value.as_array().map(Vec::as_slice).unwrap_or_default()
+    value.as_array().map_or_default(Vec::as_slice)
 }
 
 /// Returns the probes that a firewall rule, a security group's rule or a load balancer lets through.

@@ -46,7 +46,7 @@ const OTHERS: &str = "Other commands";
 pub(crate) fn grouped(command: Command) -> Command {
     let (header, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
     let visible = command.get_subcommands().filter(|it| !it.is_hide_set());
-    let rows = visible.map(|it| (it.get_name(), it.get_about().map(ToString::to_string).unwrap_or_default()));
+    let rows = visible.map(|it| (it.get_name(), it.get_about().map_or_default(ToString::to_string)));
     // clap adds this command only when it parses the command line.
     let mut rows: Vec<_> = rows.chain([("help", "Prints the help of a command".to_owned())]).collect();
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);

@@ -399,7 +399,7 @@ impl Client {
         let path = url.find("/download/").map(|start| &url[start + 1..]);
         let path = path.ok_or_else(|| Failure::Refused("the API returned no download URL".into()))?;
         let (agent, endpoint) = self.connection()?;
-        let url = format!("{}{path}", endpoint.strip_suffix("client/api").unwrap_or(endpoint));
+        let url = format!("{}{path}", endpoint.trim_suffix("client/api"));
         let response = self.request(|| agent.get(&url).call())?;
         if response.status() != 200 {
             return Err(Failure::Refused(format!("the download failed with status {}", response.status())));

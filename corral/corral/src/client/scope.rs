@@ -128,7 +128,7 @@ fn pick_in<T: InDomain>(rows: &[Row<T>], name: &str, domain: Option<&Domain>) ->
     match found[..] {
         [row] => Ok(row.clone()),
         [] => {
-            let place = domain.map(|it| format!(" in {}", one_field(&it.path))).unwrap_or_default();
+            let place = domain.map_or_default(|it| format!(" in {}", one_field(&it.path)));
             let others = available(name, inside().map(|row| row.name()));
             Err(Failure::Refused(format!("no {noun}{place} is named {name}; {others}")))
         }

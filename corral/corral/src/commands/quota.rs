@@ -113,7 +113,7 @@ impl Resource {
 
 pub(crate) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure> {
     let named = Holder::find(client, arguments.account.as_deref(), arguments.domain.as_deref())?;
-    let holder = named.as_ref().map(Holder::parameters).unwrap_or_default();
+    let holder = named.as_ref().map_or_default(Holder::parameters);
     let (mut shown, mut only) = (Resource::value_variants(), None);
     if let Some(Command::Set { resource, limit }) = &arguments.command {
         let project = client.project().map(|project| format!("project {}", one_field(&project.name)));

@@ -138,7 +138,7 @@ fn explain_volume(client: &Client, id: &str) -> Result<(), Failure> {
         say!("  Reason: {}.", one_field(reason.trim_end_matches('.')));
     }
     let storage = volume.disk.as_ref().and_then(|disk| disk.storage.as_deref());
-    let place = storage.map(|it| format!(" on {}", one_field(it))).unwrap_or_default();
+    let place = storage.map_or_default(|it| format!(" on {}", one_field(it)));
     let user = match &volume.attachment {
         Some(it) => format!("attached to {}, which is {}", one_field(&it.vmname), it.vmstate.to_lowercase()),
         None => "not attached".into(),

@@ -119,7 +119,7 @@ impl StorageHost {
         let mut tokens = self.tokens.borrow_mut();
         tokens.extend(self.with_store(async |store, zone, pool| {
             let records = store.read([path::excerpt(zone, grant(0).host.unwrap(), pool)]).await.unwrap();
-            records.pools.status(pool).map(|report| report.tokens.clone()).unwrap_or_default()
+            records.pools.status(pool).map_or_default(|report| report.tokens.clone())
         }));
         let token = tokens.get(&format!("{DISK}@{promise}")).map(|token| format!(".{token}"));
         self.url_without_token(promise) + &token.unwrap_or_default()

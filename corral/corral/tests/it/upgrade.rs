@@ -99,8 +99,7 @@ impl TestCloud {
     /// Returns the epoch (start number) of each simulated VM running on the named host, keyed by VM id.
     fn guests(&self, name: &str) -> serde_json::Map<String, Value> {
         fs::read(self.file(name).join("pretended.json"))
-            .map(|data| serde_json::from_slice(&data).unwrap())
-            .unwrap_or_default()
+            .map_or_default(|data| serde_json::from_slice(&data).unwrap())
     }
 
     /// Returns the hosts in `hosts` that are running the VM.

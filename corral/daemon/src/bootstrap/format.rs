@@ -4,7 +4,6 @@
 //! cloud after another never costs the ensemble its quorum.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::future::pending;
 use std::path::Path;
 use std::time::Duration;
@@ -108,7 +107,7 @@ impl<'a> FormatCheck<'a> {
         pending().await
     }
 
-    async fn migrate_persistently(&self, store: &Store, zone: ZoneId) -> Infallible {
+    async fn migrate_persistently(&self, store: &Store, zone: ZoneId) -> ! {
         self.has_found_older.set(true);
         let mut is_saved = false;
         loop {

@@ -140,7 +140,7 @@ impl Embedded {
 
     /// Returns every address at which this host has heard of a server.
     pub(super) fn candidates(&self) -> BTreeSet<SocketAddr> {
-        let saved = self.server.records.saved().ok().flatten().map(|saved| saved.roster).unwrap_or_default();
+        let saved = self.server.records.saved().ok().flatten().map_or_default(|saved| saved.roster);
         let known = self.known.borrow();
         [&saved, &known].into_iter().flat_map(|it| it.servers.values()).chain(&self.listed).copied().collect()
     }

@@ -26,7 +26,6 @@ mod witness;
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::future::pending;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -281,7 +280,7 @@ impl Ensemble {
         }
     }
 
-    async fn explain_waiting(&self) -> Infallible {
+    async fn explain_waiting(&self) -> ! {
         sleep(WAITING_NOTICE_DELAY).await;
         let servers = match &self.kind {
             Kind::Standalone(server) => server.connect_string(),
@@ -465,7 +464,7 @@ impl Ensemble {
     /// Returns the addresses of all voters of the embedded ensemble, if this host is one of them.
     pub(crate) fn own_members(&self) -> Vec<SocketAddr> {
         let running = self.embedded().filter(|embedded| embedded.server.seat().is_some());
-        let voters = running.map(Embedded::voters).unwrap_or_default();
+        let voters = running.map_or_default(Embedded::voters);
         if self.address.is_some_and(|own| voters.contains(&own)) {
             Vec::from_iter(voters)
         } else {
@@ -586,7 +585,7 @@ fn external_tls(hosts: &ClusterOptions) -> Result<Option<Tls>, Failure> {
         }
         return Ok(None);
     };
-    let key_store = hosts.ensemble_cert.as_deref().map(pem_store).unwrap_or_default();
+    let key_store = hosts.ensemble_cert.as_deref().map_or_default(pem_store);
     let options = TlsOptions { trust_store: pem_store(authority), key_store, ..TlsOptions::client() };
     Tls::new(options).map(Some).map_err(|error| {
         Failure::Local(format!("cannot use --ensemble-ca or --ensemble-cert: {}", Failure::local(error)))

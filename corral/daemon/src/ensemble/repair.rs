@@ -1,7 +1,6 @@
 //! Performs the requests of `corral voters recover`, `restore` and `keep`.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::path::Path;
 
 use super::addresses::comma_separated;
@@ -15,7 +14,7 @@ use super::srvr::Answer;
 use crate::failure::Failure;
 
 impl Embedded {
-    pub(super) async fn answer_requests(&self) -> Infallible {
+    pub(super) async fn answer_requests(&self) -> ! {
         let seats = self.server.seats();
         let interval = move || if seats.borrow().is_some() { POLL_INTERVAL } else { SPARE_POLL_INTERVAL };
         let mut requests = Recovery::watch(&self.data, interval);

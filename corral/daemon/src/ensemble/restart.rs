@@ -1,7 +1,6 @@
 //! Restarts this host's server after a fatal error, such as a full disk. Otherwise it would stay down after the cause is
 //! gone, while the host's service looks healthy.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use tokio::time::sleep;
@@ -37,7 +36,7 @@ impl Restart for Server {
     }
 }
 
-pub(super) async fn keep_running(server: &impl Restart, records: &Records) -> Infallible {
+pub(super) async fn keep_running(server: &impl Restart, records: &Records) -> ! {
     loop {
         sleep(INTERVAL).await;
         restart_if_down(server, records).await;

@@ -101,7 +101,7 @@ impl Restore {
         rebuild::finish(records)?;
         let (history, known) = (Memory::load(data).history, load_known(data)?);
         // A damaged list of voters is one reason for a restore.
-        let saved = records.saved().ok().flatten().map(|saved| saved.roster).unwrap_or_default();
+        let saved = records.saved().ok().flatten().map_or_default(|saved| saved.roster);
         let of_voters = [&history.roster, &known, &saved].map(|it| Zxid::from_raw(it.version).epoch());
         let known_epoch = of_voters.into_iter().fold(Epoch::new(history.position.epoch), Epoch::max);
         let known_epoch = known_epoch.max(rebuild::highest_epoch(records));

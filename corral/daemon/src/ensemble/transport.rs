@@ -1,7 +1,6 @@
 //! How this host connects to the ensemble: with TLS, or in plaintext while the cloud is not encrypted.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -54,7 +53,7 @@ fn write_reader_certificate(data: &Path, key: &CloudKey) -> Result<String, Failu
     Ok(reader.authority)
 }
 
-pub(crate) async fn renew_reader_certificate(data: &Path, key: &CloudKey) -> Infallible {
+pub(crate) async fn renew_reader_certificate(data: &Path, key: &CloudKey) -> ! {
     loop {
         sleep(READER_RENEWAL_INTERVAL).await;
         if let Err(error) = write_reader_certificate(data, key) {

@@ -96,7 +96,7 @@ pub fn address(endpoint: &str, ticket: &str) -> String {
 
 /// Returns the console's URL for an API endpoint.
 pub fn page_of(endpoint: &str) -> &str {
-    endpoint.strip_suffix("api").unwrap_or(endpoint)
+    endpoint.trim_suffix("api")
 }
 
 #[cfg(test)]

@@ -141,7 +141,7 @@ fn add_balancers(out: &mut Exposition, world: &World, owners: &Owners<'_>) {
             out.add(m::LB_MEMBERS, &[id, state], balancer.members.iter().filter(|it| it.2 == state).count());
         }
         for (vm, address, state) in balancer.members {
-            let address = address.map(|address| address.to_string()).unwrap_or_default();
+            let address = address.map_or_default(|address| address.to_string());
             out.add(m::LB_MEMBER_UP, &[id, &vm.to_string(), &address], u8::from(state == "up"));
         }
     }

@@ -35,7 +35,7 @@ impl Monitoring {
             host,
             monitor,
             sees_cloud,
-            authority: port.map(|port| port.authority.clone()).unwrap_or_default(),
+            authority: port.map_or_default(|port| port.authority.clone()),
         };
         let exporter = Arc::new(exporter);
         if let Some(port) = port {

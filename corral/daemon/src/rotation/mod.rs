@@ -10,7 +10,6 @@ mod client;
 mod staging;
 
 use std::cell::OnceCell;
-use std::convert::Infallible;
 use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -153,7 +152,7 @@ impl<'a> Rotation<'a> {
 
     /// Requests a restart when the cluster state turns out to belong to another key, as after the restore of an earlier
     /// state under running hosts. The restart converts the state.
-    pub(crate) async fn watch_state_key(&self, store: &Store) -> Infallible {
+    pub(crate) async fn watch_state_key(&self, store: &Store) -> ! {
         let (mut states, mut checked) = (store.client().states(), store.session());
         loop {
             if store.session().is_none_or(|current| Some(current) == checked) {

@@ -2,7 +2,6 @@
 //! would hang.
 
 use std::cell::OnceCell;
-use std::convert::Infallible;
 use std::future::pending;
 use std::os::fd::AsFd as _;
 use std::path::Path;
@@ -59,7 +58,7 @@ impl NoQuorum {
         store: &OnceCell<Store>,
         format: &FormatCheck<'_>,
         started: oneshot::Receiver<()>,
-    ) -> Infallible {
+    ) -> ! {
         let is_connected = || store.get().is_some_and(|store| store.client().server().is_some());
         let outages = async {
             let mut connected_at = Instant::now();

@@ -4,7 +4,6 @@
 //! server sends the ticket as a line of JSON. The host answers with an empty line followed by the console's bytes,
 //! or with a line that says why it refuses.
 
-use std::convert::Infallible;
 use std::error::Error;
 use std::io;
 use std::net::SocketAddr;
@@ -110,7 +109,7 @@ fn console_address(base: SocketAddr) -> SocketAddr {
 
 /// Serves this host's consoles to the API servers of other hosts. `base` is this host's address and base port. A
 /// port that is in use does not stop the host from running VMs.
-pub(crate) async fn serve(base: SocketAddr, tls: Tls, consoles: Arc<Consoles>) -> Infallible {
+pub(crate) async fn serve(base: SocketAddr, tls: Tls, consoles: Arc<Consoles>) -> ! {
     let (address, mut is_reported) = (console_address(base), false);
     let listener = loop {
         match TcpListener::bind(address).await {

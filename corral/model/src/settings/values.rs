@@ -119,7 +119,7 @@ pub fn store(
     text: Option<&str>,
 ) -> Transaction {
     let (path, known) = (SettingValues::path(zone, scope.id()), world.settings.get(&scope.id()));
-    let mut values = known.map(|known| known.values.clone()).unwrap_or_default();
+    let mut values = known.map_or_default(|known| known.values.clone());
     match text {
         Some(text) => values.insert(definition.name.into(), text.into()),
         None => values.remove(definition.name),

@@ -36,7 +36,7 @@ pub(super) fn explain(world: &World, vm: VmId) -> Option<String> {
     job.begun?;
     let pending = work.tasks.values().filter(|assigned| assigned.result.is_none());
     let outage = pending.filter_map(|it| health::outage(world, task::home(it.agent))).next();
-    let waits = outage.map(|outage| format!(" It waits for {outage}.")).unwrap_or_default();
+    let waits = outage.map_or_default(|outage| format!(" It waits for {outage}."));
     let done = mean(world, job, |task| matches!(task, Task::Create { .. }));
     if matches!(current.command, VolumeCommand::CloneVm(_)) {
         return Some(format!(

@@ -176,5 +176,5 @@ fn run_on_all(
 }
 
 fn result_of(result: TaskResult) -> CaptureResult {
-    result.capture.map(|boxed| *boxed).unwrap_or_default()
+    result.capture.map_or_default(|boxed| *boxed)
 }

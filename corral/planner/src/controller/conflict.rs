@@ -41,7 +41,7 @@ impl Conflict {
 
     /// Returns the sentences that tell the operator how to decide.
     pub(super) fn advice(&self, world: &World) -> String {
-        let id = world.volume(self.volume).map(|volume| volume.api_id).unwrap_or_default();
+        let id = world.volume(self.volume).map_or_default(|volume| volume.api_id);
         format!(
             "Corral keeps both disks until an administrator chooses one, and then deletes the other. For the newer disk, \
              stop the VM and run `corral volume adopt {id} {}`. For the older disk, run `corral volume adopt {id} {}`.",

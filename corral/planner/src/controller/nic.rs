@@ -325,7 +325,7 @@ fn endpoint(
         account.filter(|_| !allocation.nameless).and_then(|id| Some(world.accounts.get(&id)?.dns_label(id)));
     Endpoint {
         name: name.into(),
-        qualified_name: label.map(|label| format!("{}.{label}", spec.name)).unwrap_or_default(),
+        qualified_name: label.map_or_default(|label| format!("{}.{label}", spec.name)),
         account,
         secondary: index > 0,
         also_shared: !is_shared

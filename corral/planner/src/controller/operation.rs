@@ -243,7 +243,7 @@ impl<'r, 'w> VolumeOperation<'r, 'w> {
             self.draft.as_ref().and_then(|draft| Some((draft.disk(id)?, draft.allocation.highest_epoch())));
         let (epoch, highest) = match attached {
             Some((attached, highest)) => (attached.epoch, highest),
-            None => self.record(id).map(|record| (record.epoch, record.epoch)).unwrap_or_default(),
+            None => self.record(id).map_or_default(|record| (record.epoch, record.epoch)),
         };
         if world.is_ceph(pool) {
             let step = CLOSE_STEPS + attached.map_or(0, |(attached, _)| attached.device);
@@ -417,7 +417,7 @@ impl<'r, 'w> VolumeOperation<'r, 'w> {
     /// disk. `epoch` is the new disk's epoch if the running VM has already opened it.
     pub(super) fn replace_disk(&mut self, id: VolumeId, disk: Disk, size_mib: u64, epoch: Option<Epoch>) {
         self.work.keep_disk(disk.id);
-        let highest = self.draft.as_ref().map(|draft| draft.allocation.highest_epoch()).unwrap_or_default();
+        let highest = self.draft.as_ref().map_or_default(|draft| draft.allocation.highest_epoch());
         let host = |draft: &Option<VmDraft<'_>>| draft.as_ref().and_then(|draft| draft.allocation.host);
         let old_host = host(&self.draft);
         let attached = self.draft.as_mut().and_then(|draft| draft.replace_disk(id, disk, size_mib, epoch));

@@ -44,7 +44,7 @@ fn publish_peers(round: &mut Round<'_>) {
         if round.is_excluded(id) {
             continue;
         }
-        let before = stored.map(|page| page.peers.clone()).unwrap_or_default();
+        let before = stored.map_or_default(|page| page.peers.clone());
         let mut hosts: Vec<_> = before.keys().copied().filter(|&host| seen.insert(host)).collect();
         hosts.extend(unlisted.drain(..PAGE_HOSTS.saturating_sub(hosts.len()).min(unlisted.len())));
         let (mut peers, mut unchanged) = (BTreeMap::new(), Transaction::default());

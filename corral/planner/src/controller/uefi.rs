@@ -14,7 +14,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
     for (vm, _) in world.vms.specs().filter(|(vm, spec)| spec.uefi && !world.uefi_stores.contains_key(vm)) {
         let allocation = world.vms.status(vm);
         let store = UefiStore {
-            epoch: allocation.map(|it| it.epoch).unwrap_or_default(),
+            epoch: allocation.map_or_default(|it| it.epoch),
             // A restore job may just have replaced the disk of the stopped VM.
             is_closed: allocation.is_some_and(|it| it.wanted != TargetState::Running),
             layout: None,

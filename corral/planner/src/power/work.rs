@@ -122,7 +122,7 @@ impl PowerWork {
                 }
                 // Recorded before the command, so that no later controller takes the boot for a failure.
                 if action.expected() == Some(PowerState::On) {
-                    let before = status.map(|status| status.record.clone()).unwrap_or_default();
+                    let before = status.map_or_default(|status| status.record.clone());
                     let facts = world.hosts.get(&host).and_then(|entry| Some(entry.facts.as_ref()?.version));
                     let booting = PowerStatus { boot: Some(Boot { at_ms: now_ms, facts }), ..before };
                     transaction = transaction.put(status_path, status, &booting);
@@ -181,7 +181,7 @@ impl PowerWork {
         let (host, known) = (self.host, world.power.status(self.host));
         let mut transaction =
             Transaction::default().check(PowerSpec::path(zone, host), self.current_spec(world)?);
-        let mut status = known.map(|known| known.record.clone()).unwrap_or_default();
+        let mut status = known.map_or_default(|known| known.record.clone());
         (status.state, status.failure) = (outcome.read.clone().ok(), outcome.read.clone().err());
         let absence = self.absence.filter(|_| self.is_still_absent(world));
         // If only the agent has failed, the session of the host's process shows that the host has power.

@@ -52,7 +52,7 @@ fn cloud() -> World {
 }
 
 fn limit(world: &mut World, holder: Holder, kind: ResourceType, max: i64) {
-    let mut quota = world.quotas.get(&holder.id()).map(|it| it.record.clone()).unwrap_or_default();
+    let mut quota = world.quotas.get(&holder.id()).map_or_default(|it| it.record.clone());
     quota.limits.insert(kind.name().into(), max);
     apply(world, &Transaction::default().create(Quota::path(ZONE, holder.id()), &quota));
 }

@@ -177,7 +177,7 @@ impl Usage {
 
 /// Returns the accounts whose quota a project counts against.
 fn charged(account: &Account) -> BTreeSet<AccountId> {
-    account.project.as_ref().map(|project| project.charged_accounts()).unwrap_or_default()
+    account.project.as_ref().map_or_default(|project| project.charged_accounts())
 }
 
 /// Iterates over the specs of both tables. Those in `written` take precedence.

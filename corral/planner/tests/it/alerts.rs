@@ -35,7 +35,7 @@ impl Watched {
             world.pools.iter().map(|(id, it)| (corral_model::HostId::from_bytes(*id.as_bytes()), it.session));
         for (id, session) in world.hosts.iter().map(|(&id, it)| (id, it.session)).chain(pools) {
             let (path, known) = (corral_model::Member::path(ZONE, id), world.members.spec(id));
-            let member = known.map(|it| it.record.clone()).unwrap_or_default();
+            let member = known.map_or_default(|it| it.record.clone());
             all = all.put(path, known, &corral_model::Member { layout, session: Some(session), ..member });
         }
         self.commit(&all);

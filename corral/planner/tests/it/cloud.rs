@@ -184,7 +184,7 @@ impl Cloud {
 
     /// Builds the command that replaces a VM's disk, as the API does.
     pub(crate) fn restore(&self, vm: VmId, disk_mib: u64) -> VmCommand {
-        let epoch = self.world().vms[&vm].status.as_ref().map(|place| place.epoch).unwrap_or_default();
+        let epoch = self.world().vms[&vm].status.as_ref().map_or_default(|place| place.epoch);
         VmCommand::Restore(Restore {
             template: TemplateId::from_bytes([5; 16]),
             disk_mib,

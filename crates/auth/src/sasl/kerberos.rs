@@ -188,7 +188,7 @@ impl Rule {
             let from = JavaRegex::new(from).map_err(|why| invalid(from, why))?;
             let to = Replacement::parse(to, &from)?;
             change = Some(Box::new(Substitution { from, to, is_global: is_repeated }));
-            behind = rest.strip_prefix('g').unwrap_or(rest);
+            behind = rest.trim_prefix('g');
         }
         Ok((Self::Custom { parts, format: parse_format(format)?, matches, substitution: change }, behind))
     }

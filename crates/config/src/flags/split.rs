@@ -49,7 +49,7 @@ fn is_blank(c: char) -> bool {
 /// character is allowed.
 fn pieces(text: &str) -> Vec<&str> {
     let starts_flag = |rest: &str| {
-        let name = rest.strip_prefix(QUOTES).unwrap_or(rest).strip_prefix(['-', '@']);
+        let name = rest.trim_prefix(QUOTES).strip_prefix(['-', '@']);
         name.is_some_and(|name| name.starts_with(|c| !is_blank(c)))
     };
     let mut pieces = Vec::new();

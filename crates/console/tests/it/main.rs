@@ -273,7 +273,7 @@ fn paginated_children_search_and_export_return_every_znode() {
     ] {
         let (mut found, mut after) = (Vec::new(), Value::Null);
         loop {
-            let after_text = after.as_str().map(|after| format!("&after={after}")).unwrap_or_default();
+            let after_text = after.as_str().map_or_default(|after| format!("&after={after}"));
             let part = running.get(&format!("{query}{after_text}"));
             let some = part[field].as_array().unwrap().iter();
             found.extend(some.map(|node| node["path"].as_str().unwrap().to_owned()));

@@ -198,7 +198,7 @@ impl Queries {
 
     /// Asks the first of the election ports `targets` that answers whether it belongs to the member `to`.
     pub(super) async fn identify(&self, to: ServerId, targets: Vec<Target>) -> Result<Identity, QueryError> {
-        let host = targets.first().map(|target| target.host.to_string()).unwrap_or_default();
+        let host = targets.first().map_or_default(|target| target.host.to_string());
         let channel = self.greet(|| dial::connect_to(to, targets.clone(), &self.dial)).await;
         let body = [&to.get().to_be_bytes(), host.as_bytes()].concat();
         match async { self.introduce(channel?, to, IDENTIFY, &body).await }.await {

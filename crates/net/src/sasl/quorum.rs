@@ -65,7 +65,7 @@ pub(crate) enum LoginError {
     )]
     Missing,
     /// The peer failed to authenticate.
-    #[error("the peer's login failed: {}{}", .0.why, .0.who.as_ref().map(|who| format!(" ({})", who.escape_debug())).unwrap_or_default())]
+    #[error("the peer's login failed: {}{}", .0.why, .0.who.as_ref().map_or_default(|who| format!(" ({})", who.escape_debug())))]
     Refused(LoginFailure),
     /// The peer rejected this server's credentials.
     #[error("the peer refused our login as {name} (JAAS section {section}); check {what}")]

@@ -246,7 +246,7 @@ impl WeakCache {
     /// Returns all cached nodes, or an empty list if the cache was dropped.
     pub(crate) fn nodes(&self) -> Vec<Arc<CachedNode>> {
         let contents = |shared: Arc<Shared>| shared.read().contents.values().cloned().collect();
-        self.shared.upgrade().map(contents).unwrap_or_default()
+        self.shared.upgrade().map_or_default(contents)
     }
 }
 

@@ -10,7 +10,7 @@ use zabra_client::Client;
 ///
 /// Returns an empty value if the client is not connected.
 pub(crate) fn local_address(client: &Client) -> Bytes {
-    client.server().and_then(address_towards).map(Bytes::from).unwrap_or_default()
+    client.server().and_then(address_towards).map_or_default(Bytes::from)
 }
 
 /// Returns the local IP address that this host would use to reach `server`. The address is found by

@@ -193,7 +193,7 @@ impl ServiceInstance {
 
     /// Like [`uri`](Self::uri), with additional variables that override the instance's own.
     pub fn uri_with(&self, variables: &BTreeMap<String, String>) -> String {
-        self.uri_spec.as_ref().map(|spec| spec.build(self, variables)).unwrap_or_default()
+        self.uri_spec.as_ref().map_or_default(|spec| spec.build(self, variables))
     }
 
     /// Serializes the instance in the format of Curator's `JsonInstanceSerializer`.

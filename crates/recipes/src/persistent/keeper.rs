@@ -1,6 +1,5 @@
 //! The background task that maintains a [`PersistentNode`](super::PersistentNode).
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -427,7 +426,7 @@ impl Keeper {
 /// Changes the znode's reported state from `InPlace` (exists) to `InDoubt` (unknown) whenever the connection
 /// is lost. This runs concurrently with the loop that maintains the znode, because that loop can be blocked
 /// on a request for the whole outage.
-async fn report_outages(client: Client, state: watch::Sender<NodeState>) -> Infallible {
+async fn report_outages(client: Client, state: watch::Sender<NodeState>) -> ! {
     let mut changes = client.states();
     while changes.next().await.is_some() {
         // Check the client's current state, not the queued state change: after a short outage, the client may

@@ -96,7 +96,7 @@ impl Listeners {
             admin: config.admin.enabled.then(|| config.admin.listen.clone()),
             metrics: config.metrics.http.clone().filter(|_| !config.metrics.is_unified()),
             secure_metrics: config.metrics.https.clone(),
-            peers: own.map(|own| own.addresses.clone()).unwrap_or_default(),
+            peers: own.map_or_default(|own| own.addresses.clone()),
         }
     }
 }

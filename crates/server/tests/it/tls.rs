@@ -40,7 +40,7 @@ fn server_tls(client_auth: ClientAuth) -> TlsOptions {
 
 /// Returns the options of a client that trusts the server and presents the certificate in `key`, if given.
 fn client_tls(key: Option<&str>) -> TlsOptions {
-    let key_store = key.map(fixture).unwrap_or_default();
+    let key_store = key.map_or_default(fixture);
     TlsOptions { key_store, hostname_verification: false, ..server_tls(ClientAuth::Need) }
 }
 

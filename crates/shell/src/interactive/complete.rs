@@ -100,7 +100,7 @@ impl Completer for Completions {
 
 fn options(command: &str) -> impl Iterator<Item = (String, &'static str)> {
     let command = find(command);
-    let own = command.map(|command| command.grammar.options).unwrap_or_default();
+    let own = command.map_or_default(|command| command.grammar.options);
     let dry_run = command.is_some_and(|command| command.grammar.destructive).then_some(&DRY_RUN);
     own.iter().chain([&JSON]).chain(dry_run).map(|option| (option.typed(), option.help))
 }
@@ -112,7 +112,7 @@ fn cursor_word(before: &str) -> CursorWord {
         Ok(mut words) => match words.last().filter(|word| word.span.end == before.len()) {
             Some(_) => {
                 let last = words.pop();
-                let (text, start) = last.map(|word| (word.text, word.span.start)).unwrap_or_default();
+                let (text, start) = last.map_or_default(|word| (word.text, word.span.start));
                 (words, text, start)
             }
             None => (words, String::new(), before.len()),

@@ -120,7 +120,7 @@ StoreFault::Unsupported(format!( "the private key{space}{alias}{of} is {kind}; u
             ))
         })?;
         let public = key.public_key().and_then(|info| PublicKey::of_der(&info));
-        let chain = public.map(|public| chain_of(&public, own.as_ref(), &certificates)).unwrap_or_default();
+        let chain = public.map_or_default(|public| chain_of(&public, own.as_ref(), &certificates));
         let parsed: Vec<_> = chain.iter().filter_map(parse).collect();
         let summary =
             chain.first().and_then(|leaf| CertificateSummary::of(CertificateRole::Own, &alias, leaf));

@@ -156,9 +156,7 @@ fn passwords_of(options: &StoreOptions) -> Result<Vec<String>, (std::path::PathB
         Some(path) => fs::read(path)
             .and_then(|contents| password_file::candidates(&contents))
             .map_err(|error| (path.to_owned(), error)),
-        None => Ok(vec![
-            options.password.as_ref().map(|password| password.expose().to_owned()).unwrap_or_default(),
-        ]),
+        None => Ok(vec![options.password.as_ref().map_or_default(|password| password.expose().to_owned())]),
     }
 }
 

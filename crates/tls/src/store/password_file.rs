@@ -11,9 +11,9 @@ use zabra_types::text::TextFile;
 /// The second candidate also undoes what editors and Windows tools add: a byte-order mark, UTF-16 encoding
 /// and trailing empty lines.
 pub(super) fn candidates(contents: &[u8]) -> io::Result<Vec<String>> {
-    let literal = str::from_utf8(contents).ok().map(|text| {
-        text.strip_suffix('\n').map_or(text, |line| line.strip_suffix('\r').unwrap_or(line)).to_owned()
-    });
+    let literal = str::from_utf8(contents)
+        .ok()
+        .map(|text| text.strip_suffix('\n').map_or(text, |line| line.trim_suffix('\r')).to_owned());
     let cleaned = TextFile::new(contents)
         .and_then(|file| Ok(file.exact_text()?.trim_end_matches(['\r', '\n']).to_owned()));
     match (literal, cleaned) {

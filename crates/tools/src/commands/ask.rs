@@ -51,7 +51,7 @@ pub fn run(arguments: &AskArguments) -> Result<(), Failure> {
         };
         return Err(Failure::new(Code::Unexpected, text));
     }
-    print(answer.strip_suffix('\n').unwrap_or(&answer))?;
+    print(answer.trim_suffix('\n'))?;
     if answer.contains(REFUSED) {
         let host = server.rsplit_once(':').map_or(server.as_str(), |(host, _)| host);
         let text = format!(

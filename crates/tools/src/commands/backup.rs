@@ -156,7 +156,7 @@ pub fn run(arguments: &BackupArguments) -> Result<(), Failure> {
         })
             .to_string()
     } else {
-        let file = len.map(|len| format!(" to {} ({})", path.display(), HumanBytes(len))).unwrap_or_default();
+        let file = len.map_or_default(|len| format!(" to {} ({})", path.display(), HumanBytes(len)));
         let encrypted = if is_encrypted { ", encrypted" } else { "" };
         format!("backed up {nodes} znodes of {source} at {point}{file}{encrypted}")
     };

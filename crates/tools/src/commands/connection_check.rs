@@ -310,9 +310,8 @@ async fn connect(addresses: &[SocketAddr]) -> io::Result<(TcpStream, SocketAddr)
 
 fn describe_negotiated(stream: &TlsStream<TcpStream>) -> String {
     let (_, connection) = stream.get_ref();
-    let version = connection.protocol_version().map(|version| format!("{version:?}")).unwrap_or_default();
-    let suite =
-        connection.negotiated_cipher_suite().map(|suite| format!("{:?}", suite.suite())).unwrap_or_default();
+    let version = connection.protocol_version().map_or_default(|version| format!("{version:?}"));
+    let suite = connection.negotiated_cipher_suite().map_or_default(|suite| format!("{:?}", suite.suite()));
     format!("{} with {}", version.replace('_', "."), suite.replacen("TLS13_", "TLS_", 1))
 }
 

@@ -180,7 +180,7 @@ fn who(change: &Change<'_>) -> String {
     let names: Vec<_> =
         identities.filter(|id| !has_own || !is_marker(id)).map(|id| id.escape_debug().to_string()).collect();
     let names = if names.is_empty() { "anonymous".to_owned() } else { names.join(",") };
-    let address = actor.address.as_ref().map(|address| format!(" from {address}")).unwrap_or_default();
+    let address = actor.address.as_ref().map_or_default(|address| format!(" from {address}"));
     format!("by {names}{address}, session {:#x}", session.raw())
 }
 

@@ -239,7 +239,7 @@ impl Remote {
                 Err(error) => problem = format!(": {address}: {error}"),
             }
         }
-        let id = survey.leader_id.map(|id| format!(" (server {id})")).unwrap_or_default();
+        let id = survey.leader_id.map_or_default(|id| format!(" (server {id})"));
         let text = format!(
             "cannot reach the leader{id} of the ensemble at {}{problem}. Pass the addresses of all members with -s. The leader must run Zabra",
             member.name

@@ -10,6 +10,6 @@ pub const MEMBER_KEYS: [&str; 7] =
 pub fn without_keys(text: &[u8], keys: &[&str]) -> Vec<u8> {
     let is_kept = |line: &&[u8]| !keys.iter().any(|key| line.trim_ascii_start().starts_with(key.as_bytes()));
     let text = plain(text);
-    let lines = text.strip_suffix(b"\n").unwrap_or(&text).split(|byte| *byte == b'\n');
+    let lines = text.trim_suffix(b"\n").split(|byte| *byte == b'\n');
     lines.filter(is_kept).flat_map(|line| [line, b"\n"].concat()).collect()
 }

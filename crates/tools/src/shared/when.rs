@@ -87,7 +87,7 @@ pub fn time_at(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String> {
 
 /// Parses `@SECONDS`, or a number of 10 or 13 digits as seconds or milliseconds since the Unix epoch.
 fn unix(text: &str) -> Option<Timestamp> {
-    let digits = text.strip_prefix('@').unwrap_or(text);
+    let digits = text.trim_prefix('@');
     let number = digits.parse().ok().filter(|_| digits.bytes().all(|byte| byte.is_ascii_digit()))?;
     match digits.len() {
         13 => Timestamp::from_millisecond(number).ok(),
@@ -107,7 +107,7 @@ fn relative(text: &str, now: &ZonedDateTime) -> Option<Timestamp> {
     if text == "now" {
         return Some(now.timestamp());
     }
-    let text = text.strip_suffix(" ago").unwrap_or(text).replace(" and ", " ");
+    let text = text.trim_suffix(" ago").replace(" and ", " ");
     let one = text.strip_prefix("an ").or_else(|| text.strip_prefix("a "));
     let span: Span = one.map_or_else(|| text.clone(), |unit| format!("1 {unit}")).parse().ok()?;
     // jiff also reads `14:30:05` as a duration.

@@ -19,7 +19,7 @@ pub enum Host {
 impl Host {
     /// Parses an IP address (IPv6 with or without brackets) or a host name. Does not resolve names.
     pub fn new(text: &str) -> Self {
-        let bare = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(text);
+        let bare = text.strip_circumfix('[', ']').unwrap_or(text);
         let name = if has_zone(bare) { bare } else { text };
         bare.parse().map_or_else(|_| Self::Name(name.to_owned()), Self::Ip)
     }

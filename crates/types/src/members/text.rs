@@ -120,7 +120,7 @@ fn split_property(line: &str) -> (String, String) {
             '=' | ':' => return (key, unescaped(rest.as_str().trim_start())),
             letter if letter.is_whitespace() => {
                 let value = rest.as_str().trim_start();
-                let value = value.strip_prefix(['=', ':']).unwrap_or(value);
+                let value = value.trim_prefix(['=', ':']);
                 return (key, unescaped(value.trim_start()));
             }
             '\\' => key.extend(rest.next()),

@@ -153,9 +153,8 @@ impl Variables {
 /// Strips the quotes around an environment variable's value. Docker Compose's list syntax and Docker's
 /// `--env-file` pass such quotes through as part of the value.
 fn unquoted(value: &str) -> &str {
-    let inside = |quote: &char| {
-        value.strip_prefix(*quote)?.strip_suffix(*quote).filter(|inside| !inside.contains(*quote))
-    };
+    let inside =
+        |quote: &char| value.strip_circumfix(*quote, *quote).filter(|inside| !inside.contains(*quote));
     QUOTES.iter().find_map(inside).unwrap_or(value)
 }
 

@@ -4,7 +4,6 @@
 //! Silence proves nothing, because a pod with data may be restarting or have a stale DNS record. A pod without
 //! data therefore reports that on its client port while it waits.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -114,12 +113,12 @@ pub(super) async fn wait_for_service(dial: &Arc<dyn Dial>, servers: &[String]) {
 }
 
 /// Answers every connection to this pod's client port with [`NO_DATA`], until the future is dropped.
-pub(super) async fn report_no_data(seat: &StatefulSetMember) -> Infallible {
+pub(super) async fn report_no_data(seat: &StatefulSetMember) -> ! {
     report(&seat.line, || NO_DATA.to_owned()).await
 }
 
 /// Answers every connection to the client port in the `server.N` line `own` with one line of `text`.
-pub(super) async fn report(own: &str, text: impl Fn() -> String) -> Infallible {
+pub(super) async fn report(own: &str, text: impl Fn() -> String) -> ! {
     let own = Members::parse(own).ok().and_then(|own| own.servers.into_values().next()?.client);
     let Some(own) = own else { std::future::pending().await };
     let address = if own.host.is_any() {

@@ -110,7 +110,7 @@ fn restriction(name: &str, value: &str) -> Option<&'static str> {
     }
     let is_off = ["no", "false", "0", "0.0.0.0"].iter().any(|off| value.eq_ignore_ascii_case(off));
     // Bitnami reads the value of NAME from the file in NAME_FILE.
-    let name = name.strip_suffix("_FILE").unwrap_or(name);
+    let name = name.trim_suffix("_FILE");
     let table = if is_off { &RESTRICT_WHEN_OFF[..] } else { &RESTRICT_WHEN_ON[..] };
     let matches = |known: &str| name == known || known.ends_with('_') && name.starts_with(known);
     table.iter().find(|(known, _)| matches(known)).map(|(_, advice)| *advice)

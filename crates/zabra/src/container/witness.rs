@@ -4,7 +4,6 @@
 //! The servers add the key [`HAD_QUORUM`] to the chart's ConfigMap. The manifests never contain that key, so
 //! applying them again leaves it in place.
 
-use std::convert::Infallible;
 use std::fs;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -23,7 +22,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 /// Writes [`HAD_QUORUM`] whenever this server has been part of a quorum, but the record still allows a new database.
-pub(super) async fn record_quorum(variables: &Variables, directories: &Directories) -> Infallible {
+pub(super) async fn record_quorum(variables: &Variables, directories: &Directories) -> ! {
     let record = Record::new(variables);
     let (mut pause, mut logged) = (POLL_INTERVAL, None);
     loop {

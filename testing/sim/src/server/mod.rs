@@ -219,7 +219,7 @@ impl Server {
         assert!(self.is_up(), "only a running server can be paused");
         env.trace(|| format!("s{} STOPPED", self.machine.id));
         self.stops += 1;
-        let held = self.stopped.take().map(|(_, held)| held).unwrap_or_default();
+        let held = self.stopped.take().map_or_default(|(_, held)| held);
         self.stopped = Some((self.stops, held));
         self.stops
     }

@@ -230,9 +230,8 @@ fn table_has_every_kubernetes_scenario_file() {
 #[test]
 fn table_and_readme_have_every_fuzz_target() {
     let (manifest, readme) = (read("fuzz/Cargo.toml"), read("fuzz/README.md"));
-    let declared = || {
-        manifest.lines().filter_map(|line| line.strip_prefix("path = \"fuzz_targets/")?.strip_suffix(".rs\""))
-    };
+    let declared =
+        || manifest.lines().filter_map(|line| line.strip_circumfix("path = \"fuzz_targets/", ".rs\""));
     let table = pieces(&workspace());
     assert_same(table.iter().filter_map(|piece| piece.name.strip_prefix("fuzz/")), declared());
     let first_cells = readme.lines().filter_map(|line| line.strip_prefix("| ")?.split('|').next());

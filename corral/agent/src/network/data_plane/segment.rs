@@ -159,7 +159,7 @@ impl Segment {
             return Ok(());
         };
         if let Some(lan) = &layout.lan {
-            let mut limits = self.applied.take().map(|applied| applied.limits).unwrap_or_default();
+            let mut limits = self.applied.take().map_or_default(|applied| applied.limits);
             let (namespace, layouts) = (self.namespace.as_str(), (layout, lan));
             self.newcomers.clear();
             let mut outcome = lan::apply(namespace, layouts, (&mut limits, &self.limits), lan_refusal).await;

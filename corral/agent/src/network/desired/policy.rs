@@ -194,7 +194,7 @@ impl fmt::Display for Group {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Explicit(id) => f.write_str(&compact(id)),
-            Self::Implicit(account) => write!(f, "account{}", account.map(compact).unwrap_or_default()),
+            Self::Implicit(account) => write!(f, "account{}", account.map_or_default(compact)),
         }
     }
 }

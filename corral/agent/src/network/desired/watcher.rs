@@ -97,7 +97,7 @@ impl Watcher {
         }
         if records.plan_revision > seen {
             let plan = world.hosts.get(&view.host).and_then(|entry| entry.plan.as_ref());
-            view.plan = plan.map(|plan| plan.network.clone()).unwrap_or_default();
+            view.plan = plan.map_or_default(|plan| plan.network.clone());
             view.arrivals = BTreeSet::new();
             for (&vm, guest) in plan.into_iter().flat_map(|plan| &plan.guests) {
                 if matches!(guest.duty, Some(MigrationRole::Receive | MigrationRole::TakeOver)) {

@@ -77,7 +77,7 @@ pub(in crate::network) fn script(layout: &Layout, ports: &[(&str, Port)], router
     };
     let not_ours = if own.is_empty() { own } else { format!("ether saddr {{ {own}}} drop") };
     let [admit6, deliver6] = ["admit6", "deliver6"]
-        .map(|chain| layout.ipv6.map(|_| format!("    ether type ip6 goto {chain}\n")).unwrap_or_default());
+        .map(|chain| layout.ipv6.map_or_default(|_| format!("    ether type ip6 goto {chain}\n")));
     chains.extend(layout.ipv6.map(|subnet| bridge6::chains(&subnet, layout.mtu, ports, router_mac)));
     // DHCP replies may be addressed to the IP broadcast address. Only admitted ports have a forwarding entry, so
     // no other port gets them.

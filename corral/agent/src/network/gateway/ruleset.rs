@@ -271,8 +271,7 @@ pub(super) fn traffic(traffic: Traffic) -> String {
             format!("{} dport {} ", transport.name(), ports(range))
         }
         Traffic::Icmp { kind, code } => {
-            let field =
-                |name, value: Option<u8>| value.map(|it| format!("icmp {name} {it} ")).unwrap_or_default();
+            let field = |name, value: Option<u8>| value.map_or_default(|it| format!("icmp {name} {it} "));
             format!("meta l4proto icmp {}{}", field("type", kind), field("code", code))
         }
     }

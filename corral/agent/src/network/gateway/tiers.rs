@@ -12,7 +12,7 @@ pub(super) async fn retire_unplanned(home: &Home, plan: &GatewayPlan) -> Result<
     let mut files: Vec<_> = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect();
     // The file by which a tier is recognized goes last, so that the next attempt finishes an interrupted removal.
     files.sort_by_key(|file| file.starts_with("dhcp") && file.ends_with(".conf"));
-    for suffix in files.iter().filter_map(|file| file.strip_prefix("dhcp")?.strip_suffix(".conf")) {
+    for suffix in files.iter().filter_map(|file| file.strip_circumfix("dhcp", ".conf")) {
         if suffix.is_empty() || plan.inners.iter().any(|tier| tier.file("") == suffix) {
             continue;
         }

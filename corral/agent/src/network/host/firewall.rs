@@ -38,8 +38,8 @@ impl GuestFirewall {
     /// # Errors
     /// `nft` is missing or fails.
     pub async fn load(&self) -> Result<(), Error> {
-        let ports = self.ports.as_ref().map(|ports| self.port_rules(ports)).unwrap_or_default();
-        let addresses = self.network.map(|network| self.protection.host_script(network)).unwrap_or_default();
+        let ports = self.ports.as_ref().map_or_default(|ports| self.port_rules(ports));
+        let addresses = self.network.map_or_default(|network| self.protection.host_script(network));
         program::nft(None, &(ports + &addresses)).await
     }
 

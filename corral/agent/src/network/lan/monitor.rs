@@ -118,7 +118,7 @@ impl Monitor {
             let Some(layout) = Layout::new(view, (id, entry), false).and_then(|it| it.lan) else { continue };
             let old = before.remove(&id);
             is_changed |= old.as_ref().is_none_or(|old| old.layout != layout);
-            let (socket, mut schedules) = old.map(|old| (old.socket, old.schedules)).unwrap_or_default();
+            let (socket, mut schedules) = old.map_or_default(|old| (old.socket, old.schedules));
             schedules.retain(|tap, schedule| layout.nics.get(tap) == Some(&schedule.nic));
             for (tap, &nic) in &layout.nics {
                 schedules.entry(tap.clone()).or_insert_with(|| Schedule::new(nic));

@@ -23,7 +23,7 @@ impl Document<'_> {
     pub(super) fn get(&self, path: &str, sealer: &Sealer) -> io::Result<Option<Vec<u8>>> {
         let entries = self.entries();
         let value = |key: &str| entries.iter().find(|(name, _)| *name == key).map(|(_, value)| value.clone());
-        let text = match path.strip_suffix('/').unwrap_or(path) {
+        let text = match path.trim_suffix('/') {
             "" => Some("latest/\n".into()),
             "/latest" => Some("meta-data/\nuser-data\n".into()),
             "/latest/meta-data" => Some(entries.iter().map(|(key, _)| format!("{key}\n")).collect()),

@@ -24,7 +24,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 pub(super) async fn run(server: &Arc<Server>, names: &Names, mut views: watch::Receiver<Option<View>>) {
     let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<NetworkId, AbortHandle>::new());
     loop {
-        let routers = views.borrow_and_update().as_ref().map(routers).unwrap_or_default();
+        let routers = views.borrow_and_update().as_ref().map_or_default(routers);
         running.iter().filter(|(id, _)| !routers.contains_key(id)).for_each(|(_, task)| task.abort());
         running.retain(|id, _| routers.contains_key(id));
         while tasks.try_join_next().is_some() {}

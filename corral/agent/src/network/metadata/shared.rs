@@ -3,7 +3,6 @@
 //! The agent does not bind ports 80 and 8080, because the host's own web server could then not start. It redirects the
 //! guests' connections instead, and only while the host uses neither port.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -81,7 +80,7 @@ struct Redirection<'a> {
 }
 
 impl Redirection<'_> {
-    async fn maintain(mut self, views: &watch::Receiver<Option<View>>, mut log: ProblemLog) -> Infallible {
+    async fn maintain(mut self, views: &watch::Receiver<Option<View>>, mut log: ProblemLog) -> ! {
         loop {
             let is_overlay = views.borrow().as_ref().is_some_and(|view| view.networking.overlay);
             log.update(self.update(is_overlay).await.err().map(|error| error.to_string()));

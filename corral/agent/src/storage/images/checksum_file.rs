@@ -45,7 +45,7 @@ pub(in crate::storage) fn find(bytes: &[u8], name: &str, is_own: bool) -> Result
     let text = text.split_once("-----BEGIN PGP SIGNED MESSAGE-----").map_or(text, |(_, signed)| signed);
     let text = text.split_once("-----BEGIN PGP SIGNATURE-----").map_or(text, |(signed, _)| signed);
     // A clear-signed file may escape any line with a dash.
-    let lines = text.lines().map(|line| line.strip_prefix("- ").unwrap_or(line).trim());
+    let lines = text.lines().map(|line| line.trim_prefix("- ").trim());
     let mut lines: Vec<_> = lines.filter_map(Line::parse).collect();
     let files: BTreeSet<_> = lines.iter().map(|line| line.file).collect();
     if files.len() != 1 || !is_own && !files.contains(&None) {

@@ -140,8 +140,7 @@ fn change(
     now: &VmSnapshot,
     name: impl Fn(HostId) -> String,
 ) -> Option<(String, bool)> {
-    let because =
-        now.remark.as_ref().map(|remark| format!(": {}", remark.trim_end_matches('.'))).unwrap_or_default();
+    let because = now.remark.as_ref().map_or_default(|remark| format!(": {}", remark.trim_end_matches('.')));
     let host = now.host.map_or_else(|| "a host".to_owned(), &name);
     let old_host = before.and_then(|before| before.host).filter(|old| now.host != Some(*old));
     if let (Some(before), Some(old)) = (before, old_host)

@@ -26,7 +26,7 @@ impl Listing {
         for (name, value) in form_urlencoded::parse(query.unwrap_or_default().as_bytes()).into_owned() {
             parameters.entry(name).or_insert(value);
         }
-        let text = parameters.get("text").map(|text| text.trim().to_lowercase()).unwrap_or_default();
+        let text = parameters.get("text").map_or_default(|text| text.trim().to_lowercase());
         let mut listing = Self { parameters, text, offset: 0, limit: ROWS_MAX, is_descending: false };
         listing.offset = listing.value("offset", "a whole number")?.unwrap_or(0);
         listing.limit = listing.value("limit", "a whole number")?.unwrap_or(ROWS_MAX).min(ROWS_MAX);

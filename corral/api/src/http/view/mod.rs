@@ -65,7 +65,7 @@ struct View {
 fn query_parameter(query: Option<String>, name: &str) -> String {
     let query = query.unwrap_or_default();
     let found = form_urlencoded::parse(query.as_bytes()).find(|(have, _)| have == name);
-    found.map(|(_, value)| value.into_owned()).unwrap_or_default()
+    found.map_or_default(|(_, value)| value.into_owned())
 }
 
 /// Parses a JSON body. Going through `Value` applies `serde_json`'s nesting limit to unknown fields too.

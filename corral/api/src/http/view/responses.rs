@@ -43,7 +43,7 @@ pub(super) fn cloud(world: &World, caller: Caller, journal: &Journal) -> Cloud {
     let hosts = world.hosts.iter().filter(|_| is_administrator);
     let pools = world.pools.values().filter(|_| is_administrator);
     Cloud {
-        name: world.zone().map(|(_, zone)| zone.name.clone()).unwrap_or_default(),
+        name: world.zone().map_or_default(|(_, zone)| zone.name.clone()),
         user: format!("{user} ({})", account_name(world, caller.account).unwrap_or_default()),
         is_administrator,
         problems: problems(world, caller),
@@ -182,7 +182,7 @@ pub(super) fn host(world: &World, names: &HostNames, id: HostId, entry: &HostEnt
         machines: runs.len(),
         room: room(world, id, entry).map(Amount::from),
         asked: sizes.fold(Resources::default(), |sum, size| sum + size).into(),
-        allocated: plan.map(|plan| plan.granted()).unwrap_or_default().into(),
+        allocated: plan.map_or_default(|plan| plan.granted()).into(),
         cpus: facts.map(|facts| facts.cpus),
         allocated_cpus: allocated_cpus(world, id),
     })

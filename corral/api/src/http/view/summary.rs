@@ -16,9 +16,9 @@ const PROBLEMS_MAX: usize = 20;
 
 pub(super) fn session(world: &World, caller: Caller) -> Session {
     Session {
-        user: world.users.get(&caller.user).map(|user| user.name.clone()).unwrap_or_default(),
+        user: world.users.get(&caller.user).map_or_default(|user| user.name.clone()),
         user_id: caller.user.to_string(),
-        account: world.accounts.get(&caller.account).map(|account| account.name.clone()).unwrap_or_default(),
+        account: world.accounts.get(&caller.account).map_or_default(|account| account.name.clone()),
         account_id: caller.account.to_string(),
         domain_id: caller.domain.to_string(),
         zone_id: world.zone().map(|(id, _)| id.to_string()),
@@ -37,7 +37,7 @@ pub(super) fn summary(world: &World, caller: Caller, journal: &Journal, is_stale
     let problem_count = problems.len();
     problems.truncate(PROBLEMS_MAX);
     Summary {
-        name: world.zone().map(|(_, zone)| zone.name.clone()).unwrap_or_default(),
+        name: world.zone().map_or_default(|(_, zone)| zone.name.clone()),
         is_simulated: is_simulated(world),
         is_stale,
         problems,
@@ -72,7 +72,7 @@ fn host_totals(world: &World) -> HostTotals {
             totals.cpus += entry.facts.as_ref().map_or(0, |facts| u64::from(facts.cpus));
             totals.allocated_cpus += allocated_cpus(world, id);
             capacity += room(world, id, entry).unwrap_or_default();
-            allocated += entry.plan.as_ref().map(|plan| plan.granted()).unwrap_or_default();
+            allocated += entry.plan.as_ref().map_or_default(|plan| plan.granted());
         }
     }
     HostTotals { room: capacity.into(), allocated: allocated.into(), ..totals }

@@ -77,7 +77,7 @@ pub(super) fn describe_pool(
         zoneid: zoneid.to_string(),
         zonename: zone.name.clone(),
         capacitybytes: capacity,
-        path: pool.ceph.as_ref().map(|ceph| ceph.pool.clone()).unwrap_or_default(),
+        path: pool.ceph.as_ref().map_or_default(|ceph| ceph.pool.clone()),
         tags: comma_list(&pool.settings.tags).unwrap_or_default(),
         provider: PROVIDER.into(),
         managed: false,

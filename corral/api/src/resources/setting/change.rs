@@ -112,7 +112,7 @@ fn nearest_setting(name: &str) -> Option<&'static str> {
 fn target(request: &Request<'_>) -> Result<(&'static Definition, Scope), ApiError> {
     let name = request.parameters.required("name")?;
     let setting = settings::find(name).ok_or_else(|| {
-        let hint = nearest_setting(name).map(|meant| format!(" (did you mean {meant}?)")).unwrap_or_default();
+        let hint = nearest_setting(name).map_or_default(|meant| format!(" (did you mean {meant}?)"));
         ApiError::parameter(format_args!("there is no setting {name}{hint}; list the settings"))
             .with_hint("listConfigurations")
     })?;

@@ -184,7 +184,7 @@ fn describe_cluster(
         id: id.to_string(),
         name: cluster.name.clone(),
         podid: cluster.pod.to_string(),
-        podname: request.world.pod(cluster.pod).map(|pod| pod.name.clone()).unwrap_or_default(),
+        podname: request.world.pod(cluster.pod).map_or_default(|pod| pod.name.clone()),
         zoneid: zoneid.to_string(),
         zonename: zone.name.clone(),
         allocationstate: allocation_state(cluster.is_disabled).into(),

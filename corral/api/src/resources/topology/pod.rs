@@ -148,8 +148,8 @@ fn describe_pod(request: &Request<'_>, id: PodId, pod: &Pod) -> Result<responses
         allocationstate: allocation_state(pod.is_disabled).into(),
         gateway: range.map(|range| range.router.to_string()),
         netmask: range.map(|range| range.subnet.netmask().to_string()),
-        startip: vec![range.map(|range| range.first.to_string()).unwrap_or_default()],
-        endip: vec![range.map(|range| range.last.to_string()).unwrap_or_default()],
+        startip: vec![range.map_or_default(|range| range.first.to_string())],
+        endip: vec![range.map_or_default(|range| range.last.to_string())],
         vlanid: vec![if range.is_some() { "vlan://untagged" } else { "" }.into()],
         capacity: None,
     })

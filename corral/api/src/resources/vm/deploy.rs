@@ -98,7 +98,7 @@ pub(super) fn new_vm(
     let os = OsType::of_template(request.world, chosen.template);
     let vm = Vm {
         storage: chosen.storage,
-        disk_rates: request.world.offerings.get(&chosen.offering).map(|it| it.disk_rates).unwrap_or_default(),
+        disk_rates: request.world.offerings.get(&chosen.offering).map_or_default(|it| it.disk_rates),
         uefi: boots_with_uefi(request, chosen.template)?,
         cd: corral_model::CdDrives::default(),
         devices: devices::requested(request, devices::of_template(request.world, chosen.template))?,

@@ -251,7 +251,7 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
     }
     check_root_unprotected(request.world, id)?;
     let place = request.world.vms.status(id);
-    let epoch = place.map(|place| place.epoch).unwrap_or_default();
+    let epoch = place.map_or_default(|place| place.epoch);
     job(request, VmCommand::Restore(Restore { template, disk_mib, epoch, start: false }))
 }
 

@@ -112,7 +112,7 @@ fn move_stopped(request: &Request<'_>, host: Option<HostId>) -> Result<Change, A
         ));
     }
     let allocation = world.vms.status(vm);
-    let mut local = allocation.map(|it| it.all_disks(vm, known)).unwrap_or_default();
+    let mut local = allocation.map_or_default(|it| it.all_disks(vm, known));
     local.retain(|attached| attached.disk.location.pool().is_none());
     let Some(view) = local.first().and_then(|first| VolumeView::find(world, first.volume)) else {
         return Err(ApiError::parameter(format_args!(

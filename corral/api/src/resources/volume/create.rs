@@ -74,7 +74,7 @@ pub(crate) fn new_spec(
         offering: offering.map(|(id, _)| id),
         size_mib,
         origin,
-        storage: offering.map(|(_, offering)| offering.storage.clone()).unwrap_or_default(),
+        storage: offering.map_or_default(|(_, offering)| offering.storage.clone()),
         is_protected: false,
         created_ms: now_ms(),
         notes: Notes::default(),

@@ -96,7 +96,7 @@ fn time_zone(text: &str) -> Option<TimeZone> {
     }
     let Some(mut rest) = text.strip_prefix(['+', '-']) else {
         // An abbreviation such as EST or CET is also the name of a zone, but not always the one that the user means.
-        let name = text.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(text);
+        let name = text.strip_circumfix('[', ']').unwrap_or(text);
         return name.contains('/').then(|| TimeZone::get(name).ok())?;
     };
     let hours: i32 = digits(&mut rest, 2)?;

@@ -72,7 +72,7 @@ pub(super) fn show(client: &Client, text: &str, json: bool) -> Result<(), Failur
     let cpus = saved("cpunumber").and_then(|count| count.parse().ok()).map(|count| counted(count, "CPU"));
     add("vm size", cpus.zip(saved("memory")).map(|(cpus, mib)| format!("{cpus}, {mib} MiB")));
     for (index, nic) in saved_nics(&backup).iter().enumerate() {
-        let mac = nic.macaddress.as_ref().map(|mac| format!(", MAC address {mac}")).unwrap_or_default();
+        let mac = nic.macaddress.as_ref().map_or_default(|mac| format!(", MAC address {mac}"));
         add(
             if index == 0 { "addresses" } else { "" },
             Some(format!("{} in {}{mac}", nic.ipaddress.text(), nic.networkname)),

@@ -198,7 +198,7 @@ fn create_vm(
     parameters.extend(size.iter().map(|(name, value)| (*name, value.as_str())));
     parameters.extend(nics.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     let details = client.first::<Backup>(&[("id", &backup.id), ("listvmdetails", "true")])?;
-    let saved = details.map(|it| saved_nics(&it)).unwrap_or_default();
+    let saved = details.map_or_default(|it| saved_nics(&it));
     let job = client.start("createVMFromBackup", &parameters)?;
     print_notice(format_args!("creating {name} from {}", describe(backup)));
     let vm = await_deployment(client, &job)?;

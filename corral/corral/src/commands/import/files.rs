@@ -82,7 +82,7 @@ impl Part {
     }
 
     pub(super) fn header(&self) -> Header {
-        File::open(&self.file).map(|file| header::read(file, self.offset, self.bytes)).unwrap_or_default()
+        File::open(&self.file).map_or_default(|file| header::read(file, self.offset, self.bytes))
     }
 
     /// Returns the name without a directory.

@@ -297,7 +297,7 @@ fn nic_changes(vm: &Definition, model: NicModel, networks: &[String], macs: &[St
             changes.push(format!("NIC {number} in {network}; pass --net once for each NIC"));
             continue;
         };
-        let mac = nic.mac.as_ref().map(|mac| format!(" {mac}")).unwrap_or_default();
+        let mac = nic.mac.as_ref().map_or_default(|mac| format!(" {mac}"));
         let subject = if index < macs.len() { "IP address".into() } else { format!("MAC address{mac}") };
         changes.push(format!(
             "the {subject} of NIC {number}, which moves from {network} to {new} and must use DHCP"

@@ -245,7 +245,7 @@ fn create(
     say!(
         "{name}  {}{}",
         describe_lan(&network).as_ref().unwrap_or(&network.cidr),
-        network.ipv6.as_ref().map(|it| format!("  {}", it.ip6cidr)).unwrap_or_default()
+        network.ipv6.as_ref().map_or_default(|it| format!("  {}", it.ip6cidr))
     );
     if let Some(warning) = &network.corralwarning {
         print_notice(format_args!("{}", one_field(warning)));
@@ -255,13 +255,13 @@ fn create(
 
 /// Returns the bridge and the VLAN of a LAN network.
 fn describe_lan(network: &Network) -> Option<String> {
-    let vlan = network.vlan.as_ref().map(|id| format!(", VLAN {id}")).unwrap_or_default();
+    let vlan = network.vlan.as_ref().map_or_default(|id| format!(", VLAN {id}"));
     Some(one_field(&format!("bridge {}{vlan}", network.corralbridge.as_ref()?)))
 }
 
 /// Returns the range of a network, or the bridge and VLAN of a LAN network as one word.
 fn range_or_bridge(network: &Network) -> String {
-    let vlan = network.vlan.as_ref().map(|id| format!(",vlan={id}")).unwrap_or_default();
+    let vlan = network.vlan.as_ref().map_or_default(|id| format!(",vlan={id}"));
     network.corralbridge.as_ref().map_or_else(|| network.cidr.clone(), |name| format!("bridge={name}{vlan}"))
 }
 

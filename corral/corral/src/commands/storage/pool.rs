@@ -247,7 +247,7 @@ fn split_url(url: &str) -> Result<(&str, &str), &'static str> {
         Some((user, _)) if user.contains(':') => {
             Err("remove the key from the URL, where other users can see it, and pass it with --key-file")
         }
-        Some((user, rest)) => Ok((user.strip_prefix("client.").unwrap_or(user), rest)),
+        Some((user, rest)) => Ok((user.trim_prefix("client."), rest)),
         None => Err("write the pool's URL like rbd://USER@MONITOR1,MONITOR2/POOL"),
     }
 }

@@ -17,8 +17,7 @@ pub(crate) fn run(client: &Client, name: &str, json: bool) -> Result<(), Failure
     let mut volumes = volumes_of(client, &vm)?;
     volumes.sort_by_key(|volume| volume.attachment.as_ref().map(|it| it.deviceid));
     let changes = Changes::of(client, &vm.id)?;
-    let project =
-        client.project().map(|it| format!("--project {} ", shell_word(&it.name))).unwrap_or_default();
+    let project = client.project().map_or_default(|it| format!("--project {} ", shell_word(&it.name)));
     let has_login = vm.keypairs.is_some() && !is_simulated(&vm);
     let ssh = has_login.then(|| format!("corral {project}ssh {}", shell_word(name)));
     let of_vm = [("virtualmachineid", &*vm.id)];
@@ -42,7 +41,7 @@ pub(crate) fn run(client: &Client, name: &str, json: bool) -> Result<(), Failure
     let details = vm.details.clone().unwrap_or_default();
     let reasons = [&details.why, &details.waits, &vm.corralreason].into_iter().flatten();
     let nics = vm.nic.iter().map(|nic| {
-        let ipv6 = nic.ipv6.as_ref().map(|it| format!(" and {}", it.ip6address)).unwrap_or_default();
+        let ipv6 = nic.ipv6.as_ref().map_or_default(|it| format!(" and {}", it.ip6address));
         let address = if nic.ipaddress.is_empty() { "unknown" } else { &nic.ipaddress };
         format!("{address}{ipv6} in {} ({})", nic.networkname, nic.macaddress)
     });

@@ -80,7 +80,7 @@ fn login_problem(config: &str) -> Option<String> {
         // A value such as `shell: default` names no user.
         let items = line.split([',', '[', ']', '{', '}']).map(|it| it.trim().trim_start_matches("- ").trim());
         items
-            .map(|it| it.strip_prefix("name:").unwrap_or(it).trim().trim_matches(['"', '\'']))
+            .map(|it| it.trim_prefix("name:").trim().trim_matches(['"', '\'']))
             .any(|it| it == "default" || it.starts_with("default:"))
     };
     (!users.iter().any(is_default)).then(|| {

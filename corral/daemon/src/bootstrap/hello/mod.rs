@@ -260,7 +260,7 @@ fn build_initramfs(busybox: &Path, modules: &Path) -> Result<Vec<u8>, String> {
 /// Returns the shared libraries that `ldd` reports for a program. Empty for a static program.
 fn libraries(program: &Path) -> Vec<String> {
     let output = Command::new("ldd").arg(program).output();
-    let text = output.map(|output| String::from_utf8_lossy(&output.stdout).into_owned()).unwrap_or_default();
+    let text = output.map_or_default(|output| String::from_utf8_lossy(&output.stdout).into_owned());
     let paths = text.lines().filter_map(|line| line.split_whitespace().find(|word| word.starts_with('/')));
     paths.map(str::to_owned).collect()
 }

@@ -126,7 +126,7 @@ impl Planner<'_, '_> {
         let alert = Alert {
             kind: kind.name.into(),
             code: kind.code,
-            name: type_name(kind.code).map(String::from).unwrap_or_default(),
+            name: type_name(kind.code).map_or_default(String::from),
             severity: kind.severity,
             resource: Some(resource.clone()),
             summary: summary.clone(),

@@ -51,7 +51,7 @@ pub(super) fn is_written(round: &Round<'_>, id: BackupRepositoryId) -> bool {
 
 /// Returns a repository's status, or an empty one if it has none yet.
 pub(super) fn status(world: &World, id: BackupRepositoryId) -> RepositoryStatus {
-    world.backup_repositories.status(id).map(|status| status.record.clone()).unwrap_or_default()
+    world.backup_repositories.status(id).map_or_default(|status| status.record.clone())
 }
 
 /// One round of a job that runs tasks on a repository. Always [`commit`](Self::commit) it.
@@ -162,7 +162,7 @@ impl<'r, 'w> Access<'r, 'w> {
         task: RepositoryTask,
     ) -> JobStep<RepositoryResult> {
         let result = self.work.run(self.round, step, agent, Task::Repository(self.id, task))?;
-        Ok(result.repository.map(|result| *result).unwrap_or_default())
+        Ok(result.repository.map_or_default(|result| *result))
     }
 
     fn choose_host(&self) -> JobStep<Agent> {

@@ -235,7 +235,7 @@ fn request(access: &mut Access<'_, '_>, (repair, job): (JobId, &Job), (vm_id, vm
         schedule: schedule.map(|(id, schedule)| (id, schedule.interval)),
         wants_full: true,
         is_cancelled: false,
-        freeze: schedule.map(|(_, schedule)| schedule.freeze).unwrap_or_default(),
+        freeze: schedule.map_or_default(|(_, schedule)| schedule.freeze),
         created_ms: now_ms,
         notes: Notes::default(),
     };

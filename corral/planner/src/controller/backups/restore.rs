@@ -244,7 +244,7 @@ fn offering(world: &World, saved: &SavedVolume) -> (Option<DiskOfferingId>, Stor
         let by_name = || world.disk_offerings.iter().find(|(_, offering)| offering.name == named.name);
         world.disk_offerings.get_key_value(&named.id).or_else(by_name)
     });
-    found.map(|(&id, offering)| (Some(id), offering.storage.clone())).unwrap_or_default()
+    found.map_or_default(|(&id, offering)| (Some(id), offering.storage.clone()))
 }
 
 fn restore_uefi_variables(

@@ -40,7 +40,7 @@ pub fn check_undo<'w>(
     let found = found
         .ok_or("the replaced disks are no longer kept; `corral undo --list` shows what can be undone")?;
     let volume = volume_with_data(world, target)?;
-    let mut together = volume.attached.map(|(vm, _)| volumes_of(world, vm)).unwrap_or_default();
+    let mut together = volume.attached.map_or_default(|(vm, _)| volumes_of(world, vm));
     together.insert(target);
     if let Some(apart) = found.iter().find(|disk| !together.remove(&disk.kept.volume)) {
         let id = apart.kept.volume;

@@ -108,7 +108,7 @@ impl NetworkPlanner<'_, '_> {
         self.update_gateway(network, &mut after);
         self.update_tiers(network, &mut after);
         let limits = |_| self.world.gateway_limits(network.spec, after.addresses.keys().copied());
-        after.limits = after.gateway.map(limits).unwrap_or_default();
+        after.limits = after.gateway.map_or_default(limits);
         self.update_endpoints(network, &after);
         if before.is_none_or(|before| before.record != after) {
             let (zone, id) = (self.round.zone, network.id);
@@ -143,8 +143,7 @@ impl NetworkPlanner<'_, '_> {
             )
         };
         let shared = self.round.shared_network();
-        let inner =
-            gateway.map(|gateway| self.inner_addresses(network, allocation, gateway)).unwrap_or_default();
+        let inner = gateway.map_or_default(|gateway| self.inner_addresses(network, allocation, gateway));
         let world = self.world;
         let inner = inner.into_iter().map(|(id, lease)| {
             let rate = world.nets.spec(id).and_then(|spec| world.gateway_rate(spec));
@@ -170,7 +169,7 @@ impl NetworkPlanner<'_, '_> {
             if self.round.addresses.endpoint(id, lease) != Some(&endpoint)
                 && (is_inner || self.round.has_room())
             {
-                let unchanged = request.map(|request| request.check(self.round.zone)).unwrap_or_default();
+                let unchanged = request.map_or_default(|request| request.check(self.round.zone));
                 let transaction = self.round.set_endpoint(unchanged, id, lease, Some(endpoint));
                 self.round.push(transaction);
             }

@@ -88,7 +88,7 @@ impl<'r, 'w> NetworkPlanner<'r, 'w> {
             }
         }
         let stored_counters = world.network_counters.get(&round.zone).cloned();
-        let counters = stored_counters.as_ref().map(|stored| stored.record).unwrap_or_default();
+        let counters = stored_counters.as_ref().map_or_default(|stored| stored.record);
         let (candidates, taken_on_uplink) = (None, None);
         Self {
             world,
@@ -125,7 +125,7 @@ impl<'r, 'w> NetworkPlanner<'r, 'w> {
     /// Adds a write of the zone's counters to the transaction being planned, if they have been incremented.
     pub(super) fn write_counters(&mut self) {
         let stored = self.stored_counters.as_ref();
-        if stored.map(|stored| stored.record).unwrap_or_default() == self.counters {
+        if stored.map_or_default(|stored| stored.record) == self.counters {
             return;
         }
         let path = NetworkCounters::path(self.round.zone, self.round.zone);

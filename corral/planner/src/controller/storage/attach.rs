@@ -75,7 +75,7 @@ fn plug(
         create_blank_disk(op)?;
     }
     let (disk, size_mib) = (op.disk()?, op.volume.size_mib);
-    let (earlier, serial) = op.record(id).map(|record| (record.epoch, record.serial)).unwrap_or_default();
+    let (earlier, serial) = op.record(id).map_or_default(|record| (record.epoch, record.serial));
     let (Some(draft), Some((vm, device))) = (&mut op.draft, op.volume.attached) else {
         return Err(Halt::Wait);
     };

@@ -50,7 +50,7 @@ pub(super) fn destroy(op: &mut VolumeOperation<'_, '_>, expunge: bool) -> JobSte
     op.edit(|record| record.destroyed_ms = record.destroyed_ms.or(Some(now_ms)));
     op.is_expunged = expunge;
     if let Some(disk) = op.volume.disk.filter(|_| expunge) {
-        let epoch = op.record(op.volume.id).map(|record| record.epoch).unwrap_or_default();
+        let epoch = op.record(op.volume.id).map_or_default(|record| record.epoch);
         let transaction = garbage::discard(op.round, Transaction::default(), disk, op.volume.size_mib, epoch);
         op.work.push(transaction);
     }

@@ -392,7 +392,7 @@ impl<'r, 'w> VmPlanner<'r, 'w> {
         let (template, pool) = (vm.spec.template, vm.allocation.pool);
         self.round.change_host(transaction, host, |plan| {
             // The capacity stays reserved until the host reports that the guest is gone.
-            let granted = plan.guests.get(&vm.id).map(|before| before.granted).unwrap_or_default();
+            let granted = plan.guests.get(&vm.id).map_or_default(|before| before.granted);
             let leave = Assignment {
                 epoch,
                 wish: DesiredState::Leave,

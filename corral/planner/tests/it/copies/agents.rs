@@ -415,7 +415,7 @@ impl ModelAgent {
                     PoolAction::Restore(_) => panic!("these scenarios reinstall no VM"),
                     PoolAction::Erase => storage.files.retain(|other, _| *other != key),
                     PoolAction::Forget => {
-                        let epoch = observed.grants.remove(&id).map(|grant| grant.epoch).unwrap_or_default();
+                        let epoch = observed.grants.remove(&id).map_or_default(|grant| grant.epoch);
                         observed.forgotten = observed.forgotten.max(epoch);
                     }
                 }

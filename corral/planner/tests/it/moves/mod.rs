@@ -63,8 +63,7 @@ impl Cloud {
             Fault::StorageDaemonCrashes => self.crash_storage_daemon(STORAGE_HOSTS[0]),
             Fault::StorageHostIsCutOff => self.cut(Agent::Pool(STORAGE_HOSTS[0])),
             Fault::TargetIsFull => {
-                let mirrors =
-                    self.allocation().active_move().map(|it| it.mirrors.clone()).unwrap_or_default();
+                let mirrors = self.allocation().active_move().map_or_default(|it| it.mirrors.clone());
                 self.storage.full.extend(mirrors.iter().map(|mirror| mirror.to.disk));
             }
             Fault::ForcedStop => _ = self.submit(VM, &VmCommand::Stop { forced: true }),

@@ -113,7 +113,7 @@ impl Storage {
                 PoolAction::Restore(_) => panic!("these scenarios reinstall no VM"),
                 PoolAction::Erase => drop(self.disks.remove(&Disk { id, location })),
                 PoolAction::Forget => {
-                    let epoch = observed.grants.remove(&id).map(|grant| grant.epoch).unwrap_or_default();
+                    let epoch = observed.grants.remove(&id).map_or_default(|grant| grant.epoch);
                     observed.forgotten = observed.forgotten.max(epoch);
                 }
             }

@@ -156,8 +156,7 @@ impl ModelNetworking {
             gateway.serving = serving.collect();
         }
         for (&network, gateway) in &self.kernel.gateways {
-            let mut drained =
-                report.gateways.remove(&network).map(|applied| applied.drained).unwrap_or_default();
+            let mut drained = report.gateways.remove(&network).map_or_default(|applied| applied.drained);
             drained.retain(|vm, _| !fences.awaits_connections || !gateway.connected.contains(vm));
             let lookalike = current.nets.get(&network).filter(|entry| {
                 let status = entry.status.as_ref();

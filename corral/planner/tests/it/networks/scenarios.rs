@@ -72,7 +72,7 @@ fn cloud_without_overlay_networks_writes_only_the_earlier_storage_format() {
     cloud.settle();
     assert!(cloud.error_of(refused).contains("network.overlay"));
     for (path, node) in cloud.ensemble.nodes().filter(|(path, _)| !path.ends_with("/facts")) {
-        let text = node.map(|(data, _)| String::from_utf8_lossy(data)).unwrap_or_default();
+        let text = node.map_or_default(|(data, _)| String::from_utf8_lossy(data));
         assert!(!["/nets/", "/peers/", "/counters/"].iter().any(|new| path.contains(new)), "{path}");
         assert!(
             !["\"nics\"", "\"networks\"", "\"drain\"", "deadline"].iter().any(|new| text.contains(new)),

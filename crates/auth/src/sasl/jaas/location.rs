@@ -19,12 +19,12 @@ pub fn locate(
     property: impl Fn(&str) -> Option<String>,
     exists: impl Fn(&str) -> bool,
 ) -> String {
-    let value = value.strip_prefix('=').unwrap_or(value);
+    let value = value.trim_prefix('=');
     // If a `${name}` property is unset, keep it unexpanded, so that the file-not-found error shows it.
     let value = expand(value, property).unwrap_or_else(|| value.to_owned());
     let url = value.trim_matches(|c| c <= ' ');
     let Some(url) = strip_scheme(strip_scheme(url, "url:").unwrap_or(url), "file:") else { return value };
-    let literal = url.strip_prefix("//").unwrap_or(url);
+    let literal = url.trim_prefix("//");
     let url = url.split_once(['#', '?']).map_or(url, |(url, _)| url);
     let path = match url.strip_prefix("//") {
         Some(rest) => match rest.split_once('/') {

@@ -56,7 +56,7 @@ impl<'a> Tokens<'a> {
             '0'..='9' | '.' | '-' if is_java => {
                 let is_digit = |c: char| c.is_ascii_digit();
                 let rest = self.rest.strip_prefix('-').unwrap_or(self.rest).trim_start_matches(is_digit);
-                self.skip_to(rest.strip_prefix('.').unwrap_or(rest).trim_start_matches(is_digit));
+                self.skip_to(rest.trim_prefix('.').trim_start_matches(is_digit));
                 Token::Number
             }
             _ => match self.word_len() {

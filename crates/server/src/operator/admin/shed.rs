@@ -23,7 +23,7 @@ pub(super) async fn run(core: &Core, name: &str, caller: &Caller, body: Body) ->
         Err(_) => Err("Invalid JSON or failed to read request body: timed out".to_owned()),
     };
     if core.live.audits() {
-        let target = percentage.as_ref().map(u64::to_string).unwrap_or_default();
+        let target = percentage.as_ref().map_or_default(u64::to_string);
         let user = caller.user.as_deref().unwrap_or_default();
         audit::operator_action(user, caller.ip, "shedConnections", &target, percentage.is_ok()).write();
     }

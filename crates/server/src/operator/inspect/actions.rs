@@ -92,7 +92,7 @@ impl Inspector {
                 return Ok(Answer::Reloaded(Reloader(Arc::clone(&self.core)).reload(trigger, dry_run).await));
             }
             Action::SetLimit { name, rule, seconds } => {
-                let seconds = seconds.map(|seconds| seconds.to_string()).unwrap_or_default();
+                let seconds = seconds.map_or_default(|seconds| seconds.to_string());
                 (ClientCommand::SetLimit, vec![("name", name), ("rule", rule), ("seconds", seconds)])
             }
             Action::RemoveLimit(name) => (ClientCommand::RemoveLimit, vec![("name", name)]),

@@ -166,8 +166,7 @@ impl Inspector {
         let clients = clients.into_iter().map(|(session, client)| {
             let mut paths = busiest(self.core.stats.paths.of_session(session, Instant::now()), seconds);
             paths.truncate(CLIENT_PATHS_MAX);
-            let identities =
-                conns.iter().find(|conn| conn.session() == session).map(logins).unwrap_or_default();
+            let identities = conns.iter().find(|conn| conn.session() == session).map_or_default(logins);
             BusyClient { server: Some(self.id()), identities, paths, ..client }
         });
         Traffic { seconds: span.as_secs(), paths, parents, clients: clients.collect(), sources: Vec::new() }

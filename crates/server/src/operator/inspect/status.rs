@@ -106,8 +106,7 @@ fn status(core: &Core) -> ServerStatus {
             host_verification: core
                 .ensemble
                 .as_ref()
-                .map(|it| it.host_verification.lock().clone())
-                .unwrap_or_default(),
+                .map_or_default(|it| it.host_verification.lock().clone()),
         },
         integrity: integrity(core),
         lineage: observe::lineage::describe(

@@ -374,7 +374,7 @@ fn histories(core: &Core) -> Vec<Metric> {
     ];
     for (name, affected) in [
         (catalog::VOTER_NEVER_JOINED, status.never_joined),
-        (catalog::VOTER_AWAITED, status.waiting.map(|waiting| waiting.missing).unwrap_or_default()),
+        (catalog::VOTER_AWAITED, status.waiting.map_or_default(|waiting| waiting.missing)),
         (catalog::HISTORY_CONFLICT, status.conflicts.iter().map(|conflict| conflict.server).collect()),
     ] {
         for id in members.servers.keys().chain(&affected).collect::<BTreeSet<_>>() {

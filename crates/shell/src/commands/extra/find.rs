@@ -128,7 +128,7 @@ fn find<'a>(shell: &'a mut Shell, call: &'a Call) -> CommandFuture<'a> {
 
 /// Parses a hexadecimal session id, with or without `0x`.
 fn session_of(call: &Call, text: &str) -> Result<i64, Fault> {
-    let digits = text.strip_prefix("0x").unwrap_or(text);
+    let digits = text.trim_prefix("0x");
     let session = u64::from_str_radix(digits, 16);
     session.map(u64::cast_signed).map_err(|_| {
         call.bad_value("owner", format!("{text} is not a session id; expected a hex number such as 0x1000…"))

@@ -122,7 +122,7 @@ fn print(call: &Call, path: &str, line: &[(Contender, bool)]) -> Result<(), Faul
     for (row, text) in rows.iter().zip(padded(&cells, 2)) {
         let (role, facts) = text.split_at(role_width);
         // If no row has data, remove the padding for the empty data column.
-        let facts = if has_data { facts } else { facts.strip_suffix("  ").unwrap_or(facts) };
+        let facts = if has_data { facts } else { facts.trim_suffix("  ") };
         let line = call.out.line().plain("  ");
         let line = if row.holds { line.green(role) } else { line.yellow(role) };
         call.out.styled(line.plain(facts).dim(&row.node))?;
@@ -161,7 +161,7 @@ impl Row {
                 java_time::sortable(since),
                 show::duration_text(Clock::wall().millis().saturating_sub(since))
             ),
-            data: data.map(|data| show::preview(data, PREVIEW)).unwrap_or_default(),
+            data: data.map_or_default(|data| show::preview(data, PREVIEW)),
             node: contender.path.rsplit('/').next().unwrap_or_default().to_owned(),
         }
     }

@@ -9,7 +9,7 @@ use super::write::NewNode;
 
 /// Returns the path that the node at `path` gets when the subtree at `source` is copied or moved to `target`.
 pub(super) fn relocated_path(path: &str, source: &str, target: &str) -> String {
-    let below = if source == "/" { path } else { path.strip_prefix(source).unwrap_or(path) };
+    let below = if source == "/" { path } else { path.trim_prefix(source) };
     match (below, target) {
         ("" | "/", _) => target.to_owned(),
         (below, "/") => below.to_owned(),

@@ -25,7 +25,7 @@ pub struct TransferArguments {
 }
 
 pub(super) fn run(arguments: &TransferArguments) -> Result<(), Failure> {
-    let query = arguments.to.map(|to| format!("?to={to}")).unwrap_or_default();
+    let query = arguments.to.map_or_default(|to| format!("?to={to}"));
     let answer = Remote::new(&arguments.remote)?.command_leader(&format!("transfer_leader{query}"))?;
     let leader = &answer["leader_id"];
     print(&if arguments.json {

@@ -82,7 +82,7 @@ fn lines(change: &NodeChange, arguments: &HistoryArguments) -> Option<Vec<String
     // The console does not distinguish the other types of znode, and only the type is shown, not the owner.
     let owner = change.is_ephemeral.then_some(EphemeralOwner::Session(session));
     let state = |version: &Option<NodeVersion>, exists: bool| {
-        exists.then(|| NodeState { owner, ..version.as_ref().map(state_of).unwrap_or_default() })
+        exists.then(|| NodeState { owner, ..version.as_ref().map_or_default(state_of) })
     };
     let before = state(&change.before, change.operation != NodeOperation::Create);
     let after = state(&change.after, change.operation != NodeOperation::Delete);

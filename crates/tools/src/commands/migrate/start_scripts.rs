@@ -102,7 +102,7 @@ fn preamble(
     ];
     let mut files = files.into_iter().flatten().map(|file| launch.directory.join(file));
     let pid_file = files.find(|file| holds_pid(file, process.pid) && allows(launch, file, WRITE));
-    let umask = launch.umask.map(|mask| format!("umask {mask:03o}\n")).unwrap_or_default();
+    let umask = launch.umask.map_or_default(|mask| format!("umask {mask:03o}\n"));
     let parts: [&[u8]; 14] = [
         b"# Written by `zabra migrate prepare`. This file may contain secrets.\nlog=",
         &quoted(log_file(installation, config, product)),

@@ -25,7 +25,7 @@ impl Remote {
     /// Returns the client addresses of the members, where they are known. A member without a usable port in the
     /// member list is assumed to use the same one as the leader, unless it shares its host with another member.
     pub(super) fn member_addresses(&self, leader: &Server) -> BTreeMap<ServerId, String> {
-        let servers = leader.survey.members().map(|members| members.servers).unwrap_or_default();
+        let servers = leader.survey.members().map_or_default(|members| members.servers);
         let leader_port = leader.name.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
         let address = |server: &ServerSpec| {
             let host = client_host(server)?;
@@ -46,7 +46,7 @@ impl Remote {
     /// Confirms for each member that it has the restored data. The leader has compared checksums where it could,
     /// and the remaining members are asked directly.
     pub(crate) fn check_members(&self, leader: &Server, restored: &Restored) -> Vec<MemberCheck> {
-        let servers = leader.survey.members().map(|members| members.servers).unwrap_or_default();
+        let servers = leader.survey.members().map_or_default(|members| members.servers);
         let addresses = self.member_addresses(leader);
         let check = |server: ServerSpec| {
             let reported = restored.members.iter().find(|member| member.id == server.id.get());

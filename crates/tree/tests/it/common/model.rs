@@ -89,7 +89,7 @@ impl Model {
         let quotas: Vec<String> = self
             .nodes
             .keys()
-            .filter_map(|path| path.strip_prefix("/zookeeper/quota")?.strip_suffix("/zookeeper_limits"))
+            .filter_map(|path| path.strip_circumfix("/zookeeper/quota", "/zookeeper_limits"))
             .map(str::to_string)
             .collect();
         for quota in quotas {

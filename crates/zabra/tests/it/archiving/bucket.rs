@@ -67,7 +67,7 @@ fn serve(mut stream: &TcpStream, contents: &Mutex<Contents>) -> io::Result<()> {
     let Some((method, target)) = head.split(' ').next().zip(head.split(' ').nth(1)) else { return Ok(()) };
     let target = target.replace("%2F", "/");
     let (path, query) = target.split_once('?').unwrap_or((&target, ""));
-    let key = path.strip_prefix("/bucket/").unwrap_or(path);
+    let key = path.trim_prefix("/bucket/");
     let error = |status, code: &str| (status, format!("<Error><Code>{code}</Code></Error>").into_bytes());
 
     let mut contents = contents.lock().unwrap();

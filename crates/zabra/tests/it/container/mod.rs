@@ -180,7 +180,7 @@ impl Container {
     /// Returns the contents of `/zookeeper/config`.
     fn members(&self) -> String {
         let read = self.connect().and_then(|client| client.get("/zookeeper/config").wait().ok());
-        read.map(|(text, _)| String::from_utf8_lossy(&text).into_owned()).unwrap_or_default()
+        read.map_or_default(|(text, _)| String::from_utf8_lossy(&text).into_owned())
     }
 }
 

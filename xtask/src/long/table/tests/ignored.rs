@@ -12,7 +12,7 @@ fn ignored_functions(source: &str) -> Vec<&str> {
     let (mut names, mut is_ignored) = (Vec::new(), false);
     for line in source.lines().map(str::trim_start) {
         is_ignored |= line.starts_with("#[ignore");
-        let function = line.strip_prefix("async ").unwrap_or(line).strip_prefix("fn ");
+        let function = line.trim_prefix("async ").strip_prefix("fn ");
         if let Some(function) = function.filter(|_| is_ignored) {
             names.extend(function.split('(').next().filter(|name| !name.starts_with('$')));
             is_ignored = false;

@@ -82,7 +82,7 @@ fn network_config(nic: SeedNic) -> String {
 /// removes a trace of the first boot.
 fn vendor_data(seed: &Seed, host_key: &HostKey) -> String {
     let variables = format!("private='{}'\npublic='{}'", host_key.private_file(), host_key.public_line());
-    let reset = seed.key_reset.as_ref().map(key_reset_hook).unwrap_or_default();
+    let reset = seed.key_reset.as_ref().map_or_default(key_reset_hook);
     let hook =
         format!("#cloud-boothook\n#!/bin/sh\n{}{reset}", subshell(&variables, include_str!("host-key.sh")));
     match &seed.password {

@@ -529,7 +529,7 @@ fn decode_id(prefix: &str, name: &str) -> Option<[u8; 16]> {
 /// Returns the id that `qemu-storage-daemon` uses for a volume's export. The id encodes the volume id and the
 /// permitted writer (a host and a VM epoch).
 fn id(volume: DiskId, grant: WriteGrant) -> String {
-    let host = grant.host.map(|host| host.to_string()).unwrap_or_default();
+    let host = grant.host.map_or_default(|host| host.to_string());
     format!("v{volume}.{}.{host}", grant.epoch)
 }
 

@@ -33,7 +33,7 @@ fn record_file(disks: &Disks, id: CaptureId) -> PathBuf {
 impl Record {
     /// Reads a capture's record. A missing or damaged one counts as incomplete.
     pub(super) fn read(disks: &Disks, id: CaptureId) -> Self {
-        Saved::<Self>::open(record_file(disks, id)).map(|saved| (*saved).clone()).unwrap_or_default()
+        Saved::<Self>::open(record_file(disks, id)).map_or_default(|saved| (*saved).clone())
     }
 
     pub(super) async fn write(self, disks: &Disks, id: CaptureId) -> Result<(), Error> {

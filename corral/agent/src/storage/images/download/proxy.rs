@@ -19,7 +19,7 @@ pub(super) fn route(url: &Url, variable: impl Fn(&str) -> Option<String>) -> Res
     } else {
         first(&["http_proxy", "all_proxy", "ALL_PROXY"])
     };
-    let exceptions = first(&["no_proxy", "NO_PROXY"]).map(|(_, value)| value).unwrap_or_default();
+    let exceptions = first(&["no_proxy", "NO_PROXY"]).map_or_default(|(_, value)| value);
     let Some((name, proxy)) = proxy.filter(|_| exceptions != "*") else { return Ok(Route::Direct) };
     let target: Uri = url.origin().parse()?;
     let intercept = |exceptions: &str| {

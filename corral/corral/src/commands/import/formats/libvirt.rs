@@ -55,7 +55,7 @@ pub(super) fn parse(domain: &Element) -> Result<Definition, String> {
     if let Some(os) = domain.child("os") {
         read_os(os, &mut vm)?;
     }
-    let systems = domain.child("metadata").map(|it| it.descendants("os")).unwrap_or_default();
+    let systems = domain.child("metadata").map_or_default(|it| it.descendants("os"));
     let has_hyperv = domain.child("features").is_some_and(|it| it.child("hyperv").is_some());
     vm.is_windows =
         has_hyperv || systems.iter().any(|os| os.attribute("id").is_some_and(|id| id.contains("microsoft")));

@@ -184,7 +184,7 @@ fn in_boot_order<'a>(
     {
         vm.lose(format!("the boot device {id}, which is none of the disks; check the root volume above"));
     }
-    let unbootable = system.child("Machine").map(virtualbox::unbootable_disks).unwrap_or_default();
+    let unbootable = system.child("Machine").map_or_default(virtualbox::unbootable_disks);
     let parents: Vec<_> = disks.iter().map(|disk| disk.item.child_text("Parent")).collect();
     disks.sort_by_cached_key(|DiskItem { item, disk, .. }| {
         let attribute = |name| disk.and_then(|disk| disk.attribute(name));
@@ -203,7 +203,7 @@ fn in_boot_order<'a>(
 }
 
 fn bus(controller: Option<&Element>) -> String {
-    let subtype = controller.map(subtype).unwrap_or_default();
+    let subtype = controller.map_or_default(subtype);
     match controller.and_then(|it| it.child_text("ResourceType")) {
         _ if subtype.contains("virtio") && subtype.contains("scsi") => "virtio-scsi",
         _ if subtype.contains("virtio") => "virtio",
@@ -323,7 +323,7 @@ fn capacity(envelope: &Element, disk: &Element) -> Result<u64, String> {
         return units::bytes(gib, "GiB");
     }
     let capacity = disk.attribute("capacity").unwrap_or_default();
-    let key = capacity.strip_prefix("${").and_then(|rest| rest.strip_suffix('}'));
+    let key = capacity.strip_circumfix("${", '}');
     let property = key.and_then(|key| {
         envelope
             .descendants("Property")

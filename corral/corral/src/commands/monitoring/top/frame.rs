@@ -114,7 +114,7 @@ impl VmRow {
         };
         Self {
             common,
-            account: vm.owner.as_ref().map(|owner| owner.text()).unwrap_or_default(),
+            account: vm.owner.as_ref().map_or_default(|owner| owner.text()),
             host: vm.hostname.clone(),
             read_bytes_per_second: metrics.corraldiskreadrate,
             written_bytes_per_second: metrics.corraldiskwriterate,

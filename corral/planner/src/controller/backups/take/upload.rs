@@ -99,7 +99,7 @@ fn complete(
         state: BackupState::Ready,
         manifest: Some(manifest),
         paused_ms: Some(paused_ms),
-        readers: stored.map(|status| status.readers.clone()).unwrap_or_default(),
+        readers: stored.map_or_default(|status| status.readers.clone()),
         verification: None,
         read_back: None,
         copies: BTreeSet::new(),

@@ -99,7 +99,7 @@ pub(super) fn predefined(letter: char, flags: Flags) -> Option<ClassUnicode> {
 
 /// Returns the set for `\p{name}`.
 pub(super) fn property(name: &str, flags: Flags) -> Result<ClassUnicode, String> {
-    let unicode_name = name.strip_prefix("Is").unwrap_or(name);
+    let unicode_name = name.trim_prefix("Is");
     let is_unicode = flags.unicode_classes || unicode_name != name;
     let posix = POSIX.iter().find(|(posix, ..)| posix.eq_ignore_ascii_case(unicode_name));
     let items = match (posix, name) {

@@ -85,7 +85,7 @@ pub(super) fn use_certified_host(line: &mut ServerSpec, config: Config) -> Resul
         return Ok(());
     }
     let tls = TlsContext::load(options).map_err(|error| Failure::new(Code::Invocation, chain(&error)))?;
-    let names = tls.server_certificate().map(|own| own.hosts()).unwrap_or_default();
+    let names = tls.server_certificate().map_or_default(|own| own.hosts());
     let hosts: Vec<_> = names.iter().filter(|name| !name.contains('*')).map(|name| Host::new(name)).collect();
     for address in line.addresses.iter_mut().filter(|address| !hosts.contains(&address.host)) {
         let ips = resolve(&address.host);

@@ -152,7 +152,7 @@ impl JoinFiles {
 
     /// Returns whether the configuration file or a `-D` flag sets `key`.
     pub(super) fn sets(&self, key: &str) -> bool {
-        let is_key = |name: &str| name.strip_prefix("zookeeper.").unwrap_or(name) == key;
+        let is_key = |name: &str| name.trim_prefix("zookeeper.") == key;
         self.value(key).is_some() || Flags::from_env().iter().any(|flag| is_key(&flag.name))
     }
 

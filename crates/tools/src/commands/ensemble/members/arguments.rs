@@ -151,7 +151,7 @@ impl FromStr for NewServer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = text.strip_prefix("server.").unwrap_or(text);
+        let text = text.trim_prefix("server.");
         let Some((id, value)) = text.split_once('=') else { return server_id(text).map(Self::Known) };
         let (members, client) = value.split_at(value.find(';').unwrap_or(value.len()));
         // Skip the colons inside a bracketed IPv6 address.
@@ -163,7 +163,7 @@ impl FromStr for NewServer {
 }
 
 fn server_id(text: &str) -> Result<ServerId, String> {
-    let id = text.strip_prefix("server.").unwrap_or(text).parse::<i64>();
+    let id = text.trim_prefix("server.").parse::<i64>();
     id.map(ServerId::new).map_err(|_| format!("{text} is not a valid server id; expected a number"))
 }
 

@@ -306,7 +306,7 @@ impl EnsembleSession {
 
 /// Returns the hosts of a connect string, or an empty list if it is invalid.
 fn hosts(servers: &str) -> Vec<zabra_client::Host> {
-    servers.parse::<ConnectString>().map(|servers| servers.hosts).unwrap_or_default()
+    servers.parse::<ConnectString>().map_or_default(|servers| servers.hosts)
 }
 
 /// Returns whether no `server.N` line has a plaintext client port.

@@ -136,7 +136,7 @@ async fn check_not_serving_tls(
 
 /// Returns the address of `port` on the server's host.
 fn address_with_port(server: &ServerSpec, port: u16) -> String {
-    let host = server.addresses.first().map(|at| at.host.to_string()).unwrap_or_default();
+    let host = server.addresses.first().map_or_default(|at| at.host.to_string());
     format!("{host}:{port}")
 }
 

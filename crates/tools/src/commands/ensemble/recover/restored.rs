@@ -265,7 +265,7 @@ fn size_setting(state: &State, old: &ServerFiles) -> String {
     let inherited = super_user::load_old_settings(&old.data_dir.join("zoo.cfg"), settings).ok();
     let limit = inherited.map_or(0, |config| config.requests.packet_max as usize);
     let large = LargeNode::in_tree(&state.tree).filter(|large| large.len > limit);
-    large.map(|large| format!("jute.maxbuffer={}\n", large.needed_limit())).unwrap_or_default()
+    large.map_or_default(|large| format!("jute.maxbuffer={}\n", large.needed_limit()))
 }
 
 /// Returns the `zoo.cfg` contents for a standalone server, without the `dataDir` line. Also returns the

@@ -55,8 +55,7 @@ impl Report<'_> {
     fn summary(&self) -> String {
         let Installation { process, launch, arguments, .. } = self.installation;
         let user = self.installation.user();
-        let launcher =
-            self.facts.map(|facts| format!(", started by {}", facts.host.launcher)).unwrap_or_default();
+        let launcher = self.facts.map_or_default(|facts| format!(", started by {}", facts.host.launcher));
         let mut rows = vec![
             ("ZooKeeper", format!("process {}, user {user}{launcher}", process.pid)),
             ("Configuration", arguments.join(" ")),

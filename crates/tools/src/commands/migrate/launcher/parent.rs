@@ -110,7 +110,7 @@ pub(in crate::commands::migrate) fn describe(process: &Process) -> String {
     let is_interpreter =
         is_shell(process) || ["python", "perl"].iter().any(|it| process.name().starts_with(it));
     let script = process.words.get(1).filter(|word| is_interpreter && !is_option(word));
-    let script = script.map(|word| format!(" {}", word.to_string_lossy())).unwrap_or_default();
+    let script = script.map_or_default(|word| format!(" {}", word.to_string_lossy()));
     // Some programs rewrite their whole command line into the first word.
     let program = process.name().split(' ').next().unwrap_or_default();
     format!("process {} ({program}{script})", process.pid)

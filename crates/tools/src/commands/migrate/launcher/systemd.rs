@@ -70,7 +70,7 @@ fn show(unit: &str) -> Result<String, String> {
 /// Returns the words of a property in the output of `systemctl show`, which quotes a name that has a backslash.
 pub(super) fn values(text: &str, property: &str) -> Vec<String> {
     let line = text.lines().find_map(|line| line.strip_prefix(property)?.strip_prefix('='));
-    let unquoted = |word: &str| match word.strip_prefix('"').and_then(|word| word.strip_suffix('"')) {
+    let unquoted = |word: &str| match word.strip_circumfix('"', '"') {
         Some(word) => word.replace(r"\\", r"\"),
         None => word.to_owned(),
     };

@@ -119,10 +119,9 @@ impl Stored {
                     "the VM has been started, so its UEFI variables stay as they are".into(),
                 ));
             }
-            let epoch = entry.record.epoch.max(allocation.map(|it| it.epoch).unwrap_or_default());
+            let epoch = entry.record.epoch.max(allocation.map_or_default(|it| it.epoch));
             let record = UefiStore { epoch, is_closed: true, layout: image.map(|it| it.layout.clone()) };
-            let write =
-                record.replace(self.zone, vm, &entry.record, image.map(Image::pack).unwrap_or_default());
+            let write = record.replace(self.zone, vm, &entry.record, image.map_or_default(Image::pack));
             Ok(self.store.commit(&write.check_same(path::allocation(self.zone, vm), allocation)).await?)
         })
         .await

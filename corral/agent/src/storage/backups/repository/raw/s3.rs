@@ -69,7 +69,7 @@ impl Bucket {
         let mut objects: Vec<Object> = Vec::new();
         loop {
             let last = objects.last().map(|(path, _)| path);
-            let marker = last.map(|path| format!("marker={}&", encode(path))).unwrap_or_default();
+            let marker = last.map_or_default(|path| format!("marker={}&", encode(path)));
             let url = format!("{bucket}?{marker}max-keys={PAGE_KEYS}&prefix={}", encode(prefix));
             let body = self.request(Method::GET, &url, Bytes::new()).await?.unwrap_or_default();
             let page = parse_page(&String::from_utf8_lossy(&body), own_prefix);
