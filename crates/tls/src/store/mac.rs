@@ -34,7 +34,7 @@ impl<'a> StoreMac<'a> {
     }
 
     /// Returns whether the store's MAC is valid for the encoded `password`. Supports the same hash algorithms
-    /// as Java 17.
+    /// as Java 25.
     pub(super) fn verify(&self, password: &[u8]) -> Result<bool, StoreFault> {
         Ok(match self.hash_oid.as_str() {
             "1.3.14.3.2.26" => self.verify_with_ring(HMAC_SHA1_FOR_LEGACY_USE_ONLY, password),

@@ -130,7 +130,11 @@ fn random_auth_to_local_rules_yield_same_user_names_as_java() {
             (Ok(_), Some(_)) if may_repeat_an_empty_group(rules) => {}
             (Ok(names), Some(java)) => {
                 compared += 1;
-                differences.extend(case[1..].iter().zip(java).find_map(|(principal, java)| {
+                // Word boundaries differ beside characters outside ASCII; see `docs/reference/sasl.md`.
+                let has_boundary = rules.contains(r"\b") || rules.contains(r"\B");
+                let mut principals =
+                    case[1..].iter().zip(java).filter(|(principal, _)| principal.is_ascii() || !has_boundary);
+                differences.extend(principals.find_map(|(principal, java)| {
                     let ours = names.name_of(principal).unwrap_or_else(|_| "(refused)".to_owned());
                     (ours != java).then(|| format!("{rules} {principal:?}: Java {java:?}, Zabra {ours:?}"))
                 }));

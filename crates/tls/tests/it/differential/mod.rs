@@ -1,5 +1,5 @@
 //! Generates keys, certificates and stores with openssl, keytool and Bouncy Castle, and compares Zabra's
-//! handshakes with those of ZooKeeper's key and trust managers on Java 17. `docs/reference/tls.md` also lists the known
+//! handshakes with those of ZooKeeper's key and trust managers on Java 25. `docs/reference/tls.md` also lists the known
 //! differences.
 
 mod lab;
@@ -129,7 +129,12 @@ fn same_certificate_signature_algorithms_are_supported_as_in_java() {
             compare(&mut lab, format!("bouncy {algorithm}"));
         }
     }
-    lab.finish(&[Refused(&["ca=ed448"]), Refused(&["pss-mixed-hashes"]), Refused(&["sha224", "TLSv1.2"])]);
+    lab.finish(&[
+        Refused(&["ca=ed448"]),
+        Refused(&["pss-mixed-hashes"]),
+        Refused(&["sha224", "TLSv1.2"]),
+        Accepted(&["sha1", "TLSv1.2"]),
+    ]);
 }
 
 #[test]
@@ -259,7 +264,6 @@ fn same_key_store_formats_are_supported_as_in_java() {
     lab.finish(&[
         Refused(&["rc4"]),
         Accepted(&["plain-key"]),
-        Accepted(&["openssl-pem", "pbes2"]),
         Accepted(&["openssl-pem", "traditional"]),
         Accepted(&["needless-password"]),
         Accepted(&["trust-store"]),
