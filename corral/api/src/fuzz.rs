@@ -246,7 +246,6 @@ fn check_declared(command: &Command, answer: &Answer) {
 
 #[cfg(test)]
 mod tests {
-    use corral_model::{ClusterId, PodId};
     use proptest::prelude::*;
 
     /// The target asserts that a change has an event, and that a response has only declared fields.

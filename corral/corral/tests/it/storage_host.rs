@@ -388,7 +388,6 @@ fn daemon_without_a_gate_prevents_the_start_until_it_exports_no_volume() {
     host.kill_daemon();
     start_daemon("");
     let cloud = host.start();
-    host.announce(true);
     host.request(grant(2));
     let mut guest = Guest::open(&host.secret_url(grant(2)));
     assert!(guest.run("read -P 1 0 512").contains("read 512/512") && !host.lists_exports());

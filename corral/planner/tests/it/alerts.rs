@@ -31,8 +31,7 @@ impl Watched {
     /// Makes all connected hosts and storage hosts announce a release whose latest format version is `layout`.
     fn run_release(&mut self, layout: u32) {
         let (world, mut all) = (self.cloud.world(), Transaction::default());
-        let pools =
-            world.pools.iter().map(|(id, it)| (corral_model::HostId::from_bytes(*id.as_bytes()), it.session));
+        let pools = world.pools.iter().map(|(id, it)| (HostId::from_bytes(*id.as_bytes()), it.session));
         for (id, session) in world.hosts.iter().map(|(&id, it)| (id, it.session)).chain(pools) {
             let (path, known) = (corral_model::Member::path(ZONE, id), world.members.spec(id));
             let member = known.map_or_default(|it| it.record.clone());
@@ -654,8 +653,8 @@ fn alert_of_a_retired_kind_is_cleared_but_not_one_of_a_later_release() {
         assert!(watched.summary("release-outdated").is_some());
         let (id, known) =
             watched.cloud.world().alerts.specs().find(|(_, it)| it.kind == "release-outdated").unwrap();
-        let renamed = corral_model::Alert { kind: kind.into(), ..known.record.clone() };
-        watched.commit(&Transaction::default().overwrite(corral_model::Alert::path(ZONE, id), &renamed));
+        let renamed = Alert { kind: kind.into(), ..known.record.clone() };
+        watched.commit(&Transaction::default().overwrite(Alert::path(ZONE, id), &renamed));
         assert_eq!(watched.summary(kind).is_none(), is_cleared, "{kind}");
     }
 }

@@ -2,8 +2,7 @@
 
 use corral_model::settings::SECURITY_ALLOW_EMULATION;
 use corral_model::{
-    Facts, HostId, Hypervisor, Member, Resource as _, Scope, Transaction, Versioned, VmCommand, VmId, World,
-    path,
+    Facts, HostId, Hypervisor, Member, Scope, Transaction, Versioned, VmCommand, VmId, World, path,
 };
 use corral_planner::{controller, profile, security_notice};
 

@@ -1,6 +1,6 @@
 //! The controller's part in keeping UEFI variables. The tests save variables as an agent would.
 
-use corral_model::{Epoch, Resource as _, StorageFacts, StorageNeeds, UefiStore, VmCommand, VmId};
+use corral_model::{Epoch, StorageFacts, StorageNeeds, UefiStore, VmCommand, VmId};
 
 use crate::cloud::Cloud;
 use crate::simulate;

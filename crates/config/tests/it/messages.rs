@@ -2,7 +2,7 @@
 
 use zabra_config::NoticeKind::{self, *};
 
-use super::{BASE, config, flags, notices, problems, read, read_with};
+use super::{BASE, flags, notices, problems, read, read_with};
 
 #[test]
 fn invalid_values_are_reported_with_line_key_and_value() {

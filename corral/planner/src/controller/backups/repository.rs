@@ -83,7 +83,7 @@ fn run(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>, catalog: &Catalog<'
     let outcome = match command {
         RepositoryCommand::Remove => return delete_records(access),
         RepositoryCommand::Add | RepositoryCommand::Sync => in_time(access, |it| synchronize(it, job)),
-        RepositoryCommand::SaveState => in_time(access, |it| save_state(it)),
+        RepositoryCommand::SaveState => in_time(access, save_state),
         RepositoryCommand::Prune => removal::prune(access),
         RepositoryCommand::Expire => removal::expire(access, catalog),
         RepositoryCommand::Check => {

@@ -530,10 +530,6 @@ impl Cloud {
     fn record_restore(&mut self, world: &World, vm: VmId, backup: BackupId) {
         let disks = &world.vms.status(vm).unwrap().disks;
         for saved in &world.backups.status(backup).unwrap().manifest.as_ref().unwrap().volumes {
-            let is_copy = |volume| {
-                let origin = world.data_volumes.spec(volume).map(|spec| &spec.origin);
-                matches!(origin, Some(VolumeOrigin::Backup(source)) if source.volume == saved.id)
-            };
             // The guest finds a volume by its serial number.
             let spec = world.vms.spec(vm).unwrap();
             let by_serial = disks.iter().find(|it| spec.disk_serial(it.volume) == saved.guest_serial());

@@ -2,7 +2,7 @@
 
 use corral_model::{
     Agent, BackupId, Disk, DiskId, MoveStage, Resource as _, Scope, SnapshotId, StorageSurvey, Timeline,
-    Transaction, VmCommand, VmSnapshotId, VmState, VolumeCommand, VolumeId, VolumeLocation, derive_id, path,
+    Transaction, VmCommand, VmSnapshotId, VmState, VolumeCommand, VolumeId, VolumeLocation, derive_id,
     settings,
 };
 use corral_planner::controller::{self, FindingState, conflicts, findings};

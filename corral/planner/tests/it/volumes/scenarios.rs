@@ -4,8 +4,8 @@ use corral_model::{
     Disk, JobId, Pool, PoolSettings, PowerSpec, Resource as _, StorageFacts, StorageNeeds, Transaction,
     VmCommand, VmId, VmState, VolumeCommand, VolumeId, VolumeLocation, VolumeSpec, path,
 };
+use corral_planner::StorageUsage;
 use corral_planner::controller::{self, PoolState};
-use corral_planner::{StorageUsage, settings};
 
 use super::user::{VOLUME_MIB, local, tagged};
 use crate::cloud::{Cloud, Fault};

@@ -4,7 +4,6 @@ use corral_model::{
     CephAccess, CephKey, Facts, Notes, Pool, PoolSettings, Resource as _, StorageFacts, StorageNeeds,
     Transaction, VmCommand, VmId, VolumeCommand, VolumeId, VolumeOrigin, VolumeSpec, path,
 };
-use corral_planner::settings;
 
 use crate::cloud::Cloud;
 use crate::disks::Rules;
@@ -24,11 +23,11 @@ pub(crate) fn tagged(tag: &str) -> StorageNeeds {
 }
 
 impl Cloud {
-    /// Creates a cloud that supports volumes, with `pools` storage hosts and optionally a Ceph pool.
+    /// Creates a cloud with `pools` storage hosts and optionally a Ceph pool.
     pub(crate) fn with_storage(seed: u64, hosts: u8, pools: u8, has_ceph: bool) -> Self {
         let mut cloud = Self::with_pools(seed, hosts, pools, Rules::ALL);
         (0..hosts.into()).for_each(|host| cloud.set_storage_facts(host, StorageFacts::default()));
-        let mut setup = settings::enable_volumes(cloud.world()).unwrap();
+        let mut setup = Transaction::default();
         let with_tag = |tag: &str| PoolSettings { tags: tagged(tag).tags, ..PoolSettings::default() };
         for (id, pool) in cloud.world().pools.specs() {
             setup = setup.set(

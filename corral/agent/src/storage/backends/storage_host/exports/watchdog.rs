@@ -99,9 +99,7 @@ impl Daemon {
         let greeting = async {
             match UnixStream::connect(self.nbd_socket()).await {
                 Ok(mut stream) => stream.read_u64().await,
-                Err(_) if self.pid().is_some_and(super::gate::has_own_port) => {
-                    TcpStream::connect(self.address).await?.read_u64().await
-                }
+                Err(_) if !self.wants_gate => TcpStream::connect(self.address).await?.read_u64().await,
                 Err(error) => Err(error),
             }
         };
