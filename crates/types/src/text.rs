@@ -53,11 +53,15 @@ impl<'a> TextFile<'a> {
     /// Decodes a file that must be text.
     ///
     /// # Errors
-    /// Fails if the text contains a NUL.
+    /// Fails if the text contains a NUL, or is invalid UTF-16.
     pub fn new(contents: &'a [u8]) -> Result<Self, NotText> {
         let file = Self::with_nuls(contents);
         match file.text.split_once('\0') {
             Some((before, _)) => Err(NotText::Nul { line: before.split('\n').count() }),
+            // Invalid UTF-8 may be ISO-8859-1, but invalid UTF-16 has been cut or appended to.
+            None if file.is_malformed && ByteOrderMark::of(contents) == Some(ByteOrderMark::Utf16) => {
+                Err(NotText::Malformed)
+            }
             None => Ok(file),
         }
     }
@@ -163,9 +167,14 @@ mod tests {
     #[test]
     fn file_with_invalid_bytes_has_no_exact_text() {
         for contents in [&b"a\xe4"[..], b"\xff\xfea\0b", b"\xfe\xff\0a\xd8\x3d"] {
-            let file = TextFile::new(contents).unwrap();
+            let file = TextFile::with_nuls(contents);
             assert_eq!((file.text(), file.exact_text()), ("a\u{fffd}", Err(NotText::Malformed)));
         }
+    }
+
+    #[test]
+    fn utf_16_file_with_an_appended_byte_is_not_text() {
+        assert_eq!(TextFile::new(b"\xff\xfe1\0\n"), Err(NotText::Malformed));
     }
 
     proptest! {
