@@ -442,7 +442,7 @@ class Drill:
         return not any("corralreason" in pool for pool in self.rig.api("listStoragePools"))
 
     def restore(self, *, by_hand: bool = False) -> None:
-        """Restores the cluster state with `corral`, or with the steps of 0.1.4. Faults end while Corral is stopped."""
+        """Restores the cluster state with `corral`, or by hand with `zabra`. Faults end while Corral is stopped."""
         with ThreadPoolExecutor() as threads:
             list(threads.map(Host.stop, self.rig.all_hosts[1:]))
         self.rig.server.stop()

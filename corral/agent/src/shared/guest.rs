@@ -260,8 +260,7 @@ pub(crate) struct GuestFiles {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HostSpecifics {
     pub(crate) epoch: Epoch,
-    /// The NBD export name of the VM's original root disk. Only a destination with an earlier version of Corral
-    /// reads it.
+    /// The NBD export name of the VM's original root disk. Release 0.1.5 cannot decode this struct without it.
     pub(crate) volume: String,
     pub(crate) seed: String,
     pub(crate) log: String,

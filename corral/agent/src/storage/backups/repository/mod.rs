@@ -117,7 +117,7 @@ async fn open(
     let known = status.and_then(|status| status.restic_id.as_deref());
     let may_create = match task {
         Some(RepositoryTask::Open { may_create, maintenance: None }) => Some(*may_create),
-        // A controller of an earlier release does not know about damage.
+        // The controller may have assigned the task before the damage was recorded.
         Some(RepositoryTask::Expire { .. } | RepositoryTask::Prune { .. })
             if status.is_some_and(|status| status.damage.is_some()) =>
         {
