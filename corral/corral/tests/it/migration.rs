@@ -288,6 +288,18 @@ fn secrets_of_format_2_are_sealed_by_a_later_process_after_a_kill() {
 }
 
 #[test]
+fn migration_keeps_the_permissions_of_a_linked_directory() {
+    let host = Host::of_release("e200f0f");
+    let shared = host.home.path().join("shared");
+    fs::create_dir(&shared).unwrap();
+    fs::set_permissions(&shared, fs::Permissions::from_mode(0o755)).unwrap();
+    std::os::unix::fs::symlink(&shared, host.data().join("before-migration")).unwrap();
+    await_current_format(&host.start());
+    let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
+    assert_eq!([mode(&shared), mode(&host.saved_files()[0])], [0o755, 0o600]);
+}
+
+#[test]
 fn state_that_cannot_be_saved_is_not_migrated() {
     let host = Host::of_release("e200f0f");
     let (before, obstacle) = (host.records(), host.data().join("before-migration"));

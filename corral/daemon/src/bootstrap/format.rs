@@ -90,7 +90,6 @@ impl<'a> FormatCheck<'a> {
         }
     }
 
-    /// Returns the refusal, unless other voters may need this one for their quorum.
     async fn refuse_unsupported(&self, cloud: &Cloud) -> Failure {
         let text = format!(
             "another version of Corral created or upgraded this cloud: its cluster state has layout version {}, but this Corral reads only \
@@ -99,11 +98,17 @@ impl<'a> FormatCheck<'a> {
             Cloud::OLDEST_LAYOUT,
             Cloud::LAYOUT
         );
+        self.refuse(text, IS_UNSUPPORTED).await
+    }
+
+    /// Returns `text` as a failure, unless other voters may need this one for their quorum. In that case, it logs `text`,
+    /// lets the API reply with `answer`, and never returns.
+    pub(crate) async fn refuse(&self, text: String, answer: &'static str) -> Failure {
         if self.ensemble.own_members().len() < 2 {
             return Failure::Local(text);
         }
         tracing::error!("{text}. Until then, this host only runs its voter, and its VMs keep running");
-        self.refusal.set(Some(IS_UNSUPPORTED));
+        self.refusal.set(Some(answer));
         pending().await
     }
 
@@ -173,7 +178,10 @@ impl<'a> FormatCheck<'a> {
             return Ok(false);
         };
         let directory = self.data.join(DIRECTORY);
-        make_private(&directory)?;
+        // An existing one may be a link to a shared directory, whose permissions are not ours to change.
+        if !directory.is_dir() {
+            make_private(&directory)?;
+        }
         // The name follows from the contents, so no attempt replaces another state. A cloud that went back to its old
         // release gets a fresh copy at its next upgrade, and a host that keeps crashing adds none.
         let file = directory.join(format!("format-{}-{}.backup", cloud.layout, backup.fingerprint));

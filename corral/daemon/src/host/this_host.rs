@@ -93,7 +93,6 @@ impl<'a> ThisHost<'a> {
             Some(disks) if hypervisor.is_real() => Exports::behind_gate(disks, data),
             _ => Exports::simulated(),
         };
-        require_gate(&exports, &store).await?;
         Ok(Self {
             data,
             store,
@@ -112,6 +111,29 @@ impl<'a> ThisHost<'a> {
             host_tasks: StorageTasks::default(),
             pool_tasks: StorageTasks::default(),
         })
+    }
+
+    /// Returns why this host must not start, if VMs depend on a storage daemon whose exports need no authentication.
+    pub(crate) async fn ungated_daemon(&self) -> Result<Option<String>, Failure> {
+        let disks = self.exports.end_daemon_without_gate().await?;
+        if disks.is_empty() {
+            return Ok(None);
+        }
+        // The cache of a host without the API and the controller has no VMs.
+        let cache = StateCache::start(&self.store).await?;
+        let world = cache.world();
+        let user = |disk: &DiskId| {
+            let volume = world.volumes().find(|volume| volume.disk.is_some_and(|it| it.id == *disk))?;
+            Some(world.vms.spec(volume.attached?.0)?.name.clone())
+        };
+        let names: BTreeSet<_> =
+            disks.iter().map(|disk| user(disk).unwrap_or_else(|| format!("the VM of disk {disk}"))).collect();
+        Ok(Some(format!(
+            "a release before 0.1.4 started this host's qemu-storage-daemon, whose disks need no authentication. These VMs \
+             still use it, and keep running: {}. Start Corral 0.1.5 on this host, and stop those VMs or move their volumes, \
+             before you upgrade again. Or shut down their guests, and reboot this host",
+            Vec::from_iter(names).join(", ")
+        )))
     }
 
     fn images(&self) -> Result<Images, Failure> {
@@ -365,27 +387,4 @@ impl<'a> ThisHost<'a> {
             agent = self.start_agent(presence.clone()).await;
         }
     }
-}
-
-/// Fails while VMs depend on a storage daemon whose exports need no authentication.
-async fn require_gate(exports: &Exports, store: &Store) -> Result<(), Failure> {
-    let disks = exports.end_daemon_without_gate().await?;
-    if disks.is_empty() {
-        return Ok(());
-    }
-    // The cache of a host without the API and the controller has no VMs.
-    let cache = StateCache::start(store).await?;
-    let world = cache.world();
-    let user = |disk: &DiskId| {
-        let volume = world.volumes().find(|volume| volume.disk.is_some_and(|it| it.id == *disk))?;
-        Some(world.vms.spec(volume.attached?.0)?.name.clone())
-    };
-    let names: BTreeSet<_> =
-        disks.iter().map(|disk| user(disk).unwrap_or_else(|| format!("the VM of disk {disk}"))).collect();
-    Err(Failure::Local(format!(
-        "a release before 0.1.4 started this host's qemu-storage-daemon, whose disks need no authentication. These VMs \
-         still use it, and keep running: {}. Start Corral 0.1.5 on this host, and stop those VMs or move their volumes, \
-         before you upgrade again. Or shut down their guests, and reboot this host",
-        Vec::from_iter(names).join(", ")
-    )))
 }

@@ -98,6 +98,10 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
             ThisHost::find(data, options, store.clone(), cache.clone(), own, disk_guard.clone()).await
         };
         let host = join::persist(find_host).await?;
+        if let Some(text) = join::persist(async || host.ungated_daemon().await).await? {
+            let answer = "this host does not start beside the storage daemon of an old release. Its log has the remedy";
+            return Err(format.refuse(text, answer).await);
+        }
 
         let is_upgrade = format.has_found_older();
         let process = Process { options, key, log, ensemble: &ensemble, host: &host, host_name, is_upgrade };
