@@ -300,8 +300,8 @@ fn leader_that_has_handed_over_answers_no_sync() {
 
     cluster
         .call(leader, |peer, now, out| assert_eq!(peer.transfer(now, Some(successor), out), Ok(successor)));
-    // The successor answers a heartbeat, and the leader then hands over.
-    for _ in 0..2 {
+    // The leader hands over as soon as it holds its writes.
+    while !has_traced(&cluster, leader, "HoldWrites") {
         cluster.run_event(cluster.events()[0]);
     }
     cluster.paused.insert(successor);
