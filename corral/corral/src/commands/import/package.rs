@@ -133,7 +133,9 @@ fn read(file: &Path, directories: &[Directory]) -> Result<Package, String> {
         return Err(format!(
             "{given} is a Proxmox VE backup; unpack it with `vma extract`, and import its qemu-server.conf"
         ));
-    } else if read_text(&given)?.map_or(is_named_as_descriptor(&name), |text| !vmdk::is_descriptor(&text)) {
+    } else if read_text(&given)?
+        .map_or(given.bytes > 0 && is_named_as_descriptor(&name), |text| !vmdk::is_descriptor(&text))
+    {
         return describe(&given, &Neighbors::Directories(directories));
     }
     bare_disk(given, &name)

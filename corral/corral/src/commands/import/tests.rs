@@ -52,6 +52,7 @@ fn utf16(text: &str) -> Vec<u8> {
 fn descriptor_in_utf16_without_a_byte_order_mark_is_reported() {
     let error = open(&write(&vec![("web.xml", utf16("<domain/>"))]), "web.xml", false).unwrap_err();
     assert!(error.ends_with("UTF-16 without a byte-order mark; save it as UTF-8"), "{error}");
+    assert!(open(&write(&vec![("web.xml", vec![])]), "web.xml", false).unwrap_err().ends_with(" is empty"));
     for name in ["clone.vmdk", "web.vbox"] {
         let home = write(&[esxi(), vec![(name, utf16("createType=\"vmfsSparse\""))]].concat());
         assert!(open(&home, "web.xml", false).unwrap().contains("next to it that are unreadable"), "{name}");
@@ -122,7 +123,7 @@ fn children_of_other_disks_do_not_count() {
         // A full clone keeps the content ID.
         ("copy.vmdk", vmdk_descriptor(b"CID=12ab34cd\nRW 2 VMFS \"copy-flat.vmdk\"")),
         ("copy-000001.vmdk", vmdk_descriptor(b"parentCID=12ab34cd\nparentFileNameHint=\"copy.vmdk\"")),
-        ("web_1-000001-delta.vmdk", b"COWD\0".to_vec()),
+        ("web_1-000001-delta.vmdk", [&b"COWD"[..], &[0; 508]].concat()),
         ("web-202401.vmdk", sparse_vmdk("")),
         ("web-202402.vmdk", vmdk_descriptor(b"RW 2 VMFS \"other-flat.vmdk\"")),
         ("top.qcow2", qcow2("oldweb.vmdk")),
