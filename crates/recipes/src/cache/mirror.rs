@@ -136,6 +136,9 @@ pub(super) struct Mirror {
     /// The znodes whose children are being listed. Each has the paths of the children that have changed since,
     /// which the reply may show in an outdated state.
     lists: HashMap<String, HashSet<String>>,
+    /// The znodes whose children have been listed during this load. The watch reports their later changes. Listing
+    /// them again at each write would keep a load from finishing while an ancestor is written frequently.
+    walked: HashSet<String>,
     /// The children from listings that have not been stored yet, with their parents.
     listed: VecDeque<(String, std::vec::IntoIter<ListedChild>)>,
     events: Vec<CacheEvent>,
@@ -152,6 +155,7 @@ impl Mirror {
             queue: VecDeque::new(),
             node_reads: HashMap::new(),
             lists: HashMap::new(),
+            walked: HashSet::new(),
             listed: VecDeque::new(),
             events: Vec::new(),
         }
@@ -196,6 +200,7 @@ impl Mirror {
         self.queue.clear();
         self.node_reads.clear();
         self.lists.clear();
+        self.walked.clear();
         self.listed.clear();
     }
 
@@ -335,6 +340,7 @@ impl Mirror {
         if matches!(self.phase, Phase::Loading { .. }) && self.node_reads.is_empty() && self.lists.is_empty()
         {
             self.phase = Phase::InSync;
+            self.walked = HashSet::new();
             self.events.push(if self.initialized_sent {
                 CacheEvent::Resumed
             } else {
@@ -427,6 +433,7 @@ impl Mirror {
             && stat.num_children > 0
             && (full || !same_children)
             && self.scope.depth(path).is_some_and(|depth| depth < self.scope.depth_max)
+            && self.walked.insert(path.to_owned())
         {
             self.list(contents, path.to_owned());
         }

@@ -409,3 +409,28 @@ fn listing_cached_children_skips_deeper_descendants_and_similarly_named_paths() 
     assert_eq!(children("/t/a"), ["/t/a/x", "/t/a/\u{10fffe}"]);
     assert!(children("/u").is_empty() && children("/nothing").is_empty());
 }
+
+#[test]
+fn load_finishes_while_the_root_is_written_frequently() {
+    let mut run = Run::new(1, scope("/r", 0, usize::MAX));
+    let mut path = String::from("/r");
+    for _ in 0..20 {
+        run.tree.change(&path, false).unwrap();
+        path += "/a";
+    }
+    run.connect();
+    for round in 0..1000 {
+        // A walk of the tree takes longer than the pause between two writes.
+        if round % 5 == 0 {
+            run.events.extend(run.tree.change("/r", false));
+            run.events_sent += 1;
+        }
+        run.send_read();
+        run.serve();
+        run.deliver_event();
+        run.deliver_reply();
+        run.mirror.store_listed(&mut run.contents, 1);
+    }
+    run.listen();
+    assert_eq!((run.listener.initialized, run.contents.len()), (1, 20));
+}
