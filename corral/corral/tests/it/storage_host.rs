@@ -325,16 +325,18 @@ fn opens(url: &str) -> bool {
 #[ignore = "needs qemu-img, qemu-io, qemu-nbd and qemu-storage-daemon"]
 fn export_needs_its_token_from_the_next_start_of_its_vm() {
     let host = StorageHost::new();
-    // A release without tokens has made this grant.
-    let stored = json!({ "volumes": { DISK.to_string(): grant(1) }, "write_through": { DISK.to_string(): 1 }, "forgotten": 0 });
-    fs::write(host.data().join("promises.json"), stored.to_string()).unwrap();
     let cloud = host.start();
     host.request(grant(1));
     host.await_export(grant(1));
-    // The running VM reconnects with the name that it has.
+    assert!(cloud.end("TERM"));
+    // A release without tokens has made this grant, and the running VM reconnects with the name that it has.
+    let file = host.data().join("promises.json");
+    let mut stored: serde_json::Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();
+    assert!(stored.as_object_mut().unwrap().remove("tokens").is_some(), "{stored}");
+    fs::write(file, stored.to_string()).unwrap();
     host.kill_daemon();
-    host.await_export(grant(1));
-    assert!(opens(&host.url_without_token(grant(1))));
+    let cloud = host.start();
+    eventually("the disk is exported", || opens(&host.url_without_token(grant(1))).then_some(()));
 
     host.request(grant(2));
     let url = host.secret_url(grant(2));
@@ -375,7 +377,7 @@ fn daemon_without_a_gate_prevents_the_start_until_it_exports_no_volume() {
          --export type=nbd,id=v{DISK}.1.{},node-name=disk,name={DISK}@{promise},writable=on",
         promise.host.unwrap()
     ));
-    let mut guest = Guest::open(&host.url(promise));
+    let mut guest = Guest::open(&host.url_without_token(promise));
     let (refused, log) = (host.spawn(), host.home.path().join("log"));
     let refusal = format!("keep running: the VM of disk {DISK}.");
     eventually("the host refuses to start", || {
