@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Mutex;
@@ -289,12 +290,13 @@ impl Load {
         self.acknowledged.each_ref().map(|names| names.lock().unwrap().len())
     }
 
-    /// Waits until each host except `stopped` has acknowledged further writes.
+    /// Waits until the cloud has acknowledged further writes, also through each host in `required`.
     #[track_caller]
-    fn await_progress(&self, site: &TestCloud, stopped: Option<usize>) {
+    fn await_progress(&self, site: &TestCloud, required: Range<usize>) {
         let before = self.counts();
-        site.until("the running hosts accept writes", || {
-            (0..3).all(|host| Some(host) == stopped || self.counts()[host] > before[host] + 1)
+        let has_advanced = |host: usize| self.counts()[host] > before[host] + 1;
+        site.until("the hosts accept writes", || {
+            (0..3).any(has_advanced) && required.clone().all(has_advanced)
         });
     }
 }
@@ -325,17 +327,18 @@ fn upgrade_under_load_and_roll_back(site: &TestCloud, hosts: [Cloud; 3]) -> Vec<
         for (index, name) in VOTERS.into_iter().enumerate() {
             threads.spawn(move || load.write(index, &site.file(name)));
         }
-        load.await_progress(site, None);
+        load.await_progress(site, 0..3);
+        // Under steady writes, a host of release 0.1.5 may never finish loading the cluster state after a start or a
+        // reconnection. Only the upgraded hosts must therefore keep accepting writes, and the rollback has no load.
         for (index, name) in VOTERS.into_iter().enumerate() {
             assert!(hosts.remove(index).end("TERM"));
-            load.await_progress(site, Some(index));
+            load.await_progress(site, 0..index);
             hosts.insert(index, site.start(New, name, roles(name)));
-            load.await_progress(site, None);
+            load.await_progress(site, 0..index + 1);
             await_same_cloud(&hosts);
         }
     });
     start_and_stop(&hosts[1]);
-    // Under steady writes, a host of release 0.1.5 never finishes loading the cluster state.
     for (index, name) in VOTERS.into_iter().enumerate() {
         assert!(hosts.remove(index).end("TERM"));
         hosts.insert(index, site.start(Old, name, roles(name)));
