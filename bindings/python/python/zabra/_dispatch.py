@@ -1,5 +1,8 @@
 """Delivers results, watch events and session states to the threaded client, in the order in which they arrived."""
 
+# Without this, inspect.signature() would fail on the types that exist only in _native.pyi.
+from __future__ import annotations
+
 import itertools
 import logging
 import os

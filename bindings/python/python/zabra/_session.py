@@ -1,5 +1,8 @@
 """The session of the threaded client: its settings, start and stop, listeners, and how it waits for requests."""
 
+# Without this, inspect.signature() would fail on the types that exist only in _native.pyi.
+from __future__ import annotations
+
 import contextlib
 import inspect
 import logging

@@ -1,5 +1,8 @@
 """The operations of a transaction, for the threaded client and the one for asyncio."""
 
+# Without this, inspect.signature() would fail on the types that exist only in _native.pyi.
+from __future__ import annotations
+
 from collections.abc import Iterable
 from typing import Any
 
