@@ -132,7 +132,7 @@ pub const KINDS: &[&Kind] = &[
 
 /// The kinds that only earlier releases raise. A stored alert of such a kind is cleared. Other unknown kinds may be a later
 /// release's, and stay.
-pub(super) const RETIRED: &[&str] = &["hardware-profile-unsupported"];
+pub(super) const RETIRED: &[&str] = &["exports-open", "hardware-profile-unsupported"];
 
 /// The kind of the alerts that administrators generate.
 pub const MANUAL: &str = "manual";
