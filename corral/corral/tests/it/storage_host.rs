@@ -64,12 +64,16 @@ impl StorageHost {
     }
 
     fn spawn(&self) -> Cloud {
+        self.spawn_among(&self.address())
+    }
+
+    fn spawn_among(&self, voters: &str) -> Cloud {
         let (home, address) = (self.home.path(), self.address());
         Cloud::spawn(&self.data(), |up| {
             up.env("PATH", format!("{}:{}", std::env::var("PATH").unwrap(), home.display()));
             up.args([
                 "--hosts",
-                &address,
+                voters,
                 "--address",
                 &address,
                 "--only",
@@ -358,25 +362,55 @@ fn export_needs_its_token_from_the_next_start_of_its_vm() {
     assert!(Guest::open(&arrived).run("read -P 2 0 8M").contains("read 8388608/"));
 }
 
+impl StorageHost {
+    /// Starts a daemon as releases before 0.1.4 did, which exports the disk if there is a grant.
+    fn start_daemon_without_gate(&self, promise: Option<WriteGrant>) {
+        let data = self.data().display().to_string();
+        let disks = promise.map_or_default(|promise| {
+            format!(
+                "--blockdev driver=qcow2,node-name=disk,file.driver=file,file.filename={data}/volumes/{DISK}.qcow2 \
+                 --export type=nbd,id=v{DISK}.1.{},node-name=disk,name={DISK}@{promise},writable=on",
+                promise.host.unwrap()
+            )
+        });
+        let arguments = format!(
+            "--daemonize --pidfile {data}/exports.pid --nbd-server addr.type=inet,addr.host=127.0.0.1,addr.port={} \
+             --chardev socket,id=control,path={data}/exports.sock,server=on,wait=off --monitor chardev=control {disks}",
+            self.port + 3
+        );
+        assert!(
+            Command::new("qemu-storage-daemon")
+                .args(arguments.split_whitespace())
+                .status()
+                .unwrap()
+                .success()
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs qemu-img, qemu-io, qemu-nbd and qemu-storage-daemon"]
+fn ensemble_keeps_the_voter_of_a_host_whose_daemon_has_no_gate() {
+    let hosts = [(); 3].map(|()| StorageHost::new());
+    let voters = hosts.each_ref().map(StorageHost::address).join(",");
+    hosts[..2].iter().for_each(|host| host.start_daemon_without_gate(Some(grant(1))));
+    let [_first, _second, third] = hosts.each_ref().map(|host| host.spawn_among(&voters));
+    for host in &hosts[..2] {
+        let log = || fs::read_to_string(host.home.path().join("log")).unwrap();
+        eventually("the host refuses to start", || log().contains("only runs its voter").then_some(()));
+    }
+    let _third = third.ready();
+    // This write needs one of the refusing hosts.
+    hosts[2].request(grant(1));
+    hosts[2].await_export(grant(1));
+}
+
 #[test]
 #[ignore = "needs qemu-img, qemu-io, qemu-nbd and qemu-storage-daemon"]
 fn daemon_without_a_gate_prevents_the_start_until_it_exports_no_volume() {
     let host = StorageHost::new();
-    let (data, promise) = (host.data().display().to_string(), grant(1));
-    let start_daemon = |disks: &str| {
-        let arguments = format!(
-            "--daemonize --pidfile {data}/exports.pid --nbd-server addr.type=inet,addr.host=127.0.0.1,addr.port={} \
-             --chardev socket,id=control,path={data}/exports.sock,server=on,wait=off --monitor chardev=control {disks}",
-            host.port + 3
-        );
-        let mut daemon = Command::new("qemu-storage-daemon");
-        assert!(daemon.args(arguments.split_whitespace()).status().unwrap().success());
-    };
-    start_daemon(&format!(
-        "--blockdev driver=qcow2,node-name=disk,file.driver=file,file.filename={data}/volumes/{DISK}.qcow2 \
-         --export type=nbd,id=v{DISK}.1.{},node-name=disk,name={DISK}@{promise},writable=on",
-        promise.host.unwrap()
-    ));
+    let promise = grant(1);
+    host.start_daemon_without_gate(Some(promise));
     let mut guest = Guest::open(&host.url_without_token(promise));
     let (refused, log) = (host.spawn(), host.home.path().join("log"));
     let refusal = format!("keep running: the VM of disk {DISK}.");
@@ -388,7 +422,7 @@ fn daemon_without_a_gate_prevents_the_start_until_it_exports_no_volume() {
 
     drop(guest);
     host.kill_daemon();
-    start_daemon("");
+    host.start_daemon_without_gate(None);
     let cloud = host.start();
     host.request(grant(2));
     let mut guest = Guest::open(&host.secret_url(grant(2)));
