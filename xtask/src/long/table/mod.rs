@@ -44,6 +44,7 @@ pub(super) fn release_set() -> Vec<String> {
         "packages/corral-debian",
         "corral/guest/boot",
         "corral/hosts/fences",
+        "corral/hosts/upgrade",
         "corral/storage/volumes/storage-host",
         "corral/moves/kills",
         "corral/backups/lost-cloud",
