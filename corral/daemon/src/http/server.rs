@@ -75,11 +75,13 @@ pub(crate) async fn serve(
     serve_http(listener, security, router, IDLE_TIMEOUT, per_host, stop).await;
 }
 
-/// Returns a router that refuses each request because of a missing quorum, which the header [`STALE`] tells clients.
-pub(crate) fn unavailable(text: &'static str) -> Router {
+/// Returns a router that refuses each request. If it `lacks_quorum`, the header [`STALE`] tells clients to try again.
+pub(crate) fn unavailable(text: &'static str, lacks_quorum: bool) -> Router {
     Router::new().fallback(move |uri: Uri, body: Bytes| async move {
         let mut response = refuse(&uri, &body, StatusCode::SERVICE_UNAVAILABLE, text.to_owned());
-        response.headers_mut().insert(STALE, HeaderValue::from_static(text));
+        if lacks_quorum {
+            response.headers_mut().insert(STALE, HeaderValue::from_static(text));
+        }
         response
     })
 }

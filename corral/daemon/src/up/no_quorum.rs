@@ -7,6 +7,7 @@ use std::os::fd::AsFd as _;
 use std::path::Path;
 use std::time::Duration;
 
+use axum::Router;
 use corral_store::Store;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
@@ -65,7 +66,7 @@ impl NoQuorum {
             loop {
                 sleep(CHECK_INTERVAL).await;
                 if let Some(text) = format.refusal().filter(|_| is_connected()) {
-                    let _serving = self.refuse(text);
+                    let _serving = self.refuse(server::unavailable(text, false));
                     while format.refusal() == Some(text) && is_connected() {
                         sleep(CHECK_INTERVAL).await;
                     }
@@ -89,11 +90,11 @@ impl NoQuorum {
         pending().await
     }
 
-    /// Answers all requests with `text` until the result is dropped.
-    fn refuse(&self, text: &'static str) -> Option<oneshot::Sender<()>> {
+    /// Answers all requests with `router` until the result is dropped.
+    fn refuse(&self, router: Router) -> Option<oneshot::Sender<()>> {
         let listener = self.port.try_clone().and_then(TcpListener::from_std).ok()?;
         let (stop, stopped) = oneshot::channel::<()>();
-        let (security, router) = (self.security.clone(), server::unavailable(text));
+        let security = self.security.clone();
         // As a task, the server finishes the requests that it has accepted, even if the caller's future is dropped.
         let stopped = async {
             let _ = stopped.await;
@@ -104,7 +105,7 @@ impl NoQuorum {
 
     async fn refuse_until(&self, data: &Path, ensemble: &Ensemble, is_connected: impl Fn() -> bool) {
         let Some(waiting) = ensemble.awaited_servers().await.filter(|_| !is_connected()) else { return };
-        let Some(stop) = self.refuse(REFUSAL) else { return };
+        let Some(stop) = self.refuse(server::unavailable(REFUSAL, true)) else { return };
         waiting.save(data);
         let probes = async {
             loop {
