@@ -83,8 +83,7 @@ pub(super) fn note_saved_state(status: &mut RepositoryStatus, result: &Repositor
 }
 
 /// Returns the time of the latest election, until a running original would have been seen to save its state since then.
-/// An exact clone of a cloud looks like a restart, so retention must wait before it removes older backups. Without a host
-/// that can save the state, the wait would never end.
+/// An exact clone of a cloud looks like a restart, so retention must wait before it removes older backups.
 pub(super) fn unconfirmed_election_ms(world: &World, repository: BackupRepositoryId) -> Option<i64> {
     let status = world.backup_repositories.status(repository)?;
     let interval_ms = world.setting(&BACKUP_STATE_INTERVAL, Scope::Cloud).as_millis() as i64;
@@ -92,12 +91,7 @@ pub(super) fn unconfirmed_election_ms(world: &World, repository: BackupRepositor
         interval_ms > 0
             && status.adopted_ms < Some(elected_ms)
             && status.sole_writer_ms < Some(elected_ms + interval_ms * 3 / 2)
-            && world.hosts.values().any(has_restic)
     })
-}
-
-fn has_restic(host: &HostEntry) -> bool {
-    host.facts.as_ref().is_some_and(|facts| crate::health::restic_problem(facts).is_none())
 }
 
 /// Returns whether the cluster state has come to other data directories than those with which it used a repository.

@@ -176,23 +176,6 @@ fn restarted_cloud_expires_its_older_backups_once_no_other_cloud_has_saved_its_s
     assert_eq!((cloud.ready().len(), kinds(&mut cloud)), (1, Vec::new()));
 }
 
-fn remove_restic(cloud: &mut Cloud, host: HostId) {
-    let mut facts = cloud.world().hosts[&host].facts.as_ref().unwrap().record.clone();
-    facts.storage.as_mut().unwrap().restic_problem = Some("install restic".into());
-    cloud.commit(&Transaction::default().overwrite(path::facts(cloud.zone, host), &facts));
-}
-
-#[test]
-fn retention_does_not_wait_after_an_election_if_no_host_can_save_the_state() {
-    let (mut cloud, _, older) = original_and_copy();
-    cloud.exclusions.elected_ms = Some(cloud.now_ms);
-    cloud.pass(HOUR_MS);
-    assert_eq!(cloud.ready()[0], older);
-    HOSTS.into_iter().for_each(|host| remove_restic(&mut cloud, host));
-    cloud.settle();
-    assert!(!cloud.ready().contains(&older));
-}
-
 #[test]
 fn repeated_elections_that_stall_retention_raise_an_alert_until_the_repository_is_adopted() {
     let (mut cloud, _, older) = original_and_copy();
