@@ -318,7 +318,7 @@ fn host_stops_without_harming_its_vms_if_the_ensemble_has_a_later_format_after_a
     let cloud = host.spawn(&options).ready();
     cloud.line_ok("run hello --name web");
     let guests = host.guests();
-    let store = block_on(connect(&host.data(), &server.connect_string(), KEY));
+    let store = block_on(connect(server.data_dir(), &server.connect_string(), KEY));
     server.cut_all();
     eventually("the host works after a reconnection", || {
         cloud.run(&["set", "vm.restart.limit", "2"]).status.success()
@@ -345,7 +345,7 @@ fn external_ensemble_that_goes_back_to_an_older_format_is_migrated_under_running
     let cloud = host.spawn(&["--ensemble", &server.connect_string(), "--address", &address]).ready();
     cloud.line_ok("run hello --name web");
     let guests = host.guests();
-    set_format(&block_on(connect(&host.data(), &server.connect_string(), KEY)), 3);
+    set_format(&block_on(connect(server.data_dir(), &server.connect_string(), KEY)), 3);
     host.await_log("migrated from format 3 to 5");
     await_current_format(&cloud);
     cloud.line_ok("volume create data 1G");

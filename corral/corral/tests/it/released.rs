@@ -63,6 +63,12 @@ fn expected_answers(recording: &Path) -> Map<String, Value> {
     let mut answers: Map<String, Value> =
         serde_json::from_slice(&fs::read(recording.with_extension("json")).unwrap()).unwrap();
     answers.values_mut().for_each(correct_flags);
+    // Format 2 had no downloads of volumes.
+    if recording.ends_with("e200f0f/corral") || recording.ends_with("corral-from-e200f0f") {
+        for volume in answers["listVolumes listall=true"]["volume"].as_array_mut().unwrap() {
+            volume.as_object_mut().unwrap().remove("isextractable");
+        }
+    }
     let format = corral_model::Cloud::LAYOUT.to_string();
     let migrated =
         [("cloud.format.version", &*format), ("secrets.status", "sealed"), ("storage.volumes", "true")];

@@ -19,17 +19,18 @@ const HOUR_S: i64 = 60 * 60;
 struct Watched {
     cloud: Cloud,
     timers: Timers,
+    /// The latest format version of the release that all hosts run.
+    layout: u32,
 }
 
 impl Watched {
     fn new(cloud: Cloud) -> Self {
-        let mut watched = Self { cloud, timers: Timers::default() };
-        watched.run_release(corral_model::Cloud::LAYOUT);
-        watched
+        Self { cloud, timers: Timers::default(), layout: corral_model::Cloud::LAYOUT }
     }
 
-    /// Makes all connected hosts and storage hosts announce a release whose latest format version is `layout`.
-    fn run_release(&mut self, layout: u32) {
+    /// Makes all hosts and storage hosts announce their release, as they do in each session.
+    fn announce_release(&mut self) {
+        let layout = self.layout;
         let (world, mut all) = (self.cloud.world(), Transaction::default());
         let pools = world.pools.iter().map(|(id, it)| (HostId::from_bytes(*id.as_bytes()), it.session));
         for (id, session) in world.hosts.iter().map(|(&id, it)| (id, it.session)).chain(pools) {
@@ -49,6 +50,7 @@ impl Watched {
 
     /// Scans the cloud now and after `seconds`. Returns the number of writes.
     fn wait(&mut self, seconds: i64) -> usize {
+        self.announce_release();
         let mut writes = 0;
         for pause_s in [0, seconds] {
             self.cloud.advance_time(pause_s * 1000);
@@ -587,6 +589,7 @@ fn each_missing_dependency_of_a_host_raises_its_alert_and_appears_in_the_console
 /// Makes the process of the first host the controller, and stores its status.
 fn elect(watched: &mut Watched, set_aside: Vec<corral_model::SetAside>) {
     use corral_model::{ControllerStatus, Member};
+    watched.announce_release();
     let (host, member) = (watched.host(0), Member { name: "h0".into(), ..Member::default() });
     let alive = Transaction::default()
         .overwrite(Member::path(ZONE, host), &member)
@@ -639,9 +642,9 @@ fn resource_that_is_set_aside_is_named_and_does_not_count_as_a_stall() {
 #[test]
 fn host_with_an_outdated_release_is_reported_until_it_is_upgraded() {
     let mut watched = Watched::new(Cloud::with_pools(1, 2, 0, Rules::ALL));
-    watched.run_release(4);
+    watched.layout = 4;
     assert!(watched.summary("release-outdated").unwrap().contains("2 hosts (h0"));
-    watched.run_release(corral_model::Cloud::LAYOUT);
+    watched.layout = corral_model::Cloud::LAYOUT;
     assert_eq!(watched.summary("release-outdated"), None);
 }
 
@@ -649,12 +652,13 @@ fn host_with_an_outdated_release_is_reported_until_it_is_upgraded() {
 fn alert_of_a_retired_kind_is_cleared_but_not_one_of_a_later_release() {
     for (kind, is_cleared) in [("hardware-profile-unsupported", true), ("of-a-later-release", false)] {
         let mut watched = Watched::new(Cloud::with_pools(1, 2, 0, Rules::ALL));
-        watched.run_release(4);
+        watched.layout = 4;
         assert!(watched.summary("release-outdated").is_some());
         let (id, known) =
             watched.cloud.world().alerts.specs().find(|(_, it)| it.kind == "release-outdated").unwrap();
         let renamed = Alert { kind: kind.into(), ..known.record.clone() };
         watched.commit(&Transaction::default().overwrite(Alert::path(ZONE, id), &renamed));
+        watched.layout = corral_model::Cloud::LAYOUT;
         assert_eq!(watched.summary(kind).is_none(), is_cleared, "{kind}");
     }
 }

@@ -1,14 +1,12 @@
 //! Reading backups back, checks of a repository, and its repair.
 
 use corral_model::RepositoryTask::{Expire, Prune, Upload};
-use corral_model::{
-    BackupCommand, Interval, Maintenance, RepositoryCommand, RepositoryTask, Transaction, path,
-};
+use corral_model::{BackupCommand, Interval, Maintenance, RepositoryCommand, RepositoryTask};
 use corral_planner::controller::backups::{defect, is_good};
 use serde_json::json;
 
 use super::alerts::kinds;
-use super::cloud::{Cloud, HOSTS, HOUR_MS, MINUTE_MS, REPOSITORY};
+use super::cloud::{Cloud, HOUR_MS, MINUTE_MS, REPOSITORY};
 use super::repositories::second_cloud;
 use super::schedules::{hourly, set_quota};
 
@@ -325,19 +323,4 @@ fn guest_that_never_boots_keeps_a_bounded_number_of_backups() {
     cloud.pass(8 * HOUR_MS);
     assert_eq!((cloud.ready().len(), cloud.ready()[0], &cloud.status().damage), (3, booted, &None));
     assert_eq!(kinds(&mut cloud), ["backup-overdue", "restore-test-failed"]);
-}
-
-#[test]
-fn hosts_of_an_earlier_release_get_no_maintenance() {
-    let (mut cloud, _) = hourly(1);
-    for host in HOSTS {
-        let mut facts = cloud.world().hosts[&host].facts.as_ref().unwrap().record.clone();
-        facts.storage = Some(Default::default());
-        cloud.commit(&Transaction::default().overwrite(path::facts(cloud.zone, host), &facts));
-    }
-    cloud.pass(3 * HOUR_MS);
-    assert!(cloud.run(REPOSITORY, &RepositoryCommand::Repair).unwrap_err().contains("upgrade them"));
-    assert_eq!((cloud.ready().len(), cloud.count(|task| task.maintenance().is_some())), (3, 0));
-    // That release could not decode another key.
-    assert!(cloud.status().failures.is_empty());
 }

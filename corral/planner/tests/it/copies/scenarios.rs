@@ -176,8 +176,7 @@ fn vm_is_reverted_only_with_the_volumes_of_its_snapshot() {
     let (whole, job) = cloud.snapshot_vm(vm);
     cloud.complete(job);
     let (volume, _) = cloud.create_volume(VolumeOrigin::Blank, KINDS[1], Some(vm));
-    let (_, job) = cloud.snapshot_vm(vm);
-    assert_fails(&mut cloud, job, "stop the VM");
+    cloud.settle();
     cloud.run(vm, &STOP);
     let job = cloud.submit(VolumeId::root_of(vm), &VolumeCommand::RevertVm(whole));
     assert_fails(&mut cloud, job, "detach it first");

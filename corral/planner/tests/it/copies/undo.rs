@@ -100,7 +100,6 @@ fn undo_exchanges_the_uefi_variables_with_the_root_disk() {
     let (vm, _) = cloud.request_vm(KINDS[1], true, serde_json::json!({"uefi": true}));
     let backup = cloud.back_up(vm);
     cloud.run(vm, &STOP);
-    cloud.commit(&UefiStore::default().create(ZONE, vm));
     let save = |cloud: &mut Cloud, name: &str| {
         let store = UefiStore { layout: Some(name.into()), ..UefiStore::default() };
         cloud.commit(&store.replace(ZONE, vm, &cloud.world().uefi_stores[&vm], name.into()));
