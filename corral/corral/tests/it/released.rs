@@ -62,7 +62,9 @@ fn corral_opens_data_directories_written_by_earlier_releases() {
 fn expected_answers(recording: &Path) -> Map<String, Value> {
     let mut answers: Map<String, Value> =
         serde_json::from_slice(&fs::read(recording.with_extension("json")).unwrap()).unwrap();
-    answers.values_mut().for_each(correct_flags);
+    if !recording.parent().unwrap().ends_with("3bb4c921") {
+        answers.values_mut().for_each(correct_flags);
+    }
     // Format 2 had no downloads of volumes.
     if recording.ends_with("e200f0f/corral") || recording.ends_with("corral-from-e200f0f") {
         for volume in answers["listVolumes listall=true"]["volume"].as_array_mut().unwrap() {
@@ -98,7 +100,7 @@ pub(crate) fn assert_recorded_state(cloud: &Cloud, recording: &Path) {
     );
 }
 
-/// Sets the flags that earlier releases always reported as false.
+/// Sets the flags that releases before 0.1.5 always reported as false.
 fn correct_flags(recorded: &mut Value) {
     // Each recording has at most one VM snapshot.
     if let Some(current) = recorded.get_mut("current") {

@@ -33,7 +33,9 @@ impl Watched {
         let layout = self.layout;
         let (world, mut all) = (self.cloud.world(), Transaction::default());
         let pools = world.pools.iter().map(|(id, it)| (HostId::from_bytes(*id.as_bytes()), it.session));
-        for (id, session) in world.hosts.iter().map(|(&id, it)| (id, it.session)).chain(pools) {
+        let sessions = world.hosts.iter().map(|(&id, it)| (id, it.session)).chain(pools);
+        // A storage host has the ID of its machine.
+        for (id, session) in std::collections::BTreeMap::from_iter(sessions) {
             let (path, known) = (corral_model::Member::path(ZONE, id), world.members.spec(id));
             let member = known.map_or_default(|it| it.record.clone());
             all = all.put(path, known, &corral_model::Member { layout, session: Some(session), ..member });
