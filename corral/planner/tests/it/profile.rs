@@ -94,7 +94,8 @@ fn connected_world() -> World {
 
 #[test]
 fn switch_is_allowed_while_all_hosts_are_connected() {
-    assert!(corral_planner::quota::written_by(&profile::set(&connected_world(), true).unwrap()).is_strict());
+    let written = corral_planner::quota::written_by(&profile::set(&connected_world(), true).unwrap());
+    assert!(written.zones[&ZONE].networking.strict);
 }
 
 #[test]
