@@ -321,6 +321,15 @@ fn upgrade_under_load_and_roll_back(site: &TestCloud, hosts: [Cloud; 3]) -> Vec<
         assert_eq!(VOTERS.map(|name| site.guests(name)), guests);
     };
 
+    // A change of the voters makes hosts load the cluster state again, which 0.1.5 may never finish under load.
+    let mut attempts = 0;
+    for host in &hosts {
+        site.until("the host accepts a write", || {
+            attempts += 1;
+            let name = format!("name=ready-{attempts}");
+            host.run(&["api", "createAffinityGroup", &name, "type=host affinity"]).status.success()
+        });
+    }
     let load = &Load { acknowledged: Default::default(), has_ended: AtomicBool::new(false) };
     std::thread::scope(|threads| {
         let _end = EndOnDrop(load);
