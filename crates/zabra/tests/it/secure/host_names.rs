@@ -62,6 +62,7 @@ fn start_old(ca: &TestCa, certificates: &[&str]) -> Ensemble {
 
 fn upgrade(ensemble: &mut Ensemble, id: u8) {
     ensemble.server_mut(id).stop().unwrap();
+    ensemble.member_mut(id).set_program(zabra_program());
     set(ensemble, id, VERIFICATION, "true");
     ensemble.server_mut(id).spawn().unwrap();
 }
