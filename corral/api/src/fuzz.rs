@@ -48,7 +48,7 @@ pub(crate) fn initial_records() -> impl Iterator<Item = (String, Value)> {
         "volumes": [{ "id": ID, "name": "a", "device": 0, "disk": ID, "size_mib": 1024, "file": file }],
     });
     let records = [
-        (path::CLOUD.into(), json!({ "layout": 5, "zone": ID.to_string() })),
+        (path::CLOUD.into(), json!({ "layout": corral_model::Cloud::LAYOUT, "zone": ID.to_string() })),
         (path::zone(ID.into()), json!({ "network": "10.77.0.0", "networking": { "overlay": true } })),
         (
             NetworkSpec::path(ID.into(), ID.into()),

@@ -93,7 +93,11 @@ impl Cloud {
     ///
     /// Two kinds of change need no new version: a new directory, which the previous release ignores, and a new optional
     /// field that it can safely disregard. Any other change, such as a new enum variant, needs one.
-    pub const LAYOUT: u32 = 5;
+    pub const LAYOUT: u32 = 6;
+
+    /// The version of release 0.1.5. A cloud keeps it until all hosts are upgraded; see
+    /// [`World::is_upgrade_complete`](crate::World::is_upgrade_complete).
+    pub const PREVIOUS_LAYOUT: u32 = 5;
 
     /// The earliest version of the storage format that this build migrates.
     pub const OLDEST_LAYOUT: u32 = 2;
@@ -101,8 +105,8 @@ impl Cloud {
     /// Compares the version of the storage format with those that this build knows.
     pub const fn format(&self) -> StateFormat {
         match self.layout {
-            Self::LAYOUT => StateFormat::Current,
-            Self::OLDEST_LAYOUT..Self::LAYOUT => StateFormat::Older,
+            Self::PREVIOUS_LAYOUT | Self::LAYOUT => StateFormat::Current,
+            Self::OLDEST_LAYOUT..Self::PREVIOUS_LAYOUT => StateFormat::Older,
             _ => StateFormat::Unsupported,
         }
     }
@@ -113,7 +117,7 @@ impl Cloud {
 pub enum StateFormat {
     /// The state must be migrated before it is used.
     Older,
-    /// The format that this build reads and writes.
+    /// A format that this build reads and writes.
     Current,
     /// A later release has written the state, or a build from before the first release.
     Unsupported,

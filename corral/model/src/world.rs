@@ -243,6 +243,12 @@ impl World {
         self.cloud.as_ref().is_some_and(|cloud| cloud.format() != crate::StateFormat::Current)
     }
 
+    /// Returns whether no host can run release 0.1.5 any more. Until then, write only records that 0.1.5 acts on correctly:
+    /// its controller skips unknown commands, ignores new fields and maintains no new znodes.
+    pub fn is_upgrade_complete(&self) -> bool {
+        self.cloud.as_ref().is_some_and(|cloud| cloud.layout > Cloud::PREVIOUS_LAYOUT)
+    }
+
     /// Returns whether `security.profile` is `strict`.
     pub fn is_strict(&self) -> bool {
         self.zone().is_some_and(|(_, zone)| zone.networking.strict)

@@ -1,17 +1,16 @@
 //! Finds the hosts that are too old for this release, and raises the format of the cluster state once there are none.
 
 use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
 use alloc::vec::Vec;
 
-use corral_model::{Cloud, HostId, Member, Resource as _, StateFormat, Transaction, World, path};
+use corral_model::{Cloud, HostId, Member, PoolId, Resource as _, StateFormat, Transaction, World, path};
 
 use crate::encryption::connected;
 
 /// The releases that cannot run beside this one, for messages.
 pub const TOO_OLD: &str = "Corral before 0.1.5";
-
-/// The latest format version of the oldest release that can run beside this one.
-const PREVIOUS_LAYOUT: u32 = 5;
 
 /// Returns the names of the connected hosts and storage hosts that run a release before 0.1.5. A later one is listed too,
 /// for a moment after it has got a new session. Offline hosts are not, because an old release does not start in a migrated
@@ -19,7 +18,10 @@ const PREVIOUS_LAYOUT: u32 = 5;
 pub fn outdated_hosts(world: &World) -> Vec<&str> {
     // The first release writes no `Member`, and after a rollback it leaves that of the later release in place.
     let is_outdated = |id: HostId, session: i64| {
-        world.members.spec(id).is_none_or(|it| it.layout < PREVIOUS_LAYOUT || it.session != Some(session))
+        world
+            .members
+            .spec(id)
+            .is_none_or(|it| it.layout < Cloud::PREVIOUS_LAYOUT || it.session != Some(session))
     };
     let members = world.members.iter().filter(|(_, entry)| entry.alive);
     let members = members.filter_map(|(&id, it)| Some((id, it.session, &it.member.as_ref()?.name)));
@@ -34,7 +36,7 @@ pub fn outdated_hosts(world: &World) -> Vec<&str> {
     names.into_values().collect()
 }
 
-/// Returns the transaction that raises an older format to the current one, unless a host is [outdated](outdated_hosts).
+/// Returns the transaction that raises an older format to that of release 0.1.5, unless a host is [outdated](outdated_hosts).
 /// Committing fails if a connected host has changed its record since the check.
 pub fn raise(world: &World) -> Option<Transaction> {
     let cloud = world.cloud.as_ref().filter(|cloud| cloud.format() == StateFormat::Older)?;
@@ -45,14 +47,64 @@ pub fn raise(world: &World) -> Option<Transaction> {
     let checks = members.fold(Transaction::default(), |checks, (id, member)| {
         checks.check(Member::path(cloud.zone, id), member)
     });
-    Some(checks.set(path::CLOUD.into(), cloud, &Cloud { layout: Cloud::LAYOUT, ..cloud.record.clone() }))
+    Some(checks.set(
+        path::CLOUD.into(),
+        cloud,
+        &Cloud { layout: Cloud::PREVIOUS_LAYOUT, ..cloud.record.clone() },
+    ))
+}
+
+/// Returns the names of the hosts, storage hosts and voters that may still run release 0.1.5, including the offline ones.
+pub fn awaited_hosts(world: &World) -> Vec<String> {
+    let is_upgraded = |id: HostId| {
+        let sessions = [
+            world.members.get(&id).map(|it| it.session),
+            world.hosts.get(&id).map(|it| it.session),
+            world.pools.get(&PoolId::from_bytes(*id.as_bytes())).map(|it| it.session),
+        ];
+        // A process that was rolled back has another session until it has rewritten its record.
+        let mut sessions = sessions.into_iter().flatten().filter(|&session| session != 0);
+        world
+            .members
+            .spec(id)
+            .is_some_and(|it| it.layout >= Cloud::LAYOUT && sessions.all(|own| it.session == Some(own)))
+    };
+    let voters: Vec<_> = world
+        .quorum()
+        .iter()
+        .flat_map(|it| it.voters.iter().chain(&it.joining))
+        .map(|it| it.address)
+        .collect();
+    let is_voter = |member: &Member| member.address.is_some_and(|address| voters.contains(&address));
+    // A removed host leaves its `Member` behind.
+    let members = world.members.specs().filter(|(id, member)| world.members[id].alive || is_voter(member));
+    let pools = world.pools.specs().filter(|&(id, _)| !world.is_ceph(id));
+    let names: BTreeMap<_, _> = (members.map(|(id, it)| (id, &it.name)))
+        .chain(pools.map(|(id, it)| (HostId::from_bytes(*id.as_bytes()), &it.name)))
+        .chain(world.hosts.specs().map(|(id, it)| (id, &it.name)))
+        .collect();
+    let unknown =
+        voters.iter().filter(|&&voter| world.members.specs().all(|(_, it)| it.address != Some(voter)));
+    let old = names.into_iter().filter(|&(id, _)| !is_upgraded(id)).map(|(_, name)| name.clone());
+    old.chain(unknown.map(|voter| format!("the voter at {voter}"))).collect()
+}
+
+/// Returns the transaction that raises the format of release 0.1.5, unless a host is [awaited](awaited_hosts). Committing
+/// fails if a host has changed its record since the check.
+pub fn complete_upgrade(world: &World) -> Option<Transaction> {
+    let cloud = world.cloud.as_ref().filter(|cloud| cloud.layout == Cloud::PREVIOUS_LAYOUT)?;
+    let checks = world.members.specs().fold(Transaction::default(), |checks, (id, member)| {
+        checks.check(Member::path(cloud.zone, id), member)
+    });
+    let raised = Cloud { layout: Cloud::LAYOUT, ..cloud.record.clone() };
+    awaited_hosts(world).is_empty().then(|| checks.set(path::CLOUD.into(), cloud, &raised))
 }
 
 #[cfg(test)]
 mod tests {
-    use alloc::string::{String, ToString as _};
+    use alloc::string::ToString as _;
 
-    use corral_model::{Host, PoolId, Write, ZoneId};
+    use corral_model::{Host, Write, ZoneId};
     use serde_json::{Value, json};
 
     use super::*;
@@ -103,7 +155,7 @@ mod tests {
     fn offline_and_upgraded_hosts_allow_the_migration() {
         for world in [cloud(None, &[]), cloud(Some((4, 6)), &[]), cloud(Some((5, 7)), &roles())] {
             let written = crate::quota::written_by(&raise(&world).unwrap());
-            assert_eq!(written.cloud.unwrap().layout, Cloud::LAYOUT);
+            assert_eq!(written.cloud.unwrap().layout, Cloud::PREVIOUS_LAYOUT);
         }
     }
 

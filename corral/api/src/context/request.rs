@@ -66,6 +66,22 @@ impl<'a> Request<'a> {
         Self { label: Label { event, ..self.label }, ..*self }
     }
 
+    /// Refuses a request that needs records which release 0.1.5 cannot act on. `feature` begins a sentence.
+    pub(crate) fn require_complete_upgrade(&self, feature: &str) -> Result<(), ApiError> {
+        if self.world.is_upgrade_complete() {
+            return Ok(());
+        }
+        let hosts = corral_planner::format::awaited_hosts(self.world);
+        let remedy = if hosts.is_empty() {
+            "That is about to happen; try again".to_owned()
+        } else {
+            format!("Upgrade and start, or remove: {}", hosts.join(", "))
+        };
+        Err(ApiError::internal(format_args!(
+            "{feature} needs the cloud's upgrade from 0.1.5 to be complete. {remedy}"
+        )))
+    }
+
     pub(crate) fn zone(&self) -> Result<(ZoneId, &'a Zone), ApiError> {
         self.world
             .zone()
