@@ -63,14 +63,6 @@ impl ApiError {
         Self { text: format!("{}. Unable to find UUID for id {id}", error.text), ..error }
     }
 
-    /// Creates the error for a resource that has `deleteprotection`, which the command `update` turns off. Terraform's
-    /// tests match on the first sentence.
-    pub(crate) fn protected(resource: impl fmt::Display, update: &str) -> Self {
-        Self::parameter(format_args!(
-            "{resource} has delete protection enabled and cannot be deleted. Run `corral api {update} id=ID deleteprotection=false` first"
-        ))
-    }
-
     /// Authentication failed. The message deliberately does not say which credential was wrong.
     pub(crate) fn unauthorized() -> Self {
         Self::new(401, "unable to verify user credentials and/or request signature")

@@ -37,6 +37,7 @@ pub mod ownership;
 pub mod pool;
 pub mod power;
 pub mod profile;
+pub mod protection;
 pub mod published;
 pub mod quorum;
 pub mod quota;

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use corral_model::{AccountId, DomainId, JobId, LogEntry, Receipt, Transaction, World, Write, path};
+use corral_planner::protection;
 use corral_planner::quota::{self, Refusal};
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::timeout;
@@ -175,6 +176,9 @@ impl Api {
         acting.has_planned.store(true, Ordering::Relaxed);
         let (Change { transaction, answer }, now_ms) = (change, now_ms());
         let written = quota::written_by(&transaction);
+        // A job that is rewritten has been admitted before.
+        let mut new_jobs = written.jobs.specs().filter(|(id, _)| !world.jobs.contains_key(id));
+        new_jobs.try_for_each(|(_, job)| protection::check_job(world, job)).map_err(ApiError::parameter)?;
         limits::admit(world, &written, acting.caller)?;
         quota::admit_growth(world, &written, &transaction).map_err(ApiError::over_quota)?;
         let checks = deletion::admit(world, &written)?;

@@ -83,18 +83,9 @@ impl<'a> VolumeView<'a> {
 
     pub(crate) fn is_protected(&self) -> bool {
         match self.record {
-            VolumeRecord::Root(_) => {
-                self.notes().settings.get("deleteprotection") == Some(&Value::Bool(true))
-            }
+            VolumeRecord::Root(_) => corral_planner::protection::is_set(self.notes()),
             VolumeRecord::Data(spec, _) => spec.is_protected,
         }
-    }
-
-    pub(crate) fn check_unprotected(&self) -> Result<(), ApiError> {
-        if self.is_protected() {
-            return Err(ApiError::protected(format_args!("the volume {}", self.name()), "updateVolume"));
-        }
-        Ok(())
     }
 
     pub(crate) fn created_ms(&self) -> i64 {

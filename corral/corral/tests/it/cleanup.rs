@@ -81,7 +81,7 @@ fn account_is_deleted_with_its_resources_unless_one_is_protected_or_shared() {
     admin.refused(&plain, 536, "cleanup=true");
     for (command, id) in [("updateVirtualMachine", &vm), ("updateVolume", &volume), ("updateVolume", &root)] {
         ada.send(&format!("{command} id={id} deleteprotection=true"));
-        admin.refused(&delete, 431, "is protected from deletion");
+        admin.refused(&delete, 431, "has delete protection enabled");
         ada.send(&format!("{command} id={id} deleteprotection=false"));
     }
     let template = id(&ada.send("listTemplates templatefilter=self")["template"][0]);

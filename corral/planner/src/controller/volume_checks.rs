@@ -14,6 +14,7 @@ use super::conflict::{Conflict, conflicts};
 use super::{found, host, timeline, volume};
 use crate::health;
 use crate::mib::Mib;
+use crate::protection;
 
 /// The device number that CloudStack keeps for the CD-ROM drive. It is chosen last.
 const CDROM_DEVICE: u8 = 3;
@@ -67,8 +68,10 @@ pub fn check_volume_command(world: &World, id: VolumeId, command: &VolumeCommand
         VolumeCommand::Destroy { .. } => {
             require(!volume.is_root(), "a root volume is deleted together with its VM")?;
             require(volume.attached.is_none(), "the volume is attached to a VM; detach it first")?;
-            let is_protected = world.data_volumes.spec(id).is_some_and(|spec| spec.is_protected);
-            return require(!is_protected, "the volume has delete protection; turn the protection off first");
+            return world
+                .data_volumes
+                .spec(id)
+                .map_or(Ok(()), |spec| protection::check_volume(spec).map_err(refusal));
         }
         VolumeCommand::Recover => return require(is_destroyed, "only a destroyed volume can be recovered"),
         VolumeCommand::Detach => {

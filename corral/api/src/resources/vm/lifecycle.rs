@@ -1,10 +1,9 @@
 //! The life cycle of VMs.
 
 use corral_model::{
-    AccessState, Failure, JobId, Restore, Transaction, VmCommand, VmId, VmState, VolumeId, World, path,
+    AccessState, Failure, JobId, Restore, Transaction, VmCommand, VmId, VmState, World, path,
 };
 use corral_responses as responses;
-use serde_json::Value;
 
 use super::deploy;
 use super::volumes::destroy_data_volumes;
@@ -16,7 +15,6 @@ use crate::command::{
 use crate::context::api::Api;
 use crate::context::ipv6_rules;
 use crate::context::request::Request;
-use crate::context::volumes::VolumeView;
 use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
@@ -249,28 +247,12 @@ fn restore(request: &Request<'_>) -> Result<Change, ApiError> {
             vm.name
         )));
     }
-    check_root_unprotected(request.world, id)?;
     let place = request.world.vms.status(id);
     let epoch = place.map_or_default(|place| place.epoch);
     job(request, VmCommand::Restore(Restore { template, disk_mib, epoch, start: false }))
 }
 
-fn check_root_unprotected(world: &World, vm: VmId) -> Result<(), ApiError> {
-    VolumeView::find(world, VolumeId::root_of(vm)).map_or(Ok(()), |root| root.check_unprotected())
-}
-
-/// Returns an error if the requested VM or its root volume has `deleteprotection` enabled.
-fn check_unprotected(request: &Request<'_>) -> Result<(), ApiError> {
-    let (id, vm) = request.vm("id")?;
-    check_root_unprotected(request.world, id)?;
-    if vm.notes.settings.get("deleteprotection") == Some(&Value::Bool(true)) {
-        return Err(ApiError::protected(format_args!("the VM {}", vm.name), "updateVirtualMachine"));
-    }
-    Ok(())
-}
-
 fn destroy(request: &Request<'_>) -> Result<Change, ApiError> {
-    check_unprotected(request)?;
     let ((vm, known), (zone, _)) = (request.vm("id")?, request.zone()?);
     let (expunge, created_ms) = (request.parameters.flag("expunge", false), now_ms());
     let exists = Transaction::default().check(path::vm(zone, vm), known);
@@ -281,7 +263,6 @@ fn destroy(request: &Request<'_>) -> Result<Change, ApiError> {
 }
 
 fn expunge(request: &Request<'_>) -> Result<Change, ApiError> {
-    check_unprotected(request)?;
     let ((vm, _), mut change) = (request.vm("id")?, job(request, VmCommand::Expunge)?);
     // In any other state, the job fails and the VM keeps its addresses.
     if matches!(VmState::of(request.world, vm), VmState::Destroyed | VmState::Error | VmState::Expunging) {

@@ -77,7 +77,6 @@ pub(super) fn destroy_data_volumes(
                 view.name()
             )));
         }
-        view.check_unprotected()?;
         transaction = view.check_unchanged(request.zone()?.0, transaction);
         let steps = [
             (DETACH, VolumeCommand::Detach, "detaching"),

@@ -188,7 +188,6 @@ fn update(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn destroy(request: &Request<'_>, expunge: bool) -> Result<Change, ApiError> {
     let view = request.volume("id")?;
-    view.check_unprotected()?;
     let (request, doing) =
         if expunge { (&request.with_event("VOLUME.DELETE"), "deleting") } else { (request, "destroying") };
     queue(request, &view, operation(&view, doing), &VolumeCommand::Destroy { expunge })

@@ -58,6 +58,7 @@ pub(crate) fn run(client: &Client, name: &str, json: bool) -> Result<(), Failure
     add("hardware", Vec::from_iter(vm.corralhardware.clone()));
     add("devices", Vec::from_iter(super::devices::describe(&vm)));
     add("ha", vec![high_availability(&vm)]);
+    add("protection", Vec::from_iter(vm.deleteprotection.then(|| "cannot be deleted or reinstalled".into())));
     add("addresses", nics.collect());
     add("network limits", limits::of_nics(&vm).collect());
     add("security groups", vm.securitygroup.iter().map(|group| group.name.clone()).collect());

@@ -6,8 +6,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Account, AccountId, DomainId, NetworkId, Notes, Remote, SecurityGroup, SecurityGroupId, Versioned, World,
+    Account, AccountId, DomainId, NetworkId, Remote, SecurityGroup, SecurityGroupId, Versioned, World,
 };
+
+use crate::protection;
 
 /// The accounts, projects and domains that one deletion removes.
 #[derive(Debug)]
@@ -69,25 +71,10 @@ impl<'a> DeletionScope<'a> {
     }
 
     fn check_unprotected(&self) -> Result<(), String> {
-        let is_protected =
-            |notes: &Notes| notes.settings.get("deleteprotection").is_some_and(|it| *it == true);
-        let refuse = |resource: &str, name: &str, command: &str| {
-            Err(format!(
-                "{resource} {name} is protected from deletion; run `corral api {command} id=ID deleteprotection=false` first"
-            ))
-        };
-        for (_, vm) in self.world.vms.specs().filter(|(_, vm)| self.has(vm.account)) {
-            if is_protected(&vm.notes) {
-                return refuse("the VM", &vm.name, "updateVirtualMachine");
-            }
-            if vm.notes.root_volume.as_deref().is_some_and(is_protected) {
-                return refuse("the root volume of the VM", &vm.name, "updateVolume");
-            }
-        }
-        match self.world.data_volumes.specs().find(|(_, it)| it.is_protected && self.has(it.account)) {
-            Some((_, volume)) => refuse("the volume", &volume.name, "updateVolume"),
-            None => Ok(()),
-        }
+        let mut vms = self.world.vms.specs().filter(|(_, it)| self.has(it.account));
+        vms.try_for_each(|(_, vm)| protection::check_vm(vm))?;
+        let mut volumes = self.world.data_volumes.specs().filter(|(_, it)| self.has(it.account));
+        volumes.try_for_each(|(_, volume)| protection::check_volume(volume))
     }
 
     fn check_unshared(&self) -> Result<(), String> {
