@@ -12,16 +12,14 @@ use crate::encryption::connected;
 /// The releases that cannot run beside this one, for messages.
 pub const TOO_OLD: &str = "Corral before 0.1.5";
 
-/// Returns the names of the connected hosts and storage hosts that run a release before 0.1.5. A later one is listed too,
-/// for a moment after it has got a new session. Offline hosts are not, because an old release does not start in a migrated
+/// Returns the names of the connected hosts and storage hosts whose release is too old for the cloud's format. A later
+/// one is listed too, for a moment after it has got a new session. Offline hosts are not, because an old release does not start in a migrated
 /// cloud.
 pub fn outdated_hosts(world: &World) -> Vec<&str> {
+    let needed = if world.is_upgrade_complete() { Cloud::LAYOUT } else { Cloud::PREVIOUS_LAYOUT };
     // The first release writes no `Member`, and after a rollback it leaves that of the later release in place.
     let is_outdated = |id: HostId, session: i64| {
-        world
-            .members
-            .spec(id)
-            .is_none_or(|it| it.layout < Cloud::PREVIOUS_LAYOUT || it.session != Some(session))
+        world.members.spec(id).is_none_or(|it| it.layout < needed || it.session != Some(session))
     };
     let members = world.members.iter().filter(|(_, entry)| entry.alive);
     let members = members.filter_map(|(&id, it)| Some((id, it.session, &it.member.as_ref()?.name)));
@@ -93,11 +91,13 @@ pub fn awaited_hosts(world: &World) -> Vec<String> {
 /// fails if a host has changed its record since the check.
 pub fn complete_upgrade(world: &World) -> Option<Transaction> {
     let cloud = world.cloud.as_ref().filter(|cloud| cloud.layout == Cloud::PREVIOUS_LAYOUT)?;
+    if !awaited_hosts(world).is_empty() {
+        return None;
+    }
     let checks = world.members.specs().fold(Transaction::default(), |checks, (id, member)| {
         checks.check(Member::path(cloud.zone, id), member)
     });
-    let raised = Cloud { layout: Cloud::LAYOUT, ..cloud.record.clone() };
-    awaited_hosts(world).is_empty().then(|| checks.set(path::CLOUD.into(), cloud, &raised))
+    Some(checks.set(path::CLOUD.into(), cloud, &Cloud { layout: Cloud::LAYOUT, ..cloud.record.clone() }))
 }
 
 #[cfg(test)]
@@ -163,6 +163,32 @@ mod tests {
     fn migration_checks_the_records_of_connected_hosts() {
         let writes = raise(&cloud(Some((5, 7)), &roles())).unwrap().writes;
         assert!(writes.contains(&Write::Check { path: Member::path(ZONE, HOST), version: 0 }), "{writes:?}");
+    }
+
+    fn at_format_5(member: Option<(u32, i64)>, alive: &[String]) -> World {
+        let mut world = cloud(member, alive);
+        put(&mut world, path::CLOUD, &json!(Cloud { layout: 5, zone: ZONE }));
+        world
+    }
+
+    #[test]
+    fn offline_or_rolled_back_host_delays_format_6() {
+        for world in
+            [at_format_5(None, &[]), at_format_5(Some((5, 7)), &[]), at_format_5(Some((6, 6)), &roles())]
+        {
+            assert_eq!((awaited_hosts(&world), complete_upgrade(&world)), (["h".into()].into(), None));
+        }
+    }
+
+    #[test]
+    fn upgraded_and_removed_hosts_allow_format_6() {
+        let mut removed = at_format_5(Some((5, 7)), &[]);
+        for path in [path::host(ZONE, HOST), path::pool(ZONE, POOL)] {
+            removed.apply_znode(&path, None).unwrap();
+        }
+        for world in [at_format_5(Some((6, 7)), &roles()), at_format_5(Some((6, 6)), &[]), removed] {
+            assert!(crate::quota::written_by(&complete_upgrade(&world).unwrap()).is_upgrade_complete());
+        }
     }
 
     #[test]

@@ -69,7 +69,15 @@ impl Host {
         eventually(text, || Some(self.log()).filter(|log| log.contains(text)).ok_or_else(|| self.log()));
     }
 
+    /// Returns the copies of the formats 2 to 4.
     fn saved_files(&self) -> Vec<PathBuf> {
+        self.all_saved_files()
+            .into_iter()
+            .filter(|file| !file.to_str().unwrap().contains("/format-5-"))
+            .collect()
+    }
+
+    fn all_saved_files(&self) -> Vec<PathBuf> {
         let files = fs::read_dir(self.data().join("before-migration")).into_iter().flatten();
         let files = files.map(|entry| entry.unwrap().path());
         files.filter(|file| file.extension().is_some_and(|it| it == "backup")).collect()
@@ -146,7 +154,7 @@ fn await_output(cloud: &Cloud, line: &str, text: &str) {
 #[track_caller]
 fn await_current_format(cloud: &Cloud) {
     eventually("the host serves the current format", || {
-        cloud.run(&["set", "cloud.format.version", "--show"]).stdout == b"5\n"
+        cloud.run(&["set", "cloud.format.version", "--show"]).stdout == b"6\n"
     });
 }
 
@@ -205,11 +213,28 @@ fn format_4_is_migrated_once_and_its_private_copy_restores_the_old_state() {
 }
 
 #[test]
+fn format_5_rises_only_after_its_private_copy_is_saved() {
+    let host = Host::of_release("3bb4c921");
+    let obstacle = host.data().join("before-migration");
+    fs::write(&obstacle, "").unwrap();
+    let cloud = host.start();
+    host.await_log("cannot raise the format");
+    assert_eq!(cloud.line_ok("set cloud.format.version --show"), "5\n");
+    fs::remove_file(obstacle).unwrap();
+    await_current_format(&cloud);
+    assert!(cloud.end("TERM"));
+    let [file] = &host.all_saved_files()[..] else { panic!("{}", host.log()) };
+    assert_eq!(fs::metadata(file).unwrap().permissions().mode() & 0o777, 0o600);
+    host.restore(file);
+    assert_eq!(host.stored_format(), 5);
+}
+
+#[test]
 fn new_cloud_needs_no_migration() {
     let host = Host::new();
     assert!(host.start().end("TERM"));
     await_current_format(&host.start());
-    assert!(host.saved_files().is_empty() && !host.log().contains(MIGRATED));
+    assert!(host.all_saved_files().is_empty() && !host.log().contains(MIGRATED));
 }
 
 #[test]
@@ -329,7 +354,7 @@ fn host_stops_without_harming_its_vms_if_the_ensemble_has_a_later_format_after_a
     server.cut_all();
     set_format(&store, corral_model::Cloud::LAYOUT + 1);
     cloud.signal("CONT");
-    host.await_log("its cluster state has layout version 6");
+    host.await_log("its cluster state has layout version 7");
     assert!(!cloud.wait());
     assert_eq!(host.guests(), guests);
 
@@ -375,7 +400,7 @@ fn ensemble_keeps_its_quorum_while_its_voters_wait_for_an_old_host_or_refuse_a_l
     let store = block_on(connect(&hosts[0].data(), &all, KEY));
     let zone = set_format(&store, corral_model::Cloud::LAYOUT);
     let old = fake_process(&store, zone, "ancient", 4);
-    fake_process(&store, zone, "previous", 5);
+    let previous = fake_process(&store, zone, "previous", 5);
 
     set_format(&store, 4);
     for (host, cloud) in hosts.iter().zip(&clouds) {
@@ -385,8 +410,11 @@ fn ensemble_keeps_its_quorum_while_its_voters_wait_for_an_old_host_or_refuse_a_l
     }
     // This write needs the quorum. The old host keeps its record, and the one of the previous release stays connected.
     block_on(store.commit(&Transaction::default().delete(path::member_alive(zone, old)))).unwrap();
+    clouds.iter().for_each(|cloud| await_output(cloud, "set cloud.format.version --show", "5\n"));
+    assert_eq!(hosts.iter().flat_map(Host::all_saved_files).count(), 1);
+    block_on(store.commit(&Transaction::default().delete(path::member_alive(zone, previous)))).unwrap();
     clouds.iter().for_each(await_current_format);
-    assert_eq!(hosts.iter().flat_map(Host::saved_files).count(), 1);
+    assert_eq!(hosts.iter().flat_map(Host::all_saved_files).count(), 2);
 
     set_format(&store, corral_model::Cloud::LAYOUT + 1);
     for cloud in &clouds {

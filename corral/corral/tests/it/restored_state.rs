@@ -107,9 +107,9 @@ fn vm_does_not_start_on_a_disk_that_was_replaced_after_the_backup() {
 fn commands_after_a_restore_explain_what_they_ignore() {
     let data = tempfile::tempdir().unwrap();
     let cloud = Cloud::start(data.path());
-    for (version, is_lower) in [("4", true), ("5", false)] {
+    for (version, is_lower) in [("5", true), ("6", false)] {
         let output = cloud.run(&["set", "cloud.format.version", version]);
-        let is_explained = String::from_utf8_lossy(&output.stderr).contains("stays 5");
+        let is_explained = String::from_utf8_lossy(&output.stderr).contains("stays 6");
         assert!(output.status.success() && is_explained == is_lower, "{output:?}");
     }
     cloud.line_ok("volume create data 1G");

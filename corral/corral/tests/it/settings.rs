@@ -76,11 +76,11 @@ fn scopes_inherit_and_reset(cloud: &Cloud, admin: &User, host: &str) {
     let zone = text(&admin.send("listZones")["zone"][0]["id"]).to_owned();
     // Upgrade scripts of earlier releases ask for version 3.
     let format = admin.send("updateConfiguration name=cloud.format.version value=3");
-    assert_eq!(format["configuration"]["value"], "5");
+    assert_eq!(format["configuration"]["value"], "6");
     let format = admin.send("updateConfiguration name=cloud.format.version value=4");
-    assert_eq!(format["configuration"]["value"], "5");
+    assert_eq!(format["configuration"]["value"], "6");
     let format = admin.send("updateConfiguration name=cloud.format.version value=5");
-    assert_eq!(format["configuration"]["value"], "5");
+    assert_eq!(format["configuration"]["value"], "6");
     let volumes = admin.send("updateConfiguration name=storage.volumes value=true");
     assert_eq!(volumes["configuration"]["value"], "true");
     for (line, said) in [

@@ -309,6 +309,8 @@ fn upgrade_under_load_and_roll_back(site: &TestCloud, hosts: [Cloud; 3]) -> Vec<
         })
     };
     let mut hosts = Vec::from(hosts);
+    // An offline host of the previous release keeps the format from rising.
+    assert!(site.start(Old, "spare", "agent").end("TERM"));
     await_voters(&hosts[0]);
     // The VM gets its address and its disk at its first start.
     let start_and_stop = |api: &Cloud| ["start stopped", "stop stopped"].map(|line| api.line_ok(line));
@@ -378,7 +380,17 @@ fn rolling_upgrade_and_rollback_keep_vms_running_and_lose_no_write() {
     }
     hosts[0].run_ok(&["stop", "stopped"]);
     assert_eq!(inventory(&hosts[0])[1].as_array().unwrap().len(), 4);
-    upgrade_under_load_and_roll_back(&site, hosts);
+    let mut hosts = upgrade_under_load_and_roll_back(&site, hosts);
+
+    for (index, name) in VOTERS.into_iter().enumerate() {
+        assert!(hosts.remove(index).end("TERM"));
+        hosts.insert(index, site.start(New, name, roles(name)));
+    }
+    assert_eq!(site.read(path::CLOUD)["layout"], 5);
+    let spare = site.host_id("spare");
+    site.until("the spare host is removed", || hosts[0].run(&["host", "rm", &spare]).status.success());
+    site.until("the format rises", || site.read(path::CLOUD)["layout"] == 6);
+    assert!(!site.spawn(Old, "spare", "agent").wait() && site.log(Old).contains("layout version 6"));
 }
 
 /// The previous release runs a cloud that an earlier one has created, and that still has its `format`.

@@ -10,20 +10,13 @@ use std::time::Duration;
 
 use corral_model::{Cloud, StateFormat, Transaction, World, ZoneId};
 use corral_planner::format::{TOO_OLD, outdated_hosts, raise};
-use corral_store::{StateBackup, StateCache, Store};
+use corral_store::{StateCache, Store};
 use tokio::time::{sleep, timeout};
-use zabra_system::file::{Access, write_atomically};
 
+use super::saved_state::{LOCK, save};
 use super::upgrade;
 use crate::ensemble::Ensemble;
 use crate::failure::Failure;
-use crate::files::make_private;
-
-/// The subdirectory of the data directory with the copies of the state.
-const DIRECTORY: &str = "before-migration";
-
-/// The lock that lets only one of the starting hosts save the state. The version checks alone make the migration safe.
-const LOCK: &str = "/migrating";
 
 /// How long to wait before repeating a migration that has failed.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
@@ -84,7 +77,7 @@ impl<'a> FormatCheck<'a> {
                 tracing::warn!(
                     "the cluster state was migrated from format {} to {}",
                     cloud.layout,
-                    Cloud::LAYOUT
+                    Cloud::PREVIOUS_LAYOUT
                 );
             }
         }
@@ -139,8 +132,10 @@ impl<'a> FormatCheck<'a> {
             self.await_upgrades(store, &cache).await?;
         }
         let migration = async {
-            if !*is_saved && !self.save(store).await? {
-                return Ok(());
+            if !*is_saved {
+                let is_older = |cloud: &Cloud| cloud.format() == StateFormat::Older;
+                let Some(file) = save(self.data, store, is_older).await? else { return Ok(()) };
+                tracing::warn!("saved the cluster state to {} before its migration", file.display());
             }
             *is_saved = true;
             upgrade::complete(store, zone).await?;
@@ -169,25 +164,6 @@ impl<'a> FormatCheck<'a> {
             sleep(REPORT_PAUSE).await;
             cache.until(|world| names(world) != reported).await?;
         }
-    }
-
-    /// Saves the state to a file. Returns false, and saves nothing, if another host has migrated the state meanwhile.
-    async fn save(&self, store: &Store) -> Result<bool, Failure> {
-        let backup = StateBackup::take(store).await.map_err(Failure::Local)?;
-        let Some(cloud) = backup.cloud.filter(|cloud| cloud.format() == StateFormat::Older) else {
-            return Ok(false);
-        };
-        let directory = self.data.join(DIRECTORY);
-        // An existing one may be a link to a shared directory, whose permissions are not ours to change.
-        if !directory.is_dir() {
-            make_private(&directory)?;
-        }
-        // The name follows from the contents, so no attempt replaces another state. A cloud that went back to its old
-        // release gets a fresh copy at its next upgrade, and a host that keeps crashing adds none.
-        let file = directory.join(format!("format-{}-{}.backup", cloud.layout, backup.fingerprint));
-        write_atomically(&file, &backup.file, Access::Private).map_err(Failure::file("write", &file))?;
-        tracing::warn!("saved the cluster state to {} before its migration", file.display());
-        Ok(true)
     }
 }
 

@@ -1,7 +1,9 @@
 //! Creates the initial cluster state of a new cloud, and opens an existing one.
 
+pub(crate) mod completion;
 pub(crate) mod format;
 pub(crate) mod hello;
+mod saved_state;
 mod upgrade;
 
 use std::collections::BTreeSet;

@@ -162,6 +162,8 @@ impl<'a> Process<'a> {
                 self.await_upgraded_hosts()
                     .then(|()| controller::supervise(store, cache, zone))
                     .boxed_local(),
+                crate::bootstrap::completion::complete_upgrades(host.data, store, cache.clone())
+                    .boxed_local(),
                 keep_secrets_sealed(store, cache.clone()).boxed_local(),
                 manage_power(store, cache.clone(), Ipmitool).boxed_local(),
             ]);

@@ -157,8 +157,8 @@ declare! {
 
     // Storage
 
-    /// The format version of the cluster state, which Corral raises by itself. Setting it to 3, 4 or 5 succeeds and changes nothing.
-    CLOUD_FORMAT_VERSION: u64 = Setting::integer("cloud.format.version", "5", 2, 5)
+    /// The format version of the cluster state, which Corral raises by itself. Setting it to 3 or more succeeds and changes nothing.
+    CLOUD_FORMAT_VERSION: u64 = Setting::integer("cloud.format.version", "6", 2, 6)
         .in_record(|world| Some(world.cloud.as_ref()?.layout.to_string()));
     /// Always true: data volumes, snapshots, Ceph pools and UEFI cannot be turned off.
     STORAGE_VOLUMES: bool = Setting::boolean("storage.volumes", "true").in_record(|_| Some("true".into()));

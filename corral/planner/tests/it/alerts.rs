@@ -651,6 +651,24 @@ fn host_with_an_outdated_release_is_reported_until_it_is_upgraded() {
 }
 
 #[test]
+fn hosts_of_the_previous_release_are_named_until_the_format_rises() {
+    let mut watched = Watched::new(Cloud::with_pools(1, 2, 0, Rules::ALL));
+    let format = |layout| {
+        Transaction::default().overwrite(path::CLOUD.into(), &corral_model::Cloud { layout, zone: ZONE })
+    };
+    watched.layout = corral_model::Cloud::PREVIOUS_LAYOUT;
+    watched.commit(&format(watched.layout));
+    assert_eq!(watched.summary("upgrade-unfinished"), None, "a rolling upgrade takes some minutes");
+    watched.wait(600);
+    assert!(watched.summary("upgrade-unfinished").unwrap().contains("from 0.1.5: h0"));
+    assert_eq!(watched.summary("release-outdated"), None);
+    // Such a host was cut off and removed, and has returned.
+    watched.commit(&format(corral_model::Cloud::LAYOUT));
+    assert_eq!(watched.summary("upgrade-unfinished"), None);
+    assert!(watched.summary("release-outdated").is_some());
+}
+
+#[test]
 fn alert_of_a_retired_kind_is_cleared_but_not_one_of_a_later_release() {
     for (kind, is_cleared) in [("hardware-profile-unsupported", true), ("of-a-later-release", false)] {
         let mut watched = Watched::new(Cloud::with_pools(1, 2, 0, Rules::ALL));

@@ -10,11 +10,12 @@ use corral_model::{
 
 use super::kinds::{
     HOST_DOWN, MEMORY_RESERVE_LOW, NO_FAILOVER_CAPACITY, RELEASE_OUTDATED, SOFTWARE_EMULATION, STRAY_GUEST,
+    UPGRADE_UNFINISHED,
 };
 use super::scan::{Scan, listed};
 use super::storage;
 use crate::controller::host;
-use crate::format::{TOO_OLD, outdated_hosts};
+use crate::format::{awaited_hosts, outdated_hosts};
 use crate::ledger::MemoryReserve;
 use crate::reserve::Reserve;
 
@@ -161,11 +162,32 @@ pub(super) fn outdated_releases(scan: &mut Scan<'_>) {
     let names = outdated_hosts(scan.world);
     if !names.is_empty() {
         let summary = format!(
-            "{TOO_OLD} runs on {} ({}), and can damage VMs and their records.",
+            "A release of Corral that is too old for this cloud runs on {} ({}), and can damage VMs and their records.",
             counted(names.len(), "host"),
             listed(names.iter().copied())
         );
         let advice = "Stop Corral on those hosts now, which leaves their VMs running. Then upgrade it and start it again.";
         scan.found(&RELEASE_OUTDATED, scan.round.zone, summary, advice);
     }
+}
+
+/// Names the hosts that keep the cloud at the format of release 0.1.5.
+pub(super) fn unfinished_upgrade(scan: &mut Scan<'_>) {
+    if scan.world.is_upgrade_complete() {
+        return;
+    }
+    let names = awaited_hosts(scan.world);
+    let (summary, advice) = if names.is_empty() {
+        (
+            "All hosts are upgraded, but the cloud still has the format of 0.1.5.".into(),
+            "Read the logs of the upgraded controllers.",
+        )
+    } else {
+        let names = listed(names.iter().map(|name| name.as_str()));
+        (
+            format!("New features are refused until these hosts are upgraded from 0.1.5: {names}."),
+            "Upgrade and start Corral on each of them, or remove those that are gone with `corral host rm`.",
+        )
+    };
+    scan.found(&UPGRADE_UNFINISHED, scan.round.zone, summary, advice);
 }

@@ -47,6 +47,7 @@ pub(super) const NO_FAILOVER_CAPACITY: Kind = kind("no-failover-capacity", 0, Wa
 pub(super) const MEMORY_RESERVE_LOW: Kind = kind("memory-reserve-low", 0, Warning, 60, 5);
 pub(super) const STATE_WENT_BACK: Kind = kind("state-went-back", 14, Warning, 0, 0);
 pub(super) const RELEASE_OUTDATED: Kind = kind("release-outdated", 14, Warning, 60, 30);
+pub(super) const UPGRADE_UNFINISHED: Kind = kind("upgrade-unfinished", 14, Warning, 600, 0);
 pub(super) const STRAY_GUEST: Kind = kind("stray-guest", 7, Warning, 30, 30);
 pub(super) const SOFTWARE_EMULATION: Kind = kind("software-emulation", 7, Warning, 30, 30);
 pub(super) const NESTED_VIRTUALIZATION: Kind = kind("nested-virtualization", 8, Warning, 30, 30);
@@ -102,6 +103,7 @@ pub const KINDS: &[&Kind] = &[
     &MEMORY_RESERVE_LOW,
     &STATE_WENT_BACK,
     &RELEASE_OUTDATED,
+    &UPGRADE_UNFINISHED,
     &STRAY_GUEST,
     &SOFTWARE_EMULATION,
     &NESTED_VIRTUALIZATION,

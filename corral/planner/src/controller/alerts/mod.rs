@@ -43,6 +43,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     hosts::spare_capacity,
     hosts::memory_reserve,
     hosts::outdated_releases,
+    hosts::unfinished_upgrade,
     power::problems,
     storage::storage_hosts,
     storage::broken_paths,
