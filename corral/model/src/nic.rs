@@ -61,10 +61,10 @@ impl Vm {
 }
 
 impl VmAllocation {
-    /// Iterates over the NICs allocated to the VM, starting with the default NIC. There is always at least
-    /// one.
+    /// Iterates over the NICs allocated to the VM, starting with the default NIC. Only a
+    /// [released](Self::is_released) VM has none.
     pub fn allocated_nics(&self, zone: ZoneId, vm: VmId) -> impl Iterator<Item = AllocatedNic> + Clone {
-        let implicit = self.nics.is_empty().then(|| implicit_nic(zone, vm, self));
+        let implicit = (self.nics.is_empty() && !self.is_released).then(|| implicit_nic(zone, vm, self));
         implicit.into_iter().chain(self.nics.iter().copied())
     }
 }

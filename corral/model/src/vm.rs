@@ -231,6 +231,10 @@ pub struct VmAllocation {
     /// no host could accept it.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub nameless: bool,
+    /// Whether the VM has given up its addresses and its share of the quotas, because its deployment failed before it had a
+    /// disk. `lease` may then belong to another VM.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_released: bool,
     /// An explanation of why the VM is not running. `None` if a user stopped it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub remark: Option<String>,

@@ -60,7 +60,9 @@ pub(crate) fn vm_in_state(
 ) -> responses::VirtualMachine {
     let zone = world.zone();
     // The VM of a job's result may no longer be in the cluster state.
-    let default_nic = zone.zip(allocation).map(|((zone, _), allocation)| Nic::primary(zone, id, allocation));
+    let default_nic = zone
+        .zip(allocation.filter(|it| !it.is_released))
+        .map(|((zone, _), allocation)| Nic::primary(zone, id, allocation));
     let is_on_host =
         matches!(state, VmState::Running | VmState::Migrating | VmState::Starting | VmState::Stopping);
     let is_admin = caller.role == Role::Admin;

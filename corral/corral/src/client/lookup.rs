@@ -98,6 +98,9 @@ pub(crate) fn id_filter(name: &str) -> Option<(&str, &str)> {
 /// Returns the row whose name or ID equals `name`. Fails unless exactly one row matches.
 pub(crate) fn pick<T: Named>(rows: Vec<Row<T>>, name: &str) -> Result<Row<T>, Failure> {
     let (mut found, others): (Vec<_>, Vec<_>) = rows.into_iter().partition(|row| row.is(name));
+    if found.iter().any(|row| !row.yields_name()) {
+        found.retain(|row| !row.yields_name());
+    }
     if found.len() > 1 {
         let line = |row: &Row<T>| {
             let details = ["id", "state", "ipaddress", "created"].map(|field| row.json()[field].as_str());
@@ -153,8 +156,13 @@ pub(crate) fn zone(client: &Client) -> Result<String, Failure> {
 /// volumes.
 pub(crate) fn find_volume(client: &Client, name: &str) -> Result<Volume, Failure> {
     let rows = client.list::<Volume>(id_filter(name).as_slice())?;
-    let meant: Vec<_> =
+    let mut meant: Vec<_> =
         rows.iter().map(|row| &**row).filter(|it| it.name == name || is_root_of(it, name)).collect();
+    let has_failed =
+        |it: &Volume| is_root_of(it, name) && it.attachment.as_ref().is_some_and(|vm| vm.vmstate == "Error");
+    if meant.iter().any(|it| is_root_of(it, name) && !has_failed(it)) {
+        meant.retain(|it| !has_failed(it));
+    }
     match meant[..] {
         [] => pick(rows, name).map(|row| Volume::clone(&row)),
         [only] => Ok(only.clone()),

@@ -19,6 +19,28 @@ pub(crate) trait Named {
     fn is(&self, name: &str) -> bool {
         self.name() == name || self.id().eq_ignore_ascii_case(name)
     }
+
+    /// Returns whether another resource with the same name takes precedence.
+    fn yields_name(&self) -> bool {
+        false
+    }
+}
+
+impl Named for responses::VirtualMachine {
+    const NOUN: &str = "VM";
+
+    fn id(&self) -> &str {
+        &self.id
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// A failed deployment gives up its name.
+    fn yields_name(&self) -> bool {
+        self.state == "Error"
+    }
 }
 
 macro_rules! resources {
@@ -93,7 +115,7 @@ resources! {
     StoragePool: "listStoragePools", "storage pool", id, name;
     Template: "listTemplates", "image", id, name;
     User: "listUsers", "user", id, username;
-    VirtualMachine: "listVirtualMachines", "VM", id, name;
+    VirtualMachine: "listVirtualMachines";
     VirtualMachineMetrics: "listVirtualMachinesMetrics";
     VmSnapshot: "listVMSnapshot", "VM snapshot", id, name;
     Volume: "listVolumes", "volume", id, name;

@@ -47,6 +47,7 @@ mod parameters;
 mod passwords;
 mod power;
 mod projects;
+mod protection;
 mod recorded_clients;
 mod released;
 mod replicas;

@@ -71,6 +71,7 @@ fn expected_answers(recording: &Path) -> Map<String, Value> {
             volume.as_object_mut().unwrap().remove("isextractable");
         }
     }
+    release_failed_deployment(&mut answers);
     let format = corral_model::Cloud::LAYOUT.to_string();
     let migrated =
         [("cloud.format.version", &*format), ("secrets.status", "sealed"), ("storage.volumes", "true")];
@@ -80,6 +81,25 @@ fn expected_answers(recording: &Path) -> Map<String, Value> {
         }
     }
     answers
+}
+
+/// Takes the address and the root volume of 1 GiB from the administrator's failed deployment, which every recording has.
+fn release_failed_deployment(answers: &mut Map<String, Value>) {
+    for (list, key, name) in [
+        ("listVirtualMachines", "virtualmachine", "too-large"),
+        ("listAccounts", "account", "admin"),
+        ("listDomains", "domain", "ROOT"),
+    ] {
+        let rows = answers[&format!("{list} listall=true")][key].as_array_mut().unwrap();
+        let row = rows.iter_mut().find(|row| row["name"] == name).unwrap().as_object_mut().unwrap();
+        row.retain(|field, _| field != "ipaddress" && field != "nic");
+        for (_, total) in row
+            .iter_mut()
+            .filter(|(field, _)| ["volumetotal", "primarystoragetotal"].contains(&field.as_str()))
+        {
+            *total = json!(total.as_u64().unwrap() - 1);
+        }
+    }
 }
 
 /// Returns whether the controller changes the response to a query. It deletes jobs, their events and replaced disks after

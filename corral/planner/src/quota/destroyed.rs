@@ -18,7 +18,7 @@ pub(super) fn advice(world: &World, owner: AccountId, kind: ResourceType) -> Opt
         return None;
     }
     let vms = world.vms.specs().filter(|(id, vm)| {
-        let wanted = world.vms.status(*id).map(|it| it.wanted);
+        let wanted = world.vms.status(*id).filter(|it| !it.is_released).map(|it| it.wanted);
         vm.account == owner && matches!(wanted, Some(TargetState::Destroyed | TargetState::Refused))
     });
     let volumes = world.data_volumes.specs().filter(|(id, volume)| {

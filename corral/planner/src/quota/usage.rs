@@ -50,9 +50,13 @@ impl Usage {
         let mut accounts: BTreeMap<AccountId, Amounts> = BTreeMap::new();
         let mut add = |account, amounts: &[_]| *accounts.entry(account).or_default() += Amounts::new(amounts);
         for (id, vm) in specs(&world.vms, &written.vms) {
-            let wanted = world.vms.status(id).map(|allocation| allocation.wanted);
-            if matches!(wanted, None | Some(TargetState::Running | TargetState::Stopped))
-                || pending.recovered.contains(&id)
+            let (allocation, is_recovered) = (world.vms.status(id), pending.recovered.contains(&id));
+            if allocation.is_some_and(|it| it.is_released && it.root_disk(id).is_none()) && !is_recovered {
+                continue;
+            }
+            if is_recovered
+                || allocation
+                    .is_none_or(|it| matches!(it.wanted, TargetState::Running | TargetState::Stopped))
             {
                 add(vm.account, &[(Vm, 1), (Cpu, vm.size.cpus.into()), (Memory, vm.size.memory_mib.into())]);
             }

@@ -12,6 +12,7 @@ mod cloud;
 mod copies;
 mod disks;
 mod ensemble;
+mod failed_deployments;
 mod guest_disks;
 mod host;
 mod host_shutdown;

@@ -192,8 +192,8 @@ fn follow_up(
     Ok(())
 }
 
-/// Returns the result of a deployment's job. The error names the VM that a failed deployment leaves behind,
-/// because that VM makes the name ambiguous after a second attempt.
+/// Returns the result of a deployment's job. The error names the VM that a failed deployment leaves behind by its ID,
+/// because a second attempt takes over the name.
 pub(crate) fn await_deployment(client: &Client, job: &QueuedJob) -> Result<Row<VirtualMachine>, Failure> {
     let id = job.id.text();
     let remains = || client.get::<VirtualMachine>(&id).is_ok_and(|vm| vm.state == "Error");

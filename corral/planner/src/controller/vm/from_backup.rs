@@ -2,9 +2,7 @@
 
 use alloc::format;
 
-use corral_model::{
-    Failure, FailureKind, Job, TargetState, Transaction, VmAllocation, VolumeCommand, VolumeId, path,
-};
+use corral_model::{Failure, FailureKind, Job, TargetState, Transaction, VolumeCommand, VolumeId, path};
 
 use super::planner::{DeployedVm, VmJob, VmPlanner};
 use crate::controller::{job, queue};
@@ -43,9 +41,7 @@ impl VmPlanner<'_, '_> {
         let mut transaction = checks.check_same(path::vm(zone, vm.id), self.world.vms.spec(vm.id));
         let before = vm.allocation;
         transaction = if before.host.is_none() && before.wanted == TargetState::Stopped && !before.nameless {
-            let remark = Some(text.clone());
-            let refused =
-                VmAllocation { wanted: TargetState::Refused, nameless: true, remark, ..vm.copy_allocation() };
+            let refused = self.failed(vm.id, vm.copy_allocation(), text.clone());
             let name = path::name(zone, vm.spec.account, &vm.spec.name);
             transaction.set(path::allocation(zone, vm.id), before, &refused).delete(name)
         } else {

@@ -56,6 +56,7 @@ impl VmPlanner<'_, '_> {
             failures: 0,
             failed_ms: 0,
             nameless: false,
+            is_released: false,
             remark: None,
             migration: None,
             live_move: None,
@@ -95,10 +96,9 @@ impl VmPlanner<'_, '_> {
             }
             Err(text) => {
                 // The name is released, so that the user can repeat the deployment with the same name.
-                let remark = Some(text.clone());
-                let refused =
-                    VmAllocation { wanted: TargetState::Refused, nameless: true, remark, ..stopped };
-                let transaction = guard.create(allocation_path, &refused).delete(name_path);
+                let refused = self.failed(id, stopped, text.clone());
+                let addresses = if refused.is_released { Transaction::default() } else { guard };
+                let transaction = addresses.create(allocation_path, &refused).delete(name_path);
                 job.finish(self.round, transaction, Some(Failure::new(FailureKind::NoRoom, text)));
             }
         }
@@ -191,13 +191,7 @@ impl VmPlanner<'_, '_> {
             (VmCommand::Destroy { expunge: false }, state) if state != VmState::Expunging => {
                 self.stop(job, vm, TargetState::Destroyed, self.gentlest_stop(vm));
             }
-            (VmCommand::Recover, VmState::Destroyed) => {
-                let recovered = self.set_allocation(
-                    vm,
-                    &VmAllocation { wanted: TargetState::Stopped, ..vm.copy_allocation() },
-                );
-                job.finish(self.round, recovered, None);
-            }
+            (VmCommand::Recover, VmState::Destroyed) => self.recover(job, vm),
             (command, state) => self.fail(
                 job,
                 vm,

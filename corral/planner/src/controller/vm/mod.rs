@@ -8,6 +8,7 @@ mod condition;
 mod disks;
 mod drain;
 mod explain;
+mod failed;
 mod failover;
 mod fencing;
 mod from_backup;
@@ -102,6 +103,7 @@ impl VmPlanner<'_, '_> {
             || self.release_abandoned_lock(vm)
             || self.continue_fencing(vm)
             || self.confirm_root(vm)
+            || self.release_failed_deployment(vm)
         {
             return;
         }
