@@ -5,6 +5,9 @@ use std::path::PathBuf;
 
 use corral_model::{DiskId, Epoch};
 
+/// The future that a method of a driver's trait returns.
+pub(crate) type Operation<'a, T> = futures_util::future::BoxFuture<'a, Result<T, Error>>;
+
 /// An error from an operation on this host.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]

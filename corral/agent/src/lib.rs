@@ -63,7 +63,8 @@ pub use shared::serial_log::{LogChunk, LogCursor};
 #[cfg(feature = "testing")]
 pub use storage::fuzz_restic_output;
 pub use storage::{
-    Disks, Exports, ExtractReader, Images, PoolAgent, PoolSetup, StorageTasks, run_hold_watchdog,
+    Disks, Exports, ExtractReader, Images, PoolAgent, PoolSetup, StorageTasks, StorageTools,
+    run_hold_watchdog,
 };
 pub use storage::{KEY_PREFIX, KEYS_DIRECTORY, NEXT_KEY_FILE};
 #[doc(hidden)]

@@ -1,20 +1,25 @@
 //! Opens the drivers that an agent's reconcilers use.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use corral_model::Network;
 
 use crate::compute::{HypervisorDriver, Libvirt, SimulatedHypervisor, has_namespace_guests};
 use crate::error::Error;
 use crate::libvirt::connection::LibvirtOptions;
+use crate::live_disks::LiveDisks;
 use crate::network::{Backend, NetworkDriver};
-use crate::storage::Disks;
+use crate::storage::backends::guests::Guests;
+use crate::storage::{Disks, SimulatedGuests, StorageTools};
 
 /// The compute, storage and network drivers of a host.
 #[derive(Debug)]
 pub struct Drivers {
     pub(crate) hypervisor: HypervisorDriver,
     pub(crate) disks: Disks,
+    pub(crate) tools: StorageTools,
+    pub(crate) guests: Arc<dyn Guests>,
     /// The driver for the VMs' libvirt network, or `None` for simulated VMs, which have no network.
     pub(crate) network: Option<NetworkDriver>,
     /// The backend that implements multi-host VM networks on this host.
@@ -26,11 +31,13 @@ impl Drivers {
     ///
     /// # Errors
     /// The files in the directory cannot be read or created.
-    pub fn simulated(directory: &Path) -> Result<Self, Error> {
-        let disks = Disks::open(directory, false)?;
+    pub fn simulated(directory: &Path, tools: StorageTools) -> Result<Self, Error> {
+        let disks = Disks::open(directory, tools.disks)?;
         Ok(Self {
             hypervisor: HypervisorDriver::Simulated(SimulatedHypervisor::open(directory)?),
+            guests: Arc::new(SimulatedGuests::new(disks.clone())),
             disks,
+            tools,
             network: None,
             backend: if has_namespace_guests() { Backend::Kernel(None) } else { Backend::Simulated },
         })
@@ -40,10 +47,19 @@ impl Drivers {
     ///
     /// # Errors
     /// The daemon cannot be reached or refuses, or another cloud uses the network.
-    pub async fn libvirt(options: LibvirtOptions, network: Network, disks: Disks) -> Result<Self, Error> {
+    pub async fn libvirt(
+        options: LibvirtOptions,
+        network: Network,
+        disks: Disks,
+        tools: StorageTools,
+    ) -> Result<Self, Error> {
         let is_real = options.is_real();
-        let backend =
-            if is_real { Backend::Kernel(Some((options.clone(), network))) } else { Backend::Simulated };
+        let (backend, guests): (_, Arc<dyn Guests>) = if is_real {
+            let guests = LiveDisks::new(options.clone(), network.zone);
+            (Backend::Kernel(Some((options.clone(), network))), Arc::new(guests))
+        } else {
+            (Backend::Simulated, Arc::new(SimulatedGuests::new(disks.clone())))
+        };
         let mut libvirt = Libvirt::open(options, network).await?;
         // The test driver keeps its state per connection, so both drivers must use the same one.
         let network = NetworkDriver::new(libvirt.connection(), network, is_real);
@@ -56,6 +72,13 @@ impl Drivers {
             ensured => drop(ensured?),
         }
         libvirt.is_filtered = is_real && network.define_filter().await?;
-        Ok(Self { hypervisor: HypervisorDriver::Libvirt(libvirt), disks, network: Some(network), backend })
+        Ok(Self {
+            hypervisor: HypervisorDriver::Libvirt(libvirt),
+            disks,
+            tools,
+            guests,
+            network: Some(network),
+            backend,
+        })
     }
 }

@@ -10,7 +10,6 @@ use corral_planner::host::planned_disks;
 use corral_planner::replacements::check_current;
 
 use super::Agent;
-use crate::confinement;
 use crate::error::Error;
 use crate::shared::guest::{GuestDisk, GuestSpec, Purpose, hardware_setting_paths};
 use crate::storage::SeedNic;
@@ -50,11 +49,8 @@ impl Agent {
         let (spec, allocation) =
             records.vms.spec(vm).zip(records.vms.status(vm)).ok_or_else(Error::records_gone)?;
         let (disks, purposes) = self.prepare_disks(records, plan, vm, (spec, allocation)).await?;
-        if self.compute.is_real() || crate::compute::has_namespace_guests() {
-            let nic =
-                allocation.nics.first().and_then(|nic| SeedNic::new(nic, records.nets.spec(nic.network)?));
-            self.storage.prepare_files(vm, epoch, spec, nic)?;
-        }
+        let nic = allocation.nics.first().and_then(|nic| SeedNic::new(nic, records.nets.spec(nic.network)?));
+        self.storage.prepare_files(vm, epoch, spec, nic)?;
         let (instance, is_incoming) = (Instance { vm, epoch }, is_incoming(plan, vm));
         let firmware = if spec.uefi { self.storage.prepare_uefi(instance, is_incoming).await? } else { None };
         let lease = Nic::primary(self.setup.zone, vm, allocation).lease;
@@ -97,8 +93,8 @@ impl Agent {
         if !records.is_strict() {
             return Ok(None);
         }
-        if let Some(file) = self.setup.key_file.as_ref().filter(|_| self.compute.is_real()) {
-            confinement::check_key_file(file)?;
+        if let Some(file) = &self.setup.key_file {
+            self.confinement.check_key_file(file)?;
         }
         let missing = "the controller has not given the VM a system user; try again, or enlarge the range in security.vm.users";
         allocation.system_user.map(Some).ok_or_else(|| Error::Confinement(missing.into()))

@@ -18,16 +18,14 @@ use super::drivers::Drivers;
 use super::restored::RestoreWatch;
 use super::setup::HostSetup;
 use crate::compute::ComputeReconciler;
-use crate::confinement::Confinement;
 use crate::error::Error;
 use crate::host::shutdown::StoppedWithHost;
 use crate::network::{NetworkReconciler, NetworkSetup};
-use crate::shared::firmware;
 use crate::shared::presence::Presence;
 use crate::shared::shutdown_timeout::{self, SavedTimeout};
-use crate::storage::backends::ceph::{CephFence, CephPools, ProbeSetup, Probes, ceph_problem};
+use crate::storage::backends::ceph::{CephFence, CephPools, ProbeSetup, Probes};
 use crate::storage::tasks::{Worker, WorkerSetup};
-use crate::storage::{CdChanger, Images, Paths, ReplacementLog, StorageReconciler, restic_problem};
+use crate::storage::{CdChanger, Images, Paths, ReplacementLog, StorageReconciler};
 
 impl Agent {
     /// Registers the host in the ensemble, creating its znodes if it is new. When an agent is restarted
@@ -42,18 +40,18 @@ impl Agent {
         images: Images,
         kept: Option<Presence>,
     ) -> Result<Self, Error> {
-        let (Drivers { hypervisor, disks, network, backend }, zone, id) = (drivers, setup.zone, setup.id);
+        let (Drivers { hypervisor, disks, tools, guests, network, backend }, zone, id) =
+            (drivers, setup.zone, setup.id);
         let mut facts = Facts { disk_mib: disks.capacity_mib()?, ..hypervisor.facts().await? };
         if let Some(address) = setup.address {
             facts.address = address.ip().to_string();
-            facts.exports = hypervisor.is_real().then(|| address.to_string());
+            facts.exports = images.address().await;
         }
         let wants_address = setup.wants_address;
         facts.network =
             Some(NetworkFacts { wants_address, has_ssh: true, ..setup.network.facts(&backend).await });
-        let is_real = hypervisor.is_real();
-        let ceph_problem = if is_real { ceph_problem().await } else { None };
-        let uefi_layouts = Some(firmware::installed(is_real).into_iter().map(|it| it.layout).collect());
+        let ceph_problem = (tools.ceph_problem)().await;
+        let uefi_layouts = Some((tools.disks.firmware)().into_iter().map(|it| it.layout).collect());
         facts.storage = Some(StorageFacts {
             has_cd_drives: true,
             has_hardware_profiles: true,
@@ -64,7 +62,7 @@ impl Agent {
             has_repository_checks: true,
             ceph_problem,
             uefi_layouts,
-            restic_problem: if is_real { restic_problem().await } else { None },
+            restic_problem: (tools.restic_problem)().await,
             uefi_problem: hypervisor.uefi_problem().await,
         });
         let migration_address =
@@ -77,7 +75,8 @@ impl Agent {
             disks: disks.clone(),
             images: images.clone(),
             ceph: pools.clone(),
-            guests: hypervisor.live_disks(),
+            guests: Some(guests.clone()),
+            tools: tools.tasks,
         })?;
         // This comes before anything that can wait for the ensemble.
         worker.release_guests();
@@ -90,10 +89,10 @@ impl Agent {
             catalog,
             pools,
             fence: fence.clone(),
-            is_real,
+            probe: tools.probe,
         });
-        let confinement = Confinement::new(disks.directory(), facts.hypervisor);
-        let mut cd = CdChanger::new(images.clone(), hypervisor.live_disks());
+        let confinement = guests.confinement(disks.directory());
+        let mut cd = CdChanger::new(images.clone(), guests);
         let mut storage =
             StorageReconciler::open(store.clone(), (zone, id), &setup.directory, disks, images)?;
         let tasks = setup.transfers.clone();

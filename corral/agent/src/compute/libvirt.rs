@@ -40,7 +40,7 @@ pub(crate) struct Libvirt {
 pub(crate) async fn uefi_problem(connection: &Connection, kvm: bool) -> Option<String> {
     let kind = if kvm { "kvm" } else { "qemu" };
     match connection.domain_capabilities("x86_64", "q35", kind).await {
-        Ok(capabilities) if xml::has_uefi(&capabilities) && !firmware::installed(true).is_empty() => None,
+        Ok(capabilities) if xml::has_uefi(&capabilities) && !firmware::installed().is_empty() => None,
         Ok(_) => Some(firmware::MISSING.into()),
         Err(error) => Some(format!("the installed firmware cannot be determined: {error}")),
     }

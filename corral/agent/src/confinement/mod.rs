@@ -4,29 +4,33 @@
 //!
 //! | Module | Job |
 //! |---|---|
+//! | `enforcer` | The interface to the modules below, which `simulated` replaces |
 //! | `ids` | Checks that nothing else on the host has the user's id |
 //! | `access` | Lets the user reach the files that VMs share |
 //! | `firewall` | Keeps the user from connecting to anything but Ceph and the VM's own loopback address |
 //! | `relay` | Serves the VM's disks on storage hosts at that address |
 
 mod access;
+mod enforcer;
 mod firewall;
 pub(crate) mod ids;
 pub(crate) mod nbd_proxy;
 pub(crate) mod qcow2_header;
 mod relay;
+mod simulated;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use corral_model::settings::{SECURITY_VM_CEPH_PORTS, parse_ranges};
-use corral_model::{DiskId, Epoch, HostPlan, Hypervisor, Instance, Scope, TaskId, VmId, World};
+use corral_model::{DiskId, Epoch, HostPlan, Instance, Scope, TaskId, VmId, World};
 use corral_planner::host::ObservedHost;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, MutexGuard};
 
 pub(crate) use self::access::allow_reading;
+use self::enforcer::{Enforcer, Kernel};
 use self::firewall::Ports;
 use self::relay::Relay;
 use crate::error::Error;
@@ -70,16 +74,13 @@ impl Record {
 pub(crate) struct Confinement {
     /// The absolute path of the data directory.
     directory: PathBuf,
-    /// Simulated VMs are only recorded.
-    is_real: bool,
-    uses_kvm: bool,
+    host: Box<dyn Enforcer>,
     repaired: Option<Instant>,
 }
 
 impl Confinement {
-    pub(crate) fn new(directory: &Path, hypervisor: Hypervisor) -> Self {
-        let (is_real, uses_kvm) = (hypervisor != Hypervisor::Pretended, hypervisor == Hypervisor::Kvm);
-        Self { directory: directory.into(), is_real, uses_kvm, repaired: None }
+    pub(crate) fn of_qemu(directory: &Path, uses_kvm: bool) -> Self {
+        Self { directory: directory.into(), host: Box::new(Kernel { uses_kvm }), repaired: None }
     }
 
     async fn open(&self) -> Result<(Saved<Record>, MutexGuard<'static, ()>), Error> {
@@ -105,12 +106,9 @@ impl Confinement {
         }
         record.change(|record| record.ports = ports(world, disk_port))?;
         self.add(&mut record, guest.instance(), user).await?;
-        if !self.is_real {
-            return Ok(());
-        }
-        guest.cd.drives.iter().flatten().try_for_each(|iso| allow_reading(iso, user))?;
+        guest.cd.drives.iter().flatten().try_for_each(|iso| self.host.allow_reading(iso, user))?;
         let instance = guest.instance();
-        guest.disks.iter_mut().try_for_each(|disk| Self::provide(&mut record, instance, disk))
+        guest.disks.iter_mut().try_for_each(|disk| self.provide(&mut record, instance, disk))
     }
 
     /// Prepares the host for the guest of a restore test, and returns its user if the profile is strict.
@@ -127,37 +125,35 @@ impl Confinement {
     }
 
     async fn add(&self, record: &mut Saved<Record>, guest: Instance, user: u32) -> Result<(), Error> {
-        if self.is_real {
-            ids::check(user).await?;
-        }
+        self.host.check_user(user).await?;
         let confined = Confined { epoch: guest.epoch, user, relays: BTreeMap::new() };
         record.change(|record| drop(record.guests.insert(guest.vm, confined)))?;
-        if self.is_real {
-            firewall::load(&record.users(), &record.ports).await?;
-            access::allow_host(&self.directory, user, self.uses_kvm)?;
-        }
-        Ok(())
+        self.host.load_firewall(&record.users(), &record.ports).await?;
+        self.host.allow_host(&self.directory, user)
     }
 
     /// Prepares a disk that a running VM is about to open. Does nothing unless the VM is confined.
     pub(crate) async fn admit_disk(&self, guest: Instance, mut disk: GuestDisk) -> Result<GuestDisk, Error> {
-        if self.is_real {
-            let (mut record, _lock) = self.open().await?;
-            Self::provide(&mut record, guest, &mut disk)?;
-        }
+        let (mut record, _lock) = self.open().await?;
+        self.provide(&mut record, guest, &mut disk)?;
         Ok(disk)
     }
 
-    fn provide(record: &mut Saved<Record>, guest: Instance, disk: &mut GuestDisk) -> Result<(), Error> {
+    fn provide(
+        &self,
+        record: &mut Saved<Record>,
+        guest: Instance,
+        disk: &mut GuestDisk,
+    ) -> Result<(), Error> {
         let Some(confined) = record.guests.get(&guest.vm).filter(|it| it.epoch == guest.epoch) else {
             return Ok(());
         };
         let (user, id) = (confined.user, disk.attached.disk.id);
         match &disk.backend {
             DiskBackend::File(file) => {
-                let image = qcow2_header::pin(file)?;
+                let image = self.host.pin(file)?;
                 if let Some(image) = &image {
-                    allow_reading(image, user)?;
+                    self.host.allow_reading(image, user)?;
                 }
                 (disk.backing, disk.shares_backing) = (Some(Vec::from_iter(image)), true);
             }
@@ -166,8 +162,7 @@ impl Confinement {
                     Some(known) if known.serves(*address, name) => known.clone(),
                     known => {
                         known.into_iter().for_each(Relay::stop);
-                        let new =
-                            Relay::start(user, *address, name, (loopback_address(Some(user)), 0).into())?;
+                        let Some(new) = self.host.start_relay(user, *address, name)? else { return Ok(()) };
                         set_relay(record, guest.vm, id, Some(&new)).inspect_err(|_| new.stop())?;
                         new
                     }
@@ -208,7 +203,7 @@ impl Confinement {
             running.extend(runs.then_some((vm, confined.user)));
             let is_test = plan.storage.tasks.contains_key(&TaskId::from_bytes(*vm.as_bytes()));
             if !runs && !is_test && !observed.transfers.contains_key(&vm) {
-                if !self.is_real || !ids::has_process(confined.user) {
+                if !self.host.has_process(confined.user) {
                     results.push(self.forget(&mut record, vm));
                 }
                 continue;
@@ -224,10 +219,10 @@ impl Confinement {
                 }
             }
         }
-        if self.is_real && (is_due || record.guests.len() != before.len()) {
+        if is_due || record.guests.len() != before.len() {
             self.repaired = Some(Instant::now());
             let ports = ports();
-            results.push(firewall::load(&record.users(), &ports).await);
+            results.push(self.host.load_firewall(&record.users(), &ports).await);
             results.push(record.change(|record| record.ports = ports));
         }
         for error in results.into_iter().filter_map(Result::err) {
@@ -236,12 +231,21 @@ impl Confinement {
         Ok(running)
     }
 
+    /// Fails if other users, and so the users of VMs, can read the file with the cloud's key.
+    pub(crate) fn check_key_file(&self, file: &Path) -> Result<(), Error> {
+        if !self.host.is_open_to_others(file) {
+            return Ok(());
+        }
+        Err(Error::Confinement(format!(
+            "every user of the host has access to the cloud's key; run `sudo chmod 600 {}` there",
+            file.display()
+        )))
+    }
+
     fn forget(&self, record: &mut Saved<Record>, vm: VmId) -> Result<(), Error> {
         let Some(confined) = record.guests.get(&vm) else { return Ok(()) };
         confined.relays.values().for_each(Relay::stop);
-        if self.is_real {
-            access::revoke(&self.directory, confined.user)?;
-        }
+        self.host.revoke(&self.directory, confined.user)?;
         record.change(|record| drop(record.guests.remove(&vm)))
     }
 }
@@ -250,17 +254,6 @@ impl Confinement {
 pub(crate) fn ports(world: &World, disk_port: Option<u16>) -> Ports {
     let ceph = parse_ranges(&world.setting(&SECURITY_VM_CEPH_PORTS, Scope::Cloud)).unwrap_or_default();
     Ports { ceph, disks: disk_port }
-}
-
-/// Fails if other users, and so the users of VMs, can read the file with the cloud's key.
-pub(crate) fn check_key_file(file: &Path) -> Result<(), Error> {
-    if !access::is_open_to_others(file) {
-        return Ok(());
-    }
-    Err(Error::Confinement(format!(
-        "every user of the host has access to the cloud's key; run `sudo chmod 600 {}` there",
-        file.display()
-    )))
 }
 
 fn set_relay(record: &mut Saved<Record>, vm: VmId, disk: DiskId, relay: Option<&Relay>) -> Result<(), Error> {

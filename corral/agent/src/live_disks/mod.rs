@@ -12,7 +12,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use corral_libvirt::Connection;
-use corral_model::{DiskId, Hypervisor, Instance, VmId, ZoneId};
+use corral_model::{DiskId, Instance, VmId, ZoneId};
 use tokio::sync::{oneshot, watch};
 
 use self::backups::interrupted;
@@ -58,8 +58,8 @@ impl LiveDisks {
         (&self.options.socket, self.zone)
     }
 
-    pub(crate) fn hypervisor(&self) -> Hypervisor {
-        self.options.hypervisor()
+    pub(crate) const fn uses_kvm(&self) -> bool {
+        self.options.kvm
     }
 
     /// Opens a connection for operations on one VM instance.

@@ -27,8 +27,8 @@ pub(crate) const STORE_MAX: usize = 768 * 1024;
 const HEADERS_LENGTH: usize = 100;
 
 /// The offset of the firmware volume's signature.
-const SIGNATURE_OFFSET: usize = 40;
-const SIGNATURE: &[u8] = b"_FVH";
+pub(crate) const SIGNATURE_OFFSET: usize = 40;
+pub(crate) const SIGNATURE: &[u8] = b"_FVH";
 
 /// The files of one build of the firmware.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -46,18 +46,9 @@ pub(crate) struct Installed {
     pub(crate) layout: String,
 }
 
-/// Returns the usable firmware, the preferred one first. Hosts with simulated VMs have an imaginary one.
-pub(crate) fn installed(is_real: bool) -> Vec<Installed> {
-    if is_real {
-        return installed_in(&DIRECTORIES.map(Path::new));
-    }
-    let mut defaults = vec![0xff; 4096];
-    defaults[SIGNATURE_OFFSET..][..SIGNATURE.len()].copy_from_slice(SIGNATURE);
-    Vec::from_iter(layout(&defaults).map(|layout| Installed {
-        firmware: Firmware::default(),
-        defaults,
-        layout,
-    }))
+/// Returns the usable firmware, the preferred one first.
+pub(crate) fn installed() -> Vec<Installed> {
+    installed_in(&DIRECTORIES.map(Path::new))
 }
 
 fn installed_in(directories: &[&Path]) -> Vec<Installed> {
@@ -122,7 +113,7 @@ mod tests {
             for directory in [directory, &files] {
                 fs::create_dir_all(directory).unwrap();
             }
-            let mut template = installed(false).remove(0).defaults;
+            let mut template = crate::storage::simulated_firmware().remove(0).defaults;
             template.resize(size, 0xff);
             fs::write(files.join("vars.fd"), template).unwrap();
             fs::write(files.join("code.fd"), "").unwrap();
@@ -147,7 +138,7 @@ mod tests {
 
     #[test]
     fn layout_depends_on_the_headers_but_not_on_the_variables() {
-        let Installed { defaults, layout: expected, .. } = installed(false).remove(0);
+        let Installed { defaults, layout: expected, .. } = crate::storage::simulated_firmware().remove(0);
         let with_zero_at = |offset: usize| {
             let mut image = defaults.clone();
             image[offset] = 0;

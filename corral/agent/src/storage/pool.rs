@@ -34,12 +34,10 @@ use crate::storage::backends::storage_host::tokens::Tokens;
 use crate::storage::images::Images;
 use crate::storage::images::fetches::Fetches;
 use crate::storage::tasks::{StorageTasks, Worker, WorkerSetup};
+use crate::storage::tools::{PoolFacts, StorageTools};
 
 /// How often an idle agent checks that its exports still exist.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-
-/// The capacity of a simulated storage pool, in MiB: 16 TiB.
-const SIMULATED_CAPACITY_MIB: u64 = 16 << 20;
 
 /// The identity and settings of a storage pool.
 #[derive(Clone, Debug)]
@@ -54,8 +52,8 @@ pub struct PoolSetup {
     pub directory: PathBuf,
     /// The address at which hosts reach the pool's volumes.
     pub address: SocketAddr,
-    /// Whether the pool is simulated. Its volumes then hold no data and serve only simulated VMs.
-    pub is_simulated: bool,
+    /// The means with which the pool works on its volumes.
+    pub tools: StorageTools,
     /// A handle to the pool's storage tasks. Pass the same handle when restarting the agent within a process.
     pub tasks: StorageTasks,
     /// The guard of the storage host's free disk space.
@@ -127,14 +125,15 @@ impl PoolAgent {
         exports: Exports,
         images: Images,
     ) -> Result<Self, Error> {
-        let volumes = Disks::open_volumes(&setup.directory, !setup.is_simulated)?;
+        let volumes = Disks::open_volumes(&setup.directory, setup.tools.disks)?;
         let promises = Saved::open(setup.directory.join("promises.json"))?;
         let (zone, id) = (setup.zone, setup.id);
+        let PoolFacts { disk_mib, is_pretended } = (setup.tools.describe_pool)(&volumes)?;
         let pool = Pool {
             name: setup.name.clone(),
             address: setup.address.to_string(),
-            disk_mib: if setup.is_simulated { SIMULATED_CAPACITY_MIB } else { volumes.capacity_mib()? },
-            is_pretended: setup.is_simulated,
+            disk_mib,
+            is_pretended,
             ceph: None,
             settings: PoolSettings::default(),
         };
@@ -166,6 +165,7 @@ impl PoolAgent {
             images: images.clone(),
             ceph: CephPools::new(HostId::from_bytes(*id.as_bytes()), Some((&store, zone))),
             guests: None,
+            tools: setup.tools.tasks,
         })?;
         Ok(Self {
             replacements: ReplacementLog::open(setup.directory.join("pool-switches.json"))?,
@@ -208,7 +208,7 @@ impl PoolAgent {
             let timeout = self.cache.world().setting(&VM_SHUTDOWN_TIMEOUT, Scope::Cloud);
             shutdown_timeout.set(timeout);
             self.setup.disk_guard.follow_factor(&self.cache.world(), VolumeLocation::Pool(self.setup.id));
-            if !self.setup.is_simulated && !self.volumes.is_full() {
+            if !self.volumes.is_full() {
                 self.reserve.fill();
             }
             let missing_mount = self.volumes.missing_mount();
@@ -231,7 +231,7 @@ impl PoolAgent {
                 grants: self.grants.volumes.clone(),
                 forgotten: self.grants.forgotten,
                 open: self.open.clone(),
-                write_back: if self.setup.is_simulated { BTreeSet::new() } else { self.grants.write_back() },
+                write_back: self.grants.write_back(),
                 disks: self.volumes.all()?,
                 restored: self.restored.clone(),
                 failures: self.failures.clone(),

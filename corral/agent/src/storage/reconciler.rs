@@ -123,17 +123,17 @@ impl StorageReconciler {
         let Some(pool) = location.pool() else {
             self.disks.check_mounted()?;
             let file = self.disks.disk(id);
-            if self.disks.is_real() && !file.try_exists().map_err(Error::file("checking for", &file))? {
+            if !file.try_exists().map_err(Error::file("checking for", &file))? {
                 return Err(Error::Missing(file));
             }
             // No job creates an original root disk in order to discard it.
             if id != DiskId::root_of(attached.volume.vm_if_root()) {
                 self.disks.mark_used(id);
             }
-            let backing = match self.disks.is_real().then(|| qcow2_header::backing(&file)) {
+            let backing = match qcow2_header::backing(&file) {
                 // Without root and ACLs, only the hypervisor may have access to the file.
-                Some(Err(Error::File { source, .. })) if source.kind() == ErrorKind::PermissionDenied => None,
-                backing => backing.transpose()?.map(Vec::from_iter),
+                Err(Error::File { source, .. }) if source.kind() == ErrorKind::PermissionDenied => None,
+                backing => Some(Vec::from_iter(backing?)),
             };
             // libvirt gives the whole chain one cache mode.
             let is_direct = backing
@@ -152,7 +152,7 @@ impl StorageReconciler {
         Ok(GuestDisk::new(attached, DiskBackend::Nbd { address, name }))
     }
 
-    /// Writes the seed disk and prepares the serial log of a VM that runs under QEMU.
+    /// Writes the seed disk and prepares the serial log of a VM.
     pub(crate) fn prepare_files(
         &self,
         id: VmId,

@@ -1,9 +1,10 @@
 //! Chooses the hypervisor: QEMU through libvirt, or a simulation.
 
+use std::net::SocketAddr;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use corral_agent::{LibvirtOptions, has_namespace_guests};
+use corral_agent::{Exports, LibvirtOptions, StorageTools, has_namespace_guests};
 use corral_model::{HostId, Hypervisor, ZoneId, path};
 use corral_store::Store;
 
@@ -72,6 +73,20 @@ impl HypervisorChoice {
     /// Returns whether VMs really run, and therefore need bootable images.
     pub(crate) const fn is_real(&self) -> bool {
         matches!(self, Self::Qemu(_))
+    }
+
+    /// Returns the tools for the disks in `data`, and the exports at `address` if the cloud can have other hosts.
+    pub(crate) async fn open_storage(
+        &self,
+        data: &Path,
+        address: Option<SocketAddr>,
+    ) -> Result<(StorageTools, Option<Exports>), Failure> {
+        if let Self::Qemu(_) = self {
+            return Ok((StorageTools::INSTALLED, address.map(|address| Exports::behind_gate(address, data))));
+        }
+        let tools = StorageTools::simulated(data)?;
+        let exports = if address.is_some() { Some(Exports::simulated(data).await?) } else { None };
+        Ok((if has_namespace_guests() { tools.with_seeds_and_logs() } else { tools }, exports))
     }
 
     /// Returns whether the host changes the kernel's networking. Simulated VMs do so only in Corral's own

@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use corral_agent::host::shutdown;
 use corral_agent::{
-    Agent, Consoles, DiskGuard, Disks, Drivers, Exports, GuestFirewall, HostSetup, Images, Monitor,
-    NetworkTask, PoolAgent, PoolSetup, Presence, StorageTasks, TransferTasks, remove_unused_network,
+    Agent, Consoles, DiskGuard, Drivers, Exports, GuestFirewall, HostSetup, Images, Monitor, NetworkTask,
+    PoolAgent, PoolSetup, Presence, StorageTasks, StorageTools, TransferTasks, remove_unused_network,
 };
 use corral_model::{DiskId, HostId, PoolId, Zone, ZoneId};
 use corral_store::{StateCache, Store, publish_settings};
@@ -61,8 +61,9 @@ pub(crate) struct ThisHost<'a> {
     parts: ClusterOptions,
     /// The address at which other hosts reach this host's disks. `None` in a single-host cloud.
     address: Option<SocketAddr>,
-    /// The server that exports images and volumes to other hosts.
-    exports: Exports,
+    /// The server that exports images and volumes to other hosts, if the cloud can have any.
+    exports: Option<Exports>,
+    pub(crate) tools: StorageTools,
     transfers: TransferTasks,
     network: NetworkTask,
     pub(crate) monitor: Monitor,
@@ -89,10 +90,7 @@ impl<'a> ThisHost<'a> {
         let hypervisor = choose(options, &store, zone_id, id, is_used).await?;
         let parts = options.hosts.clone();
         let disks = address.map(|address| SocketAddr::new(address.ip(), address.port() + 3));
-        let exports = match disks {
-            Some(disks) if hypervisor.is_real() => Exports::behind_gate(disks, data),
-            _ => Exports::simulated(),
-        };
+        let (tools, exports) = hypervisor.open_storage(data, disks).await?;
         Ok(Self {
             data,
             store,
@@ -104,6 +102,7 @@ impl<'a> ThisHost<'a> {
             parts,
             address: disks,
             exports,
+            tools,
             transfers: TransferTasks::default(),
             network: NetworkTask::default(),
             monitor: Monitor::new(data),
@@ -115,7 +114,8 @@ impl<'a> ThisHost<'a> {
 
     /// Returns why this host must not start, if VMs depend on a storage daemon whose exports need no authentication.
     pub(crate) async fn ungated_daemon(&self) -> Result<Option<String>, Failure> {
-        let disks = self.exports.end_daemon_without_gate().await?;
+        let Some(exports) = &self.exports else { return Ok(None) };
+        let disks = exports.end_daemon_without_gate().await?;
         if disks.is_empty() {
             return Ok(None);
         }
@@ -137,9 +137,7 @@ impl<'a> ThisHost<'a> {
     }
 
     fn images(&self) -> Result<Images, Failure> {
-        let is_real = self.hypervisor.is_real();
-        let exports = self.address.map(|_| self.exports.clone());
-        Ok(Images::open(self.store.clone(), self.cache.clone(), self.data, is_real, exports)?)
+        Ok(self.tools.open_images(self.store.clone(), self.cache.clone(), self.data, self.exports.clone())?)
     }
 
     pub(crate) fn consoles(&self) -> Arc<Consoles> {
@@ -168,11 +166,11 @@ impl<'a> ThisHost<'a> {
             return Ok(None);
         }
         let drivers = match &self.hypervisor {
-            HypervisorChoice::Simulated(_) => Drivers::simulated(self.data)?,
+            HypervisorChoice::Simulated(_) => Drivers::simulated(self.data, self.tools)?,
             HypervisorChoice::Qemu(how) | HypervisorChoice::TestDriver(how) => {
-                let disks = Disks::open(self.data, self.hypervisor.is_real())?;
+                let disks = self.tools.open_disks(self.data)?;
                 let network = corral_model::Network::default_of(self.zone_id, &self.zone);
-                Drivers::libvirt(how.clone(), network, disks).await.map_err(libvirt_failure)?
+                Drivers::libvirt(how.clone(), network, disks, self.tools).await.map_err(libvirt_failure)?
             }
         };
         self.restrict_guests().await;
@@ -274,7 +272,8 @@ impl<'a> ThisHost<'a> {
     }
 
     pub(crate) async fn start_pool(&self) -> Result<Option<PoolAgent>, Failure> {
-        let Some(address) = self.address.filter(|_| self.parts.has_role(HostRole::Storage)) else {
+        let served = self.address.zip(self.exports.clone());
+        let Some((address, exports)) = served.filter(|_| self.parts.has_role(HostRole::Storage)) else {
             return Ok(None);
         };
         let setup = PoolSetup {
@@ -283,11 +282,11 @@ impl<'a> ThisHost<'a> {
             name: host_name(),
             directory: self.data.to_path_buf(),
             address,
-            is_simulated: !self.hypervisor.is_real(),
+            tools: self.tools,
             tasks: self.pool_tasks.clone(),
             disk_guard: self.disk_guard.clone(),
         };
-        Ok(Some(PoolAgent::start(setup, self.store.clone(), self.exports.clone(), self.images()?).await?))
+        Ok(Some(PoolAgent::start(setup, self.store.clone(), exports, self.images()?).await?))
     }
 
     /// Runs the storage pool agent, restarting it whenever it fails.

@@ -16,7 +16,7 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
-use corral_agent::ExtractReader;
+use corral_agent::{ExtractReader, StorageTools};
 use corral_api::parse_range;
 use corral_model::{AccountId, Extract, JobId, World};
 use corral_store::{Sealer, StateCache};
@@ -34,12 +34,13 @@ struct Downloads {
     cache: StateCache,
     sealer: Sealer,
     directory: PathBuf,
+    tools: StorageTools,
     slots: Mutex<BTreeMap<AccountId, Arc<Semaphore>>>,
 }
 
 /// Returns the download route. `directory` is this host's data directory.
-pub(crate) fn router(cache: StateCache, sealer: Sealer, directory: PathBuf) -> Router {
-    let downloads = Arc::new(Downloads { cache, sealer, directory, slots: Mutex::default() });
+pub(crate) fn router(cache: StateCache, sealer: Sealer, directory: PathBuf, tools: StorageTools) -> Router {
+    let downloads = Arc::new(Downloads { cache, sealer, directory, tools, slots: Mutex::default() });
     Router::new().route("/download/{job}/{token}/{name}", get(download)).with_state(downloads)
 }
 
@@ -67,7 +68,7 @@ async fn download(
         return (StatusCode::TOO_MANY_REQUESTS, text).into_response();
     };
     let range = part.clone().unwrap_or(0..size);
-    let reader = match ExtractReader::open(&downloads.directory, &extract, range.clone()).await {
+    let reader = match downloads.tools.read_extract(&downloads.directory, &extract, range.clone()).await {
         Ok(reader) => reader,
         Err(error) => {
             tracing::warn!(%error, host = %extract.host, "cannot read an extracted volume");

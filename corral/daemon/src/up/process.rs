@@ -200,7 +200,12 @@ impl<'a> Process<'a> {
         }
         let ThisHost { data, store, cache, .. } = self.host;
         web_console::with_page(monitoring.api().router())
-            .merge(download::router(cache.clone(), store.sealer().clone(), data.to_path_buf()))
+            .merge(download::router(
+                cache.clone(),
+                store.sealer().clone(),
+                data.to_path_buf(),
+                self.host.tools,
+            ))
             .merge(monitoring.router())
             .merge(console_route)
     }

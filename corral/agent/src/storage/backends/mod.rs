@@ -2,5 +2,6 @@
 
 pub(crate) mod ceph;
 pub(super) mod export_names;
+pub(crate) mod guests;
 pub(crate) mod local;
 pub(crate) mod storage_host;

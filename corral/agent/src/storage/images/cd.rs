@@ -3,14 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use corral_model::{CdDrives, CdOrder, CdResult, Epoch, HostReport, Instance, TemplateId, Vm, VmId};
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::error::Error;
-use crate::live_disks::LiveDisks;
 use crate::shared::guest::GuestCd;
+use crate::storage::backends::guests::Guests;
 use crate::storage::images::Images;
 use crate::storage::images::fetches::Fetches;
 
@@ -21,8 +22,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(crate) struct CdChanger {
     images: Images,
-    /// `None` if the VMs are simulated.
-    guests: Option<LiveDisks>,
+    guests: Arc<dyn Guests>,
     fetches: Fetches,
     /// The VMs that wait for one of `fetches`.
     waiting: BTreeSet<VmId>,
@@ -33,7 +33,7 @@ pub(crate) struct CdChanger {
 }
 
 impl CdChanger {
-    pub(crate) fn new(images: Images, guests: Option<LiveDisks>) -> Self {
+    pub(crate) fn new(images: Images, guests: Arc<dyn Guests>) -> Self {
         Self {
             images,
             guests,
@@ -137,8 +137,7 @@ impl CdChanger {
     }
 }
 
-async fn change(images: Images, guests: Option<LiveDisks>, vm: VmId, order: CdOrder) -> Result<(), Error> {
-    let Some(guests) = guests else { return Ok(()) };
+async fn change(images: Images, guests: Arc<dyn Guests>, vm: VmId, order: CdOrder) -> Result<(), Error> {
     let medium = match order.change.iso {
         Some(iso) => Some(images.medium(iso).await?),
         None => None,

@@ -5,6 +5,7 @@
 //! | `download`, `addresses`, `checksum_file` | Gets a file from a permitted URL, and its published checksum |
 //! | `host_secrets` | Refuses local files that hold the cloud's key |
 //! | `import` | Inspects, unpacks and converts the untrusted file, and records the result |
+//! | `sources` | The interfaces to imports and to other hosts |
 //! | `fetches`, `isos`, `cd` | Copies finished images from other hosts in the background |
 
 mod addresses;
@@ -15,6 +16,7 @@ pub(super) mod fetches;
 pub(super) mod host_secrets;
 pub(super) mod import;
 mod isos;
+pub(super) mod sources;
 #[cfg(test)]
 mod tests;
 
@@ -37,6 +39,7 @@ use self::addresses::is_external;
 use self::download::{OnProgress, Sources, download, download_trusted};
 use self::import::status::{ImportStatus, PROGRESS_INTERVAL};
 use self::import::{Import, Lane, Queue, Temporary, verify_checksum};
+use self::sources::Contents;
 use crate::error::Error;
 use crate::storage::backends::local::disks::Disks;
 use crate::storage::backends::storage_host::exports::Exports;
@@ -68,6 +71,13 @@ pub(super) struct SourceFile {
     _download: Option<Temporary>,
 }
 
+impl SourceFile {
+    /// Describes a file that needs no removal.
+    pub(super) const fn kept(path: PathBuf, bytes: u64) -> Self {
+        Self { path, bytes, _download: None }
+    }
+}
+
 /// Returns the file that the path of a `file:` URL names. The command line does not percent-encode paths, so a
 /// file with the literal name takes precedence.
 fn local_path(path: &str) -> PathBuf {
@@ -82,26 +92,22 @@ fn local_path(path: &str) -> PathBuf {
 pub struct Images {
     store: Store,
     cache: StateCache,
-    disks: Disks,
-    is_real: bool,
+    pub(super) disks: Disks,
+    pub(super) sources: sources::Sources,
     /// The NBD exports through which other hosts copy this host's images, or `None` in a single-host cloud.
     exports: Option<Exports>,
 }
 
 impl Images {
-    /// Opens the images in `directory`. They are shared with other hosts through `exports`.
-    ///
-    /// # Errors
-    /// The directory cannot be created.
-    pub fn open(
+    /// Returns the images in the directory of `disks`. They are shared with other hosts through `exports`.
+    pub(super) const fn new(
         store: Store,
         cache: StateCache,
-        directory: &Path,
-        is_real: bool,
+        disks: Disks,
+        sources: sources::Sources,
         exports: Option<Exports>,
-    ) -> Result<Self, Error> {
-        let disks = Disks::open(directory, is_real)?;
-        Ok(Self { store, cache, disks, is_real, exports })
+    ) -> Self {
+        Self { store, cache, disks, sources, exports }
     }
 
     /// Returns whether this host has the template's image, which it needs to create VM disks from the
@@ -129,6 +135,11 @@ impl Images {
         self.exports.as_ref()
     }
 
+    /// Returns the address from which other hosts can copy this host's images, if there is one.
+    pub(crate) async fn address(&self) -> Option<String> {
+        Some(self.exports.as_ref()?.address().await?.to_string())
+    }
+
     /// Waits until this host knows a new template, whose image would otherwise be pruned.
     pub(super) async fn wait_until_known(&self, template: TemplateId) -> Result<(), Error> {
         let known = self.cache.until(|world| world.templates.contains_key(&template));
@@ -150,24 +161,28 @@ impl Images {
         Ok(())
     }
 
-    /// Copies the image of a template from the host on which it was added, or from any other that has it.
     async fn copy(&self, template: TemplateId) -> Result<(), Error> {
         if template == TemplateId::BLANK {
             return self.disks.create_blank_image().await;
         }
-        let zone = self.cache.world().zone().map(|(zone, _)| zone);
         let known = self.store.read([path::template(template)]).await?.templates.remove(&template);
         let known = known.ok_or_else(|| {
             Error::Image("the template was removed before the VM's disk was created".into())
         })?;
+        self.sources.peers.copy_image(self, template, &known).await
+    }
+
+    /// Copies the image of a template from the host on which it was added, or from any other that has it.
+    pub(super) async fn copy_from_hosts(&self, template: TemplateId, known: &Template) -> Result<(), Error> {
+        let zone = self.cache.world().zone().map(|(zone, _)| zone);
         let Some((zone, host)) = zone.zip(known.host) else {
-            return self.import_from_source(template, &known, &ImportStatus::default()).await.map(drop);
+            return self.import_from_source(template, known, &ImportStatus::default()).await.map(drop);
         };
         // The origin may be a storage host that runs no VMs.
         let pool = PoolId::from_bytes(*host.as_bytes());
         let origin = self.store.read([path::facts(zone, host), path::pool(zone, pool)]).await?;
         let may_fail_over = known.is_iso && !origin.hosts.is_empty();
-        if may_fail_over && self.copy_in_place_of((zone, host), template, &known).await {
+        if may_fail_over && self.copy_in_place_of((zone, host), template, known).await {
             return Ok(());
         }
         let failure = match addresses(&origin).next().or_else(|| known.exports.clone()) {
@@ -176,9 +191,9 @@ impl Images {
                 Err(error) => Some(error.to_string()),
             },
             // The original file or URL may have changed since, so prefer the copies on other hosts.
-            None if self.exports.is_some() && self.is_real && origin.hosts.is_empty() => None,
+            None if self.exports.is_some() && origin.hosts.is_empty() => None,
             None => {
-                return self.import_from_source(template, &known, &ImportStatus::default()).await.map(drop);
+                return self.import_from_source(template, known, &ImportStatus::default()).await.map(drop);
             }
         };
         for address in addresses(&self.store.read_present(zone).await?) {
@@ -187,7 +202,7 @@ impl Images {
             }
         }
         if failure.is_none() && !known.url.as_stored().starts_with(FILE) && !known.url.is_empty() {
-            return self.import_from_source(template, &known, &ImportStatus::default()).await.map(drop);
+            return self.import_from_source(template, known, &ImportStatus::default()).await.map(drop);
         }
         let reason = failure.unwrap_or_else(|| "that host was removed or has no QEMU".into());
         Err(Error::Image(format!(
@@ -203,10 +218,7 @@ impl Images {
     /// The cluster state can no longer be watched, or a file operation failed.
     pub async fn maintain(&self, host: HostId) -> Result<(), Error> {
         let mut cache = self.cache.clone();
-        let exports = match &self.exports {
-            Some(exports) => exports.address().await.map(|address| address.to_string()),
-            None => None,
-        };
+        let exports = self.address().await;
         let (mut queue, mut finished) = (Queue::default(), BTreeMap::new());
         let mut statuses = BTreeMap::<_, Arc<ImportStatus>>::new();
         // Update each template's export address only once. Otherwise two hosts running from copies of the
@@ -350,15 +362,14 @@ impl Images {
         let import = Import { image, is_admin: template.anywhere };
         let url = self.sealer().open(Purpose::IMAGE_URL, &template.url)?;
         let progress = &|received, total| status.set_progress(received, total);
+        let imports = self.sources.imports;
         let file = match template.download.catalog_name {
-            Some(_) if !self.is_real => return Ok(TemplateState::Ready { disk_mib: 1024, file_bytes: 0 }),
-            Some(_) => self.fetch_from_catalog(&import, &url, template, status).await?,
+            Some(_) => imports.fetch_from_catalog(self, &import, (&url, template), status).await?,
             None => self.fetch(&import, &url, template.checksum.as_deref(), progress).await?,
         };
-        // Simulated VMs never read their image.
-        let disk_mib = if self.is_real { import.run(&file.path).await?.div_ceil(1024 * 1024) } else { 1024 };
-        if self.is_real && !template.is_iso {
-            match import.needs_uefi().await {
+        let disk_mib = imports.convert(&import, &file.path, Contents::Template).await?.div_ceil(1024 * 1024);
+        if !template.is_iso {
+            match imports.needs_uefi(&import).await {
                 Ok(needs_uefi) => status.set_needs_uefi(needs_uefi),
                 Err(error) => {
                     tracing::warn!(%error, template = %id, "cannot read an image's partition table to choose its firmware")
@@ -370,7 +381,7 @@ impl Images {
 
     /// Downloads and verifies a catalog image. An administrator has chosen its URLs, so they are treated like an
     /// administrator's and go through the proxy, even if another account has asked for the image.
-    async fn fetch_from_catalog(
+    pub(super) async fn fetch_from_catalog(
         &self,
         import: &Import,
         url: &str,

@@ -77,7 +77,7 @@ impl Rig {
         let cloud = Transaction::default().create(path::CLOUD.into(), &Cloud { layout: Cloud::LAYOUT, zone });
         store.commit(&cloud).await.unwrap();
         let (cache, data) = (StateCache::of_catalog(&store).await.unwrap(), tempfile::tempdir().unwrap());
-        let images = Images::open(store, cache, data.path(), true, None).unwrap();
+        let images = crate::StorageTools::INSTALLED.open_images(store, cache, data.path(), None).unwrap();
         let maintained = images.clone();
         tokio::spawn(async move { maintained.maintain(HOST).await });
         let ((writes, to_write), (requested, paths)) = (unbounded_channel(), unbounded_channel());

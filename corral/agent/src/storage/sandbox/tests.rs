@@ -22,7 +22,10 @@ struct Host {
 impl Host {
     async fn new() -> Self {
         let directory = tempfile::Builder::new().prefix("a b,\\c").tempdir().unwrap();
-        let (disks, id) = (Disks::open(directory.path(), true).unwrap(), DiskId::from_bytes([1; 16]));
+        let (disks, id) = (
+            Disks::open(directory.path(), crate::StorageTools::INSTALLED.disks).unwrap(),
+            DiskId::from_bytes([1; 16]),
+        );
         disks.create_blank_image().await.unwrap();
         disks.create(id, TemplateId::BLANK, 1).await.unwrap();
         let secret = directory.path().join("key");

@@ -1,20 +1,18 @@
 //! Reads the file that an `Extract` task offers for download, on this host or on another one.
 
 use std::io::{self, SeekFrom};
-use std::net::SocketAddr;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
 
-use corral_model::{Extract, SharedExport};
+use corral_model::Extract;
 use tokio::fs::File;
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use crate::storage::backends::local::disks::extract_files;
 use crate::storage::backends::storage_host::nbd::NbdReader;
-use crate::storage::tasks::simulated;
+use crate::storage::images::sources::{NbdStream, Peers};
 
 /// The number of bytes that are read at once.
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -32,17 +30,18 @@ pub struct ExtractReader {
 #[derive(Debug)]
 enum Source {
     Local(File),
-    Remote(NbdReader<TcpStream>),
-    Simulated(Vec<u8>),
+    Remote(NbdReader<Box<dyn NbdStream>>),
 }
 
 impl ExtractReader {
     /// Opens the bytes `range` of the file. `directory` is this host's data directory.
-    ///
-    /// # Errors
-    /// The file is missing or too short, or its host cannot be reached.
-    pub async fn open(directory: &Path, extract: &Extract, range: Range<u64>) -> io::Result<Self> {
-        let (source, size) = timeout(READ_TIMEOUT, Source::open(directory, extract)).await??;
+    pub(in crate::storage) async fn open(
+        peers: &dyn Peers,
+        directory: &Path,
+        extract: &Extract,
+        range: Range<u64>,
+    ) -> io::Result<Self> {
+        let (source, size) = timeout(READ_TIMEOUT, Source::open(peers, directory, extract)).await??;
         if size < range.end {
             return Err(io::Error::other("the file is shorter than its record says"));
         }
@@ -67,22 +66,15 @@ impl ExtractReader {
 
 impl Source {
     /// Returns the source and its size.
-    async fn open(directory: &Path, extract: &Extract) -> io::Result<(Self, u64)> {
-        if let Some(size_mib) = extract.export.as_ref().and_then(simulated::exported_mib) {
-            let image = simulated::empty_image(size_mib);
-            let size = image.len() as u64;
-            return Ok((Self::Simulated(image), size));
-        }
+    async fn open(peers: &dyn Peers, directory: &Path, extract: &Extract) -> io::Result<(Self, u64)> {
         for file in extract_files(directory, extract.task) {
             if let Ok(file) = File::open(file).await {
                 let size = file.metadata().await?.len();
                 return Ok((Self::Local(file), size));
             }
         }
-        let SharedExport { address, name } = extract.export.as_ref().ok_or(io::ErrorKind::NotFound)?;
-        let stream = TcpStream::connect(address.parse::<SocketAddr>().map_err(io::Error::other)?).await?;
-        stream.set_nodelay(true)?;
-        let reader = NbdReader::open(stream, name).await?;
+        let export = extract.export.as_ref().ok_or(io::ErrorKind::NotFound)?;
+        let reader = NbdReader::open(peers.connect(export).await?, &export.name).await?;
         let size = reader.size;
         Ok((Self::Remote(reader), size))
     }
@@ -96,7 +88,6 @@ impl Source {
                 Ok(data)
             }
             Self::Remote(reader) => reader.read(offset, length).await,
-            Self::Simulated(image) => Ok(image[offset as usize..][..length as usize].to_vec()),
         }
     }
 }

@@ -5,34 +5,42 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use corral_model::{
-    CaptureTask, Disk, DiskId, DiskSource, Instance, Inventory, Original, SharedExport, StoredSnapshot, Task,
-    TaskId, TaskResult, Tasks, TemplateId, Upload, VolumeLocation, ZoneId,
+    CaptureTask, Disk, DiskId, DiskSource, Instance, Original, SharedExport, StoredSnapshot, Task, TaskId,
+    TaskResult, Tasks, TemplateId, Upload, VolumeLocation, ZoneId,
 };
 use corral_store::Store;
 
 use super::ceph::Importer;
 use super::claims::{disk_of, original, target};
 use super::runner::{Attempt, Perform};
-use super::simulated::Simulation;
 use crate::error::Error;
-use crate::live_disks::LiveDisks;
 use crate::shared::process::orphans;
 use crate::shared::process::task::TaskPrograms;
-use crate::storage::backends::ceph::{CephPool, CephPools};
+use crate::storage::backends::ceph::CephPools;
+use crate::storage::backends::guests::Guests;
 use crate::storage::backends::local::disks::{Disks, restrict};
 use crate::storage::backends::storage_host::exports::{Exports, Offer, Owner};
 use crate::storage::backups::capture;
-use crate::storage::backups::repository;
+use crate::storage::backups::repository::{self, Repositories};
 use crate::storage::images::Images;
 use crate::storage::images::import::Import;
+use crate::storage::images::sources::Contents;
 use crate::storage::work::context::TaskContext;
 use crate::storage::work::files::{existing, find, remove};
 use crate::storage::work::partial::{Partial, remove_where, sync};
+use crate::storage::work::pool::{OpenPool, TaskPool};
 use crate::storage::work::progress::Progress;
 use crate::storage::work::qemu_img::{Input, MIB, QemuImg};
 
 const CLEANUP_ATTEMPTS: u32 = 3;
 const CLEANUP_RETRY_DELAY: Duration = Duration::from_millis(500);
+
+/// The means by which tasks reach Ceph pools and backup repositories.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TaskTools {
+    pub(in crate::storage) open_pool: OpenPool,
+    pub(in crate::storage) repositories: Repositories,
+}
 
 /// The storage and services that an agent's tasks use.
 #[derive(Debug)]
@@ -45,7 +53,8 @@ pub(crate) struct WorkerSetup {
     pub(crate) images: Images,
     pub(crate) ceph: CephPools,
     /// The VMs on this host, or `None` on a storage host.
-    pub(crate) guests: Option<LiveDisks>,
+    pub(crate) guests: Option<Arc<dyn Guests>>,
+    pub(crate) tools: TaskTools,
 }
 
 /// Performs the tasks of one host or storage host.
@@ -64,7 +73,7 @@ impl Worker {
 
     /// Returns the means to copy templates into Ceph outside a task.
     pub(crate) fn importer(&self) -> Importer {
-        let qemu = QemuImg(TaskPrograms::default().with_mark(&self.mark));
+        let qemu = QemuImg(TaskPrograms::default().with_mark(&self.mark), self.setup.disks.tools.qemu);
         Importer { images: self.setup.images.clone(), qemu, progress: Progress::default() }
     }
 
@@ -96,6 +105,7 @@ impl Worker {
             server: self.server().cloned(),
             guests: guests.clone(),
             ceph: ceph.clone(),
+            open_pool: self.setup.tools.open_pool,
             programs: attempt.programs.with_mark(&self.mark),
             progress: attempt.progress.clone(),
         }
@@ -105,21 +115,30 @@ impl Worker {
         disk.location == self.setup.location
     }
 
-    fn guests(&self) -> Result<&LiveDisks, Error> {
+    fn guests(&self) -> Result<&dyn Guests, Error> {
         let refusal = "a disk on a storage host cannot be changed through its running VM; stop the VM first";
-        self.setup.guests.as_ref().ok_or_else(|| Error::Storage(refusal.into()))
+        self.setup.guests.as_deref().ok_or_else(|| Error::Storage(refusal.into()))
+    }
+
+    /// Returns the size in MiB of a disk that `guest` has open.
+    async fn size_in_use(&self, guest: Instance, disk: DiskId) -> Result<u64, Error> {
+        Ok(self.guests()?.open(guest).await?.size(disk).await?.div_ceil(MIB))
+    }
+
+    fn shared(&self, export: &SharedExport) -> Result<Input, Error> {
+        self.setup.images.sources.peers.reader(export).map(Input)
     }
 
     /// Performs a task that involves no storage other than one Ceph pool.
     async fn run_on_ceph(
         &self,
         context: &TaskContext,
-        pool: &CephPool,
+        pool: &dyn TaskPool,
         task: &Task,
     ) -> Result<TaskResult, Error> {
         let (images, progress) = (self.setup.images.clone(), context.progress.clone());
         let importer = Importer { images, qemu: context.qemu(), progress };
-        pool.run(task, &importer, &|percent| context.progress.set(percent.into(), 100)).await.map(of_size)
+        pool.run(task, &importer, &context.progress).await.map(of_size)
     }
 
     /// Returns the options with which `qemu-img` reads a disk or snapshot.
@@ -127,7 +146,7 @@ impl Worker {
         if self.is_here(disk_of(original)) {
             Ok(Input::qcow2(&context.settled(original).await?))
         } else {
-            context.pool(disk_of(original)).await?.reader(original).await.map(Input)
+            context.pool(disk_of(original)).await?.reader(original).await
         }
     }
 
@@ -154,13 +173,15 @@ impl Worker {
                 return context.commit(partial, &name).await;
             }
             DiskSource::Backup(volume) => {
-                let partial = repository::fetch(context, volume, &context.progress).await?;
+                let partial =
+                    repository::fetch(context, self.setup.tools.repositories, volume, &context.progress)
+                        .await?;
                 if context.size_mib(partial.path()).await? < size_mib {
                     context.qemu().grow(partial.path(), size_mib).await?;
                 }
                 return context.commit(partial, &name).await;
             }
-            DiskSource::Shared(export) => Input::shared(export)?,
+            DiskSource::Shared(export) => self.shared(export)?,
             DiskSource::Disk(disk) => self.input(context, Original::Disk(*disk)).await?,
             DiskSource::Snapshot(snapshot) => self.input(context, Original::Snapshot(*snapshot)).await?,
         };
@@ -211,23 +232,23 @@ impl Worker {
         }
         let input = match (source, outside) {
             (_, Some(original)) => self.input(context, original).await?,
-            (DiskSource::Shared(export), _) => Input::shared(export)?,
+            (DiskSource::Shared(export), _) => self.shared(export)?,
             (DiskSource::Upload(upload), _) => {
                 let (partial, _) = self.upload(context, upload, &progress.part(0, 70)).await?;
                 progress = progress.part(70, 100);
                 Input::qcow2(partial.path())
             }
             (DiskSource::Backup(volume), _) => {
-                let partial = repository::fetch(context, volume, &progress.part(0, 70)).await?;
+                let partial =
+                    repository::fetch(context, self.setup.tools.repositories, volume, &progress.part(0, 70))
+                        .await?;
                 progress = progress.part(70, 100);
                 Input::qcow2(partial.path())
             }
-            _ => return self.run_on_ceph(context, &pool, task).await,
+            _ => return self.run_on_ceph(context, &*pool, task).await,
         };
         let size_mib = size_mib.max(context.qemu().size(&input).await?.div_ceil(MIB));
-        let (qemu, input, progress) = (&context.qemu(), &input, &progress);
-        let fill = |target| async move { qemu.copy(input, &Input(target), progress).await };
-        pool.import(disk.id, size_mib, fill).await.map(of_size)
+        pool.import(disk.id, size_mib, (&context.qemu(), &input), &progress).await.map(of_size)
     }
 
     /// Downloads an untrusted image, checks it as a template is checked, and converts it. Returns the
@@ -244,10 +265,9 @@ impl Worker {
             let report = |done, total| download.set(done, total);
             let file = self.setup.images.fetch_upload(&import, upload, &report).await?;
             download.set(1, 1);
-            if upload.extent.is_some_and(|extent| extent.is_raw) {
-                return Ok(import.run_for_raw_disk(&file.path).await?);
-            }
-            Ok(import.run_for_data_volume(&file.path).await?)
+            let is_raw = upload.extent.is_some_and(|extent| extent.is_raw);
+            let contents = if is_raw { Contents::RawDisk } else { Contents::DataVolume };
+            Ok(self.setup.images.sources.imports.convert(&import, &file.path, contents).await?)
         };
         let bytes = partial.fill(convert).await?;
         restrict(partial.path()).map_err(Error::file("restricting access to", partial.path()))?;
@@ -304,9 +324,9 @@ impl Worker {
             (Some(server), _) => context.back_up(server, disk.id, &context.progress).await?,
             (None, Some(guest)) => {
                 let guests = self.guests()?;
-                let partial = context.blank(guests.size_mib(guest, disk.id).await?).await?;
+                let partial = context.blank(self.size_in_use(guest, disk.id).await?).await?;
                 let report = |done, total| context.progress.set(done, total);
-                partial.fill(guests.back_up(guest, disk.id, partial.path(), report)).await?;
+                partial.fill(guests.back_up(guest, disk.id, partial.path(), &report)).await?;
                 partial
             }
             (None, None) => self.copy(context, Original::Disk(disk), context.partial()?).await?,
@@ -369,7 +389,8 @@ impl Worker {
         let offer = if is_extract { Offer::File } else { Offer::Contents };
         match self.setup.images.exports() {
             Some(exports) => {
-                exports.offer(self.owner(), context.task, &self.offered_file(context, task), offer).await
+                let (peers, file) = (self.setup.images.sources.peers, self.offered_file(context, task));
+                peers.offer(exports, (self.owner(), context.task), &file, offer).await.map(Some)
             }
             None if is_extract => Ok(None),
             None => Err(Error::Storage(
@@ -394,12 +415,12 @@ impl Worker {
     }
 
     async fn perform(&self, attempt: &Attempt) -> Result<TaskResult, Error> {
-        let WorkerSetup { disks, images, .. } = &self.setup;
+        let disks = &self.setup.disks;
         let (context, task) = (&self.context(attempt), &attempt.task);
         let Some(target) = target(task) else {
             return match task {
                 Task::Repository(id, task) => {
-                    let result = repository::run(context, *id, task).await?;
+                    let result = repository::run(context, self.setup.tools.repositories, *id, task).await?;
                     Ok(TaskResult { repository: Some(Box::new(result)), ..TaskResult::default() })
                 }
                 Task::Capture(task) => {
@@ -409,9 +430,6 @@ impl Worker {
                 _ => unreachable!("all other tasks should have a target"),
             };
         };
-        if !disks.is_real() {
-            return Simulation { images, context }.run(task).await;
-        }
         match (task, self.is_here(target)) {
             (Task::Share(original) | Task::Extract(original), _) => {
                 self.share(context, task, *original).await
@@ -433,22 +451,7 @@ impl Worker {
                 self.snapshot_file(context, *snapshot, *guest).await
             }
             (Task::Find { snapshot, .. }, true) => find(disks, target.id, *snapshot),
-            (Task::Find { .. }, false) if target.id == Inventory::DISK => {
-                let inventory = context.pool(target).await?.inventory().await?;
-                Ok(TaskResult { inventory: Some(inventory.into()), ..TaskResult::default() })
-            }
-            (Task::Find { snapshot, .. }, false) => {
-                let pool = context.pool(target).await?;
-                let has_snapshot = match *snapshot {
-                    Some(id) => pool.has_snapshot(StoredSnapshot { id, disk: target }).await?,
-                    None => false,
-                };
-                Ok(TaskResult {
-                    is_missing: !pool.has_disk(target.id).await?,
-                    has_snapshot,
-                    ..TaskResult::default()
-                })
-            }
+            (Task::Find { snapshot, .. }, false) => context.pool(target).await?.find(target, *snapshot).await,
             (Task::Delete(_) | Task::Discard(_), true) => {
                 context.delete(target.id).await.map(|()| TaskResult::default())
             }
@@ -462,9 +465,9 @@ impl Worker {
             (task, false) => {
                 if let Task::Snapshot { guest: Some(guest), .. } = task {
                     // Ceph takes the snapshot through the client that has the disk open, which must be alive.
-                    self.guests()?.size_mib(*guest, target.id).await?;
+                    self.size_in_use(*guest, target.id).await?;
                 }
-                self.run_on_ceph(context, &context.pool(target).await?, task).await
+                self.run_on_ceph(context, &*context.pool(target).await?, task).await
             }
         }
     }
@@ -541,7 +544,7 @@ impl Perform for Worker {
         if let Task::Capture(CaptureTask::Stage(capture)) = &attempt.task {
             attempt.captures.check(&self.setup.disks, capture.id)?;
         }
-        if !self.setup.disks.is_real() || matches!(attempt.task, Task::Capture(_)) {
+        if matches!(attempt.task, Task::Capture(_)) {
             return Ok(result);
         }
         let context = &self.context(attempt);
@@ -580,7 +583,6 @@ impl Perform for Worker {
         }
         // Only a new disk leaves partial results in Ceph.
         if let Task::Create { disk, .. } = attempt.task
-            && disks.is_real()
             && !self.is_here(disk)
             && !is_complete
             && let Ok(pool) = self.context(attempt).pool(disk).await

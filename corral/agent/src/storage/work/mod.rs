@@ -3,6 +3,6 @@
 pub(super) mod context;
 pub(super) mod files;
 pub(super) mod partial;
+pub(super) mod pool;
 pub(super) mod progress;
 pub(super) mod qemu_img;
-pub(super) mod simulation;

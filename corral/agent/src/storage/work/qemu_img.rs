@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 
 use super::progress::Progress;
 use crate::error::Error;
+use crate::shared::process::take_lines;
 use crate::shared::process::task::TaskPrograms;
-use crate::shared::process::{Event, Process, take_lines};
+use crate::storage::programs::{QemuPrograms, Watched, failed};
 use crate::storage::sandbox::{self, Access, Sandbox};
 
 /// The number of bytes in a MiB.
@@ -77,8 +78,8 @@ impl Input {
 }
 
 /// Runs `qemu-img` as one of a task's programs. Dropping any of the futures kills the program.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct QemuImg(pub(crate) TaskPrograms);
+#[derive(Clone, Debug)]
+pub(crate) struct QemuImg(pub(crate) TaskPrograms, pub(in crate::storage) &'static dyn QemuPrograms);
 
 impl QemuImg {
     /// Returns an image's virtual size in bytes. A VM may be using the image.
@@ -228,30 +229,16 @@ impl QemuImg {
         sandbox: &Sandbox,
         arguments: impl IntoIterator<Item = impl AsRef<OsStr>>,
         silence: Duration,
-        mut consume: impl FnMut(&mut Vec<u8>),
+        mut consume: impl FnMut(&mut Vec<u8>) + Send,
     ) -> Result<Vec<u8>, Error> {
-        let process = sandbox.start(arguments, Some(&self.0)).await.map_err(sandbox::spawn_failure)?;
-        let is_progress = |process: &mut Process, event: Event| {
-            consume(&mut process.stdout);
-            event == Event::Stdout
-        };
-        let output = process.watch(silence, is_progress).await.map_err(|error| match error.kind() {
-            std::io::ErrorKind::TimedOut => {
-                failed(format!("no progress for {} s; a host or pool is not responding", silence.as_secs()))
-            }
-            _ => failed(error.to_string()),
-        })?;
-        sandbox::check_exit(output.status, &output.stderr).map(|()| output.stdout)
+        let arguments = arguments.into_iter().map(|it| it.as_ref().to_owned()).collect();
+        self.1.watch(Watched { sandbox, arguments, task: &self.0, silence, consume: &mut consume }).await
     }
 }
 
 /// Parses a progress line such as `    (12.50/100%)`.
 fn percent(line: &[u8]) -> Option<u64> {
     str::from_utf8(line).ok()?.trim().strip_prefix('(')?.split_once('.')?.0.parse().ok()
-}
-
-fn failed(reason: String) -> Error {
-    Error::Program { program: "qemu-img", reason }
 }
 
 pub(in crate::storage) fn incomplete_copy() -> Error {
@@ -263,6 +250,12 @@ pub(in crate::storage) fn incomplete_copy() -> Error {
 #[cfg(test)]
 pub(in crate::storage) mod tests {
     use super::*;
+
+    impl Default for QemuImg {
+        fn default() -> Self {
+            Self(TaskPrograms::default(), &crate::storage::programs::InstalledPrograms)
+        }
+    }
 
     /// Returns a qcow2 image whose tables cannot be written once it has received data.
     pub(in crate::storage) fn losing_tables(file: &Path) -> Input {

@@ -37,5 +37,5 @@ pub(crate) use fence::CephFence;
 pub(crate) use output::Change;
 pub use output::fuzz_ceph_output;
 pub(crate) use pool::{CephPool, CephPools};
-pub(crate) use probes::{ProbeSetup, Probes};
+pub(crate) use probes::{Probe, ProbeSetup, Probes};
 pub(crate) use templates::TemplateImporter;

@@ -10,6 +10,7 @@ use corral_model::{
     ReplacementPlan, TemplateId, ZoneId, path,
 };
 use corral_store::{StateCache, Store};
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 use tokio::sync::{Notify, watch};
@@ -57,8 +58,8 @@ pub(crate) struct ProbeSetup {
     pub(crate) catalog: StateCache,
     pub(crate) pools: CephPools,
     pub(crate) fence: Arc<CephFence>,
-    /// Whether VMs really run. Otherwise every pool is reported as up, and no program is run.
-    pub(crate) is_real: bool,
+    /// Returns the task that probes one pool.
+    pub(crate) probe: fn(Probe) -> BoxFuture<'static, ()>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -122,13 +123,13 @@ impl Probes {
                     _ => None,
                 };
                 let warning = reported.warnings.get(&id).cloned();
-                let replacements = (!self.shared.setup.is_real).then(DiskReplacements::new);
                 let is_nearly_full = reported.nearly_full.contains(&id);
                 let space = reported.space.get(&id).copied();
-                let findings = Findings { probe, capacity_mib, is_nearly_full, space, warning, replacements };
+                let findings =
+                    Findings { probe, capacity_mib, is_nearly_full, space, warning, replacements: None };
                 let findings = Arc::new(Mutex::new(findings));
                 let probe = Probe { shared: self.shared.clone(), id, findings: findings.clone() };
-                (self.tasks.spawn(probe.run()), findings)
+                (self.tasks.spawn((self.shared.setup.probe)(probe)), findings)
             });
         }
     }
@@ -166,17 +167,22 @@ impl Probes {
 }
 
 /// The task that probes one pool.
-struct Probe {
+pub(crate) struct Probe {
     shared: Arc<Shared>,
     id: PoolId,
     findings: Arc<Mutex<Findings>>,
 }
 
 impl Probe {
-    async fn run(self) {
-        if !self.shared.setup.is_real {
-            return self.update(|findings| findings.probe = Some(PoolProbe::Up { capacity_mib: None }));
-        }
+    /// Reports, without contacting Ceph, that the pool is up and has no disk replacements.
+    pub(in crate::storage) fn assume_up(&self) {
+        self.update(|findings| {
+            findings.probe = Some(PoolProbe::Up { capacity_mib: None });
+            findings.replacements = Some(DiskReplacements::new());
+        });
+    }
+
+    pub(in crate::storage) async fn run(self) {
         let (usable, receiver) = watch::channel(None);
         tokio::join!(self.check_health(usable), self.clean_up(receiver), self.keep_replacements());
     }

@@ -5,6 +5,7 @@ mod log;
 mod marks;
 mod mount;
 mod private;
+mod tools;
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -24,6 +25,7 @@ use zabra_system::file::{sync_dir_of, sync_dirs};
 pub(in crate::storage) use self::isos::stored_format;
 pub(in crate::storage) use self::marks::CREATED_ROOTS;
 pub(in crate::storage) use self::private::{replace, restrict};
+pub(crate) use self::tools::DiskTools;
 use crate::error::{Error, unless_missing};
 use crate::shared::process::{Event, Process};
 use crate::storage::backends::export_names::image_name;
@@ -47,30 +49,25 @@ pub struct Disks {
     /// The name of the subdirectory that holds the disk files: `disks` on a host, or `volumes` in a storage
     /// pool.
     disks: &'static str,
-    /// Whether the disk files are real qcow2 images. If false, the VMs are simulated and their disk files hold
-    /// only their size.
-    is_real: bool,
+    pub(in crate::storage) tools: DiskTools,
 }
 
 impl Disks {
     /// Creates the missing directories, and makes the existing files inaccessible to other users.
-    ///
-    /// # Errors
-    /// The directories cannot be created.
-    pub fn open(directory: &Path, is_real: bool) -> Result<Self, Error> {
-        Self::open_named(directory, "disks", is_real)
+    pub(crate) fn open(directory: &Path, tools: DiskTools) -> Result<Self, Error> {
+        Self::open_named(directory, "disks", tools)
     }
 
     /// Like [`open`](Self::open), but opens the directory of a storage pool, whose volumes are served to
     /// other hosts.
-    pub(crate) fn open_volumes(directory: &Path, is_real: bool) -> Result<Self, Error> {
-        Self::open_named(directory, "volumes", is_real)
+    pub(crate) fn open_volumes(directory: &Path, tools: DiskTools) -> Result<Self, Error> {
+        Self::open_named(directory, "volumes", tools)
     }
 
-    fn open_named(directory: &Path, disks: &'static str, is_real: bool) -> Result<Self, Error> {
+    fn open_named(directory: &Path, disks: &'static str, tools: DiskTools) -> Result<Self, Error> {
         // The hypervisor needs absolute paths, because it has a different working directory.
         let absolute = std::path::absolute(directory).map_err(Error::file("resolving", directory))?;
-        let this = Self { directory: absolute, disks, is_real };
+        let this = Self { directory: absolute, disks, tools };
         let is_usable = |name: &str| name != disks || this.missing_mount().is_none();
         for name in ["images", disks, "seeds", "logs"].into_iter().filter(|name| is_usable(name)) {
             let path = directory.join(name);
@@ -97,11 +94,6 @@ impl Disks {
     /// Returns the path of a volume's file.
     pub fn disk(&self, volume: DiskId) -> PathBuf {
         self.directory.join(format!("{}/{volume}.qcow2", self.disks))
-    }
-
-    /// Returns whether the disk files are real images, and not placeholders for simulated VMs.
-    pub(crate) const fn is_real(&self) -> bool {
-        self.is_real
     }
 
     /// Returns the path of a VM's serial console log.
@@ -238,9 +230,6 @@ impl Disks {
         disk_mib: u64,
     ) -> Result<(), Error> {
         let (disk, image) = (self.disk(volume), self.image(template));
-        if !self.is_real {
-            return std::fs::write(&disk, disk_mib.to_string()).map_err(Error::file("creating", disk));
-        }
         if !image.exists() {
             return Err(Error::Image("this host does not have the template's disk image".into()));
         }
@@ -261,7 +250,7 @@ impl Disks {
             next.as_ref(),
             size.as_ref(),
         ];
-        sandbox_with_new(&next)?.run(args).await?;
+        self.format_new(&next, &args).await?;
         #[expect(clippy::disallowed_methods, reason = "the directory is synced after the lock is released")]
         let commit = || {
             File::open(&next)?.sync_all()?;
@@ -269,6 +258,12 @@ impl Disks {
             sync_dir_of(&disk)
         };
         commit().map_err(Error::file("creating", &disk))
+    }
+
+    /// Creates the private file `file`, and runs `qemu-img` with access to it alone.
+    async fn format_new(&self, file: &Path, arguments: &[&OsStr]) -> Result<(), Error> {
+        let arguments = arguments.iter().map(Into::into).collect();
+        self.tools.qemu.run(&sandbox_with_new(file)?, arguments).await
     }
 
     /// Writes a VM's cloud-init seed disk.
@@ -281,13 +276,14 @@ impl Disks {
         nic: Option<seed::SeedNic>,
     ) -> Result<(), Error> {
         let file = self.seed(vm);
-        let written = seed::disk(vm, name, seed, uefi, nic).and_then(|disk| replace(&file, &disk[..]));
+        let written =
+            seed::disk(vm, name, seed, uefi, nic).and_then(|disk| (self.tools.write_seed)(&file, &disk));
         written.map_err(Error::file("writing", file))
     }
 
     /// Prepares the serial log of a VM that is about to start.
     pub(crate) fn prepare_log(&self, vm: VmId, epoch: Epoch) -> Result<(), Error> {
-        log::prepare(&self.log(vm), epoch).map_err(Error::file("writing", self.log(vm)))
+        (self.tools.prepare_log)(&self.log(vm), epoch).map_err(Error::file("writing", self.log(vm)))
     }
 
     /// Deletes a disk's file. The serial log and the seed disk stay, because the VM may run here on another root disk.
@@ -312,9 +308,9 @@ impl Disks {
     }
 
     /// Returns whether this host has the template's image, which it needs to create VM disks from the
-    /// template. Always true for simulated VMs.
+    /// template.
     pub(crate) fn has_image(&self, template: TemplateId) -> bool {
-        !self.is_real || self.image(template).exists() || self.iso(template).exists()
+        self.image(template).exists() || self.iso(template).exists()
     }
 
     /// Copies a template's image from the host that exports it at `address`.
@@ -415,7 +411,7 @@ impl Disks {
 /// Returns the paths that the file of an `Extract` task can have in the data directory of a host.
 pub(in crate::storage) fn extract_files(directory: &Path, task: TaskId) -> [PathBuf; 2] {
     ["disks", "volumes"]
-        .map(|disks| Disks { directory: directory.into(), disks, is_real: true }.extract(task))
+        .map(|disks| Disks { directory: directory.into(), disks, tools: DiskTools::INSTALLED }.extract(task))
 }
 
 /// Durably creates a directory unless it exists. Other local users cannot list it, but the hypervisor can open
@@ -505,7 +501,10 @@ mod tests {
     #[ignore = "needs qemu-img"]
     async fn pruning_keeps_the_backing_image_of_a_vm_disk_and_a_failed_restore_leaves_the_disk_unchanged() {
         let directory = tempfile::tempdir().unwrap();
-        let (disks, raw) = (Disks::open(directory.path(), true).unwrap(), directory.path().join("raw"));
+        let (disks, raw) = (
+            Disks::open(directory.path(), crate::StorageTools::INSTALLED.disks).unwrap(),
+            directory.path().join("raw"),
+        );
         let (vm, [old, new]) = (VmId::from_bytes([1; 16]), [2, 3].map(|id| TemplateId::from_bytes([id; 16])));
         std::fs::write(&raw, [0; 512]).unwrap();
         for template in [old, new] {
@@ -524,8 +523,8 @@ mod tests {
     #[test]
     fn log_and_seed_are_erased_with_the_vm_but_not_with_its_original_root_disk() {
         let (directory, vm) = (tempfile::tempdir().unwrap(), VmId::from_bytes([1; 16]));
-        let disks = Disks::open(directory.path(), false).unwrap();
-        let volumes = Disks::open_volumes(directory.path(), false).unwrap();
+        let disks = Disks::open(directory.path(), crate::storage::simulated::TOOLS.disks).unwrap();
+        let volumes = Disks::open_volumes(directory.path(), crate::storage::simulated::TOOLS.disks).unwrap();
         let files = [disks.log(vm), disks.seed(vm), volumes.disk(DiskId::root_of(vm))];
         for file in &files {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
@@ -540,7 +539,7 @@ mod tests {
     #[test]
     fn vm_files_are_made_inaccessible_to_other_local_users() {
         let (directory, vm) = (tempfile::tempdir().unwrap(), VmId::from_bytes([1; 16]));
-        let disks = Disks::open(directory.path(), true).unwrap();
+        let disks = Disks::open(directory.path(), crate::StorageTools::INSTALLED.disks).unwrap();
         let is_closed = |file: &Path| std::fs::metadata(file).unwrap().mode() & 0o007 == 0;
         let key = HostKey::of(&corral_store::Sealer::new("key"), vm);
         disks.write_seed(vm, "web", (&Seed::default(), &key), false, None).unwrap();
@@ -556,7 +555,7 @@ mod tests {
             std::fs::write(file, "secret").unwrap();
             std::fs::set_permissions(file, Permissions::from_mode(0o644)).unwrap();
         }
-        Disks::open(directory.path(), true).unwrap();
+        Disks::open(directory.path(), crate::StorageTools::INSTALLED.disks).unwrap();
         for file in &files {
             assert!(is_closed(file), "{}", file.display());
         }
@@ -565,7 +564,7 @@ mod tests {
     #[test]
     fn template_image_is_not_pruned_while_the_disk_of_an_unknown_vm_exists() {
         let directory = tempfile::tempdir().unwrap();
-        let disks = Disks::open(directory.path(), true).unwrap();
+        let disks = Disks::open(directory.path(), crate::StorageTools::INSTALLED.disks).unwrap();
         let (vm, unfinished) = (VmId::from_bytes([1; 16]), VmId::from_bytes([2; 16]));
         let image = disks.image(TemplateId::from_bytes([3; 16]));
         for file in [

@@ -173,7 +173,7 @@ impl Nvram {
 
     /// Returns the preferred firmware among those that can use the saved variables.
     fn choose_firmware(&self, saved: Option<&Image>) -> Result<Installed, Error> {
-        let mut installed = firmware::installed(self.saver.disks.is_real());
+        let mut installed = (self.saver.disks.tools.firmware)();
         let suits = |firmware: &Installed| saved.is_none_or(|saved| saved.layout == firmware.layout);
         if let Some(index) = installed.iter().position(suits) {
             return Ok(installed.swap_remove(index));

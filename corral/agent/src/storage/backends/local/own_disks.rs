@@ -83,7 +83,7 @@ mod tests {
     #[test]
     fn missing_vm_disk_causes_an_error_instead_of_being_recreated() {
         let directory = tempfile::tempdir().unwrap();
-        let disks = Disks::open(directory.path(), false).unwrap();
+        let disks = Disks::open(directory.path(), crate::storage::simulated::TOOLS.disks).unwrap();
         let open = || LocalDisks::open(disks.clone(), directory.path()).unwrap();
         let (noted, found) = (VmId::from_bytes([1; 16]), VmId::from_bytes([2; 16]));
         let mut own = open();

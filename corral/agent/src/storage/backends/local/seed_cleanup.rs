@@ -34,7 +34,7 @@ mod tests {
     #[test]
     fn seed_disk_is_deleted_only_once_its_vm_has_left_or_is_expunged() {
         let (directory, vm) = (tempfile::tempdir().unwrap(), VmId::from_bytes([1; 16]));
-        let disks = Disks::open(directory.path(), true).unwrap();
+        let disks = Disks::open(directory.path(), crate::StorageTools::INSTALLED.disks).unwrap();
         let mut own = LocalDisks::open(disks.clone(), directory.path()).unwrap();
         let guest = Guest { epoch: Epoch(1), shutdown_elapsed_ms: None, is_stuck: false, is_arrival: false };
         for (wish, is_running, stays) in [

@@ -58,15 +58,7 @@ pub(crate) enum CacheMode {
 
 /// The NBD exports of this host. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct Exports(Arc<Mutex<ExportBackend>>);
-
-#[derive(Debug)]
-enum ExportBackend {
-    /// Tracks which volumes are exported without starting an NBD server, because simulated VMs need no disks.
-    Simulated(BTreeSet<(DiskId, WriteGrant)>),
-    /// QEMU's storage daemon.
-    Daemon(Box<Daemon>),
-}
+pub struct Exports(Arc<Mutex<Daemon>>);
 
 #[derive(Debug)]
 struct Daemon {
@@ -81,11 +73,6 @@ struct Daemon {
 }
 
 impl Exports {
-    /// Creates simulated exports, which serve no data.
-    pub fn simulated() -> Self {
-        Self(Arc::new(Mutex::new(ExportBackend::Simulated(BTreeSet::new()))))
-    }
-
     /// Creates exports that are served at `address`. The daemon is started on demand and has its control
     /// socket in `directory`. The executable must call [`run_nbd_proxy`](crate::run_nbd_proxy).
     pub fn behind_gate(address: SocketAddr, directory: &Path) -> Self {
@@ -98,7 +85,7 @@ impl Exports {
         Self::of(Daemon::new(address, directory))
     }
 
-    /// Takes over the connection to a daemon that runs only backups and has no control socket.
+    /// Takes over the connection to a daemon that has neither a control socket nor an NBD server.
     pub(in crate::storage) fn private(qmp: Qmp) -> Self {
         Self::of(Daemon {
             qmp: Some(qmp),
@@ -108,7 +95,7 @@ impl Exports {
     }
 
     fn of(daemon: Daemon) -> Self {
-        Self(Arc::new(Mutex::new(ExportBackend::Daemon(Box::new(daemon)))))
+        Self(Arc::new(Mutex::new(daemon)))
     }
 
     /// Stops the daemon of the data directory `directory`, if it runs. No VM may be using its disks, and Corral
@@ -136,23 +123,16 @@ impl Exports {
         Ok(())
     }
 
-    /// Returns the address at which other hosts reach these exports, or `None` if they are simulated.
+    /// Returns the address at which other hosts reach these exports, or `None` if the daemon is private.
     pub(crate) async fn address(&self) -> Option<SocketAddr> {
-        match &*self.0.lock().await {
-            ExportBackend::Simulated(_) => None,
-            ExportBackend::Daemon(daemon) => Some(daemon.address),
-        }
+        let daemon = self.0.lock().await;
+        (!daemon.is_private).then_some(daemon.address)
     }
 
     /// Returns the volumes that are currently exported over NBD, each with the host and VM epoch that may
     /// write to it.
     pub(crate) async fn open_volumes(&self) -> Result<BTreeSet<(DiskId, WriteGrant)>, Error> {
-        match &mut *self.0.lock().await {
-            ExportBackend::Simulated(open) => Ok(open.clone()),
-            ExportBackend::Daemon(daemon) => {
-                Ok(daemon.ids().await?.iter().filter_map(|id| parse_export_id(id)).collect())
-            }
-        }
+        Ok(self.0.lock().await.ids().await?.iter().filter_map(|id| parse_export_id(id)).collect())
     }
 
     /// Exports a volume over NBD, writable only by the host and VM epoch named in `grant`, and only with `token`.
@@ -163,34 +143,20 @@ impl Exports {
         disk: &Path,
         mode: CacheMode,
     ) -> Result<(), Error> {
-        match &mut *self.0.lock().await {
-            ExportBackend::Simulated(open) => {
-                open.insert((volume, grant));
-                Ok(())
-            }
-            ExportBackend::Daemon(daemon) => {
-                let name = with_token(&volume_name(volume, grant), token);
-                let export = Export { id: id(volume, grant), name, writes: Some(mode) };
-                // A backup admits no new writer, and a VM's start must not wait for a snapshot.
-                daemon.cancel_backup(volume).await?;
-                daemon.export(volume.as_bytes(), disk, export).await
-            }
-        }
+        let mut daemon = self.0.lock().await;
+        let name = with_token(&volume_name(volume, grant), token);
+        let export = Export { id: id(volume, grant), name, writes: Some(mode) };
+        // A backup admits no new writer, and a VM's start must not wait for a snapshot.
+        daemon.cancel_backup(volume).await?;
+        daemon.export(volume.as_bytes(), disk, export).await
     }
 
     /// Removes the volume's NBD export for the host and VM epoch in `grant`, and disconnects its client. On
     /// return, none of that client's requests are in flight.
     pub(crate) async fn close(&self, volume: DiskId, grant: WriteGrant) -> Result<(), Error> {
-        match &mut *self.0.lock().await {
-            ExportBackend::Simulated(open) => {
-                open.remove(&(volume, grant));
-                Ok(())
-            }
-            ExportBackend::Daemon(daemon) => {
-                let node = daemon.node(volume.as_bytes()).await?.0;
-                daemon.close(&node, &id(volume, grant)).await
-            }
-        }
+        let mut daemon = self.0.lock().await;
+        let node = daemon.node(volume.as_bytes()).await?.0;
+        daemon.close(&node, &id(volume, grant)).await
     }
 
     /// Makes `qemu-storage-daemon` close a volume's file. Otherwise the daemon would keep using the old file
@@ -212,20 +178,15 @@ impl Exports {
         self.with_daemon(move |daemon| Box::pin(daemon.share_images(images))).await
     }
 
-    /// Runs `operation` on the daemon, or returns the default value if the exports are simulated. An operation
+    /// Runs `operation` on the daemon. An operation
     /// that has begun is completed even if this future is dropped. Otherwise the next command would read the
     /// response to an abandoned one.
-    async fn with_daemon<T: Default + Send + 'static>(
+    async fn with_daemon<T: Send + 'static>(
         &self,
         operation: impl for<'a> FnOnce(&'a mut Daemon) -> ExportFuture<'a, T> + Send + 'static,
     ) -> Result<T, Error> {
-        let mut backend = self.0.clone().lock_owned().await;
-        let operation = tokio::spawn(async move {
-            match &mut *backend {
-                ExportBackend::Simulated(_) => Ok(T::default()),
-                ExportBackend::Daemon(daemon) => operation(daemon).await,
-            }
-        });
+        let mut daemon = self.0.clone().lock_owned().await;
+        let operation = tokio::spawn(async move { operation(&mut daemon).await });
         operation
             .await
             .map_err(|error| Error::Program { program: "qemu-storage-daemon", reason: error.to_string() })?

@@ -5,12 +5,12 @@ use std::io::{self, ErrorKind};
 
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
-const GREETING: &[u8; 16] = b"NBDMAGICIHAVEOPT";
-const FIXED_NEWSTYLE_WITHOUT_ZEROES: u16 = 0b11;
+pub(in crate::storage) const GREETING: &[u8; 16] = b"NBDMAGICIHAVEOPT";
+pub(in crate::storage) const FIXED_NEWSTYLE_WITHOUT_ZEROES: u16 = 0b11;
 const OPTION_EXPORT_NAME: u32 = 1;
 const OPTION_ABORT: u32 = 2;
 const REQUEST_MAGIC: u32 = 0x2560_9513;
-const REPLY_MAGIC: u32 = 0x6744_6698;
+pub(in crate::storage) const REPLY_MAGIC: u32 = 0x6744_6698;
 
 /// A connection to one export.
 #[derive(Debug)]

@@ -13,8 +13,8 @@
 
 mod order;
 mod part;
-mod rbd;
-mod restraint;
+pub(in crate::storage) mod rbd;
+pub(in crate::storage) mod restraint;
 mod scratch;
 mod session;
 mod source;
@@ -39,7 +39,7 @@ use self::session::{CaptureSession, Order, Phase};
 use self::source::{Source, split};
 use self::write_pause::WritePause;
 use crate::error::Error;
-use crate::live_disks::LiveDisks;
+use crate::storage::backends::guests::Guests;
 use crate::storage::backends::local::disks::Disks;
 use crate::storage::work::context::TaskContext;
 use crate::storage::work::progress::Progress;
@@ -152,7 +152,7 @@ impl Captures {
 }
 
 /// Removes the captures of an earlier process, except the complete ones that `tasks` still lists.
-pub(in crate::storage) async fn recover(disks: &Disks, guests: Option<&LiveDisks>, tasks: &Tasks) {
+pub(in crate::storage) async fn recover(disks: &Disks, guests: Option<&Arc<dyn Guests>>, tasks: &Tasks) {
     for id in scratch::all(disks) {
         let record = Record::read(disks, id);
         let is_stage =
@@ -178,16 +178,10 @@ pub(in crate::storage) async fn settle(
     disks: &[(Disk, Option<BackupId>)],
     guest: Option<Instance>,
 ) -> Result<(), Error> {
-    if !context.disks.is_real() {
-        return Ok(());
-    }
     // The VM may have stopped, and disks may have been detached or deleted, since the backup.
     let mut open = Vec::new();
     if let Some(guest) = guest {
-        let live = context.guests()?.open(guest).await?;
-        if live.description().await?.is_some() {
-            open.extend(live.disks().await?.into_iter().map(|disk| disk.id));
-        }
+        open = context.guests()?.open(guest).await?.open_disks().await?;
     }
     let (mut used, mut unused) = (Vec::new(), Vec::new());
     for &(disk, kept) in disks {

@@ -28,7 +28,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(120);
 const PROMPT: &str = "qemu-io> ";
 
 /// Returns the snapshot of a backup, unless there is none or several attempts have left one each.
-pub(super) async fn find_mark(
+pub(in crate::storage) async fn find_mark(
     pool: &CephPool,
     disk: DiskId,
     backup: BackupId,
@@ -39,7 +39,7 @@ pub(super) async fn find_mark(
 }
 
 /// Copies a snapshot into an empty qcow2 file: all data, or the clusters that have changed since the snapshot `since`.
-pub(super) async fn copy(
+pub(in crate::storage) async fn copy(
     (pool, qemu): (&CephPool, &QemuImg),
     (disk, snapshot): (DiskId, &str),
     since: Option<&str>,

@@ -52,7 +52,7 @@ const RETRY_DELAY_MAX: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Kind {
+pub(in crate::storage) enum Kind {
     Freeze,
     Pause,
 }
@@ -88,7 +88,7 @@ struct Marker {
 
 /// A freeze or pause that may be in effect. Call [`end`](Self::end) instead of dropping it.
 #[derive(Debug)]
-pub(super) struct Restraint {
+pub(in crate::storage) struct Restraint {
     marker: Marker,
     file: PathBuf,
     /// The watchdog, which is killed before the turn passes on.
@@ -147,7 +147,7 @@ pub fn run_hold_watchdog() -> Option<ExitCode> {
 
 impl Restraint {
     /// Freezes or pauses a guest. The future must not be dropped.
-    pub(super) async fn begin(
+    pub(in crate::storage) async fn begin(
         kind: Kind,
         disks: &Disks,
         guests: &LiveDisks,
@@ -213,17 +213,13 @@ impl Restraint {
 
     /// Lets the guest continue, and returns whether it was certainly still frozen or paused. If the first attempt fails,
     /// further ones follow in the background.
-    pub(super) async fn end(self) -> bool {
+    pub(in crate::storage) async fn end(self) -> bool {
         let ((report, reported), patience) = (oneshot::channel(), END_TIMEOUT + self.marker.agent_timeout());
         tokio::spawn(async move {
             self.marker.undo_persistently(&self.file, |had_lasted| _ = report.send(had_lasted)).await;
             drop(self);
         });
         matches!(timeout(patience, reported).await, Ok(Ok(true)))
-    }
-
-    pub(super) const fn kind(&self) -> Kind {
-        self.marker.kind
     }
 }
 

@@ -244,12 +244,10 @@ impl Driver {
             let (device, mut bytes) = (part.captured.device, 0);
             if let Some(target) = part.target.take() {
                 bytes = target.release_unused().await?;
-                if context.disks.is_real() {
+                context.qemu().check_copy(target.path()).await?;
+                if part.captured.snapshot.is_none() && part.since.is_none() {
+                    order::sort_clusters(target.path()).await?;
                     context.qemu().check_copy(target.path()).await?;
-                    if part.captured.snapshot.is_none() && part.since.is_none() {
-                        order::sort_clusters(target.path()).await?;
-                        context.qemu().check_copy(target.path()).await?;
-                    }
                 }
                 let for_backup = || directory.join(Manifest::disk_file(device));
                 target

@@ -1,11 +1,8 @@
 //! The steps of a capture on each kind of storage.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::os::fd::OwnedFd;
 use std::os::unix::fs::MetadataExt as _;
-use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::Stdio;
 use std::time::Duration;
 
 use corral_model::{Capture, CapturedDisk, Disk, DiskId, Instance, Original};
@@ -13,20 +10,18 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::part::{Marks, Part, bitmap_name, snapshot_name};
-use super::rbd;
 use crate::error::Error;
-use crate::live_disks::LiveGuest;
 use crate::shared::process::Process;
-use crate::storage::backends::ceph::CephPool;
+use crate::storage::backends::guests::OpenGuest;
 use crate::storage::backends::storage_host::exports::{BackupJob, BackupState, Exports};
 use crate::storage::backends::storage_host::qmp::Qmp;
-use crate::storage::sandbox::{Access, Program, Sandbox};
+use crate::storage::sandbox::{Access, Sandbox};
 use crate::storage::work::context::TaskContext;
 use crate::storage::work::files::existing;
 use crate::storage::work::partial::Partial;
+use crate::storage::work::pool::TaskPool;
 use crate::storage::work::progress::Progress;
 use crate::storage::work::qemu_img::{Input, MIB, incomplete_copy};
-use crate::storage::work::simulation::{COPY_STEPS, pass_time};
 
 /// How often the progress of the daemon's jobs is read.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -42,18 +37,17 @@ pub(super) enum Source {
         server: Exports,
         /// The empty files for the copies. A private daemon sees only the files that existed when it started.
         targets: Mutex<Vec<Partial>>,
-        _process: Option<Process>,
+        _process: Option<Box<Process>>,
     },
     /// Files that a running VM has open.
-    Guest(LiveGuest),
+    Guest(Box<dyn OpenGuest>),
     /// One disk in a Ceph pool, and the VM instance on this host that uses it.
-    Ceph(CephPool, Option<LiveGuest>),
-    Simulated,
+    Ceph(Box<dyn TaskPool>, Option<Box<dyn OpenGuest>>),
 }
 
 /// Splits disks into the groups that one source each can capture: this agent's files first, and then each Ceph disk.
 pub(super) fn split<T: Copy>(context: &TaskContext, items: &[T], disk: impl Fn(T) -> Disk) -> Vec<Vec<T>> {
-    let is_file = |item: &T| !context.disks.is_real() || disk(*item).location == context.location;
+    let is_file = |item: &T| disk(*item).location == context.location;
     let (files, others): (Vec<T>, Vec<T>) = items.iter().copied().partition(is_file);
     let groups = std::iter::once(files).chain(others.into_iter().map(|item| vec![item]));
     groups.filter(|group| !group.is_empty()).collect()
@@ -67,9 +61,6 @@ impl Source {
         guest: Option<Instance>,
         copies: usize,
     ) -> Result<Self, Error> {
-        if !context.disks.is_real() {
-            return Ok(Self::Simulated);
-        }
         let guest = match guest {
             Some(guest) => Some(context.guests()?.open(guest).await?),
             None => None,
@@ -104,21 +95,9 @@ impl Source {
         for target in &targets {
             sandbox.file(target.path(), Access::Write)?;
         }
-        let start = async {
-            let (own, other) = UnixStream::pair()?;
-            own.set_nonblocking(true)?;
-            let mut command = sandbox.command(Program::StorageDaemon).await;
-            command.args(["--chardev", "socket,id=control,fd=0", "--monitor", "chardev=control"]);
-            command.stdin(OwnedFd::from(other)).stdout(Stdio::null()).stderr(Stdio::null());
-            Ok((context.programs.spawn(&mut command).await?, tokio::net::UnixStream::from_std(own)?))
-        };
-        let failed = |error: std::io::Error| Error::Program {
-            program: "qemu-storage-daemon",
-            reason: error.to_string(),
-        };
-        let (process, stream) = start.await.map_err(failed)?;
+        let (process, stream) = context.disks.tools.qemu.start_daemon(&sandbox, &context.programs).await?;
         let server = Exports::private(Qmp::negotiate(stream).await?);
-        Ok(Self::Daemon { server, targets: targets.into(), _process: Some(process) })
+        Ok(Self::Daemon { server, targets: targets.into(), _process: process.map(Box::new) })
     }
 
     /// Prepares the copy of a disk, and decides whether it is an increment.
@@ -145,8 +124,7 @@ impl Source {
                 };
                 (size_mib, context.blank(size_mib).await?, changed)
             }
-            Self::Ceph(pool, _) => return stage_on_ceph(context, pool, captured).await,
-            Self::Simulated => return stage_simulated(context, captured),
+            Self::Ceph(pool, _) => return stage_on_ceph(context, &**pool, captured).await,
         };
         let tables = size_mib * MIB / BYTES_PER_TABLE_BYTE;
         let estimate = MIB
@@ -201,7 +179,6 @@ impl Source {
                 }
                 Ok(())
             }
-            Self::Simulated => Ok(()),
         }
     }
 
@@ -218,7 +195,7 @@ impl Source {
                 check_increments(context, parts, finish_jobs(server, parts, progress).await?).await
             }
             Self::Guest(guest) => {
-                let copied = guest.finish_backup(|done, total| progress.set(done, total)).await?;
+                let copied = guest.finish_backup(&|done, total| progress.set(done, total)).await?;
                 check_increments(context, parts, copied).await
             }
             Self::Ceph(pool, _) => {
@@ -226,20 +203,9 @@ impl Source {
                     let Some(target) = &part.target else { continue };
                     let (snapshot, target) =
                         (rbd_snapshot(capture, part.captured)?, Input::qcow2(target.path()));
-                    rbd::copy(
-                        (pool, &context.qemu()),
-                        (part.disk(), &snapshot),
-                        part.since.as_deref(),
-                        target,
-                        progress,
-                    )
-                    .await?;
+                    let (from, to) = ((part.disk(), &*snapshot), (&context.qemu(), target));
+                    pool.copy_snapshot(from, part.since.as_deref(), to, progress).await?;
                 }
-                Ok(())
-            }
-            Self::Simulated => {
-                let is_increment = parts.iter().all(|part| part.since.is_some());
-                pass_time(if is_increment { COPY_STEPS / 5 } else { COPY_STEPS }, progress).await;
                 Ok(())
             }
         }
@@ -256,7 +222,7 @@ impl Source {
                 result
             }
             Self::Guest(guest) => guest.abort_backup().await,
-            Self::Ceph(..) | Self::Simulated => Ok(()),
+            Self::Ceph(..) => Ok(()),
         }
     }
 
@@ -275,7 +241,7 @@ impl Source {
             }
             Self::Guest(guest) => {
                 // libvirt knows the bitmaps that were added since the VM's start, and the files list the older ones.
-                let checkpoints = guest.libvirt.checkpoints(&guest.domain).await?;
+                let checkpoints = guest.checkpoints().await?;
                 let mut unwanted = BTreeMap::<String, BTreeSet<DiskId>>::new();
                 for &(disk, marks) in disks {
                     let mut names =
@@ -302,7 +268,6 @@ impl Source {
                     }
                 }
             }
-            Self::Simulated => {}
         }
         Ok(())
     }
@@ -348,7 +313,7 @@ async fn check_increments(context: &TaskContext, parts: &[Part], copied: u64) ->
 /// The guest's writes never wait for this copy, so it needs no reserved space.
 async fn stage_on_ceph(
     context: &TaskContext,
-    pool: &CephPool,
+    pool: &dyn TaskPool,
     captured: CapturedDisk,
 ) -> Result<Part, Error> {
     let disk = captured.disk.id;
@@ -357,29 +322,12 @@ async fn stage_on_ceph(
         return Ok(Part { captured, size_mib, since: None, target: None, estimate: 0 });
     }
     let since = match captured.parent {
-        Some(parent) => rbd::find_mark(pool, disk, parent).await?,
+        Some(parent) => pool.find_mark(disk, parent).await?,
         None => None,
     };
     let data = pool.changed_bytes(disk, since.as_deref()).await?.min(size_mib * MIB);
     let estimate = MIB + data + data.min(size_mib * MIB / BYTES_PER_TABLE_BYTE);
     Ok(Part { captured, size_mib, since, target: Some(context.blank(size_mib).await?), estimate })
-}
-
-/// A simulated copy is a text file that holds the disk's size. The size of a simulated Ceph disk is not known.
-fn stage_simulated(context: &TaskContext, captured: CapturedDisk) -> Result<Part, Error> {
-    let is_file = captured.disk.location == context.location;
-    let size_mib = if is_file {
-        let file = existing(context.disks.disk(captured.disk.id))?;
-        std::fs::read_to_string(&file).map_err(Error::file("reading", file))?.parse().unwrap_or(0)
-    } else {
-        0
-    };
-    let target = (is_file || captured.snapshot.is_none()).then(|| context.partial()).transpose()?;
-    if let Some(target) = &target {
-        std::fs::write(target.path(), u64::to_string(&size_mib))
-            .map_err(Error::file("writing", target.path()))?;
-    }
-    Ok(Part { captured, size_mib, since: captured.parent.map(bitmap_name), target, estimate: MIB })
 }
 
 /// Returns the name of the RBD snapshot that captures a disk.

@@ -6,8 +6,8 @@ use corral_model::{CaptureResult, Consistency, Freeze, Instance};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::restraint::{Kind, Restraint};
 use crate::error::Error;
+use crate::storage::backends::guests::Release;
 use crate::storage::work::context::TaskContext;
 
 /// How long a guest is frozen or paused at most. The time that its freeze hooks take does not count.
@@ -46,10 +46,8 @@ impl WritePause {
             let released = async { release.wait_for(|is_released| *is_released).await.is_ok() };
             let is_in_time = timeout(LIMIT, released).await == Ok(true);
             let (is_frozen, is_intact, paused_ms) = match restraint {
-                Some(restraint) => {
-                    (restraint.kind() == Kind::Freeze, restraint.end().await, since.elapsed().as_millis())
-                }
-                None => (!context.disks.is_real() && freeze != Freeze::Never, true, 0),
+                Some(Held { is_frozen, end }) => (is_frozen, end.await, since.elapsed().as_millis()),
+                None => (false, true, 0),
             };
             let has_lasted = is_in_time && is_intact;
             let result = if has_lasted || !must_pause && freeze != Freeze::Required {
@@ -104,21 +102,24 @@ impl WritePause {
     }
 }
 
+/// A guest that is frozen or paused.
+struct Held {
+    is_frozen: bool,
+    end: Release,
+}
+
 /// Freezes the guest if possible, and otherwise pauses it if necessary. Also returns the time at which that began.
 async fn restrain(
     context: &TaskContext,
     guest: Instance,
     (freeze, timeout_s): (Freeze, u8),
     must_pause: bool,
-) -> Result<(Option<Restraint>, Instant), Error> {
-    if !context.disks.is_real() {
-        return Ok((None, Instant::now()));
-    }
+) -> Result<(Option<Held>, Instant), Error> {
     let guests = context.guests()?;
     if freeze != Freeze::Never {
         let since = Instant::now();
-        match Restraint::begin(Kind::Freeze, &context.disks, guests, guest, timeout_s).await {
-            Ok(restraint) => return Ok((Some(restraint), since)),
+        match guests.freeze(&context.disks, guest, timeout_s).await {
+            Ok(end) => return Ok((Some(Held { is_frozen: true, end }), since)),
             Err(error) if freeze == Freeze::Required => {
                 return Err(Error::Storage(format!("cannot freeze the guest's file systems: {error}")));
             }
@@ -127,7 +128,7 @@ async fn restrain(
     }
     let since = Instant::now();
     let pause = if must_pause {
-        Some(Restraint::begin(Kind::Pause, &context.disks, guests, guest, 0).await?)
+        Some(Held { is_frozen: false, end: guests.pause(&context.disks, guest).await? })
     } else {
         None
     };

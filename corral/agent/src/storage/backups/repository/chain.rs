@@ -79,14 +79,13 @@ impl<'a> Reader<'a> {
                 self.session.download(&self.catalog, (*backup, &saved.file), partial.path(), &part);
             partial.fill(async { Ok(download.await) }).await?.map_err(|problem| problem.in_volume(newest))?;
             done += saved.file.bytes;
-            if context.disks.is_real() {
-                let invalid = |problem: Problem| {
-                    problem.within(format_args!("{} of backup {backup}", saved.file.name)).in_volume(newest)
-                };
-                validate(partial.path(), saved.size_mib).await.map_err(invalid)?;
-                if let Some(parent) = partials.last() {
-                    context.qemu().rebase(partial.path(), parent.path()).await?;
-                }
+            self.session.expand(partial.path(), saved.size_mib)?;
+            let invalid = |problem: Problem| {
+                problem.within(format_args!("{} of backup {backup}", saved.file.name)).in_volume(newest)
+            };
+            validate(partial.path(), saved.size_mib).await.map_err(invalid)?;
+            if let Some(parent) = partials.last() {
+                context.qemu().rebase(partial.path(), parent.path()).await?;
             }
             partials.push(partial);
         }

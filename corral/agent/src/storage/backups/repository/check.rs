@@ -30,7 +30,7 @@ pub(super) async fn read_back(session: &RepositorySession, backup: BackupId) -> 
 /// Checks the structure of a repository, and reads the part `part` of its `parts` parts. Fails if restic's check fails
 /// and no damage explains that.
 pub(super) async fn check(session: &RepositorySession, part: u32, parts: u32) -> Result<Findings, Problem> {
-    let Some((restic, raw)) = session.real() else { return Ok(Findings::default()) };
+    let Some((restic, raw)) = session.packs() else { return Ok(Findings::default()) };
     restic.remove_stale_locks().await;
     let (read, failure) = restic.check_part(part, parts).await;
     let mut scan_failure = None;

@@ -1,8 +1,8 @@
 //! The tasks that use backup repositories. `docs/internals/formats/vm-backup.md` describes what they store.
 //!
-//! A task opens a [`RepositorySession`], which runs restic, or simulates it in a cloud with simulated VMs. Everything that a
-//! repository holds is untrusted.
+//! A task opens a [`RepositorySession`], which runs restic. Everything that a repository holds is untrusted.
 
+mod backend;
 mod catalog;
 mod chain;
 mod check;
@@ -15,7 +15,7 @@ mod repair;
 mod restic;
 mod scratch;
 mod session;
-mod simulated;
+pub(in crate::storage) mod simulated;
 #[cfg(test)]
 mod tests;
 mod upload;
@@ -28,6 +28,7 @@ use corral_model::{
     RepositoryTask, Resource as _,
 };
 
+pub(in crate::storage) use self::backend::Repositories;
 use self::chain::Reader;
 pub use self::manifest::fuzz_manifest;
 use self::problem::{Cause, Problem};
@@ -48,10 +49,11 @@ const STATE_FILE: &str = "cluster-state.backup";
 /// Performs a task.
 pub(in crate::storage) async fn run(
     context: &TaskContext,
+    repositories: Repositories,
     repository: BackupRepositoryId,
     task: &RepositoryTask,
 ) -> Result<RepositoryResult, Error> {
-    let (mut session, name) = open(context, repository, Some(task)).await?;
+    let (mut session, name) = open(context, repositories, repository, Some(task)).await?;
     if matches!(task, RepositoryTask::Verify { .. }) || task.maintenance().is_some() {
         session.look_for_damage();
     }
@@ -61,10 +63,11 @@ pub(in crate::storage) async fn run(
 /// Restores a volume to a standalone qcow2 file.
 pub(in crate::storage) async fn fetch(
     context: &TaskContext,
+    repositories: Repositories,
     volume: &BackedUpVolume,
     progress: &Progress,
 ) -> Result<Partial, Error> {
-    let (chain, _) = download(context, volume, &progress.part(0, 70)).await?;
+    let chain = download(context, repositories, volume, &progress.part(0, 70)).await?;
     let top = Input::chain(chain.iter().map(Partial::path));
     // Even a full backup is copied, so that the disk's metadata comes from this host's QEMU.
     let flat = context.partial()?;
@@ -75,26 +78,18 @@ pub(in crate::storage) async fn fetch(
     Ok(flat)
 }
 
-/// Restores a volume of a simulated VM, and returns its size in MiB.
-pub(in crate::storage) async fn simulated_mib(
-    context: &TaskContext,
-    volume: &BackedUpVolume,
-) -> Result<u64, Error> {
-    download(context, volume, &context.progress).await.map(|(_, size_mib)| size_mib)
-}
-
-/// Returns the linked files of a volume, and its size in MiB.
+/// Returns the linked files of a volume.
 async fn download(
     context: &TaskContext,
+    repositories: Repositories,
     volume: &BackedUpVolume,
     progress: &Progress,
-) -> Result<(Vec<Partial>, u64), Error> {
-    let (session, name) = open(context, volume.repository, None).await?;
+) -> Result<Vec<Partial>, Error> {
+    let (session, name) = open(context, repositories, volume.repository, None).await?;
     let download = async {
         let mut reader = Reader::new(&session).await?;
         let chain = reader.chain(volume.backup, volume.volume).await?;
-        let size_mib = chain.last().map_or(0, |(_, saved)| saved.size_mib);
-        Ok((reader.download(context, &chain, progress).await?, size_mib))
+        reader.download(context, &chain, progress).await
     };
     download.await.map_err(|problem| in_repository(&name, problem))
 }
@@ -106,6 +101,7 @@ fn in_repository(name: &str, problem: Problem) -> Error {
 /// Opens a repository, and returns it with its name. A restore has no `task`.
 async fn open(
     context: &TaskContext,
+    repositories: Repositories,
     id: BackupRepositoryId,
     task: Option<&RepositoryTask>,
 ) -> Result<(RepositorySession, String), Error> {
@@ -128,7 +124,7 @@ async fn open(
     };
     let session = match known.map(Expected::Id).or(may_create.map(|may_create| Expected::Any { may_create }))
     {
-        Some(expected) => RepositorySession::open(context, &spec, expected).await,
+        Some(expected) => RepositorySession::open(context, repositories, &spec, expected).await,
         None => Err(Problem::other("it has not been opened yet; synchronize it first")),
     };
     Ok((session.map_err(|problem| in_repository(&spec.name, problem))?, spec.name))

@@ -33,7 +33,7 @@ pub(super) async fn repair(
     is_last: bool,
 ) -> Result<Findings, Problem> {
     session.check_writable()?;
-    let Some((restic, raw)) = session.real() else { return Ok(Findings::default()) };
+    let Some((restic, raw)) = session.packs() else { return Ok(Findings::default()) };
     let mut repair = Repair { session, restic, raw, journal: read_journal(raw).await?, has_changed: false };
     restic.remove_stale_locks().await;
     repair.set_damaged_aside(vec!["index/".into()]).await?;

@@ -1,4 +1,4 @@
-//! Opens a repository for one task, and gives real and simulated repositories the same operations.
+//! Opens a repository for one task, and verifies what it reads.
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
@@ -8,11 +8,11 @@ use corral_model::{BackupId, BackupRepository, Manifest, RepositoryCredentials, 
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
+use super::backend::{Backend, MARKER, Repositories};
 use super::catalog::Catalog;
 use super::problem::{Cause, Problem};
 use super::raw::Raw;
 use super::restic::{LockWait, Restic};
-use super::simulated::{MARKER, Simulated};
 use super::{manifest, scratch};
 use crate::error::Error;
 use crate::storage::work::context::TaskContext;
@@ -21,14 +21,9 @@ use crate::storage::work::progress::Progress;
 /// How long a network file system may take to list a directory.
 const DIRECTORY_TIMEOUT: Duration = Duration::from_secs(60);
 
-enum Backend {
-    Restic(Box<Restic>),
-    Simulated(Simulated),
-}
-
 /// An open repository whose id has been checked.
 pub(super) struct RepositorySession {
-    backend: Backend,
+    backend: Box<dyn Backend>,
     is_read_only: bool,
     /// A private directory that lasts as long as the task.
     pub(super) scratch: PathBuf,
@@ -46,6 +41,7 @@ impl RepositorySession {
     /// Opens a repository whose credentials have been unsealed.
     pub(super) async fn open(
         context: &TaskContext,
+        repositories: Repositories,
         spec: &BackupRepository,
         expected: Expected<'_>,
     ) -> Result<Self, Problem> {
@@ -54,13 +50,9 @@ impl RepositorySession {
         let credentials = credentials.filter(|it| !it.password.is_empty());
         let credentials = credentials.ok_or_else(|| Problem::other("the repository has no password"))?;
         let scratch = scratch::directory(context)?;
-        let backend = if context.disks.is_real() {
-            Backend::Restic(Box::new(Restic::new(context, &scratch, spec, credentials)?))
-        } else {
-            Backend::Simulated(Simulated::new(&spec.address, &credentials.password)?)
-        };
+        let backend = (repositories.0)(context, &scratch, spec, credentials)?;
         let mut session = Self { backend, is_read_only: spec.is_read_only, scratch, id: String::new() };
-        session.id = match (session.read_id().await, expected) {
+        session.id = match (session.backend.id().await, expected) {
             (Err(problem), Expected::Any { may_create }) if problem.cause == Cause::Absent => {
                 if spec.address.starts_with('/') {
                     check_empty(spec.address.clone().into()).await?;
@@ -68,11 +60,8 @@ impl RepositorySession {
                 if !may_create || spec.is_read_only {
                     return Err(problem);
                 }
-                match &session.backend {
-                    Backend::Restic(restic) => restic.init().await?,
-                    Backend::Simulated(simulated) => simulated.init()?,
-                }
-                session.read_id().await?
+                session.backend.init().await?;
+                session.backend.id().await?
             }
             (Ok(found), Expected::Id(known)) if found != known => {
                 return Err(Problem::other(
@@ -86,26 +75,14 @@ impl RepositorySession {
         Ok(session)
     }
 
-    async fn read_id(&self) -> Result<String, Problem> {
-        match &self.backend {
-            Backend::Restic(restic) => restic.id().await,
-            Backend::Simulated(simulated) => simulated.id(),
-        }
-    }
-
     /// Makes restic read everything from the repository, and stop at the first file that proves to be unreadable. Its cache
     /// would hide damage to the repository's metadata.
     pub(super) fn look_for_damage(&mut self) {
-        if let Backend::Restic(restic) = &mut self.backend {
-            (restic.cache, restic.patience) = (self.scratch.join("cache"), Duration::ZERO);
-        }
+        self.backend.look_for_damage(&self.scratch.join("cache"));
     }
 
     pub(super) async fn catalog(&self) -> Result<Catalog, Problem> {
-        match &self.backend {
-            Backend::Restic(restic) => restic.catalog().await,
-            Backend::Simulated(simulated) => simulated.catalog(),
-        }
+        self.backend.catalog().await
     }
 
     /// Stores files of `directory`, given with their sizes, as a new snapshot. Returns the start of its id.
@@ -116,10 +93,7 @@ impl RepositorySession {
         tags: &[String],
         progress: &Progress,
     ) -> Result<String, Problem> {
-        match self.writable()? {
-            Backend::Restic(restic) => restic.save(directory, files, tags, progress).await,
-            Backend::Simulated(simulated) => simulated.save(directory, files, tags),
-        }
+        self.writable()?.save(directory, files, tags, progress).await
     }
 
     /// Stores one file as a new snapshot.
@@ -131,9 +105,7 @@ impl RepositorySession {
 
     /// Removes the locks that killed processes have left, and old damaged ones.
     pub(super) async fn remove_stale_locks(&self) {
-        if let Backend::Restic(restic) = &self.backend {
-            restic.remove_stale_locks().await;
-        }
+        self.backend.remove_stale_locks().await;
     }
 
     /// Removes snapshots and returns true, or waits a while for the repository's lock and returns false.
@@ -142,37 +114,34 @@ impl RepositorySession {
         snapshots: &[String],
         wait: &mut LockWait,
     ) -> Result<bool, Problem> {
-        match self.writable()? {
-            Backend::Restic(restic) => match restic.forget(snapshots).await {
-                Ok(()) => Ok(true),
-                Err(problem) => restic.wait_for_lock(problem, wait).await.map(|()| false),
-            },
-            Backend::Simulated(simulated) => simulated.forget(snapshots).map(|()| true),
-        }
+        self.writable()?.try_forget(snapshots, wait).await
     }
 
     /// Frees the space of the data that no snapshot uses.
     pub(super) async fn free_space(&self) -> Result<(), Problem> {
-        match self.writable()? {
-            Backend::Restic(restic) => restic.prune().await,
-            Backend::Simulated(_) => Ok(()),
-        }
+        self.writable()?.prune().await
     }
 
-    /// Returns restic and the repository's files, or `None` if the repository is simulated.
-    pub(super) fn real(&self) -> Option<(&Restic, &Raw)> {
-        match &self.backend {
-            Backend::Restic(restic) => Some((restic, &restic.raw)),
-            Backend::Simulated(_) => None,
-        }
+    /// Turns the downloaded file of a disk into a qcow2 image.
+    pub(super) fn expand(&self, file: &Path, size_mib: u64) -> Result<(), Problem> {
+        self.backend.expand(file, size_mib)
+    }
+
+    /// Returns restic and the repository's files, if it has packs and indexes to check and repair.
+    pub(super) fn packs(&self) -> Option<(&Restic, &Raw)> {
+        self.backend.restic().map(|restic| (restic, &restic.raw))
     }
 
     pub(super) fn check_writable(&self) -> Result<(), Problem> {
         self.writable().map(drop)
     }
 
-    fn writable(&self) -> Result<&Backend, Problem> {
-        if self.is_read_only { Err(Problem::other("the repository is read-only")) } else { Ok(&self.backend) }
+    fn writable(&self) -> Result<&dyn Backend, Problem> {
+        if self.is_read_only {
+            Err(Problem::other("the repository is read-only"))
+        } else {
+            Ok(&*self.backend)
+        }
     }
 
     /// Reads the manifest of a backup, or returns `None` if the repository has none.
@@ -183,7 +152,9 @@ impl RepositorySession {
     ) -> Result<Option<Manifest>, Problem> {
         let Some(snapshot) = catalog.manifest(backup) else { return catalog.check_complete().map(|()| None) };
         let file = self.scratch.join("read.json");
-        self.dump((snapshot, Manifest::FILE), &file, manifest::FILE_BYTES_MAX, &Progress::default()).await?;
+        self.backend
+            .dump((snapshot, Manifest::FILE), &file, manifest::FILE_BYTES_MAX, &Progress::default())
+            .await?;
         let manifest = manifest::parse(&std::fs::read(&file).map_err(Error::file("reading", file))?)?;
         if manifest.id != backup {
             return Err(Problem::damaged("the manifest describes another backup than its snapshot's tags"));
@@ -236,14 +207,12 @@ impl RepositorySession {
                     file.snapshot
                 )));
             };
-            let is_correct = if let (None, Backend::Restic(restic)) = (target, &self.backend) {
-                restic.digest((snapshot, &file.name), file.bytes).await? == file.sha256
-            } else {
-                let (own_path, own_progress) = (self.scratch.join("read"), Progress::default());
-                let (path, progress) = target.unwrap_or((&own_path, &own_progress));
-                self.dump((snapshot, &file.name), path, file.bytes, progress).await?;
+            let is_correct = if let Some((path, progress)) = target {
+                self.backend.dump((snapshot, &file.name), path, file.bytes, progress).await?;
                 let (bytes, sha256) = scratch::digest(path).await?;
                 (bytes, &sha256) == (file.bytes, &file.sha256)
+            } else {
+                self.backend.digest((snapshot, &file.name), file.bytes).await? == file.sha256
             };
             if !is_correct {
                 return Err(Problem::corrupt("its size or SHA-256 checksum differs from the manifest's"));
@@ -263,19 +232,6 @@ impl RepositorySession {
         let path = self.scratch.join("read");
         self.download(catalog, file, &path, &Progress::default()).await?;
         Ok(std::fs::read(&path).map_err(Error::file("reading", path))?)
-    }
-
-    async fn dump(
-        &self,
-        file: (&str, &str),
-        path: &Path,
-        bytes: u64,
-        progress: &Progress,
-    ) -> Result<(), Problem> {
-        match &self.backend {
-            Backend::Restic(restic) => restic.dump(file, path, bytes, progress).await,
-            Backend::Simulated(simulated) => simulated.dump(file, path, bytes),
-        }
     }
 }
 

@@ -4,24 +4,27 @@
 //! restic nor a real cloud takes it for a repository.
 
 use std::fs::{self, DirBuilder};
+use std::future::ready;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use corral_model::{Damage, hex};
 use corral_store::Sealer;
+use futures_util::future::BoxFuture;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use zabra_system::file::rename;
 
+use super::backend::{Answer, Backend, MARKER, Repositories};
 use super::catalog::{Catalog, Snapshot, is_digest};
 use super::problem::{Cause, Problem};
+use super::restic::{LockWait, Restic};
 use super::scratch;
 use crate::error::{Error, unless_missing};
-
-/// The file that marks a directory as a simulated repository.
-pub(super) const MARKER: &str = "corral-simulated.json";
+use crate::storage::simulated_image as image;
+use crate::storage::work::progress::Progress;
 
 /// The file in a snapshot's directory that describes the snapshot.
 const DESCRIPTION: &str = "snapshot.json";
@@ -33,13 +36,17 @@ struct Marker {
     proof: String,
 }
 
-pub(super) struct Simulated {
+pub(in crate::storage) const REPOSITORIES: Repositories = Repositories(|_, _, spec, credentials| {
+    Ok(Box::new(Simulated::new(&spec.address, &credentials.password)?))
+});
+
+struct Simulated {
     directory: PathBuf,
     sealer: Sealer,
 }
 
 impl Simulated {
-    pub(super) fn new(address: &str, password: &str) -> Result<Self, Problem> {
+    fn new(address: &str, password: &str) -> Result<Self, Problem> {
         if !address.starts_with('/') {
             return Err(Problem::other(
                 "a cloud with simulated VMs supports only directories as repositories",
@@ -48,7 +55,7 @@ impl Simulated {
         Ok(Self { directory: address.into(), sealer: Sealer::new(password) })
     }
 
-    pub(super) fn id(&self) -> Result<String, Problem> {
+    fn id(&self) -> Result<String, Problem> {
         let file = self.directory.join(MARKER);
         let bytes = match fs::read(&file) {
             Err(_) if self.directory.join("config").exists() => {
@@ -72,14 +79,14 @@ impl Simulated {
         Ok(marker.id)
     }
 
-    pub(super) fn init(&self) -> Result<(), Problem> {
+    fn init(&self) -> Result<(), Problem> {
         let id = new_id(&[]);
         let marker = serde_json::to_vec(&Marker { proof: self.proof(&id), id }).expect("it should serialize");
         create_directory(&self.directory).map_err(Error::file("creating", &self.directory))?;
         Ok(scratch::write(&self.directory.join(MARKER), &marker)?)
     }
 
-    pub(super) fn catalog(&self) -> Result<Catalog, Problem> {
+    fn catalog(&self) -> Result<Catalog, Problem> {
         let (mut snapshots, mut gap) = (Vec::new(), None);
         for entry in fs::read_dir(&self.directory).map_err(Error::file("reading", &self.directory))? {
             let entry = entry.map_err(Error::file("reading", &self.directory))?;
@@ -96,12 +103,7 @@ impl Simulated {
         Ok(Catalog::new(snapshots, gap))
     }
 
-    pub(super) fn save(
-        &self,
-        from: &Path,
-        files: &[(String, u64)],
-        tags: &[String],
-    ) -> Result<String, Problem> {
+    fn save(&self, from: &Path, files: &[(String, u64)], tags: &[String]) -> Result<String, Problem> {
         let (id, time) = (new_id(tags), Timestamp::now().to_string());
         let snapshot = Snapshot { id: id.clone(), original: None, time, tags: tags.to_vec() };
         let next = self.directory.join(format!("{id}.next"));
@@ -118,11 +120,11 @@ impl Simulated {
         Ok(id)
     }
 
-    pub(super) fn dump(&self, (snapshot, name): (&str, &str), to: &Path, bytes: u64) -> Result<(), Problem> {
+    fn read(&self, (snapshot, name): (&str, &str), bytes: u64) -> Result<Vec<u8>, Problem> {
         let file = self.directory.join(snapshot).join(name);
         match fs::symlink_metadata(&file) {
             Ok(about) if about.is_file() && about.len() <= bytes => {
-                Ok(scratch::write(to, &fs::read(&file).map_err(Error::file("reading", &file))?)?)
+                Ok(fs::read(&file).map_err(Error::file("reading", &file))?)
             }
             Err(error) if error.kind() != ErrorKind::NotFound => {
                 Err(Error::file("reading", file)(error).into())
@@ -131,7 +133,7 @@ impl Simulated {
         }
     }
 
-    pub(super) fn forget(&self, snapshots: &[String]) -> Result<(), Problem> {
+    fn forget(&self, snapshots: &[String]) -> Result<(), Problem> {
         for directory in snapshots.iter().map(|id| self.directory.join(id)) {
             unless_missing(fs::remove_dir_all(&directory)).map_err(Error::file("removing", directory))?;
         }
@@ -140,6 +142,70 @@ impl Simulated {
 
     fn proof(&self, id: &str) -> String {
         hex(&self.sealer.derive_key(id))
+    }
+}
+
+impl Backend for Simulated {
+    fn init(&self) -> Answer<'_, ()> {
+        Box::pin(ready(self.init()))
+    }
+
+    fn id(&self) -> Answer<'_, String> {
+        Box::pin(ready(self.id()))
+    }
+
+    fn catalog(&self) -> Answer<'_, Catalog> {
+        Box::pin(ready(self.catalog()))
+    }
+
+    fn save<'a>(
+        &'a self,
+        directory: &'a Path,
+        files: &'a [(String, u64)],
+        tags: &'a [String],
+        _: &'a Progress,
+    ) -> Answer<'a, String> {
+        Box::pin(ready(self.save(directory, files, tags)))
+    }
+
+    fn dump<'a>(
+        &'a self,
+        file: (&'a str, &'a str),
+        path: &'a Path,
+        bytes: u64,
+        _: &'a Progress,
+    ) -> Answer<'a, ()> {
+        Box::pin(async move { Ok(scratch::write(path, &self.read(file, bytes)?)?) })
+    }
+
+    fn digest<'a>(&'a self, file: (&'a str, &'a str), bytes: u64) -> Answer<'a, String> {
+        Box::pin(async move { Ok(hex(&Sha256::digest(self.read(file, bytes)?))) })
+    }
+
+    /// The backups of releases up to 0.1.5 hold text, and those of Ceph disks hold an image without a size.
+    fn expand(&self, file: &Path, size_mib: u64) -> Result<(), Problem> {
+        if image::size_mib(file).unwrap_or(0) == 0 {
+            image::create(file, size_mib, None).map_err(Error::file("writing", file))?;
+        }
+        Ok(())
+    }
+
+    fn try_forget<'a>(&'a self, snapshots: &'a [String], _: &'a mut LockWait) -> Answer<'a, bool> {
+        Box::pin(ready(self.forget(snapshots).map(|()| true)))
+    }
+
+    fn prune(&self) -> Answer<'_, ()> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn remove_stale_locks(&self) -> BoxFuture<'_, ()> {
+        Box::pin(ready(()))
+    }
+
+    fn look_for_damage(&mut self, _: &Path) {}
+
+    fn restic(&self) -> Option<&Restic> {
+        None
     }
 }
 

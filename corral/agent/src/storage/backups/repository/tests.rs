@@ -263,7 +263,7 @@ async fn cyclic_and_unreadable_manifests_are_reported() {
 async fn uefi_variables_replace_those_of_a_stopped_vm() {
     let (cloud, vm) = (Cloud::new(false).await, VmId::from_bytes([7; 16]));
     cloud.open(true).await.unwrap();
-    let mut variables = firmware::installed(false).remove(0).defaults;
+    let mut variables = crate::storage::simulated_firmware().remove(0).defaults;
     variables[2000] = 1;
     fs::write(cloud.capture(1, &[]).with_file_name(Manifest::UEFI_FILE), &variables).unwrap();
     cloud.run(Task::Publish(cloud.upload_capture(1, None).await.into())).await.unwrap();

@@ -9,7 +9,6 @@ use super::chain::{self, Reader};
 use super::problem::{Cause, Problem};
 use super::scratch;
 use super::session::RepositorySession;
-use crate::confinement::Confinement;
 use crate::error::Error;
 use crate::live_disks::TestGuest;
 use crate::shared::firmware::{self, Firmware};
@@ -40,7 +39,7 @@ pub(super) async fn verify(
         let progress = chain::share(&downloads, done, chain::bytes(chain), total);
         let partials = reader.download(context, chain, &progress).await?;
         done += chain::bytes(chain);
-        for (partial, (of, saved)) in partials.iter().zip(chain).filter(|_| context.disks.is_real()) {
+        for (partial, (of, saved)) in partials.iter().zip(chain) {
             if let Err(error) = context.qemu().check(partial.path()).await {
                 // A program that could not start or was killed has found nothing.
                 let text = format!("checking {} of backup {of} failed: {error}", saved.file.name);
@@ -60,15 +59,10 @@ pub(super) async fn verify(
     }
     let variables = uefi_variables(&reader, &manifest).await?;
     match boot {
-        Some(boot) if context.disks.is_real() => {
-            match boot_copy(context, &manifest, &disks, variables, boot).await {
-                Err(Problem { cause: Cause::Damaged, text }) => {
-                    Err(Problem { cause: Cause::Unbootable, text })
-                }
-                booted => booted.map(Some),
-            }
-        }
-        Some(_) => Ok(Some("the boot was simulated".into())),
+        Some(boot) => match boot_copy(context, &manifest, &disks, variables, boot).await {
+            Err(Problem { cause: Cause::Damaged, text }) => Err(Problem { cause: Cause::Unbootable, text }),
+            booted => booted.map(Some),
+        },
         None => Ok(None),
     }
 }
@@ -104,15 +98,14 @@ async fn boot_copy(
     let key = HostKey::of(context.store.sealer(), id);
     let disk = seed::disk(vm.id, &vm.name, (&Seed::default(), &key), vm.uefi, None);
     scratch::write(seed.path(), &disk.map_err(Error::file("writing", seed.path()))?)?;
-    let firmware = vm.uefi.then(|| prepare_firmware(&nvram_file(seed.path()), variables)).transpose()?;
+    let firmware =
+        vm.uefi.then(|| prepare_firmware(context, &nvram_file(seed.path()), variables)).transpose()?;
     let zone = context.zone;
     let known = context.store.read([path::host(zone, host)]).await.map_err(Error::from)?;
     let paths = hardware_setting_paths(&known, zone, host).into_iter().chain([path::zone(zone)]);
     let settings = context.store.read(paths).await.map_err(Error::from)?;
     let guest = TestGuest {
-        system_user: Confinement::new(context.disks.directory(), guests.hypervisor())
-            .admit_test(id, &settings)
-            .await?,
+        system_user: guests.confinement(context.disks.directory()).admit_test(id, &settings).await?,
         rates: DiskRates::default().or_defaults(&settings, Scope::Cloud),
         id,
         vm,
@@ -135,9 +128,13 @@ async fn boot_copy(
 }
 
 /// Writes the copy's variable store, and returns the firmware that suits it.
-fn prepare_firmware(file: &Path, variables: Option<Vec<u8>>) -> Result<Firmware, Problem> {
+fn prepare_firmware(
+    context: &TaskContext,
+    file: &Path,
+    variables: Option<Vec<u8>>,
+) -> Result<Firmware, Problem> {
     let layout = variables.as_deref().and_then(firmware::layout);
-    let mut installed = firmware::installed(true).into_iter();
+    let mut installed = (context.disks.tools.firmware)().into_iter();
     let Some(chosen) = installed.find(|it| layout.as_ref().is_none_or(|layout| *layout == it.layout)) else {
         return Err(Problem::other(match layout {
             Some(layout) => format!(

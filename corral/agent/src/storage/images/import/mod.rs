@@ -15,7 +15,7 @@ mod qcow2;
 mod queue;
 mod raw;
 mod source;
-pub(super) mod status;
+pub(in crate::storage) mod status;
 #[cfg(test)]
 mod tests;
 mod unpack;

@@ -168,9 +168,13 @@ async fn simulated_capture_saves_sizes_and_user_data() {
         .await;
     host.finish(hold).await.unwrap();
     assert_eq!(host.run(release).await.unwrap().capture.unwrap().consistency, Some(Consistency::Frozen));
-    assert_eq!(finish(&host, &capture).await.unwrap(), CopiedDisk { size_mib: 48, bytes: 2, parent });
-    for (name, text) in [(&*Manifest::disk_file(0), "48"), (Manifest::USER_DATA_FILE, "hello")] {
-        assert_eq!(std::fs::read_to_string(scratch_file(&host, &capture, name)).unwrap(), text);
-    }
+    // The disk lacks the bitmap of the parent.
+    assert_eq!(
+        finish(&host, &capture).await.unwrap(),
+        CopiedDisk { size_mib: 48, bytes: 256 << 10, parent: None }
+    );
+    let file = |name: &str| scratch_file(&host, &capture, name);
+    assert_eq!(crate::storage::simulated_image::size_mib(&file(&Manifest::disk_file(0))).unwrap(), 48);
+    assert_eq!(std::fs::read_to_string(file(Manifest::USER_DATA_FILE)).unwrap(), "hello");
     clear(&host, &files).await;
 }

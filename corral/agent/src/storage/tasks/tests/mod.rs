@@ -16,7 +16,7 @@ use corral_model::{
 use serde_json::json;
 
 use self::rig::{Rig, Site, ZONE, eventually, inspect, new_id, output, qemu_io, serve};
-use crate::{Disks, ExtractReader};
+use crate::Disks;
 
 /// Creates a disk of 16 MiB whose first `data_mib` MiB hold the byte 7.
 async fn filled_disk(site: &Site, data_mib: u64) -> Disk {
@@ -80,7 +80,7 @@ async fn download(directory: &Path, task: TaskId, result: &TaskResult) -> std::i
     };
     let mut bytes = Vec::new();
     for range in [0..1001, 1001..result.file_bytes] {
-        let mut reader = ExtractReader::open(directory, &extract, range).await?;
+        let mut reader = crate::StorageTools::INSTALLED.read_extract(directory, &extract, range).await?;
         while let Some(chunk) = reader.next().await? {
             bytes.extend(chunk);
         }
@@ -187,7 +187,8 @@ async fn other_hosts_copy_shared_disks_templates_and_extracts() {
         assert_eq!(inspect(&to.file(overlay.id)), (16, true));
 
         // The overlay keeps the image of a removed template, but a snapshot of the overlay does not need it.
-        let (snapshot, disks) = (snapshot_of(overlay), Disks::open(&to.data(), true).unwrap());
+        let (snapshot, disks) =
+            (snapshot_of(overlay), Disks::open(&to.data(), crate::StorageTools::INSTALLED.disks).unwrap());
         to.run(Task::Snapshot { snapshot, guest: None }).await.unwrap();
         disks.prune_images(&[].into(), &[overlay.id].into()).unwrap();
         qemu_io(to.file(overlay.id), "read -P 7 0 4M");
@@ -308,7 +309,7 @@ async fn disk_of_a_failed_job_is_kept_if_a_vm_has_opened_it() {
     host.settings.is_real = false;
     host.start().await;
     let (used, unused) = (host.new_disk(), host.new_disk());
-    Disks::open(&host.data(), false).unwrap().mark_used(used.id);
+    Disks::open(&host.data(), crate::storage::simulated::TOOLS.disks).unwrap().mark_used(used.id);
     for disk in [used, unused] {
         std::fs::write(host.file(disk.id), "5").unwrap();
         host.run(Task::Discard(disk)).await.unwrap();
@@ -316,14 +317,16 @@ async fn disk_of_a_failed_job_is_kept_if_a_vm_has_opened_it() {
     assert_eq!(host.files(), [host.file(used.id)]);
 }
 
-#[test]
-#[ignore = "needs qemu-img"]
-fn download_of_a_simulated_disk_is_a_valid_image() {
-    let file = tempfile::NamedTempFile::new().unwrap();
-    for (size_mib, expected) in [(0, 1), (5120, 5120), (u64::MAX, 4 << 20)] {
-        std::fs::write(&file, super::simulated::empty_image(size_mib)).unwrap();
-        assert_eq!(inspect(file.path()), (expected, false));
-    }
+#[tokio::test]
+async fn simulated_disks_of_earlier_releases_keep_their_sizes() {
+    let rig = Rig::start().await;
+    let mut host = rig.host();
+    host.settings.is_real = false;
+    let disk = host.new_disk();
+    std::fs::create_dir(host.data().join("disks")).unwrap();
+    std::fs::write(host.file(disk.id), "2048").unwrap();
+    host.start().await;
+    assert_eq!(host.run(Task::Grow { disk, size_mib: 5, guest: None }).await.unwrap().size_mib, 2048);
 }
 
 #[tokio::test]

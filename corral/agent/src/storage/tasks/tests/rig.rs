@@ -20,7 +20,7 @@ use tempfile::TempDir;
 pub(super) use zabra_testkit::eventually_async as eventually;
 
 use crate::storage::backends::export_names::volume_name;
-use crate::{Agent, Disks, Drivers, Exports, HostSetup, Images, PoolAgent, PoolSetup};
+use crate::{Agent, Drivers, Exports, HostSetup, PoolAgent, PoolSetup, StorageTools};
 
 pub(super) const ZONE: ZoneId = ZoneId::from_bytes([0xee; 16]);
 
@@ -134,9 +134,15 @@ async fn run_agent(settings: Settings) {
     let Settings { servers, data: directory, name, location, address, is_real } = settings;
     let store = connect(&servers).await;
     let cache = StateCache::of_catalog(&store).await.unwrap();
-    let exports =
-        address.map(|address| if is_real { Exports::at(address, &directory) } else { Exports::simulated() });
-    let images = Images::open(store.clone(), cache, &directory, is_real, exports.clone()).unwrap();
+    let (tools, exports) = if is_real {
+        (StorageTools::INSTALLED, address.map(|address| Exports::at(address, &directory)))
+    } else {
+        (
+            StorageTools::simulated(&directory).unwrap(),
+            address.and(Some(Exports::simulated(&directory).await.unwrap())),
+        )
+    };
+    let images = tools.open_images(store.clone(), cache, &directory, exports.clone()).unwrap();
     let (zone, tasks) = (ZONE, Default::default());
     match location {
         VolumeLocation::Pool(id) => {
@@ -147,14 +153,13 @@ async fn run_agent(settings: Settings) {
                 name,
                 directory,
                 address: address.unwrap(),
-                is_simulated: !is_real,
+                tools,
                 tasks,
             };
             PoolAgent::start(setup, store, exports.unwrap(), images).await.unwrap().run().await.unwrap();
         }
         VolumeLocation::Host(id) => {
-            let disks = Disks::open(&directory, is_real).unwrap();
-            let drivers = Drivers { disks, ..Drivers::simulated(&directory).unwrap() };
+            let drivers = Drivers::simulated(&directory, tools).unwrap();
             let (transfers, network) = Default::default();
             let setup = HostSetup {
                 disk_guard: crate::DiskGuard::default(),

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use corral_model::TemplateId;
 use zabra_system::file::rename;
 
-use super::{Disks, sandbox_with_new};
+use super::Disks;
 use crate::error::Error;
 
 const EXTENSION: &str = "iso";
@@ -40,7 +40,7 @@ impl Disks {
         let next = image.with_extension("next");
         let args: [&OsStr; 5] =
             ["create".as_ref(), "-q".as_ref(), "-fqcow2".as_ref(), next.as_ref(), "1M".as_ref()];
-        sandbox_with_new(&next)?.run(args).await?;
+        self.format_new(&next, &args).await?;
         let commit = || {
             std::fs::File::open(&next)?.sync_all()?;
             rename(&next, &image)

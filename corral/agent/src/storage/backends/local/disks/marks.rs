@@ -90,7 +90,7 @@ mod tests {
     #[tokio::test]
     async fn storage_host_does_not_create_a_deleted_root_disk_again() {
         let directory = tempfile::tempdir().unwrap();
-        let disks = Disks::open_volumes(directory.path(), false).unwrap();
+        let disks = Disks::open_volumes(directory.path(), crate::storage::simulated::TOOLS.disks).unwrap();
         let (disk, template) = (DiskId::from_bytes([1; 16]), TemplateId::from_bytes([2; 16]));
         disks.create(disk, template, 8).await.unwrap();
         disks.erase(disk).unwrap();

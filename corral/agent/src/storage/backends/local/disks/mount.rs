@@ -97,7 +97,7 @@ mod tests {
         let (data, mount) = (tempfile::tempdir().unwrap(), tempfile::tempdir_in("/dev/shm").unwrap());
         let link = data.path().join("volumes");
         std::os::unix::fs::symlink(mount.path(), &link).unwrap();
-        let volumes = Disks::open_volumes(data.path(), true).unwrap();
+        let volumes = Disks::open_volumes(data.path(), crate::StorageTools::INSTALLED.disks).unwrap();
         let stat = statvfs(mount.path()).unwrap();
         let capacity_mib = (stat.f_blocks * stat.f_frsize) >> 20;
         assert_eq!(volumes.capacity_mib().unwrap(), capacity_mib);
@@ -105,11 +105,20 @@ mod tests {
         std::fs::remove_file(link).unwrap();
         let image = volumes.image(TemplateId::from_bytes([1; 16]));
         std::fs::write(&image, "").unwrap();
-        let prune =
-            || Disks::open(data.path(), true).unwrap().prune_images(&BTreeSet::new(), &BTreeSet::new());
+        let prune = || {
+            Disks::open(data.path(), crate::StorageTools::INSTALLED.disks)
+                .unwrap()
+                .prune_images(&BTreeSet::new(), &BTreeSet::new())
+        };
         prune().unwrap();
         assert!(image.exists(), "a volume in the missing mount may need the image");
-        assert_eq!(Disks::open_volumes(data.path(), true).unwrap().capacity_mib().unwrap(), capacity_mib);
+        assert_eq!(
+            Disks::open_volumes(data.path(), crate::StorageTools::INSTALLED.disks)
+                .unwrap()
+                .capacity_mib()
+                .unwrap(),
+            capacity_mib
+        );
 
         std::fs::remove_file(data.path().join("volumes.mount")).unwrap();
         prune().unwrap();
@@ -120,7 +129,9 @@ mod tests {
     fn disks_can_move_onto_a_drive_and_back() {
         let home = tempfile::tempdir().unwrap();
         let [data, drive] = ["data", "drive"].map(|name| home.path().join(name));
-        let (directory, open) = (data.join("volumes"), || Disks::open_volumes(&data, true).unwrap());
+        let (directory, open) = (data.join("volumes"), || {
+            Disks::open_volumes(&data, crate::StorageTools::INSTALLED.disks).unwrap()
+        });
         create_directory(&open().marker()).unwrap();
         let hidden = home.path().join("hidden");
         zabra_system::file::rename(&directory, &hidden).unwrap();

@@ -130,8 +130,9 @@ impl Saver {
         if !entry.record.admits(epoch) {
             return Ok(Outcome::Done(0));
         }
-        let (file, known, is_real) = (self.file(vm), entry.record.layout.clone(), self.disks.is_real());
-        let read = spawn_blocking(move || read_packed(&file, known.as_deref(), is_real)).await;
+        let (file, known, installed) =
+            (self.file(vm), entry.record.layout.clone(), self.disks.tools.firmware);
+        let read = spawn_blocking(move || read_packed(&file, known.as_deref(), installed)).await;
         let (layout, packed) = match read.unwrap_or_else(|error| Err(io::Error::other(error))) {
             Ok(Contents::Store { layout, packed }) => (layout, packed),
             Ok(Contents::Unsettled) => return Ok(Outcome::Unsettled),
@@ -168,14 +169,17 @@ enum Contents {
 ///
 /// The firmware orders its writes so that it can recover from a power failure after any of them. Two equal reads prove
 /// that the bytes are such a state, and not a mix of two.
-fn read_packed(file: &Path, known: Option<&str>, is_real: bool) -> io::Result<Contents> {
+fn read_packed(
+    file: &Path,
+    known: Option<&str>,
+    installed: fn() -> Vec<firmware::Installed>,
+) -> io::Result<Contents> {
     let bytes = fs::read(file)?;
     if bytes != fs::read(file)? {
         return Ok(Contents::Unsettled);
     }
     let is_usable = |image: &Image| {
-        known == Some(&image.layout)
-            || firmware::installed(is_real).iter().any(|it| it.layout == image.layout)
+        known == Some(&image.layout) || installed().iter().any(|it| it.layout == image.layout)
     };
     let Some(image) = Image::new(bytes).filter(is_usable) else { return Ok(Contents::Unusable) };
     Ok(Contents::Store { packed: image.pack(), layout: image.layout })

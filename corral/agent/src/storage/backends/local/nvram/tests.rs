@@ -38,7 +38,7 @@ impl Cloud {
     }
 
     fn agent(&self, directory: TempDir) -> Host {
-        let disks = Disks::open(directory.path(), false).unwrap();
+        let disks = Disks::open(directory.path(), crate::storage::simulated::TOOLS.disks).unwrap();
         Host { nvram: Nvram::open(directory.path(), disks, self.store.clone(), ZONE).unwrap(), directory }
     }
 
@@ -177,7 +177,7 @@ async fn erased_store_is_not_saved_and_a_reset_is_not_undone() {
 async fn variables_that_the_firmware_cannot_use_are_refused_and_kept() {
     let cloud = Cloud::start().await;
     let mut host = cloud.host();
-    let mut bytes = firmware::installed(false).remove(0).defaults;
+    let mut bytes = crate::storage::simulated_firmware().remove(0).defaults;
     bytes.resize(8192, 0xff);
     let image = Image::new(bytes).unwrap();
     let record = UefiStore { layout: Some(image.layout.clone()), ..UefiStore::default() };

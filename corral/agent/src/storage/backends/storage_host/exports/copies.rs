@@ -75,22 +75,15 @@ pub(crate) enum BackupState {
     Completed { total: u64 },
 }
 
-/// A simulated pool has nothing to copy.
-impl Default for BackupState {
-    fn default() -> Self {
-        Self::Completed { total: 0 }
-    }
-}
-
 impl Exports {
-    /// Exports a qcow2 file read-only for a task, unless it is exported. Returns `None` if exports are simulated.
+    /// Exports a qcow2 file read-only for a task, unless it is exported.
     pub(crate) async fn offer(
         &self,
         owner: Owner,
         task: TaskId,
         file: &Path,
         offer: Offer,
-    ) -> Result<Option<SharedExport>, Error> {
+    ) -> Result<SharedExport, Error> {
         let node = owner.node(task);
         let driver = if offer == Offer::File { "raw" } else { "qcow2" };
         let mut options =
@@ -113,7 +106,7 @@ impl Exports {
                     let export = json!({ "type": "nbd", "id": node, "node-name": node, "name": name });
                     daemon.run("block-export-add", export).await?;
                 }
-                Ok(Some(SharedExport { address: daemon.address.to_string(), name }))
+                Ok(SharedExport { address: daemon.address.to_string(), name })
             })
         })
         .await

@@ -10,7 +10,7 @@ use std::time::Duration;
 use corral_model::DiskId;
 use tokio::time::{Instant, sleep};
 
-use super::{Daemon, ExportBackend, Exports, PID_FILE, parse_export_id};
+use super::{Daemon, Exports, PID_FILE, parse_export_id};
 use crate::confinement::nbd_proxy::Proxy;
 use crate::error::Error;
 
@@ -24,8 +24,8 @@ impl Exports {
     /// # Errors
     /// Such a daemon does not respond or does not exit.
     pub async fn end_daemon_without_gate(&self) -> Result<BTreeSet<DiskId>, Error> {
-        let ExportBackend::Daemon(daemon) = &mut *self.0.lock().await else { return Ok(BTreeSet::new()) };
-        if !has_own_port(&daemon.directory.join(PID_FILE)) {
+        let mut daemon = self.0.lock().await;
+        if daemon.is_private || !has_own_port(&daemon.directory.join(PID_FILE)) {
             return Ok(BTreeSet::new());
         }
         let volumes: BTreeSet<_> =

@@ -107,10 +107,11 @@ impl Bench {
             zone,
             location: VolumeLocation::Host(host),
             store,
-            disks: Disks::open(directory.path(), true).unwrap(),
+            disks: Disks::open(directory.path(), crate::StorageTools::INSTALLED.disks).unwrap(),
             server: None,
             guests: None,
             ceph: CephPools::new(host, None),
+            open_pool: crate::StorageTools::INSTALLED.tasks.open_pool,
             programs: Default::default(),
             progress: Progress::default(),
         };
@@ -259,7 +260,7 @@ impl Bench {
             Input::qcow2(&self.context.disks.snapshot(id))
         } else {
             let pool = self.context.pool(disk).await.unwrap();
-            Input(pool.reader(Original::Snapshot(StoredSnapshot { id, disk })).await.unwrap())
+            pool.reader(Original::Snapshot(StoredSnapshot { id, disk })).await.unwrap()
         };
         reference.assert_equals(format!("json:{snapshot}"));
         for directory in [self.context.disks.captures(), self.context.disks.partial_disks()] {

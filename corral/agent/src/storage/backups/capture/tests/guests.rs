@@ -50,7 +50,7 @@ impl Host {
         std::fs::set_permissions(bench.directory.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
         let options = LibvirtOptions { socket: socket.clone(), kvm: false, test_node: None };
         eventually("libvirt", async || options.connect().await.is_ok()).await;
-        bench.context.guests = Some(LiveDisks::new(options, bench.context.zone));
+        bench.context.guests = Some(std::sync::Arc::new(LiveDisks::new(options, bench.context.zone)));
         let (guest, disks) =
             (Instance { vm: VmId::from_bytes(unique()), epoch: Epoch(0) }, [(); 2].map(|()| bench.overlay()));
         let mut host = Self { bench, socket, guest, disks };

@@ -17,12 +17,12 @@ use tempfile::TempDir;
 
 use crate::error::Error;
 use crate::shared::process::task::TaskPrograms;
-use crate::storage::Disks;
 use crate::storage::backends::ceph::CephPools;
 use crate::storage::backups::repository::manifest::tests::FORMAT_1;
-use crate::storage::backups::repository::{fetch, run, simulated_mib};
+use crate::storage::backups::repository::{fetch, run};
 use crate::storage::work::context::TaskContext;
 use crate::storage::work::progress::Progress;
+use crate::storage::{Disks, StorageTools, simulated, simulated_image};
 
 /// A repository of format 1. Its key takes almost no time to derive.
 pub(super) const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/backup_repository");
@@ -80,6 +80,8 @@ pub(super) struct Cloud {
     pub(super) programs: TaskPrograms,
     spec: parking_lot::Mutex<BackupRepository>,
     disks: Disks,
+    is_real: bool,
+    tools: StorageTools,
     progress: Progress,
     _server: zabra_embedded::Server,
 }
@@ -101,12 +103,15 @@ impl Cloud {
             .create(BackupRepository::path(zone, REPOSITORY), &spec)
             .create(BackupRepository::status_path(zone, REPOSITORY), &RepositoryStatus::default());
         store.commit(&records).await.unwrap();
+        let tools = if is_real { StorageTools::INSTALLED } else { simulated::TOOLS };
         let cloud = Self {
             zone,
             store,
             programs: TaskPrograms::default().with_mark(&home.path().display().to_string()),
             spec: parking_lot::Mutex::new(serde_json::from_value(spec).unwrap()),
-            disks: Disks::open(&home.path().join("data"), is_real).unwrap(),
+            disks: Disks::open(&home.path().join("data"), tools.disks).unwrap(),
+            is_real,
+            tools,
             progress: Progress::default(),
             home,
             _server: server,
@@ -165,20 +170,23 @@ impl Cloud {
             server: None,
             guests: None,
             ceph: CephPools::new(host, None),
+            open_pool: self.tools.tasks.open_pool,
             programs: self.programs.clone(),
             progress: self.progress.clone(),
         }
     }
 
     pub(super) async fn run(&self, task: Task) -> Result<RepositoryResult, Error> {
-        Box::pin(run(&self.context(), REPOSITORY, &task)).await
+        Box::pin(run(&self.context(), self.tools.tasks.repositories, REPOSITORY, &task)).await
     }
 
     /// Saves the cluster state in the task `number`, and returns the times of that snapshot and of the preceding one.
     pub(super) async fn save_state(&self, number: u8) -> (Option<i64>, Option<i64>) {
         let mut context = self.context();
         context.task = TaskId::from_bytes([number; 16]);
-        let result = Box::pin(run(&context, REPOSITORY, &Task::SaveState)).await.unwrap();
+        let result = Box::pin(run(&context, self.tools.tasks.repositories, REPOSITORY, &Task::SaveState))
+            .await
+            .unwrap();
         (result.state_ms, result.previous_state_ms)
     }
 
@@ -209,7 +217,7 @@ impl Cloud {
         fs::create_dir_all(&directory).unwrap();
         let file = directory.join(Manifest::disk_file(0));
         fs::write(&file, SIZE_MIB.to_string()).unwrap();
-        if self.disks.is_real() {
+        if self.is_real {
             let mut create = Command::new("qemu-img");
             create.args(["create", "-q", "-f", "qcow2"]).arg(&file).arg(format!("{SIZE_MIB}M"));
             assert!(create.status().unwrap().success());
@@ -270,18 +278,19 @@ impl Cloud {
 
     pub(super) async fn restore(&self, number: u8) -> Result<PathBuf, Error> {
         let volume = BackedUpVolume { repository: REPOSITORY, backup: backup(number), volume: VOLUME };
-        if self.disks.is_real() {
-            return Ok(fetch(&self.context(), &volume, &self.progress).await?.path().into());
-        }
-        assert_eq!(simulated_mib(&self.context(), &volume).await?, SIZE_MIB);
-        Ok(PathBuf::new())
+        Ok(fetch(&self.context(), self.tools.tasks.repositories, &volume, &self.progress)
+            .await?
+            .path()
+            .into())
     }
 
     /// Restores a backup, and runs `qemu-io` commands on the result.
     pub(super) async fn check_restore(&self, number: u8, reads: &[&str]) {
         let file = self.restore(number).await.unwrap();
-        if self.disks.is_real() {
+        if self.is_real {
             qemu_io(&file, reads);
+        } else {
+            assert_eq!(simulated_image::size_mib(&file).unwrap(), SIZE_MIB);
         }
     }
 }

@@ -1,0 +1,58 @@
+//! Confinement for simulated VMs, which have no processes. It changes nothing on the host.
+
+use std::future::ready;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use super::enforcer::Enforcer;
+use super::firewall::Ports;
+use super::relay::Relay;
+use super::{Confinement, qcow2_header};
+use crate::error::{Error, Operation};
+
+impl Confinement {
+    pub(crate) fn simulated(directory: &Path) -> Self {
+        Self { directory: directory.into(), host: Box::new(Simulated), repaired: None }
+    }
+}
+
+#[derive(Debug)]
+struct Simulated;
+
+impl Enforcer for Simulated {
+    fn check_user(&self, _: u32) -> Operation<'static, ()> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn has_process(&self, _: u32) -> bool {
+        false
+    }
+
+    fn load_firewall<'a>(&self, _: &'a [u32], _: &'a Ports) -> Operation<'a, ()> {
+        Box::pin(ready(Ok(())))
+    }
+
+    fn allow_host(&self, _: &Path, _: u32) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn allow_reading(&self, _: &Path, _: u32) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn revoke(&self, _: &Path, _: u32) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn is_open_to_others(&self, _: &Path) -> bool {
+        false
+    }
+
+    fn pin(&self, disk: &Path) -> Result<Option<PathBuf>, Error> {
+        qcow2_header::backing(disk)
+    }
+
+    fn start_relay(&self, _: u32, _: SocketAddr, _: &str) -> Result<Option<Relay>, Error> {
+        Ok(None)
+    }
+}
