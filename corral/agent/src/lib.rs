@@ -22,6 +22,8 @@
 //! | `libvirt` | The connection to libvirt, and its XML |
 //! | [`shared`] | The types and helpers that several reconcilers use |
 //!
+//! [`Drivers`] and [`StorageTools`] are real or simulated, and nothing that receives them can tell which.
+//!
 //! Agents make no decisions. A restarted agent continues from the state that it finds.
 
 mod agent;

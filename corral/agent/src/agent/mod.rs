@@ -6,6 +6,8 @@ pub(crate) mod drivers;
 mod prepare;
 mod restored;
 mod setup;
+#[cfg(test)]
+mod simulation_guard;
 mod start;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,7 +31,7 @@ pub use self::setup::HostSetup;
 use crate::compute::{CALL_RETRY_DELAY, ComputeReconciler};
 use crate::confinement::{self, Confinement};
 use crate::error::Error;
-use crate::host::monitor::GuestSource;
+use crate::host::monitor::{Counters, GuestSource};
 use crate::host::shutdown::StoppedWithHost;
 use crate::network::NetworkReconciler;
 use crate::shared::presence::Presence;
@@ -51,6 +53,7 @@ pub struct Agent {
     /// The last status report that this agent wrote to the ensemble.
     reported: Versioned<HostReport>,
     compute: ComputeReconciler,
+    counters: Arc<dyn Counters>,
     storage: StorageReconciler,
     cd: CdChanger,
     confinement: Confinement,
@@ -78,7 +81,7 @@ impl Agent {
     /// Returns the handle through which a [`Monitor`](crate::Monitor) measures this agent's VMs.
     pub fn guest_source(&self) -> GuestSource {
         let (host, state) = ((self.setup.zone, self.setup.id), (self.store.clone(), self.cache.clone()));
-        GuestSource::new(host, state, self.network.task.clone(), self.compute.meter())
+        GuestSource::new(host, state, self.network.task.clone(), Arc::clone(&self.counters))
     }
 
     /// Keeps this host's VMs in the state that the controller has assigned, until an error occurs. Returns `Ok`
@@ -88,18 +91,10 @@ impl Agent {
     /// The ensemble or the hypervisor cannot be reached, or a file operation failed. VMs keep running; start
     /// a new agent.
     pub async fn run(mut self) -> Result<(), Error> {
-        let (store, meter) = (self.store.clone(), self.compute.meter());
-        let queries = path::usage_queries(self.setup.zone, self.setup.id);
-        let Some(meter) = meter else { return self.control_loop().await };
-        let (network, cache, id) = (self.network.task.clone(), self.cache.clone(), self.setup.id);
-        let measure = || async {
-            let plan =
-                cache.world().hosts.get(&id).and_then(|host| Some(host.plan.as_ref()?.network.clone()));
-            meter.read(&network.traffic(&plan.unwrap_or_default()).await).await
-        };
+        let source = self.guest_source();
         tokio::select! {
             result = self.control_loop() => result,
-            error = store.serve_queries(&queries, measure) => Err(error.into()),
+            error = source.serve_queries() => Err(error.into()),
         }
     }
 

@@ -40,12 +40,12 @@ impl Agent {
         images: Images,
         kept: Option<Presence>,
     ) -> Result<Self, Error> {
-        let (Drivers { hypervisor, disks, tools, guests, network, backend }, zone, id) =
+        let (Drivers { hypervisor, disks, tools, guests, live_disks, counters, network, backend }, zone, id) =
             (drivers, setup.zone, setup.id);
         let mut facts = Facts { disk_mib: disks.capacity_mib()?, ..hypervisor.facts().await? };
         if let Some(address) = setup.address {
             facts.address = address.ip().to_string();
-            facts.exports = images.address().await;
+            facts.exports = images.address();
         }
         let wants_address = setup.wants_address;
         facts.network =
@@ -80,7 +80,7 @@ impl Agent {
         })?;
         // This comes before anything that can wait for the ensemble.
         worker.release_guests();
-        let restores = RestoreWatch::new(store.clone(), (zone, id), hypervisor.live_disks(), pools.clone());
+        let restores = RestoreWatch::new(store.clone(), (zone, id), live_disks, pools.clone());
         let fence = Arc::new(CephFence::open(&setup.directory, pools.clone(), Arc::new(worker.importer()))?);
         let catalog = images.catalog();
         let probes = Probes::new(ProbeSetup {
@@ -135,6 +135,7 @@ impl Agent {
             presence,
             reported,
             compute,
+            counters,
             storage,
             cd,
             confinement,

@@ -24,7 +24,7 @@ const NBD_CMD_FLUSH: u32 = 3;
 
 /// The agent's own handle to the new disk of a mirror. The agent never writes through it.
 #[derive(Debug)]
-pub(super) enum FlushHandle {
+pub(crate) enum FlushHandle {
     File(File),
     Nbd(TcpStream),
     /// A Ceph image. Ceph retries each request until the request is durable, so QEMU's flush cannot be lost.

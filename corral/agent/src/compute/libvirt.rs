@@ -1,4 +1,4 @@
-//! The libvirt implementation of the hypervisor driver.
+//! Lists, starts and changes libvirt's domains.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,6 +9,7 @@ use futures_util::future::{join_all, try_join_all};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
+use super::domains::Domains;
 use super::types::{Call, CallFuture, GuestEnd, RunningGuest};
 use crate::error::Error;
 use crate::libvirt::connection::LibvirtOptions;
@@ -111,12 +112,12 @@ impl Libvirt {
             exports: None,
             network: None,
             storage: None,
-            hardware: if self.options.is_real() { self.offered_hardware().await } else { None },
+            hardware: None,
         })
     }
 
     /// Returns the host's CPU, and the CPU models and machine types that it can run.
-    async fn offered_hardware(&self) -> Option<HardwareFacts> {
+    pub(super) async fn offered_hardware(&self) -> Option<HardwareFacts> {
         let kind = if self.options.kvm { "kvm" } else { "qemu" };
         let answers = tokio::try_join!(
             self.connection.capabilities(),
@@ -216,7 +217,7 @@ impl Libvirt {
         self.epochs.lock().insert(domain.id, epoch);
         let Some(epoch) = epoch else { return Ok(None) };
         let vm = VmId::from_bytes(domain.uuid);
-        if self.options.is_real() && self.hardware.get(&vm).is_none_or(|(of, _)| *of != epoch) {
+        if self.hardware.get(&vm).is_none_or(|(of, _)| *of != epoch) {
             let description = self.connection.describe(domain).await?;
             self.hardware.insert(vm, (epoch, xml::guest_hardware(&description)));
         }
@@ -263,23 +264,15 @@ impl Libvirt {
         uefi_problem(&self.connection, self.options.kvm).await
     }
 
-    /// Returns the disks in a VM's domain XML, or `None` if the VM no longer exists.
-    pub(super) async fn disks(&self, vm: VmId) -> Result<Option<Vec<xml::DomainDisk>>, Error> {
-        match self.connection.describe(&xml::domain_of(vm)).await {
-            Err(error) if error.is(Refusal::NO_DOMAIN) => Ok(None),
-            description => xml::domain_disks(&description?, vm).map(Some),
-        }
-    }
-
-    /// Returns the domain XML with which a VM starts on this host.
-    pub(super) fn description(&self, guest: &GuestSpec, files: &GuestFiles) -> String {
-        xml::domain(guest, self.network.zone, self.options.hypervisor(), files, self.is_filtered)
+    pub(super) fn domains(&self) -> Domains {
+        let (options, connection) = (self.options.clone(), self.connection());
+        Domains { options, connection, zone: self.zone(), is_filtered: self.is_filtered }
     }
 
     /// Returns a future that starts a VM.
     pub(crate) fn start(&self, guest: &GuestSpec, files: &GuestFiles) -> CallFuture {
-        let description = self.description(guest, files);
-        let connection = self.connection_for_call();
+        let description = self.domains().description(guest, files);
+        let connection = self.domains().connection_for_call();
         let (epochs, epoch) = (Arc::clone(&self.epochs), guest.epoch);
         Box::pin(async move {
             let connection = connection.await?;
@@ -291,7 +284,7 @@ impl Libvirt {
 
     /// Returns a future that pauses, resumes, shuts down or powers off a VM. It succeeds if the VM no longer exists.
     pub(crate) fn change(&self, vm: VmId, call: Call) -> CallFuture {
-        let (connection, is_real) = (self.connection_for_call(), self.options.is_real());
+        let connection = self.domains().connection_for_call();
         let disk_errors = Arc::clone(&self.unreported_disk_errors);
         // The next pause may have another cause.
         disk_errors.lock().remove(&vm);
@@ -308,7 +301,7 @@ impl Libvirt {
                 }
                 Call::Resume => match connection.resume(&domain).await {
                     // A guest that KVM stops during a migration arrives in that state, with another reason for its pause.
-                    Err(error) if is_real && error.is(Refusal::INTERNAL_ERROR) => {
+                    Err(error) if error.is(Refusal::INTERNAL_ERROR) => {
                         diagnose(&connection, &domain).await.and(Err(error))
                     }
                     resumed => resumed,
@@ -317,8 +310,7 @@ impl Libvirt {
                     .await
                     .map(|has_disk_error| disk_errors.lock().extend(has_disk_error.then_some(vm))),
                 // The guest agent could keep the call waiting.
-                Call::ShutDown if is_real => connection.press_power_button(&domain).await,
-                Call::ShutDown => connection.shut_down(&domain).await,
+                Call::ShutDown => connection.press_power_button(&domain).await,
                 Call::PowerOff => connection.destroy(&domain).await,
             };
             match changed {
@@ -330,7 +322,7 @@ impl Libvirt {
 
     /// Returns a future that attaches and detaches NICs until a running VM's NICs match `nics`.
     pub(crate) fn set_nics(&self, vm: VmId, nics: Vec<GuestNic>) -> CallFuture {
-        let connection = self.connection_for_call();
+        let connection = self.domains().connection_for_call();
         Box::pin(async move {
             let connection = connection.await?;
             let domain = xml::domain_of(vm);
@@ -350,16 +342,6 @@ impl Libvirt {
             }
             Ok(())
         })
-    }
-
-    /// Returns a new libvirt connection for one call, so that a hung call cannot block others. libvirt's test
-    /// driver gets the shared connection instead, because it never blocks and keeps its domains per
-    /// connection.
-    pub(super) fn connection_for_call(
-        &self,
-    ) -> impl Future<Output = Result<Arc<Connection>, Error>> + Send + use<> {
-        let (options, shared) = (self.options.clone(), Arc::clone(&self.connection));
-        async move { if options.test_node.is_some() { Ok(shared) } else { options.connect().await.map(Arc::new) } }
     }
 }
 

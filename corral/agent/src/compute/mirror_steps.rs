@@ -1,5 +1,6 @@
-//! The libvirt calls of each phase of a mirror. [`corral_planner::mirror`] decides when they run.
+//! The steps of each phase of a mirror, and their libvirt calls. [`corral_planner::mirror`] decides when they run.
 
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 use super::durability::FlushHandle;
 use super::throttle::{self, CancelThrottle, Throttle};
-use crate::error::Error;
+use crate::error::{Error, Operation};
 use crate::libvirt::connection::LibvirtOptions;
 use crate::libvirt::xml::{self, CopyState};
 use crate::live_disks::define_secrets;
@@ -33,17 +34,40 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long pausing the guest, copying its last writes and flushing the new disk may take.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The means with which a host mirrors the disks of running VMs.
+pub(crate) trait MirrorDriver: Debug + Send + Sync {
+    /// Prepares one phase. Fails unless the mirror's VM instance is running.
+    fn connect<'a>(&'a self, vm: VmId, saved: &'a SavedMirror) -> Operation<'a, Box<dyn MirrorStep + 'a>>;
+}
+
+/// The work of the phases. Each method returns the disk that the guest uses afterwards. [`QemuStep`] documents them.
+pub(crate) trait MirrorStep: Send + Sync {
+    fn copy<'a>(
+        &'a self,
+        target: &'a GuestDisk,
+        progress: &'a mut (dyn FnMut(u8) + Send),
+    ) -> Operation<'a, (DiskInUse, Option<FlushHandle>)>;
+
+    fn pause(&self, handle: Option<FlushHandle>) -> Operation<'_, DiskInUse>;
+
+    fn pivot(&self) -> Operation<'_, DiskInUse>;
+
+    fn cancel(&self) -> Operation<'_, DiskInUse>;
+
+    fn resume(&self) -> Operation<'_, DiskInUse>;
+}
+
 /// The means with which a host mirrors the disks of VMs that run under QEMU.
 #[derive(Clone, Debug)]
-pub(super) struct MirrorDriver {
+pub(super) struct QemuMirrors {
     pub(super) options: LibvirtOptions,
     pub(super) zone: ZoneId,
     pub(super) fence: Arc<dyn DiskFence>,
 }
 
 /// A libvirt connection for one phase of one mirror.
-pub(super) struct MirrorStep<'a> {
-    driver: &'a MirrorDriver,
+pub(super) struct QemuStep<'a> {
+    driver: &'a QemuMirrors,
     libvirt: Connection,
     vm: VmId,
     saved: &'a SavedMirror,
@@ -51,27 +75,53 @@ pub(super) struct MirrorStep<'a> {
     device: String,
 }
 
-impl MirrorDriver {
-    /// Connects to libvirt. Fails unless the mirror's VM instance is running.
-    pub(super) async fn connect<'a>(
-        &'a self,
-        vm: VmId,
-        saved: &'a SavedMirror,
-    ) -> Result<MirrorStep<'a>, Error> {
-        let step = MirrorStep {
-            driver: self,
-            libvirt: self.options.connect().await?,
-            vm,
-            saved,
-            domain: xml::domain_of(vm),
-            device: xml::disk_target(saved.mirror.to.device),
-        };
-        step.state().await?;
-        Ok(step)
+impl MirrorDriver for QemuMirrors {
+    fn connect<'a>(&'a self, vm: VmId, saved: &'a SavedMirror) -> Operation<'a, Box<dyn MirrorStep + 'a>> {
+        Box::pin(async move {
+            let step = QemuStep {
+                driver: self,
+                libvirt: self.options.connect().await?,
+                vm,
+                saved,
+                domain: xml::domain_of(vm),
+                device: xml::disk_target(saved.mirror.to.device),
+            };
+            step.state().await?;
+            Ok(Box::new(step) as _)
+        })
     }
 }
 
-impl MirrorStep<'_> {
+impl MirrorStep for QemuStep<'_> {
+    fn copy<'a>(
+        &'a self,
+        target: &'a GuestDisk,
+        progress: &'a mut (dyn FnMut(u8) + Send),
+    ) -> Operation<'a, (DiskInUse, Option<FlushHandle>)> {
+        Box::pin(async move {
+            let handle = self.copy(target, progress).await?;
+            Ok((if handle.is_some() { DiskInUse::Old } else { DiskInUse::New }, handle))
+        })
+    }
+
+    fn pause(&self, handle: Option<FlushHandle>) -> Operation<'_, DiskInUse> {
+        Box::pin(self.pause(handle))
+    }
+
+    fn pivot(&self) -> Operation<'_, DiskInUse> {
+        Box::pin(self.pivot())
+    }
+
+    fn cancel(&self) -> Operation<'_, DiskInUse> {
+        Box::pin(self.cancel())
+    }
+
+    fn resume(&self) -> Operation<'_, DiskInUse> {
+        Box::pin(self.resume())
+    }
+}
+
+impl QemuStep<'_> {
     /// Copies the disk to `target` until the copy has caught up. Returns `None` if the guest already uses `target`.
     pub(super) async fn copy(
         &self,

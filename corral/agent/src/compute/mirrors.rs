@@ -24,9 +24,6 @@ const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The minimum interval between two changes of the reported progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The duration of the copy of a simulated disk.
-const SIMULATED_COPY: Duration = Duration::from_millis(500);
-
 /// The state of a mirror that is lost when the process exits.
 #[derive(Debug, Default)]
 struct Volatile {
@@ -110,13 +107,13 @@ impl Mirrors {
         state.store(vm, saved);
     }
 
-    /// Starts the work of the phase in `saved`, unless the mirror has left that phase. `driver` is `None` for a
-    /// simulated VM. Only the copy needs `target`.
+    /// Starts the work of the phase in `saved`, unless the mirror has left that phase.
+    /// Only the copy needs `target`.
     pub(super) fn work(
         &self,
         vm: VmId,
         saved: SavedMirror,
-        driver: Option<MirrorDriver>,
+        driver: Arc<dyn MirrorDriver>,
         target: Result<GuestDisk, String>,
     ) {
         let mut state = self.state.lock();
@@ -126,12 +123,7 @@ impl Mirrors {
         let this = self.clone();
         let work = async move {
             loop {
-                let result = match &driver {
-                    Some(driver) => {
-                        this.run(driver, vm, &saved, &target).await.map_err(|error| error.to_string())
-                    }
-                    None => Ok(simulate(&saved.phase).await),
-                };
+                let result = this.run(&*driver, vm, &saved, &target).await.map_err(|error| error.to_string());
                 if let Err(error) = &result {
                     tracing::warn!(%vm, phase = ?saved.phase, error, "a step of a disk move failed");
                 }
@@ -146,7 +138,7 @@ impl Mirrors {
 
     async fn run(
         &self,
-        driver: &MirrorDriver,
+        driver: &dyn MirrorDriver,
         vm: VmId,
         saved: &SavedMirror,
         target: &Result<GuestDisk, String>,
@@ -156,15 +148,14 @@ impl Mirrors {
             MirrorPhase::Copying => {
                 let target = target.as_ref().map_err(|error| Error::Storage(error.clone()))?;
                 let mut reported = Instant::now();
-                let progress = |percent| {
+                let mut progress = |percent| {
                     if reported.elapsed() >= PROGRESS_INTERVAL {
                         reported = Instant::now();
                         self.state.lock().volatile.entry(vm).and_modify(|it| it.percent = percent);
                         self.changed.notify_one();
                     }
                 };
-                let handle = step.copy(target, progress).await?;
-                let in_use = if handle.is_some() { DiskInUse::Old } else { DiskInUse::New };
+                let (in_use, handle) = step.copy(target, &mut progress).await?;
                 self.state.lock().volatile.entry(vm).and_modify(|it| it.handle = handle);
                 Ok(in_use)
             }
@@ -191,16 +182,5 @@ impl Mirrors {
             state.store(vm, Some(SavedMirror { phase, ..before.clone() }));
         }
         self.changed.notify_one();
-    }
-}
-
-async fn simulate(phase: &MirrorPhase) -> DiskInUse {
-    if *phase == MirrorPhase::Copying {
-        sleep(SIMULATED_COPY).await;
-    }
-    if matches!(phase, MirrorPhase::Pivoting | MirrorPhase::Resuming) {
-        DiskInUse::New
-    } else {
-        DiskInUse::Old
     }
 }

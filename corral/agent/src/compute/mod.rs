@@ -1,8 +1,11 @@
 //! Compute: the reconciler for the VMs on this host, and the hypervisor drivers that it uses.
 
 mod calls;
+mod disk_changes;
+mod disk_driver;
 mod disk_relay;
 mod disks;
+mod domains;
 mod driver;
 mod durability;
 mod held;
@@ -11,7 +14,7 @@ mod libvirt;
 mod meter;
 mod mirror_steps;
 mod mirrors;
-mod namespace_guests;
+mod qemu;
 mod reconciler;
 mod simulated;
 mod throttle;
@@ -26,8 +29,9 @@ pub(crate) use driver::HypervisorDriver;
 pub(crate) use libvirt::cpu_signature;
 pub(crate) use libvirt::{Libvirt, uefi_problem};
 pub(crate) use meter::Meter;
-pub use namespace_guests::has_namespace_guests;
+pub(crate) use qemu::Qemu;
 pub(crate) use reconciler::ComputeReconciler;
-pub(crate) use simulated::SimulatedHypervisor;
+pub use simulated::has_namespace_guests;
+pub(crate) use simulated::{SimulatedHypervisor, TestDriver};
 pub use transfers::TransferTasks;
 pub(crate) use types::Call;

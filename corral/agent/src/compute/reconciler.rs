@@ -1,6 +1,7 @@
 //! The compute reconciler, which observes, starts, stops and migrates the VMs on this host.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::future::ready;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,19 +18,17 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::calls::{Calls, CompletedCall};
-use super::disks::GuestDiskState;
-use super::driver::HypervisorDriver;
+use super::disk_changes::DiskChanges;
+use super::disk_driver::DiskDriver;
+use super::driver::{Arrival, HypervisorDriver};
 use super::held::Held;
-use super::meter::Meter;
 use super::mirror_steps::MirrorDriver;
 use super::mirrors::Mirrors;
-use super::throttle;
 use super::transfer::{LocalDisks, Transfer};
 use super::transfers::{FinishedTransfer, TransferSide, TransferTasks, Transfers};
 use super::types::{Call, CallFuture, GuestEnd, RunningGuest};
 use super::writers::Writers;
 use crate::error::Error;
-use crate::libvirt::cpu_shares::CpuShares;
 use crate::shared::disk_fence::DiskFence;
 use crate::shared::guest::{GuestDisk, GuestFiles, GuestNic, GuestSpec, HostSpecifics};
 use crate::shared::saved::Saved;
@@ -48,7 +47,7 @@ const UNKNOWN_PAUSE: &str = "The VM is paused because its hypervisor has stopped
 
 #[derive(Debug)]
 pub(crate) struct ComputeReconciler {
-    driver: HypervisorDriver,
+    driver: Box<dyn HypervisorDriver>,
     /// The cluster store, through which the two hosts of a live migration exchange messages.
     store: Store,
     zone: ZoneId,
@@ -62,17 +61,17 @@ pub(crate) struct ComputeReconciler {
     /// For each running VM, its epoch (start number) and its NICs, including any that are still being
     /// attached.
     nics: BTreeMap<VmId, (Epoch, BTreeSet<NicId>)>,
-    disks: GuestDiskState,
+    disks: Box<dyn DiskDriver>,
+    disk_changes: DiskChanges,
+    writers: Writers,
     calls: Calls,
     held: Held,
-    cpu_shares: CpuShares,
     transfers: Transfers,
     /// For each VM that is migrating away with its local disks, the copied share of the data.
     sent_percent: watch::Receiver<BTreeMap<VmId, u8>>,
     set_sent_percent: watch::Sender<BTreeMap<VmId, u8>>,
     mirrors: Mirrors,
-    /// `None` if the VMs are simulated.
-    mirror_driver: Option<MirrorDriver>,
+    mirror_driver: Arc<dyn MirrorDriver>,
     /// The time of the first shutdown request for each VM.
     shutdown_since: BTreeMap<VmId, Instant>,
     /// For each VM that is paused by a disk error or had a failed hypervisor call, a user-facing explanation
@@ -86,7 +85,7 @@ impl ComputeReconciler {
     /// Creates the reconciler from the state saved in `directory`. First waits for any live migration tasks
     /// left by the previous agent to end.
     pub(crate) async fn open(
-        (driver, fence): (HypervisorDriver, Arc<dyn DiskFence>),
+        (driver, fence): (Box<dyn HypervisorDriver>, Arc<dyn DiskFence>),
         store: Store,
         (zone, host): (ZoneId, HostId),
         directory: &Path,
@@ -94,20 +93,15 @@ impl ComputeReconciler {
         tasks: TransferTasks,
     ) -> Result<Self, Error> {
         let mirrors = tasks.mirrors(directory)?;
-        let mirror_driver = driver.qemu().map(|libvirt| MirrorDriver {
-            options: libvirt.options.clone(),
-            zone,
-            fence: Arc::clone(&fence),
-        });
+        let mirror_driver = driver.mirror_driver(Arc::clone(&fence));
         let (set_sent_percent, sent_percent) = watch::channel(BTreeMap::new());
         let transfers = Transfers::open(directory, tasks).await?;
-        if let Some(libvirt) = driver.qemu() {
-            // The previous process may have been killed during a migration for which it had slowed the guest down.
-            for (vm, _) in transfers.departures().into_iter().filter(|(_, it)| it.failure.is_some()) {
-                throttle::restore_after_migration(libvirt.options.clone(), vm);
-            }
+        // The previous process may have been killed during a migration for which it had slowed the guest down.
+        for (vm, _) in transfers.departures().into_iter().filter(|(_, it)| it.failure.is_some()) {
+            driver.restore_speed(vm);
         }
         let writers = Writers::open(directory, fence, store.clone(), zone)?;
+        let disks = driver.disk_driver(host, directory, writers.clone())?;
         Ok(Self {
             driver,
             store,
@@ -116,10 +110,11 @@ impl ComputeReconciler {
             tried: Saved::open(directory.join("tried.json"))?,
             seen: BTreeMap::new(),
             nics: BTreeMap::new(),
-            disks: GuestDiskState::open(host, directory, writers)?,
+            disks,
+            disk_changes: DiskChanges::default(),
+            writers,
             calls: Calls::default(),
             held: Held::open(directory)?,
-            cpu_shares: CpuShares::default(),
             transfers,
             sent_percent,
             set_sent_percent,
@@ -130,15 +125,6 @@ impl ComputeReconciler {
             endings: BTreeMap::new(),
             failures: BTreeMap::new(),
         })
-    }
-
-    pub(crate) fn meter(&self) -> Option<Meter> {
-        self.driver.meter()
-    }
-
-    /// Returns whether VMs really run under QEMU, as opposed to being simulated.
-    pub(crate) const fn is_real(&self) -> bool {
-        self.driver.is_real()
     }
 
     pub(crate) fn has_guests(&self) -> bool {
@@ -169,16 +155,15 @@ impl ComputeReconciler {
         self.await_end_events(plan, reported, &running).await;
         self.nics.retain(|vm, (epoch, _)| running.get(vm).is_some_and(|guest| guest.epoch == *epoch));
         self.shutdown_since.retain(|vm, _| running.contains_key(vm));
-        let mut attached = self.disks.observe(&self.driver, plan, &running, &busy).await?;
+        let mut attached = self.disks.observe(plan, &running, &busy, &self.disk_changes).await?;
+        self.disk_changes.observe(plan, &running, &mut attached);
         self.tidy_disks(plan, &running, &busy)?;
         self.diagnose_pauses(plan, &running);
         let mut busy = self.calls.busy();
-        if let Some(libvirt) = self.driver.qemu() {
-            // libvirt locks a domain that is starting or migrating.
-            let transfers = self.transfers.in_progress();
-            let idle = running.iter().filter(|(vm, _)| !busy.contains(*vm) && !transfers.contains_key(*vm));
-            self.cpu_shares.follow(&libvirt.options, plan, idle.map(|(&vm, guest)| (vm, guest.epoch)));
-        }
+        // libvirt locks a domain that is starting or migrating.
+        let transfers = self.transfers.in_progress();
+        let idle = running.iter().filter(|(vm, _)| !busy.contains(*vm) && !transfers.contains_key(*vm));
+        self.driver.follow_cpu_shares(plan, &mut idle.map(|(&vm, guest)| (vm, guest.epoch)));
         for (vm, disk) in self.disks.closing() {
             attached.attaching.entry(vm).or_default().insert(disk);
             busy.extend((!running.contains_key(&vm)).then_some(vm));
@@ -207,7 +192,7 @@ impl ComputeReconciler {
     fn diagnose_pauses(&mut self, plan: &HostPlan, running: &BTreeMap<VmId, RunningGuest>) {
         for (&vm, guest) in running.iter().filter(|(_, guest)| guest.has_unknown_pause) {
             let is_assigned = plan.guests.get(&vm).is_some_and(|it| it.epoch == guest.epoch);
-            if is_assigned && self.is_real() && !self.transfers.in_progress().contains_key(&vm) {
+            if is_assigned && !self.transfers.in_progress().contains_key(&vm) {
                 self.call(vm, Call::Diagnose);
             }
         }
@@ -226,20 +211,14 @@ impl ComputeReconciler {
             self.endings.get(&vm) == Some(&(epoch, Ending::ShutDown))
                 || departures.get(&vm).is_some_and(|left| left.from == epoch && left.failure.is_none())
         };
-        self.disks.tidy(plan, running, is_idle, ended_in_order)?;
-        let Some(libvirt) = self.driver.qemu() else { return Ok(()) };
+        self.disks.tidy(plan, running, &is_idle, &ended_in_order)?;
         for (&vm, &RunningGuest { epoch, .. }) in running.iter().filter(|(vm, _)| is_idle(**vm)) {
             // Only the controller decides whether a migrated VM resumes.
             if self.disks.is_unfinished(Instance { vm, epoch })
                 && !self.transfers.is_arrival(&vm)
                 && self.calls.allows(vm, epoch, Call::FinishOpening, Instant::now())
             {
-                self.calls.begin(
-                    vm,
-                    epoch,
-                    Call::FinishOpening,
-                    self.disks.finish(libvirt, Instance { vm, epoch }),
-                );
+                self.calls.begin(vm, epoch, Call::FinishOpening, self.disks.finish(Instance { vm, epoch }));
             }
         }
         Ok(())
@@ -247,7 +226,7 @@ impl ComputeReconciler {
 
     /// Returns the Ceph disks that this host could not claim, each with the highest epoch in its register.
     pub(crate) fn outranked(&self) -> BTreeMap<DiskId, Epoch> {
-        self.disks.writers.outranked.lock().clone()
+        self.writers.outranked.lock().clone()
     }
 
     /// Waits until a VM stops or a hypervisor call or live migration ends, and records the event. This method
@@ -277,10 +256,7 @@ impl ComputeReconciler {
 
     /// Returns whether the hypervisor still reports the VMs that stop.
     pub(crate) fn is_connected(&self) -> bool {
-        match &self.driver {
-            HypervisorDriver::Libvirt(libvirt) => libvirt.is_connected(),
-            HypervisorDriver::Simulated(_) => true,
-        }
+        self.driver.is_connected()
     }
 
     /// Saves on disk that this host is about to start or receive the VM with this `epoch` (start number).
@@ -301,8 +277,13 @@ impl ComputeReconciler {
     pub(crate) fn start(&mut self, guest: &GuestSpec, files: &GuestFiles, wiring: &Wiring) {
         self.seen.insert(guest.vm, RunningGuest::of(guest.epoch));
         self.nics.insert(guest.vm, (guest.epoch, guest.nics.iter().map(|nic| nic.id).collect()));
-        let work =
-            wired(self.disks.start(&mut self.driver, guest, files), guest.nics.clone(), wiring.clone());
+        let start = match self.disks.expect(guest) {
+            Ok(()) => {
+                self.disks.start_fenced(guest, files).unwrap_or_else(|| self.driver.start(guest, files))
+            }
+            Err(error) => Box::pin(ready(Err(error))),
+        };
+        let work = wired(start, guest.nics.clone(), wiring.clone());
         self.calls.begin(guest.vm, guest.epoch, Call::Start, work);
         if guest.uses_ceph() {
             self.calls.exempt(guest.vm);
@@ -324,13 +305,18 @@ impl ComputeReconciler {
         id: DiskId,
         disk: Result<GuestDisk, Error>,
     ) {
-        let work = self.disks.attach(&self.driver, (plan, guest), id, disk);
+        self.disk_changes.begin(guest, id, true);
+        let work = match disk {
+            Ok(disk) => self.disks.attach(plan, guest, disk),
+            Err(error) => Box::pin(ready(Err(error))),
+        };
         self.calls.begin(guest.vm, guest.epoch, Call::ChangeDisk, work);
     }
 
     /// Detaches a disk from a running VM in the background.
     pub(crate) fn detach(&mut self, plan: &HostPlan, guest: Instance, disk: DiskId) {
-        let work = self.disks.detach(&self.driver, (plan, guest), disk);
+        self.disk_changes.begin(guest, disk, false);
+        let work = self.disks.detach(plan, guest, disk);
         self.calls.begin(guest.vm, guest.epoch, Call::ChangeDisk, work);
     }
 
@@ -348,12 +334,8 @@ impl ComputeReconciler {
     ) -> Result<(), Error> {
         match action {
             MirrorAction::Save(saved) => {
-                if saved.phase == MirrorPhase::Resuming && !self.is_real() {
-                    self.disks.pivot_simulated(
-                        plan,
-                        Instance { vm, epoch: saved.instance },
-                        saved.mirror.to,
-                    )?;
+                if saved.phase == MirrorPhase::Resuming {
+                    self.disks.pivoted(plan, Instance { vm, epoch: saved.instance }, saved.mirror.to)?;
                 }
                 self.mirrors.save(vm, Some(saved));
             }
@@ -420,7 +402,7 @@ impl ComputeReconciler {
         };
         match call {
             Call::Resume if self.disks.is_unfinished(Instance { vm, epoch }) => return false,
-            Call::PowerOff => self.disks.writers.cancel_claim(vm),
+            Call::PowerOff => self.writers.cancel_claim(vm),
             _ => {}
         }
         self.calls.begin(vm, epoch, call, self.driver.change(vm, call));
@@ -439,12 +421,11 @@ impl ComputeReconciler {
         }
     }
 
-    /// Returns the virtual hardware of the running VMs. Simulated VMs have none.
+    /// Returns the virtual hardware of the running VMs.
     pub(crate) fn hardware(&self) -> BTreeMap<VmId, GuestHardware> {
-        let libvirt = self.driver.qemu();
         self.seen
             .iter()
-            .filter_map(|(&vm, guest)| Some((vm, libvirt?.hardware_of(vm, guest.epoch)?)))
+            .filter_map(|(&vm, guest)| Some((vm, self.driver.hardware_of(vm, guest.epoch)?)))
             .collect()
     }
 
@@ -478,13 +459,18 @@ impl ComputeReconciler {
         wiring: &Wiring,
     ) -> Result<(), Error> {
         let (vm, nics) = (guest.vm, guest.nics.clone());
-        let (claim, register) = self.disks.receive(&self.driver, &guest);
+        let expected = self.disks.expect(&guest);
+        let fenced = expected.is_ok().then(|| self.disks.receive_fenced(&guest)).flatten();
+        let (claim, register) =
+            fenced.unwrap_or_else(|| (Box::pin(ready(expected)), Box::pin(ready(Ok(())))));
         self.transfers.begin(TransferSide { vm, from: None, to }, |wanted| {
             let transfer =
                 Transfer { store: self.store.clone(), zone: self.zone, vm, to, cancellation: wanted };
             match self.migration_address {
                 Some(address) => {
-                    let work = self.driver.receive(transfer, own, address, (guest, wiring.clone()), register);
+                    let arrival =
+                        Arrival { transfer, own, address, spec: guest, wiring: wiring.clone(), register };
+                    let work = self.driver.receive(arrival);
                     let wiring = wiring.clone();
                     Box::pin(async move {
                         claim.await?;
@@ -502,7 +488,7 @@ impl ComputeReconciler {
     }
 
     pub(crate) fn cancel_transfer(&mut self, vm: VmId) {
-        self.disks.writers.cancel_claim(vm);
+        self.writers.cancel_claim(vm);
         self.transfers.abort(vm);
     }
 
@@ -552,7 +538,7 @@ impl ComputeReconciler {
         let recorded = self.troubles.iter().map(|(&vm, (text, _))| (vm, text.clone()));
         let overdue = self.calls.overdue(now).map(|(vm, text)| {
             let disks = plan.storage.disks.get(&vm).map_or(&[][..], Vec::as_slice);
-            (vm, self.disks.writers.explain_claim(vm, disks).unwrap_or(text))
+            (vm, self.writers.explain_claim(vm, disks).unwrap_or(text))
         });
         let unexplained = self.seen.iter().filter(|(_, guest)| guest.has_unknown_pause);
         unexplained.map(|(&vm, _)| (vm, UNKNOWN_PAUSE.into())).chain(recorded).chain(overdue).collect()
@@ -577,7 +563,7 @@ impl ComputeReconciler {
                     assignment.is_some_and(|assignment| matches!(assignment.wish, DesiredState::Run { .. }));
                 let has_migrated = |left: &Departure| left.failure.is_none() && left.from == guest.epoch;
                 // The writer of a Ceph disk is blocklisted unless its guest is known to have shut down.
-                let has_writer = this.disks.writers.of(Instance { vm: *vm, epoch: guest.epoch }).is_some();
+                let has_writer = this.writers.of(Instance { vm: *vm, epoch: guest.epoch }).is_some();
                 is_gone
                     && (should_run || has_writer)
                     && !this.transfers.departures().get(vm).is_some_and(has_migrated)
@@ -600,7 +586,7 @@ impl ComputeReconciler {
 
     fn record_call(&mut self, CompletedCall { vm, epoch, call, result }: CompletedCall) {
         if call == Call::ChangeDisk {
-            return self.disks.record_change(vm, &result);
+            return self.disk_changes.record(vm, &result);
         }
         let Err(error) = result else { return };
         if call == Call::Start {

@@ -36,7 +36,7 @@ use crate::shared::wiring::Wiring;
 
 /// How long each host in a live migration waits for the other host to begin. The VM keeps running in the
 /// meantime.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const BEGIN_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long a live migration waits for a frozen guest to be thawed.
 const THAW_TIMEOUT: Duration = Duration::from_secs(20);
@@ -266,20 +266,9 @@ impl Transfer {
         self.post_final_message(&finished.0).await
     }
 
-    /// Like [`send`](Self::send), for a simulated VM that has no memory.
-    pub(crate) async fn send_simulated(&self) -> Result<(), Error> {
-        self.exchange("offer", &(), "arrived", BEGIN_TIMEOUT).await
-    }
-
-    /// Like [`receive`](Self::receive), for a simulated VM that has no memory.
-    pub(crate) async fn receive_simulated(&self) -> Result<(), Error> {
-        self.await_message::<()>("offer", BEGIN_TIMEOUT).await?;
-        self.post_final_message(&()).await
-    }
-
     /// Sends the migration message named `step` to the other host through the ensemble, and waits up to
     /// `limit` for the reply named `next`.
-    async fn exchange<T: DeserializeOwned>(
+    pub(super) async fn exchange<T: DeserializeOwned>(
         &self,
         step: &str,
         message: &impl Serialize,
@@ -299,7 +288,7 @@ impl Transfer {
 
     /// Sends the final `arrived` message of a live migration to the source host. The message has no reply, so
     /// its znode is deleted later, once the source host can no longer be waiting for it.
-    async fn post_final_message(&self, message: &impl Serialize) -> Result<(), Error> {
+    pub(super) async fn post_final_message(&self, message: &impl Serialize) -> Result<(), Error> {
         let (store, path) = (self.store.clone(), self.path("arrived"));
         tokio::spawn(async move {
             sleep(BEGIN_TIMEOUT).await;
@@ -324,7 +313,11 @@ impl Transfer {
             .await??)
     }
 
-    async fn await_message<T: DeserializeOwned>(&self, step: &str, limit: Duration) -> Result<T, Error> {
+    pub(super) async fn await_message<T: DeserializeOwned>(
+        &self,
+        step: &str,
+        limit: Duration,
+    ) -> Result<T, Error> {
         let what = format!("the other host's \"{step}\" message");
         let letter =
             self.with_timeout_or_cancel(limit, &what, self.store.collect(&self.path(step))).await??;

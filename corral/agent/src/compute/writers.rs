@@ -49,7 +49,7 @@ impl Writer {
 
 /// A handle to the [`Writer`] of each VM on this host.
 #[derive(Clone, Debug)]
-pub(super) struct Writers {
+pub(crate) struct Writers {
     fence: Arc<dyn DiskFence>,
     store: Store,
     zone: ZoneId,

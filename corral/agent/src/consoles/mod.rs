@@ -1,5 +1,6 @@
 //! Opens the consoles of this host's VMs for the holders of tickets.
 
+mod simulated;
 mod ssh_relay;
 
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use corral_libvirt::{ConsoleConnection, Refusal, SerialInput, SerialOutput};
-use corral_model::{ConsoleKind, ConsoleTicket, SSH_SIMULATED, VmId, ZoneId};
+use corral_model::{ConsoleKind, ConsoleTicket, HostId, VmId, ZoneId};
 use corral_store::Store;
 use parking_lot::Mutex;
 use tokio::fs::File;
@@ -17,7 +18,6 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
-use crate::compute::has_namespace_guests;
 use crate::libvirt::connection::LibvirtOptions;
 use crate::libvirt::xml;
 use crate::network::{NetworkTask, connect_to_ssh};
@@ -38,8 +38,6 @@ const IN_USE: &str = "the serial console is in use; `corral attach --force` take
 
 const NOT_RELEASED: &str =
     "libvirt has not released the serial console; close `virsh console` on the VM's host, or restart the VM";
-
-const SIMULATED_GREETING: &[u8] = b"This VM is simulated and runs nothing. Its console echoes the input.\r\n";
 
 /// The consoles of this host's VMs.
 #[derive(Debug)]
@@ -63,7 +61,8 @@ pub struct OpenConsole(Device);
 enum Device {
     /// The receiver completes when another user takes the console over.
     Serial(SerialOutput, SerialInput, oneshot::Receiver<()>),
-    SimulatedSerial,
+    /// A console that sends this greeting, and then echoes its input.
+    Echo(&'static [u8]),
     Screen(UnixStream),
     Ssh(TcpStream),
     /// The files of the log, oldest first. `None` stands for one that only root can read.
@@ -122,22 +121,19 @@ impl Consoles {
     /// # Errors
     /// Returns a reason for the user, which reveals nothing about the host.
     pub async fn open(&self, ticket: &ConsoleTicket) -> Result<OpenConsole, &'static str> {
-        if !ticket.is_simulated && self.store.session() != Some(ticket.session) {
+        if ticket.is_simulated {
+            return simulated::open(self, ticket).await.map(OpenConsole);
+        }
+        if self.store.session() != Some(ticket.session) {
             return Err("the VM's host has lost its connection to the cloud or has restarted; try again");
         }
-        let now_ms = corral_store::now_ms();
-        self.used.lock().claim(*ticket.id.as_bytes(), ticket.expires_ms, now_ms)?;
-        let device = match (ticket.kind, ticket.is_simulated, &self.libvirt) {
-            (ConsoleKind::Log, ..) if ticket.follows => self.follow_log(*ticket).await?,
-            (ConsoleKind::Log, ..) => self.open_log(ticket.vm).await?,
-            (ConsoleKind::Serial, true, _) => Device::SimulatedSerial,
-            (ConsoleKind::Vnc, true, _) => return Err("the VM is simulated and has no screen"),
-            (ConsoleKind::Ssh, true, _) if !has_namespace_guests() => return Err(SSH_SIMULATED),
-            (ConsoleKind::Ssh, ..) => {
-                Device::Ssh(connect_to_ssh(&self.store, self.zone, &self.network, ticket).await?)
-            }
-            (_, false, None) => return Err(NOT_RUNNING),
-            (_, false, Some(libvirt)) => match self.open_device(libvirt, ticket).await {
+        self.claim(ticket)?;
+        let device = match (ticket.kind, &self.libvirt) {
+            (ConsoleKind::Log, _) if ticket.follows => self.follow_log(*ticket, Some(ticket.host)),
+            (ConsoleKind::Log, _) => self.open_log(ticket.vm).await?,
+            (ConsoleKind::Ssh, _) => self.open_ssh(ticket).await?,
+            (_, None) => return Err(NOT_RUNNING),
+            (_, Some(libvirt)) => match self.open_device(libvirt, ticket).await {
                 Ok(device) => device?,
                 Err(error) if error.is(Refusal::NO_DOMAIN) || error.is(Refusal::INVALID_OPERATION) => {
                     return Err(NOT_RUNNING);
@@ -149,6 +145,15 @@ impl Consoles {
             },
         };
         Ok(OpenConsole(device))
+    }
+
+    fn claim(&self, ticket: &ConsoleTicket) -> Result<(), &'static str> {
+        let now_ms = corral_store::now_ms();
+        self.used.lock().claim(*ticket.id.as_bytes(), ticket.expires_ms, now_ms)
+    }
+
+    async fn open_ssh(&self, ticket: &ConsoleTicket) -> Result<Device, &'static str> {
+        connect_to_ssh(&self.store, self.zone, &self.network, ticket).await.map(Device::Ssh)
     }
 
     async fn open_device(
@@ -201,13 +206,9 @@ impl Consoles {
         taken_over
     }
 
-    async fn follow_log(&self, ticket: ConsoleTicket) -> Result<Device, &'static str> {
-        // A real VM gets its log when it starts, but a follower of a simulated one would wait forever.
-        if ticket.is_simulated {
-            self.open_log(ticket.vm).await?;
-        }
+    fn follow_log(&self, ticket: ConsoleTicket, host: Option<HostId>) -> Device {
         let (store, path) = (self.store.clone(), self.logs.join(format!("{}.log", ticket.vm)));
-        Ok(Device::FollowedLog(Box::new(FollowedLog { store, zone: self.zone, path, ticket })))
+        Device::FollowedLog(Box::new(FollowedLog { store, zone: self.zone, path, ticket, host }))
     }
 
     /// Opens the log and the parts that `virtlogd` has rotated out.
@@ -260,8 +261,8 @@ impl OpenConsole {
                     _ = taken_over => {}
                 }
             }
-            Device::SimulatedSerial => {
-                to_user.write_all(SIMULATED_GREETING).await?;
+            Device::Echo(greeting) => {
+                to_user.write_all(greeting).await?;
                 to_user.flush().await?;
                 tokio::io::copy(&mut from_user, &mut to_user).await?;
             }

@@ -31,11 +31,6 @@ impl LibvirtOptions {
             .map_or_else(|| "qemu:///system".into(), |node| format!("test://{}", node.display()))
     }
 
-    /// Returns whether VMs really run under QEMU, rather than being simulated by libvirt's test driver.
-    pub(crate) const fn is_real(&self) -> bool {
-        self.test_node.is_none()
-    }
-
     pub(crate) const fn hypervisor(&self) -> Hypervisor {
         match (&self.test_node, self.kvm) {
             (Some(_), _) => Hypervisor::Pretended,

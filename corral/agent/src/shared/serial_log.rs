@@ -287,6 +287,8 @@ pub(crate) struct FollowedLog {
     pub(crate) zone: ZoneId,
     pub(crate) path: PathBuf,
     pub(crate) ticket: ConsoleTicket,
+    /// The host whose file this is, or `None` if each API server has its own file.
+    pub(crate) host: Option<HostId>,
 }
 
 impl FollowedLog {
@@ -299,7 +301,7 @@ impl FollowedLog {
         let mut request = String::new();
         timeout(TIMEOUT, BufReader::new(from_user.take(REQUEST_MAX)).read_line(&mut request)).await??;
         let (known, path, ticket) = (serde_json::from_str(&request)?, self.path.clone(), self.ticket);
-        let host = (!ticket.is_simulated).then_some(ticket.host);
+        let host = self.host;
         let mut reader = blocking(move || Reader::new(path, host, ticket.epoch, known)).await?;
         let (mut checked, mut is_here) = (None::<Instant>, true);
         loop {

@@ -59,7 +59,9 @@ fn slow_image_download_does_not_block_other_downloads_and_stops_when_its_templat
     second_client.write_all(b"sk").unwrap();
     await_status(&cloud, &second, "Complete");
     assert!(server.accept().is_err(), "a rename does not repeat the download");
-    assert_eq!(std::fs::read_dir(data.path().join("images")).unwrap().count(), 0);
+    let files = std::fs::read_dir(data.path().join("images")).unwrap().map(|it| it.unwrap().path());
+    let unfinished = Vec::from_iter(files.filter(|file| file.extension().is_none_or(|it| it != "qcow2")));
+    assert!(unfinished.is_empty(), "{unfinished:?}");
 }
 
 #[test]

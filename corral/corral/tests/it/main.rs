@@ -57,6 +57,7 @@ mod rotation;
 mod secrets;
 mod settings;
 mod sharing;
+mod simulation;
 mod snapshot_policies;
 mod ssh;
 mod stopped_moves;

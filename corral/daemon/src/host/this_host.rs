@@ -165,13 +165,16 @@ impl<'a> ThisHost<'a> {
         if !self.parts.has_role(HostRole::Agent) {
             return Ok(None);
         }
-        let drivers = match &self.hypervisor {
-            HypervisorChoice::Simulated(_) => Drivers::simulated(self.data, self.tools)?,
-            HypervisorChoice::Qemu(how) | HypervisorChoice::TestDriver(how) => {
-                let disks = self.tools.open_disks(self.data)?;
-                let network = corral_model::Network::default_of(self.zone_id, &self.zone);
-                Drivers::libvirt(how.clone(), network, disks, self.tools).await.map_err(libvirt_failure)?
+        let (disks, tools) = (self.tools.open_disks(self.data)?, self.tools);
+        let network = corral_model::Network::default_of(self.zone_id, &self.zone);
+        let drivers = match self.hypervisor.clone() {
+            HypervisorChoice::Qemu(how) => {
+                Drivers::qemu(how, network, disks, tools).await.map_err(libvirt_failure)?
             }
+            HypervisorChoice::TestDriver(how) => {
+                Drivers::test_driver(how, network, disks, tools).await.map_err(libvirt_failure)?
+            }
+            HypervisorChoice::Simulated(_) => Drivers::simulated(disks, tools)?,
         };
         self.restrict_guests().await;
         let (zone, id, name) = (self.zone_id, self.id, host_name());

@@ -1,27 +1,27 @@
 //! Reads the counters of the VMs that an agent runs.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::sync::Arc;
 
-use corral_model::{GuestState, HostId, HostReading, TrafficCounters, VmId, VmReading, ZoneId, path};
+use corral_model::{HostId, HostReading, TrafficCounters, VmId, VmReading, ZoneId, path};
 use corral_store::{StateCache, Store};
-use parking_lot::Mutex;
-use tokio::time::Instant;
+use futures_util::future::BoxFuture;
 
-use super::simulated::Simulation;
+use super::machine;
 use crate::compute::Meter;
+use crate::libvirt::connection::LibvirtOptions;
 use crate::network::NetworkHandle;
 
 /// The parts of an agent from which a [`Monitor`](super::Monitor) reads the counters of VMs.
 #[derive(Debug)]
 pub struct GuestSource {
-    zone: ZoneId,
+    pub(super) zone: ZoneId,
     pub(super) host: HostId,
-    store: Store,
+    pub(super) store: Store,
     pub(super) cache: StateCache,
     pub(super) network: NetworkHandle,
-    /// `None` if the VMs are simulated.
-    meter: Option<Meter>,
-    simulation: Mutex<Simulation>,
+    counters: Arc<dyn Counters>,
 }
 
 impl GuestSource {
@@ -29,56 +29,77 @@ impl GuestSource {
         (zone, host): (ZoneId, HostId),
         (store, cache): (Store, StateCache),
         network: NetworkHandle,
-        meter: Option<Meter>,
+        counters: Arc<dyn Counters>,
     ) -> Self {
-        Self {
-            zone,
-            host,
-            store,
-            cache,
-            network,
-            meter,
-            simulation: Mutex::new(Simulation::new(Instant::now())),
-        }
+        Self { zone, host, store, cache, network, counters }
     }
 
     /// Returns `None` if the hypervisor does not answer.
     pub(super) async fn read(&self) -> Option<BTreeMap<VmId, VmReading>> {
-        let Some(meter) = &self.meter else { return Some(self.simulate().await) };
-        let plan = self.cache.world().hosts.get(&self.host)?.plan.as_ref()?.record.clone();
-        let (counters, traffic) = tokio::join!(meter.counters(), self.network.traffic(&plan.network));
-        let mut vms = counters
-            .inspect_err(|error| tracing::debug!(%error, "failed to read the counters of VMs"))
-            .ok()?;
-        // Another cloud may use the same libvirt.
-        vms.retain(|id, _| plan.guests.contains_key(id));
-        for (id, (received, sent)) in traffic {
-            vms.entry(id).and_modify(|vm| vm.network = Some(TrafficCounters { received, sent }));
-        }
-        Some(vms)
+        self.counters.vms(self).await
     }
 
-    /// Returns counters that fit the capacity and the VMs of a simulated host, or `None` for a real host.
-    pub(super) fn simulated_host(&self) -> Option<HostReading> {
-        let world = self.cache.world();
-        let facts = world.hosts.get(&self.host)?.facts.as_ref().filter(|_| self.meter.is_none())?;
-        Some(self.simulation.lock().host(facts, Instant::now()))
+    pub(super) fn read_host(&self) -> Option<HostReading> {
+        self.counters.host(self)
     }
 
-    async fn simulate(&self) -> BTreeMap<VmId, VmReading> {
-        let running: BTreeMap<_, _> = {
-            let world = self.cache.world();
-            let guests = world.hosts.status(self.host).into_iter().flat_map(|report| &report.guests);
-            guests.filter(|(_, it)| it.state == GuestState::Running).map(|(&id, it)| (id, it.epoch)).collect()
+    /// Answers the API's queries for the current usage of this host's VMs, until an error occurs.
+    pub(crate) async fn serve_queries(&self) -> corral_store::Error {
+        self.counters.serve_queries(self).await
+    }
+}
+
+/// The measurements of a host and its VMs.
+pub(crate) trait Counters: Debug + Send + Sync {
+    fn vms<'a>(&'a self, source: &'a GuestSource) -> BoxFuture<'a, Option<BTreeMap<VmId, VmReading>>>;
+
+    fn host(&self, source: &GuestSource) -> Option<HostReading>;
+
+    fn serve_queries<'a>(&'a self, source: &'a GuestSource) -> BoxFuture<'a, corral_store::Error>;
+}
+
+/// The counters of libvirt and the kernel.
+#[derive(Debug)]
+pub(crate) struct LibvirtCounters {
+    for_samples: Meter,
+    for_queries: Meter,
+}
+
+impl LibvirtCounters {
+    pub(crate) fn new(options: &LibvirtOptions) -> Self {
+        Self { for_samples: Meter::new(options.clone()), for_queries: Meter::new(options.clone()) }
+    }
+}
+
+impl Counters for LibvirtCounters {
+    fn vms<'a>(&'a self, source: &'a GuestSource) -> BoxFuture<'a, Option<BTreeMap<VmId, VmReading>>> {
+        Box::pin(async move {
+            let plan = source.cache.world().hosts.get(&source.host)?.plan.as_ref()?.record.clone();
+            let (counters, traffic) =
+                tokio::join!(self.for_samples.counters(), source.network.traffic(&plan.network));
+            let mut vms = counters
+                .inspect_err(|error| tracing::debug!(%error, "failed to read the counters of VMs"))
+                .ok()?;
+            // Another cloud may use the same libvirt.
+            vms.retain(|id, _| plan.guests.contains_key(id));
+            for (id, (received, sent)) in traffic {
+                vms.entry(id).and_modify(|vm| vm.network = Some(TrafficCounters { received, sent }));
+            }
+            Some(vms)
+        })
+    }
+
+    fn host(&self, _: &GuestSource) -> Option<HostReading> {
+        machine::read()
+    }
+
+    fn serve_queries<'a>(&'a self, source: &'a GuestSource) -> BoxFuture<'a, corral_store::Error> {
+        let GuestSource { zone, host, store, cache, network, .. } = source;
+        let measure = move || async move {
+            let plan =
+                cache.world().hosts.get(host).and_then(|host| Some(host.plan.as_ref()?.network.clone()));
+            self.for_queries.read(&network.traffic(&plan.unwrap_or_default()).await).await
         };
-        let new = self.simulation.lock().keep_only(&running, Instant::now());
-        // The host's plan does not have the number of CPUs.
-        let paths: Vec<_> = new.iter().map(|&id| path::vm(self.zone, id)).collect();
-        let records = self.store.read(paths).await.unwrap_or_default();
-        let mut simulation = self.simulation.lock();
-        for (id, vm) in records.vms.specs() {
-            simulation.start(id, running[&id], vm.size, Instant::now());
-        }
-        simulation.vms(Instant::now())
+        Box::pin(async move { store.serve_queries(&path::usage_queries(*zone, *host), measure).await })
     }
 }

@@ -15,7 +15,9 @@ use tokio::sync::{Mutex, Semaphore, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
 pub use self::guests::GuestSource;
+pub(crate) use self::guests::{Counters, LibvirtCounters};
 use self::samples::{Policy, RecentSamples};
+pub(crate) use self::simulated::SimulatedCounters;
 use crate::network::BalancerStatistics;
 
 /// The shortest time between two readings. Requests within this time share a reading, which bounds the load
@@ -173,7 +175,7 @@ impl Monitor {
             timeout(SOURCE_TIMEOUT, read).await.ok()?.ok()
         };
         let (vms, file_systems) = tokio::join!(vms, file_systems);
-        let host = guests.as_ref().and_then(|guests| guests.simulated_host()).or_else(machine::read);
+        let host = guests.as_ref().map_or_else(machine::read, |guests| guests.read_host());
         Reading { at_ms: now_ms(), host, vms, file_systems: file_systems.unwrap_or_default() }
     }
 }

@@ -136,8 +136,8 @@ impl Images {
     }
 
     /// Returns the address from which other hosts can copy this host's images, if there is one.
-    pub(crate) async fn address(&self) -> Option<String> {
-        Some(self.exports.as_ref()?.address().await?.to_string())
+    pub(crate) fn address(&self) -> Option<String> {
+        Some(self.exports.as_ref()?.address()?.to_string())
     }
 
     /// Waits until this host knows a new template, whose image would otherwise be pruned.
@@ -218,7 +218,7 @@ impl Images {
     /// The cluster state can no longer be watched, or a file operation failed.
     pub async fn maintain(&self, host: HostId) -> Result<(), Error> {
         let mut cache = self.cache.clone();
-        let exports = self.address().await;
+        let exports = self.address();
         let (mut queue, mut finished) = (Queue::default(), BTreeMap::new());
         let mut statuses = BTreeMap::<_, Arc<ImportStatus>>::new();
         // Update each template's export address only once. Otherwise two hosts running from copies of the

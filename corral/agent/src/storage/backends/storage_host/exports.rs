@@ -58,7 +58,11 @@ pub(crate) enum CacheMode {
 
 /// The NBD exports of this host. Clones share the same state.
 #[derive(Clone, Debug)]
-pub struct Exports(Arc<Mutex<Daemon>>);
+pub struct Exports {
+    daemon: Arc<Mutex<Daemon>>,
+    /// A copy of the address, so that reading it never waits for a hung daemon.
+    address: Option<SocketAddr>,
+}
 
 #[derive(Debug)]
 struct Daemon {
@@ -95,7 +99,7 @@ impl Exports {
     }
 
     fn of(daemon: Daemon) -> Self {
-        Self(Arc::new(Mutex::new(daemon)))
+        Self { address: (!daemon.is_private).then_some(daemon.address), daemon: Arc::new(Mutex::new(daemon)) }
     }
 
     /// Stops the daemon of the data directory `directory`, if it runs. No VM may be using its disks, and Corral
@@ -124,15 +128,14 @@ impl Exports {
     }
 
     /// Returns the address at which other hosts reach these exports, or `None` if the daemon is private.
-    pub(crate) async fn address(&self) -> Option<SocketAddr> {
-        let daemon = self.0.lock().await;
-        (!daemon.is_private).then_some(daemon.address)
+    pub(crate) const fn address(&self) -> Option<SocketAddr> {
+        self.address
     }
 
     /// Returns the volumes that are currently exported over NBD, each with the host and VM epoch that may
     /// write to it.
     pub(crate) async fn open_volumes(&self) -> Result<BTreeSet<(DiskId, WriteGrant)>, Error> {
-        Ok(self.0.lock().await.ids().await?.iter().filter_map(|id| parse_export_id(id)).collect())
+        Ok(self.daemon.lock().await.ids().await?.iter().filter_map(|id| parse_export_id(id)).collect())
     }
 
     /// Exports a volume over NBD, writable only by the host and VM epoch named in `grant`, and only with `token`.
@@ -143,7 +146,7 @@ impl Exports {
         disk: &Path,
         mode: CacheMode,
     ) -> Result<(), Error> {
-        let mut daemon = self.0.lock().await;
+        let mut daemon = self.daemon.lock().await;
         let name = with_token(&volume_name(volume, grant), token);
         let export = Export { id: id(volume, grant), name, writes: Some(mode) };
         // A backup admits no new writer, and a VM's start must not wait for a snapshot.
@@ -154,7 +157,7 @@ impl Exports {
     /// Removes the volume's NBD export for the host and VM epoch in `grant`, and disconnects its client. On
     /// return, none of that client's requests are in flight.
     pub(crate) async fn close(&self, volume: DiskId, grant: WriteGrant) -> Result<(), Error> {
-        let mut daemon = self.0.lock().await;
+        let mut daemon = self.daemon.lock().await;
         let node = daemon.node(volume.as_bytes()).await?.0;
         daemon.close(&node, &id(volume, grant)).await
     }
@@ -185,7 +188,7 @@ impl Exports {
         &self,
         operation: impl for<'a> FnOnce(&'a mut Daemon) -> ExportFuture<'a, T> + Send + 'static,
     ) -> Result<T, Error> {
-        let mut daemon = self.0.clone().lock_owned().await;
+        let mut daemon = self.daemon.clone().lock_owned().await;
         let operation = tokio::spawn(async move { operation(&mut daemon).await });
         operation
             .await

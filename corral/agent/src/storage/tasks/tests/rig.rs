@@ -159,7 +159,7 @@ async fn run_agent(settings: Settings) {
             PoolAgent::start(setup, store, exports.unwrap(), images).await.unwrap().run().await.unwrap();
         }
         VolumeLocation::Host(id) => {
-            let drivers = Drivers::simulated(&directory, tools).unwrap();
+            let drivers = Drivers::simulated(tools.open_disks(&directory).unwrap(), tools).unwrap();
             let (transfers, network) = Default::default();
             let setup = HostSetup {
                 disk_guard: crate::DiskGuard::default(),

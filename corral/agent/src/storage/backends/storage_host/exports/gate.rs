@@ -24,7 +24,7 @@ impl Exports {
     /// # Errors
     /// Such a daemon does not respond or does not exit.
     pub async fn end_daemon_without_gate(&self) -> Result<BTreeSet<DiskId>, Error> {
-        let mut daemon = self.0.lock().await;
+        let mut daemon = self.daemon.lock().await;
         if daemon.is_private || !has_own_port(&daemon.directory.join(PID_FILE)) {
             return Ok(BTreeSet::new());
         }
