@@ -77,6 +77,7 @@ pub mod released_text;
 mod replacement;
 mod resource;
 mod restoration;
+pub mod restore_policy;
 mod revision_cache;
 mod rule;
 mod scope;

@@ -32,6 +32,7 @@ use crate::quota::{Quota, QuotaTurn};
 use crate::rebalance::Rebalance;
 use crate::record::{Versioned, Znode};
 use crate::resource::{AnyTable, Directory, Resource, SplitPath, Table, version_of};
+use crate::restore_policy::{self, AfterReports, BeforeServing};
 use crate::secondary_address::SecondaryAddress;
 use crate::setting_records::{SettingHistory, SettingValues};
 use crate::snapshot::{Extract, Snapshot, SnapshotPolicy, VmSnapshot};
@@ -45,7 +46,7 @@ use crate::volume::{DiskOffering, Volume, VolumeSpec};
 use crate::work::Garbage;
 
 macro_rules! define_world {
-    ($($(#[$doc:meta])* $table:ident: $kind:ty,)+) => {
+    ($($(#[$doc:meta])* $table:ident: $kind:ty => $policy:ident,)+) => {
         /// A cached copy of the cluster state.
         ///
         /// Its records may be from different moments, so a transaction must check the versions that it relies on.
@@ -66,127 +67,145 @@ macro_rules! define_world {
             fn tables_mut(&mut self) -> impl Iterator<Item = &mut dyn AnyTable> {
                 [$(&mut self.$table as &mut dyn AnyTable),+].into_iter()
             }
+
+            /// Calls `step` for each table with the policy [`Hosts`](restore_policy::Hosts).
+            pub fn follow_hosts<F>(step: &mut F)
+            where
+                $(restore_policy::$policy: AfterReports<$kind, F>,)+
+            {
+                $(<restore_policy::$policy as AfterReports<$kind, F>>::run(step);)+
+            }
+
+            /// Calls `step` for each table with the policy [`Suspend`](restore_policy::Suspend) or
+            /// [`Drop`](restore_policy::Drop).
+            pub fn before_serving<F>(step: &mut F)
+            where
+                $(restore_policy::$policy: BeforeServing<$kind, F>,)+
+            {
+                $(<restore_policy::$policy as BeforeServing<$kind, F>>::run(step);)+
+            }
         }
     };
 }
 
+// Each table names its policy for a restore of the state; see `restore_policy`.
 define_world! {
     /// VMs.
-    vms: Vm,
+    vms: Vm => Hosts,
     /// The records that guard the UEFI variables of VMs.
-    uefi_stores: UefiStore,
+    uefi_stores: UefiStore => Backup,
     /// The UEFI variables that belong to kept root disks.
-    kept_uefi: KeptUefi,
+    kept_uefi: KeptUefi => Backup,
     /// Hosts.
-    hosts: Host,
+    hosts: Host => Backup,
     /// The stored pods. [`World::all_pods`] also has the default pod.
-    pods: Pod,
+    pods: Pod => Backup,
     /// The stored clusters. [`World::all_clusters`] also has the default cluster.
-    clusters: Cluster,
+    clusters: Cluster => Backup,
     /// The power management of hosts.
-    power: PowerSpec,
+    power: PowerSpec => Backup,
     /// The encryption state of all `corral up` processes.
-    members: Member,
+    members: Member => Backup,
     /// The WireGuard identities of hosts.
-    tunnels: TunnelPeer,
+    tunnels: TunnelPeer => Backup,
     /// Storage pools.
-    pools: Pool,
+    pools: Pool => Backup,
     /// Data volumes.
-    data_volumes: VolumeSpec,
+    data_volumes: VolumeSpec => Hosts,
     /// The disks that await deletion.
-    garbage: Garbage,
+    garbage: Garbage => Backup,
     /// The latest restore of the cluster state.
-    timelines: Timeline,
+    timelines: Timeline => Backup,
     /// The differences between the storage and the restored records.
-    surveys: StorageSurvey,
+    surveys: StorageSurvey => Backup,
     /// Snapshots.
-    snapshots: Snapshot,
+    snapshots: Snapshot => Hosts,
     /// Snapshots of all volumes of a VM.
-    vm_snapshots: VmSnapshot,
+    vm_snapshots: VmSnapshot => Backup,
     /// The policies that schedule snapshots.
-    snapshot_policies: SnapshotPolicy,
+    snapshot_policies: SnapshotPolicy => Backup,
     /// Backups of VMs.
-    backups: Backup,
+    backups: Backup => Backup,
     /// The restic repositories that hold backups.
-    backup_repositories: BackupRepository,
+    backup_repositories: BackupRepository => Backup,
     /// Backup offerings.
-    backup_offerings: BackupOffering,
+    backup_offerings: BackupOffering => Backup,
     /// The backup offerings of VMs.
-    backup_assignments: BackupAssignment,
+    backup_assignments: BackupAssignment => Backup,
     /// The schedules of backups.
-    backup_schedules: BackupSchedule,
+    backup_schedules: BackupSchedule => Backup,
     /// The dirty bitmaps and RBD snapshots that await removal.
-    bitmap_cleanups: BitmapCleanup,
+    bitmap_cleanups: BitmapCleanup => Backup,
     /// The copies of volumes that can be downloaded.
-    extracts: Extract,
+    extracts: Extract => Drop,
     /// The state of each zone's controller.
-    controllers: ControllerStatus,
+    controllers: ControllerStatus => Backup,
     /// Active and cleared alerts.
-    alerts: Alert,
+    alerts: Alert => Backup,
     /// The webhooks that receive alerts.
-    webhooks: Webhook,
+    webhooks: Webhook => Suspend,
     /// The waiting and recent messages to webhooks.
-    deliveries: Delivery,
+    deliveries: Delivery => Backup,
     /// Running and recent rebalancing plans.
-    rebalances: Rebalance,
+    rebalances: Rebalance => Backup,
     /// Disk offerings.
-    disk_offerings: DiskOffering,
+    disk_offerings: DiskOffering => Backup,
     /// Networks that span hosts, with their addresses, rules and security groups.
-    nets: NetworkSpec,
+    nets: NetworkSpec => Hosts,
     /// The highest VXLAN identifier and gateway epoch of each zone.
-    network_counters: NetworkCounters,
+    network_counters: NetworkCounters => Backup,
     /// Public addresses.
-    public_addresses: PublicAddress,
+    public_addresses: PublicAddress => Hosts,
     /// The ranges from which public addresses are allocated.
-    public_ranges: PublicRange,
+    public_ranges: PublicRange => Backup,
     /// The certificates of load balancers.
-    certificates: Certificate,
+    certificates: Certificate => Backup,
     /// The ranges from which the IPv6 subnets of networks are allocated.
-    ipv6_prefixes: Ipv6Prefix,
+    ipv6_prefixes: Ipv6Prefix => Backup,
     /// The IPv6 subnet of each zone's uplink.
-    ipv6_uplinks: Ipv6Uplink,
+    ipv6_uplinks: Ipv6Uplink => Backup,
     /// The addresses and keys of all hosts.
-    peers: PeerPage,
+    peers: PeerPage => Backup,
     /// The addresses that are closed to guests.
-    protected_sets: ProtectedSet,
+    protected_sets: ProtectedSet => Backup,
     /// Jobs, including finished ones.
-    jobs: Job,
+    jobs: Job => Backup,
     /// The stored results of commands that completed synchronously, for clients that poll for them like jobs.
-    receipts: Receipt,
+    receipts: Receipt => Backup,
     /// The event log, oldest first.
-    events: LogEntry,
+    events: LogEntry => Backup,
     /// The quotas of accounts and domains.
-    quotas: Quota,
+    quotas: Quota => Backup,
     /// The markers of quotas.
-    quota_turns: QuotaTurn,
+    quota_turns: QuotaTurn => Backup,
     /// The values of settings.
-    settings: SettingValues,
+    settings: SettingValues => Suspend,
     /// The recent changes to settings.
-    setting_history: SettingHistory,
+    setting_history: SettingHistory => Backup,
     /// The voters of the embedded ensemble.
-    quorums: Quorum,
+    quorums: Quorum => Backup,
     /// Zones.
-    zones: Zone,
+    zones: Zone => Backup,
     /// Service offerings.
-    offerings: Offering,
+    offerings: Offering => Backup,
     /// The network offerings that are not built in.
-    network_offerings: NetworkOffering,
+    network_offerings: NetworkOffering => Backup,
     /// Templates.
-    templates: Template,
+    templates: Template => Backup,
     /// Tombstones of removed offerings that VMs may still refer to.
-    removed_offerings: Removed<Offering>,
+    removed_offerings: Removed<Offering> => Backup,
     /// Tombstones of removed templates that VMs may still refer to.
-    removed_templates: Removed<Template>,
+    removed_templates: Removed<Template> => Backup,
     /// SSH public keys.
-    key_pairs: KeyPair,
+    key_pairs: KeyPair => Suspend,
     /// Affinity groups.
-    groups: Group,
+    groups: Group => Backup,
     /// Domains.
-    domains: Domain,
+    domains: Domain => Backup,
     /// Accounts.
-    accounts: Account,
+    accounts: Account => Suspend,
     /// Users.
-    users: User,
+    users: User => Suspend,
 }
 
 impl World {
