@@ -39,6 +39,7 @@ pub use context::api::Api;
 #[doc(hidden)]
 pub use context::console_access::fuzz_console_ticket;
 pub use context::console_access::{CONSOLE_PATH, ConsoleGrant};
+pub use context::download_access::{admit_download, is_download_revoked};
 #[doc(hidden)]
 pub use fuzz::fuzz_commands;
 pub use http::server::{BODY_MAX, Https, STALE, refusal};

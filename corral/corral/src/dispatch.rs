@@ -9,7 +9,7 @@ use crate::cli::{Command, Host, Image};
 use crate::client::lookup::require_root_admin;
 use crate::client::{Client, PROJECT_ID};
 use crate::commands::hosts::{self, power, rebalance, topology, voters};
-use crate::commands::identity::{account, domain, project, user};
+use crate::commands::identity::{account, domain, project, readmit, user};
 use crate::commands::keys::{key_pair, ssh_key};
 use crate::commands::monitoring::{alerts, events, findings, metrics};
 use crate::commands::network::{acl, address, balancer, certificate, group, net, rule, vpc};
@@ -24,6 +24,7 @@ use crate::output::{print_json, say};
 pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), Failure> {
     match &command {
         Command::Findings(_) => require_root_admin(client, "findings")?,
+        Command::Readmit(_) => require_root_admin(client, "readmit")?,
         Command::Alerts(_) => require_root_admin(client, "alerts")?,
         Command::Cluster(_) => require_root_admin(client, "cluster")?,
         Command::Host(_) => require_root_admin(client, "host")?,
@@ -107,6 +108,7 @@ pub(crate) fn run(client: &Client, data: &Path, command: Command) -> Result<(), 
         Command::Image(Image::Ls { all: of_all, json }) => image::print_list(client, of_all, json)?,
         Command::Image(Image::Rm { name }) => image::remove(client, &name)?,
         Command::Findings(arguments) => findings::run(client, &arguments)?,
+        Command::Readmit(arguments) => readmit::run(client, &arguments)?,
         Command::Alerts(arguments) => alerts::run(client, arguments)?,
         Command::Rebalance(arguments) => rebalance::run(client, &arguments)?,
         Command::Iso(command) => iso::run(client, command)?,

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::{AlertId, DeliveryId, WebhookId};
 use crate::resource::{Directory, plain_resource};
 use crate::secret::{Purpose, Secret};
+use crate::suspended::Suspended;
 use crate::target::Target;
 
 plain_resource!(Alert, AlertId, Directory::Zone("alerts"));
@@ -90,6 +91,9 @@ pub struct Webhook {
     pub url: Secret,
     /// The signing key, as `whsec_` followed by base64.
     pub key: Secret,
+    /// The URL while a restore has suspended the webhook. Read it through [`suspension`](Self::suspension).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<Suspended<Secret>>,
     /// The creation time, in milliseconds since 1970.
     pub created_ms: i64,
 }
@@ -99,6 +103,11 @@ impl Webhook {
     pub const URL: Purpose = Purpose::new("webhook URL");
     /// The purpose with which [`key`](Self::key) is sealed.
     pub const KEY: Purpose = Purpose::new("webhook key");
+
+    /// Returns the suspended URL. Release 0.1.5 leaves it in the record when it stores a new one.
+    pub fn suspension(&self) -> Option<&Suspended<Secret>> {
+        self.suspended.as_ref().filter(|_| self.url.is_empty())
+    }
 }
 
 /// One message to one webhook. It is created in the transaction that raises or clears its alert.

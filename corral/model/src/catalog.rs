@@ -336,6 +336,9 @@ pub struct KeyPair {
     pub public_key: String,
     /// The MD5 digest of the key: two hexadecimal digits for each byte, with colons between them.
     pub fingerprint: String,
+    /// The key while a restore has suspended it. `public_key` is then empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<crate::suspended::Suspended<String>>,
     /// The creation time, in milliseconds since 1970.
     pub created_ms: i64,
 }

@@ -49,6 +49,9 @@ pub struct ConsoleTicket {
     pub id: Uuid,
     /// The user who requested the ticket.
     pub user: UserId,
+    /// The user's [`revoked_ms`](crate::User::revoked_ms) at that time. `None` in a ticket of release 0.1.5.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revoked_ms: Option<i64>,
     /// The VM.
     pub vm: VmId,
     /// The VM's epoch (start number).

@@ -12,6 +12,7 @@ use crate::id::{AccountId, DomainId, UserId};
 use crate::project::Project;
 use crate::resource::{Directory, plain_resource};
 use crate::secret::Secret;
+use crate::suspended::Suspended;
 
 plain_resource!(Domain, DomainId, Directory::Catalog("domains"));
 plain_resource!(Account, AccountId, Directory::Catalog("accounts"));
@@ -199,8 +200,56 @@ pub struct User {
     /// The user's login sessions.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sessions: Vec<Session>,
+    /// A number that each [revocation](Self::revoke) raises. Tickets and URLs carry its value, and end when it rises.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub revoked_ms: i64,
+    /// The access that a restore has suspended. Read it through [`suspension`](Self::suspension).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<Box<Suspended<SavedAccess>>>,
     /// The creation time, in milliseconds since 1970.
     pub created_ms: i64,
+}
+
+fn is_zero(number: &i64) -> bool {
+    *number == 0
+}
+
+impl User {
+    /// Ends the user's sessions, login tickets, console tickets, open consoles and download URLs. The session with the
+    /// stored ID `spared` stays.
+    pub fn revoke(&mut self, spared: Option<&str>, now_ms: i64) {
+        self.sessions.retain(|session| Some(session.id.as_str()) == spared);
+        // The time keeps the number from repeating after a restore, and the increment does so if a clock is behind.
+        self.revoked_ms = now_ms.max(self.revoked_ms.saturating_add(1));
+    }
+
+    /// Returns the suspended access. Release 0.1.5 leaves it in the record when it enables the user.
+    pub fn suspension(&self) -> Option<&Suspended<SavedAccess>> {
+        self.suspended.as_deref().filter(|_| self.standing != AccessState::Enabled)
+    }
+
+    /// Ends a suspension. With `credentials`, the saved keys and password return, unless the user has got new ones.
+    pub fn readmit(&mut self, credentials: bool) {
+        if let Some(saved) = self.suspension().map(|it| it.saved.clone()) {
+            self.standing = saved.standing;
+            self.keys = self.keys.take().or(saved.keys.filter(|_| credentials));
+            self.password = self.password.take().or(saved.password.filter(|_| credentials));
+        }
+        self.suspended = None;
+    }
+}
+
+/// A user's access as a backup recorded it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedAccess {
+    /// Whether the user was enabled, locked or disabled.
+    pub standing: AccessState,
+    /// The API keys.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keys: Option<ApiKeys>,
+    /// The password hash.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<PasswordHash>,
 }
 
 /// The keys for signing API requests.
@@ -210,6 +259,17 @@ pub struct ApiKeys {
     pub api_key: String,
     /// The secret that signs requests.
     pub secret_key: Secret,
+}
+
+impl ApiKeys {
+    /// The start of the API key that `corral voters restore` generates.
+    pub const PROVISIONAL: &str = "restored-";
+
+    /// Returns whether a restore has stored these keys in plain text, for lack of the cloud's key. The next start
+    /// replaces them, because the transaction log keeps that text. Release 0.1.5 seals and keeps them instead.
+    pub fn is_provisional(&self) -> bool {
+        self.api_key.starts_with(Self::PROVISIONAL) && !self.secret_key.is_sealed()
+    }
 }
 
 /// A password hash, computed with PBKDF2 and HMAC-SHA-256.

@@ -78,6 +78,7 @@ mod replacement;
 mod resource;
 mod restoration;
 pub mod restore_policy;
+mod restored_access;
 mod revision_cache;
 mod rule;
 mod scope;
@@ -93,6 +94,7 @@ mod storage_needs;
 #[cfg(test)]
 mod stored_names;
 mod survey;
+mod suspended;
 mod system_users;
 mod target;
 mod task;
@@ -160,7 +162,7 @@ pub use id::{
 };
 pub use id::{BackupId, BackupOfferingId, BackupRepositoryId, BackupScheduleId, CaptureId};
 pub use id::{CertificateId, LogEntryId, NetworkOfferingId, QuotaId, QuotaTurnId};
-pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, Session, User};
+pub use identity::{AccessState, Account, ApiKeys, Domain, PasswordHash, Role, SavedAccess, Session, User};
 pub use instance::Instance;
 pub use ipv6::{Ipv6Prefix, Ipv6Subnet, Ipv6Uplink};
 pub use job::{Job, JobOutcome, Receipt, ReceiptEvent, RemovedVm};
@@ -199,6 +201,7 @@ pub use record::{Record, Versioned, Znode};
 pub use replacement::{DiskReplacement, DiskReplacements, ReplacementPlan};
 pub use resource::{Directory, Entry, Managed, NoStatus, Resource, Table};
 pub use restoration::{Restoration, Restored};
+pub use restored_access::{Holder as SuspensionHolder, Suspension};
 pub use revision_cache::RevisionCache;
 pub use rule::{
     Algorithm, Balancer, BalancerProtocol, EgressRule, FirewallRule, ForwardRule, GroupRule, HealthCheck,
@@ -218,6 +221,7 @@ pub use ssh_key::SshKey;
 pub use state::VmState;
 pub use storage_needs::StorageNeeds;
 pub use survey::StorageSurvey;
+pub use suspended::Suspended;
 pub use system_users::SystemUsers;
 pub use target::{JobCommand, Target};
 pub use task::{Original, Task, TaskReport, TaskReports, TaskResult, Tasks};

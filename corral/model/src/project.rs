@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::id::{AccountId, UserId};
 use crate::notes::Notes;
+use crate::suspended::Suspended;
 
 /// The part of a project that an ordinary [`Account`](crate::Account) lacks. The project's id, name, domain and state are
 /// those of the account that holds it.
@@ -15,8 +16,11 @@ use crate::notes::Notes;
 pub struct Project {
     /// The project's description.
     pub display_text: String,
-    /// The members, in the order in which they joined. At least one is an administrator.
+    /// The members, in the order in which they joined. At least one is an administrator, except after a restore.
     pub members: Vec<ProjectMember>,
+    /// The members that a restore has suspended.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspended: Option<Suspended<Vec<ProjectMember>>>,
     /// The accounts whose quota the project counts against, if they are not exactly those of its administrators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub charged: Option<BTreeSet<AccountId>>,
@@ -35,6 +39,14 @@ pub struct ProjectMember {
     pub user: Option<UserId>,
     /// The member's permissions.
     pub role: ProjectRole,
+}
+
+impl ProjectMember {
+    /// Returns whether one user is covered by both members.
+    pub fn overlaps(&self, other: &Self) -> bool {
+        self.account == other.account
+            && (self.user.is_none() || other.user.is_none() || self.user == other.user)
+    }
 }
 
 /// The permissions of a project's member.

@@ -84,11 +84,13 @@ impl HasSecret for User {
     const PURPOSE: Purpose = Purpose::SECRET_KEY;
 
     fn stored_secret(&self) -> Option<&str> {
-        Some(self.keys.as_ref()?.secret_key.as_stored())
+        let saved = self.suspended.as_ref().and_then(|it| it.saved.keys.as_ref());
+        Some(self.keys.as_ref().or(saved)?.secret_key.as_stored())
     }
 
     fn replace_secret(&mut self, secret: Secret) {
-        if let Some(keys) = &mut self.keys {
+        let saved = self.suspended.as_mut().and_then(|it| it.saved.keys.as_mut());
+        if let Some(keys) = self.keys.as_mut().or(saved) {
             keys.secret_key = secret;
         }
     }

@@ -1,6 +1,7 @@
 //! The stored values of a scope, and the history of their changes.
 
 use alloc::collections::BTreeMap;
+use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -9,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::id::ScopeId;
 use crate::resource::{Directory, plain_resource};
 use crate::scope::Scope;
+use crate::suspended::Suspended;
 
 plain_resource!(SettingValues, ScopeId, Directory::Zone("settings"));
 plain_resource!(SettingHistory, ScopeId, Directory::Zone("settinghistory"));
@@ -20,6 +22,35 @@ pub struct SettingValues {
     pub scope: Scope,
     /// The values by setting name, including those of settings that only a later version knows.
     pub values: BTreeMap<String, String>,
+}
+
+impl SettingValues {
+    /// Returns the key of a suspended value, which is the name of no setting.
+    fn suspended_key(name: &str, is_revoked: bool) -> String {
+        format!("{}:{name}", if is_revoked { "revoked" } else { "suspended" })
+    }
+
+    /// Returns the value of a setting that a restore has suspended.
+    pub fn suspension(&self, name: &str) -> Option<Suspended<&str>> {
+        let find = |is_revoked| {
+            let saved = self.values.get(&Self::suspended_key(name, is_revoked))?.as_str();
+            Some(Suspended { saved, is_revoked })
+        };
+        find(true).or_else(|| find(false)).filter(|_| !self.values.contains_key(name))
+    }
+
+    pub(crate) fn suspend(&mut self, name: &str, is_revoked: bool) {
+        if let Some(value) = self.values.remove(name) {
+            self.end_suspension(name);
+            self.values.insert(Self::suspended_key(name, is_revoked), value);
+        }
+    }
+
+    pub(crate) fn end_suspension(&mut self, name: &str) {
+        for is_revoked in [false, true] {
+            self.values.remove(&Self::suspended_key(name, is_revoked));
+        }
+    }
 }
 
 /// The recent changes to the settings of one scope. Agents do not read this record.

@@ -21,6 +21,9 @@ pub struct Timeline {
     /// The agents that have not reported since that restore.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub unreported: BTreeSet<Agent>,
+    /// The value of `epoch` before the last jump after which no access remains to be suspended.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub revoked_after: Option<u32>,
 }
 
 impl Timeline {

@@ -9,10 +9,21 @@ use serde::{Deserialize, Serialize};
 pub struct RestoreFinding {
     /// `Adopted`, `Waiting` or `Undecided`.
     pub state: String,
-    /// `vm`, `volume`, `disk`, `snapshot`, `storage` or `repository`.
+    /// `vm`, `volume`, `disk`, `snapshot`, `storage` or `repository`; for suspended access, `user`, `project`, `sshkey`,
+    /// `webhook` or `setting`.
     #[serde(rename = "type")]
     pub kind: String,
     /// The resource's name, or its ID if it has no record.
     pub name: String,
     pub description: String,
+}
+
+/// The result of `readmitSuspendedAccess`.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Readmission {
+    /// One line for each suspension that has ended.
+    pub done: Vec<String>,
+    /// The number of suspensions that are left.
+    pub remaining: usize,
 }

@@ -154,4 +154,7 @@ pub struct SshKeyPair {
     pub owner: Option<Owner>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub privatekey: Option<String>,
+    /// True while a restore of the cluster state has suspended the key.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralsuspended: Option<bool>,
 }

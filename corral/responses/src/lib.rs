@@ -52,7 +52,7 @@ pub use balancer::{
 pub use certificate::SslCert;
 pub use discovery::{ApiCommand, ApiField, ApiParameter, Capabilities, Hypervisor, OsType};
 pub use event::{Event, EventType};
-pub use finding::RestoreFinding;
+pub use finding::{Readmission, RestoreFinding};
 pub use host::{
     Bmc, Host, HostForMigration, HostHa, HostHaProvider, HostLocation, ManagementServer, OutOfBandManagement,
 };

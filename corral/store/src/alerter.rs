@@ -139,7 +139,7 @@ where
 {
     let (mut cache, mut busy, mut tasks) = (writer.cache.clone(), BTreeSet::new(), JoinSet::new());
     while guard.is_held() {
-        if cache.is_disconnected() {
+        if cache.is_disconnected() || writer.store.awaits_revocation(&cache.world()) {
             sleep(RETRY_DELAY).await;
             continue;
         }

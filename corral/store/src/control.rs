@@ -146,13 +146,14 @@ async fn publish_status(store: &Store, cache: &StateCache, leader: &str, stall: 
     }
 }
 
-/// Returns whether the cache is in sync and has this release's format, and agents have had time to reconnect after the
-/// last outage.
+/// Returns whether the cache is in sync and has this release's format, agents have had time to reconnect after the
+/// last outage, and no restored credentials await their suspension.
 pub(crate) fn is_settled(store: &Store, cache: &StateCache) -> bool {
     let grace_period = store.client().session_timeout() * OUTAGE_GRACE_SESSION_TIMEOUTS;
     let contact = *cache.sync_state.borrow();
     matches!(contact, SyncState::InSync(back) if back.is_none_or(|back| back.elapsed() > grace_period))
         && !cache.world().has_other_format()
+        && !store.awaits_revocation(&cache.world())
 }
 
 /// If `path` is a znode that reserves an IP address, returns all reserved addresses. Otherwise returns none.

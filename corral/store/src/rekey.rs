@@ -4,12 +4,13 @@
 //! entry with the earlier key's hash, and no host uses the state. Every step can be repeated, so another host continues
 //! after a crash.
 
-use corral_model::{ApiKeys, Extract, HasSecret as _, Purpose, Resource as _, Transaction, World, hex, path};
+use corral_model::{Extract, HasSecret as _, Purpose, Resource as _, Transaction, World, hex, path};
 use corral_planner::rotation::is_root_administrator;
 use futures_util::future::{join_all, try_join_all};
 use zabra_client::{Acl, Client, ClientBuilder, Perms};
 use zabra_recipes::lock::{Lock as _, Mutex};
 
+use crate::clock::now_ms;
 use crate::host_key::HostKey;
 use crate::login::{USER, digest_hash, host_acl, login};
 use crate::sealer::Sealer;
@@ -256,7 +257,7 @@ fn state_key(acl: &[Acl], own: &Acl) -> StateKey {
     }
 }
 
-/// Returns the transactions that keep the SSH host keys of VMs, end all login sessions, and replace the download tokens
+/// Returns the transactions that keep the SSH host keys of VMs, revoke all users, and replace the download tokens
 /// and the API keys of root administrators.
 fn record_changes(world: &World, owner: &Sealer, sealer: &Sealer) -> Vec<Transaction> {
     let Some((zone, _)) = world.zone() else { return Vec::new() };
@@ -265,16 +266,17 @@ fn record_changes(world: &World, owner: &Sealer, sealer: &Sealer) -> Vec<Transac
         vm.seed.host_key = Some(HostKey::of(owner, id).sealed(sealer));
         Transaction::default().set(path::vm(zone, id), known, &vm)
     });
-    let users = world.users.specs().filter_map(|(id, known)| {
+    let users = world.users.specs().map(|(id, known)| {
         let mut user = known.record.clone();
-        user.sessions.clear();
-        if user.keys.is_some() && is_root_administrator(world, &user) {
-            // Derived keys are the same after the restore of an earlier backup, so clients keep working.
-            let [api_key, secret] =
-                ["API key", "secret key"].map(|it| hex(&sealer.derive_key(&format!("{it} of {id}"))));
-            user.keys = Some(ApiKeys { api_key, secret_key: sealer.seal(Purpose::SECRET_KEY, &secret) });
+        user.revoke(None, now_ms());
+        if is_root_administrator(world, &user) {
+            // Keys that follow from the cloud's key would return with each restore of an earlier backup.
+            user.keys = user.keys.take().map(|_| sealer.new_api_keys());
+            if let Some(suspended) = &mut user.suspended {
+                suspended.saved.keys = None;
+            }
         }
-        (user != known.record).then(|| Transaction::default().set(path::user(id), known, &user))
+        Transaction::default().set(path::user(id), known, &user)
     });
     let extracts = world.extracts.specs().map(|(id, known)| {
         let (mut extract, token) =

@@ -7,7 +7,7 @@ use std::fmt;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
-use corral_model::{HasSecret, Purpose, Secret, Session};
+use corral_model::{ApiKeys, HasSecret, Purpose, Secret, Session, hex};
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::digest::{SHA256, digest};
 use ring::hkdf::{HKDF_SHA256, Prk, Salt};
@@ -103,6 +103,11 @@ impl Sealer {
         Ok(copy)
     }
 
+    /// Generates API keys, and seals the secret one.
+    pub fn new_api_keys(&self) -> ApiKeys {
+        ApiKeys { api_key: random_key(), secret_key: self.seal(Purpose::SECRET_KEY, &random_key()) }
+    }
+
     /// Derives a key that is the same on all hosts of the cloud, and independent of the keys for other labels.
     pub fn derive_key(&self, label: &str) -> [u8; 32] {
         self.expand(&[b"key ", label.as_bytes()])
@@ -134,6 +139,18 @@ impl fmt::Debug for Sealer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Sealer(..)")
     }
+}
+
+/// Generates [provisional](ApiKeys::is_provisional) API keys.
+pub fn provisional_api_keys() -> ApiKeys {
+    let api_key = format!("{}{}", ApiKeys::PROVISIONAL, random_key());
+    ApiKeys { api_key, secret_key: Secret::from_stored(random_key()) }
+}
+
+/// Returns 64 random hexadecimal digits.
+fn random_key() -> String {
+    let bytes = ring::rand::generate::<[u8; 32]>(&SystemRandom::new());
+    hex(&bytes.expect("the system should provide random numbers").expose())
 }
 
 /// Returns the hash under which the id or key of a login session is stored. Both are random, so the hash needs no salt.

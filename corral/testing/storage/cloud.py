@@ -87,9 +87,12 @@ class RecordingClient(Client):
 
     def __init__(self, host: Host, answers: set[str]) -> None:
         super().__init__(host, host.data)
-        self.answers = answers
+        self.answers, self.api_file = answers, host.data / "api.json"
 
     def send(self, command: str, **parameters: object) -> Json:
+        # A restore of the cluster state replaces the administrator's keys.
+        api = json.loads(self.api_file.read_text())
+        self.key, self.secret = api["key"], api["secret"]
         answer = super().send(command, **parameters)
         self.answers.add(json.dumps(answer))
         return answer

@@ -140,7 +140,7 @@ def earlier_state(rig: RotationRig) -> None:
         file.unlink()
     start(*rig.hosts)
     rig.check_cloud(key, {"first"})
-    assert admin_key(h1) == admin
+    assert admin_key(h1) != admin
 
     rig.replace(h4, [h1])
     until((h1.data / "records/retired").exists, "h1 retires its copy", TIMEOUT_S)
@@ -150,4 +150,4 @@ def earlier_state(rig: RotationRig) -> None:
     change(h1, "undone")
     h1.corral("voters", "restore", "--yes")
     rig.check_cloud(key, {"first"})
-    assert admin_key(h1) == admin
+    assert admin_key(h1) != admin

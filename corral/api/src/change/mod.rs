@@ -5,6 +5,7 @@ mod deletion;
 pub(crate) mod limits;
 pub(crate) mod operation;
 pub(crate) mod project;
+mod revocation;
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -189,6 +190,7 @@ impl Api {
         };
         let events = audit::events(acting, (world, &written), (&transaction, &answer), now_ms);
         let mut transaction = audit::with_events(world, transaction, events);
+        revocation::add(world, &written, &mut transaction, self.session.as_deref());
         let planned = if claims.is_empty() { Planned::Free } else { Planned::Limited };
         transaction.writes.splice(..0, checks.writes);
         transaction.writes.extend(claims);

@@ -25,6 +25,8 @@ pub struct Api {
     pub(crate) quota_locks: Arc<[Mutex<()>; 32]>,
     /// The command that this clone runs. Its changes get an event and are checked against the quotas.
     pub(crate) acting: Option<Arc<Acting>>,
+    /// The stored ID of the login session in which this clone runs a command.
+    pub(crate) session: Option<Arc<str>>,
     pub(crate) shares: Arc<Shares>,
     /// The share of the account for which this clone runs a command.
     pub(crate) share: Share,
@@ -42,6 +44,7 @@ impl Api {
             serial: Arc::default(),
             quota_locks: Arc::default(),
             acting: None,
+            session: None,
             shares: Arc::default(),
             share: Share::default(),
             throttle: Arc::default(),

@@ -10,6 +10,7 @@ use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
 
 use crate::auth::caller::Caller;
+use crate::auth::grant::Grant;
 use crate::context::api::Api;
 use crate::time::now_ms;
 
@@ -64,7 +65,8 @@ pub fn fuzz_console_ticket(bytes: &[u8]) {
 
 /// Returns the ticket's user, if that user may use the VM's consoles.
 fn holder(world: &World, ticket: &ConsoleTicket) -> Option<Caller> {
-    let (caller, vm) = (Caller::new(world, ticket.user).ok()?, world.vms.spec(ticket.vm)?);
+    let grant = Grant { user: ticket.user, revoked_ms: ticket.revoked_ms.unwrap_or(i64::MAX) };
+    let (caller, vm) = (grant.holder(world)?, world.vms.spec(ticket.vm)?);
     (!caller.is_read_only && caller.may_use(world, vm.account)).then_some(caller)
 }
 
@@ -131,6 +133,7 @@ mod tests {
         ConsoleTicket {
             id,
             user: id.into(),
+            revoked_ms: Some(0),
             vm: id.into(),
             epoch: Epoch(1),
             host: id.into(),

@@ -5,6 +5,7 @@ pub(crate) mod api;
 pub(crate) mod backups;
 pub(crate) mod console_access;
 pub(crate) mod devices;
+pub(crate) mod download_access;
 pub(crate) mod hardware_profile;
 pub(crate) mod image_source;
 pub(crate) mod ipv6_rules;

@@ -35,7 +35,10 @@ impl<'a> ProjectView<'a> {
     /// Returns a transaction that replaces the project's record. Fails if no administrator would be left.
     pub(crate) fn replace(&self, request: &Request<'_>, new: &Account) -> Result<Transaction, ApiError> {
         let (id, name) = (self.id, &self.account.name);
-        let project = new.project.as_deref().filter(|it| it.admins().next().is_some()).ok_or_else(|| {
+        // A restore may have suspended all administrators.
+        let [had_admin, has_admin] = [Some(self.project), new.project.as_deref()]
+            .map(|it| it.is_some_and(|it| it.admins().next().is_some()));
+        let project = new.project.as_deref().filter(|_| has_admin || !had_admin).ok_or_else(|| {
             ApiError::parameter(format_args!(
                 "the project {name} would have no administrator; make another member an administrator first, or \
                  delete the project"

@@ -192,12 +192,12 @@ async fn answer(
             memory.iter().for_each(|memory| memory.release());
             let mut response = match caller {
                 Ok((caller, has_session)) => {
+                    let in_session = has_session.then(|| api.clone().in_session(&cookies));
+                    let api = in_session.as_ref().unwrap_or(&api);
                     let again =
                         || api.caller_again(caller.user, has_session.then_some(&cookies), &parameters);
-                    dispatch::run(&api, caller, &command, &parameters, again, |it| {
-                        respond(form, &command, it)
-                    })
-                    .await
+                    dispatch::run(api, caller, &command, &parameters, again, |it| respond(form, &command, it))
+                        .await
                 }
                 Err(error) => respond(form, &command, Err(error)),
             };

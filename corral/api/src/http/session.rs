@@ -79,6 +79,13 @@ impl Cookies {
     }
 }
 
+impl Api {
+    /// Returns this API for the commands of a request that `cookies` have authenticated.
+    pub(crate) fn in_session(self, cookies: &Cookies) -> Self {
+        Self { session: cookies.id.as_deref().map(|id| hash_token(id).into()), ..self }
+    }
+}
+
 /// Returns a token that a client sent in the form in which `session` stores its tokens.
 fn stored_form(session: &Session, token: &str) -> String {
     if session.is_hashed() { hash_token(token) } else { token.into() }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use corral_model::{
-    AccessState, Account, AccountCommand, AccountId, PasswordHash, Role, Transaction, User, Versioned,
-    VmCommand, VmState, World, path,
+    AccessState, Account, AccountCommand, AccountId, PasswordHash, Role, Transaction, Versioned, VmCommand,
+    VmState, World, path,
 };
 use corral_planner::controller::DeletionScope;
 use corral_planner::quota::{Holder, Usage};
@@ -220,17 +220,7 @@ fn set_access_state(
         )));
     }
     let account = Account { standing, is_deleting: false, ..known.record.clone() };
-    let mut transaction = Transaction::default().set(path::account(id), known, &account);
-    // The sessions stopped working at the lock, and are deleted now. Deleting them with the lock would let the users make
-    // it fail, by their number or by changing their records.
-    if standing == AccessState::Enabled && known.standing != AccessState::Enabled {
-        let is_logged_in =
-            |user: &User| user.account == id && user.sessions.iter().any(|it| it.expires_ms > now_ms());
-        for (&id, user) in request.world.users.iter().filter(|(_, user)| is_logged_in(user)) {
-            transaction =
-                transaction.set(path::user(id), user, &User { sessions: Vec::new(), ..user.record.clone() });
-        }
-    }
+    let transaction = Transaction::default().set(path::account(id), known, &account);
     let answer = describe_account(request.world, &Usage::new(request.world, now_ms()), id, &account);
     Ok((id, transaction, Answer::named("account", &answer)))
 }

@@ -101,6 +101,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         origin,
         url: request.sealer.seal(Webhook::URL, url),
         key: request.sealer.seal(Webhook::KEY, secret),
+        suspended: None,
         created_ms: known.map_or_else(now_ms, |known| known.created_ms),
     };
     Ok(Change {
@@ -128,6 +129,11 @@ fn delete(request: &Request<'_>) -> Result<Change, ApiError> {
 
 fn test(request: &Request<'_>) -> Result<Change, ApiError> {
     let (webhook, (zone, _)) = (existing(request)?, request.zone()?);
+    if request.world.webhooks[&webhook].suspension().is_some() {
+        return Err(ApiError::parameter(
+            "a restore of the cluster state has suspended this webhook; confirm it with `corral readmit`, or replace it",
+        ));
+    }
     let alert = manual(14, "ALERT.MANAGEMENT", "This is a test message from Corral.");
     let mut outbox = Outbox::new(request.world, zone, alert.raised_ms);
     let (id, transaction) = outbox.queue(webhook, AlertEvent::Test, Uuid::new_v4().into(), &alert);

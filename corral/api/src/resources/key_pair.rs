@@ -87,10 +87,18 @@ fn store_public_key(request: &Request<'_>, key: &str, private_key: Option<&str>)
         account,
         public_key: key.to_string(),
         fingerprint: key.fingerprint(),
+        suspended: None,
         created_ms: now_ms(),
     };
-    let own = request.world.key_pairs.values().filter(|other| other.account == account);
-    for other in own {
+    for (id, other) in request.world.key_pairs.specs().filter(|(_, other)| other.account == account) {
+        // Registering a key that a restore has suspended confirms it.
+        if other.suspended.is_some() && other.name == name && other.fingerprint == pair.fingerprint {
+            let answer = Answer::named("keypair", &describe_key_pair(request.world, id, &pair, None));
+            return Ok(Change {
+                transaction: Transaction::default().set(path::key_pair(id), other, &pair),
+                answer,
+            });
+        }
         if other.name == name {
             return Err(ApiError::parameter(format_args!("a key pair named {name} already exists")));
         }
@@ -139,5 +147,6 @@ fn describe_key_pair(
         fingerprint: pair.fingerprint.clone(),
         owner: describe::owner(world, pair.account),
         privatekey: private_key.map(Into::into),
+        corralsuspended: pair.suspended.as_ref().map(|_| true),
     }
 }

@@ -47,6 +47,7 @@ mod public_address;
 mod public_range;
 mod quorum;
 mod quota;
+mod readmit;
 mod rebalance;
 mod reconnect;
 mod recorded;
@@ -119,6 +120,7 @@ pub(crate) const TABLES: &[&[Command]] = &[
     job::COMMANDS,
     event::COMMANDS,
     findings::COMMANDS,
+    readmit::COMMANDS,
     key_pair::COMMANDS,
     group::COMMANDS,
     tag::COMMANDS,

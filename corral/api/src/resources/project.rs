@@ -171,7 +171,13 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
     let id: AccountId = Uuid::new_v4().into();
     check_name(world, id, domain, name)?;
     let display_text = parameters.text("displaytext")?.unwrap_or(name).into();
-    let project = Project { display_text, members: vec![admin], charged: None, notes: Notes::default() };
+    let project = Project {
+        display_text,
+        members: vec![admin],
+        suspended: None,
+        charged: None,
+        notes: Notes::default(),
+    };
     let account = Account {
         name: name.into(),
         domain,

@@ -140,10 +140,8 @@ fn add(
     if request.world.is_suspended(view.id) {
         return Err(ApiError::parameter(format_args!("the project {name} is suspended; activate it first")));
     }
-    let overlaps = |it: &&ProjectMember| {
-        it.account == account && (it.user.is_none() || user.is_none() || it.user == user)
-    };
-    match view.project.members.iter().find(overlaps) {
+    let new = ProjectMember { account, user, role: role.unwrap_or(ProjectRole::Regular) };
+    match view.project.members.iter().find(|it| it.overlaps(&new)) {
         // Otherwise, removing one of the two members would leave the user with access.
         Some(known) if known.user != user => {
             return Err(ApiError::parameter(format_args!(
@@ -162,7 +160,7 @@ fn add(
         None if members.len() >= MEMBERS_MAX => {
             return Err(ApiError::limit(format_args!("a project can have at most {MEMBERS_MAX} members")));
         }
-        None => members.push(ProjectMember { account, user, role: role.unwrap_or(ProjectRole::Regular) }),
+        None => members.push(new),
     }
     Change::with_receipt(request, view.replace_members(request, members)?, Answer::success())
 }

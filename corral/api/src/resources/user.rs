@@ -98,7 +98,7 @@ pub(super) const COMMANDS: &[Command] = &[
         .returns::<responses::Success>(),
     Command::change(
         "registerUserKeys",
-        "Generates new API keys for a user; the old keys stop working",
+        "Generates new API keys for a user; the old keys stop working, and the user's other sessions end",
         register_keys,
     )
     .grants_access()
@@ -156,6 +156,8 @@ pub(super) fn new(
         keys: None,
         standing: AccessState::Enabled,
         sessions: Vec::new(),
+        revoked_ms: 0,
+        suspended: None,
         created_ms: now_ms(),
     };
     check_name(request, domain, &user.name)?;
@@ -269,8 +271,6 @@ fn plan_update(request: &Request<'_>, password: Option<&PasswordHash>) -> Result
     }
     if let Some(password) = password {
         user.password = Some(password.clone());
-        // End all sessions that were opened with the old password.
-        user.sessions.clear();
     }
     let Some(name) = parameters.text("username")?.filter(|name| *name != known.name) else {
         return Ok(replace(request, id, known, &user));
@@ -287,9 +287,7 @@ fn plan_update(request: &Request<'_>, password: Option<&PasswordHash>) -> Result
 
 fn set_standing(request: &Request<'_>, standing: AccessState) -> Result<Change, ApiError> {
     let (id, known) = other_user(request)?;
-    // Enabling ends sessions too, because earlier releases kept those of a locked or disabled user.
-    let sessions = if standing == known.standing { known.sessions.clone() } else { Vec::new() };
-    Ok(replace(request, id, known, &User { standing, sessions, ..known.record.clone() }))
+    Ok(replace(request, id, known, &User { standing, ..known.record.clone() }))
 }
 
 fn enable(request: &Request<'_>) -> Result<Change, ApiError> {

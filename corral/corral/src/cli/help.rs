@@ -37,7 +37,7 @@ const GROUPS: [(&str, &[&str]); 7] = [
     ("Storage commands", &["image", "iso", "volume", "snapshot", "backup", "undo", "pool", "disk-offering"]),
     ("Network commands", &["net", "ip", "rule", "lb", "cert", "sg", "vpc", "acl"]),
     ("Host commands", &["hosts", "host", "voters", "cluster", "pod", "rebalance"]),
-    ("Account commands", &["account", "user", "domain", "project", "quota"]),
+    ("Account commands", &["account", "user", "domain", "project", "quota", "readmit"]),
     ("Monitoring commands", &["console", "top", "events", "alerts", "findings", "metrics"]),
 ];
 const OTHERS: &str = "Other commands";

@@ -12,7 +12,7 @@ use clap::{Args, Parser, Subcommand};
 use corral_daemon::Up;
 
 use crate::commands::hosts::{key, power, rebalance, topology, voters};
-use crate::commands::identity::{self, account, domain, user};
+use crate::commands::identity::{self, account, domain, readmit, user};
 use crate::commands::keys::ssh_key;
 use crate::commands::monitoring::{alerts, events, findings, metrics, top};
 use crate::commands::network::{acl, address, balancer, certificate, group, net, rule, vpc};
@@ -202,6 +202,8 @@ pub(crate) enum Command {
     Alerts(alerts::Arguments),
     /// Lists what Corral has adopted after a restore of the cluster state, and what needs a decision
     Findings(findings::Arguments),
+    /// Lets users in again after a restore of the cluster state, and confirms other suspended access
+    Readmit(readmit::Arguments),
     /// Shows the live migrations that would even out the load of the hosts, and asks whether to run them
     Rebalance(rebalance::Arguments),
     /// Manages the disk images that VMs are created from

@@ -148,7 +148,7 @@ fn vm_crash_is_recorded_as_a_system_event() {
 }
 
 /// Logs in as `name`, whose password is that name. Returns a function that checks whether the session works.
-fn log_in(endpoint: &str, name: &str) -> impl Fn() -> bool {
+pub(crate) fn log_in(endpoint: &str, name: &str) -> impl Fn() -> bool + use<> {
     let agent: ureq::Agent =
         ureq::Agent::config_builder().proxy(None).http_status_as_error(false).build().into();
     let login = [("command", "login"), ("username", name), ("password", name)];

@@ -9,7 +9,7 @@ use crate::cloud::{Cloud, corral};
 use crate::user::{User, text};
 
 /// Opens a WebSocket. Returns the HTTP status and, after an upgrade, the first frame.
-fn open(url: &str) -> (u16, Vec<u8>, TcpStream) {
+pub(crate) fn open(url: &str) -> (u16, Vec<u8>, TcpStream) {
     let (host, path) = url.strip_prefix("ws://").unwrap().split_once('/').unwrap();
     let mut stream = TcpStream::connect(host).unwrap();
     let upgrade = "Connection: keep-alive, Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13";

@@ -8,7 +8,7 @@ use crate::networks::id;
 use crate::user::{User, text};
 
 /// Sends a request, and returns the head of the response in lower case, and its body.
-fn request(method: &str, url: &str, headers: &str) -> (String, Vec<u8>) {
+pub(crate) fn request(method: &str, url: &str, headers: &str) -> (String, Vec<u8>) {
     let (host, path) = url.strip_prefix("http://").unwrap().split_once('/').unwrap();
     let mut stream = TcpStream::connect(host).unwrap();
     write!(stream, "{method} /{path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n{headers}\r\n")

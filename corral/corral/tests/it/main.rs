@@ -53,6 +53,7 @@ mod released;
 mod replicas;
 mod restored_state;
 mod retries;
+mod revocation;
 mod rotation;
 mod secrets;
 mod settings;

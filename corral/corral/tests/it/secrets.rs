@@ -137,7 +137,7 @@ fn new_cloud_writes_no_secret_to_its_log_files_and_works_from_a_copy() {
     let root = format!("id={}", text(&root["volume"][0]["id"]));
     let download = finish(&cloud, &["extractVolume", &zone, &root, "mode=HTTP_DOWNLOAD"]).1;
     let token = text(&download["volume"]["url"]).rsplit('/').nth(1).unwrap().to_owned();
-    assert_eq!(token.len(), 64);
+    assert!(token.len() >= 64);
     cloud.api(&[
         "createStoragePool",
         &zone,
@@ -151,6 +151,8 @@ fn new_cloud_writes_no_secret_to_its_log_files_and_works_from_a_copy() {
     let records = files(&first.join("records"));
     assert!(records.contains("a@example.org"), "the search does not see the records");
     assert_eq!(stored.found_in(&records), Vec::<&String>::new());
+    // The URL does not show the stored token.
+    assert!(records.contains(r#"{"token":"sealed:"#) && records.contains(r#","token":"sealed:"#));
 
     fs::create_dir(&copy).unwrap();
     let restore =

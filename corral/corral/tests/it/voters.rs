@@ -1,6 +1,7 @@
 //! The voters of the embedded ensemble: replacing lost ones, growing a cloud, and recovering from a lost majority.
 
 mod backups;
+mod credentials;
 mod no_quorum;
 
 use std::collections::BTreeSet;
@@ -234,6 +235,7 @@ fn cloud_is_rebuilt_from_one_voter_and_old_voters_that_return_join_it() {
     let [first, second, third] = site.found();
     first.line_ok("size add before --cpus 1 --memory 1G");
     assert!(first.line_err("voters recover --yes").contains("has a quorum"));
+    let environment = first.environment();
 
     // The second voter is destroyed and installed again. The third is only switched off.
     drop((second, third));
@@ -253,6 +255,7 @@ fn cloud_is_rebuilt_from_one_voter_and_old_voters_that_return_join_it() {
     let third = site.spawn(2, "--hosts", &[0, 1, 2]).ready();
     site.await_voters(&third, &[0, 1, 2]);
     assert!(site.directory(2).join("records/retired/version-2").exists());
+    assert_eq!(first.environment(), environment, "a recovery revokes nothing");
     drop(first);
     await_quorum(&third, |quorum| quorum["up"] == 2);
     assert!(sizes(&third).contains("before") && sizes(&third).contains("after"));

@@ -13,9 +13,9 @@ use corral_agent::host::inspect;
 use corral_agent::{Tunnel, detect_network_facts};
 use corral_model::settings::{HOST_RESERVED_MEM_MB, HOST_RESERVED_MEM_PERCENT};
 use corral_model::{
-    AccessState, Account, AccountId, ApiKeys, Cloud, Domain, DomainId, Offering, OfferingId, Placement,
-    Purpose, Resource as _, Role, Scope, SettingValues, Size, StateFormat, Transaction, User, UserId, World,
-    Zone, ZoneId, ZoneNetworking, hex, path,
+    AccessState, Account, AccountId, Cloud, Domain, DomainId, Offering, OfferingId, Placement, Resource as _,
+    Role, Scope, SettingValues, Size, StateFormat, Transaction, User, UserId, World, Zone, ZoneId,
+    ZoneNetworking, path,
 };
 use corral_planner::MemoryReserve;
 use corral_store::{Sealer, StateCache, Store};
@@ -194,9 +194,11 @@ fn with_admin(records: Transaction, sealer: &Sealer, account: AccountId, created
         email: String::new(),
         time_zone: None,
         password: None,
-        keys: Some(ApiKeys { api_key: secret(), secret_key: sealer.seal(Purpose::SECRET_KEY, &secret()) }),
+        keys: Some(sealer.new_api_keys()),
         standing: AccessState::Enabled,
         sessions: Vec::new(),
+        revoked_ms: 0,
+        suspended: None,
         created_ms,
     };
     records
@@ -205,9 +207,4 @@ fn with_admin(records: Transaction, sealer: &Sealer, account: AccountId, created
         .create(path::account(account), &admin)
         .create(path::catalog_name("users", domain, &name), &id)
         .create(path::user(id), &user)
-}
-
-/// Returns a random secret of 64 hex digits.
-fn secret() -> String {
-    hex(&[Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat())
 }

@@ -4,7 +4,7 @@
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use corral_model::{ApiKeys, Purpose, Role, User, Versioned, World};
+use corral_model::{ApiKeys, Purpose, World};
 use corral_store::{Sealer, StateCache};
 use serde_json::{Value, json};
 
@@ -29,20 +29,15 @@ pub struct Access {
     pub direct: Option<(String, PathBuf)>,
 }
 
-/// Returns the API keys of the earliest created root administrator who has any.
 fn admin_keys(world: &World) -> Option<&ApiKeys> {
-    let is_admin = |user: &&Versioned<User>| {
-        let account = world.accounts.get(&user.account);
-        account.is_some_and(|account| account.role == Role::Admin && !account.is_read_only)
-            && user.keys.is_some()
-    };
-    let first = world.users.values().filter(is_admin).min_by_key(|user| user.created_ms);
-    first?.keys.as_ref()
+    world.command_line_user()?.1.keys.as_ref()
 }
 
 /// Rewrites `api.json` whenever the administrator's keys change. Never returns.
 pub(crate) async fn follow_keys(data: &Path, access: &Access, cache: &StateCache, sealer: &Sealer) {
-    let mut known = admin_keys(&cache.world()).cloned();
+    // The keys may have changed since the start wrote the file.
+    let written = read(data).unwrap_or_default();
+    let mut known = admin_keys(&cache.world()).filter(|keys| written["key"] == *keys.api_key).cloned();
     while cache.until(|world| admin_keys(world) != known.as_ref()).await.is_ok() {
         let world = cache.world();
         known = admin_keys(&world).cloned();

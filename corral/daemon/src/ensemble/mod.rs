@@ -16,6 +16,7 @@ mod recovery;
 mod repair;
 mod restart;
 mod restore;
+mod restored_access;
 mod roster;
 mod server;
 mod srvr;

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use corral_model::{Member, Resource as _, Roster};
+use corral_model::{Member, Resource as _, Roster, Write};
 use serde::{Deserialize, Serialize};
 use zabra_proto::FieldLimit;
 use zabra_storage::{
@@ -21,9 +21,9 @@ use zabra_system::file::{rename, sync_dir_of};
 use zabra_tree::{Tree, TreeOptions};
 use zabra_types::{Epoch, Zxid};
 
-use super::ROOT;
 use super::lineage::Position;
 use super::records::{Records, read_if_present, remove};
+use super::{ROOT, restored_access};
 use crate::failure::Failure;
 use crate::files::{make_private, write_private};
 
@@ -120,7 +120,8 @@ fn read_options(directory: &Path) -> RecoverOptions {
 }
 
 /// Makes the server `id` at `address` the only voter, with the data in the directory `source`. The server must be
-/// stopped. `version` is the highest zxid that this host knows.
+/// stopped. `version` is the highest zxid that this host knows. Unless `source` is the server's own data, this is a
+/// restore, which suspends access.
 ///
 /// The work is done on a copy. A crash leaves either the old ensemble's data, or a result that [`finish`] installs.
 pub(super) fn rebuild(
@@ -142,7 +143,12 @@ pub(super) fn rebuild(
     }
     let mut tree = load(&staging)?;
     let epochs = inspect_epochs(&RealDisk, &old, tree.last_zxid()).map_err(Failure::local)?;
-    let epoch = fork(&mut tree, &new, epochs.accepted.max(Zxid::from_raw(version).epoch()))?;
+    let writes = if source == records.path() {
+        restored_access::keep_access(&tree)
+    } else {
+        plan_suspension(records, &tree)
+    };
+    let epoch = fork(&mut tree, &new, epochs.accepted.max(Zxid::from_raw(version).epoch()), &writes)?;
     let roster = Roster { version: Zxid::new(epoch, 1).raw(), servers: [(id, address)].into() };
     write_private(&staging.join(ROSTER), &serde_json::json!(roster).to_string())?;
     commit(records, &staging).map(|()| roster)
@@ -169,7 +175,8 @@ pub(super) fn install(
             new.display()
         )));
     }
-    let epoch = fork(&mut tree, &new, known_epoch)?;
+    let writes = plan_suspension(records, &tree);
+    let epoch = fork(&mut tree, &new, known_epoch, &writes)?;
     // Hosts trust a restore on a new host that their command line names only if its voters are those of a founder.
     let version = if knows_voters { Zxid::new(epoch, 1).raw() } else { 0 };
     let note = Restored { epoch: epoch.get(), version };
@@ -192,8 +199,14 @@ fn begin_staging(records: &Records) -> Result<PathBuf, Failure> {
     make_private(&staging.join(VERSION_DIR)).map(|()| staging)
 }
 
-/// Moves `tree`, whose files are in `directory`, to a new epoch.
-fn fork(tree: &mut Tree, directory: &Path, known_epoch: Epoch) -> Result<Epoch, Failure> {
+/// Returns the writes that keep `restored` from reviving access that the data in `records` may have revoked.
+fn plan_suspension(records: &Records, restored: &Tree) -> Vec<Write> {
+    let replaced = records.stored().may_have_data().then(|| load(records.path()).ok()).flatten();
+    restored_access::plan(restored, replaced.as_ref())
+}
+
+/// Moves `tree`, whose files are in `directory`, to a new epoch. The files get `writes` too.
+fn fork(tree: &mut Tree, directory: &Path, known_epoch: Epoch, writes: &[Write]) -> Result<Epoch, Failure> {
     let options = TimelineOptions {
         known_epoch,
         jitter: uuid::Uuid::new_v4().as_u128() as u16,
@@ -203,6 +216,7 @@ fn fork(tree: &mut Tree, directory: &Path, known_epoch: Epoch) -> Result<Epoch, 
     };
     let timeline = begin_timeline(tree, options).map_err(Failure::local)?;
     timeline.write_log(Arc::new(RealDisk), directory).map_err(Failure::local)?;
+    restored_access::append(tree, directory, writes)?;
     write_accepted_epoch(&RealDisk, directory, timeline.epoch).map_err(Failure::local)?;
     write_current_epoch(&RealDisk, directory, timeline.epoch).map_err(Failure::local)?;
     Ok(timeline.epoch)

@@ -17,7 +17,7 @@ use axum::http::{HeaderMap, Method, StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
 use corral_agent::{ExtractReader, StorageTools};
-use corral_api::parse_range;
+use corral_api::{admit_download, is_download_revoked, parse_range};
 use corral_model::{AccountId, Extract, JobId, World};
 use corral_store::{Sealer, StateCache};
 use futures_core::Stream;
@@ -85,7 +85,8 @@ async fn download(
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff".into()),
         (header::ETAG, tag),
     ];
-    let body = if method == Method::HEAD { Body::empty() } else { stream(reader, slot) };
+    let is_revoked = move || is_download_revoked(&downloads.cache.world(), &extract, &token);
+    let body = if method == Method::HEAD { Body::empty() } else { stream(reader, slot, is_revoked) };
     match part {
         Some(Range { start, end }) => {
             let range = [(header::CONTENT_RANGE, format!("bytes {start}-{}/{size}", end - 1))];
@@ -96,14 +97,10 @@ async fn download(
 }
 
 impl Downloads {
-    /// Returns the extract that a URL names, if the token is right and the extract has not expired.
+    /// Returns the extract that a URL names, if the URL is valid.
     async fn find(&self, job: &str, token: &str) -> Option<Extract> {
         let job: JobId = job.parse().ok()?;
-        let admitted = |world: &World| {
-            let now_ms = corral_store::now_ms();
-            let extract = self.sealer.opened(&world.extracts.get(&job)?.record).ok()?;
-            extract.admits(token, now_ms).then_some(extract)
-        };
+        let admitted = |world: &World| admit_download(world, &self.sealer, job, token);
         let _ = timeout(CACHE_WAIT, self.cache.until(|world| admitted(world).is_some())).await;
         admitted(&self.cache.world())
     }
@@ -120,14 +117,19 @@ impl Downloads {
     }
 }
 
-/// Returns a body that reads one chunk ahead of the client. A read error aborts the connection, so the client
-/// cannot mistake a part of the file for all of it.
-fn stream(mut reader: ExtractReader, slot: OwnedSemaphorePermit) -> Body {
+/// Returns a body that reads one chunk ahead of the client. A read error or a revocation aborts the connection, so the
+/// client cannot mistake a part of the file for all of it.
+fn stream(
+    mut reader: ExtractReader,
+    slot: OwnedSemaphorePermit,
+    is_revoked: impl Fn() -> bool + Send + 'static,
+) -> Body {
     let (sender, receiver) = mpsc::channel(1);
     tokio::spawn(async move {
         while let Ok(room) = sender.reserve().await
             && let Some(chunk) = reader.next().await.transpose()
         {
+            let chunk = if is_revoked() { Err(io::ErrorKind::PermissionDenied.into()) } else { chunk };
             let has_failed = chunk.is_err();
             room.send(chunk.map(Bytes::from));
             if has_failed {

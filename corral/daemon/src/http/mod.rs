@@ -4,5 +4,6 @@ pub(crate) mod download;
 pub(crate) mod host_port;
 pub(crate) mod listen;
 pub(crate) mod novnc;
+pub(crate) mod restore_gate;
 pub(crate) mod server;
 pub mod web_console;

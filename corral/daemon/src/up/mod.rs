@@ -90,6 +90,9 @@ async fn serve(data: &Path, options: &Up, log: &Log) -> Result<Outcome, Failure>
         Keyring::of(data).finish(key)?;
         join::ensure_cloud(data, &store, options, own).await?;
         let cache = join::load_cloud(&store, options, &format).await?;
+        if hosts.sees_cloud() {
+            corral_store::secure_restored_state(&store, &cache).await;
+        }
         let zone = cache.world().zone().map(|(id, _)| id);
         zone.map_or(Ok(()), |zone| data_dir::remember_zone(data, zone, hosts.ensemble.is_some()))?;
         // Save this before the host's id. A data directory with only an id is taken for that of an earlier release.

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use corral_agent::{Agent, PoolAgent, Presence};
 use corral_api::Api;
 use corral_model::{MetricsAddress, World};
-use corral_store::{keep_secrets_sealed, manage_power};
+use corral_store::{keep_secrets_sealed, manage_power, watch_for_restores};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use tokio::net::TcpListener;
@@ -27,7 +27,7 @@ use crate::failure::Failure;
 use crate::host::encryption::{Context, Encryption};
 use crate::host::this_host::{SHUTDOWN_TIMEOUT, ThisHost};
 use crate::http::listen::Listening;
-use crate::http::{download, server, web_console};
+use crate::http::{download, restore_gate, server, web_console};
 use crate::metrics::Monitoring;
 use crate::options::Up;
 use crate::tls::keys::CloudKey;
@@ -127,7 +127,7 @@ impl<'a> Process<'a> {
         );
         let (consoles, console_tls) = (host.consoles(), channel::Tls::new(key)?);
         let console_route = proxy::router(monitoring.api(), host.id, consoles.clone(), console_tls.clone());
-        let router = self.router(&monitoring, console_route);
+        let router = restore_gate::guard(self.router(&monitoring, console_route), store, cache);
         let (mut presence, mut format_has_changed) = (None, false);
         // Unlike `select!`, this set polls only the component that was woken.
         let mut running = FuturesUnordered::from_iter([
@@ -156,6 +156,7 @@ impl<'a> Process<'a> {
         ]);
         if sees_cloud {
             running.push(ensemble.manage_voters(store, cache, zone).boxed_local());
+            running.push(watch_for_restores(store, cache).boxed_local());
         }
         if is_controller {
             running.extend([

@@ -124,7 +124,9 @@ pub fn store(
         Some(text) => values.insert(definition.name.into(), text.into()),
         None => values.remove(definition.name),
     };
-    Transaction::default().put(path, known, &SettingValues { scope, values })
+    let mut record = SettingValues { scope, values };
+    record.end_suspension(definition.name);
+    Transaction::default().put(path, known, &record)
 }
 
 #[cfg(test)]

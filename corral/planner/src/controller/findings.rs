@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 use corral_model::{Inventory, StorageSurvey, VmId, VolumeId, VolumeLocation, World};
 
 use super::conflict::{Conflict, conflicts};
-use super::{backups, found, host, survey, timeline};
+use super::{backups, found, host, survey, suspended, timeline};
 use crate::health;
 
 /// The state of a [`Finding`].
@@ -51,6 +51,9 @@ pub fn findings(world: &World) -> Vec<Finding> {
         list.guests();
         list.storage(restored_ms);
         list.repositories();
+    }
+    for it in world.suspensions() {
+        list.add(FindingState::Undecided, it.holder.kind(), it.name.into(), suspended::explain(world, it));
     }
     list.all.sort();
     list.all

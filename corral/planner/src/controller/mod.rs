@@ -82,6 +82,7 @@ mod serials;
 mod settings;
 mod storage;
 mod survey;
+mod suspended;
 mod task;
 mod timeline;
 mod uefi;

@@ -30,7 +30,12 @@ pub(super) fn update(round: &mut Round<'_>, exclusions: &Exclusions) -> bool {
         hold_vms(round);
         let hosts = world.hosts.keys().copied().map(Agent::Host);
         let pools = world.pools.keys().copied().filter(|&it| !world.is_ceph(it)).map(Agent::Pool);
-        Timeline { epoch, restored_ms: round.now_ms, unreported: hosts.chain(pools).collect() }
+        Timeline {
+            epoch,
+            restored_ms: round.now_ms,
+            unreported: hosts.chain(pools).collect(),
+            ..Timeline::default()
+        }
     } else {
         Timeline { epoch: epoch.max(before.epoch), unreported: unreported(world).collect(), ..before }
     };

@@ -121,8 +121,14 @@ impl Watched {
 
     fn add_webhook(&mut self, byte: u8) -> WebhookId {
         let (id, secret) = (WebhookId::from_bytes([byte; 16]), Secret::from_stored("a".into()));
-        let webhook =
-            Webhook { name: "a".into(), origin: "a".into(), url: secret.clone(), key: secret, created_ms: 0 };
+        let webhook = Webhook {
+            name: "a".into(),
+            origin: "a".into(),
+            url: secret.clone(),
+            key: secret,
+            suspended: None,
+            created_ms: 0,
+        };
         self.commit(&Transaction::default().create(Webhook::path(ZONE, id), &webhook));
         id
     }

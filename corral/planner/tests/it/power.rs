@@ -278,7 +278,7 @@ fn host_is_spared_while_its_process_is_connected_or_it_serves_disks() {
 fn host_that_is_absent_after_a_restore_is_spared_until_it_has_reported() {
     let mut rig = Rig::new(3, 0);
     let unreported = [Agent::Host(host(0))].into();
-    let timeline = Timeline { epoch: 1, restored_ms: rig.cloud.now_ms, unreported };
+    let timeline = Timeline { epoch: 1, restored_ms: rig.cloud.now_ms, unreported, ..Timeline::default() };
     rig.commit(&Transaction::default().create(Timeline::path(ZONE, ZONE), &timeline));
     rig.cloud.exclusions.ensemble_epoch = Some(1);
     rig.cloud.partition_host(0);

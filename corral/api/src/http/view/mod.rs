@@ -36,6 +36,7 @@ use tracing::warn;
 use zabra_admin_api::Failure;
 
 use crate::auth::caller::Caller;
+use crate::auth::grant::Grant;
 use crate::auth::throttle::Source;
 use crate::context::api::Api;
 use crate::dispatch;
@@ -188,8 +189,10 @@ async fn command(
         memory.iter().for_each(|memory| memory.release());
         let encode =
             |answer: Result<Answer, ApiError>| respond(answer.map(|it| CommandAnswer(it.into_fields())));
+        let has_session = !headers.contains_key(header::AUTHORIZATION);
+        let cookies = if has_session { Cookies::new(&headers) } else { Cookies::default() };
         Ok(dispatch::run(
-            &view.api,
+            &view.api.clone().in_session(&cookies),
             caller,
             &command,
             &parameters,
@@ -202,19 +205,25 @@ async fn command(
 }
 
 async fn ticket(State(view): State<View>, headers: HeaderMap) -> Response {
-    let caller = view.api.authenticate(&headers);
-    respond(caller.map(|caller| Ticket { ticket: view.tickets.issue(caller.user, Instant::now()) }))
+    let ticket = view.api.authenticate(&headers).and_then(|caller| {
+        let grant = Grant::new(&view.api.cache.world(), caller.user);
+        // The grant must not be that of a revocation which has just ended the request's credentials.
+        view.api.authenticate(&headers)?;
+        Ok(Ticket { ticket: view.tickets.issue(grant, Instant::now()) })
+    });
+    respond(ticket)
 }
 
 async fn enter(State(view): State<View>, body: Bytes) -> Response {
     let shown = parse(&body).unwrap_or(Ticket { ticket: String::new() });
-    let Some(user) = view.tickets.redeem(&shown.ticket, Instant::now()) else {
+    let grant = view.tickets.redeem(&shown.ticket, Instant::now());
+    let Some(grant) = grant.filter(|it| it.holder(&view.api.cache.world()).is_some()) else {
         warn!("a login ticket for the web console was refused");
         let text =
             "This login ticket was already used or has expired. Run `corral console` to get a new one.";
         return respond::<CommandAnswer>(Err(ApiError::new(401, text)));
     };
-    match view.api.open_session(user, |_| true).await {
+    match view.api.open_session(grant.user, |user| user.revoked_ms <= grant.revoked_ms).await {
         Ok((session, answer)) => {
             let mut response = respond(Ok(CommandAnswer(answer.into_fields())));
             Cookies::set(Some(&session), response.headers_mut());

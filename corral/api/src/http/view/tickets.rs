@@ -5,9 +5,9 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use corral_model::UserId;
 use subtle::ConstantTimeEq as _;
 
+use crate::auth::grant::Grant;
 use crate::auth::password;
 
 /// How long a ticket stays valid.
@@ -22,27 +22,27 @@ pub(super) struct Tickets(Arc<Mutex<VecDeque<Ticket>>>);
 #[derive(Debug)]
 struct Ticket {
     secret: String,
-    user: UserId,
+    grant: Grant,
     expires_at: Instant,
 }
 
 impl Tickets {
     /// Issues a new ticket for a user.
-    pub(super) fn issue(&self, user: UserId, now: Instant) -> String {
+    pub(super) fn issue(&self, grant: Grant, now: Instant) -> String {
         let secret = password::secret();
         let mut tickets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         tickets.truncate(TICKETS_MAX - 1);
-        tickets.push_front(Ticket { secret: secret.clone(), user, expires_at: now + TICKET_LIFETIME });
+        tickets.push_front(Ticket { secret: secret.clone(), grant, expires_at: now + TICKET_LIFETIME });
         secret
     }
 
-    /// Consumes a ticket and returns its user, or `None` if it is unknown or expired.
-    pub(super) fn redeem(&self, secret: &str, now: Instant) -> Option<UserId> {
+    /// Consumes a ticket and returns its grant, or `None` if it is unknown or expired.
+    pub(super) fn redeem(&self, secret: &str, now: Instant) -> Option<Grant> {
         let mut tickets = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         tickets.retain(|ticket| now < ticket.expires_at);
         let place =
             tickets.iter().position(|ticket| secret.as_bytes().ct_eq(ticket.secret.as_bytes()).into())?;
-        tickets.remove(place).map(|ticket| ticket.user)
+        tickets.remove(place).map(|ticket| ticket.grant)
     }
 }
 
@@ -55,7 +55,7 @@ mod tests {
     #[test]
     fn login_ticket_can_be_redeemed_only_once_and_expires() {
         let (tickets, now) = (Tickets::default(), Instant::now());
-        let [ann, ben]: [UserId; 2] = [Uuid::from_u128(1).into(), Uuid::from_u128(2).into()];
+        let [ann, ben] = [1, 2].map(|id| Grant { user: Uuid::from_u128(id).into(), revoked_ms: 0 });
         let [first, second, late] = [ann, ben, ann].map(|user| tickets.issue(user, now));
         assert_eq!(tickets.redeem("", now), None);
         assert_eq!(tickets.redeem(&second, now), Some(ben));

@@ -11,6 +11,7 @@ use corral_responses as responses;
 use uuid::Uuid;
 
 use crate::auth::caller::Caller;
+use crate::auth::grant::Grant;
 use crate::change::Change;
 use crate::change::operation::UserOperation;
 use crate::command::{Command, HandlerFuture, Unsupported, flag, id, text};
@@ -110,6 +111,7 @@ fn ticket(request: &Request<'_>, vm: VmId, kind: ConsoleKind) -> Result<ConsoleT
     Ok(ConsoleTicket {
         id: Uuid::new_v4(),
         user: request.caller.user,
+        revoked_ms: Some(Grant::new(world, request.caller.user).revoked_ms),
         vm,
         epoch,
         host,

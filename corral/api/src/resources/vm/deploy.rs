@@ -386,6 +386,12 @@ pub(super) fn keys(request: &Request<'_>, account: AccountId) -> Result<Vec<SshK
         let pair = pairs.values().find(|pair| pair.account == account && pair.name == name);
         let pair =
             pair.ok_or_else(|| ApiError::parameter(format_args!("there is no key pair named {name}")))?;
+        if pair.suspended.is_some() {
+            return Err(ApiError::parameter(format_args!(
+                "a restore of the cluster state has suspended the key pair {name}; register its public key again, or ask \
+                 a root administrator to run `corral readmit`"
+            )));
+        }
         Ok(SshKey { name: pair.name.clone(), public_key: pair.public_key.clone() })
     };
     names.into_iter().map(key).collect()

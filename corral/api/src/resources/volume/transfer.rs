@@ -8,8 +8,10 @@ use uuid::Uuid;
 
 use super::change::check_offering_applies;
 use super::job::{check, operation, queue};
+use crate::auth::grant::Grant;
 use crate::change::Change;
 use crate::command::{Command, Fixed, Unsupported, flag, id, text};
+use crate::context::download_access;
 use crate::context::request::Request;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
@@ -124,11 +126,13 @@ fn extract(request: &Request<'_>) -> Result<Change, ApiError> {
 pub(crate) fn download(request: &Request<'_>, job: JobId, stored: &serde_json::Value) -> Option<Answer> {
     let extract = request.sealer.opened(&request.world.extracts.get(&job)?.record).ok()?;
     let origin = request.parameters.origin();
+    let token =
+        download_access::token(request.world, &extract, Grant::new(request.world, request.caller.user));
     let keep_safe = |character: char| if character.is_ascii_alphanumeric() { character } else { '-' };
     let file: String = extract.name.chars().map(keep_safe).take(100).collect();
     let answer = responses::VolumeDownload {
         state: "DOWNLOAD_URL_CREATED".into(),
-        url: Some(format!("{origin}/download/{job}/{}/{file}.qcow2", extract.token.expose())),
+        url: Some(format!("{origin}/download/{job}/{token}/{file}.qcow2")),
         corralexpires: Some(time(extract.expires_ms)),
         ..Deserialize::deserialize(stored.get("volume")?).ok()?
     };

@@ -25,6 +25,10 @@ const BACKUP_WARNING: &str = "\
 The backup replaces the cluster state of the whole cloud when Corral next starts on this host. VMs and disks keep their
 data, and each voter keeps its replaced state in records/retired.";
 
+const ACCESS_WARNING: &str = "\
+All sessions end. The administrator gets new API keys and loses the password. Other users, project members, SSH keys and
+webhooks are suspended until you run `corral readmit`, unless the replaced state shows them unchanged.";
+
 const KEEP_WARNING: &str = "\
 The hosts of each other cloud join this one, which lacks the changes that were made there. Their voters move their data to
 records/retired.";
@@ -129,7 +133,7 @@ fn require_consent(action: &str, is_confirmed: bool) -> Result<(), Failure> {
 }
 
 fn restore_backup(restore: Restore, is_confirmed: bool) -> Result<(), Failure> {
-    say!("{}\n{BACKUP_WARNING}", restore.describe());
+    say!("{}\n{BACKUP_WARNING}\n{ACCESS_WARNING}", restore.describe());
     require_consent("restore this backup", is_confirmed)?;
     let kept = restore.perform()?;
     match kept.first() {
@@ -140,7 +144,9 @@ fn restore_backup(restore: Restore, is_confirmed: bool) -> Result<(), Failure> {
         say!("The state that was there before is now in {}.", earlier.display());
     }
     say!("Start Corral with its usual options, first on this host and then on all others.");
-    say!("Then run `corral findings`, which lists the VMs and disks that have changed since the backup.");
+    say!(
+        "Then run `corral findings`, which lists the suspended access, and the VMs and disks that have changed."
+    );
     Ok(())
 }
 
@@ -169,6 +175,9 @@ fn replace_history(data: &Path, command: &Command) -> Result<(), Failure> {
         }
     };
     say!("{}\n{warning}", preview.request(data, argument)?);
+    if change == Recovery::Restore {
+        say!("{ACCESS_WARNING}");
+    }
     require_consent(action, is_confirmed)?;
     say!("{}", change.request(data, argument)?);
     if change != Recovery::Keep {

@@ -3,5 +3,6 @@
 pub(crate) mod account;
 pub(crate) mod domain;
 pub(crate) mod project;
+pub(crate) mod readmit;
 mod removal;
 pub(crate) mod user;

@@ -54,7 +54,7 @@ pub(crate) enum Command {
         #[command(flatten)]
         profile: Profile,
     },
-    /// Changes a user's password, and ends the user's sessions in the web console
+    /// Changes a user's password, and ends the user's sessions, consoles and download URLs
     #[command(alias = "password")]
     Passwd {
         #[command(flatten)]
@@ -70,7 +70,7 @@ pub(crate) enum Command {
     Keys {
         #[command(flatten)]
         target: Target,
-        /// Creates new keys. The old keys stop working
+        /// Creates new keys. The old keys stop working, and the user's sessions, consoles and download URLs end
         #[arg(long, alias = "new")]
         renew: bool,
         /// Prints JSON instead of variables

@@ -31,6 +31,9 @@ fn resolve(client: &Client, key: &str, registered: &mut Vec<String>) -> Result<S
     let key = read_public_key(file)?;
     let (known, fingerprint) = (client.list::<SshKeyPair>(&[])?, key.fingerprint());
     if let Some(same) = known.iter().find(|pair| pair.fingerprint == fingerprint) {
+        if same.corralsuspended == Some(true) {
+            client.call("registerSSHKeyPair", &[("name", &same.name), ("publickey", &key.to_string())])?;
+        }
         return Ok(same.name.clone());
     }
     // Replace commas, because the API takes key pair names as a comma-separated list.

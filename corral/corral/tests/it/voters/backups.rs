@@ -12,14 +12,14 @@ use crate::hosts::JoinedCloud;
 use crate::user::User;
 
 /// Copies the cluster state of a stopped host.
-fn back_up(data: &Path) -> PathBuf {
+pub(super) fn back_up(data: &Path) -> PathBuf {
     let backup = data.with_extension("backup");
     assert!(Command::new("cp").arg("-a").arg(data.join("records")).arg(&backup).status().unwrap().success());
     backup
 }
 
 /// Returns the command's stdout, or its stderr if it fails.
-fn restore(data: &Path, source: &Path, options: &[&str]) -> Result<String, String> {
+pub(super) fn restore(data: &Path, source: &Path, options: &[&str]) -> Result<String, String> {
     let output =
         corral(data).args(["voters", "restore", "--from"]).arg(source).args(options).output().unwrap();
     let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());

@@ -59,6 +59,7 @@ pub(super) const BALANCER_DOWN: Kind = kind("balancer-down", 9, Warning, 120, 60
 pub(super) const BALANCER_FAILED: Kind = kind("balancer-failed", 9, Warning, 30, 30);
 pub(super) const CERTIFICATE_EXPIRING: Kind = kind("certificate-expiring", 9, Warning, 0, 0);
 pub(super) const CERTIFICATE_EXPIRED: Kind = kind("certificate-expired", 9, Warning, 0, 0);
+pub(super) const ACCESS_SUSPENDED: Kind = kind("access-suspended", 14, Warning, 0, 0);
 pub(super) const WEBHOOK_FAILING: Kind = kind("webhook-failing", 14, Warning, 0, 60);
 pub(super) const HOST_DISK_LOW: Kind = kind("host-disk-low", 25, Warning, 0, 60);
 pub(super) const HOST_DISK_FULL: Kind = kind("host-disk-full", 25, Critical, 0, 30);
@@ -115,6 +116,7 @@ pub const KINDS: &[&Kind] = &[
     &BALANCER_FAILED,
     &CERTIFICATE_EXPIRING,
     &CERTIFICATE_EXPIRED,
+    &ACCESS_SUSPENDED,
     &WEBHOOK_FAILING,
     &HOST_DISK_LOW,
     &HOST_DISK_FULL,

@@ -5,6 +5,7 @@
 //!
 //! The alert planner is not one of the controller's passes. It runs separately, so that it never delays a failover.
 
+mod access;
 mod backups;
 mod balancers;
 mod dependencies;
@@ -62,6 +63,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     networks::addresses,
     networks::balancers,
     balancers::problems,
+    access::suspended,
     outbox::failing_webhooks,
     dependencies::hosts,
     networks::cut_off_gateways,

@@ -101,8 +101,10 @@ pub fn next_attempt_ms(delivery: &Delivery) -> i64 {
 /// A message that was rejected holds up only later messages about the same cause. A message that met an outage holds
 /// up all later messages of its webhook, so that a dead receiver gets one request for each backoff period.
 pub fn due(world: &World, now_ms: i64) -> Due {
-    let is_pending =
-        |it: &Delivery| it.state == DeliveryState::Pending && world.webhooks.contains_key(&it.webhook);
+    let is_pending = |it: &Delivery| {
+        it.state == DeliveryState::Pending
+            && world.webhooks.get(&it.webhook).is_some_and(|webhook| webhook.suspension().is_none())
+    };
     let mut pending: Vec<_> = world.deliveries.specs().filter(|(_, it)| is_pending(it)).collect();
     // Tests go first, because an administrator is waiting for them.
     pending.sort_unstable_by_key(|(id, it)| (it.event != AlertEvent::Test, it.sequence, *id));
