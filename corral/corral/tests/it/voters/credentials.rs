@@ -116,7 +116,7 @@ fn restore_without_a_replaced_state_suspends_all_access_and_one_command_gives_it
     assert_eq!([&ada, &bob].map(|it| has_keys(&cloud, it)), [false, true]);
     assert_eq!(["ada", "bob"].map(|it| has_password(&cloud, it)), [false, true]);
     assert_eq!((again(&cloud, &bob).count("listProjects"), suspended(&cloud).len()), (1, 0));
-    cloud.line_ok("account rm ada --yes");
+    cloud.line_ok("account rm ada");
 }
 
 #[test]
