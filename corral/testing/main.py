@@ -34,6 +34,7 @@ MODULES = {
         "paths",
         "secondary",
         "kept_macs",
+        "restored",
         "lan",
         "ipv6",
         "metadata",

@@ -53,6 +53,12 @@ pub struct Adoption {
     pub detached: BTreeSet<VolumeId>,
     /// The volumes that have another disk than the recorded one.
     pub replaced: BTreeSet<VolumeId>,
+    /// Whether the VM's NICs, addresses or security groups were changed.
+    #[serde(skip_serializing_if = "core::ops::Not::not")]
+    pub has_other_nics: bool,
+    /// The epoch that the backup records as running, if the VM was not found running and was therefore stopped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<Epoch>,
 }
 
 /// The disks and snapshots that exist in one location.

@@ -1,5 +1,6 @@
 //! The records of a host: its spec, hardware, plan (desired state) and report (observed state).
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 
@@ -8,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::capacity::Resources;
 use crate::fencing::Epoch;
 use crate::hardware::{GuestHardware, HardwareFacts};
+use crate::host_memory::HostMemory;
 use crate::host_network::{HostNetworkPlan, HostNetworkReport};
 use crate::host_storage::{HostStoragePlan, HostStorageReport, StorageFacts};
 use crate::id::{ClusterId, HostId, PoolId, TemplateId, VmId};
@@ -221,6 +223,10 @@ pub struct HostReport {
     /// The observed state of the host's disks and storage tasks.
     #[serde(default, skip_serializing_if = "HostStorageReport::is_empty")]
     pub storage: HostStorageReport,
+    /// After a restore of the cluster state, the [differences](HostMemory::differences) between the records and what the
+    /// host has last applied. The host leaves its networks alone until it is [released](HostNetworkPlan::released_zxid).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub memory: Option<Box<HostMemory>>,
 }
 
 /// A file system with little free space. The amount is left out, because each change of it would be a write.

@@ -47,6 +47,16 @@ pub struct HostNetworkPlan {
     /// reflects.
     #[serde(default)]
     pub serial: u64,
+    /// The VMs that run without a record since a restore of the cluster state, and keep their entries in `nics`. Each
+    /// comes with its address if networks do not span hosts.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept: BTreeMap<VmId, Option<Lease>>,
+    /// The zxid of the host's [memory](crate::HostReport::memory), once the records have followed it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub followed_zxid: Option<i64>,
+    /// The same zxid, once the host may apply the restored networks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub released_zxid: Option<i64>,
 }
 
 impl HostNetworkPlan {

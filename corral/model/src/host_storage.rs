@@ -58,8 +58,8 @@ pub struct HostStoragePlan {
     /// The changes to the disk replacements that the host keeps for itself and in the probed pools.
     #[serde(rename = "switches", default, skip_serializing_if = "ReplacementPlan::is_empty")]
     pub replacements: ReplacementPlan,
-    /// The VMs whose entries come from a backup of the cluster state. The host neither stops such a VM nor changes its
-    /// disks, and describes it in [`HostStorageReport::found`].
+    /// The VMs whose entries come from a backup of the cluster state. The host neither starts nor stops such a VM, nor
+    /// changes its disks or NICs, and describes it in [`HostStorageReport::found`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub held: BTreeSet<VmId>,
 }

@@ -37,6 +37,8 @@ mod fencing;
 mod findings;
 mod hardware;
 mod host;
+mod host_memory;
+mod host_memory_lookup;
 mod host_network;
 mod host_storage;
 mod id;
@@ -150,6 +152,7 @@ pub use host::{
     Assignment, DesiredState, Ending, Facts, GuestReport, GuestState, Host, HostEntry, HostPlan, HostReport,
     Hypervisor, LowDisk,
 };
+pub use host_memory::{HostMemory, RememberedNetwork, RememberedVm, RestoredNetwork};
 pub use host_network::{AllocatedNic, GatewayReport, HostNetworkPlan, HostNetworkReport};
 pub use host_storage::{GuestDisks, HostStoragePlan, HostStorageReport, PoolProbe, PoolSpace, StorageFacts};
 pub use id::Ipv6PrefixId;
@@ -226,7 +229,7 @@ pub use system_users::SystemUsers;
 pub use target::{JobCommand, Target};
 pub use task::{Original, Task, TaskReport, TaskReports, TaskResult, Tasks};
 pub use text::counted;
-pub use timeline::Timeline;
+pub use timeline::{RestorePoint, Timeline};
 pub use topology::{Area, Cluster, Pod};
 pub use traffic::{Ports, Traffic, Transport};
 pub use transaction::{Transaction, Write};

@@ -241,6 +241,9 @@ pub struct Endpoint {
     /// Whether load balancers must stop sending new connections, because the VM is about to stop or migrate.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub draining: bool,
+    /// Whether a running VM has the address although no record of the VM says so, since a restore of the cluster state.
+    #[serde(default, skip_serializing_if = "core::ops::Not::not")]
+    pub is_kept: bool,
 }
 
 impl Endpoint {
@@ -259,6 +262,7 @@ impl Endpoint {
             limits: TrafficLimits { rate: None, connections: None },
             groups: BTreeSet::new(),
             draining: false,
+            is_kept: false,
         }
     }
 }

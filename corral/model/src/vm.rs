@@ -321,6 +321,12 @@ impl VmAllocation {
         self.live_move.as_ref().filter(|live_move| live_move.is_active())
     }
 
+    /// Returns the changes to the VM's records since the restore at `restored_ms`, for adding to them.
+    pub fn adoption_mut(&mut self, restored_ms: i64) -> &mut Adoption {
+        self.adoption.take_if(|it| it.restored_ms != restored_ms);
+        self.adoption.get_or_insert_with(|| Adoption { restored_ms, ..Adoption::default() }.into())
+    }
+
     /// Whether the VM reached its host by live migration and has not been restarted since.
     pub fn has_migrated(&self) -> bool {
         let migration = self.migration.as_ref();

@@ -12,6 +12,7 @@ use crate::controller_status::ControllerStatus;
 use crate::encryption::{Member, TunnelPeer};
 use crate::event_log::LogEntry;
 use crate::host::{GuestReport, GuestState, Host, HostEntry};
+use crate::host_memory::RestoredNetwork;
 use crate::host_network::{GatewayReport, HostNetworkPlan, HostNetworkReport};
 use crate::id::{AccountId, NetworkId, OfferingId, PoolId, TemplateId, VmId, VolumeId, ZoneId};
 use crate::identity::{AccessState, Account, Domain, User};
@@ -118,8 +119,10 @@ define_world! {
     timelines: Timeline => Backup,
     /// The differences between the storage and the restored records.
     surveys: StorageSurvey => Backup,
+    /// The origin of each network's records since the latest restore.
+    restored_networks: RestoredNetwork => Backup,
     /// Snapshots.
-    snapshots: Snapshot => Hosts,
+    snapshots: Snapshot => Backup,
     /// Snapshots of all volumes of a VM.
     vm_snapshots: VmSnapshot => Backup,
     /// The policies that schedule snapshots.
@@ -153,7 +156,7 @@ define_world! {
     /// Networks that span hosts, with their addresses, rules and security groups.
     nets: NetworkSpec => Hosts,
     /// The highest VXLAN identifier and gateway epoch of each zone.
-    network_counters: NetworkCounters => Backup,
+    network_counters: NetworkCounters => Hosts,
     /// Public addresses.
     public_addresses: PublicAddress => Hosts,
     /// The ranges from which public addresses are allocated.

@@ -224,6 +224,8 @@ impl<'a> AddressBook<'a> {
             if network.id == NetworkId::default_of(self.zone) {
                 taken.extend(self.world.nics().filter(|nic| nic.network == network.id).map(|nic| nic.lease));
                 taken.extend(&self.blocked);
+                let plans = self.world.hosts.values().filter_map(|host| host.plan.as_ref());
+                taken.extend(plans.flat_map(|plan| plan.network.kept.values().flatten()));
             }
             let ascending: Box<dyn Iterator<Item = Lease>> = Box::new(network.addresses().map(Lease));
             let descending: Box<dyn Iterator<Item = Lease>> = Box::new(network.addresses().rev().map(Lease));

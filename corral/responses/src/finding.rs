@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 pub struct RestoreFinding {
     /// `Adopted`, `Waiting` or `Undecided`.
     pub state: String,
-    /// `vm`, `volume`, `disk`, `snapshot`, `storage` or `repository`; for suspended access, `user`, `project`, `sshkey`,
+    /// `vm`, `stopped-vm`, `volume`, `disk`, `snapshot`, `storage`, `repository`, `host`, `network` or `rules`; for suspended access, `user`, `project`, `sshkey`,
     /// `webhook` or `setting`.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The resource's name, or its ID if it has no record.
+    /// The resource's name, or its ID if it has no record or is a `stopped-vm`.
     pub name: String,
     pub description: String,
 }

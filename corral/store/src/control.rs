@@ -43,7 +43,9 @@ pub async fn control(store: &Store, mut cache: StateCache, leader_path: &str) ->
     tracing::info!("this process is now the zone's controller");
     let _leading = store.controller().lead();
     let mut stall = Stall::default();
-    stall.exclusions.ensemble_epoch = Some(guard.fence().zxid().epoch().get());
+    let epoch = guard.fence().zxid().epoch().get();
+    stall.exclusions.ensemble_epoch = Some(epoch);
+    stall.exclusions.backup_zxid = store.backup_zxid(epoch).await?;
     while guard.is_held() {
         let began = Instant::now();
         stall.exclusions.recovered_epoch = store.pool_rights().map_or(0, |it| it.recovered_epoch);

@@ -23,6 +23,7 @@ mod queries;
 mod rekey;
 mod replica;
 mod restored_access;
+mod restored;
 mod sealer;
 mod sealing;
 mod stall;

@@ -139,7 +139,8 @@ impl Agent {
                     (plan, observed)
                 }
             };
-            if self.restores.await_notice(&self.cache).await? {
+            if self.restores.await_notice(&self.cache).await? || self.network.task.memory.await_check().await
+            {
                 continue;
             }
             let (mut decision, mirror_actions) = self.decide(&plan, &observed);
@@ -237,6 +238,7 @@ impl Agent {
         decision.report.hardware = self.compute.hardware();
         decision.report.system_users.clone_from(&self.system_users);
         decision.report.network = self.network.task.report(&self.reported.network);
+        decision.report.memory = self.network.task.memory.offer();
         decision.report.storage.outranked.extend(self.compute.outranked());
         self.probes.report(&plan.storage, &mut decision.report.storage);
         self.paths.report(plan, &mut decision.report.storage);

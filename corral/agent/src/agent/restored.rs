@@ -5,22 +5,17 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use corral_model::{
-    DiskId, Epoch, HostId, HostPlan, Instance, Resource as _, Timeline, VmId, VolumeLocation, World, ZoneId,
-    path,
+    DiskId, Epoch, HostId, HostPlan, Instance, Timeline, VmId, VolumeLocation, World, ZoneId, path,
 };
 use corral_planner::host::{ObservedHost, OpenDisk};
 use corral_store::{StateCache, Store};
 use futures_util::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::error::Error;
 use crate::live_disks::LiveDisks;
+use crate::shared::restore_notice;
 use crate::storage::backends::ceph::CephPools;
-
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// How long an elected controller may take to notice a restore.
-const NOTICE_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// How long the hypervisor and Ceph may take to describe a disk. The disk's storage may hang.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -70,36 +65,14 @@ impl RestoreWatch {
         if self.checked.is_some_and(|checked| !Timeline::has_jumped(checked, epoch)) {
             return Ok(false);
         }
-        let (zone, host, mut elected, mut is_logged) = (self.zone, self.host, None, false);
-        let recovered = self.store.pool_rights().map_or(0, |it| it.recovered_epoch);
-        while !Timeline::is_recovery(recovered, epoch) && self.is_unnoticed(epoch).await? {
-            if !std::mem::replace(&mut is_logged, true) {
-                tracing::info!(
-                    "the cluster state was restored; this host's VMs stay as they are until a controller runs"
-                );
-            }
-            let leaders =
-                self.store.client().exists(path::leader(zone)).await.map_err(corral_store::Error::from)?;
-            elected = leaders.filter(|it| it.num_children > 0).map(|_| elected.unwrap_or_else(Instant::now));
-            if elected.is_some_and(|since| since.elapsed() > NOTICE_TIMEOUT) {
-                tracing::warn!(
-                    "the controller has not noticed the restore; applying the restored cluster state"
-                );
-                break;
-            }
-            sleep(POLL_INTERVAL).await;
-        }
+        let (zone, host) = (self.zone, self.host);
+        restore_notice::await_notice(&self.store, zone, epoch).await?;
         // The controller marks the plan before it updates the timeline.
         let version = |world: &World| Some(world.hosts.get(&host)?.plan.as_ref()?.version);
         let marked = version(&self.store.read([path::plan(zone, host)]).await?);
         cache.until(|world| version(world).is_none_or(|cached| Some(cached) >= marked)).await?;
         self.checked = Some(epoch);
         Ok(true)
-    }
-
-    async fn is_unnoticed(&self, epoch: u32) -> Result<bool, Error> {
-        let records = self.store.read([Timeline::path(self.zone, self.zone)]).await?;
-        Ok(records.timelines.get(&self.zone).is_some_and(|it| Timeline::has_jumped(it.epoch, epoch)))
     }
 
     /// Adds the sizes of the disks of held and unassigned VMs to `observed`, and the Ceph disks that those VMs have lost.

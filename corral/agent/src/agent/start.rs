@@ -117,7 +117,9 @@ impl Agent {
         publish_facts(&setup, &store, &cache, &facts).await?;
         let disk_port = setup.address.map(|address| address.port());
         let copy_guard = crate::network::CopyGuard::new(&setup.directory, directory_id(&setup.directory));
-        let task = NetworkSetup { backend, store: store.clone(), zone, host: id, disk_port, copy_guard };
+        let directory = setup.directory.clone();
+        let task =
+            NetworkSetup { backend, store: store.clone(), zone, host: id, directory, disk_port, copy_guard };
         let network = NetworkReconciler::new(network, store.clone(), zone, setup.network.start(task).await);
         let reported = cache.world().hosts.status(id).cloned();
         let reported = reported.unwrap_or_else(|| Versioned::new(HostReport::default(), 0));

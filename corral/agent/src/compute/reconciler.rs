@@ -369,6 +369,7 @@ impl ComputeReconciler {
                 && matches!(assignment.wish, DesiredState::Run { .. })
                 && !matches!(assignment.duty, Some(MigrationRole::Send(_)))
                 && !transfers.contains_key(vm)
+                && !plan.storage.held.contains(vm)
                 && self.nics.get(vm) != Some(&(guest.epoch, wanted))
                 && self.calls.allows(*vm, guest.epoch, Call::UpdateNics, now)
         });

@@ -127,6 +127,9 @@ impl NetworkReconciler {
         plan: &HostPlan,
         has_guests: bool,
     ) -> Result<(), Error> {
+        if guest.nics.is_empty() {
+            self.task.memory.note_lease(guest.vm, guest.lease);
+        }
         let Some(driver) = self.driver.as_ref().filter(|_| guest.nics.is_empty()) else { return Ok(()) };
         let network = driver.ensure_network(has_guests).await?;
         driver.reserve(&network, guest.lease).await?;

@@ -3,6 +3,7 @@
 //! Each of the three has its own loop, so a slow program or a hung libvirt call delays no table change.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::data_plane::DataPlane;
+use super::desired::memory::{Memory, OfferChanges};
 use super::desired::view::View;
 use super::desired::watcher::Watcher;
 use super::gateway::statistics::{self, BalancerStatistics};
@@ -52,6 +54,8 @@ pub(crate) struct NetworkSetup {
     pub(crate) store: Store,
     pub(crate) zone: ZoneId,
     pub(crate) host: HostId,
+    /// The data directory.
+    pub(crate) directory: PathBuf,
     /// The port on which this host serves disks, if the cloud can have other hosts. Otherwise no VXLAN port is
     /// opened.
     pub(crate) disk_port: Option<u16>,
@@ -115,6 +119,12 @@ impl NetworkTask {
     pub async fn stop(&self) -> bool {
         let Some(mut running) = self.0.lock().await.running.take() else { return false };
         running.loops.shutdown().await;
+        if let Err(error) = running.handle.memory.save().await {
+            tracing::warn!(
+                error,
+                "failed to save this host's networks, which a restore of the cluster state needs"
+            );
+        }
         if let Some(shared) = running.shared {
             let namespace = running.handle.names.as_ref().map(|names| names.network(shared));
             metadata::remove_rules(namespace.as_deref()).await;
@@ -142,12 +152,14 @@ fn serves_other_hosts(view: &View) -> bool {
 
 impl Running {
     fn start(setup: NetworkSetup, problem: Option<String>) -> Self {
-        let NetworkSetup { backend, store, zone, host, disk_port, copy_guard } = setup;
+        let NetworkSetup { backend, store, zone, host, directory, disk_port, copy_guard } = setup;
         let (rescans, requests) = mpsc::unbounded_channel();
         let (status_sender, status) = watch::channel(None);
         let (gateway_sender, gateways) = watch::channel(None);
         let (view_sender, views) = watch::channel(None);
         let (wiring, mut loops) = (Wiring { rescans, status }, JoinSet::new());
+        let memory = Memory::open(store.clone(), (zone, host), &directory);
+        loops.spawn(memory.clone().keep_saved());
         let (nat_sender, nat_problem) = watch::channel(None);
         let (uplink_sender, uplink_problem) = watch::channel(None);
         if let Backend::Kernel(libvirt) = &backend {
@@ -156,8 +168,15 @@ impl Running {
             loops.spawn(uplink::run(views.clone(), uplink_sender));
         }
         let is_kernel = matches!(backend, Backend::Kernel(_));
-        let tables =
-            Tables { store: store.clone(), zone, host, requests, status: status_sender, views: view_sender };
+        let tables = Tables {
+            store: store.clone(),
+            zone,
+            host,
+            memory: memory.clone(),
+            requests,
+            status: status_sender,
+            views: view_sender,
+        };
         let mut lan = None;
         let names = match (backend, problem) {
             (Backend::Kernel(libvirt), None) => {
@@ -183,7 +202,9 @@ impl Running {
         if is_kernel {
             loops.spawn(metadata::run(store.clone(), (zone, host), names.clone(), views.clone()));
         }
-        let handle = NetworkHandle { wiring, gateways, nat_problem, uplink_problem, lan, names };
+        let offers = memory.changes();
+        let handle =
+            NetworkHandle { wiring, memory, offers, gateways, nat_problem, uplink_problem, lan, names };
         Self { handle, store, loops, views, shared: is_kernel.then_some(NetworkId::default_of(zone)) }
     }
 }
@@ -193,6 +214,7 @@ struct Tables {
     store: Store,
     zone: ZoneId,
     host: HostId,
+    memory: Memory,
     requests: mpsc::UnboundedReceiver<Rescan>,
     status: watch::Sender<Option<NetworkStatus>>,
     views: watch::Sender<Option<View>>,
@@ -200,10 +222,11 @@ struct Tables {
 
 impl Tables {
     async fn run(mut self, mut plane: DataPlane, mut copy_guard: CopyGuard) {
-        let mut watcher = Watcher::load(&self.store, self.zone, self.host).await;
+        let mut watcher = Watcher::load(&self.store, self.zone, self.host, &self.memory).await;
         let (mut rescans, mut audit_at) = (Vec::new(), Instant::now() + AUDIT_INTERVAL);
         let mut audit_deadline = audit_at;
         loop {
+            watcher.reload_if_restored(&self.store).await;
             rescans.extend(std::iter::from_fn(|| self.requests.try_recv().ok()));
             plane.lan_refusal = copy_guard.refusal();
             let view = watcher.view();
@@ -245,8 +268,9 @@ impl Tables {
         problem: Option<String>,
         gateways: watch::Sender<Option<HostNetworkReport>>,
     ) {
-        let mut watcher = Watcher::load(&self.store, self.zone, self.host).await;
+        let mut watcher = Watcher::load(&self.store, self.zone, self.host, &self.memory).await;
         loop {
+            watcher.reload_if_restored(&self.store).await;
             let plan = &watcher.view().plan;
             let report = match &problem {
                 None => watcher.all_applied(),
@@ -313,6 +337,8 @@ fn publish<T: PartialEq>(sender: &watch::Sender<Option<T>>, value: T) {
 #[derive(Clone, Debug)]
 pub(crate) struct NetworkHandle {
     pub(crate) wiring: Wiring,
+    pub(crate) memory: Memory,
+    offers: OfferChanges,
     /// The parts of the report that concern gateways.
     gateways: watch::Receiver<Option<HostNetworkReport>>,
     nat_problem: watch::Receiver<Option<String>>,
@@ -355,6 +381,7 @@ impl NetworkHandle {
     pub(crate) async fn changed(&mut self) {
         tokio::select! {
             Ok(()) = self.wiring.status.changed() => {}
+            Some(()) = self.offers.next() => {}
             Ok(()) = self.gateways.changed() => {}
             Ok(()) = self.nat_problem.changed() => {}
             Ok(()) = self.uplink_problem.changed() => {}

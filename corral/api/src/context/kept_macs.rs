@@ -18,9 +18,13 @@ fn is_twin(nic: &NicRequest, other: &NicRequest) -> bool {
     other.id != nic.id && other.mac == nic.mac
 }
 
+fn is_on_lan(world: &World, network: NetworkId) -> bool {
+    world.nets.spec(network).is_some_and(|spec| spec.is_lan())
+}
+
 /// Returns the VM that has a twin of `new` in any LAN network. They all count, because several can be on the same LAN.
 fn on_lan<'w>(world: &'w World, new: &NicRequest) -> Option<&'w Vm> {
-    let is_lan = |nic: &NicRequest| world.nets.spec(nic.network).is_some_and(|spec| spec.is_lan());
+    let is_lan = |nic: &NicRequest| is_on_lan(world, nic.network);
     world
         .vms
         .specs()
@@ -55,6 +59,11 @@ pub(crate) fn check(request: &Request<'_>, nics: &[NicRequest]) -> Result<(), Ap
                         ));
                     }
                     Some(_) => return refusal("a VM of another account has it on the LAN".into()),
+                    None if is_own
+                        && world.kept_nics().any(|it| it.mac == nic.mac && is_on_lan(world, it.network)) =>
+                    {
+                        return refusal("a VM that runs without a record has it on the LAN".into());
+                    }
                     None => continue,
                 }
             }

@@ -1,5 +1,6 @@
 //! Loses and restores the cluster state under simulated VMs.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -7,6 +8,7 @@ use std::process::Command;
 use zabra_testkit::eventually;
 
 use crate::cloud::Cloud;
+use crate::voters::backups::{back_up, restore};
 
 #[track_caller]
 fn assert_founds_no_cloud(data: &Path, options: &[&str]) {
@@ -115,4 +117,90 @@ fn commands_after_a_restore_explain_what_they_ignore() {
     cloud.line_ok("volume create data 1G");
     cloud.assert_refused(&[("volume adopt data 00327fbc", "00327fbc is not an ID")]);
     cloud.line_ok("volume rm data --expunge --yes");
+}
+
+/// Runs `before`, backs the state up, runs `after`, restores the backup, and waits until no finding is `Waiting`.
+fn restored(data: &Path, before: impl FnOnce(&Cloud), after: impl FnOnce(&Cloud)) -> Cloud {
+    let cloud = Cloud::start(data);
+    before(&cloud);
+    assert!(cloud.end("TERM"));
+    let (backup, cloud) = (back_up(data), Cloud::start(data));
+    after(&cloud);
+    assert!(cloud.end("TERM"));
+    restore(data, &backup, &["--yes"]).unwrap();
+    let cloud = Cloud::start(data);
+    eventually("the records have followed the host", || {
+        let found = cloud.line_ok("findings");
+        if found.contains("Adopted") && !found.contains("Waiting") { Ok(()) } else { Err(found) }
+    });
+    cloud
+}
+
+fn address_of(cloud: &Cloud, vm: &str) -> String {
+    let listed = cloud.api(&["listVirtualMachines", &format!("name={vm}")]);
+    listed["virtualmachine"][0]["nic"][0]["ipaddress"].as_str().unwrap().into()
+}
+
+#[test]
+fn restore_leaves_networks_addresses_and_rules_as_the_host_has_them() {
+    let home = tempfile::tempdir().unwrap();
+    let data = &home.path().join("data");
+    let (mut lease, mut shown) = (String::new(), Vec::new());
+    let show = |cloud: &Cloud| {
+        let addresses = cloud.api(&["listPublicIpAddresses"])["publicipaddress"].take();
+        let rules = cloud.api(&["listFirewallRules"])["firewallrule"].take();
+        let nics = cloud.api(&["listVirtualMachines", "name=db"])["virtualmachine"][0]["nic"].take();
+        let fields = [(addresses, "ipaddress"), (rules, "startport"), (nics, "ipaddress")];
+        Vec::from(fields.map(|(rows, field)| {
+            BTreeSet::from_iter(rows.as_array().unwrap().iter().map(|row| row[field].to_string()))
+        }))
+    };
+    let first_address =
+        |cloud: &Cloud, line| cloud.line_ok(line).split_whitespace().next().unwrap().to_owned();
+    let cloud = restored(
+        data,
+        |cloud| {
+            for line in ["net create app", "run hello --name db --net app", "run hello --name old"] {
+                cloud.line_ok(line);
+            }
+            cloud.line_ok(&format!("rule open {} 22", first_address(cloud, "ip add app")));
+        },
+        |cloud| {
+            let rule = cloud.api(&["listFirewallRules"])["firewallrule"][0]["id"].take();
+            cloud.line_ok(&format!("rule rm {}", rule.as_str().unwrap()));
+            for line in ["rm old --yes", "run hello --name new", "net create back", "net attach back db"] {
+                cloud.line_ok(line);
+            }
+            cloud.line_ok(&format!("rule forward {} 80 db", first_address(cloud, "ip add back")));
+            (lease, shown) = (address_of(cloud, "new"), show(cloud));
+        },
+    );
+    assert_eq!(show(&cloud), shown);
+    assert!(cloud.line_ok("findings").contains(&format!("It stays reachable at {lease}.")));
+
+    assert!(cloud.end("TERM"));
+    let cloud = Cloud::start(data);
+    cloud.line_ok("run hello --name next");
+    assert!(address_of(&cloud, "next") != lease && address_of(&cloud, "old") != lease);
+    assert_eq!(show(&cloud), shown);
+}
+
+#[test]
+fn vms_that_do_not_run_after_a_restore_wait_for_one_command() {
+    let home = tempfile::tempdir().unwrap();
+    let running = |cloud: &Cloud| cloud.line_ok("ls").matches("Running").count();
+    let cloud = restored(
+        &home.path().join("data"),
+        |cloud| {
+            for line in ["run hello --name db", "run hello --name web", "run hello --name off", "stop off"] {
+                cloud.line_ok(line);
+            }
+        },
+        |cloud| _ = cloud.line_ok("stop db web"),
+    );
+    assert_eq!(running(&cloud), 0);
+    assert!(cloud.line_ok("why db").contains("was not running when the cluster state was restored"));
+    cloud.line_ok("findings --start-vms");
+    assert_eq!(running(&cloud), 2);
+    assert!(!cloud.line_ok("findings").contains("stopped-vm"));
 }

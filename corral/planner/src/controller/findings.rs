@@ -5,10 +5,10 @@ use alloc::format;
 use alloc::string::{String, ToString as _};
 use alloc::vec::Vec;
 
-use corral_model::{Inventory, StorageSurvey, VmId, VolumeId, VolumeLocation, World};
+use corral_model::{Agent, Inventory, StorageSurvey, TargetState, VmId, VolumeId, VolumeLocation, World};
 
 use super::conflict::{Conflict, conflicts};
-use super::{backups, found, host, survey, suspended, timeline};
+use super::{backups, found, host, inheritance, memory, survey, suspended, timeline};
 use crate::health;
 
 /// The state of a [`Finding`].
@@ -35,6 +35,14 @@ pub struct Finding {
     pub text: String,
 }
 
+impl Finding {
+    /// The kind of a VM that the backup records as running, and that is stopped. Its name is the VM's id.
+    pub const STOPPED_VM: &str = "stopped-vm";
+
+    /// The kind of a network whose rules no host has confirmed.
+    pub const RULES: &str = "rules";
+}
+
 /// Returns the findings, the adopted ones first.
 pub fn findings(world: &World) -> Vec<Finding> {
     let mut list = List { world, all: Vec::new(), conflicts: conflicts(world), is_complete: true };
@@ -49,6 +57,7 @@ pub fn findings(world: &World) -> Vec<Finding> {
     if let Some(restored_ms) = timeline::restored_ms(world) {
         list.adoptions(restored_ms);
         list.guests();
+        list.networks();
         list.storage(restored_ms);
         list.repositories();
     }
@@ -99,7 +108,19 @@ impl List<'_> {
                 let text = "It was started or migrated after the backup, and was left running.";
                 self.add(FindingState::Adopted, "vm", vm.name.clone(), text.into());
             }
+            if adoption.has_other_nics {
+                let text = "Its NICs, addresses or security groups have changed since the backup, or another VM has got \
+                            its address.";
+                self.add(FindingState::Adopted, "vm", vm.name.clone(), text.into());
+            }
             let name = &vm.name;
+            if adoption.stopped == Some(allocation.epoch) && allocation.wanted == TargetState::Stopped {
+                let text = format!(
+                    "The backup records VM {name} as running, but no host runs it. `corral findings --start-vms` starts \
+                     all such VMs."
+                );
+                self.add(FindingState::Adopted, Finding::STOPPED_VM, id.to_string(), text);
+            }
             for (volumes, text) in [
                 (
                     &adoption.created,
@@ -131,15 +152,68 @@ impl List<'_> {
                 self.add(FindingState::Waiting, "vm", vm.name.clone(), text);
             }
             let has_overlay = world.zone().is_some_and(|(_, zone)| zone.networking.overlay);
-            let network = if has_overlay { ", and it has no network connection" } else { "" };
             let strays = entry.report.iter().flat_map(|report| report.strays.keys());
             for vm in strays.filter(|vm| !world.vms.contains_key(vm)) {
+                let plan = entry.plan.iter().map(|plan| &plan.network);
+                let leases = plan.flat_map(|plan| {
+                    let of_nics = plan.nics.get(vm).into_iter().flatten().map(|nic| nic.lease);
+                    of_nics.chain(plan.kept.get(vm).copied().flatten())
+                });
+                let network = match leases.map(|it| it.0.to_string()).collect::<Vec<_>>().join(", ") {
+                    all if !all.is_empty() => format!(" It stays reachable at {all}."),
+                    _ if has_overlay && memory::unfollowed(world, id).is_none() => {
+                        " It has no network connection.".into()
+                    }
+                    _ => String::new(),
+                };
                 let text = format!(
-                    "It runs on host {name} without a record, so its owner and networks are unknown{network}. To end it, \
-                     run `virsh shutdown corral-{vm}` there. Its disks stay."
+                    "It runs on host {name} without a record, so its owner is unknown.{network} To end it, run \
+                     `virsh shutdown corral-{vm}` there. Its disks stay."
                 );
                 self.add(FindingState::Undecided, "vm", vm.to_string(), text);
             }
+        }
+    }
+
+    fn networks(&mut self) {
+        let world = self.world;
+        let mut is_awaited = timeline::unreported(world).any(|it| matches!(it, Agent::Host(_)));
+        for &id in world.hosts.keys().filter(|&&id| memory::unfollowed(world, id).is_some()) {
+            is_awaited = true;
+            let text = "Its networks are being compared with the records.";
+            self.add(FindingState::Waiting, "host", host::name(world, id), text.into());
+        }
+        for (id, spec) in world.nets.specs() {
+            let Some(origin) = world.restored_network(id) else { continue };
+            let new = origin.is_new.then(|| "It was created after the backup.".to_string());
+            let changed = (origin.changed_rules > 0).then(|| {
+                let count = origin.changed_rules;
+                format!(
+                    "Its rules follow what the hosts enforce. Changed rules and security groups: {count}."
+                )
+            });
+            for text in new.into_iter().chain(changed).chain(origin.adopted.iter().cloned()) {
+                self.add(FindingState::Adopted, "network", spec.name.clone(), text);
+            }
+            for address in &origin.conflicts {
+                let text = format!(
+                    "A host used {address} in it, but the restored cluster state has given that to another resource or \
+                     lacks its range. The earlier user has lost it, and needs another address."
+                );
+                self.add(FindingState::Undecided, "network", spec.name.clone(), text);
+            }
+            if origin.is_confirmed || !inheritance::has_only_inherited_rules(world, id, origin) {
+                continue;
+            }
+            let (state, text) = match is_awaited {
+                true => (FindingState::Waiting, "No host has reported its rules yet."),
+                false => (
+                    FindingState::Undecided,
+                    "No host knows its latest rules, so those of the backup apply. Check them, and repeat the changes \
+                     that were made since the backup.",
+                ),
+            };
+            self.add(state, Finding::RULES, spec.name.clone(), text.into());
         }
     }
 

@@ -26,6 +26,8 @@
 //! | `conflict` | which volumes contradict those records |
 //! | `timeline` | whether the cluster state was restored, and which agents must report before VMs start |
 //! | `found` | whether a running instance wins over restored records |
+//! | `memory` | how restored networks, addresses, rules, NICs and attachments follow what the hosts have last applied |
+//! | `inheritance` | which of those records come from the backup |
 //! | `survey` | which disks and snapshots exist without a record after a restore, and which are missing |
 //! | `findings` | the list of those results for administrators |
 //! | `ceph` | the hosts that probe each Ceph pool |
@@ -61,10 +63,12 @@ mod findings;
 mod found;
 mod garbage;
 mod host;
+mod inheritance;
 mod job;
 mod kept_uefi;
 mod leftovers;
 pub mod lineage;
+mod memory;
 mod network;
 mod new_volumes;
 mod nic;
@@ -136,6 +140,7 @@ const PASSES: &[fn(&mut Round<'_>)] = &[
     peer::plan,
     protected::plan,
     nic::plan,
+    memory::plan,
     job::plan,
     quota::plan,
     settings::plan,
@@ -159,6 +164,8 @@ pub struct Exclusions {
     pub elected_ms: Option<i64>,
     /// The ensemble's epoch in which this controller stood for election.
     pub ensemble_epoch: Option<u32>,
+    /// The [`backup_zxid`](corral_model::RestorePoint::backup_zxid), if this controller was elected after a restore.
+    pub backup_zxid: i64,
     /// The ensemble's epoch after `corral voters recover`, or 0 if there was none or a restore has followed.
     pub recovered_epoch: u32,
     /// The number of decisions at the start of the round that each get their own transaction, which shows which one fails.
@@ -235,6 +242,7 @@ pub fn plan_in_time_zones(
     round.unbatched = exclusions.unbatched;
     if !timeline::update(&mut round, exclusions)
         && !network::create_shared(&mut round)
+        && !memory::follow(&mut round)
         && !vm::adopt_running(&mut round)
     {
         PASSES.iter().for_each(|pass| pass(&mut round));

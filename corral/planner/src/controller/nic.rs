@@ -252,7 +252,7 @@ fn remove_orphans(round: &mut Round<'_>, owned: usize) {
     let of_vms = || {
         let all = world.nets.iter().flat_map(|(&id, entry)| entry.endpoints().map(move |pair| (id, pair)));
         all.filter_map(|(network, (lease, endpoint))| match endpoint.owner {
-            EndpointOwner::Vm(vm) => Some((network, lease, vm)),
+            EndpointOwner::Vm(vm) if !endpoint.is_kept => Some((network, lease, vm)),
             _ => None,
         })
     };

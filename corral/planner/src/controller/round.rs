@@ -534,7 +534,11 @@ fn check_unless_empty<T>(transaction: Transaction, path: String, plan: &Versione
 /// Updates the network part of a host's plan. Removes the NICs of VMs that no longer need networking on the
 /// host, then recomputes which networks the host needs.
 fn derive_networks(HostPlan { guests, network, .. }: &mut HostPlan, shared: NetworkId) {
-    network.nics.retain(|vm, _| guests.get(vm).is_some_and(Assignment::needs_network));
+    let kept = &mut network.kept;
+    kept.retain(|vm, _| !guests.contains_key(vm));
+    network
+        .nics
+        .retain(|vm, _| guests.get(vm).is_some_and(Assignment::needs_network) || kept.contains_key(vm));
     // A gateway may have public addresses from the shared network.
     let shared = (network.address.is_some() || !network.gateways.is_empty()).then_some(shared);
     let of_nics = network.nics.values().flatten().map(|nic| nic.network);

@@ -7,10 +7,10 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-use corral_model::{Agent, Resource as _, Timeline, Transaction, World};
+use corral_model::{Agent, HostId, Resource as _, RestorePoint, Timeline, Transaction, World};
 
 use super::round::Round;
-use super::{Exclusions, task};
+use super::{Exclusions, inheritance, task};
 use crate::health;
 
 /// The number of absent agents that a message names.
@@ -28,16 +28,21 @@ pub(super) fn update(round: &mut Round<'_>, exclusions: &Exclusions) -> bool {
     let is_restored = Timeline::has_jumped(before.epoch, epoch) && !is_recovered;
     let next = if is_restored {
         hold_vms(round);
+        inheritance::note(round);
         let hosts = world.hosts.keys().copied().map(Agent::Host);
         let pools = world.pools.keys().copied().filter(|&it| !world.is_ceph(it)).map(Agent::Pool);
         Timeline {
             epoch,
             restored_ms: round.now_ms,
+            point: Some(RestorePoint { backup_zxid: exclusions.backup_zxid, epoch }),
+            silent: world.hosts.keys().copied().collect(),
             unreported: hosts.chain(pools).collect(),
             ..Timeline::default()
         }
     } else {
-        Timeline { epoch: epoch.max(before.epoch), unreported: unreported(world).collect(), ..before }
+        let is_silent = |host: &HostId| world.hosts.get(host).is_none_or(|it| !it.alive || it.is_quiet());
+        let silent = before.silent.iter().copied().filter(is_silent).collect();
+        Timeline { epoch: epoch.max(before.epoch), silent, unreported: unreported(world).collect(), ..before }
     };
     // A restore that cannot be recorded must still keep VMs from starting.
     if stored.is_none_or(|it| it.record != next) && !round.is_excluded(zone) {
@@ -64,6 +69,16 @@ fn hold_vms(round: &mut Round<'_>) {
 /// Returns the time at which the latest restore was noticed, if there was one.
 pub(super) fn restored_ms(world: &World) -> Option<i64> {
     world.timelines.values().map(|it| it.restored_ms).find(|&restored_ms| restored_ms > 0)
+}
+
+/// Returns the position of the latest restore in the ensemble's history.
+pub(super) fn point(world: &World) -> Option<RestorePoint> {
+    world.timelines.values().find_map(|it| it.point)
+}
+
+/// Returns whether a host has never reported since the latest restore.
+pub(super) fn is_silent(world: &World, host: HostId) -> bool {
+    world.timelines.values().any(|it| it.silent.contains(&host))
 }
 
 /// Iterates over the agents that are still awaited.

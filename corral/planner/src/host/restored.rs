@@ -15,6 +15,7 @@ pub(super) fn hold(plan: &HostPlan, observed: &ObservedHost, decision: &mut Deci
         | HostAction::PowerOff(vm)
         | HostAction::Attach(vm, _)
         | HostAction::Detach(vm, _)
+        | HostAction::Start { vm, .. }
         | HostAction::Receive { vm, .. }
         | HostAction::Send { vm, .. } => !held.contains(vm),
         _ => true,

@@ -51,6 +51,7 @@ impl Model for Lifecycle {}
 
 pub(crate) struct Lifecycle {
     backup: Ensemble,
+    backup_zxid: i64,
     /// Whether a backup was restored. Hosts may then run VMs that the cluster state does not contain.
     pub(crate) was_restored: bool,
     /// Whether [`Fault::BackupIsRestored`] has an effect.
@@ -83,6 +84,7 @@ impl Cloud {
     pub(crate) fn with_pools(seed: u64, hosts: u8, pools: u8, rules: Rules) -> Self {
         let model = Lifecycle {
             backup: Ensemble::new(),
+            backup_zxid: 0,
             was_restored: false,
             restores_backups: true,
             disk_sizes: BTreeMap::new(),
@@ -235,6 +237,7 @@ impl Cloud {
             Fault::BackupIsRestored => {
                 self.model.session += 1;
                 self.exclusions.ensemble_epoch = self.exclusions.ensemble_epoch.map(|it| it + (1 << 16));
+                self.exclusions.backup_zxid = self.model.backup_zxid;
                 self.ensemble.restore(&self.model.backup, self.model.session);
                 // Every process gets a new session and reloads the cluster state.
                 self.heal_partitions();
@@ -356,6 +359,11 @@ impl Cloud {
 
     pub(crate) fn take_backup(&mut self) {
         self.backup = self.ensemble.clone();
+        self.backup_zxid = self.zxid();
+    }
+
+    fn zxid(&self) -> i64 {
+        i64::from(self.exclusions.ensemble_epoch.unwrap_or(0)) << 32 | i64::from(self.ensemble.commits)
     }
 
     /// Updates a random subset of the znodes in one controller's cache. The other znodes stay stale.
@@ -399,7 +407,7 @@ impl Cloud {
     pub(crate) fn step_agents(&mut self, is_fault_free: bool) -> bool {
         let mut acted =
             crate::transfer::advance(&mut self.model.hosts, self.model.rules, &mut self.rng, is_fault_free);
-        let mut reports = Transaction::default();
+        let (mut reports, zxid) = (Transaction::default(), self.zxid());
         let mut around = HostEnvironment {
             pools: &mut self.model.pools,
             oracle: &mut self.model.oracle,
@@ -421,7 +429,10 @@ impl Cloud {
                 host.session = entry.session;
             }
             let (mut report, did) = host.step(id, told, &mut around);
-            if self.ensemble.world().zones[&ZONE].networking.overlay {
+            if !host.is_partitioned && epoch > 0 {
+                report.memory = host.offer_or_remember(id, &self.ensemble.snapshot(), zxid);
+            }
+            if self.ensemble.world().zones[&ZONE].networking.overlay && report.memory.is_none() {
                 let networking = &mut host.networking;
                 if !host.is_partitioned {
                     let lag = || if is_fault_free { 0 } else { around.rng.usize(0..5) };

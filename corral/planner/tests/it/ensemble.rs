@@ -18,13 +18,15 @@ pub(crate) struct Ensemble {
     /// Every znode that ever existed.
     nodes: Arc<BTreeMap<String, Node>>,
     world: Arc<World>,
+    /// The number of commits, which a restore does not turn back.
+    pub(crate) commits: u32,
     /// Whether transactions are refused on a version mismatch.
     pub(crate) checks_versions: bool,
 }
 
 impl Ensemble {
     pub(crate) fn new() -> Self {
-        Self { nodes: Arc::default(), world: Arc::default(), checks_versions: true }
+        Self { nodes: Arc::default(), world: Arc::default(), commits: 0, checks_versions: true }
     }
 
     /// Returns the current cluster state.
@@ -120,6 +122,7 @@ impl Ensemble {
             changed.insert(path, after);
         }
         changed.into_iter().for_each(|(path, node)| self.store(path, node));
+        self.commits += 1;
         Ok(())
     }
 }

@@ -69,6 +69,7 @@ pub(crate) struct ModelHost {
     /// The agent's latest session id.
     pub(crate) session: i64,
     pub(crate) networking: ModelNetworking,
+    pub(crate) memory: corral_model::HostMemory,
 }
 
 /// The parts of the simulation that a host interacts with.

@@ -72,6 +72,7 @@ const NETWORKS: [Group; 31] = [
     ),
     ("lan/traffic", "lan", "addresses migration filters docker lost_link copied_host"),
     ("lan/fence", "lan", "failover kernel_fence"),
+    ("restored", "restored", "guests_stay_reachable"),
     ("kept-macs", "kept_macs", "imported_guest"),
     ("paths/guests", "paths", "additional_nics_get_no_router segments_fit unicast_arp dhcp_checksum"),
     (

@@ -3,6 +3,7 @@
 
 pub(super) mod devices;
 pub(super) mod layout;
+pub(super) mod memory;
 pub(super) mod policy;
 pub(super) mod protection;
 pub(super) mod view;

@@ -9,6 +9,7 @@ use corral_planner::fence::Fence;
 use corral_store::{NetworkCache, StateCache, Store};
 use tokio::time::sleep;
 
+use super::memory::Memory;
 use super::protection::Protection;
 use super::view::View;
 
@@ -25,13 +26,15 @@ pub(in crate::network) struct Watcher {
     /// The revision of `networks` from which the view was built.
     revision: u64,
     fence: Fence,
+    memory: Memory,
     view: View,
 }
 
 impl Watcher {
     /// Creates a watcher, and waits until it has loaded all records. Until then, a restarted agent leaves the
     /// kernel's network tables unchanged.
-    pub(in crate::network) async fn load(store: &Store, zone: ZoneId, host: HostId) -> Self {
+    pub(in crate::network) async fn load(store: &Store, zone: ZoneId, host: HostId, memory: &Memory) -> Self {
+        memory.await_release().await;
         loop {
             match tokio::try_join!(
                 StateCache::of_zone_networking(store, zone),
@@ -45,6 +48,7 @@ impl Watcher {
                         networks,
                         revision: 0,
                         fence,
+                        memory: memory.clone(),
                         view,
                     };
                 }
@@ -54,21 +58,30 @@ impl Watcher {
         }
     }
 
+    /// Starts again if the cluster state was restored under this process. Until then, the view stays as it was.
+    pub(in crate::network) async fn reload_if_restored(&mut self, store: &Store) {
+        if !self.memory.is_current() {
+            let loaded = Self::load(store, self.view.zone, self.view.host, &self.memory).await;
+            *self = Self { fence: std::mem::take(&mut self.fence), ..loaded };
+        }
+    }
+
     /// Waits until the view may have changed. This method is cancel safe.
     pub(in crate::network) async fn changed(&mut self) {
         tokio::select! {
             Ok(()) = self.zone.changed() => self.is_zone_stale = true,
             Ok(()) = self.networks.until_newer_than(self.revision) => {}
-            // The session is closed, so the process is exiting.
-            else => std::future::pending().await,
+            () = self.memory.restored() => {}
         }
     }
 
     /// Returns the current view. Parts that have not changed keep their `Arc`.
     pub(in crate::network) fn view(&mut self) -> &View {
         // In this order, a plan is never combined with older restrictions than were cached when it arrived.
-        self.update_networks();
-        self.update_zone();
+        if self.revision == 0 || self.memory.is_current() {
+            self.update_networks();
+            self.update_zone();
+        }
         &self.view
     }
 
@@ -119,6 +132,8 @@ impl Watcher {
         }
         view.newer_gateways = self.fence.newer_gateways();
         view.newer_vms = self.fence.newer_vms();
+        let plan = world.hosts.get(&view.host).and_then(|entry| entry.plan.as_deref());
+        self.memory.note(plan.filter(|_| records.plan_revision > seen), &view.networks);
     }
 
     /// Returns a status report that claims the latest network configuration is fully applied. Simulated hosts
@@ -146,7 +161,9 @@ mod tests {
         let page = PeerPage::path(ZONE, PeerPageId::from_bytes([0; 16]));
         let znodes = [path::host(ZONE, HOST), path::plan(ZONE, HOST), page.clone()];
         store.create_missing_znodes(path::parents(ZONE).chain(znodes)).await.unwrap();
-        let mut watcher = Watcher::load(&store, ZONE, HOST).await;
+        let directory = tempfile::tempdir().unwrap();
+        let memory = Memory::open(store.clone(), (ZONE, HOST), directory.path());
+        let mut watcher = Watcher::load(&store, ZONE, HOST, &memory).await;
         for round in 1..=2_u8 {
             let peers = PeerPage { peers: [(HOST, Peer { address: [192, 0, 2, round].into() })].into() };
             store.commit(&Transaction::default().overwrite(page.clone(), &peers)).await.unwrap();

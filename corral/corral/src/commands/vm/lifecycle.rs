@@ -20,7 +20,7 @@ use crate::output::{Cell as _, print_notice, say};
 pub(crate) struct Machines {
     /// The names or IDs of the VMs
     #[arg(required = true, value_name = "VM")]
-    names: Vec<String>,
+    pub(crate) names: Vec<String>,
 }
 
 /// A VM that a command changes.

@@ -12,14 +12,14 @@ use crate::hosts::JoinedCloud;
 use crate::user::User;
 
 /// Copies the cluster state of a stopped host.
-pub(super) fn back_up(data: &Path) -> PathBuf {
+pub(crate) fn back_up(data: &Path) -> PathBuf {
     let backup = data.with_extension("backup");
     assert!(Command::new("cp").arg("-a").arg(data.join("records")).arg(&backup).status().unwrap().success());
     backup
 }
 
 /// Returns the command's stdout, or its stderr if it fails.
-pub(super) fn restore(data: &Path, source: &Path, options: &[&str]) -> Result<String, String> {
+pub(crate) fn restore(data: &Path, source: &Path, options: &[&str]) -> Result<String, String> {
     let output =
         corral(data).args(["voters", "restore", "--from"]).arg(source).args(options).output().unwrap();
     let [out, error] = [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
@@ -52,7 +52,7 @@ fn grow_and_back_up(site: &Site) -> ([Cloud; 3], PathBuf) {
 }
 
 #[test]
-fn finding_of_an_unknown_vm_says_that_it_has_no_network() {
+fn finding_of_an_unknown_vm_says_that_it_has_no_network_if_its_host_remembers_none() {
     let home = tempfile::tempdir().unwrap();
     let data = &home.path().join("data");
     let cloud = Cloud::start(data);
@@ -62,11 +62,12 @@ fn finding_of_an_unknown_vm_says_that_it_has_no_network() {
     let cloud = Cloud::start(data);
     cloud.line_ok("run hello --name late");
     assert!(cloud.end("TERM"));
+    fs::remove_file(data.join("applied.json")).unwrap();
     restore(data, backup, &["--yes"]).unwrap();
     let cloud = Cloud::start(data);
     eventually("the VM is listed", || {
         let found = cloud.line_ok("findings");
-        if found.contains("it has no network connection") { Ok(()) } else { Err(found) }
+        if found.contains("It has no network connection") { Ok(()) } else { Err(found) }
     });
 }
 

@@ -46,6 +46,8 @@ pub(super) const NO_ROOM_FOR_RESTART: Kind = kind("no-room-for-restart", 30, Cri
 pub(super) const NO_FAILOVER_CAPACITY: Kind = kind("no-failover-capacity", 0, Warning, 60, 60);
 pub(super) const MEMORY_RESERVE_LOW: Kind = kind("memory-reserve-low", 0, Warning, 60, 5);
 pub(super) const STATE_WENT_BACK: Kind = kind("state-went-back", 14, Warning, 0, 0);
+pub(super) const FINDINGS_UNDECIDED: Kind = kind("findings-undecided", 14, Warning, 30, 5);
+pub(super) const RULES_UNCONFIRMED: Kind = kind("rules-unconfirmed", 14, Warning, 30, 5);
 pub(super) const RELEASE_OUTDATED: Kind = kind("release-outdated", 14, Warning, 60, 30);
 pub(super) const UPGRADE_UNFINISHED: Kind = kind("upgrade-unfinished", 14, Warning, 600, 0);
 pub(super) const STRAY_GUEST: Kind = kind("stray-guest", 7, Warning, 30, 30);
@@ -103,6 +105,8 @@ pub const KINDS: &[&Kind] = &[
     &NO_FAILOVER_CAPACITY,
     &MEMORY_RESERVE_LOW,
     &STATE_WENT_BACK,
+    &FINDINGS_UNDECIDED,
+    &RULES_UNCONFIRMED,
     &RELEASE_OUTDATED,
     &UPGRADE_UNFINISHED,
     &STRAY_GUEST,

@@ -17,6 +17,7 @@ mod outbox;
 mod power;
 mod progress;
 mod quorum;
+mod restore;
 mod scan;
 mod storage;
 mod vms;
@@ -57,6 +58,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     vms::stranded,
     vms::failing,
     vms::restored_state,
+    restore::undecided,
     vms::nesting,
     networks::gateways,
     networks::host_troubles,

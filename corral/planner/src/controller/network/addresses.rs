@@ -5,12 +5,12 @@ use alloc::format;
 use alloc::string::String;
 
 use corral_model::{
-    Failure, FailureKind, GatewayAddress, Lease, NetworkAllocation, NetworkCommand, PublicAddress,
+    Agent, Failure, FailureKind, GatewayAddress, Lease, NetworkAllocation, NetworkCommand, PublicAddress,
     PublicAddressId, PublicAllocation, PublicRange, Resource as _, Transaction, path,
 };
 
 use super::planner::{NetworkPlanner, Request, StoredNetwork, current_report};
-use crate::controller::nic;
+use crate::controller::{nic, timeline};
 use crate::machines::machines;
 
 /// Converts a public IP address that was taken from the shared network to a `Lease`. Returns `None` if the
@@ -112,6 +112,13 @@ impl NetworkPlanner<'_, '_> {
         let world = self.world;
         if network.id != self.round.shared_network() && network.spec.account != Some(spec.account) {
             return Err("a public address must belong to the account that owns its network".into());
+        }
+        let is_host = |agent| matches!(agent, Agent::Host(_));
+        if let Some(reason) = timeline::describe(world).filter(|_| timeline::unreported(world).any(is_host)) {
+            return Err(format!(
+                "{reason}, so any free public address may be in use; start Corral on the absent hosts, remove them, \
+                 or run `corral set restore.await.hosts false`"
+            ));
         }
         let has_uplink = world.zone().is_some_and(|(_, zone)| zone.networking.uplink.is_some());
         let (found, remedy) = if has_uplink {

@@ -3,8 +3,8 @@
 use alloc::collections::BTreeSet;
 
 use corral_model::{
-    HostId, Lease, NetworkAllocation, NetworkId, NetworkSpec, PageChanges, PublicAddress, Resource as _,
-    Rule, RuleAction, TargetState, Transaction, VmId, World, path,
+    EndpointOwner, HostId, Lease, NetworkAllocation, NetworkId, NetworkSpec, PageChanges, PublicAddress,
+    Resource as _, Rule, RuleAction, TargetState, Transaction, VmId, World, path,
 };
 
 use super::planner::{NetworkPlanner, StoredNetwork, has_nics};
@@ -111,12 +111,15 @@ impl NetworkPlanner<'_, '_> {
     /// Like [`has_left`](Self::has_left), for a VM that also counts as gone if it has lost the secondary `address`.
     fn has_left_address(&self, network: NetworkId, vm: VmId, address: Option<Lease>) -> Option<Transaction> {
         let is_lost = |lease| self.world.secondary_addresses_of(vm).all(|it| it.lease != lease);
-        self.has_left(network, vm).or_else(|| {
+        let proof = self.has_left(network, vm).or_else(|| {
             (address.is_some_and(is_lost) && !self.round.followed.contains(&vm)).then(|| {
                 Transaction::default()
                     .check_same(path::allocation(self.round.zone, vm), self.world.vms.status(vm))
             })
-        })
+        })?;
+        // After a restore of the cluster state, a VM can run in the network without a record of that.
+        let mut endpoints = self.world.nets.get(&network).into_iter().flat_map(|entry| entry.endpoints());
+        (!endpoints.any(|(_, it)| it.is_kept && it.owner == EndpointOwner::Vm(vm))).then_some(proof)
     }
 
     /// If a rule's public address was released, returns a transaction that checks that this is still true at

@@ -4,16 +4,21 @@
 //! in its successor's MAC address silences its outer side.
 
 use corral_model::{
-    Gateway, HostEntry, HostId, Lease, NetworkAllocation, NetworkCommand, NetworkId, Transaction, path,
+    Agent, Gateway, HostEntry, HostId, Lease, NetworkAllocation, NetworkCommand, NetworkId, Transaction, path,
 };
 
 use super::planner::{NetworkPlanner, StoredNetwork, gateway_report};
-use crate::controller::nic;
+use crate::controller::{nic, timeline};
+use crate::health;
 
 /// How long a gateway stays on a host after the host's agent has shut down cleanly, in milliseconds.
 /// Meanwhile the gateway keeps forwarding, but applies no changes. The delay gives the agent time to restart,
 /// because moving the gateway would break open connections.
 const AWAY_GRACE_MS: i64 = 20_000;
+
+/// How long after a restore of the cluster state a gateway stays on a host that has not reported, in milliseconds. The
+/// gateway keeps forwarding while Corral is stopped there, and its successor would have the backup's rules.
+const RESTORE_GRACE_MS: i64 = 5 * 60_000;
 
 const NO_HOST: &str = "no host can run the network's gateway";
 const NO_ADDRESS: &str = "the shared network has no free address for this network's gateway";
@@ -162,8 +167,11 @@ impl NetworkPlanner<'_, '_> {
         if let Some((host, entry)) = current {
             // A gateway does not outlive its host, so waiting would only prolong the outage.
             let away_ms = entry.report.as_ref().filter(|it| !it.is_host_shutdown).and_then(|it| it.away_ms);
-            let is_present =
-                entry.alive || away_ms.is_some_and(|since| self.round.is_before(since + AWAY_GRACE_MS));
+            let restored_ms =
+                timeline::restored_ms(world).filter(|_| health::is_unreported(world, Agent::Host(host)));
+            let is_present = entry.alive
+                || away_ms.is_some_and(|since| self.round.is_before(since + AWAY_GRACE_MS))
+                || restored_ms.is_some_and(|since| self.round.is_before(since + RESTORE_GRACE_MS));
             // Incomplete records mean that the cache is still catching up.
             if entry.host.is_none() || entry.facts.is_none() {
                 return Some(host);

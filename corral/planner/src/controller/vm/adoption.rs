@@ -26,6 +26,8 @@ use crate::controller::{job, nic, timeline, volume};
 const SUPERSEDED: &str = "the cluster state was restored from a backup in which this job was unfinished, and the VM has \
     gone on running since; repeat the command if you still need it";
 
+const NOT_RUNNING: &str = "it was not running when the cluster state was restored from a backup";
+
 /// Adopts the running instances and releases the held VMs. Returns whether it has planned anything, in which case no other
 /// change may be planned in the same round. The VMs that must wait are excluded from the round.
 pub(in crate::controller) fn adopt_running(round: &mut Round<'_>) -> bool {
@@ -107,6 +109,10 @@ impl<'w> Adopter<'_, 'w> {
                 return false;
             }
         }
+        if let Some(vm) = DeployedVm::find(world, id).filter(|&vm| self.has_stopped(vm, case)) {
+            self.planner.leave_stopped(vm, NOT_RUNNING.into());
+            nic::follow(self.planner.round, id);
+        }
         for &host in &case.holders {
             let entry = &world.hosts[&host];
             let checks = Transaction::default()
@@ -118,6 +124,17 @@ impl<'w> Adopter<'_, 'w> {
             self.changed.insert(VolumeId::root_of(id));
         }
         true
+    }
+
+    /// Returns whether the backup records a VM as running, although its host does not run it. A user may have stopped it,
+    /// so it does not count as crashed. An unfinished job or migration decides by itself.
+    fn has_stopped(&self, vm: DeployedVm<'_>, case: &Case<'_>) -> bool {
+        case.newest.is_none()
+            && vm.allocation.wanted == TargetState::Running
+            && vm.allocation.host.is_some_and(|host| case.holders.contains(&host))
+            && vm.allocation.destination().is_none()
+            && vm.allocation.active_move().is_none()
+            && self.vm_jobs.iter().all(|job| job.target != vm.id)
     }
 
     fn is_candidate(&self, vm: DeployedVm<'_>, found: Found<'_>, case: &Case<'_>) -> bool {
@@ -232,7 +249,9 @@ impl<'w> Adopter<'_, 'w> {
         allocation.has_new_root = false;
         if adoption != Adoption::default() {
             allocation.history = planner.history_with(vm, EventKind::Updated, OUTDATED);
-            allocation.adoption = Some(Adoption { restored_ms: self.restored_ms, ..adoption }.into());
+            let noted = allocation.adoption_mut(self.restored_ms);
+            *noted =
+                Adoption { restored_ms: noted.restored_ms, has_other_nics: noted.has_other_nics, ..adoption };
         }
         let vm = DeployedVm { spec: &spec, ..vm };
         planner.round.push(all);
@@ -267,12 +286,17 @@ impl<'w> Adopter<'_, 'w> {
     }
 }
 
+/// Returns whether a running VM is newer than its records, and cannot be adopted until its storage has answered.
+pub(in crate::controller) fn awaits_storage(world: &World, vm: VmId) -> bool {
+    let Some(allocation) = timeline::restored_ms(world).and(world.vms.status(vm)) else { return false };
+    let guests = Vec::from_iter(found::all(world));
+    let mut newer = guests.iter().filter(|it| it.vm == vm && it.guest.epoch > allocation.epoch);
+    newer.any(|it| matches!(it.judge(world, &guests), Verdict::Unknown))
+}
+
 /// Explains why the records of a running VM still show the state in the backup.
 pub(super) fn obstacle(world: &World, vm: VmId) -> Option<String> {
-    timeline::restored_ms(world)?;
-    let (epoch, guests) = (world.vms.status(vm)?.epoch, Vec::from_iter(found::all(world)));
-    let mut newer = guests.iter().filter(|it| it.vm == vm && it.guest.epoch > epoch);
-    newer.any(|it| matches!(it.judge(world, &guests), Verdict::Unknown)).then(|| {
+    awaits_storage(world, vm).then(|| {
         "The VM was found running after the cluster state was restored. Corral leaves it running, and corrects its \
          state once its storage has answered. Start Corral on every storage host."
             .into()

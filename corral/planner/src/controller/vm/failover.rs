@@ -14,7 +14,7 @@ use super::host_shutdown::HOST_SHUT_DOWN;
 use super::planner::{DeployedVm, VmPlanner, has_ended};
 use super::recovery::OUTDATED;
 use crate::controller::volume::PooledVolume;
-use crate::controller::{host, paths, volume};
+use crate::controller::{host, paths, timeline, volume};
 use crate::health;
 
 /// The reason why a VM was powered off after its storage host was put back from a disk image.
@@ -184,7 +184,12 @@ impl VmPlanner<'_, '_> {
             true => "its service offering does not enable automatic restarts",
             false => "HA is turned off for this VM",
         };
-        self.give_up(vm, format!("its host {name} was lost, and {cause}"));
+        let remark = format!("its host {name} was lost, and {cause}");
+        if timeline::is_silent(self.world, lost) {
+            self.leave_stopped(vm, remark)
+        } else {
+            self.give_up(vm, remark)
+        }
     }
 
     /// Restarts the VM on the best available host, with a higher epoch (start number). Does nothing while the

@@ -32,7 +32,7 @@ use alloc::vec::Vec;
 use corral_model::{VmAllocation, VmCommand, VmEntry, VmId};
 
 pub use self::admission::check_resize;
-pub(super) use self::adoption::adopt_running;
+pub(super) use self::adoption::{adopt_running, awaits_storage};
 pub(super) use self::balance::balance;
 pub use self::balance::{Proposal, propose_rebalance};
 pub use self::condition::{Impairment, impairment};
@@ -44,6 +44,7 @@ pub(super) use self::live_move::{begin_live_move, live_move_outcome, live_move_p
 pub use self::migrate_volumes::{
     check_migration_with_volumes, destination_of_stopped, destinations_with_volumes,
 };
+pub(super) use self::nics::with_nics;
 pub(super) use self::planner::has_ended;
 use self::planner::{DeployedVm, VmJob, VmPlanner};
 pub(super) use self::recovery::OUTDATED;

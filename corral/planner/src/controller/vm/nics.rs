@@ -65,7 +65,11 @@ impl VmPlanner<'_, '_> {
 
 /// Stores `nics` in a VM's allocation. If the VM's spec requests no specific NICs, the list stays empty, so
 /// that earlier versions of Corral can read the record.
-pub(super) fn with_nics(mut allocation: VmAllocation, spec: &Vm, nics: Vec<AllocatedNic>) -> VmAllocation {
+pub(in crate::controller) fn with_nics(
+    mut allocation: VmAllocation,
+    spec: &Vm,
+    nics: Vec<AllocatedNic>,
+) -> VmAllocation {
     allocation
         .secondary_addresses
         .retain(|it| nics.iter().any(|nic| (nic.id, nic.network) == (it.nic, it.network)));

@@ -8,6 +8,7 @@ use corral_model::settings::VM_RESTART_LIMIT;
 use corral_model::{DesiredState, Ending, EventKind, GuestState, HostId, Scope, TargetState, VmAllocation};
 
 use super::planner::{DeployedVm, VmPlanner};
+use crate::controller::timeline;
 use crate::profile;
 
 /// The time without a failure after which the count of failures is reset, in milliseconds: one hour.
@@ -95,6 +96,16 @@ impl VmPlanner<'_, '_> {
     /// Stops trying to run a VM: sets its target state to `Stopped`, and records the reason for `corral why`.
     pub(super) fn give_up(&mut self, vm: DeployedVm<'_>, remark: String) {
         self.stop_for_good(vm, remark, self.gentlest_stop(vm));
+    }
+
+    /// Like [`give_up`](Self::give_up), for a VM that a restored backup records as running. `corral findings --start-vms`
+    /// starts such VMs.
+    pub(super) fn leave_stopped(&mut self, vm: DeployedVm<'_>, remark: String) {
+        let mut allocation = vm.allocation.clone();
+        if let Some(restored_ms) = timeline::restored_ms(self.world) {
+            allocation.record.adoption_mut(restored_ms).stopped = Some(vm.allocation.epoch);
+        }
+        self.give_up(DeployedVm { allocation: &allocation, ..vm }, remark);
     }
 
     /// Like [`give_up`](Self::give_up), with a choice of how to stop the VM.

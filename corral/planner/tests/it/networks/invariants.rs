@@ -41,6 +41,8 @@ impl Cloud {
             let Some(gateway) = allocation.gateway else { continue };
             match self.model.issued.epochs.insert(gateway.epoch, (id, gateway)) {
                 Some(earlier) => require(earlier == (id, gateway), "4: two gateways had one epoch")?,
+                // The gateway may come from a host's memory.
+                None if world.restored_network(id).is_some() => {}
                 None => require(Some(gateway.epoch) > highest, "4: a new gateway has an old epoch")?,
             }
             let inner = world.nets[&id].endpoint(gateway.inner).map(|it| (it.host, it.epoch));

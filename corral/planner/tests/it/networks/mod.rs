@@ -5,6 +5,7 @@ pub(crate) mod agent;
 pub(crate) mod invariants;
 mod lan;
 mod limits;
+mod restored;
 mod scenarios;
 mod sizes;
 mod strict;

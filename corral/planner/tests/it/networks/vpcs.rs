@@ -46,11 +46,11 @@ impl Cloud {
         self.commit(&Transaction::default().set(NetworkSpec::path(ZONE, id), before, &spec));
     }
 
-    fn create_vpc(&mut self) -> NetworkId {
+    pub(super) fn create_vpc(&mut self) -> NetworkId {
         self.create_network_as(ACCOUNT, NetworkRole::Vpc(Vpc::default()))
     }
 
-    fn create_tier(&mut self, vpc: NetworkId, account: AccountId) -> NetworkId {
+    pub(super) fn create_tier(&mut self, vpc: NetworkId, account: AccountId) -> NetworkId {
         let tier = self.create_network_as(account, NetworkRole::Tier(vpc));
         self.change_network(vpc, |spec| {
             let NetworkRole::Vpc(vpc) = &mut spec.role else { panic!("{spec:?} is not a VPC") };
@@ -59,7 +59,7 @@ impl Cloud {
         tier
     }
 
-    fn add_tier_balancer(&mut self, address: PublicAddressId, tier: NetworkId, members: usize) {
+    pub(super) fn add_tier_balancer(&mut self, address: PublicAddressId, tier: NetworkId, members: usize) {
         let mut vms = BTreeSet::new();
         for _ in 0..members {
             let nic = self.nic(tier, None);

@@ -248,10 +248,36 @@ fn volume_is_not_taken_from_an_unknown_vm() {
         assert_eq!(cloud.ask_volume(volume, attach(unknown)), Ok(()));
         cloud.restore_unnoticed_by_guests("");
         assert!(!cloud.world().vms.contains_key(&unknown));
-        assert_fails(cloud.ask_vm(known, START), "corral findings");
-        assert_eq!(cloud.ask_volume(volume, VolumeCommand::Detach), Ok(()));
+        assert_eq!(cloud.world().volume(volume).unwrap().attached, None);
         assert_fails(cloud.ask_volume(volume, attach(known)), "corral findings");
         assert_eq!(cloud.ask_vm(known, START), Ok(()));
+    }
+}
+
+#[test]
+fn vm_that_was_stopped_after_the_backup_stays_stopped_and_loses_the_volume_that_it_has_handed_over() {
+    for (kind, late) in kinds().into_iter().flat_map(|it| [&[][..], &[0]].map(|late| (it.clone(), late))) {
+        let mut cloud = Cloud::noticing_restores(0);
+        let [first, second] = [(); 2].map(|()| cloud.deploy_on_first_host(tagged("nbd")));
+        cloud.change_vm(first, |vm| vm.restart = true);
+        let [handed, kept] = [(); 2].map(|()| cloud.create_volume(kind.clone(), Some(first)));
+        cloud.settle();
+        cloud.take_backup();
+        assert_eq!(cloud.ask_volume(handed, VolumeCommand::Detach), Ok(()));
+        assert_eq!(cloud.ask_volume(handed, attach(second)), Ok(()));
+        for vm in [first, second] {
+            assert_eq!(cloud.ask_vm(vm, STOP), Ok(()));
+        }
+        cloud.restore_with_late_hosts(&format!("{kind:?}"), late);
+        assert_eq!(cloud.guests(), Guests::new(), "{}", cloud.describe_all());
+        let stopped =
+            |cloud: &Cloud| findings(cloud.world()).iter().filter(|it| it.kind == "stopped-vm").count();
+        assert_eq!(stopped(&cloud), 2);
+        assert_eq!(cloud.ask_vm(first, START), Ok(()));
+        assert_eq!(cloud.open_volumes(first), [VolumeId::root_of(first), kept]);
+        assert_eq!(cloud.ask_volume(handed, attach(second)), Ok(()));
+        assert_eq!(cloud.ask_vm(first, STOP), Ok(()));
+        assert_eq!(stopped(&cloud), 1);
     }
 }
 
