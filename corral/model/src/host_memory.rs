@@ -49,7 +49,7 @@ pub struct RememberedNetwork {
     pub spec: NetworkSpec,
     /// The VXLAN identifier, gateway and public addresses.
     pub allocation: NetworkAllocation,
-    /// The addresses of the running VMs of all hosts.
+    /// The addresses of the running VMs of all hosts, and the router of a VPC's tier.
     pub endpoints: BTreeMap<Lease, Endpoint>,
     /// The gateway's rules. `None` stands for a stored rule that the host lacks.
     pub rules: BTreeMap<RuleId, Option<Rule>>,

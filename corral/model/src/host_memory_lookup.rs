@@ -27,9 +27,11 @@ impl HostMemory {
             volumes: plan.storage.disks.get(&id).into_iter().flatten().map(|it| it.volume).collect(),
         };
         let network = |entry: &NetworkEntry| {
+            // A tier's router is recorded nowhere else on a host that lacks the VPC's gateway.
+            let is_tier = entry.spec.as_ref()?.parent().is_some();
             let running = entry
                 .endpoints()
-                .filter(|(_, it)| matches!(it.owner, EndpointOwner::Vm(_)) && it.host.is_some());
+                .filter(|(_, it)| (is_tier || matches!(it.owner, EndpointOwner::Vm(_))) && it.host.is_some());
             Some(RememberedNetwork {
                 spec: entry.spec.as_ref()?.record.clone(),
                 allocation: entry.status.as_ref()?.record.clone(),

@@ -241,7 +241,7 @@ pub struct Endpoint {
     /// Whether load balancers must stop sending new connections, because the VM is about to stop or migrate.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub draining: bool,
-    /// Whether a running VM has the address although no record of the VM says so, since a restore of the cluster state.
+    /// Whether a running VM or gateway has the address although none of its records says so, since a restore of the cluster state.
     #[serde(default, skip_serializing_if = "core::ops::Not::not")]
     pub is_kept: bool,
 }

@@ -109,23 +109,23 @@ impl<'w> Follower<'_, 'w> {
         self.write_origin(network, &origin);
     }
 
-    /// Iterates over the addresses of the VMs that run on this host, or that were last seen on an absent one.
+    /// Returns the addresses of the VMs that run on this host, and those that were last seen on an absent one.
     pub(super) fn used_addresses(
         &self,
         network: NetworkId,
         known: &'w RememberedNetwork,
-    ) -> Vec<(Lease, VmId, &'w Endpoint)> {
+    ) -> Vec<(Lease, &'w Endpoint)> {
         let used = known.endpoints.iter().filter_map(|(&lease, endpoint)| {
-            let (EndpointOwner::Vm(vm), Some(host)) = (endpoint.owner, endpoint.host) else { return None };
+            let host = endpoint.host?;
             let is_used = if host == self.host {
-                running(self.report, vm).is_some()
+                matches!(endpoint.owner, EndpointOwner::Vm(vm) if running(self.report, vm).is_some())
             } else {
                 self.is_newest(network)
                     && report(self.world, host).is_none()
                     && (self.world.hosts.contains_key(&host)
                         || self.round.now_ms < self.restored_ms + kept::UNKNOWN_HOST_MS)
             };
-            is_used.then_some((lease, vm, endpoint))
+            is_used.then_some((lease, endpoint))
         });
         used.collect()
     }
@@ -133,7 +133,7 @@ impl<'w> Follower<'_, 'w> {
     pub(super) fn reserve_addresses(&mut self) {
         let (world, mut taken) = (self.world, Vec::new());
         for (network, known) in self.networks() {
-            for (lease, vm, endpoint) in self.used_addresses(network, known) {
+            for (lease, endpoint) in self.used_addresses(network, known) {
                 let stored = world.nets.get(&network).and_then(|entry| entry.endpoint(lease));
                 let mut all = Transaction::default();
                 match stored {
@@ -144,6 +144,7 @@ impl<'w> Follower<'_, 'w> {
                     }
                     Some(stored) if !stored.is_kept || stored.epoch >= endpoint.epoch => continue,
                     None if network == self.round.shared_network() => {
+                        let EndpointOwner::Vm(vm) = endpoint.owner else { continue };
                         all = all.create(path::lease(self.round.zone, lease), &vm);
                     }
                     _ => {}

@@ -25,12 +25,13 @@ pub(super) fn release_ended(round: &mut Round<'_>, restored_ms: i64) {
     }
     for (&network, entry) in &world.nets {
         for (lease, endpoint) in entry.endpoints().filter(|(_, it)| it.is_kept) {
-            let (EndpointOwner::Vm(vm), Some(host)) = (endpoint.owner, endpoint.host) else { continue };
+            let Some(host) = endpoint.host else { continue };
+            let vm = if let EndpointOwner::Vm(vm) = endpoint.owner { Some(vm) } else { None };
             let own = (network, endpoint.alias_of.unwrap_or(lease));
             let has_ended = match world.hosts.get(&host) {
                 None => !round.is_before(restored_ms + UNKNOWN_HOST_MS),
                 Some(entry) => {
-                    let mut nics = entry.plan.iter().filter_map(|plan| plan.network.nics.get(&vm)).flatten();
+                    let mut nics = entry.plan.iter().filter_map(|plan| plan.network.nics.get(&vm?)).flatten();
                     report(world, host).is_some()
                         && unfollowed(world, host).is_none()
                         && nics.all(|nic| (nic.network, nic.lease) != own)
@@ -38,13 +39,13 @@ pub(super) fn release_ended(round: &mut Round<'_>, restored_ms: i64) {
             };
             // An earlier planner of this round may have given the address a record.
             if has_ended
-                && !round.is_excluded(vm)
+                && !round.is_excluded(host)
                 && round.addresses.endpoint(network, lease) == Some(endpoint)
             {
                 let unchanged = round.check_host(Transaction::default(), host);
                 let transaction = nic::release(round, unchanged, network, lease);
                 round.push(transaction);
-                round.end_decision_about(vm);
+                round.end_decision_about(host);
             }
         }
     }

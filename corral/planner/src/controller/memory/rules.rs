@@ -213,7 +213,7 @@ impl<'w> Follower<'_, 'w> {
         known: &'w RememberedNetwork,
         origin: &mut RestoredNetwork,
     ) {
-        for (lease, _, endpoint) in self.used_addresses(network, known) {
+        for (lease, endpoint) in self.used_addresses(network, known) {
             if entry.endpoint(lease).is_none_or(|it| it.owner != endpoint.owner) {
                 origin.conflicts.insert(lease.0.to_string());
             }

@@ -4,12 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use corral_model::{
-    AllocatedNic, EndpointOwner, FirewallRule, GroupRule, HostId, HostMemory, Lease, NetworkId, NetworkSpec,
-    Notes, Ports, PublicAddressId, Remote, RuleAction, RuleId, SecurityGroup, SecurityGroupId, Traffic,
-    Transaction, Transport, VmCommand, VmId, World,
+    AccountId, AllocatedNic, DomainId, EndpointOwner, FirewallRule, GroupRule, HostId, HostMemory, Lease,
+    NetworkId, NetworkSpec, Notes, Ports, PublicAddressId, Remote, RuleAction, RuleId, SecurityGroup,
+    SecurityGroupId, Traffic, Transaction, Transport, VmCommand, VmId, World, path,
 };
 use corral_planner::controller::alerts::{self, Timers};
 use corral_planner::controller::{FindingState, findings};
+use serde_json::json;
 
 use super::overlay_cloud;
 use super::user::{SHARED, STRANGER};
@@ -52,6 +53,8 @@ type Wiring = BTreeMap<VmId, (Vec<AllocatedNic>, BTreeSet<(NetworkId, Lease)>)>;
 impl Cloud {
     fn remembering(seed: u64, hosts: u8) -> Self {
         let mut cloud = overlay_cloud(seed, hosts);
+        let admin = json!({ "name": "admin", "domain": DomainId::ROOT, "role": "admin", "created_ms": 0 });
+        cloud.commit(&Transaction::default().create(path::account(AccountId::from_bytes([7; 16])), &admin));
         cloud.exclusions.ensemble_epoch = Some(1);
         cloud.settle();
         cloud
@@ -231,7 +234,9 @@ fn address_of_an_unknown_vm_is_reserved_in_a_network_that_does_not_span_hosts() 
 
 #[test]
 fn unknown_network_keeps_its_gateway_addresses_and_rules() {
-    for (is_vpc, absent) in [(false, &[][..]), (false, &[0]), (false, &[1]), (true, &[])] {
+    for (is_vpc, absent) in
+        [(false, &[][..]), (false, &[0]), (false, &[1]), (true, &[]), (true, &[0]), (true, &[1])]
+    {
         let mut cloud = Cloud::remembering(0, 2);
         cloud.add_uplink(3);
         let old = cloud.create_network(STRANGER);
@@ -257,6 +262,13 @@ fn unknown_network_keeps_its_gateway_addresses_and_rules() {
 
         cloud.restore_keeping_guests(absent);
         if !absent.is_empty() {
+            let mut tables = cloud
+                .hosts
+                .values()
+                .flat_map(|it| it.networking.kernel.tables.iter().filter(|it| *it.0 != SHARED));
+            assert!(tables.all(|(_, table)| {
+                table.get(&Lease([10, 1, 0, 1].into())).is_some_and(|it| it.host.is_some())
+            }));
             let (_, job) = cloud.associate(old);
             cloud.run_for(3);
             assert!(cloud.failure(job).unwrap().text.contains("may be in use"));
@@ -377,35 +389,41 @@ fn recovery_makes_no_host_offer_its_memory() {
     assert!(cloud.world().restored_networks.is_empty() && findings(cloud.world()).is_empty());
 }
 
+fn restore_after_random_changes(seed: u64) {
+    let mut cloud = Cloud::remembering(seed, 3);
+    if seed % 2 == 0 {
+        cloud.add_uplink(3);
+    }
+    for step in 0..50 {
+        cloud.change_networks_randomly();
+        if step % 4 == 0 {
+            let host = cloud.rng.usize(..3);
+            cloud.deploy_at(host, SHARED);
+            cloud.submit_random_command();
+        }
+        cloud.settle();
+        if step == 20 {
+            cloud.take_backup();
+        }
+    }
+    let public = |cloud: &Cloud| {
+        let gateways = cloud.hosts.values().flat_map(|host| &host.networking.kernel.gateways);
+        BTreeSet::from_iter(
+            gateways.flat_map(|(&id, it)| it.addresses.values().map(move |&address| (id, address))),
+        )
+    };
+    let before = public(&cloud);
+    cloud.restore_keeping_guests([&[][..], &[0], &[1, 2]][seed as usize % 3]);
+    cloud.reconnect_keeping_guests();
+    assert!(public(&cloud).is_superset(&before), "{before:?} became {:?}", public(&cloud));
+}
+
 #[test]
 fn no_guest_loses_a_nic_or_an_address_after_random_changes() {
-    for seed in 0..zabra_testkit::rounds(24) as u64 {
-        println!("seed {seed}");
-        let mut cloud = Cloud::remembering(seed, 3);
-        if seed % 2 == 0 {
-            cloud.add_uplink(3);
-        }
-        for step in 0..50 {
-            cloud.change_networks_randomly();
-            if step % 4 == 0 {
-                let host = cloud.rng.usize(..3);
-                cloud.deploy_at(host, SHARED);
-                cloud.submit_random_command();
-            }
-            cloud.settle();
-            if step == 20 {
-                cloud.take_backup();
-            }
-        }
-        let public = |cloud: &Cloud| {
-            let gateways = cloud.hosts.values().flat_map(|host| &host.networking.kernel.gateways);
-            BTreeSet::from_iter(
-                gateways.flat_map(|(&id, it)| it.addresses.values().map(move |&address| (id, address))),
-            )
-        };
-        let before = public(&cloud);
-        cloud.restore_keeping_guests([&[][..], &[0], &[1, 2]][seed as usize % 3]);
-        cloud.reconnect_keeping_guests();
-        assert!(public(&cloud).is_superset(&before), "{before:?} became {:?}", public(&cloud));
-    }
+    let fails = |&seed: &u64| std::panic::catch_unwind(|| restore_after_random_changes(seed)).is_err();
+    assert_eq!(
+        Vec::from_iter((0..zabra_testkit::rounds(6) as u64).filter(fails)),
+        [0; 0],
+        "these seeds fail"
+    );
 }

@@ -19,6 +19,11 @@ pub(super) fn check_tiers(world: &World) -> Result<(), &'static str> {
         let entry = &world.nets[&id];
         require(spec.as_vpc().is_none() || entry.pages.is_empty(), "1: a VPC has addresses of its own")?;
         let Some(vpc) = spec.parent() else { continue };
+        // A host that lacks the VPC's gateway can bring the tier back first.
+        let is_routed = world.nets.status(vpc).is_some_and(|it| it.tiers.contains(&id));
+        if !is_routed && world.restored_network(id).is_some_and(|it| it.is_new) {
+            continue;
+        }
         let parent = world.nets.spec(vpc).ok_or("8: a tier has outlived its VPC")?;
         require(
             entry.status.as_ref().is_none_or(|it| it.gateway.is_none()),
