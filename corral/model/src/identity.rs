@@ -292,9 +292,22 @@ pub struct Session {
     pub key: String,
     /// The expiry time, in milliseconds since 1970.
     pub expires_ms: i64,
+    /// The time of the login in milliseconds since 1970, or 0 if release 0.1.5 has opened the session.
+    #[serde(default)]
+    pub issued_ms: i64,
 }
 
 impl Session {
+    /// The longest lifetime that `login.session.timeout` allows, in milliseconds.
+    const LIFETIME_MAX_MS: i64 = 30 * 24 * 60 * 60 * 1000;
+
+    /// Returns whether the session has not expired. One that a wrong clock has dated in the future is not valid either,
+    /// because it would outlast its lifetime.
+    pub fn is_valid(&self, now_ms: i64) -> bool {
+        let issued_ms = self.issued_ms.max(self.expires_ms.saturating_sub(Self::LIFETIME_MAX_MS));
+        now_ms < self.expires_ms && !crate::clock::is_misdated(issued_ms, now_ms)
+    }
+
     /// The start of a hashed id or key.
     pub const HASH_PREFIX: &str = "sha256:";
 
@@ -338,5 +351,18 @@ mod tests {
         let account = Account::deserialize(&stored).unwrap();
         assert_eq!((account.role, &*account.account_name()), (Role::User, "PrjAcct-shop"));
         assert_eq!(json!(account), stored);
+    }
+
+    #[test]
+    fn session_from_a_clock_that_was_ahead_is_invalid() {
+        let (hour_ms, year_ms) = (3_600_000, 365 * 24 * 3_600_000);
+        let session =
+            |issued_ms, expires_ms| Session { id: String::new(), key: String::new(), expires_ms, issued_ms };
+        let times = [0, hour_ms - 60_000, 8 * hour_ms, 9 * hour_ms];
+        assert_eq!(
+            times.map(|now_ms| session(hour_ms, 9 * hour_ms).is_valid(now_ms)),
+            [false, true, true, false]
+        );
+        assert_eq!([hour_ms, year_ms].map(|expires_ms| session(0, expires_ms).is_valid(0)), [true, false]);
     }
 }

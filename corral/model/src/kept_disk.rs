@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::disk_serial::DiskSerial;
 use crate::hardware::HardwareProfile;
 use crate::id::{JobId, TemplateId, VolumeId};
+use crate::sequence::Sequence;
 use crate::virtual_devices::VirtualDevices;
 
 /// The part of a [`Garbage`](crate::Garbage) record that postpones the deletion. Earlier versions ignore it, and delete
@@ -55,8 +56,18 @@ pub struct Replacement {
     pub kind: ReplacementKind,
     /// The time of the replacement, in milliseconds since 1970.
     pub at_ms: i64,
+    /// The position among the operations whose disks are kept.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<Sequence>,
     /// The volumes whose disks were kept.
     pub volumes: BTreeSet<VolumeId>,
+}
+
+impl Replacement {
+    /// Returns the position among the operations whose disks are kept.
+    pub fn position(&self) -> Sequence {
+        Sequence::of(self.at_ms, self.sequence)
+    }
 }
 
 /// The kind of a [`Replacement`].

@@ -88,9 +88,8 @@ impl SettingHistory {
     /// How long a change is kept, in milliseconds: 365 days.
     pub const KEPT_MS: i64 = 365 * 24 * 60 * 60 * 1000;
 
-    /// Drops the changes that exceed the limits on count and age.
-    pub fn prune(&mut self, now_ms: i64) {
-        self.changes.retain(|change| change.at_ms >= now_ms - Self::KEPT_MS);
+    /// Drops the oldest changes beyond [`CHANGES_MAX`](Self::CHANGES_MAX).
+    pub fn prune(&mut self) {
         self.changes.drain(..self.changes.len().saturating_sub(Self::CHANGES_MAX));
     }
 }

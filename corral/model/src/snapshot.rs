@@ -6,6 +6,7 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::clock::is_misdated;
 use crate::disk::{Disk, SharedExport};
 use crate::hardware::HardwareProfile;
 use crate::id::{
@@ -15,6 +16,7 @@ use crate::id::{
 use crate::notes::Notes;
 use crate::resource::{Directory, managed_resource, plain_resource};
 use crate::secret::Secret;
+use crate::sequence::Sequence;
 use crate::target::JobCommand;
 
 /// The spec of a snapshot. The API writes it, or the controller does for a policy.
@@ -59,6 +61,9 @@ pub struct SnapshotAllocation {
     pub size_mib: u64,
     /// The snapshot's state.
     pub state: SnapshotState,
+    /// The position among the volume's snapshots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<Sequence>,
     /// The host that is taking the snapshot. If that host is lost, only it can delete the snapshot for good.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taker: Option<HostId>,
@@ -165,9 +170,20 @@ pub struct Extract {
     pub file_bytes: u64,
     /// The time at which the download expires, in milliseconds since 1970.
     pub expires_ms: i64,
+    /// The position among the volume's copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<Sequence>,
 }
 
 impl Extract {
+    /// The longest lifetime that `extract.url.expiration.interval` allows, in milliseconds.
+    const LIFETIME_MAX_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+
+    /// Returns the position among the volume's copies.
+    pub fn position(&self) -> Sequence {
+        Sequence::of(self.expires_ms, self.sequence)
+    }
+
     /// Returns whether a request that presents `token` may download the file at the time `now_ms`. The record
     /// must have been opened.
     pub fn admits(&self, token: &str, now_ms: i64) -> bool {
@@ -181,6 +197,7 @@ impl Extract {
             && secret.len() == token.len()
             && !secret.is_empty()
             && now_ms < self.expires_ms
+            && !is_misdated(self.expires_ms - Self::LIFETIME_MAX_MS, now_ms)
     }
 }
 
@@ -283,9 +300,11 @@ mod tests {
             export: None,
             file_bytes: 1,
             expires_ms: 100,
+            sequence: None,
         };
         assert!(extract("s3cret").admits("s3cret", 99));
         assert!(!extract("s3cret").admits("s3cret", 100));
+        assert!(!extract("s3cret").admits("s3cret", -2 * Extract::LIFETIME_MAX_MS));
         for wrong in ["", "s3c", "s3cret!", "s3creT"] {
             assert!(!extract("s3cret").admits(wrong, 0), "{wrong}");
         }

@@ -68,11 +68,11 @@ impl VmEvents {
         self.0.iter().filter(move |event| now_ms.saturating_sub(event.at_ms) <= KEPT_MS)
     }
 
-    /// Returns a copy of the history with a new event appended. Drops expired events, and the oldest
-    /// events beyond `EVENTS_MAX`.
+    /// Returns a copy of the history with a new event appended. Drops the oldest events beyond `EVENTS_MAX`, but none for
+    /// its age, because `now_ms` may be wrong.
     #[must_use]
     pub fn with(&self, now_ms: i64, kind: EventKind, user: Option<String>, text: &str) -> Self {
-        let mut events: Vec<_> = self.recent(now_ms).cloned().collect();
+        let mut events = self.0.clone();
         let at_ms = events.last().map_or(now_ms, |last| now_ms.max(last.at_ms.saturating_add(1)));
         events.push(Event { at_ms, kind, user, text: text.chars().take(TEXT_MAX).collect() });
         events.drain(..events.len().saturating_sub(EVENTS_MAX));
@@ -90,6 +90,6 @@ mod tests {
         let history = [0; 25].into_iter().fold(VmEvents::default(), add);
         assert!(history.recent(0).map(|event| event.at_ms).eq(15..25));
         assert_eq!(history.recent(KEPT_MS + 24).count(), 1);
-        assert_eq!(add(history, 2 * KEPT_MS).0.len(), 1);
+        assert_eq!(add(history, 2 * KEPT_MS).recent(0).count(), EVENTS_MAX);
     }
 }

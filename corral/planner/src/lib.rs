@@ -9,6 +9,8 @@
 //! - [`replacements`] keeps an agent from opening an outdated disk, or deleting the current one.
 //! - [`fence::Fence`] decides which addresses an agent accepts from which hosts.
 //! - [`power::Scheduler`] decides when a silent host is powered off.
+//! - [`expiry::Expiry`] decides whether enough time has passed to delete something.
+//! - [`clocks::compare`] finds the hosts whose clocks are wrong.
 //! - [`settings::change`] checks a change to the network settings.
 //! - [`format`] finds the hosts that are too old for this release.
 //!
@@ -20,8 +22,10 @@ extern crate alloc;
 
 mod address_book;
 pub mod certificate;
+pub mod clocks;
 pub mod controller;
 pub mod encryption;
+pub mod expiry;
 pub mod fence;
 pub mod format;
 pub mod hardware;

@@ -106,6 +106,9 @@ pub struct Backup {
     pub virtualmachineid: String,
     /// The VM's name at the time of the backup.
     pub virtualmachinename: String,
+    /// The VM's current or last name, if it is not `virtualmachinename`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub corralvmrenamedto: Option<String>,
     /// The backup's ID in the repository, which equals `id`.
     pub externalid: String,
     /// `FULL` or `INCREMENTAL`, once the backup is complete.

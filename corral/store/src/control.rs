@@ -127,13 +127,15 @@ async fn read_copies(store: &Store, plan: &mut controller::Plan) -> bool {
     true
 }
 
-/// Stores the controller's session and the resources that it has set aside, from which the alerter raises alerts.
+/// Stores the controller's session, the cloud's uptime, and the resources that the controller has set aside.
 async fn publish_status(store: &Store, cache: &StateCache, leader: &str, stall: &Stall) {
     let transaction = {
         let world = cache.world();
         let Some(((zone, _), session)) = world.zone().zip(store.session()) else { return };
-        let (known, status) =
-            (world.controllers.get(&zone), ControllerStatus { session, set_aside: stall.set_aside() });
+        let known = world.controllers.get(&zone);
+        let before = known.map_or_default(|known| known.record.clone());
+        let uptime = before.uptime.until(now_ms());
+        let status = ControllerStatus { session, set_aside: stall.set_aside(), uptime, ..before };
         if known.is_some_and(|known| known.record == status) {
             return;
         }

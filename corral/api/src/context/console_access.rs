@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use corral_model::{ConsoleKind, ConsoleTicket, TargetState, VmState, World};
+use corral_model::{ConsoleKind, ConsoleTicket, TargetState, VmState, World, is_misdated};
 use corral_store::Sealer;
 use hmac::{Hmac, KeyInit as _, Mac as _};
 use sha2::Sha256;
@@ -47,7 +47,9 @@ fn verify(sealer: &Sealer, token: &str, now_ms: i64) -> Option<ConsoleTicket> {
     let (body, signature) = token.split_once('.')?;
     mac(sealer, body).verify_slice(&URL_SAFE_NO_PAD.decode(signature).ok()?).ok()?;
     let ticket: ConsoleTicket = serde_json::from_slice(&URL_SAFE_NO_PAD.decode(body).ok()?).ok()?;
-    (now_ms <= ticket.expires_ms.saturating_add(EXPIRY_GRACE_MS)).then_some(ticket)
+    // A ticket lasts a minute, which is less than the tolerance for clocks.
+    (now_ms <= ticket.expires_ms.saturating_add(EXPIRY_GRACE_MS) && !is_misdated(ticket.expires_ms, now_ms))
+        .then_some(ticket)
 }
 
 /// The entry point of the fuzz target. Must not panic.
@@ -144,6 +146,13 @@ mod tests {
             follows: false,
             expires_ms: 1,
         }
+    }
+
+    #[test]
+    fn token_from_a_clock_that_was_ahead_is_refused() {
+        let sealer = Sealer::new("key");
+        let token = sign(&sealer, &ConsoleTicket { expires_ms: 3_600_000, ..ticket() });
+        assert_eq!([0, 3_540_000].map(|now_ms| verify(&sealer, &token, now_ms).is_some()), [false, true]);
     }
 
     #[test]

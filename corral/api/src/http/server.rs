@@ -10,7 +10,7 @@ use axum::response::Response;
 use axum::routing::get;
 use axum::{Extension, Router};
 use corral_model::{Purpose, User, UserId, Versioned};
-use jiff::Timestamp;
+use corral_planner::clocks::lag_ms;
 use tracing::warn;
 
 use crate::auth::caller::Caller;
@@ -26,7 +26,7 @@ use crate::output::response::{ResponseFormat, respond};
 use crate::parameters::{PARAMETERS_MAX, Parameters};
 use crate::resources::TABLES;
 use crate::share::RequestMemory;
-use crate::time::parse_timestamp;
+use crate::time::{now_ms, parse_timestamp};
 
 /// The maximum size of a request body in bytes. It is large enough for the maximum cloud-init user data, even
 /// if every character is percent-encoded.
@@ -73,7 +73,9 @@ impl Api {
         if parameters.text("signatureversion")? == Some("3") {
             let expires =
                 parameters.text("expires")?.and_then(parse_timestamp).ok_or_else(ApiError::unauthorized)?;
-            if expires < Timestamp::now() {
+            // A clock that is known to be behind must not prolong a signature.
+            let lag_ms = self.host.map_or(0, |host| lag_ms(&self.cache.world(), host));
+            if expires.as_millisecond() < now_ms().saturating_add(lag_ms) {
                 return Err(ApiError::unauthorized());
             }
         }

@@ -95,7 +95,7 @@ fn stored_form(session: &Session, token: &str) -> String {
 fn find<'a>(world: &'a World, id: &str) -> Option<(UserId, &'a Session)> {
     let hash = hash_token(id);
     let is_it = |session: &&Session| {
-        session.id == if session.is_hashed() { &hash } else { id } && session.expires_ms > now_ms()
+        session.id == if session.is_hashed() { &hash } else { id } && session.is_valid(now_ms())
     };
     world.users.iter().find_map(|(user, record)| Some((*user, record.sessions.iter().find(is_it)?)))
 }
@@ -200,14 +200,15 @@ impl Api {
         id: UserId,
         is_right: impl Fn(&User) -> bool,
     ) -> Result<(Session, Answer), ApiError> {
-        let expires_ms = now_ms() + lifetime_seconds(&self.cache.world(), id) * 1000;
-        let session = Session { id: password::secret(), key: password::secret(), expires_ms };
+        let issued_ms = now_ms();
+        let expires_ms = issued_ms + lifetime_seconds(&self.cache.world(), id) * 1000;
+        let session = Session { id: password::secret(), key: password::secret(), expires_ms, issued_ms };
         let plan = |world: &World| {
             let known = world.users.get(&id).filter(|user| is_right(user));
             let known = known.ok_or_else(refusal)?;
             let caller = Caller::new(world, id).map_err(|_| refusal())?;
             let mut user = known.record.clone();
-            user.sessions.retain(|session| session.expires_ms > now_ms());
+            user.sessions.retain(|session| session.is_valid(now_ms()));
             user.sessions.drain(..user.sessions.len().saturating_sub(SESSIONS_MAX - 1));
             user.sessions.push(hash_session(&session));
             let transaction = Transaction::default().set(path::user(id), known, &user);

@@ -12,7 +12,7 @@ use corral_model::{
     Job, JobId, LogEntry, LogEntryId, Resource as _, ResourceId as _, Role, Transaction, Vm, VmEvents, VmId,
     VolumeCommand, World,
 };
-use corral_planner::controller::event_cutoff_ms;
+use corral_planner::controller::has_event_expired;
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -74,7 +74,7 @@ const HIDDEN_REASON: &str = "A root administrator can see the reason.";
 
 /// Returns the events that satisfy `is_wanted`, in no particular order.
 fn find(world: &World, now_ms: i64, is_wanted: impl Fn(&LogEntry) -> bool) -> Vec<Cow<'_, LogEntry>> {
-    let cutoff_ms = event_cutoff_ms(world, now_ms);
+    let has_expired = has_event_expired(world, now_ms);
     let is_new = |at_ms, id: Uuid| !world.events.contains_key(&LogEntryId::of(at_ms, id));
     let vms = known_vms(world);
     let jobs = world.jobs.specs().filter(|(id, job)| is_new(job.created_ms, (*id).into()));
@@ -87,10 +87,10 @@ fn find(world: &World, now_ms: i64, is_wanted: impl Fn(&LogEntry) -> bool) -> Ve
     let histories = vms.iter().flat_map(|(&id, &(vm, history))| {
         let events = history.into_iter().chain([&vm.notes.changes]).flat_map(VmEvents::iter);
         let events =
-            events.filter(move |it| it.at_ms >= cutoff_ms && is_new(it.at_ms, entries::history_id(id, it)));
+            events.filter(move |it| !has_expired(it.at_ms) && is_new(it.at_ms, entries::history_id(id, it)));
         events.map(move |event| entries::of_history(id, vm, event))
     });
-    let logged = world.events.values().filter(|entry| entry.at_ms >= cutoff_ms && !entry.is_deleted);
+    let logged = world.events.values().filter(|entry| !has_expired(entry.at_ms) && !entry.is_deleted);
     let derived = jobs.chain(receipts).chain(histories).map(Cow::Owned);
     logged.map(|entry| Cow::Borrowed(&entry.record)).chain(derived).filter(|entry| is_wanted(entry)).collect()
 }

@@ -18,7 +18,7 @@ use crate::describe;
 use crate::error::ApiError;
 use crate::output::answer::Answer;
 use crate::output::rows::{CommonFilter, Page};
-use crate::time::time;
+use crate::time::{now_ms, time};
 
 const ID: Parameter =
     id("id").about("The ID of an operation that has replaced disks (see listReplacedDisks)");
@@ -125,7 +125,7 @@ impl<'w> Group<'w> {
             id: self.replacement.job.to_string(),
             operation: self.operation().into(),
             created: time(self.replacement.at_ms),
-            expires: time(self.disks[0].1.expires_ms(world)),
+            expires: time(self.disks[0].1.expires_ms(world, now_ms())),
             size: disks.iter().fold(0, |sum, disk| disk.size.saturating_add(sum)),
             complete: self.missing(world).is_none(),
             disks,
@@ -148,7 +148,7 @@ fn rows(request: &Request<'_>) -> Result<Answer, ApiError> {
                     && volume.is_none_or(|id| view.volume.api_id == id)
             })
     });
-    groups.sort_by_key(|group| group.replacement.at_ms);
+    groups.sort_by_key(|group| group.replacement.position());
     Ok(Page::from_parameters(parameters)?.render("replaceddisks", groups, |group| group.describe(request)))
 }
 

@@ -6,7 +6,7 @@ use corral_model::{
     Resource as _, Role, Snapshot, SnapshotAllocation, SnapshotCommand, SnapshotId, SnapshotState,
     Transaction, VolumeCommand, World,
 };
-use corral_planner::controller::copies::check_snapshot_deletion;
+use corral_planner::controller::copies::{check_snapshot_deletion, snapshot_position};
 use corral_responses as responses;
 use jiff::Timestamp;
 use uuid::Uuid;
@@ -106,7 +106,7 @@ fn snapshots(request: &Request<'_>) -> Result<Answer, ApiError> {
                 || parameters.allows("snapshottype", interval_name(snapshot.interval)))
     });
     keep_named(&mut found, parameters.name_filter("name")?, |(_, snapshot)| snapshot.name.as_str().into());
-    found.sort_unstable_by_key(|(id, snapshot)| (snapshot.created_ms, *id));
+    found.sort_by_cached_key(|&(id, snapshot)| (snapshot_position(world, id, snapshot), id));
     Ok(Page::from_parameters(parameters)?.render("snapshot", found, |(id, snapshot)| {
         let mut answer = describe_snapshot(world, request.caller, id, snapshot);
         if deleted.contains(&id) {

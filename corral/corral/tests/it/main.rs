@@ -5,12 +5,14 @@
 mod accounts;
 mod alerts;
 mod backup_api;
+mod backup_names;
 mod backups;
 mod catalog;
 mod certificates;
 mod cleanup;
 mod client_faults;
 mod clients;
+mod clocks;
 mod clones;
 mod cloud;
 mod consoles;

@@ -4,6 +4,7 @@
 //! that each of these series has one source.
 
 mod catalog;
+mod clocks;
 mod cloud;
 mod discovery;
 mod exposition;

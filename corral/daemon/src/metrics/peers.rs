@@ -1,4 +1,4 @@
-//! Asks the hosts of the cloud for their usage, on behalf of the API.
+//! Asks the hosts of the cloud for their usage on behalf of the API, and for their clocks on behalf of the controller.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +18,9 @@ pub(super) const CURRENT: &str = "/hosts/v1/current";
 
 /// The route that answers a [`UsageQuery`].
 pub(super) const HISTORY: &str = "/hosts/v1/history";
+
+/// The route of a host's wall-clock time, in milliseconds since 1970.
+pub(super) const CLOCK: &str = "/hosts/v1/clock";
 
 /// The maximum number of connections to other hosts, for all API requests together.
 const CONNECTIONS_MAX: usize = 256;
@@ -53,6 +56,11 @@ impl Peers {
         Self { own, cache, client: hosts.map(|hosts| Arc::new(PeerClient { hosts, connections })) }
     }
 
+    /// Returns the time that the clock of another host shows.
+    pub(super) fn clock(&self, host: HostId) -> HostAnswerFuture<i64> {
+        self.ask(host, CLOCK, Vec::new())
+    }
+
     fn ask<T: DeserializeOwned + 'static>(
         &self,
         host: HostId,
@@ -71,7 +79,7 @@ impl Peers {
             let answer = answer.and_then(|answer| Ok(serde_json::from_slice(&answer)?));
             answer
                 .inspect_err(
-                    |error| tracing::info!(%error, address = %port.address, "a host did not send its usage"),
+                    |error| tracing::info!(%error, address = %port.address, route, "a host did not answer"),
                 )
                 .ok()
         })

@@ -16,7 +16,7 @@ use corral_store::{StateCache, Store};
 use serde::Serialize;
 
 use super::exposition::Exposition;
-use super::peers::{CURRENT, HISTORY};
+use super::peers::{CLOCK, CURRENT, HISTORY};
 use super::{catalog, cloud, discovery, host};
 
 /// The route of the metrics in Prometheus's text format.
@@ -58,6 +58,7 @@ pub(super) fn for_hosts(exporter: &Arc<Exporter>) -> Router {
     Router::new()
         .route(CURRENT, post(async |State(exporter): Shared| json(&exporter.monitor.current().await)))
         .route(HISTORY, post(history))
+        .route(CLOCK, post(async || json(&corral_store::now_ms())))
         .with_state(Arc::clone(exporter))
 }
 

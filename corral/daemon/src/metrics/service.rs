@@ -8,6 +8,7 @@ use corral_api::Api;
 use corral_model::HostId;
 use corral_store::{StateCache, Store};
 
+use super::clocks;
 use super::peers::Peers;
 use super::routes::{self, Exporter};
 use crate::http::host_port::HostPort;
@@ -15,6 +16,8 @@ use crate::http::host_port::HostPort;
 /// The monitoring of one `corral up` process.
 pub(crate) struct Monitoring {
     exporter: Arc<Exporter>,
+    /// `None` in a cloud of one host.
+    peers: Option<Arc<Peers>>,
 }
 
 impl Monitoring {
@@ -28,8 +31,9 @@ impl Monitoring {
         sees_cloud: bool,
     ) -> Self {
         let peers = Peers::new((host, monitor.clone()), cache.clone(), port.map(|port| port.client.clone()));
+        let peers = Arc::new(peers);
         let exporter = Exporter {
-            api: api.with_usage_source(Arc::new(peers)),
+            api: api.with_usage_source(peers.clone()),
             store: store.clone(),
             cache: cache.clone(),
             host,
@@ -41,7 +45,7 @@ impl Monitoring {
         if let Some(port) = port {
             port.add_routes(routes::for_hosts(&exporter), routes::for_prometheus(&exporter));
         }
-        Self { exporter }
+        Self { exporter, peers: port.map(|_| peers) }
     }
 
     /// Returns the API that can measure hosts.
@@ -54,8 +58,14 @@ impl Monitoring {
         routes::for_prometheus(&self.exporter)
     }
 
-    /// Keeps the history. Never returns.
+    /// Keeps the history, and compares the clocks of the hosts. Never returns.
     pub(crate) async fn run(self) {
-        self.exporter.monitor.keep_history().await;
+        let Exporter { store, cache, host, monitor, .. } = &*self.exporter;
+        let comparing = async {
+            if let Some(peers) = &self.peers {
+                clocks::watch(store, cache, *host, peers).await;
+            }
+        };
+        tokio::join!(monitor.keep_history(), comparing);
     }
 }

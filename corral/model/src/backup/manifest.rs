@@ -15,6 +15,7 @@ use crate::id::{
     AccountId, BackupId, BackupScheduleId, DiskId, DiskOfferingId, NetworkId, OfferingId, TemplateId, VmId,
     VolumeId, ZoneId,
 };
+use crate::sequence::Sequence;
 use crate::snapshot::Interval;
 use crate::ssh_key::SshKey;
 use crate::virtual_devices::VirtualDevices;
@@ -36,6 +37,9 @@ pub struct Manifest {
     /// The time of the point-in-time copy, in milliseconds since 1970.
     #[serde(rename = "cut_ms")]
     pub captured_ms: i64,
+    /// The position among the VM's backups, if `captured_ms` is not later than all earlier ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<Sequence>,
     /// The state of the guest at the point-in-time copy.
     pub consistency: Consistency,
     /// The schedule that requested the backup, or `None` if a user did.

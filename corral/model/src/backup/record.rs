@@ -10,6 +10,7 @@ use super::manifest::Manifest;
 use crate::id::{AccountId, BackupId, BackupOfferingId, BackupRepositoryId, BackupScheduleId, JobId, VmId};
 use crate::notes::Notes;
 use crate::resource::{Directory, managed_resource};
+use crate::sequence::Sequence;
 use crate::snapshot::Interval;
 use crate::target::JobCommand;
 
@@ -27,6 +28,9 @@ pub struct Backup {
     pub vm: VmId,
     /// The VM's name at that time.
     pub vm_name: String,
+    /// The VM's last name, if it is not `vm_name`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vm_renamed_to: Option<String>,
     /// The repository that holds the backup.
     pub repository: BackupRepositoryId,
     /// The offering to which the VM was assigned, unless the backup was found in the repository.
@@ -86,6 +90,9 @@ pub enum Freeze {
 pub struct BackupStatus {
     /// The backup's state.
     pub state: BackupState,
+    /// The position among the VM's backups, which is set when the backup ends.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<Sequence>,
     /// The copy of the manifest, once the repository has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manifest: Option<Box<Manifest>>,
@@ -135,12 +142,22 @@ pub enum BackupState {
 pub struct Verification {
     /// The time at which the test ended, in milliseconds since 1970.
     pub ended_ms: i64,
+    /// The position among the tests of the VM's backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sequence: Option<Sequence>,
     /// The reason why the test failed, or `None` if it passed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<String>,
     /// How the copy showed that it had booted, as a phrase. `None` if it was not booted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub booted: Option<String>,
+}
+
+impl Verification {
+    /// Returns the position among the tests of the VM's backups.
+    pub fn position(&self) -> Sequence {
+        Sequence::of(self.ended_ms, self.sequence)
+    }
 }
 
 /// How a restore test recognizes that the copy of a VM has booted.

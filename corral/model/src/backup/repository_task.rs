@@ -150,6 +150,9 @@ pub struct RepositoryResult {
     /// For `Upload`, the uploaded files.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<StoredFile>,
+    /// For `Upload`, the highest position among the repository's backups of the same VM.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub highest: Option<crate::Sequence>,
     /// For `List`, the ids.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub backups: Vec<BackupId>,

@@ -7,9 +7,9 @@ use corral_model::released_text::network_timeout;
 use corral_model::{
     AccountId, Job, JobId, LogEntry, LogEntryId, Resource as _, Scope, Transaction, World, settings,
 };
-use uuid::Uuid;
 
 use super::round::Round;
+use crate::expiry::Expiry;
 
 const DAY_MS: i64 = 24 * 60 * 60 * 1000;
 
@@ -34,14 +34,20 @@ fn capacity(world: &World) -> usize {
     world.setting(&settings::EVENT_PURGE_COUNT, Scope::Cloud) as usize
 }
 
-/// Returns the time before which events have expired, in milliseconds since 1970.
-pub fn event_cutoff_ms(world: &World, now_ms: i64) -> i64 {
-    now_ms - world.setting(&settings::EVENT_PURGE_DELAY, Scope::Cloud) as i64 * DAY_MS
+/// Returns a function that says whether an event with a given time has expired.
+pub fn has_event_expired(world: &World, now_ms: i64) -> impl Fn(i64) -> bool + Copy {
+    let expiry = Expiry::new(world, now_ms);
+    let kept_ms = world.setting(&settings::EVENT_PURGE_DELAY, Scope::Cloud) as i64 * DAY_MS;
+    move |at_ms| expiry.has_passed(at_ms, kept_ms)
 }
 
 fn prunable(world: &World, now_ms: i64) -> Vec<LogEntryId> {
-    let cutoff = LogEntryId::of(event_cutoff_ms(world, now_ms), Uuid::nil());
-    let expired: Vec<_> = world.events.range(..cutoff).take(PRUNED_MAX).map(|(id, _)| *id).collect();
+    let (has_expired, times) =
+        (has_event_expired(world, now_ms), || world.events.iter().map(|(&id, entry)| (id, entry.at_ms)));
+    let oldest = times().take_while(|&(_, at_ms)| at_ms <= now_ms && has_expired(at_ms));
+    // The entries from a clock that was ahead are at the end of the log.
+    let misdated = times().rev().take_while(|&(_, at_ms)| at_ms > now_ms && has_expired(at_ms));
+    let expired: Vec<_> = oldest.chain(misdated).take(PRUNED_MAX).map(|(id, _)| id).collect();
     let capacity = capacity(world);
     if !expired.is_empty() || world.events.len() <= capacity {
         return expired;
@@ -72,6 +78,7 @@ mod tests {
     use alloc::string::String;
 
     use corral_model::{Actor, Versioned};
+    use uuid::Uuid;
 
     use super::*;
 

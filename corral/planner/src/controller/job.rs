@@ -168,13 +168,13 @@ fn early_cutoffs(world: &World, now_ms: i64) -> BTreeMap<(AccountId, bool), i64>
 /// [`RESULTS_MAX`] or the size of their account's quota of cluster state.
 pub(super) fn plan(round: &mut Round<'_>) {
     let kept_ms = round.world.setting(&JOB_EXPIRE_MINUTES, Scope::Cloud) as i64 * 60_000;
-    let (world, zone, cutoff_ms) = (round.world, round.zone, round.now_ms - kept_ms);
+    let (world, zone, expiry) = (round.world, round.zone, round.expiry);
     let early = early_cutoffs(world, round.now_ms);
     let is_surplus = |key, at_ms| early.get(&key).is_some_and(|&early_ms| at_ms < early_ms);
     let is_expired = |job: &Job| {
-        job.outcome
-            .as_ref()
-            .is_some_and(|it| it.at_ms < cutoff_ms || is_surplus((job.account, false), it.at_ms))
+        job.outcome.as_ref().is_some_and(|it| {
+            expiry.has_passed(it.at_ms, kept_ms) || is_surplus((job.account, false), it.at_ms)
+        })
     };
     for (id, job) in world.jobs.specs().filter(|(_, job)| is_expired(job)) {
         if !round.is_excluded(id) {
@@ -183,7 +183,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
         }
     }
     let receipts = world.receipts.specs().filter(|(id, it)| {
-        it.at_ms < cutoff_ms
+        expiry.has_passed(it.at_ms, kept_ms)
             || is_surplus((it.account, is_request_id(it)), it.at_ms) && !world.jobs.contains_key(id)
     });
     for (id, _) in receipts {

@@ -103,7 +103,7 @@ use corral_model::{HostId, Lease, Target, Transaction, World, Write};
 
 pub use conflict::{Conflict, conflicts};
 pub use deletion::DeletionScope;
-pub use event_log::event_cutoff_ms;
+pub use event_log::has_event_expired;
 pub use findings::{Finding, FindingState, findings};
 pub use garbage::{Replaced, disks_being_restored, undo_obstacle};
 pub use network::network_obstacle;
@@ -175,9 +175,10 @@ pub struct Exclusions {
 impl Exclusions {
     /// Updates [`absent_since_ms`](Self::absent_since_ms). Call it before each planning round.
     pub fn note_absent_hosts(&mut self, world: &World, now_ms: i64) {
-        self.elected_ms.get_or_insert(now_ms);
+        // A clock that is set back must not prolong the waits that start at these times.
+        self.elected_ms = Some(self.elected_ms.map_or(now_ms, |elected_ms| elected_ms.min(now_ms)));
         let absent = world.hosts.iter().filter(|(_, entry)| !entry.alive);
-        let since_ms = |id| self.absent_since_ms.get(id).copied().unwrap_or(now_ms);
+        let since_ms = |id| self.absent_since_ms.get(id).copied().unwrap_or(now_ms).min(now_ms);
         self.absent_since_ms = absent.map(|(id, _)| (*id, since_ms(id))).collect();
     }
 }

@@ -10,9 +10,9 @@ use alloc::string::String;
 
 use corral_model::{
     Agent, Area, DesiredState, Disk, DiskOfferingId, DiskSource, Epoch, HostId, Instance, KeptDisk,
-    KeptSystem, Replacement, ReplacementKind, Resource as _, StorageNeeds, TargetState, Task, Transaction,
-    Vm, VmAllocation, VmId, VmState, Volume, VolumeAllocation, VolumeId, VolumeLocation, VolumeSpec,
-    VolumeState, World, WriteGrant, path,
+    KeptSystem, Replacement, ReplacementKind, Resource as _, Sequence, StorageNeeds, TargetState, Task,
+    Transaction, Vm, VmAllocation, VmId, VmState, Volume, VolumeAllocation, VolumeId, VolumeLocation,
+    VolumeSpec, VolumeState, World, WriteGrant, path,
 };
 
 use super::lineage::Lineage;
@@ -410,7 +410,10 @@ impl<'r, 'w> VolumeOperation<'r, 'w> {
             location.is_some_and(|it| health::exists(self.round.world, it))
         };
         let volumes = volumes.into_iter().filter(has_storage).collect();
-        self.replacement = Some(Replacement { job: self.job.id, kind, at_ms: self.round.now_ms, volumes });
+        let (at_ms, kept) =
+            (self.round.now_ms, self.round.world.garbage.values().filter_map(|it| it.undoable()));
+        let sequence = Sequence::after(kept.map(|it| it.replacement.position()), at_ms);
+        self.replacement = Some(Replacement { job: self.job.id, kind, at_ms, sequence, volumes });
     }
 
     /// Makes `disk` the disk of the job's volume or of another volume of its VM, and orders the deletion of the old

@@ -32,7 +32,7 @@ pub(super) fn plan(round: &mut Round<'_>) {
     }
     complete.sort_unstable();
     for (index, (Reverse(created_ms), id)) in complete.into_iter().enumerate() {
-        if (index >= KEPT_MAX || round.now_ms - created_ms > KEPT_MS) && !round.is_excluded(id) {
+        if (index >= KEPT_MAX || round.expiry.has_passed(created_ms, KEPT_MS)) && !round.is_excluded(id) {
             round.push(Transaction::default().delete(Rebalance::path(round.zone, id)));
             round.end_decision_about(id);
         }

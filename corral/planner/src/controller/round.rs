@@ -19,6 +19,7 @@ use corral_model::{
 
 use super::conflict::{Conflict, conflicts};
 use crate::address_book::{AddressBook, PageKey};
+use crate::expiry::Expiry;
 use crate::ledger::Ledger;
 use crate::quota::Usage;
 use crate::time_zone::UtcOffset;
@@ -59,7 +60,9 @@ pub(super) struct Round<'a> {
     /// The cluster state at the start of this planning round. Planned changes are not applied to it.
     pub(super) world: &'a World,
     pub(super) zone: ZoneId,
+    /// The wall-clock time, which may be wrong. Only `expiry` can justify a deletion.
     pub(super) now_ms: i64,
+    pub(super) expiry: Expiry<'a>,
     /// The desired state and allocated capacity of hosts and pools, including this round's changes. Modify
     /// the desired state only with [`change_host`](Self::change_host) and [`set_volume`](Self::set_volume),
     /// or the changes are not written.
@@ -198,6 +201,7 @@ impl<'a> Round<'a> {
             utc_offset: |_, _| 0,
             wake_ms: None,
             now_ms,
+            expiry: Expiry::new(world, now_ms),
             ledger: Ledger::new(world),
             awaited: BTreeSet::new(),
             conflicts: conflicts(world),
@@ -228,6 +232,12 @@ impl<'a> Round<'a> {
             self.wake_ms = Some(self.wake_ms.map_or(deadline_ms, |wake_ms| wake_ms.min(deadline_ms)));
         }
         self.now_ms < deadline_ms
+    }
+
+    /// Returns whether something that is kept for `period_ms` from `since_ms` must stay. If it must, also schedules another
+    /// planning round for the end of that period.
+    pub(super) fn keeps(&mut self, since_ms: i64, period_ms: i64) -> bool {
+        self.expiry.is_suspended() || self.is_before(self.expiry.end_ms(since_ms, period_ms))
     }
 
     pub(super) fn is_excluded(&self, id: impl ResourceId) -> bool {

@@ -2,12 +2,12 @@
 
 use alloc::string::String;
 
-use corral_model::{Resource as _, Scope, ScopeId, SettingHistory, Transaction, path};
+use corral_model::{Resource as _, Scope, ScopeId, SettingChange, SettingHistory, Transaction, path};
 
 use super::round::Round;
 
 pub(super) fn plan(round: &mut Round<'_>) {
-    let (world, zone) = (round.world, round.zone);
+    let (world, zone, expiry) = (round.world, round.zone, round.expiry);
     for (id, values) in world.settings.specs() {
         if let Some(owner) = missing_owner(round, values.scope) {
             let path = path::settings(zone, values.scope);
@@ -16,12 +16,12 @@ pub(super) fn plan(round: &mut Round<'_>) {
     }
     for (id, history) in world.setting_history.specs() {
         let path = || SettingHistory::path(zone, id);
-        let cutoff_ms = round.now_ms - SettingHistory::KEPT_MS;
+        let has_expired = |change: &SettingChange| expiry.has_passed(change.at_ms, SettingHistory::KEPT_MS);
         if let Some(owner) = missing_owner(round, history.scope) {
             decide(round, id, Transaction::default().check_absent(owner).delete_unchanged(path(), history));
-        } else if history.changes.first().is_some_and(|oldest| oldest.at_ms < cutoff_ms) {
+        } else if history.changes.first().is_some_and(has_expired) {
             let mut pruned = history.record.clone();
-            pruned.prune(round.now_ms);
+            pruned.changes.retain(|change| !has_expired(change));
             decide(round, id, Transaction::default().set(path(), history, &pruned));
         }
     }

@@ -602,9 +602,10 @@ fn elect(watched: &mut Watched, set_aside: Vec<corral_model::SetAside>) {
     let alive = Transaction::default()
         .overwrite(Member::path(ZONE, host), &member)
         .create(path::member_alive(ZONE, host), &7);
-    watched.commit(
-        &alive.create(ControllerStatus::path(ZONE, ZONE), &ControllerStatus { session: 7, set_aside }),
-    );
+    watched.commit(&alive.create(
+        ControllerStatus::path(ZONE, ZONE),
+        &ControllerStatus { session: 7, set_aside, ..ControllerStatus::default() },
+    ));
 }
 
 /// Samples the controller's backlog twice, as the alerter does.

@@ -8,6 +8,7 @@
 mod alerts;
 mod backups;
 mod ceph;
+mod clocks;
 mod cloud;
 mod copies;
 mod disks;

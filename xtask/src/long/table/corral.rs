@@ -13,6 +13,8 @@ const CLOUDSTACK_CLIENTS: &str = "package(corral)&test(/^((network|storage)_clie
 const CEPH: &str = "package(corral-agent)&test(/^storage::backends::ceph::tests::/)";
 /// The nextest filter for the tests of captures against a real libvirt.
 const LIBVIRT: &str = "package(corral-agent)&test(/^storage::backups::capture::tests::guests::/)";
+/// The nextest filter for the tests that shift the clock of a process.
+const CLOCKS: &str = "package(corral)&test(/^clocks::/)";
 /// The nextest filter for the deployments during which Corral's processes are killed.
 const KILLS: &str = "package(corral)&test(/^retries::/)";
 /// The nextest filter for the changes of the voters.
@@ -270,6 +272,7 @@ fn tests() -> Vec<Piece> {
         vec![
             template.run("corral/voters", nextest(&format!("{VOTERS}&!{EMERGENCIES}"))),
             template.run("corral/emergencies", nextest(&format!("{VOTERS}&{EMERGENCIES}"))),
+            template.run("corral/clocks", nextest(CLOCKS)).programs(&["faketime"]),
             libvirt,
         ],
         clients.partitions("count", 2),

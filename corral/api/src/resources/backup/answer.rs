@@ -108,7 +108,7 @@ pub(super) fn state(world: &World, id: BackupId) -> (&'static str, Option<&str>)
 }
 
 /// Returns the time of a backup's point-in-time copy or, until the backup is complete, of its request.
-pub(super) fn created_ms(world: &World, id: BackupId, backup: &Backup) -> i64 {
+fn created_ms(world: &World, id: BackupId, backup: &Backup) -> i64 {
     manifest(world, id).map_or(backup.created_ms, |manifest| manifest.captured_ms)
 }
 
@@ -133,6 +133,7 @@ pub(super) fn backup(request: &Request<'_>, id: BackupId, backup: &Backup) -> re
         description: backup.description.clone(),
         virtualmachineid: backup.vm.to_string(),
         virtualmachinename: backup.vm_name.clone(),
+        corralvmrenamedto: backup.vm_renamed_to.clone(),
         externalid: id.to_string(),
         kind: manifest.map(|it| if it.parents().is_empty() { "FULL" } else { "INCREMENTAL" }.into()),
         created: time(created_ms(world, id, backup)),

@@ -4,7 +4,9 @@ use corral_model::{
     Backup, BackupAssignment, BackupCommand, BackupId, BackupRepository, BackupState, Notes, Resource as _,
     Role, Transaction, VolumeCommand, VolumeId, path,
 };
-use corral_planner::controller::backups::{check_backup, check_deletion, check_verification};
+use corral_planner::controller::backups::{
+    backup_position, check_backup, check_deletion, check_verification,
+};
 use corral_responses as responses;
 use uuid::Uuid;
 
@@ -89,7 +91,7 @@ fn list(request: &Request<'_>) -> Result<Answer, ApiError> {
             && has_repository(Some(backup.repository))
     });
     keep_named(&mut found, parameters.name_filter("name")?, |(_, backup)| backup.name.as_str().into());
-    found.sort_by_cached_key(|&(id, backup)| (answer::created_ms(world, id, backup), id));
+    found.sort_by_cached_key(|&(id, _)| (backup_position(world, id), id));
     if parameters.flag("corralnewestfirst", false) {
         found.reverse();
     }
@@ -107,6 +109,7 @@ fn create(request: &Request<'_>) -> Result<Change, ApiError> {
         account: spec.account,
         vm,
         vm_name: spec.name.clone(),
+        vm_renamed_to: None,
         repository: offering.repository,
         offering: Some(assignment.offering),
         schedule: None,

@@ -285,6 +285,7 @@ fn adopt(request: &Request<'_>) -> Result<Change, ApiError> {
     let adopted = RepositoryStatus {
         directories: directories(world),
         adopted_ms: Some(now_ms()),
+        foreign_state_ms: None,
         ..status.record.clone()
     };
     let transaction = Transaction::default().set(BackupRepository::status_path(zone, id), status, &adopted);

@@ -185,7 +185,7 @@ fn apply(
         let known = world.setting_history.get(&scope.id());
         let earlier = known.into_iter().flat_map(|known| known.changes.iter().cloned());
         let mut history = SettingHistory { scope, changes: earlier.chain([change]).collect() };
-        history.prune(now_ms);
+        history.prune();
         transaction = transaction.put(SettingHistory::path(zone, scope.id()), known, &history);
     }
     Ok((transaction, describe_setting(world, setting, scope, &new, source)))

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use corral_model::settings::{self, Definition, NETWORK_ENCRYPTION, NETWORK_ENCRYPTION_STATUS};
 use corral_model::{Scope, SettingHistory, World};
 use corral_planner::encryption;
+use corral_planner::expiry::Expiry;
 use corral_responses as responses;
 
 use super::answer::{describe_change, describe_setting};
@@ -49,12 +50,12 @@ fn describe(world: &World, setting: &Definition, scope: Scope) -> responses::Set
 pub(super) fn history(request: &Request<'_>) -> Result<Answer, ApiError> {
     let (world, only) = (request.world, scope::requested(request)?);
     let (name, keyword) = (request.parameters.text("name")?, request.parameters.text("keyword")?);
-    let cutoff_ms = now_ms() - SettingHistory::KEPT_MS;
+    let expiry = Expiry::new(world, now_ms());
     let histories = world.setting_history.values().filter(|it| only.is_none_or(|only| only == it.scope));
     let mut found: Vec<_> = histories
         .flat_map(|history| history.changes.iter().rev().map(|change| (history.scope, change)))
         .filter(|(_, change)| {
-            change.at_ms >= cutoff_ms
+            !expiry.has_passed(change.at_ms, SettingHistory::KEPT_MS)
                 && name.is_none_or(|name| change.name == name)
                 && keyword.is_none_or(|keyword| change.name.contains(keyword))
         })

@@ -75,6 +75,7 @@ fn find_exactly(client: &Client, name: &str) -> Result<Row<Backup>, Failure> {
 fn all_of(client: &Client, vm: &str) -> Result<Vec<Row<Backup>>, Failure> {
     let mut history = select::history(client, vm, false)?;
     let first = history.first().ok_or_else(|| select::no_backups(vm))?;
+    select::check_not_renamed(vm, &history)?;
     if history.iter().any(|backup| backup.virtualmachineid != first.virtualmachineid) {
         return Err(select::ambiguous(vm, &history));
     }

@@ -81,7 +81,7 @@ pub(super) fn run(client: &Client, arguments: &Arguments) -> Result<(), Failure>
         (Some(volume), _) => return restore_volume(client, &backup, volume, arguments),
         (None, Some(name)) => (create_vm(client, &backup, name, arguments)?, None),
         (None, None) if backup.isbackupvmexpunged => {
-            (create_vm(client, &backup, &backup.virtualmachinename, arguments)?, None)
+            (create_vm(client, &backup, select::restored_name(&backup, &arguments.backup), arguments)?, None)
         }
         (None, None) => restore_in_place(client, &backup, arguments).map(|(vm, job)| (vm, Some(job)))?,
     };

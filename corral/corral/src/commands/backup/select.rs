@@ -1,6 +1,6 @@
 //! Finds the backup that a user means by a name, an ID, `VM` or `VM@DATE`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use corral_daemon::Failure;
 use corral_model::counted;
@@ -76,7 +76,7 @@ pub(super) fn find(client: &Client, text: &str) -> Result<Row<Backup>, Failure> 
     match (&named[..], &history[..]) {
         ([], []) if date.is_some() => Err(no_backups(vm)),
         ([], []) => Err(Failure::Refused(format!("no backup is named {text:?}, and {}", no_backups(vm)))),
-        ([], _) => latest(history, vm, date),
+        ([], _) => check_not_renamed(vm, &history).and_then(|()| latest(history, vm, date)),
         (_, []) => only(&named, text),
         ([backup, ..], _) => Err(Failure::Refused(format!(
             "{text} is the name of both a VM and a backup; use {text}@today for the VM's latest backup, or {} for the other",
@@ -137,13 +137,11 @@ pub(super) fn find_restorable(client: &Client, text: &str) -> Result<Row<Backup>
     Err(if backup.corralrepair { taken_by_repair(&backup, &history) } else { damaged(&backup, &history) })
 }
 
-/// Iterates over the complete backups in `history` that a user or a schedule took up to the time of `backup`.
+/// Iterates over the complete backups in `history` that a user or a schedule took before `backup`, the oldest first.
 fn earlier<'a>(backup: &'a Backup, history: &'a [Row<Backup>]) -> impl Iterator<Item = &'a Row<Backup>> {
-    history.iter().filter(move |it| {
-        it.status == READY
-            && !it.corralrepair
-            && (!has_unknown_writer(it) || has_unknown_writer(backup))
-            && time_of(it) <= time_of(backup)
+    let before = history.iter().take_while(|it| it.id != backup.id).count();
+    history[..history.len().min(before + 1)].iter().filter(move |it| {
+        it.status == READY && !it.corralrepair && (!has_unknown_writer(it) || has_unknown_writer(backup))
     })
 }
 
@@ -151,7 +149,7 @@ fn earlier<'a>(backup: &'a Backup, history: &'a [Row<Backup>]) -> impl Iterator<
 fn earlier_good<'a>(backup: &'a Backup, history: &'a [Row<Backup>]) -> Option<&'a Row<Backup>> {
     let is_good =
         |it: &&Row<Backup>| it.corraldamage.is_none() && it.corralverification.as_deref() != Some("Failed");
-    earlier(backup, history).filter(is_good).max_by_key(|it| time_of(it))
+    earlier(backup, history).filter(is_good).last()
 }
 
 /// The error for a damaged backup, which names the newest earlier one in `history` that has no known defect.
@@ -174,7 +172,7 @@ fn damaged(backup: &Backup, history: &[Row<Backup>]) -> Failure {
 fn taken_by_repair(backup: &Backup, history: &[Row<Backup>]) -> Failure {
     let line = |it: &Backup, text: &str| format!("\n  {}  {}  {text}", it.id, plain_time(&it.created));
     let good = earlier_good(backup, history);
-    let newest = earlier(backup, history).max_by_key(|it| time_of(it));
+    let newest = earlier(backup, history).last();
     let mut lines = line(backup, "the VM as the repair found it");
     lines.extend(newest.filter(|it| good.is_none_or(|good| good.id != it.id)).map(|it| {
         let defect = it.corraldamage.as_deref().or(it.corralverificationdetail.as_deref());
@@ -195,8 +193,9 @@ pub(super) fn no_backups(vm: &str) -> Failure {
     ))
 }
 
-/// Returns the backups of the VM with this ID, or of all VMs with this name, the oldest first. An existing VM is known
-/// only by its current name, because a restore in place must not overwrite a VM that once had that name.
+/// Returns the backups of the VM with this ID, or of all VMs with this name, in the order of their creation. An
+/// existing VM is known only by its current name, because a restore in place must not overwrite a VM that once had that name.
+/// A deleted VM is known by its last name, and by a former one only if no VM with backups has had that name since.
 pub(super) fn history(client: &Client, vm: &str, of_all: bool) -> Result<Vec<Row<Backup>>, Failure> {
     if id_filter(vm).is_some() {
         return client.list_owned(true, &[("virtualmachineid", vm)]);
@@ -204,18 +203,59 @@ pub(super) fn history(client: &Client, vm: &str, of_all: bool) -> Result<Vec<Row
     let mut existing = client.list_owned::<VirtualMachine>(of_all, &[])?;
     existing.retain(|it| it.name == vm);
     let mut backups = client.list_owned::<Backup>(of_all, &[])?;
-    backups.retain(|backup| {
-        existing.iter().any(|it| it.id == backup.virtualmachineid)
-            || (backup.isbackupvmexpunged && backup.virtualmachinename == vm)
-    });
+    let mut named = Vec::from_iter(existing.iter().map(|it| it.id.clone()));
+    let deleted = backups.iter().filter(|it| it.isbackupvmexpunged);
+    let last_names: BTreeMap<_, _> = deleted.map(|it| (&it.virtualmachineid, last_name(it))).collect();
+    named.extend(last_names.into_iter().filter(|&(_, name)| name == vm).map(|(id, _)| id.clone()));
+    if backups.iter().any(|it| named.contains(&it.virtualmachineid)) {
+        backups.retain(|it| named.contains(&it.virtualmachineid));
+    } else {
+        let renamed = backups.iter().filter(|it| it.isbackupvmexpunged && it.virtualmachinename == vm);
+        let renamed: BTreeSet<_> = renamed.map(|it| it.virtualmachineid.clone()).collect();
+        backups.retain(|it| renamed.contains(&it.virtualmachineid));
+    }
     Ok(backups)
+}
+
+/// Returns the last name of a backup's VM that the backup knows of.
+fn last_name(backup: &Backup) -> &str {
+    backup.corralvmrenamedto.as_deref().unwrap_or(&backup.virtualmachinename)
+}
+
+/// Fails if `name` is only a former name of the deleted VMs in `history`. A VM without backups may have had it since.
+pub(super) fn check_not_renamed(name: &str, history: &[Row<Backup>]) -> Result<(), Failure> {
+    let newest: BTreeMap<_, _> = history.iter().map(|backup| (&backup.virtualmachineid, backup)).collect();
+    if id_filter(name).is_some() || newest.values().any(|it| !it.isbackupvmexpunged || last_name(it) == name)
+    {
+        return Ok(());
+    }
+    let line = |(id, backup): (_, &Row<Backup>)| {
+        format!(
+            "\n  {id}  renamed to {}, backed up at {}",
+            one_field(last_name(backup)),
+            plain_time(&backup.created)
+        )
+    };
+    let lines: String = newest.into_iter().map(line).collect();
+    Err(Failure::Refused(format!(
+        "no VM with backups was last named {name}; use one of these IDs or later names:{lines}"
+    )))
+}
+
+/// Returns the name for a deleted VM that is restored from the backup which `text` has selected.
+pub(super) fn restored_name<'a>(backup: &'a Backup, text: &'a str) -> &'a str {
+    let vm = text.split_once('@').map_or(text, |(vm, _)| vm);
+    if backup.is(text) || id_filter(vm).is_some() { &backup.virtualmachinename } else { vm }
 }
 
 /// Returns the latest complete backup in `history` up to `date`.
 fn latest(mut history: Vec<Row<Backup>>, vm: &str, date: Option<&str>) -> Result<Row<Backup>, Failure> {
     let end = date.map(|date| date::end_of(date, Timestamp::now())).transpose().map_err(Failure::Refused)?;
     history.retain(|backup| backup.status == READY);
-    history.sort_by_key(|backup| time_of(backup));
+    // Only a date refers to the clock. Otherwise, the order of creation decides.
+    if end.is_some() {
+        history.sort_by_key(|backup| time_of(backup));
+    }
     let oldest = history.first().map(|backup| plain_time(&backup.created));
     history.retain(|backup| end.is_none_or(|end| time_of(backup).is_some_and(|time| time < end)));
     // Without backups of this cloud, the others may be all that is left of the VM.

@@ -8,6 +8,7 @@ use corral_model::{HostId, LowDisk, World};
 
 use super::kinds::{HOST_DISK_FULL, HOST_DISK_LOW, Kind, NAT_LOST, UPLINK_DOWN};
 use super::scan::Scan;
+use crate::clocks;
 use crate::controller::{host, network};
 
 /// The kinds of alerts that [`hosts`] detects.
@@ -78,6 +79,7 @@ pub(super) fn hosts(scan: &mut Scan<'_>) {
 /// Explains in full sentences what a connected host lacks. Returns `None` if it reports no problem.
 pub fn host_obstacle(world: &World, id: HostId) -> Option<String> {
     let found = if host::is_alive(world, id) { reported(world, id) } else { Vec::new() };
-    let summaries: Vec<_> = found.into_iter().map(|(_, summary, _)| summary).collect();
+    let summaries: Vec<_> =
+        found.into_iter().map(|(_, summary, _)| summary).chain(clocks::problem(world, id)).collect();
     (!summaries.is_empty()).then(|| summaries.join(" "))
 }

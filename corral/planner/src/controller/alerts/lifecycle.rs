@@ -65,7 +65,7 @@ pub(super) fn plan(scan: &Scan<'_>, timers: &mut Timers) -> Plan {
     planner.clear_absent();
     planner.raise_present();
     planner.prune();
-    for transaction in outbox::prune(scan.world, scan.round.zone, scan.round.now_ms) {
+    for transaction in outbox::prune(scan.world, scan.round.zone, scan.round.expiry) {
         planner.push(transaction);
     }
     planner.plan
@@ -158,12 +158,12 @@ impl Planner<'_, '_> {
     fn prune(&mut self) {
         let (world, round) = (self.scan.world, &self.scan.round);
         let days = world.setting(&settings::ALERT_PURGE_DELAY, Scope::Cloud);
-        let cutoff_ms = round.now_ms - days as i64 * DAY_MS;
+        let kept_ms = days as i64 * DAY_MS;
         let cleared = world.alerts.specs().filter_map(|(id, alert)| Some((alert.cleared_ms?, id, alert)));
         let mut cleared: Vec<_> = cleared.collect();
         cleared.sort_unstable_by_key(|&(cleared_ms, id, _)| Reverse((cleared_ms, id)));
         for (index, (cleared_ms, id, alert)) in cleared.into_iter().enumerate() {
-            if alert.is_deleted || index >= CLEARED_MAX || cleared_ms < cutoff_ms {
+            if alert.is_deleted || index >= CLEARED_MAX || round.expiry.has_passed(cleared_ms, kept_ms) {
                 self.push(Transaction::default().delete(Alert::path(round.zone, id)));
             }
         }

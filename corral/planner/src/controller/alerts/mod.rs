@@ -8,6 +8,7 @@
 mod access;
 mod backups;
 mod balancers;
+mod clocks;
 mod dependencies;
 mod hosts;
 mod kinds;
@@ -46,6 +47,7 @@ const DETECTORS: &[fn(&mut Scan<'_>)] = &[
     hosts::memory_reserve,
     hosts::outdated_releases,
     hosts::unfinished_upgrade,
+    clocks::hosts,
     power::problems,
     storage::storage_hosts,
     storage::broken_paths,

@@ -14,6 +14,7 @@ use corral_model::{
 
 use super::kinds::WEBHOOK_FAILING;
 use super::scan::{Scan, clause};
+use crate::expiry::Expiry;
 
 /// The delay after the first failed attempt, in milliseconds. It doubles with each further one.
 const BACKOFF_MIN_MS: i64 = 2_000;
@@ -142,7 +143,7 @@ pub fn after_attempt(delivery: &Delivery, result: Result<(), DeliveryFailure>, n
 
 /// Returns the transactions that delete the messages of removed webhooks, old messages, and those beyond
 /// [`DELIVERIES_MAX`]. Pending messages are the last to go.
-pub(super) fn prune(world: &World, zone: ZoneId, now_ms: i64) -> Vec<Transaction> {
+pub(super) fn prune(world: &World, zone: ZoneId, expiry: Expiry<'_>) -> Vec<Transaction> {
     let mut all: Vec<_> = world.deliveries.specs().collect();
     all.sort_unstable_by_key(|(id, it)| (it.state == DeliveryState::Pending, it.sequence, *id));
     let mut counts: BTreeMap<WebhookId, usize> = BTreeMap::new();
@@ -153,7 +154,8 @@ pub(super) fn prune(world: &World, zone: ZoneId, now_ms: i64) -> Vec<Transaction
         }
         let count = counts.entry(delivery.webhook).or_default();
         *count += 1;
-        let is_old = delivery.state != DeliveryState::Pending && now_ms - delivery.attempted_ms > RETRIED_MS;
+        let is_old =
+            delivery.state != DeliveryState::Pending && expiry.has_passed(delivery.attempted_ms, RETRIED_MS);
         (is_old || *count > DELIVERIES_MAX).then(deletion)
     });
     deletions.collect()

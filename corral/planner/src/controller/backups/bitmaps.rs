@@ -10,6 +10,7 @@ use corral_model::{
     TaskReport, Transaction, Versioned, VmId, VolumeCommand, VolumeId, World, ZoneId, derive_id,
 };
 
+use super::chains::backup_position;
 use super::take::{latest_of_disk, running_instance};
 use super::writers::{Writer, writer};
 use crate::controller::calendar::MINUTE_MS;
@@ -45,7 +46,7 @@ fn order(world: &World, zone: ZoneId, transaction: Transaction, id: BackupId) ->
     let is_tracked = |&(volume, disk): &(VolumeId, DiskId)| {
         (world.volume(volume).and_then(|it| it.disk).is_some_and(|it| it.id == disk) || is_kept(world, disk))
             && latest_of_disk(world, manifest.vm.id, disk)
-                .is_none_or(|it| it.captured_ms <= manifest.captured_ms)
+                .is_none_or(|it| backup_position(world, it.id) <= backup_position(world, id))
     };
     let mut disks: Vec<_> =
         manifest.volumes.iter().map(|saved| (saved.id, saved.disk)).filter(is_tracked).collect();

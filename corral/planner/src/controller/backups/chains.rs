@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 
 use corral_model::released_text::is_damage;
 use corral_model::{
-    Backup, BackupId, BackupRepositoryId, BackupState, BackupStatus, Manifest, ReadBack, Verification, VmId,
-    World,
+    Backup, BackupId, BackupRepositoryId, BackupState, BackupStatus, Manifest, ReadBack, Sequence,
+    Verification, VmId, World,
 };
 
 use super::writers::{Writer, writer};
@@ -31,6 +31,12 @@ impl<'w> CatalogEntry<'w> {
     /// Returns the time of the point-in-time copy, or that of the request if there is no manifest, in milliseconds since 1970.
     pub fn time_ms(self) -> i64 {
         self.manifest().map_or(self.spec.created_ms, |manifest| manifest.captured_ms)
+    }
+
+    /// Returns the position among the VM's backups.
+    pub fn position(self) -> Sequence {
+        let recorded = self.status.and_then(|status| status.sequence);
+        Sequence::of(self.time_ms(), recorded.max(self.manifest().and_then(|manifest| manifest.sequence)))
     }
 
     /// Returns whether the backup is queued or being taken.
@@ -88,7 +94,7 @@ pub fn catalog(world: &World) -> Catalog<'_> {
         catalog.entry(entry.spec.vm).or_default().push(entry);
     }
     for backups in catalog.values_mut() {
-        backups.sort_unstable_by_key(|entry| core::cmp::Reverse((entry.time_ms(), entry.id)));
+        backups.sort_unstable_by_key(|entry| core::cmp::Reverse((entry.position(), entry.id)));
     }
     catalog
 }
@@ -100,6 +106,25 @@ pub(super) fn entry(world: &World, id: BackupId) -> Option<CatalogEntry<'_>> {
         spec: world.backups.spec(id)?,
         status: world.backups.status(id).map(|it| &it.record),
     })
+}
+
+/// Returns the position of a backup among those of its VM.
+pub fn backup_position(world: &World, id: BackupId) -> Option<Sequence> {
+    entry(world, id).map(CatalogEntry::position)
+}
+
+/// Iterates over the positions of the ended backups that the backup `id` must follow. They include those of earlier VMs with
+/// the same name, because users select backups by that name.
+pub(super) fn preceding(world: &World, id: BackupId) -> impl Iterator<Item = Sequence> {
+    let own = world.backups.spec(id);
+    let is_rival = move |other: &Backup| {
+        own.is_some_and(|own| {
+            own.vm == other.vm || own.account == other.account && own.vm_name == other.vm_name
+        })
+    };
+    entries(world)
+        .filter(move |it| it.id != id && !it.is_unfinished() && is_rival(it.spec))
+        .map(CatalogEntry::position)
 }
 
 fn manifest(world: &World, id: BackupId) -> Option<&Manifest> {
@@ -198,9 +223,9 @@ pub fn newest_good<'w>(world: &World, backups: &[CatalogEntry<'w>]) -> Option<Ca
 /// longer counts once a newer backup has been read.
 pub fn last_tested<'w>(backups: &[CatalogEntry<'w>]) -> Option<(CatalogEntry<'w>, &'w Verification)> {
     let tested = backups.iter().filter_map(|&entry| Some((entry, entry.verification()?)));
-    tested.max_by_key(|(_, test)| test.ended_ms).filter(|(tested, test)| {
+    tested.max_by_key(|(_, test)| test.position()).filter(|(tested, test)| {
         let replaces =
-            |it: &CatalogEntry<'_>| it.time_ms() > tested.time_ms() && it.intact_ms() > Some(test.ended_ms);
+            |it: &CatalogEntry<'_>| it.position() > tested.position() && it.intact_ms() > Some(test.ended_ms);
         test.failure.as_ref().is_none_or(|text| !is_damage(text)) || !backups.iter().any(replaces)
     })
 }

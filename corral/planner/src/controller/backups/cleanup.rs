@@ -29,6 +29,7 @@ pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, busy: &BTreeSet
     remove_backups(round, catalog, busy);
     reinstate(round, catalog);
     pass_on(round, catalog);
+    follow_renames(round, catalog);
 }
 
 /// Deletes the offerings of repositories that were removed, or could not be added.
@@ -76,9 +77,7 @@ fn remove_backups(round: &mut Round<'_>, catalog: &Catalog<'_>, busy: &BTreeSet<
                 checks = checks.check_absent(BackupRepository::path(zone, repository));
             } else if entry.failure().is_some() && entry.manifest().is_none() {
                 failed += 1;
-                if failed <= FAILED_MAX
-                    && round.is_before(entry.spec.created_ms.saturating_add(FAILED_AGE_MS))
-                {
+                if failed <= FAILED_MAX && round.keeps(entry.spec.created_ms, FAILED_AGE_MS) {
                     continue;
                 }
             } else {
@@ -113,6 +112,26 @@ fn reinstate(round: &mut Round<'_>, catalog: &Catalog<'_>) {
             let ready = BackupStatus { state: BackupState::Ready, paused_ms: None, ..known.record.clone() };
             round.push(Transaction::default().set(Backup::status_path(zone, id), known, &ready));
             round.end_decision_about(id);
+        }
+    }
+}
+
+/// Notes the new names of VMs in their backups, which outlive the VMs.
+fn follow_renames(round: &mut Round<'_>, catalog: &Catalog<'_>) {
+    let (world, zone, mut budget) = (round.world, round.zone, CHANGES_MAX);
+    for (vm, backups) in catalog.iter().filter_map(|(&vm, backups)| Some((world.vms.spec(vm)?, backups))) {
+        for entry in backups {
+            let name = Some(&vm.name).filter(|&name| *name != entry.spec.vm_name);
+            if name != entry.spec.vm_renamed_to.as_ref()
+                && budget > 0
+                && let Some(known) = world.backups.spec(entry.id)
+                && readers::claim(round, entry.id)
+            {
+                budget -= 1;
+                let renamed = Backup { vm_renamed_to: name.cloned(), ..known.record.clone() };
+                round.push(Transaction::default().set(Backup::path(zone, entry.id), known, &renamed));
+                round.end_decision_about(entry.id);
+            }
         }
     }
 }

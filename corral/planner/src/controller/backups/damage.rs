@@ -180,7 +180,7 @@ pub(super) fn read_all(access: &mut Access<'_, '_>, catalog: &Catalog<'_>, end_m
         .values()
         .filter(|it| retention::pending_in(world, it, now_ms) == Some(access.id));
     let unread = pending.filter_map(|it| {
-        retention::evaluate(world, place, it, catalog.get(&it.vm)?, &BTreeSet::new()).unread
+        retention::evaluate(world, place, it, catalog.get(&it.vm)?, &BTreeSet::new(), now_ms).unread
     });
     // The schedule that has gone without a read for the longest time is first, so that none of them starves.
     let last_read = |id: &BackupId| {

@@ -47,7 +47,8 @@ use corral_model::BackupCommand;
 
 pub use self::bitmaps::release_bitmaps;
 pub use self::chains::{
-    Catalog, CatalogEntry, catalog, damaged_backups, defect, is_good, last_tested, newest_good,
+    Catalog, CatalogEntry, backup_position, catalog, damaged_backups, defect, is_good, last_tested,
+    newest_good,
 };
 pub use self::checks::{
     backups_in_use, check_backup, check_deletion, check_offering_removal, check_repository_command,

@@ -123,7 +123,8 @@ pub(super) fn expire(access: &mut Access<'_, '_>, catalog: &Catalog<'_>) -> JobS
     for (id, schedule) in world.backup_schedules.specs() {
         let is_pending = retention::pending_in(world, schedule, access.round.now_ms) == Some(access.id);
         let Some(backups) = catalog.get(&schedule.vm).filter(|_| is_pending) else { continue };
-        let verdict = retention::evaluate(world, (zone, access.id), schedule, backups, &busy);
+        let verdict =
+            retention::evaluate(world, (zone, access.id), schedule, backups, &busy, access.round.now_ms);
         if surplus.len() + verdict.surplus.len() > retention::SURPLUS_MAX || kept.len() >= KEPT_MAX {
             break;
         }

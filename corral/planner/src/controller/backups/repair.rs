@@ -119,19 +119,23 @@ fn replace_manifests(access: &mut Access<'_, '_>, began_ms: i64, catalog: &Catal
     };
     let missing = catalog.values().flatten().filter(is_missing).filter_map(|it| it.manifest());
     // An increment needs the manifest of its parent, which is older.
-    let (step, task) =
-        match (missing.filter(|it| it.zone == access.round.zone).min_by_key(|it| it.captured_ms), page.end) {
-            (Some(manifest), _) => (PUBLISH, RepositoryTask::Publish(Box::new(manifest.clone()))),
-            (None, Some(end)) => (LIST, RepositoryTask::List { after: Some(end) }),
-            (None, None) => return Ok(()),
-        };
+    let (step, task) = match (
+        missing
+            .filter(|it| it.zone == access.round.zone)
+            .min_by_key(|it| chains::backup_position(access.round.world, it.id)),
+        page.end,
+    ) {
+        (Some(manifest), _) => (PUBLISH, RepositoryTask::Publish(Box::new(manifest.clone()))),
+        (None, Some(end)) => (LIST, RepositoryTask::List { after: Some(end) }),
+        (None, None) => return Ok(()),
+    };
     access.run(step, task).and(Err(Halt::Wait))
 }
 
 /// Fails if a repair that has ended could not save all backups.
 pub(super) fn check_all_saved(access: &Access<'_, '_>) -> JobStep {
     let damaged = chains::damaged_backups(access.round.world, access.id, &access.status.lost);
-    let Some(newest) = damaged.iter().max_by_key(|it| it.time_ms()) else { return Ok(()) };
+    let Some(newest) = damaged.iter().max_by_key(|it| it.position()) else { return Ok(()) };
     Err(Halt::failed(format!(
         "the backup repository {} takes intact backups again, but the repair could not save {} of its backups, such as {} \
          of the VM {}; `corral backup ls --all` shows them as damaged. Restore any intact volume that you need, and delete \
@@ -230,6 +234,7 @@ fn request(access: &mut Access<'_, '_>, (repair, job): (JobId, &Job), (vm_id, vm
         account: vm.account,
         vm: vm_id,
         vm_name: vm.name.clone(),
+        vm_renamed_to: None,
         repository: access.id,
         offering: world.backup_assignments.get(&vm_id).map(|assignment| assignment.offering),
         schedule: schedule.map(|(id, schedule)| (id, schedule.interval)),

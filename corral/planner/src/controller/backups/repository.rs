@@ -7,7 +7,7 @@ use alloc::vec::Vec;
 
 use corral_model::{
     Agent, BackupRepository, BackupRepositoryId, RepositoryCommand, RepositoryTask, Resource as _,
-    Transaction,
+    Transaction, is_misdated,
 };
 
 use super::access::{self, Access};
@@ -165,6 +165,10 @@ fn synchronize(access: &mut Access<'_, '_>, job: &RepositoryJob<'_>) -> JobStep 
     let status = &mut access.status;
     writers::follow_hosts(access.round.world, access.id, &mut status.directories);
     status.elected_ms = access.round.elected_ms.or(status.elected_ms);
+    // An adoption that is dated in the future would cover the backups that a copy of the cloud takes until then.
+    if status.adopted_ms.is_some_and(|at_ms| is_misdated(at_ms, access.round.now_ms)) {
+        status.adopted_ms = Some(access.round.now_ms);
+    }
     status.unreadable.take_if(|(seen_ms, _)| *seen_ms < began_ms);
     (status.problem, status.synced_ms) = (None, Some(began_ms));
     if let Some(Agent::Host(host)) = access.work.state.tasks.values().next().map(|task| task.agent) {

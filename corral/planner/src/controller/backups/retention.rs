@@ -12,10 +12,13 @@ use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use corral_model::settings::BACKUP_STATE_INTERVAL;
-use corral_model::{BackupId, BackupRepositoryId, BackupSchedule, BackupState, Scope, World, ZoneId};
+use corral_model::{
+    BackupId, BackupRepositoryId, BackupSchedule, BackupState, Scope, World, ZoneId, is_misdated,
+};
 
 use super::chains::{self, CatalogEntry};
 use super::writers::{self, Writer, writer};
+use crate::expiry::Expiry;
 
 /// The most backups that one task removes. Its transaction rewrites their records, which hold their manifests.
 pub(super) const SURPLUS_MAX: usize = 32;
@@ -50,15 +53,16 @@ pub(super) struct Pending {
 }
 
 /// Returns the repository in which retention has yet to follow a schedule's latest backup. Retention waits for a
-/// restore test that is due or running, because its result decides which backups are good, and for the repair of a
-/// damaged repository.
+/// restore test that is due or running, because its result decides which backups are good, for the repair of a
+/// damaged repository, and for the correction of the controller's clock.
 pub(super) fn pending_in(
     world: &World,
     schedule: &BackupSchedule,
     now_ms: i64,
 ) -> Option<BackupRepositoryId> {
-    if schedule.verify.is_some()
-        && (schedule.progress.test.is_some() || schedule.progress.next_test_ms <= now_ms)
+    if Expiry::new(world, now_ms).is_suspended()
+        || schedule.verify.is_some()
+            && (schedule.progress.test.is_some() || schedule.progress.next_test_ms <= now_ms)
     {
         return None;
     }
@@ -77,6 +81,7 @@ pub(super) fn evaluate(
     schedule: &BackupSchedule,
     backups: &[CatalogEntry<'_>],
     busy: &BTreeSet<BackupId>,
+    now_ms: i64,
 ) -> Verdict {
     let is_own = |entry: &CatalogEntry<'_>| {
         let interval = entry.manifest().filter(|it| it.zone == zone).and_then(|it| it.schedule);
@@ -86,20 +91,20 @@ pub(super) fn evaluate(
             && interval.map(|it| it.1) == Some(schedule.interval)
     };
     let mut own: Vec<_> = backups.iter().copied().filter(is_own).collect();
-    // The latest backup is not the newest one if the clock was set back.
+    // The latest backup is not the newest one if a controller of release 0.1.5 took it after the clock was set back.
     own.sort_by_key(|entry| Some(entry.id) != schedule.latest);
     let is_proven = |it: &CatalogEntry<'_>| {
         !it.spec.is_from_repair() && it.intact_ms().is_some() && counts(world, *it).is_some()
     };
     let (newer, proven) = own.split_at(own.iter().position(is_proven).unwrap_or(own.len()));
-    let (kept, mut surplus) = divide(world, (repository, schedule.keep as usize), proven, backups);
+    let (kept, mut surplus) = divide(world, (repository, schedule.keep as usize), proven, backups, now_ms);
     let unread =
         newer.iter().find(|it| !it.spec.is_from_repair() && chains::is_good(world, it.id)).map(|it| it.id);
     let unread = unread.filter(|_| {
-        divide(world, (repository, schedule.keep as usize), &own, backups).1.len() > surplus.len()
+        divide(world, (repository, schedule.keep as usize), &own, backups, now_ms).1.len() > surplus.len()
     });
     let elected_ms = writers::unconfirmed_election_ms(world, repository);
-    let is_inherited = |it: &CatalogEntry<'_>| Some(it.time_ms()) <= elected_ms;
+    let is_inherited = |it: &CatalogEntry<'_>| Some(earliest_ms(it, now_ms)) <= elected_ms;
     let is_busy = |it: &CatalogEntry<'_>| {
         busy.contains(&it.id) || it.status.is_some_and(|it| !it.readers.is_empty()) || is_inherited(it)
     };
@@ -132,11 +137,17 @@ pub(in crate::controller) fn is_retention_stalled(
     let catalog = chains::catalog(world);
     world.backup_schedules.values().any(|schedule| {
         let backups = catalog.get(&schedule.vm).map_or(&[][..], |backups| backups);
-        let older = &backups[backups.partition_point(|it| it.time_ms() >= until_ms)..];
+        let older = &backups[backups.iter().take_while(|it| it.time_ms() >= until_ms).count()..];
         schedule.saved_ms < until_ms
             && pending_in(world, schedule, now_ms) == Some(repository)
-            && evaluate(world, (zone, repository), schedule, older, &BTreeSet::new()).awaits_copy
+            && evaluate(world, (zone, repository), schedule, older, &BTreeSet::new(), now_ms).awaits_copy
     })
+}
+
+/// Returns the earliest time at which a backup may have been taken. A copy of the cloud may have inherited any backup whose
+/// time is in the future.
+fn earliest_ms(entry: &CatalogEntry<'_>, now_ms: i64) -> i64 {
+    if is_misdated(entry.time_ms(), now_ms) { 0 } else { entry.time_ms() }
 }
 
 /// The two classes of backups, of each of which a schedule keeps its number.
@@ -162,6 +173,7 @@ fn divide<'w>(
     (repository, keep): (BackupRepositoryId, usize),
     own: &[CatalogEntry<'w>],
     backups: &[CatalogEntry<'_>],
+    now_ms: i64,
 ) -> (Vec<BackupId>, Vec<CatalogEntry<'w>>) {
     let (mut good, mut unbootable, mut surplus) = (Vec::new(), Vec::new(), Vec::new());
     for &entry in own {
@@ -183,7 +195,7 @@ fn divide<'w>(
     }
     if !surplus.is_empty() {
         let shared_ms = writers::shared_until_ms(world, repository);
-        surplus.retain(|entry| Some(entry.time_ms()) > shared_ms);
+        surplus.retain(|entry| Some(earliest_ms(entry, now_ms)) > shared_ms);
     }
     spare_ancestors(world, backups, &mut surplus);
     ([good, unbootable].concat(), surplus)

@@ -8,7 +8,7 @@ use corral_model::released_text::is_defect;
 use corral_model::{
     Backup, BackupAssignment, BackupCommand, BackupId, BackupSchedule, BackupScheduleId, Interval, Job,
     JobId, LogEntry, Notes, RepositoryCommand, Resource as _, TargetState, Transaction, Versioned, Vm, VmId,
-    World, derive_id,
+    World, derive_id, is_misdated,
 };
 
 use super::chains::{self, Catalog, CatalogEntry};
@@ -40,7 +40,8 @@ pub fn overdue(world: &World, catalog: &Catalog<'_>, now_ms: i64) -> BTreeMap<Vm
     let mut overdue = BTreeMap::new();
     for schedule in world.backup_schedules.values().filter(|it| scheduled_vm(world, it.vm).is_some()) {
         let good = catalog.get(&schedule.vm).and_then(|backups| chains::newest_good(world, backups));
-        let since_ms = good.map_or(schedule.saved_ms, |entry| entry.time_ms().max(schedule.saved_ms));
+        let saved_ms = if is_misdated(schedule.saved_ms, now_ms) { 0 } else { schedule.saved_ms };
+        let since_ms = good.map_or(schedule.saved_ms, |entry| entry.time_ms().max(saved_ms));
         *overdue.entry(schedule.vm).or_default() |=
             now_ms.saturating_sub(since_ms) > calendar::longest_gap_ms(schedule.interval);
     }
@@ -157,6 +158,7 @@ impl<'c> Draft<'_, '_, 'c> {
             account: vm.account,
             vm: vm_id,
             vm_name: vm.name.clone(),
+            vm_renamed_to: None,
             repository,
             offering: Some(assignment.offering),
             schedule: Some((self.id, self.schedule.interval)),
@@ -189,7 +191,14 @@ impl<'c> Draft<'_, '_, 'c> {
         let repository = retention::pending_in(world, &self.schedule, self.round.now_ms)
             .filter(|it| !pending.expiring.contains(it) && !pending.reading.contains(it));
         let Some(repository) = repository else { return };
-        let verdict = retention::evaluate(world, (zone, repository), &self.schedule, self.backups, busy);
+        let verdict = retention::evaluate(
+            world,
+            (zone, repository),
+            &self.schedule,
+            self.backups,
+            busy,
+            self.round.now_ms,
+        );
         let is_deleting =
             |it: CatalogEntry<'_>| it.manifest().is_some() && !it.is_ready() && it.failure().is_none();
         if verdict.surplus.is_empty()
@@ -232,7 +241,7 @@ impl<'c> Draft<'_, '_, 'c> {
         let event = event.about("Backup", newest.id.into(), Some(&newest.spec.name)).of_vm(newest.spec.vm);
         self.round.push(event.add_to(zone, Transaction::default().create(job.znode(zone, id), &job)));
         // Counting from the backup's time makes the next test follow a new backup at once.
-        let aligned_ms = Some(newest.spec.created_ms + period_ms).filter(|&at_ms| at_ms > now_ms);
+        let aligned_ms = Some(newest.spec.created_ms.min(now_ms) + period_ms).filter(|&at_ms| at_ms > now_ms);
         self.schedule.progress.test = Some(id);
         self.schedule.progress.next_test_ms = aligned_ms.unwrap_or(now_ms + period_ms);
     }

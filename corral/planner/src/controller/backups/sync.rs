@@ -202,13 +202,15 @@ fn create(access: &Access<'_, '_>, manifest: Manifest) -> Option<Transaction> {
         account,
         vm: manifest.vm.id,
         vm_name: manifest.vm.name.clone(),
+        vm_renamed_to: None,
         repository: access.id,
         offering: None,
         schedule: manifest.schedule,
         wants_full: false,
         freeze: Freeze::default(),
         is_cancelled: false,
-        created_ms: manifest.captured_ms,
+        // An adoption must cover a backup that a wrong clock has dated in the future.
+        created_ms: manifest.captured_ms.min(access.round.now_ms),
         notes: Notes::default(),
     };
     Some(
@@ -221,6 +223,7 @@ fn create(access: &Access<'_, '_>, manifest: Manifest) -> Option<Transaction> {
 fn ready(manifest: Manifest) -> BackupStatus {
     BackupStatus {
         state: BackupState::Ready,
+        sequence: None,
         manifest: Some(Box::new(manifest)),
         paused_ms: None,
         readers: BTreeSet::new(),

@@ -19,6 +19,7 @@ use super::{access, checks, damage, records, writers};
 use crate::controller::calendar::{DAY_MS, HOUR_MS, MINUTE_MS};
 use crate::controller::job::unfinished_jobs;
 use crate::controller::round::Round;
+use crate::expiry::Expiry;
 
 /// How long a prune waits for further deletions, in milliseconds.
 const PRUNE_DELAY_MS: i64 = 5 * MINUTE_MS;
@@ -77,6 +78,7 @@ pub(super) fn plan(round: &mut Round<'_>, catalog: &Catalog<'_>, pending: &Pendi
             is_copy: writers::is_copy(world, id),
             has_new_host: writers::has_new_host(world, id),
             elected_ms: round.elected_ms,
+            expiry: round.expiry,
             now_ms,
         };
         let is_unread =
@@ -138,6 +140,7 @@ struct State<'w> {
     /// Whether a sync must record a host. Otherwise, the cloud would count as a copy once the older hosts are removed.
     has_new_host: bool,
     elected_ms: Option<i64>,
+    expiry: Expiry<'w>,
     now_ms: i64,
 }
 
@@ -212,7 +215,9 @@ impl State<'_> {
     /// Without deletions, a prune is still needed to thin out the saved cluster states. It cannot tell them from those of a
     /// copy of the cloud.
     fn prune_ms(&self) -> Option<i64> {
-        let is_allowed = self.is_writable() && writers::foreign_state_ms(self.status).is_none();
+        let is_allowed = self.is_writable()
+            && !self.expiry.is_suspended()
+            && writers::foreign_state_ms(self.status).is_none();
         let interval_ms = self.interval_ms(&BACKUP_PRUNE_INTERVAL).filter(|_| is_allowed)?;
         let pruned_ms = self.status.pruned_ms;
         let routine_ms = self.after(pruned_ms.or(Some(self.spec.created_ms)), interval_ms.max(DAY_MS));
@@ -224,7 +229,10 @@ impl State<'_> {
             }
             None => routine_ms,
         };
-        Some(due_ms.max(self.after(self.status.vanished_ms, VANISHED_HOLD_MS)))
+        Some(
+            due_ms
+                .max(self.status.vanished_ms.map_or(0, |at_ms| self.expiry.end_ms(at_ms, VANISHED_HOLD_MS))),
+        )
     }
 
     /// The delay doubles with each failure, up to about an hour. That of a sync stays short, because everything else

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 use corral_model::released_text::DEFECT;
 use corral_model::{
     AccountId, Agent, Backup, BackupCommand, BackupId, BackupRepository, BackupRepositoryId, BackupStatus,
-    BootTest, Findings, HostId, Manifest, RepositoryTask, Resource as _, Task, Transaction, Verification,
-    VolumeLocation,
+    BootTest, Findings, HostId, Manifest, RepositoryTask, Resource as _, Sequence, Task, Transaction,
+    Verification, VolumeLocation,
 };
 
 use super::{access, chains, damage, readers};
@@ -73,7 +73,15 @@ fn run(
         let path = BackupRepository::status_path(round.zone, spec.repository);
         work.push(Transaction::default().set(path, stored, &repository));
     }
-    let test = Verification { ended_ms: round.now_ms, failure: result.defect.clone(), booted: result.booted };
+    let earlier =
+        chains::entries(world).filter(|it| it.spec.vm == spec.vm).filter_map(|it| it.verification());
+    let sequence = Sequence::after(earlier.map(Verification::position), round.now_ms);
+    let test = Verification {
+        ended_ms: round.now_ms,
+        sequence,
+        failure: result.defect.clone(),
+        booted: result.booted,
+    };
     let tested = BackupStatus { verification: Some(test), ..read };
     work.push(Transaction::default().set(Backup::status_path(round.zone, id), known, &tested));
     result.defect.map_or(Ok(()), |defect| Err(Halt::failed(format!("{DEFECT}{defect}"))))

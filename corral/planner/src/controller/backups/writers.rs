@@ -33,7 +33,7 @@ pub fn writer(world: &World, id: BackupId) -> Writer {
     let adopted_ms = world.backup_repositories.status(spec.repository).and_then(|it| it.adopted_ms);
     if world.cloud.as_ref().is_none_or(|cloud| cloud.zone != manifest.zone) {
         Writer::OtherCloud
-    } else if Some(manifest.captured_ms) <= adopted_ms {
+    } else if Some(manifest.captured_ms.min(spec.created_ms)) <= adopted_ms {
         Writer::ThisCloud
     } else {
         Writer::Unknown

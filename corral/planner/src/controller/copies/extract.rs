@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 
 use corral_model::settings::EXTRACT_URL_EXPIRATION_INTERVAL;
 use corral_model::{
-    Agent, DownloadToken, Extract, Original, PoolId, Resource as _, Scope, Task, Transaction,
+    Agent, DownloadToken, Extract, Original, PoolId, Resource as _, Scope, Sequence, Task, Transaction,
 };
 
 use super::checks::check_offline_copy;
@@ -23,6 +23,8 @@ pub(in crate::controller) fn extract(op: &mut VolumeOperation<'_, '_>, token: &D
         copy_to_file(op.round, &mut op.work, original, volume.size_mib, Task::Extract(original))?;
     let (agent, task) = op.work.hand_over(FILE_STEP).ok_or(Halt::Wait)?;
     let lifetime = world.setting(&EXTRACT_URL_EXPIRATION_INTERVAL, Scope::Account(volume.account));
+    let expires_ms = now_ms + lifetime.as_millis() as i64;
+    let earlier = world.extracts.values().filter(|it| it.volume == volume.id);
     let extract = Extract {
         account: volume.account,
         volume: volume.id,
@@ -32,7 +34,8 @@ pub(in crate::controller) fn extract(op: &mut VolumeOperation<'_, '_>, token: &D
         task,
         export: result.export,
         file_bytes: result.file_bytes,
-        expires_ms: now_ms + lifetime.as_millis() as i64,
+        expires_ms,
+        sequence: Sequence::after(earlier.map(|it| it.position()), expires_ms),
     };
     op.work.push(Transaction::default().create(Extract::path(op.round.zone, op.job.id), &extract));
     Ok(())
@@ -44,12 +47,16 @@ pub(super) fn expire(round: &mut Round<'_>) {
     let world = round.world;
     let mut latest = BTreeMap::new();
     for (id, extract) in world.extracts.specs() {
-        let newest = latest.entry(extract.volume).or_insert((extract.expires_ms, id));
-        *newest = (extract.expires_ms, id).max(*newest);
+        let newest = latest.entry(extract.volume).or_insert((extract.position(), id));
+        *newest = (extract.position(), id).max(*newest);
     }
     for (id, extract) in world.extracts.specs() {
-        let is_latest = latest.get(&extract.volume) == Some(&(extract.expires_ms, id));
-        if round.is_excluded(id) || is_latest && round.is_before(extract.expires_ms) {
+        let is_latest = latest.get(&extract.volume) == Some(&(extract.position(), id));
+        let lifetime = world.setting(&EXTRACT_URL_EXPIRATION_INTERVAL, Scope::Account(extract.account));
+        let lifetime_ms = lifetime.as_millis() as i64;
+        // The deletion of an account and the revocation of a URL set the time to 0.
+        let is_wanted = is_latest && extract.expires_ms > 0;
+        if round.is_excluded(id) || is_wanted && round.keeps(extract.expires_ms - lifetime_ms, lifetime_ms) {
             continue;
         }
         let mut removal = Transaction::default().delete_unchanged(Extract::path(round.zone, id), extract);

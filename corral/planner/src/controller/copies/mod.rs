@@ -40,6 +40,7 @@ use self::checks::{SnapshotsInUse, snapshots_in_use};
 pub(super) use self::clone::clone_vm;
 pub(super) use self::extract::extract;
 pub use self::parts::{Gap, Part};
+pub use self::records::snapshot_position;
 pub(super) use self::snapshot::take_snapshot;
 pub(super) use self::template::template_from_volume;
 pub use self::undo::check_undo;

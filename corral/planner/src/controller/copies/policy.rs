@@ -5,8 +5,9 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Interval, Job, JobId, LogEntry, Resource as _, Snapshot, SnapshotId, SnapshotPolicy, SnapshotPolicyId,
-    SnapshotState, Transaction, Versioned, VolumeCommand, VolumeId, VolumeSpec, derive_id, path,
+    Interval, Job, JobId, LogEntry, Resource as _, Sequence, Snapshot, SnapshotId, SnapshotPolicy,
+    SnapshotPolicyId, SnapshotState, Transaction, Versioned, VolumeCommand, VolumeId, VolumeSpec, derive_id,
+    is_misdated, path,
 };
 
 use super::checks::{SnapshotsInUse, check_snapshot};
@@ -22,10 +23,11 @@ pub(super) fn plan(round: &mut Round<'_>, in_use: &SnapshotsInUse) {
     if world.snapshot_policies.is_empty() {
         return;
     }
-    let mut taken: BTreeMap<(VolumeId, Interval), Vec<(i64, SnapshotId)>> = BTreeMap::new();
+    let mut taken: BTreeMap<(VolumeId, Interval), Vec<(Sequence, SnapshotId)>> = BTreeMap::new();
     for (id, snapshot) in world.snapshots.specs() {
         if let Some(interval) = snapshot.interval {
-            taken.entry((snapshot.volume, interval)).or_default().push((snapshot.created_ms, id));
+            let position = records::snapshot_position(world, id, snapshot);
+            taken.entry((snapshot.volume, interval)).or_default().push((position, id));
         }
     }
     for (id, policy) in world.snapshot_policies.specs() {
@@ -66,9 +68,17 @@ fn remove(round: &mut Round<'_>, id: SnapshotPolicyId, policy: &Versioned<Snapsh
 fn advance(round: &mut Round<'_>, id: SnapshotPolicyId, policy: &Versioned<SnapshotPolicy>, is_due: bool) {
     let (world, zone) = (round.world, round.zone);
     let next_ms = calendar::next_time(Recurrence::of_policy(policy), round.now_ms, round.utc_offset);
-    let job: JobId = derive_id(id, policy.next_ms.unsigned_abs());
-    // Tasks and disks of the job take the low numbers.
-    let snapshot: SnapshotId = derive_id(job, u64::MAX);
+    let ids = |at_ms: i64| -> (JobId, SnapshotId) {
+        let job: JobId = derive_id(id, at_ms.unsigned_abs());
+        // Tasks and disks of the job take the low numbers.
+        (job, derive_id(job, u64::MAX))
+    };
+    let (job, snapshot) = ids(policy.next_ms);
+    // A clock that was ahead has used this time early, which must not cost the snapshot that is due.
+    let used_ms = (world.jobs.get(&job).map(|it| it.created_ms))
+        .or_else(|| world.snapshots.spec(snapshot).map(|it| it.created_ms));
+    let was_early = used_ms.is_some_and(|used_ms| is_misdated(used_ms, round.now_ms));
+    let (job, snapshot) = if was_early { ids(round.now_ms + 1) } else { (job, snapshot) };
     // A time repeats if the clock was set back.
     let is_new = !world.jobs.contains_key(&job) && !world.snapshots.contains_key(&snapshot);
     let can_be_taken = is_due && is_new && check_snapshot(world, policy.volume).is_ok();
@@ -142,7 +152,7 @@ fn prune(
         }
         is_latest = false;
     }
-    let Some(surplus) = surplus else { return };
+    let Some(surplus) = surplus.filter(|_| !round.expiry.is_suspended()) else { return };
     if !records::claim(round, kept.iter().map(|&(snapshot, _)| snapshot).chain([surplus])) {
         return;
     }

@@ -10,8 +10,8 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use corral_model::{
-    Job, JobId, Notes, Resource as _, Salvage, Snapshot, SnapshotAllocation, SnapshotId, SnapshotState,
-    StoredSnapshot, Transaction, Volume, VolumeLocation, World, path,
+    Job, JobId, Notes, Resource as _, Salvage, Sequence, Snapshot, SnapshotAllocation, SnapshotId,
+    SnapshotState, StoredSnapshot, Transaction, Volume, VolumeLocation, World, path,
 };
 
 use super::checks::ready_snapshot;
@@ -47,6 +47,20 @@ pub(super) fn describe(world: &World, volume: &Volume, created_ms: i64) -> Snaps
         created_ms,
         notes: Notes::default(),
     }
+}
+
+/// Returns the position of a snapshot among those of its volume.
+pub fn snapshot_position(world: &World, id: SnapshotId, spec: &Snapshot) -> Sequence {
+    Sequence::of(spec.created_ms, world.snapshots.status(id).and_then(|it| it.sequence))
+}
+
+/// Returns the sequence with which a snapshot follows those of its volume that have begun.
+pub(super) fn next_sequence(world: &World, id: SnapshotId) -> Option<Sequence> {
+    let own = world.snapshots.spec(id)?;
+    let others =
+        world.snapshots.specs().filter(|(_, it)| it.volume == own.volume && it.vm_snapshot.is_none());
+    let begun = others.filter(|&(other, _)| world.snapshots.status(other).is_some());
+    Sequence::after(begun.map(|(other, spec)| snapshot_position(world, other, spec)), own.created_ms)
 }
 
 /// Registers `job` as a reader of a snapshot. Returns the snapshot and its size in MiB once the registration
@@ -130,7 +144,14 @@ pub(super) fn fail(round: &mut Round<'_>, id: SnapshotId, reason: &str) -> Trans
     }
     match world.volume(spec.volume).and_then(|volume| Some((volume.disk?, volume.size_mib))) {
         Some((disk, size_mib)) => {
-            let failed = SnapshotAllocation { disk, size_mib, state, taker: None, readers: BTreeSet::new() };
+            let failed = SnapshotAllocation {
+                disk,
+                size_mib,
+                state,
+                sequence: next_sequence(world, id),
+                taker: None,
+                readers: BTreeSet::new(),
+            };
             let marked = nothing.check_exists(Snapshot::path(zone, id)).create(status_path, &failed);
             if !may_be_repeated(round, spec) {
                 return marked;

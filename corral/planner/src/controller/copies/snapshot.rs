@@ -57,6 +57,7 @@ impl Order {
             disk: self.snapshot.disk,
             size_mib: self.size_mib,
             state: SnapshotState::Creating,
+            sequence: records::next_sequence(op.round.world, self.snapshot.id),
             taker: match self.agent {
                 Agent::Host(host) => Some(host),
                 Agent::Pool(_) => None,

@@ -15,6 +15,7 @@ use corral_model::{
 
 use crate::controller::round::Round;
 use crate::controller::volume;
+use crate::expiry::Expiry;
 use crate::health;
 use crate::ledger::VOLUMES_MAX;
 use crate::usage::storage_capacity_mib;
@@ -53,10 +54,9 @@ impl<'w> Replaced<'w> {
         Some(Self { id, order, kept: order.undoable()? })
     }
 
-    /// Returns the time at which the disk is released at the latest, in milliseconds since 1970.
-    pub fn expires_ms(&self, world: &World) -> i64 {
-        let period = world.setting(&STORAGE_UNDO_PERIOD, Scope::Cloud);
-        self.kept.replacement.at_ms.saturating_add(period.as_millis() as i64)
+    /// Returns the time at which the disk is released if the cloud keeps running, in milliseconds since 1970.
+    pub fn expires_ms(&self, world: &World, now_ms: i64) -> i64 {
+        Expiry::new(world, now_ms).end_ms(self.kept.replacement.at_ms, period_ms(world))
     }
 
     /// Returns the capacity that must stay unallocated for the disk, in MiB.
@@ -78,7 +78,7 @@ impl<'w> Replaced<'w> {
     /// Adds an event to `transaction` if the disk is released earlier than users were told.
     pub(super) fn note_early_release(&self, round: &Round<'_>, transaction: Transaction) -> Transaction {
         let (world, id) = (round.world, self.kept.volume);
-        let is_early = round.now_ms < self.expires_ms(world) && !is_deleted(world, id);
+        let is_early = round.now_ms < self.expires_ms(world, round.now_ms) && !is_deleted(world, id);
         let Some(volume) = world.volume(id).filter(|_| is_early) else { return transaction };
         let name = match world.data_volumes.spec(id) {
             Some(spec) => spec.name.clone(),
@@ -124,6 +124,10 @@ impl<'w> Replaced<'w> {
     }
 }
 
+fn period_ms(world: &World) -> i64 {
+    world.setting(&STORAGE_UNDO_PERIOD, Scope::Cloud).as_millis() as i64
+}
+
 /// Returns the reason why the current disk of a volume would be released soon after a revert or a restore.
 pub fn undo_obstacle(world: &World, volume: &Volume) -> Option<&'static str> {
     is_nearly_full(world, volume.location()?).then_some(NEARLY_FULL)
@@ -158,7 +162,7 @@ pub(super) fn due(round: &mut Round<'_>) -> BTreeSet<DiskId> {
     }
     let needed = disks_being_restored(world);
     disks.retain(|disk| !needed.contains(&disk.id) && round.ledger.usage.owner(disk.id).is_none());
-    disks.sort_unstable_by_key(|disk| core::cmp::Reverse((disk.kept.replacement.at_ms, disk.id)));
+    disks.sort_unstable_by_key(|disk| core::cmp::Reverse((disk.kept.replacement.position(), disk.id)));
     let mut per_volume: BTreeMap<VolumeId, usize> = BTreeMap::new();
     let mut per_location: BTreeMap<VolumeLocation, (u64, usize)> = BTreeMap::new();
     disks.retain(|disk| {
@@ -166,7 +170,7 @@ pub(super) fn due(round: &mut Round<'_>) -> BTreeSet<DiskId> {
         let (count, total) =
             (per_volume.entry(volume).or_default(), per_location.entry(location).or_default());
         let with_disk = (total.0.saturating_add(disk.needed_mib()), total.1 + 1);
-        let stays = round.is_before(disk.expires_ms(world))
+        let stays = round.keeps(disk.kept.replacement.at_ms, period_ms(world))
             && !is_deleted(world, volume)
             && *count < PER_VOLUME_MAX
             && has_room(round, location, with_disk);

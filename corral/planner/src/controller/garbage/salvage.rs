@@ -29,6 +29,7 @@ pub(super) fn decide(round: &Round<'_>, stored: StoredSnapshot, salvage: &Salvag
         disk: stored.disk,
         size_mib: salvage.size_mib,
         state: SnapshotState::Ready,
+        sequence: None,
         taker: None,
         readers: BTreeSet::new(),
     };

@@ -159,8 +159,9 @@ impl Cloud {
     pub(super) fn request_backup(&mut self, vm: VmId, wants_full: bool) -> (BackupId, JobId) {
         self.now_ms += 1;
         let (id, job) = (BackupId::from_bytes(self.new_id()), JobId::from_bytes(self.new_id()));
+        let vm_name = self.world().vms.spec(vm).map_or("vm", |it| &it.name);
         let spec = json!({
-            "name": "manual", "account": self.user, "vm": vm, "vm_name": "vm", "repository": REPOSITORY,
+            "name": "manual", "account": self.user, "vm": vm, "vm_name": vm_name, "repository": REPOSITORY,
             "wants_full": wants_full, "created_ms": self.now_ms,
         });
         let spec: Backup = serde_json::from_value(spec).unwrap();

@@ -1,6 +1,7 @@
 //! The upkeep of backups: repositories, schedules, retention, restore tests, quotas and alerts.
 
 mod alerts;
+mod clocks;
 mod cloud;
 mod damage;
 mod faults;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use corral_model::{
-    BackupId, Damage, Findings, Maintenance, Manifest, RepositoryResult, RepositoryTask, StoredFile, ZoneId,
+    BackupId, Damage, Findings, Maintenance, Manifest, RepositoryResult, RepositoryTask, Sequence,
+    StoredFile, ZoneId,
 };
 
 /// The size of each stored disk file.
@@ -54,6 +55,9 @@ impl Restic {
             }
             RepositoryTask::Upload { backup, .. } => {
                 self.files.insert(*backup, zone);
+                // The model cannot read the backup's record, so it counts the backups of all VMs.
+                result.highest =
+                    self.manifests.values().map(|it| Sequence::of(it.captured_ms, it.sequence)).max();
                 self.incomplete.extend(self.has_bad_pack.then_some(*backup));
                 let (snapshot, sha256) = (backup.to_string(), String::new());
                 result.files =
@@ -105,9 +109,10 @@ impl Restic {
             }
             RepositoryTask::SaveState => {
                 result.previous_state_ms =
-                    self.states.range((zone, 0)..=(zone, now_ms)).next_back().map(|it| it.1);
-                result.state_ms = Some(now_ms);
-                self.states.insert((zone, now_ms));
+                    self.states.range((zone, 0)..=(zone, i64::MAX)).next_back().map(|it| it.1);
+                let state_ms = result.previous_state_ms.map_or(now_ms, |last_ms| now_ms.max(last_ms + 1));
+                result.state_ms = Some(state_ms);
+                self.states.insert((zone, state_ms));
             }
             RepositoryTask::RestoreUefi { .. } => {}
         }

@@ -179,8 +179,9 @@ impl Cloud {
     pub(super) fn request_backup(&mut self, vm: VmId, edit: impl FnOnce(&mut Backup)) -> (BackupId, JobId) {
         self.now_ms += 1;
         let (id, job) = (BackupId::from_bytes(self.new_id()), JobId::from_bytes(self.new_id()));
+        let vm_name = self.world().vms.spec(vm).map_or("", |it| &it.name);
         let spec = json!({
-            "name": "manual", "account": ACCOUNT, "vm": vm, "vm_name": "", "repository": REPOSITORY,
+            "name": "manual", "account": ACCOUNT, "vm": vm, "vm_name": vm_name, "repository": REPOSITORY,
             "created_ms": self.now_ms,
         });
         let mut backup = serde_json::from_value(spec).unwrap();

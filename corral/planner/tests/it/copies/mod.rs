@@ -6,6 +6,7 @@ mod backup_endings;
 mod backup_faults;
 mod backups;
 mod captures;
+mod clocks;
 mod clones;
 mod cloud;
 mod faults;

@@ -15,7 +15,7 @@ use crate::simulation::ZONE;
 const POLICY: SnapshotPolicyId = SnapshotPolicyId::from_bytes([7; 16]);
 
 /// Creates a cloud with a running VM whose root volume has an hourly policy that keeps two snapshots.
-fn scheduled() -> (Cloud, VolumeId) {
+pub(super) fn scheduled() -> (Cloud, VolumeId) {
     let mut cloud = Cloud::new(0);
     let volume = VolumeId::root_of(cloud.deploy(KINDS[1]));
     let policy = json!({
@@ -41,7 +41,7 @@ fn taken(cloud: &Cloud) -> Vec<(SnapshotId, bool)> {
 }
 
 /// Advances to the policy's next time, and runs until the cloud is idle.
-fn take_next(cloud: &mut Cloud, fails: bool) {
+pub(super) fn take_next(cloud: &mut Cloud, fails: bool) {
     cloud.now_ms = next_ms(cloud);
     (0..3).for_each(|_| cloud.control_with_stale_cache());
     for _ in 0..3 {

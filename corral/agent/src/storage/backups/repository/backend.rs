@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use corral_model::{BackupRepository, RepositoryCredentials};
 use futures_util::future::BoxFuture;
+use jiff::Timestamp;
 
 use super::catalog::Catalog;
 use super::problem::Problem;
@@ -44,6 +45,7 @@ pub(super) trait Backend: Send + Sync {
         directory: &'a Path,
         files: &'a [(String, u64)],
         tags: &'a [String],
+        time: Option<Timestamp>,
         progress: &'a Progress,
     ) -> Answer<'a, String>;
 
@@ -95,9 +97,10 @@ impl Backend for Restic {
         directory: &'a Path,
         files: &'a [(String, u64)],
         tags: &'a [String],
+        time: Option<Timestamp>,
         progress: &'a Progress,
     ) -> Answer<'a, String> {
-        Box::pin(self.save(directory, files, tags, progress))
+        Box::pin(self.save(directory, files, tags, time, progress))
     }
 
     fn dump<'a>(

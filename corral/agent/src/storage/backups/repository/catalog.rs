@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
-use corral_model::{BackupId, Manifest, TaskId, ZoneId};
+use corral_model::{BackupId, Manifest, Sequence, TaskId, VmId, ZoneId};
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
@@ -53,14 +53,16 @@ pub(super) fn manifest_tags(manifest: &Manifest, zone: ZoneId) -> Vec<String> {
     let files: BTreeSet<_> = manifest.files().map(|file| format!("files={}", file.snapshot)).collect();
     let mut tags = Kind::Manifest.tags(zone, Some(manifest.id));
     tags.extend([format!("vm={}", manifest.vm.id), format!("name={name}")]);
+    tags.push(format!("sequence={}", Sequence::of(manifest.captured_ms, manifest.sequence).0));
     tags.extend(files);
     tags.extend(manifest.parents().iter().map(|parent| format!("parent={parent}")));
     tags
 }
 
-/// Returns the tags of a saved cluster state.
-pub(super) fn state_tags(zone: ZoneId, task: TaskId) -> Vec<String> {
-    [Kind::State.tags(zone, None), vec![format!("task={task}")]].concat()
+/// Returns the tags of a cluster state that is saved at `now`.
+pub(super) fn state_tags(zone: ZoneId, task: TaskId, now: Timestamp) -> Vec<String> {
+    [Kind::State.tags(zone, None), vec![format!("task={task}"), format!("saved={}", now.as_millisecond())]]
+        .concat()
 }
 
 /// Returns whether `text` is a SHA-256 digest as restic writes it. Snapshot ids have this form too.
@@ -104,6 +106,15 @@ impl Snapshot {
     fn timestamp(&self) -> Option<Timestamp> {
         self.time.parse().ok()
     }
+
+    fn time_ms(&self) -> Option<i64> {
+        Some(self.timestamp()?.as_millisecond())
+    }
+
+    /// Returns the time that the host's clock showed when it saved a cluster state. Release 0.1.5 does not record it.
+    fn saved_ms(&self) -> Option<i64> {
+        self.values("saved").next()
+    }
 }
 
 /// One listing of a repository.
@@ -142,6 +153,13 @@ impl Catalog {
     /// Returns the id of the snapshot with a backup's manifest. A task that ran twice may have left two equal ones.
     pub(super) fn manifest(&self, backup: BackupId) -> Option<&str> {
         self.all(Kind::Manifest).find(|it| it.backup() == Some(backup)).map(|it| it.id.as_str())
+    }
+
+    /// Returns the highest position among the backups of a VM. Release 0.1.5 tags none, but uploads a manifest after the
+    /// time that is its position.
+    pub(super) fn highest(&self, vm: VmId) -> Option<Sequence> {
+        let own = self.all(Kind::Manifest).filter(|it| it.values::<VmId>("vm").eq([vm]));
+        own.filter_map(|it| it.values::<i64>("sequence").next().or_else(|| it.time_ms())).max().map(Sequence)
     }
 
     /// Returns the current id of a snapshot that a manifest of `backup` names.
@@ -245,14 +263,28 @@ impl Catalog {
             .collect()
     }
 
+    /// Returns the time to give a new cluster state so that it follows all others, unless `now` does. Pruning and restic's
+    /// `latest` both go by that time, of which restic accepts only whole seconds.
+    pub(super) fn next_state_time(&self, zone: ZoneId, now: Timestamp) -> Option<Timestamp> {
+        let last =
+            self.all(Kind::State).filter(|it| it.is_from(zone)).filter_map(Snapshot::timestamp).max()?;
+        Timestamp::from_second(last.as_second() + 1).ok().filter(|_| last >= now)
+    }
+
     /// Returns the times of the cluster state that `task` has saved, and of the preceding one with the same zone id, in
     /// milliseconds since 1970. A task that ran twice may have saved two.
     pub(super) fn state_times(&self, zone: ZoneId, task: TaskId) -> (Option<i64>, Option<i64>) {
         let is_own = |it: &&Snapshot| it.values::<TaskId>("task").eq([task]);
         let states = Vec::from_iter(self.all(Kind::State).filter(|it| it.is_from(zone)));
         let mut earlier = states.into_iter().rev().skip_while(|it| !is_own(it));
-        let time_ms = |it: Option<&Snapshot>| Some(it?.timestamp()?.as_millisecond());
-        (time_ms(earlier.next()), time_ms(earlier.find(|it| !is_own(it))))
+        let own = earlier.next();
+        // After a correction of the clock, release 0.1.5 saved states that precede its misdated ones.
+        let is_misdated = |it: &Snapshot| {
+            it.saved_ms().is_none()
+                && own.and_then(Snapshot::saved_ms).is_some_and(|now_ms| it.time_ms() > Some(now_ms))
+        };
+        let previous = earlier.find(|it| !is_own(it) && !is_misdated(it));
+        (own.and_then(Snapshot::time_ms), previous.and_then(Snapshot::time_ms))
     }
 
     /// Returns the saved cluster states of the cloud `zone` that are no longer needed.
@@ -260,8 +292,8 @@ impl Catalog {
         let states: Vec<_> = self.all(Kind::State).filter(|it| it.is_from(zone)).collect();
         let (mut days, mut surplus) = (BTreeSet::new(), Vec::new());
         for (index, state) in states.into_iter().rev().enumerate() {
-            let Some(time) = state.timestamp() else { continue };
-            let is_last_of_day = days.len() < STATE_DAYS_KEPT && days.insert(time.as_second() / 86_400);
+            let Some(time_ms) = state.saved_ms().or_else(|| state.time_ms()) else { continue };
+            let is_last_of_day = days.len() < STATE_DAYS_KEPT && days.insert(time_ms / 86_400_000);
             if index >= STATES_KEPT && !is_last_of_day {
                 surplus.push(state.id.clone());
             }
@@ -348,6 +380,23 @@ mod tests {
         let increment = snapshot(2, Kind::Manifest, ZONE, 2, &[format!("parent={}", backup(1))]);
         let catalog = Catalog::new(vec![snapshot(1, Kind::Files, ZONE, 1, &[]), increment], None);
         assert!(catalog.unnamed_files(ZONE).is_empty());
+    }
+
+    #[test]
+    fn cluster_states_that_follow_misdated_ones_are_the_latest_and_no_sign_of_a_copy() {
+        let hour = |hour: u32| Timestamp::from_second(i64::from(hour) * 3600).unwrap();
+        let old = (9000..9800).chain([1]).map(|hour| snapshot(hour, Kind::State, ZONE, 0, &[]));
+        let (mut snapshots, mut last_ms) = (Vec::from_iter(old), Some(hour(1).as_millisecond()));
+        for number in 2..60 {
+            let task = TaskId::from_bytes([number as u8; 16]);
+            let time = Catalog::new(snapshots.clone(), None).next_state_time(ZONE, hour(number)).unwrap();
+            let tags = state_tags(ZONE, task, hour(number));
+            snapshots.push(Snapshot { id: id(number), original: None, time: time.to_string(), tags });
+            let (own_ms, previous_ms) = Catalog::new(snapshots.clone(), None).state_times(ZONE, task);
+            assert_eq!(previous_ms, std::mem::replace(&mut last_ms, own_ms));
+        }
+        let surplus = Catalog::new(snapshots, None).surplus_states(ZONE);
+        assert!((2..60).filter(|number| !surplus.contains(&id(*number))).eq([23].into_iter().chain(36..60)));
     }
 
     #[test]

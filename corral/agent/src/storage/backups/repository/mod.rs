@@ -24,9 +24,10 @@ mod verify;
 use std::collections::BTreeSet;
 
 use corral_model::{
-    BackedUpVolume, BackupId, BackupRepository, BackupRepositoryId, Findings, Maintenance, RepositoryResult,
-    RepositoryTask, Resource as _,
+    BackedUpVolume, Backup, BackupId, BackupRepository, BackupRepositoryId, Findings, Maintenance,
+    RepositoryResult, RepositoryTask, Resource as _,
 };
+use jiff::Timestamp;
 
 pub(in crate::storage) use self::backend::Repositories;
 use self::chain::Reader;
@@ -143,7 +144,14 @@ async fn perform(
         }
         RepositoryTask::Upload { backup, capture } => {
             let directory = context.disks.capture(*capture);
-            result.files = upload::upload(session, (zone, *backup), &directory, &context.progress).await?;
+            let records = context.store.read([Backup::path(zone, *backup)]).await;
+            let vm = records
+                .map_err(|error| Problem::other(error.to_string()))?
+                .backups
+                .spec(*backup)
+                .map(|spec| spec.vm);
+            (result.files, result.highest) =
+                upload::upload(session, (zone, *backup), vm, &directory, &context.progress).await?;
         }
         RepositoryTask::Publish(manifest) => upload::publish(session, zone, manifest).await?,
         RepositoryTask::List { after } => {
@@ -162,7 +170,10 @@ async fn perform(
         }
         RepositoryTask::SaveState => {
             let file = corral_store::StateBackup::take(&context.store).await.map_err(Problem::other)?.file;
-            session.save_bytes(STATE_FILE, &file, &catalog::state_tags(zone, context.task)).await?;
+            let (catalog, now) = (session.catalog().await?, Timestamp::now());
+            let (tags, time) =
+                (catalog::state_tags(zone, context.task, now), catalog.next_state_time(zone, now));
+            session.save_bytes(STATE_FILE, &file, &tags, time).await?;
             (result.state_ms, result.previous_state_ms) =
                 session.catalog().await?.state_times(zone, context.task);
         }

@@ -231,6 +231,7 @@ impl Restic {
         directory: &Path,
         files: &[(String, u64)],
         tags: &[String],
+        time: Option<Timestamp>,
         progress: &Progress,
     ) -> Result<String, Problem> {
         #[derive(Deserialize)]
@@ -241,11 +242,14 @@ impl Restic {
         }
         // Reading from stdin would turn the death of the agent into a complete snapshot of a truncated file.
         let tags = tags.join(",");
-        let mut arguments = vec!["backup", "--json", "--force", "--tag", &tags, "--"];
+        let time = time.map(|time| time.strftime("%Y-%m-%d %H:%M:%S").to_string());
+        let mut arguments = vec!["backup", "--json", "--force", "--tag", &tags];
+        arguments.extend(time.iter().flat_map(|time| ["--time", time.as_str()]).chain(["--"]));
         arguments.extend(files.iter().map(|(name, _)| name.as_str()));
         let command = || {
             let mut command = self.command(&arguments);
-            command.current_dir(directory);
+            // restic reads `--time` in the local time zone.
+            command.current_dir(directory).envs(time.as_ref().map(|_| ("TZ", "UTC")));
             command
         };
         let wait = LockWait::within(SHARED_LOCK_TIMEOUT);

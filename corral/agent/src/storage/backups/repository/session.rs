@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use corral_model::{BackupId, BackupRepository, Manifest, RepositoryCredentials, StoredFile};
+use jiff::Timestamp;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
@@ -85,22 +86,30 @@ impl RepositorySession {
         self.backend.catalog().await
     }
 
-    /// Stores files of `directory`, given with their sizes, as a new snapshot. Returns the start of its id.
+    /// Stores files of `directory`, given with their sizes, as a new snapshot, which is dated `time` or else now. Returns
+    /// the start of its id.
     pub(super) async fn save(
         &self,
         directory: &Path,
         files: &[(String, u64)],
         tags: &[String],
+        time: Option<Timestamp>,
         progress: &Progress,
     ) -> Result<String, Problem> {
-        self.writable()?.save(directory, files, tags, progress).await
+        self.writable()?.save(directory, files, tags, time, progress).await
     }
 
     /// Stores one file as a new snapshot.
-    pub(super) async fn save_bytes(&self, name: &str, bytes: &[u8], tags: &[String]) -> Result<(), Problem> {
+    pub(super) async fn save_bytes(
+        &self,
+        name: &str,
+        bytes: &[u8],
+        tags: &[String],
+        time: Option<Timestamp>,
+    ) -> Result<(), Problem> {
         scratch::write(&self.scratch.join(name), bytes)?;
         let files = [(name.to_owned(), bytes.len() as u64)];
-        self.save(&self.scratch, &files, tags, &Progress::default()).await.map(drop)
+        self.save(&self.scratch, &files, tags, time, &Progress::default()).await.map(drop)
     }
 
     /// Removes the locks that killed processes have left, and old damaged ones.

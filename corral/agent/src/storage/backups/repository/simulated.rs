@@ -103,8 +103,14 @@ impl Simulated {
         Ok(Catalog::new(snapshots, gap))
     }
 
-    fn save(&self, from: &Path, files: &[(String, u64)], tags: &[String]) -> Result<String, Problem> {
-        let (id, time) = (new_id(tags), Timestamp::now().to_string());
+    fn save(
+        &self,
+        from: &Path,
+        files: &[(String, u64)],
+        tags: &[String],
+        time: Option<Timestamp>,
+    ) -> Result<String, Problem> {
+        let (id, time) = (new_id(tags), time.unwrap_or_else(Timestamp::now).to_string());
         let snapshot = Snapshot { id: id.clone(), original: None, time, tags: tags.to_vec() };
         let next = self.directory.join(format!("{id}.next"));
         let write = || {
@@ -163,9 +169,10 @@ impl Backend for Simulated {
         directory: &'a Path,
         files: &'a [(String, u64)],
         tags: &'a [String],
+        time: Option<Timestamp>,
         _: &'a Progress,
     ) -> Answer<'a, String> {
-        Box::pin(ready(self.save(directory, files, tags)))
+        Box::pin(ready(self.save(directory, files, tags, time)))
     }
 
     fn dump<'a>(

@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use corral_model::{BackupId, Damage, MAX_DEVICE, Manifest, ROOT_DEVICE, StoredFile, ZoneId};
+use corral_model::{BackupId, Damage, MAX_DEVICE, Manifest, ROOT_DEVICE, Sequence, StoredFile, VmId, ZoneId};
 
 use super::catalog::{Catalog, Kind, manifest_tags};
 use super::problem::Problem;
@@ -12,13 +12,14 @@ use super::{manifest, scratch};
 use crate::error::Error;
 use crate::storage::work::progress::Progress;
 
-/// Uploads the files that a capture has left in `directory`.
+/// Uploads the files that a capture has left in `directory`. Also returns the highest position among the backups of `vm`.
 pub(super) async fn upload(
     session: &RepositorySession,
     (zone, backup): (ZoneId, BackupId),
+    vm: Option<VmId>,
     directory: &Path,
     progress: &Progress,
-) -> Result<Vec<StoredFile>, Problem> {
+) -> Result<(Vec<StoredFile>, Option<Sequence>), Problem> {
     let disks = (ROOT_DEVICE..=MAX_DEVICE).map(Manifest::disk_file);
     let mut sizes = Vec::new();
     for name in disks.chain([Manifest::UEFI_FILE, Manifest::USER_DATA_FILE].map(String::from)) {
@@ -31,7 +32,7 @@ pub(super) async fn upload(
     if sizes.is_empty() {
         // The VM's host takes part even if it has no disks and the VM has no saved UEFI variables.
         return match directory.is_dir() {
-            true => Ok(Vec::new()),
+            true => Ok((Vec::new(), None)),
             false => {
                 Err(Problem::other("the copies of the VM's disks are gone, because the agent has restarted"))
             }
@@ -46,12 +47,12 @@ pub(super) async fn upload(
         Ok(digests)
     };
     let tags = Kind::Files.tags(zone, Some(backup));
-    let (prefix, digests) = tokio::try_join!(session.save(directory, &sizes, &tags, progress), hash)?;
+    let (prefix, digests) = tokio::try_join!(session.save(directory, &sizes, &tags, None, progress), hash)?;
     let catalog = session.catalog().await?;
     let lost = || Problem::other(format!("the repository does not list the new snapshot {prefix}"));
     let snapshot = catalog.expand(backup, &prefix).ok_or_else(lost)?;
     let stored = |((name, bytes), sha256)| StoredFile { snapshot: snapshot.into(), name, bytes, sha256 };
-    Ok(sizes.into_iter().zip(digests).map(stored).collect())
+    Ok((sizes.into_iter().zip(digests).map(stored).collect(), vm.and_then(|vm| catalog.highest(vm))))
 }
 
 /// Uploads a manifest, unless the repository has it already.
@@ -68,7 +69,7 @@ pub(super) async fn publish(
         }
         return Ok(());
     }
-    session.save_bytes(Manifest::FILE, &bytes, &manifest_tags(manifest, zone)).await?;
+    session.save_bytes(Manifest::FILE, &bytes, &manifest_tags(manifest, zone), None).await?;
     // The upload may have waited for a removal by another cloud.
     let catalog = session.catalog().await?;
     if catalog.manifest(manifest.id).is_none() {

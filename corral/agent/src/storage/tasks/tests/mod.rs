@@ -77,6 +77,7 @@ async fn download(directory: &Path, task: TaskId, result: &TaskResult) -> std::i
         export: result.export.clone(),
         file_bytes: result.file_bytes,
         expires_ms: 0,
+        sequence: None,
     };
     let mut bytes = Vec::new();
     for range in [0..1001, 1001..result.file_bytes] {

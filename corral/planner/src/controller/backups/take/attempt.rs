@@ -10,7 +10,7 @@ use corral_model::{
 };
 
 use super::{manifest, outcome};
-use crate::controller::backups::chains::is_good;
+use crate::controller::backups::chains::{backup_position, is_good};
 use crate::controller::backups::checks::{check_backup, own_manifest};
 use crate::controller::backups::readers;
 use crate::controller::operation::VolumeOperation;
@@ -170,7 +170,7 @@ pub(in crate::controller::backups) fn latest_of_disk(
     earlier
         .filter_map(|(id, _)| own_manifest(world, id).ok())
         .filter(|manifest| manifest.volumes.iter().any(|saved| saved.disk == disk))
-        .max_by_key(|manifest| (manifest.captured_ms, manifest.id))
+        .max_by_key(|manifest| (backup_position(world, manifest.id), manifest.id))
 }
 
 /// Returns the backup on which an increment of a disk can build, or `None` if the disk needs a full backup.

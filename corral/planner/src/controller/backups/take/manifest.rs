@@ -44,6 +44,7 @@ pub(super) fn describe(
         description: backup.description.clone(),
         zone,
         captured_ms: attempt.captured_ms.unwrap_or(op.round.now_ms),
+        sequence: None,
         consistency,
         schedule: backup.schedule,
         vm: describe_vm(world, zone, vm, spec),

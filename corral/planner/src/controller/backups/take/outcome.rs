@@ -3,11 +3,11 @@
 use alloc::collections::BTreeSet;
 
 use corral_model::{
-    Backup, BackupId, BackupState, BackupStatus, Failure, FailureKind, Resource as _, Transaction,
+    Backup, BackupId, BackupState, BackupStatus, Failure, FailureKind, Resource as _, Sequence, Transaction,
     VolumeCommand, World,
 };
 
-use crate::controller::backups::readers;
+use crate::controller::backups::{chains, readers};
 use crate::controller::round::Round;
 use crate::controller::work::{Halt, JobRun, JobStep};
 
@@ -74,7 +74,9 @@ pub(super) fn fail(round: &mut Round<'_>, id: BackupId, reason: &str) -> Transac
     if !is_incomplete(round.world, id) || !readers::claim(round, id) {
         return Transaction::default();
     }
-    let failed = status(BackupState::Failed(reason.into()));
+    let created_ms = round.world.backups.spec(id).map_or(round.now_ms, |spec| spec.created_ms);
+    let sequence = Sequence::after(chains::preceding(round.world, id), created_ms);
+    let failed = BackupStatus { sequence, ..status(BackupState::Failed(reason.into())) };
     let exists = Transaction::default().check_exists(Backup::path(round.zone, id));
     exists.put(Backup::status_path(round.zone, id), round.world.backups.status(id), &failed)
 }
@@ -105,6 +107,7 @@ fn is_incomplete(world: &World, id: BackupId) -> bool {
 const fn status(state: BackupState) -> BackupStatus {
     BackupStatus {
         state,
+        sequence: None,
         manifest: None,
         paused_ms: None,
         readers: BTreeSet::new(),

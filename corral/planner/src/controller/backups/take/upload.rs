@@ -6,11 +6,11 @@ use alloc::vec::Vec;
 
 use corral_model::{
     Backup, BackupId, BackupRepository, BackupState, BackupStatus, CaptureWork, Failure, FailureKind,
-    Manifest, RepositoryTask, Resource as _, Task, TaskReport, Transaction,
+    Manifest, RepositoryTask, Resource as _, Sequence, Task, TaskReport, Transaction,
 };
 
 use super::{manifest, outcome};
-use crate::controller::backups::readers;
+use crate::controller::backups::{chains, readers};
 use crate::controller::capture::{self, LATER_STEPS};
 use crate::controller::round::Round;
 use crate::controller::task;
@@ -56,9 +56,16 @@ fn send(round: &mut Round<'_>, work: &mut JobRun, id: BackupId, attempt: &Captur
             work.state.space.retain(|&(location, _)| location != task::home(part.agent));
             Ok(result)
         }))?;
+        // A restored cluster state may lack the records of the repository's latest backups.
+        let highest = results.iter().filter_map(|it| it.repository.as_ref()?.highest).max();
         let files: Vec<_> =
             results.into_iter().filter_map(|it| it.repository).flat_map(|it| it.files).collect();
         *manifest = manifest::with_files(&manifest, &files)?;
+        // A host with release 0.1.5 would drop the field, and publish another manifest than the recorded one.
+        if world.is_upgrade_complete() {
+            manifest.sequence =
+                Sequence::after(chains::preceding(world, id).chain(highest), manifest.captured_ms);
+        }
         work.cancel_all(round);
         if let Some(attempt) = &mut work.state.capture {
             (attempt.manifest, attempt.is_uploaded) = (Some(manifest.clone()), true);
@@ -97,6 +104,7 @@ fn complete(
     }
     let ready = BackupStatus {
         state: BackupState::Ready,
+        sequence: Sequence::after(chains::preceding(round.world, id), manifest.captured_ms),
         manifest: Some(manifest),
         paused_ms: Some(paused_ms),
         readers: stored.map_or_default(|status| status.readers.clone()),
